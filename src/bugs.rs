@@ -100,6 +100,8 @@ bugs! {
     FenceUnchecked = "fence-unchecked",
     /// Seeded bug: a submit that reuses a task id with other content counts as a duplicate.
     ContentIgnored = "content-ignored",
+    /// Seeded bug: a task's deferred digest is not computed before its spec is changed.
+    DigestStaysDeferred = "digest-stays-deferred",
     /// Seeded bug: a task reported as complete before it was submitted is run anyway.
     MarkIgnored = "mark-ignored",
     /// Seeded bug: a task gets one more attempt than its retry policy allows.

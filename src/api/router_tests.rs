@@ -36,7 +36,7 @@ fn api(settings: ApiSettings) -> Api {
         clock: Arc::new(FixedClock),
         settings,
         metrics: Arc::new(Registry::default()),
-        check_target: Arc::new(|http| match http.url.contains("169.254.") {
+        check_target: Arc::new(|url| match url.to_string().contains("169.254.") {
             true => Err("callbacks.allow does not name this address".into()),
             false => Ok(()),
         }),

@@ -23,6 +23,7 @@ mod tasks;
 
 pub use event_outcome::{Outcome, Refusal, ScheduleBound};
 pub use events::batch::Batch;
+pub(crate) use events::batch::EncodedEvents;
 pub use events::cluster::MEMOS_HIDDEN;
 pub use events::consistency_repair::Repair;
 pub use events::event::*;

@@ -465,7 +465,7 @@ fn api_state(
         clock: clock.clone(),
         settings: config.api.clone(),
         metrics: Arc::new(metrics),
-        check_target: Arc::new(move |http| guard.check_url(http)),
+        check_target: Arc::new(move |url| guard.check_url(url)),
         new_id: Arc::new(new_id),
         targets: Arc::new(move || {
             targets_executor

@@ -2,7 +2,7 @@
 //! cluster.
 
 use openraft::async_runtime::WatchReceiver;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use super::common::executor_hooks::RemoteAttempt;
@@ -40,6 +40,8 @@ pub(super) struct Components {
     pub(super) members: Arc<MembershipManager>,
     /// A node that has missed heartbeats for this long is reported as dead.
     pub(super) node_timeout: Duration,
+    /// A cache of the number of shards, which never changes.
+    pub(super) shard_total: OnceLock<u16>,
 }
 
 /// A cloneable handle to this node's replica and its view of the cluster.
@@ -78,6 +80,12 @@ impl Cluster {
     /// member supports the features of `level`.
     pub fn is_at(&self, level: Level) -> bool {
         self.0.replica.apply_ctx.levels.allows(level)
+    }
+
+    /// Returns the number of shards. Takes the state lock only the first time.
+    pub fn shard_total(&self) -> u16 {
+        let read = || self.state().read(State::shard_total);
+        *self.0.shard_total.get_or_init(read)
     }
 
     /// Returns this node's change feed, or `None` if the feed is disabled.
@@ -181,6 +189,12 @@ impl Cluster {
         events: Vec<Event>,
     ) -> Vec<Result<CommittedEvent, Busy>> {
         self.0.forward.commit(class, events).await
+    }
+
+    /// Proposes submits. Instead of a task, each successful result holds `Outcome::Counted`: 1 if
+    /// the submit created the task, 0 if it already existed.
+    pub async fn submit_all(&self, events: Vec<Event>) -> Vec<Result<CommittedEvent, Busy>> {
+        self.0.forward.commit_submits(events).await
     }
 
     /// Read barrier: waits until [`Cluster::state`] includes every write acknowledged before this

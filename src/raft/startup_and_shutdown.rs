@@ -382,6 +382,7 @@ fn build(
         leader: Arc::new(leader),
         members: Arc::new(members),
         node_timeout: options.node_timeout,
+        shard_total: Default::default(),
     };
     let service = RpcService {
         cluster: Cluster(Arc::new(components)),

@@ -314,7 +314,12 @@ impl Workload {
                 1..6 => Operation::on_task("cancel", "hot", &id, json!({})),
                 6..9 => {
                     let due = wall_ms + at_ms + self.rng.below(900);
-                    Operation::on_task("change", "hot", &id, json!({ "due_at": due }))
+                    let mut patch = json!({ "due_at": due });
+                    // A new spec makes the replicas compute the task's deferred digest.
+                    if n % 2 == 0 {
+                        patch["labels"] = json!({ "changed": "yes" });
+                    }
+                    Operation::on_task("change", "hot", &id, patch)
                 }
                 9 => Operation::on_task("run", "hot", &id, json!({})),
                 10 => Operation::on_task("run", "hot", &id, json!({ "again": true })),

@@ -6,6 +6,7 @@
 use axum::extract::Request;
 use axum::http::Method;
 use axum::response::Response;
+use std::fmt::{self, Write as _};
 use std::io::Write as _;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -23,6 +24,8 @@ use crate::supervisor::guarded_blocking;
 const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum size of the buffer. Further lines are dropped.
 const MAX_BUFFERED_BYTES: usize = 4 << 20;
+/// Initial capacity of a line. Most lines are shorter.
+const TYPICAL_LINE_BYTES: usize = 160;
 /// Logged paths are truncated to this length.
 const PATH_MAX: usize = 1_024;
 
@@ -179,22 +182,31 @@ pub fn end(api: &Api, entry: Option<AccessLogEntry>, response: &Response) {
         return;
     };
     let elapsed_ms = api.clock.steady().saturating_sub(entry.started).as_millis();
-    let remote = entry.remote.map(|remote| remote.0.to_string());
+    let remote: &dyn fmt::Display = match &entry.remote {
+        Some(remote) => &remote.0,
+        None => &"-",
+    };
     let principal = response.extensions().get::<Principal>();
-    log.append(&format!(
-        "{} {} {} {} {} {} {elapsed_ms}ms\n",
+    let mut line = String::with_capacity(TYPICAL_LINE_BYTES);
+    // Writing to a `String` cannot fail.
+    let _ = writeln!(
+        line,
+        "{} {remote} {} {} {} {} {elapsed_ms}ms",
         api.clock.wall(),
-        remote.as_deref().unwrap_or("-"),
         principal.map_or("-", |principal| &principal.0),
         entry.method,
         entry.path,
         response.status().as_u16(),
-    ));
+    );
+    log.append(&line);
 }
 
 /// Sanitises a path so that it cannot inject a log line. Query strings are never logged, because
 /// they may contain secrets.
 fn sanitise_path(path: &str) -> String {
+    if path.len() <= PATH_MAX && path.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return path.to_owned();
+    }
     path.chars()
         .take(PATH_MAX)
         .map(|c| if c.is_ascii_graphic() { c } else { '?' })

@@ -25,11 +25,11 @@ use self::settings::ApiSettings;
 use crate::api::wire_format::error_response::{Kind, Problem};
 use crate::executor::TargetView;
 use crate::executor::signing::Keyring;
-use crate::model::{Clock, Http};
+use crate::model::Clock;
 use crate::raft::Cluster;
 
-/// Checks whether an HTTP target is allowed. The error names the setting that forbids it.
-pub type CheckTarget = Arc<dyn Fn(&Http) -> Result<(), String> + Send + Sync>;
+/// Checks whether the URL of an HTTP target is allowed. The error names the setting that forbids it.
+pub type CheckTarget = Arc<dyn Fn(&http::Uri) -> Result<(), String> + Send + Sync>;
 /// Generates a new task ID.
 pub type NewId = Arc<dyn Fn() -> String + Send + Sync>;
 

@@ -1,7 +1,7 @@
 //! Builds and proposes events for handlers, and converts their outcomes into responses.
 
 use axum::body::Body;
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 
@@ -30,11 +30,6 @@ impl PreparedSubmit {
             (event, _) => event,
         };
         PreparedSubmit { event, ..self }
-    }
-
-    /// Checks that the submitter is authorised, and returns `self`.
-    pub(crate) fn authorized(self, api: &Api) -> Result<PreparedSubmit, Problem> {
-        api.authorize(&self.event).map(|()| self)
     }
 }
 
@@ -91,10 +86,10 @@ impl Api {
     /// Validates a submission and builds its submit or replace event.
     pub(crate) fn prepare_submit(
         &self,
-        submission: Submission,
+        mut submission: Submission,
         submitter: &Submitter,
     ) -> Result<PreparedSubmit, Problem> {
-        let (app, id) = (submission.app.clone(), submission.id.clone());
+        let (app, id) = (std::mem::take(&mut submission.app), submission.id.take());
         let policy = submission.replace;
         let prepared = self.require_replace_support(policy).and_then(|()| {
             let (when, spec) = submission.split()?;
@@ -115,7 +110,7 @@ impl Api {
     /// * the API's default attempt limit, which differs from the state machine's;
     /// * the request's trace context, if it has one.
     ///
-    /// The digest is computed first, so it depends only on what the client sent.
+    /// The digest depends only on what the client sent.
     pub(crate) fn submit_event(
         &self,
         app: &str,
@@ -132,12 +127,8 @@ impl Api {
         self.check_queue_capacity(&key, &spec.target)?;
         let (spec, digest) = match self.is_at(Level::DEFAULTS) {
             true => {
-                let digest = spec.content(when);
-                let mut with_defaults = spec.with_attempts(ATTEMPTS_NEW);
-                if let Some(trace) = &submitter.trace {
-                    with_defaults = with_defaults.traced(trace);
-                }
-                (with_defaults.encode(), digest)
+                let (trace, may_defer) = (submitter.trace.as_ref(), self.is_at(Level::SCALE));
+                spec.into_stored(when, ATTEMPTS_NEW, trace, may_defer)
             }
             false => {
                 let spec = spec.encode();
@@ -231,18 +222,22 @@ impl Api {
     /// Checks that a task definition is within the limits, and that every target it would call is
     /// allowed.
     pub(crate) fn validate_spec(&self, spec: &Spec) -> Result<(), Problem> {
-        spec.check()?;
+        // Checking the task's own URL has parsed it already. It is the first target.
+        let mut parsed = spec.check_and_parse_url()?;
         let mut check = |target: &Target| match target {
-            Target::Http(http) => self.check_http(http),
+            Target::Http(http) => self.check_http(http, parsed.take()),
             Target::Handler(_) => Ok(()),
             Target::Queue(_) => self.require_queue_support(),
         };
         spec.each_target(&mut check)
     }
 
-    fn check_http(&self, http: &Http) -> Result<(), Problem> {
-        (self.check_target)(http)
-            .map_err(|reason| Problem::invalid(format!("`target.http.url`: {reason}")))
+    fn check_http(&self, http: &Http, parsed: Option<Uri>) -> Result<(), Problem> {
+        let checked = match parsed.map_or_else(|| http.url.parse(), Ok) {
+            Ok(url) => (self.check_target)(&url),
+            Err(_) => Err(format!("{:?} is not a URL", http.url)),
+        };
+        checked.map_err(|reason| Problem::invalid(format!("`target.http.url`: {reason}")))
     }
 
     /// Builds the response to a task write: the task, its ETag and the log index.
@@ -257,7 +252,7 @@ impl Api {
 
     /// Builds a response with the task as JSON and its ETag.
     pub(crate) fn task_response(&self, task: &Task) -> ApiResult {
-        let shards = self.cluster()?.state().read(|state| state.shard_total());
+        let shards = self.cluster()?.shard_total();
         let etag = [(header::ETAG, task.etag())];
         Ok((etag, json(&TaskView::new(task, shards)?)).into_response())
     }

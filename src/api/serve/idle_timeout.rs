@@ -22,16 +22,16 @@ fn now() -> Instant {
 struct IdleTimer {
     limit: Duration,
     last: Instant,
-    timer: Pin<Box<Sleep>>,
+    /// Created by the first wait. Most request bodies arrive with their head and never wait.
+    timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl IdleTimer {
     fn new(limit: Duration) -> IdleTimer {
-        let last = now();
         IdleTimer {
             limit,
-            last,
-            timer: Box::pin(tokio::time::sleep_until(last + limit)),
+            last: now(),
+            timer: None,
         }
     }
 
@@ -40,12 +40,14 @@ impl IdleTimer {
     }
 
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        while self.timer.as_mut().poll(context).is_ready() {
-            let until = self.last + self.limit;
+        let until = self.last + self.limit;
+        let start = || Box::pin(tokio::time::sleep_until(until));
+        let timer = self.timer.get_or_insert_with(start);
+        while timer.as_mut().poll(context).is_ready() {
             if until <= now() {
                 return Poll::Ready(());
             }
-            self.timer.as_mut().reset(until);
+            timer.as_mut().reset(until);
         }
         Poll::Pending
     }

@@ -16,6 +16,7 @@ use http_body_util::BodyExt;
 use hyper::body::Body as _;
 use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
+use std::io::Write as _;
 use std::pin::pin;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -25,16 +26,14 @@ use super::ndjson_reader::{LineItem, LineReader};
 use crate::api::request::Api;
 use crate::api::request::abort_on_revocation::Grant;
 use crate::api::request::principal_and_trace_context::Submitter;
-use crate::api::request::propose_events::{
-    PreparedSubmit, TaskWrite, into_outcome, into_task_write,
-};
+use crate::api::request::propose_events::{PreparedSubmit, into_outcome, unexpected_outcome};
 use crate::api::wire_format::bounded_body_reader;
 use crate::api::wire_format::error_response::ProblemView;
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
 use crate::api::wire_format::task_request::Submission;
 use crate::model::{Event, limits::BATCH_BODY_BYTES_MAX};
-use crate::model::{Key, without_comma};
-use crate::raft::{Busy, ProposalClass};
+use crate::model::{Key, Outcome, without_comma};
+use crate::raft::Busy;
 
 /// Maximum number of lines proposed together.
 const CHUNK_LINES: usize = 500;
@@ -166,8 +165,10 @@ fn chunks(api: &Arc<Api>, submitter: Submitter, body: Body) -> impl Stream<Item 
 fn parse_line(api: &Api, submitter: &Submitter, line: &[u8]) -> ParsedLine {
     let submission: Submission = bounded_body_reader::parse(without_comma(line))?;
     let prepared = api.prepare_submit(submission, submitter)?;
-    let key = prepared.key.clone();
-    prepared.authorized(api).map_err(|p| p.with_task(&key))
+    match api.authorize(&prepared.event) {
+        Ok(()) => Ok(prepared),
+        Err(problem) => Err(problem.with_task(&prepared.key)),
+    }
 }
 
 /// Proposes one chunk and returns its results as NDJSON.
@@ -182,44 +183,46 @@ async fn propose_chunk(api: &Api, chunk: Vec<ParsedLine>) -> Bytes {
         chunk.into_iter().map(|line| line.map(&mut keyed)).collect();
     let results = match api.cluster() {
         _ if events.is_empty() => Ok(Vec::new()),
-        Ok(cluster) => Ok(cluster.decide(ProposalClass::Submit, events).await),
+        Ok(cluster) => Ok(cluster.submit_all(events).await),
         Err(problem) => Err(problem),
     };
     let (mut results, unavailable) = match results {
         Ok(results) => (results.into_iter(), None),
         Err(problem) => (Vec::new().into_iter(), Some(problem)),
     };
-    let mut out = Vec::with_capacity(chunk.len() * 64);
+    let mut out = Vec::with_capacity(chunk.len() * 96);
     for line in chunk {
-        let result = line.and_then(|(key, is_replace)| {
+        let written = line.and_then(|(key, is_replace)| {
             let outcome = match &unavailable {
                 Some(problem) => Err(problem.clone()),
-                None => into_outcome(results.next().unwrap_or(Err(Busy::Unknown)))
-                    .and_then(into_task_write),
+                None => into_outcome(results.next().unwrap_or(Err(Busy::Unknown))),
             };
-            match outcome {
-                Ok(written) => Ok((key, written)),
-                Err(problem) => Err(problem.for_submit(is_replace).with_task(&key)),
-            }
+            let written = outcome.and_then(|outcome| write_accepted(&mut out, &key, outcome));
+            written.map_err(|problem| problem.for_submit(is_replace).with_task(&key))
         });
-        append(&mut out, result);
+        if let Err(problem) = written {
+            out.extend_from_slice(&problem.json());
+        }
+        out.push(b'\n');
     }
     out.into()
 }
 
-fn append(out: &mut Vec<u8>, result: Result<(Key, TaskWrite), Problem>) {
-    match result {
-        Err(problem) => out.extend_from_slice(&problem.json()),
-        Ok((key, written)) => {
-            let line = BatchLine {
-                status: if written.new { 201 } else { 200 },
-                id: key.id.to_string(),
-                index: written.index,
-            };
-            out.extend_from_slice(&serde_json::to_vec(&line).unwrap_or_default());
-        }
-    }
-    out.push(b'\n');
+/// Writes the JSON of a [`BatchLine`].
+fn write_accepted(
+    out: &mut Vec<u8>,
+    key: &Key,
+    (index, outcome): (u64, Outcome),
+) -> Result<(), Problem> {
+    let status = match outcome {
+        Outcome::Counted { count: 0, .. } => "200",
+        Outcome::Counted { .. } => "201",
+        _ => return Err(unexpected_outcome()),
+    };
+    // A valid id needs no escaping, and writing to a `Vec` cannot fail.
+    let id = &key.id;
+    let _ = write!(out, r#"{{"status":{status},"id":"{id}","index":{index}}}"#);
+    Ok(())
 }
 
 /// Returns the next data frame of a body, or `Some(None)` at its end. Returns `None` if no frame is

@@ -217,21 +217,22 @@ pub fn http_dto(http: Http) -> Result<HttpDto, Problem> {
         .timeout
         .unwrap_or(crate::model::limits::TIMEOUT_DEFAULT);
     let mut body_base64 = None;
-    let body = match &http.body {
+    let url = http.called_url().into_owned();
+    let body = match http.body {
         Body::Empty => None,
         Body::Bytes(bytes) => {
             body_base64 = Some(STANDARD.encode(bytes));
             None
         }
-        Body::Text(text) => Some(serde_json::value::to_raw_value(text)),
-        Body::Json(text) => Some(RawValue::from_string(text.clone())),
+        Body::Text(text) => Some(serde_json::value::to_raw_value(&text)),
+        Body::Json(text) => Some(RawValue::from_string(text)),
     };
     let body = body
         .transpose()
         .map_err(|_| Problem::new(Kind::Fault, "cannot parse the stored request body"))?;
     Ok(HttpDto {
         method,
-        url: http.called_url().into_owned(),
+        url,
         headers: mask_secrets(http.headers),
         body,
         body_base64,

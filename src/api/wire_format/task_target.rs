@@ -131,8 +131,15 @@ pub fn parse_params(raw: &RawValue) -> Result<String, SpecError> {
 
 impl HttpDto {
     pub fn into_http(self) -> Result<Http, SpecError> {
+        let body = match (self.body, self.body_base64) {
+            // Take over the buffer of a JSON body instead of copying it.
+            (Some(raw), None) if !raw.get().starts_with('"') => {
+                Body::Json(Box::<str>::from(raw).into())
+            }
+            (json, base64) => parse_body(json.as_deref(), base64.as_deref())?,
+        };
         Ok(Http {
-            body: parse_body(self.body.as_deref(), self.body_base64.as_deref())?,
+            body,
             method: self.method,
             url: self.url,
             headers: self.headers,

@@ -12,7 +12,6 @@ use ipnet::IpNet;
 use super::non_public_addresses::{
     AddressKind, classify_address, embedded_ipv4, parse_legacy_ipv4,
 };
-use crate::model::Http;
 
 /// One entry of `callbacks.allow` or `callbacks.deny`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -126,14 +125,8 @@ impl Guard {
     }
 
     /// Checks a URL as far as possible without resolving its host.
-    pub fn check_url(&self, target: &Http) -> Result<(), String> {
-        let uri: http::Uri = target
-            .url
-            .parse()
-            .map_err(|_| format!("{:?} is not a URL", target.url))?;
-        let host = uri
-            .host()
-            .ok_or_else(|| format!("{:?} has no host", target.url))?;
+    pub fn check_url(&self, url: &http::Uri) -> Result<(), String> {
+        let host = url.host().ok_or_else(|| format!("\"{url}\" has no host"))?;
         self.check_host(host).map_err(|e| e.to_string())
     }
 
@@ -238,10 +231,7 @@ mod tests {
     }
 
     fn url(guard: &Guard, url: &str) -> Result<(), String> {
-        guard.check_url(&Http {
-            url: url.into(),
-            ..Http::default()
-        })
+        guard.check_url(&url.parse().map_err(|_| format!("{url:?} is not a URL"))?)
     }
 
     #[test]

@@ -9,12 +9,17 @@
 //! of events. Integers are little-endian, and bodies use bincode's legacy format. The log adds the
 //! checksum.
 
-use super::event::Event;
-use crate::model::primitives::codec::CodecError;
+use std::sync::Arc;
+
+use super::event::{Event, Submit};
+use crate::model::primitives::codec::{self, CodecError};
+use crate::model::primitives::ids::{Digest, Key};
 use crate::model::primitives::time::Time;
+use crate::model::task_spec::spec::When;
 
 const MAGIC: [u8; 2] = *b"HB";
 const SCHEMA: u8 = 1;
+const SUBMIT_KIND: u16 = 1;
 const HEADER_BYTES: usize = 2 + 1 + 8 + 8 + 4;
 const EVENT_HEADER_BYTES: usize = 2 + 4;
 
@@ -29,6 +34,50 @@ pub struct Batch {
     pub events: Vec<Event>,
 }
 
+/// Consecutive events of a batch, in their encoded form.
+#[derive(Debug, Default)]
+pub(crate) struct EncodedEvents {
+    count: usize,
+    bytes: Vec<u8>,
+}
+
+impl EncodedEvents {
+    pub(crate) fn new<'a>(
+        events: impl IntoIterator<Item = &'a Event, IntoIter: Clone>,
+    ) -> EncodedEvents {
+        let events = events.into_iter();
+        let mut bytes = Vec::with_capacity(events.clone().map(estimated_size).sum());
+        let mut count = 0;
+        for event in events {
+            bytes.extend_from_slice(&event.kind().to_le_bytes());
+            let length_offset = bytes.len();
+            bytes.extend_from_slice(&[0; 4]);
+            event.encode_body(&mut bytes);
+            let length = (bytes.len() - length_offset - 4) as u32;
+            bytes[length_offset..length_offset + 4].copy_from_slice(&length.to_le_bytes());
+            count += 1;
+        }
+        EncodedEvents { count, bytes }
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.count
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes.len()
+    }
+}
+
+/// Estimates the encoded size of an event, so that the buffer seldom has to grow.
+fn estimated_size(event: &Event) -> usize {
+    const SMALL: usize = 160;
+    match event {
+        Event::Submit(submit) => submit.spec.len() + SMALL,
+        _ => SMALL,
+    }
+}
+
 impl Batch {
     /// Returns whether any event deletes a metadata entry.
     pub(crate) fn removes_memo(&self) -> bool {
@@ -38,22 +87,23 @@ impl Batch {
 
     /// Encodes the batch for storage and replication.
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(HEADER_BYTES + self.events.len() * 256);
+        let events = EncodedEvents::new(&self.events);
+        Batch::encode_parts(self.stamp, self.now, &[events])
+    }
+
+    /// Encodes a batch whose events are already encoded.
+    pub(crate) fn encode_parts(stamp: Time, now: Time, parts: &[EncodedEvents]) -> Vec<u8> {
+        let bytes: usize = parts.iter().map(EncodedEvents::bytes).sum();
+        let count: usize = parts.iter().map(EncodedEvents::count).sum();
+        let mut out = Vec::with_capacity(HEADER_BYTES + bytes);
         out.extend_from_slice(&MAGIC);
         out.push(SCHEMA);
-        out.extend_from_slice(&self.stamp.0.to_le_bytes());
-        out.extend_from_slice(&self.now.0.to_le_bytes());
-        out.extend_from_slice(&(self.events.len() as u32).to_le_bytes());
-        for event in &self.events {
-            out.extend_from_slice(&event.kind().to_le_bytes());
-            let length_offset = out.len();
-            out.extend_from_slice(&[0; 4]);
-            event.encode_body(&mut out);
-            let length = (out.len() - length_offset - 4) as u32;
-            out[length_offset..length_offset + 4].copy_from_slice(&length.to_le_bytes());
+        out.extend_from_slice(&stamp.0.to_le_bytes());
+        out.extend_from_slice(&now.0.to_le_bytes());
+        out.extend_from_slice(&(count as u32).to_le_bytes());
+        for part in parts {
+            out.extend_from_slice(&part.bytes);
         }
-        // The buffer stays in the log's cache for a while, so release spare capacity.
-        out.shrink_to_fit();
         out
     }
 
@@ -81,7 +131,11 @@ impl Batch {
             let body = rest
                 .get(EVENT_HEADER_BYTES..EVENT_HEADER_BYTES + length)
                 .ok_or_else(truncated)?;
-            events.push(Event::decode_body(kind, body)?);
+            let submit = (kind == SUBMIT_KIND).then(|| decode_submit(body, events.last()));
+            events.push(match submit.flatten() {
+                Some(submit) => Event::Submit(submit),
+                None => Event::decode_body(kind, body)?,
+            });
             rest = &rest[EVENT_HEADER_BYTES + length..];
         }
         if !rest.is_empty() {
@@ -94,8 +148,74 @@ impl Batch {
     }
 }
 
+/// Decodes a submit like [`Event::decode_body`], with a quarter of the allocations: it copies each
+/// field once, and shares the application and principal with the previous submit if they are equal.
+/// Returns `None` if the body is malformed.
+fn decode_submit(body: &[u8], previous: Option<&Event>) -> Option<Submit> {
+    let (app, id, when, spec, digest, by): (&str, &str, When, &[u8], Digest, &str) =
+        codec::decode_borrowed(body)?;
+    let previous = previous.and_then(|event| match event {
+        Event::Submit(submit) => Some(submit),
+        _ => None,
+    });
+    let share = |text: &str, earlier: Option<&Arc<str>>| match earlier {
+        Some(earlier) if **earlier == *text => earlier.clone(),
+        _ => text.into(),
+    };
+    Some(Submit {
+        key: Key {
+            app: share(app, previous.map(|submit| &submit.key.app)),
+            id: id.into(),
+        },
+        when,
+        spec: spec.into(),
+        digest,
+        by: share(by, previous.map(|submit| &submit.by)),
+    })
+}
+
 fn to_array<const N: usize>(bytes: &[u8]) -> [u8; N] {
     let mut array = [0; N];
     array.copy_from_slice(bytes);
     array
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn submits_decode_like_other_events_and_share_equal_names() {
+        let submit = |app: &str, by: &str| Submit {
+            key: Key::new(app, "id").unwrap(),
+            when: When::At(Time(5)),
+            spec: [1, 2, 3].into(),
+            digest: [7; 16],
+            by: by.into(),
+        };
+        let submits = [submit("a", "x"), submit("a", "y"), submit("b", "y")];
+        let batch = Batch {
+            stamp: Time(1),
+            now: Time(2),
+            events: submits.clone().map(Event::from).into(),
+        };
+        let decoded = Batch::decode(&batch.encode()).unwrap();
+        assert_eq!(decoded, batch);
+        let [Event::Submit(a), Event::Submit(b), Event::Submit(c)] = &decoded.events[..] else {
+            panic!("{decoded:?}")
+        };
+        assert!(Arc::ptr_eq(&a.key.app, &b.key.app) && Arc::ptr_eq(&b.by, &c.by));
+
+        let body = codec::encode(&submits[0]);
+        let truncated = (0..body.len()).map(|length| body[..length].to_vec());
+        let flipped = (0..body.len()).map(|at| {
+            let mut body = body.clone();
+            body[at] ^= 0x81;
+            body
+        });
+        for body in truncated.chain(flipped).chain([[&body[..], &[0]].concat()]) {
+            let expected = Event::decode_body(SUBMIT_KIND, &body).ok();
+            assert_eq!(decode_submit(&body, None).map(Event::from), expected);
+        }
+    }
 }

@@ -62,6 +62,12 @@ pub fn decode<T: Decode<()>>(bytes: &[u8]) -> Result<T, CodecError> {
     Ok(value)
 }
 
+/// Like [`decode`], but borrows from the input where possible.
+pub(crate) fn decode_borrowed<'a, T: BorrowDecode<'a, ()>>(bytes: &'a [u8]) -> Option<T> {
+    let (value, used) = bincode::borrow_decode_from_slice(bytes, config()).ok()?;
+    (used == bytes.len()).then_some(value)
+}
+
 /// Decodes one value from the start of `bytes`, borrowing from the input where possible.
 pub(crate) fn decode_prefix_borrowed<'a, T: BorrowDecode<'a, ()>>(bytes: &'a [u8]) -> Option<T> {
     let decoded = bincode::borrow_decode_from_slice(bytes, config()).ok();

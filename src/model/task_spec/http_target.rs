@@ -77,9 +77,11 @@ impl Http {
         (*encoded != *self.url).then(|| encoded.into_owned())
     }
 
-    pub(super) fn check(&self) -> Result<(), SpecError> {
-        let field_path = |field: &str| format!("target.http.{field}");
-        let invalid = |field: &str, reason: String| Err(SpecError::new(&field_path(field), reason));
+    /// Validates the target and returns its parsed URL.
+    pub(super) fn check(&self) -> Result<http::Uri, SpecError> {
+        fn invalid<T>(field: &str, reason: String) -> Result<T, SpecError> {
+            Err(SpecError::new(&format!("target.http.{field}"), reason))
+        }
         if self.url.len() > URL_BYTES_MAX {
             return invalid(
                 "url",
@@ -89,7 +91,7 @@ impl Http {
                 ),
             );
         }
-        url::check(&self.url).or_else(|reason| invalid("url", reason))?;
+        let uri = url::check(&self.url).or_else(|reason| invalid("url", reason))?;
         match http::Method::from_bytes(self.method().as_bytes()) {
             Ok(method) if method != http::Method::CONNECT && self.method().len() <= 32 => {}
             _ => {
@@ -106,7 +108,7 @@ impl Http {
         for (name, value) in &self.headers {
             check_header(name, value).or_else(|reason| invalid("headers", reason))?;
         }
-        Ok(())
+        Ok(uri)
     }
 
     /// Returns the URL's host if it is an IP address literal. Host names are checked after
@@ -161,7 +163,7 @@ mod tests {
                 method: Some(method.into()),
                 ..http_target("http://a/")
             };
-            http.check().map(|()| http.method().to_owned())
+            http.check().map(|_| http.method().to_owned())
         };
         assert_eq!(normalised_method("post").as_deref(), Ok("POST"));
         assert_eq!(normalised_method("Patch").as_deref(), Ok("PATCH"));

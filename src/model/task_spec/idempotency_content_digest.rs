@@ -10,7 +10,7 @@
 //! The first half is a prefix of [`Spec::digest`]. A task stored before normal forms were
 //! introduced therefore still matches a duplicate submit, even if the task has been updated since.
 //! The state machine compares normal forms, so their definition may only change with a new feature
-//! level.
+//! level. Most submits put off computing the digest until it is needed (`deferred_digest.rs`).
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -55,9 +55,10 @@ impl Spec {
     /// Returns whether a submit with this `digest` duplicates `task`, either verbatim or after
     /// normalisation.
     pub fn is_content_of(task: &Task, digest: &Digest, when: When) -> bool {
+        let stored = Spec::resolve_digest(&task.digest, &task.spec);
         let ((sent, normal), stored) = (
             digest.split_at(HALF_DIGEST_BYTES),
-            task.digest.split_at(HALF_DIGEST_BYTES),
+            stored.split_at(HALF_DIGEST_BYTES),
         );
         if stored.0 == sent || stored.1 == normal {
             return true;

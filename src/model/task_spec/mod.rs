@@ -6,12 +6,13 @@
 //! * `node_placement`: which node executes an attempt
 //! * `retry`: retry policy and back-off
 //! * `chains_and_groups`: follow-up tasks and groups
-//! * `deduplication`: content digests for idempotent submits
+//! * `idempotency_content_digest`, `deferred_digest`: content digests for idempotent submits
 //! * `redacted_json`: JSON output with secrets masked
 //! * `trace_context`: W3C Trace Context propagation
 //! * `error_group`: grouping of similar failures
 
 pub(crate) mod chains_and_groups;
+mod deferred_digest;
 pub(crate) mod error_group;
 pub(crate) mod handler_call_syntax;
 pub(crate) mod http_target;

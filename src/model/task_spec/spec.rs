@@ -185,15 +185,23 @@ impl Spec {
 
     /// Validates the spec against all limits, so that later code need not.
     pub fn check(&self) -> Result<(), SpecError> {
+        self.check_and_parse_url().map(drop)
+    }
+
+    /// Like [`Spec::check`], but returns the parsed URL of the task's target, if it has one.
+    pub(crate) fn check_and_parse_url(&self) -> Result<Option<http::Uri>, SpecError> {
         let mut remaining = TEMPLATES_MAX;
         self.check_with_budget(&mut remaining)
     }
 
     /// Validates the spec and its follow-up tasks. `remaining` is the number of follow-up tasks
     /// still allowed, and is reduced by each one found.
-    pub(super) fn check_with_budget(&self, remaining: &mut usize) -> Result<(), SpecError> {
+    pub(super) fn check_with_budget(
+        &self,
+        remaining: &mut usize,
+    ) -> Result<Option<http::Uri>, SpecError> {
         self.next.check(remaining)?;
-        self.target.check()?;
+        let url = self.target.check()?;
         if let Some(retry) = &self.retry {
             retry.check()?;
         }
@@ -206,7 +214,7 @@ impl Spec {
         for (key, value) in &self.labels {
             check_label(key, value).map_err(|reason| SpecError::new("labels", reason))?;
         }
-        Ok(())
+        Ok(url)
     }
 }
 

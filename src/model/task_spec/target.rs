@@ -56,11 +56,12 @@ impl Target {
         given.unwrap_or(TIMEOUT_DEFAULT)
     }
 
-    pub(super) fn check(&self) -> Result<(), SpecError> {
+    /// Validates the target and returns its parsed URL, if it has one.
+    pub(super) fn check(&self) -> Result<Option<http::Uri>, SpecError> {
         match self {
-            Target::Http(http) => http.check(),
-            Target::Handler(handled) => handled.check(),
-            Target::Queue(work) => work.check(),
+            Target::Http(http) => http.check().map(Some),
+            Target::Handler(handled) => handled.check().map(|()| None),
+            Target::Queue(work) => work.check().map(|()| None),
         }
     }
 }
@@ -149,7 +150,7 @@ mod tests {
             ("a.b.c('(', 2L)", "a.b.c"),
         ] {
             let target = handler_target(invoke, None);
-            assert_eq!(target.check(), Ok(()), "{invoke}");
+            assert_eq!(target.check().map(drop), Ok(()), "{invoke}");
             assert_eq!(target.handler(), Some(name));
             assert_eq!(invoke.parse::<Invoke>().unwrap().name(), name);
         }

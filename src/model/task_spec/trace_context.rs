@@ -56,18 +56,20 @@ impl Trace {
     /// Adds the trace headers, unless `headers` already has one of them or would exceed the header
     /// limit.
     fn add_to(&self, headers: &mut BTreeMap<String, String>) {
-        let is_trace_header = |name: &String| {
-            let mut names = [TRACEPARENT, TRACESTATE].into_iter();
-            names.any(|header| name.eq_ignore_ascii_case(header))
-        };
         let free_slots = HEADERS_MAX.saturating_sub(headers.len());
-        if headers.keys().any(is_trace_header) || free_slots <= usize::from(self.state.is_some()) {
+        if has_trace_header(headers) || free_slots <= usize::from(self.state.is_some()) {
             return;
         }
         let state = self.state.iter().map(|state| (TRACESTATE, state));
         let all = [(TRACEPARENT, &self.parent)].into_iter().chain(state);
         headers.extend(all.map(|(name, value)| (name.to_owned(), value.clone())));
     }
+}
+
+fn has_trace_header(headers: &BTreeMap<String, String>) -> bool {
+    headers
+        .keys()
+        .any(|name| name.eq_ignore_ascii_case(TRACEPARENT) || name.eq_ignore_ascii_case(TRACESTATE))
 }
 
 /// Truncates an oversized `tracestate` by dropping whole entries: first long ones, then the oldest.
@@ -131,6 +133,27 @@ impl Spec {
         }
         self.next = self.next.map(|spec| spec.traced(trace));
         self
+    }
+
+    /// Returns whether this task's target has a trace context.
+    pub(super) fn has_trace(&self) -> bool {
+        match &self.target {
+            Target::Http(http) => has_trace_header(&http.headers),
+            Target::Queue(work) => work.trace.is_some(),
+            Target::Handler(_) => false,
+        }
+    }
+
+    /// Undoes [`Spec::traced`] for a target that had no trace context before.
+    pub(super) fn remove_trace(&mut self) {
+        match &mut self.target {
+            Target::Http(http) => {
+                http.headers.remove(TRACEPARENT);
+                http.headers.remove(TRACESTATE);
+            }
+            Target::Queue(work) => work.trace = None,
+            Target::Handler(_) => {}
+        }
     }
 }
 

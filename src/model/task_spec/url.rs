@@ -37,8 +37,8 @@ pub(super) fn percent_encode(url: &str) -> Cow<'_, str> {
     Cow::Owned(out)
 }
 
-/// Checks that `url` is a usable HTTP or HTTPS URL. The error is a message for the user.
-pub(super) fn check(url: &str) -> Result<(), String> {
+/// Checks that `url` is a usable HTTP or HTTPS URL, and parses it. The error is a message for the user.
+pub(super) fn check(url: &str) -> Result<http::Uri, String> {
     let invalid = |reason: &str| {
         Err(format!(
             "{url:?} {reason}; expected http://host/path or https://…"
@@ -63,7 +63,7 @@ pub(super) fn check(url: &str) -> Result<(), String> {
         Some((_, port)) if !port.ends_with(']') && port.parse::<u16>().is_err() => {
             invalid(&format!("has the port {port}, but the maximum is 65535"))
         }
-        _ => Ok(()),
+        _ => Ok(uri),
     }
 }
 
@@ -128,7 +128,7 @@ mod tests {
             "http://127.0.0.1",
             "http://h/größe/{id}|",
         ] {
-            assert_eq!(check(good), Ok(()), "{good}");
+            assert_eq!(check(good).map(drop), Ok(()), "{good}");
         }
     }
 

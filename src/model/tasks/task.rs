@@ -16,7 +16,8 @@ pub struct Task {
     pub key: Key,
     /// The current [`Spec`](crate::model::Spec), encoded.
     pub spec: Arc<[u8]>,
-    /// The digest of the content as first submitted.
+    /// The digest of the content as first submitted. Until the spec is changed, it may be a
+    /// placeholder; compare it with [`Spec::is_content_of`](crate::model::Spec::is_content_of).
     pub digest: Digest,
     pub stage: Stage,
     /// The due time that the user requested.

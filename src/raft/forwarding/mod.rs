@@ -7,6 +7,7 @@ pub(crate) mod opaque_peer_queries;
 pub(crate) mod proposals;
 mod read_barrier;
 pub(crate) mod remote_attempt;
+mod reply_detail;
 pub(crate) mod withdraw_attempt;
 
 use std::sync::{Arc, OnceLock};
@@ -18,7 +19,7 @@ use super::consensus::local_replica_handle::Replica;
 use super::disk_maintenance::DiskManager;
 use super::node_monitoring::Nodes;
 use super::proposal::proposer::Proposer;
-use crate::model::{Batch, CodecError, Event, Time};
+use crate::model::{Batch, CodecError, EncodedEvents, Event, Time};
 
 /// Routes requests to the responsible node, and serves those that peers route here.
 pub(crate) struct Forwarder {
@@ -66,13 +67,8 @@ impl Forwarder {
 }
 
 /// Encodes events for an RPC by wrapping them in a `Batch`, whose timestamps the receiver ignores.
-fn encode_events(events: Vec<Event>) -> Vec<u8> {
-    let batch = Batch {
-        stamp: Time(0),
-        now: Time(0),
-        events,
-    };
-    batch.encode()
+fn encode_events(events: impl AsRef<[Event]>) -> Vec<u8> {
+    Batch::encode_parts(Time(0), Time(0), &[EncodedEvents::new(events.as_ref())])
 }
 
 /// Decodes a single event encoded by [`encode_events`].

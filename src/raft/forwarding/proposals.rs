@@ -4,6 +4,7 @@ use bincode::{Decode, Encode};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::reply_detail::{ReplyDetail, restore_specs};
 use super::{Forwarder, MalformedRequest, encode_events};
 use crate::bugs::{self, Bug};
 use crate::model::{Batch, Event, NodeId, Span};
@@ -20,6 +21,7 @@ const RETRY_AFTER_FULL_LEADER: Span = Span::seconds(1);
 /// A proposal forwarded to the leader.
 #[derive(Clone, Debug, Encode, Decode)]
 pub(crate) struct ProposeRequest {
+    /// The proposal class and the detail of the reply (see `reply_detail.rs`).
     pub(crate) class: u8,
     /// The events to propose, encoded as a `Batch` whose timestamps the leader ignores.
     pub(crate) events: Vec<u8>,
@@ -57,11 +59,37 @@ impl Forwarder {
         replies
     }
 
-    /// Sends events to the leader. After a failure, retries only if the events were certainly not
-    /// committed or are safe to commit twice.
-    pub(super) async fn propose(
+    /// Like [`Forwarder::commit`] for submits, but returns `Outcome::Counted` instead of each task:
+    /// 1 if the event created it, 0 if it already existed.
+    pub(crate) async fn commit_submits(
+        &self,
+        events: Vec<Event>,
+    ) -> Vec<Result<CommittedEvent, Busy>> {
+        let (class, detail) = (ProposalClass::Submit, ReplyDetail::Counts);
+        let mut results = self.propose_with(class, detail, events).await;
+        // Only a remote leader at `Level::SCALE` has done this already.
+        detail.reduce(&mut results);
+        let results = results.into_iter();
+        results
+            .map(|result| self.to_client_result(result))
+            .collect()
+    }
+
+    /// Sends events to the leader and returns their full results.
+    pub(super) fn propose(
         &self,
         class: ProposalClass,
+        events: Vec<Event>,
+    ) -> impl Future<Output = Vec<ProposalResult>> {
+        self.propose_with(class, ReplyDetail::WithoutNewSpecs, events)
+    }
+
+    /// Sends events to the leader. After a failure, retries only if the events were certainly not
+    /// committed or are safe to commit twice.
+    async fn propose_with(
+        &self,
+        class: ProposalClass,
+        detail: ReplyDetail,
         events: Vec<Event>,
     ) -> Vec<ProposalResult> {
         let count = events.len();
@@ -70,7 +98,7 @@ impl Forwarder {
         // After a lost response, a later rejection no longer proves that nothing was committed.
         let mut maybe_committed = false;
         loop {
-            let (results, sent) = self.propose_once(class, &events).await;
+            let (results, sent) = self.propose_once(class, detail, &events).await;
             let limit = match results.first() {
                 Some(ProposalResult::NotLeader) if maybe_committed => OUTCOME_TIMEOUT,
                 Some(ProposalResult::NotLeader) => LEADER_TIMEOUT,
@@ -95,6 +123,7 @@ impl Forwarder {
     async fn propose_once(
         &self,
         class: ProposalClass,
+        detail: ReplyDetail,
         events: &[Event],
     ) -> (Vec<ProposalResult>, bool) {
         let all = |result: ProposalResult| vec![result; events.len()];
@@ -102,12 +131,14 @@ impl Forwarder {
             return (all(ProposalResult::NotLeader), false);
         };
         if leader == self.ctx.node {
-            return (
-                self.proposer.propose_checked(class, events.to_vec()).await,
-                false,
-            );
+            return (self.proposer.propose_checked(class, events).await, false);
         }
-        Box::pin(self.propose_to(leader, class, events)).await
+        let levels = &self.replica.apply_ctx.levels;
+        let detail = match levels.allows(crate::model::Level::SCALE) {
+            true => detail,
+            false => ReplyDetail::Full,
+        };
+        Box::pin(self.propose_to(leader, class, detail, events)).await
     }
 
     /// Sends the events to a remote leader once, without retrying. Returns one result per event,
@@ -116,18 +147,19 @@ impl Forwarder {
         &self,
         leader: NodeId,
         class: ProposalClass,
+        detail: ReplyDetail,
         events: &[Event],
     ) -> (Vec<ProposalResult>, bool) {
         let all = |result: ProposalResult| vec![result; events.len()];
         let propose = ProposeRequest {
-            class: class as u8,
-            events: encode_events(events.to_vec()),
+            class: detail.encode_with(class),
+            events: encode_events(events),
         };
         let response = self
             .replica
             .request(leader, rpc_kind::PROPOSE, &propose, OUTCOME_TIMEOUT);
         match response.await {
-            Ok(results) => (results, true),
+            Ok(results) => (restore_specs(results, events), true),
             Err(e) if e.is_lost() => (all(ProposalResult::Unknown), true),
             Err(_) => (all(ProposalResult::NotLeader), false),
         }
@@ -139,10 +171,12 @@ impl Forwarder {
         &self,
         request: ProposeRequest,
     ) -> Result<Vec<ProposalResult>, MalformedRequest> {
-        let class =
-            ProposalClass::from_number(request.class).ok_or(MalformedRequest::UnknownClass)?;
+        let (detail, class) =
+            ReplyDetail::decode(request.class).ok_or(MalformedRequest::UnknownClass)?;
         let batch = Batch::decode(&request.events)?;
-        Ok(self.proposer.propose_checked(class, batch.events).await)
+        let mut results = self.proposer.propose_checked(class, &batch.events).await;
+        detail.reduce(&mut results);
+        Ok(results)
     }
 
     fn to_client_result(&self, result: ProposalResult) -> Result<CommittedEvent, Busy> {

@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use super::fair_queue::{FairQueue, PushError, RequestSize};
 use super::result::ProposalResult;
 use crate::model::limits::{BATCH_BYTES_MAX, BATCH_EVENTS_MAX};
-use crate::model::{Event, Span};
+use crate::model::{EncodedEvents, Event, Span};
 
 /// The priority of a proposal, highest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,7 +66,7 @@ const RETRY_AFTER_DISK_FULL: Span = Span::seconds(30);
 
 /// Events that must go into the same entry, and the channel for their results.
 pub(crate) struct Proposal {
-    pub events: Vec<Event>,
+    pub events: EncodedEvents,
     pub reply: oneshot::Sender<Vec<ProposalResult>>,
     /// The request's size, stored separately because `events` is emptied when the events are moved
     /// into a log entry.
@@ -76,15 +76,16 @@ pub(crate) struct Proposal {
 }
 
 impl Proposal {
-    pub fn new(
-        events: Vec<Event>,
+    pub fn new<'a>(
+        events: impl Iterator<Item = &'a Event> + Clone,
         now: Duration,
     ) -> (Proposal, oneshot::Receiver<Vec<ProposalResult>>) {
         let (reply, receiver) = oneshot::channel();
-        let may_linger = events.iter().all(is_report);
+        let may_linger = events.clone().all(is_report);
+        let events = EncodedEvents::new(events);
         let size = RequestSize {
-            events: events.len(),
-            bytes: events.iter().map(estimated_size).sum(),
+            events: events.count(),
+            bytes: events.bytes(),
         };
         let request = Proposal {
             events,
@@ -269,21 +270,27 @@ fn overloaded() -> ProposalResult {
     }
 }
 
-/// Groups submit events by application, each paired with its index in `events`. Events of any other
-/// class form a single group.
+/// Returns the positions of the submit events of each application. Events of any other class form a
+/// single group.
 pub(crate) fn group_by_app(
     class: ProposalClass,
-    events: Vec<Event>,
-) -> BTreeMap<Arc<str>, Vec<(usize, Event)>> {
-    let mut parts: BTreeMap<Arc<str>, Vec<(usize, Event)>> = BTreeMap::new();
-    for (position, event) in events.into_iter().enumerate() {
-        let app = match (&event, class) {
-            (Event::Submit(submit), ProposalClass::Submit) => submit.key.app.clone(),
-            (Event::Replace(replace), ProposalClass::Submit) => replace.submit.key.app.clone(),
-            (Event::Run(run), ProposalClass::Submit) => run.key.app.clone(),
-            _ => Arc::default(),
-        };
-        parts.entry(app).or_default().push((position, event));
+    events: &[Event],
+) -> BTreeMap<Arc<str>, Vec<usize>> {
+    let app_of = |position: usize| match (&events[position], class) {
+        (Event::Submit(submit), ProposalClass::Submit) => Some(&submit.key.app),
+        (Event::Replace(replace), ProposalClass::Submit) => Some(&replace.submit.key.app),
+        (Event::Run(run), ProposalClass::Submit) => Some(&run.key.app),
+        _ => None,
+    };
+    let mut parts: BTreeMap<Arc<str>, Vec<usize>> = BTreeMap::new();
+    let mut start = 0;
+    while start < events.len() {
+        let app = app_of(start);
+        let end = (start + 1..events.len()).find(|next| app_of(*next) != app);
+        let end = end.unwrap_or(events.len());
+        let part = parts.entry(app.cloned().unwrap_or_default()).or_default();
+        part.extend(start..end);
+        start = end;
     }
     parts
 }
@@ -296,25 +303,12 @@ fn is_report(event: &Event) -> bool {
     )
 }
 
-/// Estimates the encoded size of an event.
-fn estimated_size(event: &Event) -> usize {
-    const SMALL: usize = 200;
-    match event {
-        Event::Submit(e) => e.spec.len() + SMALL,
-        Event::Replace(e) => e.submit.spec.len() + SMALL,
-        Event::Change(e) => e.spec.as_ref().map_or(0, |spec| spec.len()) + SMALL,
-        Event::Done(e) => e.end.answer.as_ref().map_or(0, |text| text.len()) + SMALL,
-        Event::Failed(e) => e.end.answer.as_ref().map_or(0, |text| text.len()) + SMALL,
-        Event::Started(e) => e.attempts.len() * 40 + SMALL,
-        _ => SMALL,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::model::{
-        AttemptEnd, Cancel, Digest, Done, Fence, Key, Retire, Seq, Submit, Time, Trigger, When,
+        AttemptEnd, Batch, Cancel, Digest, Done, Fence, Key, Retire, Seq, Submit, Time, Trigger,
+        When,
     };
 
     const NOW: Duration = Duration::from_secs(10);
@@ -362,14 +356,19 @@ mod tests {
         class: ProposalClass,
         event: Event,
     ) -> Result<(), ProposalResult> {
-        let app = group_by_app(class, vec![event.clone()]).into_keys().next();
-        let (request, _) = Proposal::new(vec![event], NOW);
+        let events = [event];
+        let app = group_by_app(class, &events).into_keys().next();
+        let (request, _) = Proposal::new(events.iter(), NOW);
         queue.push(class, &app.unwrap(), request, NOW)
     }
 
     fn kinds(taken: &[Proposal]) -> Vec<&'static str> {
-        let events = taken.iter().flat_map(|request| &request.events);
-        events.map(Event::name).collect()
+        let events = taken.iter().flat_map(|request| {
+            let parts = std::slice::from_ref(&request.events);
+            let batch = Batch::decode(&Batch::encode_parts(Time(0), Time(0), parts));
+            batch.unwrap().events
+        });
+        events.map(|event| event.name()).collect()
     }
 
     fn report(seq: usize) -> Event {
@@ -472,14 +471,14 @@ mod tests {
 
     #[test]
     fn batch_is_split_by_application() {
-        let events = vec![submit("calm", 0), submit("hot", 1), submit("hot", 2)];
-        let parts = group_by_app(ProposalClass::Submit, events);
+        let events = ["hot", "calm", "hot", "hot"].map(|app| submit(app, 0));
+        let parts = group_by_app(ProposalClass::Submit, &events);
         let positions: Vec<(&str, Vec<usize>)> = parts
             .iter()
-            .map(|(app, part)| (&**app, part.iter().map(|(position, _)| *position).collect()))
+            .map(|(app, part)| (&**app, part.clone()))
             .collect();
-        assert_eq!(positions, [("calm", vec![0]), ("hot", vec![1, 2])]);
-        let together = group_by_app(ProposalClass::Cancel, vec![cancel(), cancel()]);
+        assert_eq!(positions, [("calm", vec![1]), ("hot", vec![0, 2, 3])]);
+        let together = group_by_app(ProposalClass::Cancel, &[cancel(), cancel()]);
         assert_eq!(together.len(), 1, "order within a class is kept");
     }
 

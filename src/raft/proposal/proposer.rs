@@ -2,8 +2,8 @@
 //! the next one.
 //!
 //! Only the leader's proposer appends. It fills each entry from the queue (`priority_queue.rs`) in
-//! priority order, gives it one log timestamp and encodes it once. The write is conditional on the
-//! leader id, so an entry built in one term is never appended in another.
+//! priority order, and gives it one log timestamp. Events are encoded once, when they are queued. The
+//! write is conditional on the leader id, so an entry built in one term is never appended in another.
 
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
@@ -107,7 +107,7 @@ impl Proposer {
     pub(crate) async fn propose_checked(
         &self,
         class: ProposalClass,
-        events: Vec<Event>,
+        events: &[Event],
     ) -> Vec<ProposalResult> {
         let levels = &self.apply_ctx.levels;
         let needs = events.iter().map(Event::level).max().unwrap_or_default();
@@ -135,8 +135,9 @@ impl Proposer {
     pub(crate) async fn propose(
         &self,
         class: ProposalClass,
-        events: Vec<Event>,
+        events: impl AsRef<[Event]>,
     ) -> Vec<ProposalResult> {
+        let events = events.as_ref();
         let count = events.len();
         if !self.is_open() {
             return vec![ProposalResult::NotLeader; count];
@@ -144,13 +145,12 @@ impl Proposer {
         let mut results = vec![ProposalResult::Unknown; count];
         let mut pending = Vec::new();
         let batch_size = self.apply_ctx.dirty.max_batch_size();
-        for (app, part) in group_by_app(class, events) {
-            let mut part = part.into_iter().peekable();
-            while part.peek().is_some() {
-                let (positions, events): (Vec<usize>, _) = part.by_ref().take(batch_size).unzip();
+        let parts = group_by_app(class, events);
+        for (app, part) in &parts {
+            for positions in part.chunks(batch_size) {
                 let now = self.clock.steady();
-                let (request, response) = Proposal::new(events, now);
-                match lock(&self.queue).push(class, &app, request, now) {
+                let (request, response) = Proposal::new(positions.iter().map(|n| &events[*n]), now);
+                match lock(&self.queue).push(class, app, request, now) {
                     Ok(()) => pending.push((positions, response)),
                     Err(rejection) => positions
                         .iter()
@@ -162,8 +162,8 @@ impl Proposer {
         for (positions, response) in pending {
             // A dropped reply channel means that the outcome is unknown.
             let replies = response.await.unwrap_or_default();
-            for (n, result) in positions.into_iter().zip(replies) {
-                results[n] = result;
+            for (n, result) in positions.iter().zip(replies) {
+                results[*n] = result;
             }
         }
         results
@@ -253,15 +253,9 @@ impl Proposer {
         let Some(leader) = leader.filter(|leader| leader.leader_id().term == open) else {
             return reject_not_leader(requests);
         };
-        let events = requests
-            .iter_mut()
-            .flat_map(|r| std::mem::take(&mut r.events));
-        let batch = Batch {
-            stamp: self.stamp(state, now),
-            now,
-            events: events.collect(),
-        };
-        let payload = Payload(batch.encode().into());
+        let events = requests.iter_mut().map(|r| std::mem::take(&mut r.events));
+        let batch = Batch::encode_parts(self.stamp(state, now), now, &Vec::from_iter(events));
+        let payload = Payload(batch.into());
         let (responder, response) = ProgressResponder::<Types, _>::complete_only();
         let start = self.clock.steady();
         let written = raft

@@ -1,12 +1,20 @@
 //! Updates each shard's committed position: the log index up to which all of its submitted tasks
 //! have finished.
 
-use crate::model::{Seq, Shard};
+use crate::model::{Seq, Shard, Task};
 use crate::state::apply::State;
 use crate::state::records::finished_tasks_watermark::{CommittedPosition, ProgressTracker};
 
 impl State {
-    /// Adds a new or rerun task to its shard's count of unfinished tasks.
+    /// Adds a task that is about to be created to its shard's count of unfinished tasks.
+    pub(super) fn track_new(&mut self, task: &Task) {
+        let shard = task.shard(self.shard_total());
+        if let Some(progress) = self.core.progress.get_mut(usize::from(shard.0)) {
+            progress.increment(task.submitted);
+        }
+    }
+
+    /// Adds a rerun task to its shard's count of unfinished tasks.
     pub(super) fn track_unfinished(&mut self, seq: Seq) {
         if let Some((progress, submitted)) = self.progress_of(seq) {
             progress.increment(submitted);

@@ -57,7 +57,12 @@ impl State {
 
     fn has_same_content(&self, task: &Task, event: &Submit) -> bool {
         match self.core.level >= Level::DEFAULTS {
-            true => Spec::is_content_of(task, &event.digest, event.when),
+            // A verbatim repeat needs no normalisation.
+            true if task.digest == event.digest && task.spec == event.spec => true,
+            true => {
+                let digest = Spec::resolve_digest(&event.digest, &event.spec);
+                Spec::is_content_of(task, &digest, event.when)
+            }
             false => task.digest == event.digest,
         }
     }
@@ -112,8 +117,14 @@ impl State {
             fence: Some(Fence::default()),
             ..NewRow::of(RowKind::Submitted)
         };
+        self.track_new(&task);
+        let is_due = self.is_due(entry, &task);
+        // Most new tasks only wait, and need not be looked up again.
+        let unchanged = (mark.is_none() && !is_due).then(|| Box::new(task.clone()));
         self.table.create(entry, task, row);
-        self.track_unfinished(seq);
+        if let Some(task) = unchanged {
+            return Outcome::Task { new: true, task };
+        }
         match mark {
             Some(mark) => {
                 let row = NewRow {
@@ -387,12 +398,16 @@ impl State {
         }
     }
 
+    fn is_due(&self, entry: EntryContext, task: &Task) -> bool {
+        task.stage.is_waiting() && task.at <= self.core.triggered_until.max(entry.now)
+    }
+
     /// Triggers a waiting task immediately if it is already due.
     pub(super) fn trigger_if_due(&mut self, entry: EntryContext, seq: Seq) {
         let Some(task) = self.table.task(seq) else {
             return;
         };
-        if task.stage.is_waiting() && task.at <= self.core.triggered_until.max(entry.now) {
+        if self.is_due(entry, task) {
             self.trigger_attempt(entry, seq, RowKind::Triggered, task.at, None);
         }
     }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use crate::bugs::{self, Bug};
 use crate::model::limits::HISTORY_ROWS_MAX;
 use crate::model::{Key, Row, Schedule, Seq, Stage, Task, Time};
+use crate::state::records::key_filter::KeyFilter;
 use crate::state::records::label_index::{LabelHash, labels};
 use crate::state::records::purged_task_history::{ArchiveEntry, ArchivedTask};
 use crate::state::records::task_record::Record;
@@ -76,15 +77,22 @@ impl TaskDelta {
 }
 
 /// The task keys that were added or removed between two checkpoints. Their hashes are also kept in
-/// a set, so that most look-ups of an absent key, such as a new task's, need no string comparison.
+/// a filter, so that most look-ups of an absent key, such as a new task's, need no string comparison.
 #[derive(Default)]
 pub struct KeyChanges {
     by_key: BTreeMap<Key, Option<Seq>>,
-    hashes: BTreeSet<u64>,
+    hashes: KeyFilter,
 }
 
 impl KeyChanges {
     pub(crate) fn insert(&mut self, key: Key, seq: Option<Seq>) {
+        if self.by_key.len() >= self.hashes.capacity() {
+            // Growing rehashes every key, so do it in large steps.
+            self.hashes = KeyFilter::with_capacity((self.by_key.len() * 8).max(1_024));
+            for key in self.by_key.keys() {
+                self.hashes.insert(key.hash());
+            }
+        }
         self.hashes.insert(key.hash());
         self.by_key.insert(key, seq);
     }
@@ -92,7 +100,7 @@ impl KeyChanges {
     /// Returns the sequence number recorded for the task key `key`, whose hash is `hash`. Returns
     /// `Some(None)` if the key was removed, and `None` if it has no change here.
     pub(crate) fn get(&self, key: &Key, hash: u64) -> Option<Option<Seq>> {
-        let may_contain = self.hashes.contains(&hash);
+        let may_contain = self.hashes.may_contain(hash);
         may_contain.then(|| self.by_key.get(key).copied()).flatten()
     }
 

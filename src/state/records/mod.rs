@@ -3,6 +3,7 @@
 pub mod changes_between_checkpoints;
 pub mod delay_stats;
 pub mod finished_tasks_watermark;
+mod key_filter;
 pub mod label_index;
 pub mod purged_task_history;
 pub mod revoked_leases;

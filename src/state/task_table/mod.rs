@@ -28,7 +28,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use crate::bugs::{self, Bug};
-use crate::model::{Fence, Key, News, NodeId, Row, RowKind, Seq, Stage, Task, Ticket, Time};
+use crate::model::{Fence, Key, News, NodeId, Row, RowKind, Seq, Spec, Stage, Task, Ticket, Time};
 use crate::state::records::RetentionClass;
 use crate::state::records::changes_between_checkpoints::{
     IndexEntry, Layer, TaskDelta, has_deadline, has_deadline_at, is_due_at,
@@ -264,6 +264,10 @@ impl Table {
             let (stage, spec) = (record.task.stage, record.task.spec.clone());
             f(&mut record.task);
             if !Arc::ptr_eq(&spec, &record.task.spec) {
+                // A deferred digest can only be computed from the spec that was submitted.
+                if !bugs::on(Bug::DigestStaysDeferred) {
+                    record.task.digest = Spec::resolve_digest(&record.task.digest, &spec);
+                }
                 record.spec_hash = xxhash_rust::xxh3::xxh3_64(&record.task.spec);
                 delta.spec_changed = true;
                 self.dirty.relabel(&spec, &record.task);
@@ -365,7 +369,10 @@ impl Table {
     }
 
     fn count(&mut self, task: &Task, increment: bool) {
-        let row = self.counts.entry(task.key.app.clone()).or_default();
+        let row = match self.counts.get_mut(&task.key.app) {
+            Some(row) => row,
+            None => self.counts.entry(task.key.app.clone()).or_default(),
+        };
         let slot = &mut row[task.stage as usize];
         *slot = if increment { *slot + 1 } else { *slot - 1 };
         if !increment && row.iter().all(|n| *n == 0) {

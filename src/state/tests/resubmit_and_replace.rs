@@ -39,6 +39,49 @@ fn is_new(outcome: &Outcome) -> bool {
     }
 }
 
+/// Builds a submit event as a node does from feature level `Level::SCALE`.
+fn submit_deferred(id: &str, when: When, spec: &Spec) -> Submit {
+    let (stored, digest) = spec.clone().into_stored(when, ATTEMPTS_NEW, None, true);
+    Submit {
+        digest,
+        spec: stored,
+        ..submit(id, when, spec)
+    }
+}
+
+#[test]
+fn deferred_digests_match_like_real_ones_before_and_after_a_change() {
+    let when = When::After(Span(5_000));
+    let explicit = spec().with_attempts(ATTEMPTS_NEW);
+    let other = spec().with_attempts(3);
+    let builders = [submit_deferred, submit_with_defaults];
+    for (first, again) in builders.into_iter().flat_map(|a| builders.map(|b| (a, b))) {
+        let mut fx = Fixture::new();
+        let level = Level::SCALE;
+        fx.apply(Raise { level });
+        assert!(is_new(&fx.apply(first("a", when, &spec()))));
+        for (new_when, new_spec) in [
+            (None, None),
+            (Some(When::At(Time(900_000))), None),
+            (None, Some(other.encode())),
+            (None, Some(spec().with_attempts(4).encode())),
+        ] {
+            let changed = fx.apply(ChangeTask {
+                when: new_when,
+                spec: new_spec,
+                ..change("a")
+            });
+            assert!(!is_new(&changed));
+            for same in [&spec(), &explicit] {
+                assert!(!is_new(&fx.apply(again("a", when, same))));
+            }
+            for different in [again("a", when, &other), again("a", When::Now, &spec())] {
+                assert_eq!(fx.apply(different), Outcome::Refused(Refusal::Content));
+            }
+        }
+    }
+}
+
 #[test]
 fn equivalent_submit_matches_task_from_older_level() {
     let mut fx = Fixture::new();
