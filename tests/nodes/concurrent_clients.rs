@@ -41,6 +41,41 @@ fn concurrent_duplicate_submits_create_one_task() {
     receiver.assert_timely_and_ordered();
 }
 
+/// Covers deferred digests and the short replies between nodes: two of the three nodes forward.
+#[test]
+fn every_node_recognises_a_reworded_repeat_before_and_after_a_change() {
+    let receiver = Receiver::start();
+    let cluster = Cluster::new(3).start();
+    for node in 1..=3 {
+        let (client, id) = (&mut cluster.client(node), format!("via-{node}"));
+        let request = |body: &str| {
+            let http = format!(r#"{{"url":"{}","body":{body}}}"#, receiver.url);
+            format!(r#"{{"app":"{APP}","id":"{id}","delay":"1h","target":{{"http":{http}}}}}"#)
+        };
+        let first = serde_json::from_str(&request(r#"{"a":1,"b":2}"#)).unwrap();
+        let created = task_helpers::submit_until_acked(client, &first).json();
+        assert_eq!(created["target"]["http"]["body"], json!({ "a": 1, "b": 2 }));
+
+        let batch = [r#"{ "b": 2, "a": 1 }"#, r#"{"a":1,"b":3}"#].map(request);
+        let (batch, path) = (batch.join("\n"), format!("/v1/tasks/{APP}/{id}"));
+        for patch in [r#"{"delay":"2h"}"#, r#"{"labels":{"changed":"yes"}}"#] {
+            wait_for("the change", || {
+                let response = client.send("PATCH", &path, "application/json", patch.as_bytes());
+                response.ok().filter(|response| response.is_ok())
+            });
+            let statuses = wait_for("definite results", || {
+                let ndjson = "application/x-ndjson";
+                let response = client.send("POST", "/v1/tasks/batch", ndjson, batch.as_bytes());
+                let lines = response.ok()?.lines();
+                let statuses = lines.iter().map(|line| line["status"].as_u64());
+                let definite = statuses.map(|status| status.filter(|status| *status < 500));
+                definite.collect::<Option<Vec<u64>>>()
+            });
+            assert_eq!(statuses, [200, 409], "I-3: node {node} after {patch}");
+        }
+    }
+}
+
 /// Submits a task, cancels it `ahead` ms before it is due, and returns the cancel's HTTP status.
 /// Adjusts `ahead` for the next call, so that on any machine some cancels succeed and some are too
 /// late.
