@@ -78,6 +78,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::CancelledFires
         | Bug::SameAttempt => &[EACH_ENTRY, NO_FAULTS],
         Bug::ContentIgnored
+        | Bug::DigestStaysDeferred
         | Bug::MarkIgnored
         | Bug::DeadlineIgnored
         | Bug::DoneRevived
