@@ -44,7 +44,7 @@ fn handlers() -> Result<Handlers, RegisterError> {
 
 /// Runs the node until Ctrl-C.
 pub fn run(file: Option<PathBuf>) -> anyhow::Result<()> {
-    let settings = Settings::read(file.as_deref(), Vec::new())?;
+    let (settings, options) = Settings::read_with_options(file.as_deref(), Vec::new())?;
     let mut config = Config::new(&settings).map_err(anyhow::Error::msg)?;
     config.handlers = handlers()?;
     tokio::runtime::Runtime::new()?.block_on(async {
@@ -56,7 +56,7 @@ pub fn run(file: Option<PathBuf>) -> anyhow::Result<()> {
         });
         // Installed first: the node may run tasks before `start` returns.
         let mut interrupt = signal(SignalKind::interrupt())?;
-        let node = Node::start(config, fault).await?;
+        let node = Node::start_with(config, options, fault).await?;
         println!("the node takes part; its API is http://{}", node.http());
         // The rest of the program goes here.
         interrupt.recv().await;

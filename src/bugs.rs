@@ -152,6 +152,8 @@ bugs! {
     StampGoesBack = "stamp-goes-back",
     /// Seeded bug: a bulk change also affects one waiting task outside its filter.
     BulkOneTooMany = "bulk-one-too-many",
+    /// Seeded bug: a new timing applies at once, while leases of the old one are still valid.
+    TimingSwitchedAtOnce = "timing-switched-at-once",
 
     // The executor and the rest of the I/O layer.
     /// Seeded bug: replaying the log after a restart dispatches old attempts again.

@@ -126,6 +126,7 @@ async fn valid_requests_reach_the_cluster() {
         ),
         ("POST", "/v1/cluster/lead", r#"{"node":2}"#),
         ("POST", "/v1/cluster/lead", "{}"),
+        ("PUT", "/v1/cluster/timing", r#"{"timing":"balanced"}"#),
         ("POST", "/v1/cluster/drain", r#"{"node":2,"drain":false}"#),
         ("POST", "/submit", r#"{"appId":"shop","url":"http://a/"}"#),
         (
@@ -379,7 +380,7 @@ fn operations() -> Vec<(String, String)> {
 #[tokio::test]
 async fn every_documented_operation_is_routed() {
     let operations = operations();
-    assert_eq!(operations.len(), 98);
+    assert_eq!(operations.len(), 99);
     for (method, path) in operations {
         let path = path.replace("{app}", "a").replace("{id}", "b");
         let path = path.replace("{name}", "c");

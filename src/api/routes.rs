@@ -12,9 +12,9 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::admin::{
-    app_pause, backup, bridges, browser_sessions, cluster_status, consistency_check,
-    consumer_shard_sets, health_and_metrics, maintenance_jobs, membership, signing_keys,
-    target_status, tokens,
+    app_pause, backup, bridges, browser_sessions, cluster_status, cluster_timing,
+    consistency_check, consumer_shard_sets, health_and_metrics, maintenance_jobs, membership,
+    signing_keys, target_status, tokens,
 };
 use super::feed;
 use super::legacy::{self, task_routes};
@@ -127,6 +127,7 @@ pub(super) fn routes_with_openapi() -> (Router<Arc<Api>>, utoipa::openapi::OpenA
         .merge(forecast_route())
         .routes(routes!(feed::feed))
         .routes(routes!(cluster_status::status))
+        .routes(routes!(cluster_timing::put))
         .routes(routes!(membership::add))
         .routes(routes!(membership::remove))
         .routes(routes!(membership::replace))

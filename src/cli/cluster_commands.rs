@@ -1,6 +1,7 @@
-//! `horolog cluster`: status, membership changes, leadership transfer and maintenance jobs.
+//! `horolog cluster`: status, membership changes, leadership transfer, timing and maintenance jobs.
 
 use anyhow::{Result, ensure};
+use clap::builder::PossibleValuesParser;
 use clap::{Subcommand, ValueEnum};
 use http::Method;
 use serde_json::{Value, json};
@@ -12,6 +13,7 @@ use super::generate_certs::{self, CertsArgs};
 use super::terminal_output::{cell, plural, print_line, print_note, print_rows, print_table};
 use crate::api::response_types::{CheckView, ClusterDto, MaintenanceRunView, NodeDto, Targets};
 use crate::model::Span;
+use crate::raft::TimingProfile;
 
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
@@ -49,6 +51,15 @@ pub enum ClusterCommand {
         /// Id of the new leader. Default: the healthiest voter.
         #[arg(value_name = "ID")]
         to: Option<u64>,
+    },
+    /// Shows or changes how soon the cluster replaces a lost leader.
+    ///
+    /// A leader is replaced after 300 ms (fast), 1 s (balanced) or 3 s (steady) of silence. A change
+    /// needs no restart and pauses nothing.
+    Timing {
+        /// The new timing. Default: show the current one.
+        #[arg(value_parser = timing_names())]
+        timing: Option<String>,
     },
     /// Creates a private CA and certificates for TLS between nodes.
     ///
@@ -97,6 +108,10 @@ impl MaintenanceJobArg {
             MaintenanceJobArg::Checkpoint => "checkpoint",
         }
     }
+}
+
+fn timing_names() -> PossibleValuesParser {
+    PossibleValuesParser::new(TimingProfile::ALL.iter().map(|timing| timing.name()))
 }
 
 /// Extra request timeout for a maintenance job.
@@ -148,6 +163,14 @@ pub async fn run(args: RemoteCommand<ClusterCommand>) -> Result<()> {
         }
         ClusterCommand::TransferLeader { to } => {
             change("/v1/cluster/lead", json!({ "node": to })).await?
+        }
+        ClusterCommand::Timing { timing: None } => {
+            return server.get("/v1/cluster").await?.print(print_timing);
+        }
+        ClusterCommand::Timing { timing } => {
+            let request = server.request(Method::PUT, "/v1/cluster/timing");
+            let response = request.json(&json!({ "timing": timing })).await?;
+            return response.print(print_timing);
         }
         ClusterCommand::Drain { id, undo } => {
             let body = json!({ "node": id, "drain": !undo });
@@ -245,14 +268,24 @@ fn print_job_result(run: &MaintenanceRunView) {
     ));
 }
 
+fn print_timing(cluster: &ClusterDto) {
+    print_line(
+        cluster.timing.as_deref().unwrap_or(
+            "each node uses its own raft.timing until the cluster is at feature level 9",
+        ),
+    );
+}
+
 fn print_status(cluster: &ClusterDto) {
     let leader = match cluster.leader {
         None => "no leader".to_owned(),
         Some(leader) => format!("leader {leader}"),
     };
     let (term, shards) = (cluster.term, &cluster.shards);
+    let timing = cluster.timing.as_ref();
+    let timing = timing.map_or(String::new(), |timing| format!(", {timing} timing"));
     print_line(&format!(
-        "{leader}, term {term}, {}",
+        "{leader}, term {term}, {}{timing}",
         plural(shards.total, "shard")
     ));
     if let Some(committed) = shards.progress.iter().map(|shard| shard.committed).min() {

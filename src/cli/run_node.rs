@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::node::{Config, Node, descriptors, telemetry};
+use crate::node::{Config, Node, Options, descriptors, telemetry};
 
 use crate::node::settings::Settings;
 use crate::node::settings_load::SettingsError;
@@ -52,7 +52,7 @@ pub struct ServeArgs {
 /// # Errors
 /// Fails if the node cannot start or continue. The message says what to do.
 pub fn run(args: &ServeArgs) -> Result<()> {
-    let settings = args.settings()?;
+    let (settings, options) = args.settings()?;
     telemetry::init(&settings.telemetry).map_err(|e| anyhow!(e))?;
     let mut config = Config::new(&settings).map_err(|e| anyhow!(e))?;
     config.check_implicit_bootstrap().map_err(|e| anyhow!(e))?;
@@ -63,7 +63,7 @@ pub fn run(args: &ServeArgs) -> Result<()> {
         .build()
         .context("cannot start the async runtime")?;
     let removed_status = i32::from(settings.node.removed_status);
-    runtime.block_on(serve(config, removed_status, args.stop_with_stdin))
+    runtime.block_on(serve(config, options, removed_status, args.stop_with_stdin))
 }
 
 /// Returns the number of runtime threads: enough for Raft to make progress while some threads wait
@@ -75,7 +75,12 @@ fn worker_threads() -> usize {
 
 /// Runs the node. `removed_status` is the exit status to use if the node is removed from its
 /// cluster.
-async fn serve(config: Config, removed_status: i32, stop_with_stdin: bool) -> Result<()> {
+async fn serve(
+    config: Config,
+    options: Options,
+    removed_status: i32,
+    stop_with_stdin: bool,
+) -> Result<()> {
     let (id, dir) = (config.id, config.dir.display().to_string());
     let fault: Arc<dyn Fn(String) + Send + Sync> = Arc::new(move |reason| {
         // Exit immediately on a fatal error: the files are intact, so a restart can recover.
@@ -97,7 +102,7 @@ async fn serve(config: Config, removed_status: i32, stop_with_stdin: bool) -> Re
     ];
     let mut stop = Box::pin(shutdown_signal(signals, stop_with_stdin));
     let node = tokio::select! {
-        node = Node::start(config, fault) => node?,
+        node = Node::start_with(config, options, fault) => node?,
         () = &mut stop => return Ok(()),
     };
     // Do not reword this message: the test harnesses of the Go and Java clients read the node's
@@ -142,8 +147,8 @@ fn stdin_end() -> tokio::sync::oneshot::Receiver<()> {
 
 impl ServeArgs {
     /// Loads the settings. Flags override the environment, which overrides the file.
-    pub fn settings(&self) -> Result<Settings, SettingsError> {
-        Settings::read(self.config.as_deref(), self.flags())
+    pub fn settings(&self) -> Result<(Settings, Options), SettingsError> {
+        Settings::read_with_options(self.config.as_deref(), self.flags())
     }
 
     fn flags(&self) -> Vec<(&'static str, String)> {

@@ -47,7 +47,6 @@ pub(super) enum StartDecision {
 /// All mutable executor state, guarded by one mutex.
 pub(super) struct Core {
     node: NodeId,
-    lease: Duration,
     held_max: usize,
     heap: BinaryHeap<Reverse<(Time, Seq, Fence)>>,
     /// The (due time, task sequence number) of the earliest unfinished attempt that may have been
@@ -59,9 +58,9 @@ pub(super) struct Core {
     pub attempts: AttemptTable,
     pub flows: Flows,
     pub outbound: OutboundAttempts,
-    /// The last contact with a leader that had a quorum, on the monotonic clock. This node may
-    /// start attempts only for a limited time (the dispatch lease) after it.
-    last_contact: Option<Duration>,
+    /// When the dispatch lease ends, on the monotonic clock. This node may start attempts only
+    /// before then.
+    lease_end: Option<Duration>,
     released: ReleasedShards,
     /// The epoch (generation number) of the first assignment of shards to nodes since this process
     /// started. Attempts from older epochs were dispatched before the restart.
@@ -81,7 +80,6 @@ impl Core {
         let held_max = settings.held_max.max(4);
         Core {
             node: settings.node,
-            lease: settings.lease,
             held_max,
             heap: BinaryHeap::new(),
             first_missing: None,
@@ -95,7 +93,7 @@ impl Core {
                 breaker: settings.breaker,
             }),
             outbound: OutboundAttempts::default(),
-            last_contact: None,
+            lease_end: None,
             released: ReleasedShards::default(),
             first_epoch: None,
             stopping: false,
@@ -389,17 +387,16 @@ impl Core {
 
     /// Extends the dispatch lease (this node's time-limited right to start attempts) after a
     /// contact with the leader. Returns true if the lease had expired and is now valid again.
-    pub fn renew_lease(&mut self, contact: Duration, monotonic: Duration) -> bool {
+    pub fn renew_lease(&mut self, until: Duration, monotonic: Duration) -> bool {
         let was_valid = self.may_start(monotonic);
-        self.last_contact = self.last_contact.max(Some(contact));
+        self.lease_end = self.lease_end.max(Some(until));
         !was_valid && self.may_start(monotonic)
     }
 
     /// Returns when this node must stop starting attempts unless it hears from the leader again
     /// (the end of its dispatch lease), on the monotonic clock.
     pub fn lease_expiry(&self) -> Duration {
-        self.last_contact
-            .map_or(Duration::ZERO, |contact| contact.saturating_add(self.lease))
+        self.lease_end.unwrap_or_default()
     }
 
     /// Postpones an attempt until `until`, by putting it back into the timer heap.
@@ -411,12 +408,12 @@ impl Core {
     /// Returns whether this node may start attempts: it is not shutting down, and its last contact
     /// with the leader is recent enough (the dispatch lease has not expired).
     pub fn may_start(&self, monotonic: Duration) -> bool {
-        let leased = |contact: Duration| monotonic < contact.saturating_add(self.lease);
+        let leased = |end: Duration| monotonic < end;
         let skip_check = bugs::on(Bug::LeaseIgnored)
             // Seeded bug, for testing the simulator: attempts start before this process has been
             // granted any lease.
-            || bugs::on(Bug::ReplayFires) && self.last_contact.is_none();
-        !self.stopping && (skip_check || self.last_contact.is_some_and(leased))
+            || bugs::on(Bug::ReplayFires) && self.lease_end.is_none();
+        !self.stopping && (skip_check || self.lease_end.is_some_and(leased))
     }
 
     /// Records that the unfinished attempt at this (due time, task sequence number) is not in

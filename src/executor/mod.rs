@@ -16,8 +16,8 @@
 //!   wall-clock jump neither fires an attempt early nor stalls a due one.
 //! * **Started or withdrawn, never both.** Both are decided under one lock (`locked_state.rs`). A
 //!   withdrawn attempt stays withdrawn until the log closes it or the withdrawal is undone.
-//! * **Only under the dispatch lease.** An attempt starts only if `now < contact + lease` on the
-//!   monotonic clock, where `contact` is the last contact with a leader that had a quorum. Due
+//! * **Only under the dispatch lease.** An attempt starts only before the lease ends on the
+//!   monotonic clock, a short time after the last contact with a leader that had a quorum. Due
 //!   attempts wait for a renewal, unless the log closes them first.
 //! * **Nothing is lost.** Memory holds at most `held_max` attempt references. The rest are reloaded
 //!   from the state in order of due time.
@@ -112,8 +112,6 @@ pub struct Settings {
     /// Maximum number of waiting attempts kept in memory. The rest are reloaded from the replicated
     /// state when capacity frees up.
     pub held_max: usize,
-    /// Dispatch lease: how long after the last contact with a leader attempts may still start.
-    pub lease: Duration,
     /// Default `user-agent` header for deliveries.
     pub user_agent: String,
     pub guard: Guard,
@@ -146,7 +144,6 @@ impl Settings {
             bytes: 256 << 20,
             breaker: BreakerSettings::default(),
             held_max: 1 << 18,
-            lease: Duration::from_millis(1500),
             user_agent: concat!("horolog/", env!("CARGO_PKG_VERSION")).into(),
             guard,
             proxy: None,

@@ -39,9 +39,9 @@ impl ExecutorHooks for Executor {
         }
     }
 
-    fn renew_lease(&self, contact: Duration) {
+    fn renew_lease(&self, until: Duration) {
         let mut core = self.inner.lock();
-        let renewed = core.renew_lease(contact, self.inner.clock.steady());
+        let renewed = core.renew_lease(until, self.inner.clock.steady());
         // Wake the timer loop if this node may start attempts again. Also wake it if attempts are
         // queued, because they may now be able to move to another node and nothing else would
         // trigger that check.

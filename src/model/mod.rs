@@ -25,6 +25,7 @@ pub use event_outcome::{Outcome, Refusal, ScheduleBound};
 pub use events::batch::Batch;
 pub(crate) use events::batch::EncodedEvents;
 pub use events::cluster::MEMOS_HIDDEN;
+pub(crate) use events::cluster::TIMING_MEMO;
 pub use events::consistency_repair::Repair;
 pub use events::event::*;
 pub use events::feature_level::Level;

@@ -35,6 +35,7 @@ mod executor_adapters;
 mod file_permissions;
 mod log_rate_limit;
 mod metrics;
+mod options;
 mod outcome_proposer;
 mod peer_transport_setup;
 mod process_stats;
@@ -73,6 +74,7 @@ use crate::supervisor::{Supervisor, essential};
 
 pub use crate::executor::{FromArgument, HandlerError, Handlers, Invocation, RegisterError, Reply};
 pub use backups::Backups;
+pub use options::Options;
 use peer_transport_setup::PeerNetwork;
 pub use replication_and_executor_startup::Part;
 pub use secret_files::SecretFiles;
@@ -91,6 +93,7 @@ pub struct Config {
     pub peer_advertised: Option<String>,
     pub origin: Origin,
     pub engine: EngineKind,
+    /// The cluster's initial timing; see also [`Options::timing`].
     pub timing: Timing,
     /// This node's labels. A task can use them to select the nodes that may execute it.
     pub labels: BTreeMap<String, String>,
@@ -189,13 +192,32 @@ impl Node {
         config: Config,
         fault: Arc<dyn Fn(String) + Send + Sync>,
     ) -> anyhow::Result<Node> {
+        let timing = Some(config.timing.profile());
+        Node::start_with(config, Options { timing }, fault).await
+    }
+
+    /// Like [`Node::start`], with the options that [`Settings::read_with_options`] returns.
+    ///
+    /// [`Settings::read_with_options`]: settings::Settings::read_with_options
+    ///
+    /// # Errors
+    /// See [`Node::start`].
+    pub async fn start_with(
+        config: Config,
+        options: Options,
+        fault: Arc<dyn Fn(String) + Send + Sync>,
+    ) -> anyhow::Result<Node> {
         let supervisor = Supervisor::new(fault);
         supervisor
-            .scope(Box::pin(Node::assemble(config, &supervisor)))
+            .scope(Box::pin(Node::assemble(config, options, &supervisor)))
             .await
     }
 
-    async fn assemble(mut config: Config, supervisor: &Arc<Supervisor>) -> anyhow::Result<Node> {
+    async fn assemble(
+        mut config: Config,
+        options: Options,
+        supervisor: &Arc<Supervisor>,
+    ) -> anyhow::Result<Node> {
         let (running, fault) = (supervisor.running(), supervisor.fault_handler());
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
         let handlers = std::mem::take(&mut config.handlers);
@@ -239,6 +261,8 @@ impl Node {
             api::serve::serve(listener, router, limits, stop.cancelled_owned()).await;
         }));
 
+        // `Steady` is also what `Config` holds if the setting is absent.
+        let fast = (config.timing == Timing::Fast).then(|| config.timing.profile());
         let options = raft::RaftOptions {
             dir: config.dir.clone(),
             identity,
@@ -251,7 +275,7 @@ impl Node {
             runner: Arc::new(raft::TokioRunner),
             secret: config.secret.clone(),
             origin: config.origin.clone(),
-            timing: config.timing,
+            timing: options.timing.or(fast),
             labels: config.labels.clone(),
             handlers: config.handlers.all_names(),
             retention: config.retention,
@@ -409,7 +433,6 @@ fn executor_settings(config: &Config) -> Result<ExecutorSettings, String> {
         placement_threshold: config.placement_threshold,
         bytes: config.call_bytes,
         breaker: config.breaker,
-        lease: config.timing.owner_lease(),
         handlers: config.handlers.clone(),
         proxy: config.proxy.clone(),
         ca_file: config.ca_file.clone(),

@@ -8,6 +8,7 @@ use super::cluster_handle::Cluster;
 use super::common::executor_hooks::HandlerNames;
 use super::common::maintenance_jobs::{JobStats, MaintenanceJob};
 use super::common::node_health::ScrubStats;
+use super::common::timing_profiles::TimingProfile;
 use super::consensus::openraft_types::Member;
 use super::node_monitoring::status_report::NodeReport;
 use super::peer_rpc::rpc_kind;
@@ -87,10 +88,16 @@ impl Cluster {
         Some(self.0.nodes.profile(node)?.stall?.to_string())
     }
 
-    /// Returns the name of the timing profile (the `raft.timing` setting) that `node` uses, or
-    /// `None` if it has not reported one.
-    pub(crate) fn timing_of(&self, node: NodeId) -> Option<&'static str> {
-        Some(self.0.nodes.profile(node)?.timing?.name())
+    /// Returns the cluster's replicated timing, or `None` below feature level 9.
+    pub fn timing(&self) -> Option<TimingProfile> {
+        self.0.replica.apply_ctx.summary.timing()
+    }
+
+    /// Returns the timing that `node` uses: the cluster's, or else its `raft.timing` setting, if it
+    /// has reported that.
+    pub(crate) fn timing_of(&self, node: NodeId) -> Option<TimingProfile> {
+        let setting = || Some(self.0.nodes.profile(node)?.timing?.profile());
+        self.timing().or_else(setting)
     }
 
     /// Returns the number of members that are reported as dead.
@@ -194,7 +201,7 @@ impl Cluster {
 
     async fn fetch_report(&self, id: NodeId, member: &Member) -> Option<NodeReport> {
         if id == self.node() {
-            return Some(self.0.nodes.report(true));
+            return Some(self.0.nodes.full_report());
         }
         let (to, peers) = ((id, member.peer.as_str()), &self.0.replica.peers);
         peers

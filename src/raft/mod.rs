@@ -7,7 +7,7 @@
 //! peer_rpc/          framed RPC between nodes
 //! consensus/         openraft integration: log storage, state machine, snapshots, network
 //! proposal/          batching of events into log entries, on the leader
-//! node_monitoring/   heartbeats, liveness, leader tracking, dispatch leases
+//! node_monitoring/   heartbeats, liveness, elections, leader tracking, dispatch leases
 //! disk_maintenance/  free space, checkpoints, log purging, scrubbing, stall detection
 //! forwarding/        requests routed to the leader, a shard owner or a remote executor
 //! shards/            shard assignment and balancing
@@ -51,7 +51,7 @@ pub use common::maintenance_jobs::{JobStats, MaintenanceJob};
 pub use common::node_health::ScrubStats;
 pub use common::seedable_openraft_runtime::{random_below, seed_rng};
 pub use common::store_directory_trait::{FsStoreDir, StoreDir};
-pub use common::timing_profiles::Timing;
+pub use common::timing_profiles::{Timing, TimingProfile};
 pub use consensus::data_dir_consistency::check_consistency;
 pub use consensus::openraft_types::{MemberAddresses, MembershipView, decode_membership};
 pub use consensus::recent_cluster_events::ClusterEvent;

@@ -94,6 +94,9 @@ impl RpcService {
             rpc_kind::PING => {
                 encode_response(&nodes.handle_heartbeat(hello.from, decode_body(body)?))
             }
+            rpc_kind::TIMED_PING => {
+                encode_response(&nodes.handle_timed_heartbeat(hello.from, decode_body(body)?))
+            }
             rpc_kind::HIGH_WATER_MARK => {
                 nodes.check_high_water_mark(hello.from, decode_body(body)?);
                 Ok(Vec::new())
@@ -139,7 +142,7 @@ impl RpcService {
                     replica.ctx.fail(&diverged);
                     return Err(to_message(diverged));
                 }
-                replica.record_append(request.vote.leader_id().term);
+                replica.record_append(&request.vote);
                 let response = raft.append_entries(request).await.map_err(to_message)?;
                 let accepted_leader = !matches!(response, AppendEntriesResponse::HigherVote(_));
                 if accepted_leader && caller == CallerStatus::Member {
@@ -149,21 +152,13 @@ impl RpcService {
             }
             rpc_kind::VOTE => {
                 let request = rpc_encoding::read_vote_request(body).map_err(to_message)?;
-                let transfer = request.leadership_transfer;
-                nodes.check_vote_hold(transfer).map_err(to_message)?;
-                let response = raft.vote(request).await.map_err(to_message)?;
-                // Check again: an append may have arrived in the meantime and extended the time for
-                // which this node withholds votes.
-                nodes.check_vote_hold(transfer).map_err(to_message)?;
-                Ok(rpc_encoding::vote_response(&response).to_vec())
+                let response = nodes.handle_vote(raft, request).await;
+                Ok(rpc_encoding::vote_response(&response.map_err(to_message)?).to_vec())
             }
             rpc_kind::PRE_VOTE => {
                 let request = rpc_encoding::read_vote_request(body).map_err(to_message)?;
-                nodes.check_vote_hold(false).map_err(to_message)?;
-                Ok(
-                    rpc_encoding::vote_response(&raft.pre_vote(request).await.map_err(to_message)?)
-                        .to_vec(),
-                )
+                let response = nodes.handle_pre_vote(raft, request).await;
+                Ok(rpc_encoding::vote_response(&response.map_err(to_message)?).to_vec())
             }
             rpc_kind::TRANSFER => {
                 let request = rpc_encoding::read_transfer_request(body).map_err(to_message)?;
@@ -178,7 +173,7 @@ impl RpcService {
                     .receive_chunk(decode_body(body)?)
                     .await,
             ),
-            rpc_kind::REPORT => encode_response(&nodes.report(true)),
+            rpc_kind::REPORT => encode_response(&nodes.full_report()),
             rpc_kind::PROFILE => encode_response(&nodes.own_profile()),
             rpc_kind::OWNERS => encode_response(&nodes.applied_owners()),
             rpc_kind::PROPOSE => {
@@ -238,6 +233,7 @@ pub(crate) fn fuzz_decoders(bytes: &[u8]) {
     let _ = decode::<rpc_encoding::SnapshotChunk>(bytes);
     let _ = decode::<rpc_encoding::ChunkResponse>(bytes);
     let _ = decode::<node_monitoring::heartbeat::Heartbeat>(bytes);
+    let _ = decode::<node_monitoring::cluster_timing::TimedHeartbeat>(bytes);
     let _ = decode::<forwarding::proposals::ProposeRequest>(bytes);
     let _ = decode::<proposal::result::ProposalResult>(bytes);
     let _ = decode::<forwarding::withdraw_attempt::WithdrawRequest>(bytes);

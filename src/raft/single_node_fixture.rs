@@ -10,8 +10,8 @@ use super::Watermark;
 use super::startup_and_shutdown;
 use super::{
     Cadence, Cluster, ExecutorHooks, FsStoreDir, Origin, PeerListener, ProposalClass, RaftOptions,
-    RemoteAttempt, RemoteOutcome, Retention, RunningRaft, ScrubPace, Tcp, Timing, TokioRunner,
-    Watch,
+    RemoteAttempt, RemoteOutcome, Retention, RunningRaft, ScrubPace, Tcp, TimingProfile,
+    TokioRunner, Watch,
 };
 use crate::log::{EngineKind, Identity, LogStore};
 use crate::model::{
@@ -134,7 +134,7 @@ impl TestNode {
             runner: Arc::new(TokioRunner),
             secret: None,
             origin: Origin::Alone,
-            timing: Timing::Fast,
+            timing: Some(TimingProfile::Fast),
             labels: Default::default(),
             handlers: Default::default(),
             retention,

@@ -16,7 +16,8 @@ use super::common::executor_hooks::{ExecutorHooks, HandlerNames};
 use super::common::node_context::NodeContext;
 use super::common::node_health::LocalStatus;
 use super::common::store_directory_trait::StoreDir;
-use super::common::timing_profiles::Timing;
+use super::common::timing_profiles::{TimingProfile, openraft_config};
+use super::common::timing_switch::NodeTiming;
 use super::consensus::data_dir_consistency;
 use super::consensus::local_replica_handle::Replica;
 use super::consensus::log_storage::LogStorage;
@@ -67,7 +68,8 @@ pub struct RaftOptions {
     pub runner: Arc<dyn BlockingRunner>,
     pub secret: Option<String>,
     pub origin: Origin,
-    pub timing: Timing,
+    /// The `raft.timing` setting, if it is set: the timing until the cluster has a replicated one.
+    pub timing: Option<TimingProfile>,
     /// Node labels, matched by task placement rules.
     pub labels: BTreeMap<String, String>,
     /// Names of the in-process task handlers on this node, registered by the program that embeds
@@ -233,6 +235,8 @@ fn spawn_loops(tasks: &TaskTracker, components: &Components, raft: Raft, origin:
         .run(raft.clone(), state, stop.clone());
     tasks.spawn(essential("the proposer", proposer));
     tasks.spawn(essential("the heartbeat loop", nodes.clone().run()));
+    let election_timer = nodes.clone().run_election_timer(raft.clone());
+    tasks.spawn(essential("the election timer", election_timer));
     tasks.spawn(essential(
         "the leader loop",
         components.leader.clone().run(),
@@ -300,13 +304,19 @@ fn build(
     options
         .log
         .on_fault(Box::new(move |e| fault(e.to_string())));
+    let is_new = options.log.bounds().last.is_none();
+    let timing = NodeTiming::target(
+        options.timing,
+        apply_ctx.summary.timing(),
+        is_new && apply_ctx.levels.will_start_at(Level::SCALE),
+    );
     let ctx = Arc::new(NodeContext {
         node: me.node,
         boot: options.identity.boot,
         dir: options.dir,
         http: options.http_address,
         peer: options.peer_address,
-        timing: options.timing,
+        timing: NodeTiming::new(options.timing, timing),
         clock: options.clock.clone(),
         runner: options.runner,
         stop: CancellationToken::new(),
@@ -399,7 +409,7 @@ async fn run_raft(replica: &Replica, machine: StateMachine) -> Result<Raft, Star
         // A follower whose log was rolled back normally detects that and stops. If no peer can
         // prove the loss, the leader must replicate the entries again instead of panicking.
         allow_log_reversion: Some(true),
-        ..ctx.timing.config(cluster)
+        ..openraft_config(cluster)
     };
     let config = config.validate().map_err(|e| failed(e.to_string()))?;
     let log = LogStorage::new(replica.log.clone());

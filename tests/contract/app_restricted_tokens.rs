@@ -51,6 +51,7 @@ const OPERATOR: &[&str] = &[
     "DELETE /v1/bridges/{name}", "POST /v1/bridges/{name}/from", "POST /v1/bridges/{name}/pause",
     "POST /v1/bridges/{name}/resume", "POST /v1/cluster/check", "POST /v1/cluster/drain", "POST /v1/cluster/lead",
     "POST /v1/cluster/nodes", "DELETE /v1/cluster/nodes/{id}", "POST /v1/cluster/nodes/{id}/replace",
+    "PUT /v1/cluster/timing",
     "PUT /v1/queues/{queue}", "POST /v1/queues/{queue}/pause", "POST /v1/queues/{queue}/resume",
 ];
 

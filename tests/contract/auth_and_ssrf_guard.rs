@@ -48,6 +48,7 @@ fn each_route_requires_its_credential() {
         ("DELETE", "/v1/cluster/nodes/1"),
         ("POST", "/v1/cluster/nodes/1/replace"),
         ("POST", "/v1/cluster/lead"),
+        ("PUT", "/v1/cluster/timing"),
         ("GET", "/v1/stats"),
         ("POST", "/submit"),
         ("GET", "/uuid"),

@@ -26,8 +26,8 @@ const PRIMARY_FAMILIES: [&str; 7] = [
     "overload",
 ];
 const SECONDARY_FAMILIES: [&str; 2] = ["kill", "pause"];
-/// A test run must last at least this long to include long-lasting faults, or to use the default
-/// Raft timeouts (`steady`) instead of shortened ones.
+/// A test run must last at least this long to include long-lasting faults, or to use `steady`
+/// timing instead of `fast`.
 const LONG_RUN_MIN_SECONDS: u64 = 60;
 
 /// Range of the pause before each fault, in milliseconds.

@@ -94,6 +94,10 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
             Tests("raft::node_monitoring::shard_owner_leases"),
             PARTITIONS,
         ],
+        Bug::TimingSwitchedAtOnce => &[
+            Tests("raft::common::timing_switch"),
+            Scenario("timing_switch_waits"),
+        ],
         Bug::MoreMoves => &[Tests("raft::shards::plan_shard_moves")],
         Bug::PausedAppCalled => &[Tests("executor::locked_state"), SIMULATED],
         Bug::BreakerNeverOpens => &[Tests("executor::flow_control::circuit_breaker")],

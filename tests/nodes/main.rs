@@ -11,6 +11,7 @@ mod backup;
 mod bench_command;
 mod change_feed;
 mod clock_skew;
+mod cluster_timing;
 mod concurrent_clients;
 mod corruption_detection;
 mod data_dir_damage;

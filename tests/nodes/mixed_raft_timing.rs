@@ -1,4 +1,5 @@
-//! Nodes with different `raft.timing`, as during a rolling change of that setting.
+//! Nodes with different `raft.timing`, as during a rolling change of that setting in a cluster that
+//! does not replicate its timing yet.
 
 use crate::support::cluster::Cluster;
 use crate::support::mock_webhook_receiver::{Receiver, Reply};
@@ -7,12 +8,13 @@ use crate::support::{now_ms, sleep_for, wait_for};
 use horolog::raft::Timing;
 use serde_json::json;
 
-/// Id of the only node that uses the default Raft timeouts (`raft.timing = steady`). The others use
-/// `fast`.
+/// Id of the only node that has `raft.timing = steady`. The others use `fast`.
 const STEADY: u64 = 1;
 
 fn start(leader: u64) -> Cluster {
-    let mut cluster = Cluster::new(3).set("HOROLOG_CALLBACKS_PER_TARGET", 1);
+    let mut cluster = Cluster::new(3)
+        .set("HOROLOG_CLUSTER_FEATURE_LEVEL", 8)
+        .set("HOROLOG_CALLBACKS_PER_TARGET", 1);
     for id in [2, 3] {
         cluster
             .node(id)

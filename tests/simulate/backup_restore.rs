@@ -5,7 +5,7 @@ use std::pin::pin;
 
 use futures::FutureExt;
 use horolog::model::Time;
-use horolog::raft::{self, Timing};
+use horolog::raft::{self, TimingProfile};
 use horolog::rng::SplitMix64;
 use horolog::state::BackupReader;
 use serde_json::Value;
@@ -25,7 +25,7 @@ const INSPECT_TIMEOUT_MS: u64 = 15_000;
 pub fn restore_and_inspect(original: &SimContext, backup: &Backup, rng: &mut SplitMix64) -> Value {
     let context = SimContext {
         nodes: 1,
-        timing: Timing::Fast,
+        timing: TimingProfile::Fast,
         network: SimNetwork::new(rng.next_u64()),
         dir: original
             .dir

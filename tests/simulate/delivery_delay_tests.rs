@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use horolog::raft::Timing;
+use horolog::raft::TimingProfile;
 
 use crate::check::delivery_despite_full_disk;
 use crate::disk::Termination;
@@ -75,7 +75,7 @@ fn measure(plan: Plan) -> Delays {
 fn steady(seconds: u64, faults: fn(u64) -> FaultScript) -> Plan {
     Plan::random(1, SETTLED_US / 1_000_000 + seconds)
         .with_leader_faults(faults)
-        .with_timing(Timing::Steady)
+        .with_timing(TimingProfile::Steady)
 }
 
 fn permanent(fault: Fault) -> FaultScript {
@@ -92,14 +92,35 @@ fn follower(leader: u64) -> u64 {
 
 #[test]
 fn leader_kill_interrupts_deliveries_for_one_election() {
-    assert!(measure(steady(12, kill)).gap_ms < 8_000);
-    assert!(measure(steady(3, kill).with_timing(Timing::Fast)).gap_ms < 1_500);
+    assert!(measure(steady(6, kill)).gap_ms < 4_000);
+    assert!(measure(steady(3, kill).with_timing(TimingProfile::Fast)).gap_ms < 1_500);
+}
+
+#[test]
+fn leader_kill_delays_no_task_beyond_1500_ms_with_the_default_timing() {
+    for seed in 1..=5 {
+        let plan = steady(4, kill).with_timing(TimingProfile::Balanced);
+        assert!(
+            measure(Plan { seed, ..plan }).late_ms < 1_500,
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
+fn timing_switch_delays_no_task() {
+    let switch = |_| permanent(Fault::SetTiming(TimingProfile::Balanced));
+    for from in [TimingProfile::Fast, TimingProfile::Steady] {
+        let delays = measure(steady(6, switch).with_timing(from));
+        assert!(delays.late_ms < 100);
+        assert_eq!(delays.outcome.stats.admin_changes["/v1/cluster/timing"], 1);
+    }
 }
 
 #[test]
 fn leader_pause_interrupts_deliveries_for_one_election() {
     let pause = |leader| permanent(Fault::Pause(leader, false));
-    assert!(measure(steady(12, pause)).gap_ms < 8_000);
+    assert!(measure(steady(6, pause)).gap_ms < 4_000);
 }
 
 #[test]

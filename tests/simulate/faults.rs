@@ -2,6 +2,7 @@
 
 use std::io::ErrorKind;
 
+use horolog::raft::TimingProfile;
 use horolog::rng::SplitMix64;
 
 use crate::disk::Termination;
@@ -41,6 +42,8 @@ pub enum Fault {
     Crash(u64, CrashPoint),
     /// Requests a leadership transfer to this node.
     TransferLeadership(u64),
+    /// Requests a change of the cluster's timing.
+    SetTiming(TimingProfile),
     /// Drains the node until the fault ends.
     Drain(u64),
     /// Writes block until the fault ends, also across restarts, as they do on a real full disk.
@@ -72,6 +75,7 @@ impl Fault {
             Fault::DiskError(..) => "disk error",
             Fault::Crash(..) => "power lost at a step",
             Fault::TransferLeadership(_) => "lead moved",
+            Fault::SetTiming(_) => "timing changed",
             Fault::Drain(_) => "drained",
             Fault::DiskFull(_) => crate::check::delivery_despite_full_disk::FAULT,
             Fault::LoseFiles(..) => "files lost",
@@ -91,7 +95,7 @@ impl Fault {
                 links.iter().flat_map(|(from, to)| [*from, *to]).collect()
             }
             Fault::DiskFull(n) | Fault::LoseFiles(n, _) => vec![*n],
-            Fault::KillAfterLease => Vec::new(),
+            Fault::KillAfterLease | Fault::SetTiming(_) => Vec::new(),
             Fault::ResetConnections(one, other) => vec![*one, *other],
         };
         nodes.sort_unstable();
@@ -117,7 +121,7 @@ impl Fault {
             0 => Termination::Killed,
             _ => Termination::PowerLost,
         };
-        let fault = match rng.below(120) {
+        let fault = match rng.below(132) {
             0..12 => Fault::Terminate(termination, vec![one]),
             12..15 => Fault::Terminate(termination, (1..=nodes).collect()),
             15..18 => Fault::Terminate(termination, (1..=nodes).filter(|n| *n != one).collect()),
@@ -151,7 +155,8 @@ impl Fault {
             104..108 => Fault::Drain(one),
             108..111 => Fault::DiskFull(one),
             111..116 => Fault::LoseFiles(one, LostFiles::ALL[rng.below(4) as usize]),
-            _ => Fault::KillAfterLease,
+            116..120 => Fault::KillAfterLease,
+            _ => Fault::SetTiming(TimingProfile::ALL[rng.below(3) as usize]),
         };
         let duration_us = match fault {
             Fault::Terminate(..) | Fault::GracefulStop(_) | Fault::Crash(..) => {

@@ -21,8 +21,8 @@ use horolog::log::Identity;
 use horolog::model::{Clock, Level, Span};
 use horolog::node::{Part, SystemClock};
 use horolog::raft::{
-    BlockingRunner, Cadence, Origin, RaftOptions, Retention, ScrubPace, Timing, Watch, Watermark,
-    WeakCluster,
+    BlockingRunner, Cadence, Origin, RaftOptions, Retention, ScrubPace, TimingProfile, Watch,
+    Watermark, WeakCluster,
 };
 use horolog::rng::SplitMix64;
 use tokio::runtime::{Builder, RngSeed, Runtime};
@@ -57,7 +57,7 @@ impl TrueTime {
 #[derive(Clone)]
 pub struct SimContext {
     pub nodes: u64,
-    pub timing: Timing,
+    pub timing: TimingProfile,
     pub cadence: Cadence,
     pub scrub: ScrubPace,
     pub true_time: TrueTime,
@@ -453,7 +453,7 @@ async fn run_node(
         runner: Arc::new(DelayedRunner(shared.clone(), disks)),
         secret: Some("simulated".into()),
         origin: Origin::Listed(list.collect()),
-        timing: context.timing,
+        timing: Some(context.timing),
         labels: Default::default(),
         handlers: Default::default(),
         retention: Retention {
@@ -483,7 +483,6 @@ async fn run_node(
         }),
     };
     let settings = Settings {
-        lease: context.timing.owner_lease(),
         timer_mode: TimerMode::Task,
         // Keep the circuit breaker open only briefly. Some simulated targets never recover, and a
         // long wait would outlast the simulation.

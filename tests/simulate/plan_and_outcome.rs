@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use horolog::raft::Timing;
+use horolog::raft::TimingProfile;
 use serde_json::Value;
 
 use crate::faults::FaultScript;
 use crate::webhook_sink::ReceivedDelivery;
 
 /// Simulated time by which a new cluster has elected a leader and assigned shards to all nodes,
-/// with either the default or the fast Raft timeouts.
+/// with any timing.
 pub const SETTLED_US: u64 = 6_000_000;
 
 /// The parameters of one simulation run.
@@ -24,8 +24,8 @@ pub struct Plan {
     /// and returns more faults to inject. If it is set, `tasks` are also submitted only at that
     /// time.
     pub leader_faults: Option<fn(u64) -> FaultScript>,
-    /// The Raft timing, or `None` to let the seed choose.
-    pub timing: Option<Timing>,
+    /// The initial timing, or `None` to let the seed choose.
+    pub timing: Option<TimingProfile>,
     /// Tasks to submit instead of the random workload.
     pub tasks: Option<Vec<Value>>,
     /// Whether to generate only a light workload, which makes the run cheap.
@@ -82,7 +82,7 @@ impl Plan {
         }
     }
 
-    pub fn with_timing(self, timing: Timing) -> Plan {
+    pub fn with_timing(self, timing: TimingProfile) -> Plan {
         Plan {
             timing: Some(timing),
             ..self
@@ -145,7 +145,7 @@ pub struct RunStats {
     pub hashes_compared: u64,
     pub undecided: u64,
     pub checked: u64,
-    /// Successful leadership transfers and drains, by route.
+    /// Successful leadership transfers, drains and timing changes, by route.
     pub admin_changes: BTreeMap<&'static str, u64>,
 }
 

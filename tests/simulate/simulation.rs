@@ -6,6 +6,7 @@
 //! ```
 
 mod api_latency_tests;
+mod timing_switch_tests;
 mod workload_and_fault_timing;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +17,7 @@ use std::time::Duration;
 
 use axum::Router;
 use horolog::model::Span;
-use horolog::raft::{Cadence, ScrubPace, Timing, seed_rng};
+use horolog::raft::{Cadence, ScrubPace, TimingProfile, seed_rng};
 use horolog::rng::SplitMix64;
 use horolog::state::State;
 use serde_json::{Value, json};
@@ -105,7 +106,7 @@ struct World {
     disk_faulted: BTreeMap<u64, bool>,
     hashes: BTreeMap<u64, (u64, String)>,
     statuses: Arc<Mutex<BTreeMap<u64, NodeStatus>>>,
-    /// The leadership transfers and drain requests that succeeded.
+    /// The administrative requests that succeeded.
     admin_changes: Arc<Mutex<Vec<(&'static str, Value)>>>,
     /// Each node's final report of its schedules.
     schedule_reports: Arc<Mutex<BTreeMap<u64, Value>>>,
@@ -139,8 +140,9 @@ impl World {
         let mut rng = SplitMix64::new(plan.seed);
         let true_time = TrueTime::default();
         let timing = match rng.below(3) {
-            0 => Timing::Steady,
-            _ => Timing::Fast,
+            0 => TimingProfile::Steady,
+            1 => TimingProfile::Balanced,
+            _ => TimingProfile::Fast,
         };
         let compact_often = rng.below(2) == 0 || plan.compacts;
         let cadence = Cadence {
@@ -353,7 +355,12 @@ impl World {
             Fault::TransferLeadership(id) => {
                 let body = json!({ "node": id });
                 let via = 1 + self.rng.below(self.context.nodes);
-                self.send_admin_request(via, "/v1/cluster/lead", body);
+                self.send_admin_request(via, ("POST", "/v1/cluster/lead"), body);
+            }
+            Fault::SetTiming(timing) => {
+                let body = json!({ "timing": timing });
+                let via = 1 + self.rng.below(self.context.nodes);
+                self.send_admin_request(via, ("PUT", "/v1/cluster/timing"), body);
             }
             Fault::Drain(id) => self.drain(*id, true),
             _ => {}
@@ -391,11 +398,16 @@ impl World {
         self.record_fault(fault, "end");
     }
 
-    /// Sends a leadership transfer or drain request to `node`, without waiting for the response.
-    fn send_admin_request(&mut self, node: u64, path: &'static str, body: Value) {
+    /// Sends an administrative request to `node`, without waiting for the response.
+    fn send_admin_request(
+        &mut self,
+        node: u64,
+        (method, path): (&'static str, &'static str),
+        body: Value,
+    ) {
         let done = self.admin_changes.clone();
         self.machines[(node - 1) as usize].spawn_request(move |router| async move {
-            let response = exchange(&router, ("POST", path, Some(&body))).await;
+            let response = exchange(&router, (method, path, Some(&body))).await;
             if response.status == 200 {
                 lock(&done).push((path, body));
             }
@@ -406,7 +418,7 @@ impl World {
     fn drain(&mut self, id: u64, drain: bool) {
         self.send_admin_request(
             id,
-            "/v1/cluster/drain",
+            ("POST", "/v1/cluster/drain"),
             json!({ "node": id, "drain": drain }),
         );
     }

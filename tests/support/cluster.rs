@@ -5,7 +5,7 @@ use std::path::Path;
 use tempfile::TempDir;
 
 use super::http_client::Client;
-use super::node_process::Node;
+use super::node_process::{Node, TIMING};
 use super::wait_for;
 
 /// A cluster of local node processes. Node ids start at 1, as on the command line.
@@ -45,7 +45,7 @@ impl Cluster {
     /// Selects the `fast` Raft timing, which fails over in half a second. A busy machine can then
     /// cause an election at any point, so the test must tolerate that.
     pub fn fast(self) -> Cluster {
-        self.set("HOROLOG_RAFT_TIMING", "fast")
+        self.set(TIMING, "fast")
     }
 
     /// Starts all nodes and waits until they are ready.

@@ -19,6 +19,9 @@ use super::wait_for;
 /// build with a seeded bug.
 pub const BINARY_VAR: &str = "TEST_BINARY";
 
+/// The environment variable of the `raft.timing` setting.
+pub const TIMING: &str = "HOROLOG_RAFT_TIMING";
+
 /// Returns a command that runs the binary under test.
 pub fn binary() -> Command {
     without_settings(Command::new(program()))
@@ -113,7 +116,9 @@ impl Node {
             peer: free_address(),
             dir: root.join(format!("node-{id}")),
             args: Vec::new(),
-            env: Vec::new(),
+            // A busy machine can stop a process for a second, which would cause an election with the
+            // default timing.
+            env: vec![(TIMING.into(), "steady".into())],
             binary: None,
             embedded: None,
             net: None,

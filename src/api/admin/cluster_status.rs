@@ -22,6 +22,9 @@ pub struct ClusterDto {
     pub feature_level: u16,
     pub leader: Option<NodeId>,
     pub term: u64,
+    /// How soon a lost leader is replaced: `fast`, `balanced` or `steady`. Null below feature level
+    /// 9, where each node uses its own `raft.timing` setting.
+    pub timing: Option<Cow<'static, str>>,
     pub nodes: Vec<NodeDto>,
     pub shards: ShardsDto,
 }
@@ -44,7 +47,8 @@ pub struct NodeDto {
     pub resigns: bool,
     /// Why the node cannot append or apply the log; null if it can.
     pub stalled: Option<String>,
-    /// The node's `raft.timing` setting; null if the node has not reported it.
+    /// The timing that the node uses: the cluster's, or below feature level 9 its `raft.timing`
+    /// setting. Null if the node has not reported that.
     pub timing: Option<Cow<'static, str>>,
     pub last_applied: u64,
     pub checkpoint: u64,
@@ -126,6 +130,7 @@ impl ClusterDto {
             feature_level: view.level.0,
             leader: view.leader,
             term: view.term,
+            timing: cluster.timing().map(|timing| timing.name().into()),
             nodes: view
                 .nodes
                 .into_iter()
@@ -171,7 +176,9 @@ impl NodeDto {
             queue_age_ms: node.queue_age_ms,
             resigns: node.draining,
             stalled: cluster.stall_of(node.id),
-            timing: cluster.timing_of(node.id).map(Cow::Borrowed),
+            timing: cluster
+                .timing_of(node.id)
+                .map(|timing| timing.name().into()),
             last_applied: node.last_applied,
             checkpoint: node.checkpoint,
             clock_skew_ms: node.clock_skew_ms,

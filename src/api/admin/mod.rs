@@ -6,6 +6,7 @@ pub(crate) mod backup;
 pub mod bridges;
 pub(crate) mod browser_sessions;
 pub(crate) mod cluster_status;
+pub(crate) mod cluster_timing;
 pub(crate) mod consistency_check;
 pub(crate) mod consumer_shard_sets;
 pub(crate) mod health_and_metrics;

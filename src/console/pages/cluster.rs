@@ -25,6 +25,10 @@ async fn body(visitor: &Visitor) -> PageResult<Markup> {
             html! { @match cluster.leader { Some(node) => { "node " (node) }, None => span.bad { "no leader" } } },
         ),
         ("Term", html! { (cluster.term) }),
+        (
+            "Timing",
+            html! { (cluster.timing.as_deref().unwrap_or("set per node")) },
+        ),
         ("Feature level", html! { (cluster.feature_level) }),
         (
             "Replicas consistent",
@@ -118,7 +122,7 @@ fn nodes(cluster: &ClusterDto, visitor: &Visitor) -> Markup {
             html! { (bar(fraction, "busy")) span.soft { (label) " shards" } },
             html! { (bar(load, if load > 0.8 { "warn" } else { "good" })) span.soft { (format!("{:.0} %", load * 100.0)) @if queue_age.0 > 0 { ", queue age " (format_duration(queue_age)) } } },
             html! { (node.http) div.soft { "peers: " (node.peer) } },
-            html! { (node.version) @if let Some(timing) = &node.timing { div.soft { "timing: " (timing) } } },
+            html! { (node.version) @if let Some(timing) = node.timing.as_ref().filter(|_| cluster.timing.is_none()) { div.soft { "timing: " (timing) } } },
             count_cell(node.last_applied),
             buttons(visitor, node, &id),
         ]

@@ -4,6 +4,7 @@
 use super::*;
 use crate::executor::{Guard, Settings};
 
+const LEASE: Duration = Duration::from_millis(1_500);
 const NOW: Duration = Duration::from_secs(10);
 const ID: AttemptId = (
     Seq(1),
@@ -72,7 +73,7 @@ fn ignores_attempts_of_earlier_boot() {
 /// permit.
 fn about_to_start() -> (Core, FlowKey, AttemptRef, DeliveryPermit) {
     let mut core = Core::new(&Settings::new(1, Guard::open()));
-    core.renew_lease(NOW, NOW);
+    core.renew_lease(NOW + LEASE, NOW);
     core.hold(OPEN);
     let reference = core.pop_due(Time(5), 9)[0];
     let key = FlowKey {
@@ -97,15 +98,18 @@ fn start_rechecks_wall_clock() {
 #[test]
 fn start_rechecks_lease() {
     let (mut core, key, reference, permit) = about_to_start();
-    let late = NOW + Duration::from_millis(1_500);
+    let late = NOW + LEASE;
     assert_eq!(
         core.try_start(&key, reference, Time(5), late),
         StartDecision::Deferred
     );
     core.release_permit(&key, permit, TargetFeedback::NONE, (Time(5), NOW));
     assert!(core.dequeue(9, late).is_empty());
-    assert!(core.renew_lease(late, late), "the renewal matters");
-    assert!(!core.renew_lease(late, late), "the next one does not");
+    assert!(core.renew_lease(late + LEASE, late), "the renewal matters");
+    assert!(
+        !core.renew_lease(late + LEASE, late),
+        "the next one does not"
+    );
     assert_eq!(core.dequeue(9, late).len(), 1);
 }
 

@@ -232,6 +232,9 @@ pub fn settings() -> Settings {
     Settings::new(NODE, Guard::open())
 }
 
+/// The length of the dispatch lease that [`ExecutorFixture::renew`] grants.
+pub const LEASE: Duration = Duration::from_millis(1_500);
+
 impl ExecutorFixture {
     /// Creates a fixture whose executor has just heard from a leader, and so may start attempts.
     pub fn new(settings: Settings) -> ExecutorFixture {
@@ -286,7 +289,7 @@ impl ExecutorFixture {
     }
 
     pub fn renew(&self) {
-        self.executor.renew_lease(self.clock.steady());
+        self.executor.renew_lease(self.clock.steady() + LEASE);
     }
 
     /// Hands the executor an attempt to call `url` at time `at`, with fencing token (epoch 1,

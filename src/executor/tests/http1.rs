@@ -406,7 +406,7 @@ async fn maps_statuses_to_outcome_events() {
     let (sender, mut outcomes) = tokio::sync::mpsc::channel(16);
     let delivery = Arc::new(HttpDelivery::new(&settings()));
     let executor = Executor::start(settings(), clock.clone(), log.source(), delivery, sender);
-    executor.renew_lease(clock.steady());
+    executor.renew_lease(clock.steady() + LEASE);
     let statuses = [200, 204, 202, 301, 404, 410, 429, 489, 500, 503];
     for status in statuses {
         let url = server.url(&format!("/{status}"));

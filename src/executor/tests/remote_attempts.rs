@@ -129,7 +129,7 @@ async fn remote_attempt_carries_owner_lease_and_fence() {
     assert_eq!((event.seq, event.node), (Seq(1), OTHER));
     let attempt = fake.requests()[0];
     assert_eq!((attempt.fence, attempt.at), (fence(1, 1), START));
-    assert_eq!(attempt.lease_end, fixture.clock.steady() + settings().lease);
+    assert_eq!(attempt.lease_end, fixture.clock.steady() + LEASE);
     assert!(
         fixture.delivery.started().is_empty(),
         "nothing was delivered locally"
@@ -139,7 +139,7 @@ async fn remote_attempt_carries_owner_lease_and_fence() {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_remote_attempt_without_lease() {
     let (mut fixture, fake) = fixture_with_peer("leader", |_, attempt| done(attempt));
-    fixture.clock.advance(settings().lease);
+    fixture.clock.advance(LEASE);
     fixture.trigger(1, START, "http://a/");
     until(|| fixture.queued() == 1).await;
     assert!(fake.requests().is_empty());

@@ -74,6 +74,9 @@ pub struct KeepMemoV1 {
 /// Name prefix of metadata entries whose text is masked when events are displayed.
 pub const MEMOS_HIDDEN: &str = "secret.";
 
+/// The metadata entry that holds the name of the cluster's timing profile, from feature level 9.
+pub(crate) const TIMING_MEMO: &str = "cluster.timing";
+
 impl Serialize for KeepMemoV1 {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let hidden = self.name.starts_with(MEMOS_HIDDEN);

@@ -9,9 +9,9 @@ use super::keys::{KEYS, Key, Kind, find};
 use super::warnings::{
     ignored_proxy_warning, is_proxy_variable, is_service_variable, unitless_duration_warnings,
 };
-use super::{Hidden, Settings};
+use super::{Hidden, Settings, Timing, TimingProfile};
 use crate::model::utf8;
-use crate::node::secret_files;
+use crate::node::{Options, secret_files};
 
 /// Environment variables of the CLI, which are not node settings.
 const CLI_VARIABLES: [&str; 4] = [
@@ -20,6 +20,9 @@ const CLI_VARIABLES: [&str; 4] = [
     "HOROLOG_CA",
     "HOROLOG_CONFIG",
 ];
+
+/// The one setting whose absence or value `Settings` cannot always represent.
+pub(super) const TIMING_KEY: &str = "raft.timing";
 
 /// Minimum common prefix length for suggesting a setting in place of an unknown name.
 const MIN_SUGGESTION_PREFIX: usize = 3;
@@ -53,13 +56,21 @@ impl Settings {
         config: Option<&Path>,
         flags: Vec<(&'static str, String)>,
     ) -> Result<Settings, SettingsError> {
+        Settings::read_with_options(config, flags).and_then(without_options)
+    }
+
+    /// Like [`Settings::read`], but also returns the options for `Node::start_with`.
+    pub fn read_with_options(
+        config: Option<&Path>,
+        flags: Vec<(&'static str, String)>,
+    ) -> Result<(Settings, Options), SettingsError> {
         let file = config.map(read_text).transpose()?;
         let environment = std::env::vars_os()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value)))
             .filter(|(name, _)| name.starts_with("HOROLOG_") || is_proxy_variable(name))
             .map(|(name, value)| (name, value.to_string_lossy().into_owned()))
             .collect();
-        let mut settings = Settings::from_sources(Sources {
+        let (mut settings, options) = Settings::merge(Sources {
             file,
             environment,
             flags,
@@ -74,11 +85,15 @@ impl Settings {
         let (master, file) = (&mut callbacks.master_key, &callbacks.master_key_file);
         read_secret("callbacks.master_key", master, file)?;
         settings.check().map_err(SettingsError)?;
-        Ok(settings)
+        Ok((settings, options))
     }
 
     /// Merges the given sources, without I/O or validation.
     pub fn from_sources(sources: Sources) -> Result<Settings, SettingsError> {
+        Settings::merge(sources).and_then(without_options)
+    }
+
+    fn merge(sources: Sources) -> Result<(Settings, Options), SettingsError> {
         let mut merged = MergedSettings::default();
         if let Some((name, text)) = sources.file {
             merged.merge_file(&name, &text)?;
@@ -93,7 +108,19 @@ impl Settings {
                 .ok_or_else(|| SettingsError(unknown_setting_error(path, |key| key.path.into())))?;
             merged.set(key, key.flag, &value)?;
         }
-        merged.settings()
+        let timing = merged.take_timing()?;
+        Ok((merged.settings()?, Options { timing }))
+    }
+}
+
+/// Drops the options, unless they hold a value that would then be ignored.
+fn without_options((settings, options): (Settings, Options)) -> Result<Settings, SettingsError> {
+    match options.timing {
+        Some(timing) if timing != settings.raft.timing.profile() => Err(SettingsError(format!(
+            "{TIMING_KEY}: this program accepts only steady and fast; run `horolog cluster timing \
+             {timing}` instead, or use Settings::read_with_options"
+        ))),
+        _ => Ok(settings),
     }
 }
 
@@ -239,6 +266,21 @@ impl MergedSettings {
         let mut parts = rest.split('.').filter(|part| !part.is_empty());
         let value = parts.try_fold(self.table.get(first)?, |value, part| value.get(part));
         Some((value?, origin))
+    }
+
+    /// Returns the `raft.timing` setting, and removes it if [`Timing`] has no such variant.
+    fn take_timing(&mut self) -> Result<Option<TimingProfile>, SettingsError> {
+        let Some((value, origin)) = find(TIMING_KEY).and_then(|key| self.lookup(key)) else {
+            return Ok(None);
+        };
+        let timing: TimingProfile =
+            value.clone().try_into().map_err(|error: toml::de::Error| {
+                SettingsError(format!("{origin}: {TIMING_KEY}: {}", error.message()))
+            })?;
+        if Timing::parse(timing.name()).is_none() {
+            self.write_path(TIMING_KEY, None);
+        }
+        Ok(Some(timing))
     }
 
     fn settings(self) -> Result<Settings, SettingsError> {

@@ -25,7 +25,7 @@ use crate::api::Compat;
 use crate::bridge::{SinkSettings, SourceSettings, TargetSettings};
 
 pub use crate::log::EngineKind as Engine;
-pub use crate::raft::{ScrubPace as Scrub, Timing, Watch as Watchdog};
+pub use crate::raft::{ScrubPace as Scrub, Timing, TimingProfile, Watch as Watchdog};
 pub use client_api::{Api, ApiTls, Limits};
 pub use cluster::{Cluster, ClusterTls, Node, Raft};
 pub use deliveries::{Breaker, Callbacks, PlacementSettings};

@@ -107,10 +107,9 @@ pub trait ExecutorHooks: Send + Sync + 'static {
     /// Returns, for each attempt in `open`, whether the executor still knows of it: it is queued,
     /// is running, or has an outcome awaiting commit. Must return `true` when in doubt.
     fn tracks(&self, open: &[OpenAttempt]) -> Vec<bool>;
-    /// Extends this node's time-limited right to start attempts (its dispatch lease). The lease
-    /// counts from `contact`, the monotonic time at which the leader was last known to have a
-    /// quorum.
-    fn renew_lease(&self, contact: Duration);
+    /// Extends this node's time-limited right to start attempts (its dispatch lease) to the
+    /// monotonic time `until`.
+    fn renew_lease(&self, until: Duration);
     /// Delivers an attempt on behalf of its owner. An error means that delivery did not start;
     /// `Ok(None)` means that it may have started but has no outcome.
     fn remote_attempt(

@@ -12,3 +12,4 @@ pub(crate) mod retry_until_deadline;
 pub(crate) mod seedable_openraft_runtime;
 pub(crate) mod store_directory_trait;
 pub(crate) mod timing_profiles;
+pub(crate) mod timing_switch;

@@ -1,4 +1,4 @@
-//! The identity, settings and runtime services of this node, fixed at startup.
+//! The identity, settings and runtime services of this node.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -6,11 +6,11 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 use super::blocking_runner::BlockingRunner;
-use super::timing_profiles::Timing;
+use super::timing_switch::NodeTiming;
 use crate::model::{Boot, Clock, NodeId};
 use crate::state::StoreFault;
 
-/// Immutable context shared by all replication components.
+/// Context shared by all replication components.
 pub(crate) struct NodeContext {
     pub(crate) node: NodeId,
     pub(crate) boot: Boot,
@@ -18,7 +18,7 @@ pub(crate) struct NodeContext {
     /// The HTTP address that this node is configured to advertise.
     pub(crate) http: String,
     pub(crate) peer: String,
-    pub(crate) timing: Timing,
+    pub(crate) timing: NodeTiming,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) runner: Arc<dyn BlockingRunner>,
     pub(crate) stop: CancellationToken,

@@ -58,6 +58,10 @@ impl LocalStatus {
         self.stopping.store(true, Ordering::SeqCst);
     }
 
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.stopping.load(Ordering::SeqCst)
+    }
+
     /// Sets or clears the operator's drain flag. The flag does not survive a restart.
     pub(crate) fn drain(&self, drain: bool) {
         self.drained.store(drain, Ordering::SeqCst);
@@ -69,7 +73,7 @@ impl LocalStatus {
     }
 
     fn is_draining(&self) -> bool {
-        self.stopping.load(Ordering::SeqCst) || self.drained.load(Ordering::SeqCst)
+        self.is_stopping() || self.drained.load(Ordering::SeqCst)
     }
 
     /// Returns whether the node is on standby: it could work, but its disk is full or it has only

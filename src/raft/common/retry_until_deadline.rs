@@ -3,8 +3,10 @@
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a request waits for a leader to become known.
+/// How long a request waits for a leader to become known, unless an election is expected.
 pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long after the end of the leader's lease a request still waits for its successor.
+pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for the result of a proposal that may have been appended.
 pub(crate) const OUTCOME_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay between retries.

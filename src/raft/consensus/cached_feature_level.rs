@@ -42,6 +42,12 @@ impl FeatureLevels {
         needs <= self.current().max(Level::TASKS)
     }
 
+    /// Returns whether the cluster has no level yet, and would get at least `level` if this node
+    /// became its first leader.
+    pub(crate) fn will_start_at(&self, level: Level) -> bool {
+        self.current() == Level::default() && self.supported >= level
+    }
+
     /// Records the cluster's feature level after a log entry or a snapshot is applied.
     ///
     /// # Errors

@@ -10,14 +10,18 @@ use std::time::Duration;
 use bincode::{Decode, Encode};
 
 use super::election_blackout::VoteHold;
-use super::openraft_types::{Member, Raft, Types};
+use super::openraft_types::{Member, Raft, Types, Vote};
 use super::pin_log_for_snapshots::SnapshotTransfers;
 use super::state_machine::ApplyContext;
 use crate::log::LogStore;
 use crate::model::NodeId;
 use crate::raft::common::node_context::NodeContext;
+use crate::raft::common::retry_until_deadline::{ELECTION_TIMEOUT, LEADER_TIMEOUT};
 use crate::raft::peer_rpc::{CallError, PeerClient};
 use crate::state::SharedState;
+
+/// How often a request that waits for the leader's response checks that the node still leads.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Handles to the local log, state and Raft instance, shared by the replication components.
 pub(crate) struct Replica {
@@ -128,11 +132,21 @@ impl Replica {
             .store(leader.unwrap_or(0), Ordering::SeqCst);
     }
 
-    /// Records an append from the leader of `term`. The leader may base its leader lease on this
+    /// Records an append from the leader with this vote. The leader may base its leader lease on this
     /// node's acknowledgement, so this node withholds its votes until that lease has expired.
-    pub(crate) fn record_append(&self, term: u64) {
+    pub(crate) fn record_append(&self, vote: &Vote) {
+        let (term, node) = (vote.leader_id().term, vote.leader_id().node_id);
         if term >= self.term() {
-            self.vote_hold.record_append(term, self.ctx.now());
+            self.vote_hold.record_append((term, node), self.ctx.now());
+        }
+    }
+
+    /// Returns how long a request waits for a leader: through an election if the last leader was
+    /// lost recently, and only briefly once that election is overdue.
+    pub(crate) fn leader_timeout(&self) -> Duration {
+        match self.ctx.now() < self.vote_hold.election_lease_end() + ELECTION_TIMEOUT {
+            true => self.ctx.timing.waits().election_lease() + ELECTION_TIMEOUT,
+            false => LEADER_TIMEOUT,
         }
     }
 
@@ -224,6 +238,37 @@ impl Replica {
         })?;
         let to = (node, member.peer.as_str());
         self.peers.request(to, kind, body, timeout).await
+    }
+
+    /// Like [`Replica::request`], but treats the request as lost soon after another node has replaced
+    /// `leader`. A leader that is frozen or cut off never closes the connection.
+    pub(crate) async fn request_to_leader<A: Decode<()>>(
+        &self,
+        leader: NodeId,
+        kind: u8,
+        body: &impl Encode,
+        timeout: Duration,
+    ) -> Result<A, CallError> {
+        let replaced = async {
+            // Wait one more interval after the change, in which a healthy former leader responds.
+            let mut is_replaced = false;
+            loop {
+                #[allow(clippy::disallowed_methods)] // Cheaper than a subscription per request.
+                tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
+                if is_replaced {
+                    return;
+                }
+                is_replaced = self.leader().is_some_and(|current| current != leader);
+            }
+        };
+        tokio::select! {
+            biased;
+            response = self.request(leader, kind, body, timeout) => response,
+            () = replaced => Err(CallError::Lost {
+                address: format!("node {leader}"),
+                reason: "it is no longer the leader".into(),
+            }),
+        }
     }
 }
 

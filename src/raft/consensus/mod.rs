@@ -18,5 +18,6 @@ pub(crate) mod snapshot_receiver;
 mod snapshot_sender;
 pub(crate) mod stage_and_install_snapshots;
 pub(crate) mod state_machine;
+pub(crate) mod state_summary;
 #[cfg(test)]
 mod storage_tests;

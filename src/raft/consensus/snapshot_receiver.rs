@@ -114,7 +114,7 @@ impl SnapshotReceiver {
         // Like an AppendEntries request, a chunk makes this node withhold its votes for a while,
         // because the leader may extend its leader lease on the strength of this node's
         // acknowledgement.
-        self.replica.record_append(from.leader_id().term);
+        self.replica.record_append(&from);
         if chunk.offset == 0 {
             // A deposed leader must not abort a newer leader's transfer.
             if current.as_ref().is_some_and(|before| before.from > from) {

@@ -21,6 +21,7 @@ use super::openraft_types::{
 use super::recent_cluster_events::ClusterHistory;
 use super::removed_nodes::RemovedNodes;
 use super::stage_and_install_snapshots::{SnapshotData, SnapshotStore};
+use super::state_summary::StateSummary;
 use crate::bugs::{self, Bug};
 use crate::feed::Feed;
 use crate::model::{Batch, Boot, Change, Epoch, Fence, Level, NodeId, Seq, decode, encode};
@@ -67,6 +68,7 @@ pub(crate) struct ApplyContext {
     /// leader grant dispatch leases, which let shard owners start attempts.
     pub(crate) new_term: Notify,
     pub(crate) levels: FeatureLevels,
+    pub(crate) summary: StateSummary,
     pub(crate) history: ClusterHistory,
     pub(crate) removed: RemovedNodes,
     /// The change feed, or `None` if it is disabled.
@@ -97,6 +99,7 @@ impl ApplyContext {
             owners_changed: Notify::new(),
             new_term: Notify::new(),
             levels: FeatureLevels::new(level),
+            summary: StateSummary::default(),
             history: ClusterHistory::default(),
             removed: RemovedNodes::default(),
             feed,
@@ -152,6 +155,7 @@ impl StateMachine {
     ) -> io::Result<StateMachine> {
         let (mut state, metadata) = snapshots.open_state()?;
         apply_ctx.attach_feed(&mut state);
+        apply_ctx.summary.update(&state);
         apply_ctx.levels.update(state.level())?;
         apply_ctx.applied.send_replace(state.applied());
         // The store does not record which log entry last assigned shards, so assume that it was the
@@ -208,7 +212,7 @@ impl StateMachine {
         }
         let (mut reply, mut feed_events) = (Reply::default(), Vec::new());
         match entry.payload {
-            EntryPayload::Blank => self.state.write(|state| state.advance(index)),
+            EntryPayload::Blank => self.advance(index),
             EntryPayload::Normal(payload) => {
                 let batch = Batch::decode(&payload.0).map_err(io::Error::other)?;
                 self.apply_ctx.history.record_batch(&batch, || {
@@ -231,6 +235,7 @@ impl StateMachine {
                     state.prepare(&batch).map_err(io::Error::other)?;
                     let outcomes = state.apply(index, batch, changes);
                     feed_events = state.take_feed_events();
+                    apply_ctx.summary.update(state);
                     apply_ctx
                         .apply_latency
                         .observe(started.elapsed().as_secs_f64());
@@ -247,7 +252,7 @@ impl StateMachine {
                 self.apply_ctx.dirty.record(dirty, payload.0.len());
             }
             EntryPayload::Membership(members) => {
-                self.state.write(|state| state.advance(index));
+                self.advance(index);
                 let members = StoredMembership::new(Some(entry.log_id), members);
                 self.apply_ctx
                     .removed
@@ -265,6 +270,14 @@ impl StateMachine {
         }
         self.dispatch_changes();
         Ok(reply)
+    }
+
+    /// Applies an entry that has no events.
+    fn advance(&self, index: u64) {
+        self.state.write(|state| {
+            state.advance(index);
+            self.apply_ctx.summary.update(state);
+        });
     }
 
     /// Passes the changes produced by applied log entries to the task executor, in log order. Skips
@@ -441,6 +454,7 @@ impl RaftStateMachine<Types> for StateMachine {
             self.apply_ctx.new_term.notify_one();
         }
         let index = state.applied();
+        self.apply_ctx.summary.update(&state);
         self.apply_ctx.levels.update(state.level())?;
         tracing::info!(index, "installed a snapshot");
         let old = self.state.write(|live| std::mem::replace(live, state));

@@ -8,7 +8,7 @@ use super::reply_detail::{ReplyDetail, restore_specs};
 use super::{Forwarder, MalformedRequest, encode_events};
 use crate::bugs::{self, Bug};
 use crate::model::{Batch, Event, NodeId, Span};
-use crate::raft::common::retry_until_deadline::{LEADER_TIMEOUT, OUTCOME_TIMEOUT, RetryTimer};
+use crate::raft::common::retry_until_deadline::{OUTCOME_TIMEOUT, RetryTimer};
 use crate::raft::peer_rpc::rpc_kind;
 use crate::raft::proposal::priority_queue::ProposalClass;
 use crate::raft::proposal::result::{Busy, CommittedEvent, ProposalResult};
@@ -101,7 +101,7 @@ impl Forwarder {
             let (results, sent) = self.propose_once(class, detail, &events).await;
             let limit = match results.first() {
                 Some(ProposalResult::NotLeader) if maybe_committed => OUTCOME_TIMEOUT,
-                Some(ProposalResult::NotLeader) => LEADER_TIMEOUT,
+                Some(ProposalResult::NotLeader) => self.replica.leader_timeout(),
                 Some(ProposalResult::Unknown) if sent && idempotent => OUTCOME_TIMEOUT,
                 _ => Duration::ZERO,
             };
@@ -155,9 +155,9 @@ impl Forwarder {
             class: detail.encode_with(class),
             events: encode_events(events),
         };
-        let response = self
-            .replica
-            .request(leader, rpc_kind::PROPOSE, &propose, OUTCOME_TIMEOUT);
+        let response =
+            self.replica
+                .request_to_leader(leader, rpc_kind::PROPOSE, &propose, OUTCOME_TIMEOUT);
         match response.await {
             Ok(results) => (restore_specs(results, events), true),
             Err(e) if e.is_lost() => (all(ProposalResult::Unknown), true),

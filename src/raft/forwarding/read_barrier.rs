@@ -31,7 +31,7 @@ impl Forwarder {
                     _ => Err(Busy::NoLeader),
                 };
             }
-            if !retry.wait_to_retry(LEADER_TIMEOUT).await {
+            if !retry.wait_to_retry(self.replica.leader_timeout()).await {
                 return Err(Busy::NoLeader);
             }
         }
@@ -62,7 +62,7 @@ impl Forwarder {
         let Some(raft) = self.replica.raft().filter(|_| self.proposer.is_open()) else {
             return 0;
         };
-        let leased = (self.nodes.leases).is_valid(self.ctx.now(), self.ctx.timing)
+        let leased = (self.nodes.leases).is_valid(self.ctx.now(), self.ctx.timing.leases())
             && !self.nodes.has_legacy_member();
         let by_lease = leased.then_some(ReadPolicy::LeaseRead);
         for policy in by_lease.into_iter().chain([ReadPolicy::ReadIndex]) {

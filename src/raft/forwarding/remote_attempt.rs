@@ -122,7 +122,7 @@ impl Forwarder {
     /// Waits until `node` has missed heartbeats for as long as it takes the leader to reassign a
     /// silent node's shards (`owner_timeout`).
     async fn wait_until_unreachable(&self, node: NodeId) {
-        let timing = self.ctx.timing;
+        let timing = self.ctx.timing.waits();
         let lost = |silent: Duration| silent >= timing.owner_timeout();
         loop {
             let silent = self.nodes.registry.time_since_report(node, self.ctx.now());

@@ -1,15 +1,18 @@
 //! Raises the cluster's feature level once every member supports a higher one.
 
 use super::Leader;
-use crate::model::{Level, Raise};
+use crate::model::{Event, KeepMemo, Level, Raise, TIMING_MEMO};
+use crate::raft::common::timing_profiles::TimingProfile;
+use crate::raft::common::timing_switch::NodeTiming;
 use crate::raft::proposal::term_scoped_proposer::LeaderTerm;
 
 impl Leader {
-    /// Sets a new cluster's feature level to that of its first leader.
+    /// Sets a new cluster's feature level and timing to those of its first leader.
     pub(super) async fn init_feature_level(&self, term: &LeaderTerm) {
         let levels = &self.replica.apply_ctx.levels;
         if levels.current() == Level::default() {
-            raise(term, levels.supported()).await;
+            let timing = NodeTiming::of_new_cluster(self.ctx.timing.setting);
+            raise(term, levels.supported(), timing).await;
         }
     }
 
@@ -26,13 +29,25 @@ impl Leader {
         };
         let lowest = self.replica.members().into_keys().map(supported).min();
         if let Some(level) = lowest.filter(|lowest| *lowest > levels.current()) {
-            raise(term, level).await;
+            // An existing cluster keeps the timing that it has had.
+            let timing = self.ctx.timing.setting.unwrap_or(TimingProfile::Steady);
+            raise(term, level, timing).await;
         }
     }
 }
 
-async fn raise(term: &LeaderTerm, level: Level) {
-    if term.commit(Raise { level }.into()).await {
+/// Commits `level`. If that level replicates the timing and the cluster has none yet, the same log
+/// entry sets it to `timing`.
+async fn raise(term: &LeaderTerm, level: Level, timing: TimingProfile) {
+    let mut events = vec![Event::from(Raise { level })];
+    if level >= Level::SCALE && term.replica.apply_ctx.summary.timing().is_none() {
+        events.push(Event::from(KeepMemo {
+            name: TIMING_MEMO.into(),
+            if_version: 0,
+            text: Some(timing.name().into()),
+        }));
+    }
+    if term.commit_all(events).await {
         tracing::info!(%level, "raised the cluster's feature level");
     }
 }

@@ -152,7 +152,7 @@ impl Leader {
                 self.transfer.step_down_and_wait(term).await;
                 return false;
             }
-            let fresh = self.ctx.timing.heartbeat() * 8;
+            let fresh = self.ctx.timing.waits().heartbeat() * 8;
             // Compute the clock skew directly, because the clock-skew flag is updated only after a
             // full heartbeat round.
             let skew = self.nodes.measure_skew_us(fresh);
@@ -181,7 +181,7 @@ impl Leader {
     /// openraft's replication streams can deadlock, each side waiting for the other to start. Fault
     /// injection has shown that this persists until a new term creates new streams.
     fn is_stuck(&self, since: Duration) -> bool {
-        let (_, longest) = self.ctx.timing.election_timeout();
+        let longest = self.ctx.timing.waits().election_lease();
         let voters = self.replica.voters();
         let reachable = voters
             .iter()

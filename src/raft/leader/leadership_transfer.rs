@@ -136,7 +136,7 @@ impl LeadershipTransfer {
             self.proposer.open(0);
             #[allow(clippy::disallowed_methods)]
             // Paces the caller's retries until a successor is reachable.
-            tokio::time::sleep(self.ctx.timing.heartbeat()).await;
+            tokio::time::sleep(self.ctx.timing.waits().heartbeat()).await;
             return false;
         };
         tracing::warn!(to, "stepping down and transferring leadership");
@@ -151,8 +151,8 @@ impl LeadershipTransfer {
         if self.step_down().await {
             // Each transfer request makes the voters withhold their votes for a while, so repeating
             // it too soon would prevent an election.
-            let (_, longest) = self.ctx.timing.election_timeout();
-            let election_time = self.ctx.timing.owner_timeout() + longest * 2;
+            let longest = self.ctx.timing.waits().election_lease();
+            let election_time = self.ctx.timing.waits().owner_timeout() + longest * 2;
             // On timeout, the caller notices that it still leads.
             let _ = timeout(election_time, term.ended()).await;
         }
@@ -255,7 +255,7 @@ impl LeadershipTransfer {
         // How long each voter gets to take over before the next one is asked. An uncontested
         // election needs far less: two fsyncs and two RPCs. Asking the next voter too soon would
         // create a rival candidate.
-        let offer_timeout = self.ctx.timing.heartbeat() * 6;
+        let offer_timeout = self.ctx.timing.waits().heartbeat() * 6;
         for id in targets {
             if let Some(raft) = self.replica.raft() {
                 // An error means that Raft is stopping, which ends the term anyway.

@@ -57,7 +57,7 @@ impl MembershipManager {
             while self.has_successor() {
                 #[allow(clippy::disallowed_methods)]
                 // Polls, because peers come and go without a notification.
-                tokio::time::sleep(self.ctx.timing.heartbeat()).await;
+                tokio::time::sleep(self.ctx.timing.waits().heartbeat()).await;
             }
         };
         tokio::select! {
@@ -68,7 +68,7 @@ impl MembershipManager {
 
     /// Returns whether another voter is reachable and accepts shards.
     fn has_successor(&self) -> bool {
-        let (now, lease) = (self.ctx.now(), self.ctx.timing.owner_lease());
+        let (now, lease) = (self.ctx.now(), self.ctx.timing.waits().owner_lease());
         let (me, registry) = (self.ctx.node, &self.nodes.registry);
         let others = self.replica.voters().into_iter().filter(|id| *id != me);
         let accepts_shards = |id: NodeId| {
@@ -93,7 +93,8 @@ impl MembershipManager {
         while self.nodes.current_owners().await.iter().any(is_own) {
             // Wait for the next applied entry, but with a timeout, because a node whose disk or
             // state machine is stuck applies no entries and would never wake up.
-            let _ = tokio::time::timeout(self.ctx.timing.heartbeat(), applied.changed()).await;
+            let _ =
+                tokio::time::timeout(self.ctx.timing.waits().heartbeat(), applied.changed()).await;
         }
     }
 }

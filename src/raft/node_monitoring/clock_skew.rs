@@ -63,7 +63,7 @@ impl Nodes {
         self.is_electable()
     }
 
-    fn is_electable(&self) -> bool {
+    pub(super) fn is_electable(&self) -> bool {
         let bootstrapped = self.replica.applied() > 0;
         !(self.local.is_clock_skewed() && bootstrapped) && self.is_confirmed_by_majority()
     }

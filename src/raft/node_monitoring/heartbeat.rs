@@ -1,5 +1,7 @@
 //! Heartbeats between all members. They carry soft state (clocks, load, state hashes and dispatch
 //! leases) outside the log, so that an idle cluster writes nothing.
+//!
+//! Neither side takes the state lock, so a slow log entry or query cannot cost a node its lease.
 
 use bincode::{Decode, Encode};
 use futures::future::BoxFuture;
@@ -10,9 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Nodes;
+use super::cluster_timing::TimedHeartbeat;
 use super::status_report::NodeReport;
 use super::up_down_logging::LivenessLog;
 use crate::model::{Level, NodeId};
+use crate::raft::common::timing_profiles::TimingProfile;
 use crate::raft::consensus::openraft_types::Member;
 use crate::raft::peer_rpc::{CallError, rpc_kind};
 
@@ -52,8 +56,8 @@ fn ticker(period: Duration) -> tokio::time::Interval {
 impl Nodes {
     /// Pings every peer, and checks clock skew and state hashes, until shutdown.
     pub(crate) async fn run(self: Arc<Self>) {
-        let period = self.ctx.timing.heartbeat();
-        let mut ticks = ticker(period);
+        let mut ticks = ticker(self.heartbeat_interval());
+        let mut reported_timing = None;
         let mut electable = true;
         let mut liveness = LivenessLog::default();
         let (mut pings, mut in_flight) = (FuturesUnordered::new(), BTreeSet::new());
@@ -77,7 +81,8 @@ impl Nodes {
                     self.ping_all(&mut in_flight, &pings);
                 }
             }
-            if self.check_clock(period) != electable {
+            self.follow_cluster_timing(&mut reported_timing);
+            if self.check_clock(self.ctx.timing.waits().heartbeat()) != electable {
                 electable = !electable;
                 if let Some(raft) = self.replica.raft() {
                     raft.runtime_config().elect(electable);
@@ -116,7 +121,7 @@ impl Nodes {
                 let ping = async move {
                     // Time out after the length of a dispatch lease. A lease counts from the
                     // request, so one granted in a later response would already have expired.
-                    let timeout = nodes.ctx.timing.owner_lease();
+                    let timeout = nodes.ctx.timing.waits().owner_lease();
                     nodes.ping(id, member, timeout).await;
                     id
                 };
@@ -131,18 +136,14 @@ impl Nodes {
         let sent_us = self.ctx.clock.raw_us();
         let sent = self.ctx.now();
         let ping = Heartbeat {
-            report: self.report(false),
+            report: self.report(),
             removed_in: 0,
             wall_us: sent_us,
             wants_lease_or_leads: !self.local.is_clock_skewed(),
             lease_age_us: None,
         };
         let to = (id, member.peer.as_str());
-        let request = self
-            .replica
-            .peers
-            .request(to, rpc_kind::PING, &ping, timeout);
-        let response: Heartbeat = match request.await {
+        let (response, lease) = match self.exchange(to, &ping, sent, timeout).await {
             Ok(response) => response,
             Err(error) => {
                 self.stale_check.mark_unreachable(id);
@@ -159,7 +160,8 @@ impl Nodes {
             // Count the lease from when the request was sent. The leader counts from its response,
             // which is later, so the lease expires on this node first.
             let contact = sent.saturating_sub(Duration::from_micros(age));
-            self.accept_lease((id, response.report.boot), contact);
+            let lease = lease.unwrap_or_else(|| self.assumed_lease(id, response.report.boot));
+            self.executor.renew_lease(contact + lease.owner_lease());
         }
         let now = self.ctx.now();
         if response.wants_lease_or_leads || response.lease_age_us.is_some() {
@@ -178,17 +180,50 @@ impl Nodes {
         self.refresh_profile(id, &response).await;
     }
 
-    /// Responds to a peer's heartbeat, granting a dispatch lease if possible.
-    pub(crate) fn handle_heartbeat(&self, from: NodeId, ping: Heartbeat) -> Heartbeat {
+    /// Sends `ping` and returns the response, with the profile of its lease if the peer states one.
+    async fn exchange(
+        &self,
+        to: (NodeId, &str),
+        ping: &Heartbeat,
+        sent: Duration,
+        timeout: Duration,
+    ) -> Result<(Heartbeat, Option<TimingProfile>), CallError> {
+        let peers = &self.replica.peers;
+        if self.supports_timed_ping(to.0) {
+            let request = peers.request::<TimedHeartbeat>(to, rpc_kind::TIMED_PING, ping, timeout);
+            match request.await {
+                Ok(response) => {
+                    self.accept_promise(to.0, &response, sent);
+                    return Ok((response.heartbeat, Some(response.lease)));
+                }
+                // The peer was rolled back to an older release, or does not know this node as a
+                // member.
+                Err(CallError::Failed { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let response = peers.request(to, rpc_kind::PING, ping, timeout).await?;
+        Ok((response, None))
+    }
+
+    /// Responds to a peer's heartbeat, granting a dispatch lease of the profile `lease` if there is
+    /// one and the peer is eligible.
+    pub(super) fn respond_to_heartbeat(
+        &self,
+        from: NodeId,
+        ping: Heartbeat,
+        lease: Option<TimingProfile>,
+    ) -> Heartbeat {
         if ping.report.level < Level::GUARDED {
             self.stale_check.confirm(from);
         }
-        let granted = self.grant_lease(ping.report, ping.wants_lease_or_leads);
+        let granted = self.grant_lease(ping.report, lease.filter(|_| ping.wants_lease_or_leads));
         Heartbeat {
-            report: self.report(false),
+            report: self.report(),
             removed_in: 0,
             wall_us: self.ctx.clock.raw_us(),
-            wants_lease_or_leads: self.has_quorum(self.ctx.now(), self.ctx.timing.owner_lease()),
+            wants_lease_or_leads: self
+                .has_quorum(self.ctx.now(), self.ctx.timing.waits().owner_lease()),
             lease_age_us: granted.map(|age| age.as_micros() as u64),
         }
     }
@@ -225,8 +260,7 @@ impl Nodes {
     /// Fails this node if its state hash differs from the majority's at the same index, so that
     /// corrupt state is not served.
     fn check_state_hashes(&self) {
-        let ours: Vec<_> = self.replica.state.read(|state| state.hashes().collect());
-        let recent = &ours[ours.len().saturating_sub(4)..];
+        let recent = &self.replica.apply_ctx.summary.recent_hashes(4);
         let voters = self.replica.voters();
         if let Some((index, ours, majority)) = self.registry.find_divergence(&voters, recent) {
             self.ctx.fail(format!(

@@ -21,13 +21,14 @@ impl Nodes {
     /// machine was suspended, because openraft's clock stops during suspension and makes them look
     /// too recent.
     pub(crate) async fn renew_leader_lease(self: Arc<Self>) {
-        let mut ticks = tokio::time::interval(self.ctx.timing.owner_lease() / RENEWALS_PER_LEASE);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut suspensions = SuspendDetector::new(self.ctx.now());
         loop {
+            let period = self.ctx.timing.leases().owner_lease() / RENEWALS_PER_LEASE;
+            #[allow(clippy::disallowed_methods)] // Acknowledgements are too frequent to wait for.
+            let pause = tokio::time::sleep(period);
             tokio::select! {
                 () = self.ctx.stop.cancelled() => return,
-                _ = ticks.tick() => {}
+                () = pause => {}
                 () = self.became_leader.notified() => {}
             }
             let monotonic = self.ctx.now();
@@ -40,8 +41,14 @@ impl Nodes {
                 .filter(|age| suspensions.is_after_resume(*age))
             {
                 let contact = monotonic.saturating_sub(age);
+                // The leader is part of its own quorum, so it must not vote during these leases
+                // either, even if it is deposed.
+                self.replica
+                    .vote_hold
+                    .hold(contact, self.ctx.timing.waits());
                 self.leases.record_quorum(contact);
-                self.executor.renew_lease(contact);
+                let lease = self.ctx.timing.leases().owner_lease();
+                self.executor.renew_lease(contact + lease);
             }
         }
     }
@@ -53,7 +60,7 @@ impl Nodes {
     }
 
     /// Returns the time since a quorum last acknowledged this leader, by openraft's clock.
-    fn quorum_age(&self) -> Option<Duration> {
+    pub(super) fn quorum_age(&self) -> Option<Duration> {
         #[allow(clippy::disallowed_methods)]
         // It does not matter if these Raft metrics are slightly stale, because they are read again
         // at the next renewal.

@@ -4,7 +4,10 @@
 //! ```text
 //! heartbeat.rs                 pings every peer
 //! status_report.rs             the status report in each heartbeat, and the registry of reports
-//! peer_profile_exchange.rs     each peer's timing profile and stall state
+//! peer_profile_exchange.rs     each peer's timing setting and stall state
+//! cluster_timing.rs            follows the replicated timing; the leader's timing in heartbeats
+//! election_timer.rs            sends Raft heartbeats and starts elections
+//! vote_requests.rs             answers requests for votes
 //! clock_skew.rs                detects a skewed local clock
 //! up_down_logging.rs           logs peers that go down and come back
 //! leader_tracking.rs           whether a leader is alive and this node has caught up
@@ -18,6 +21,8 @@
 
 pub(crate) mod available_delivery_nodes;
 pub(crate) mod clock_skew;
+pub(crate) mod cluster_timing;
+mod election_timer;
 pub(crate) mod heartbeat;
 pub(crate) mod leader_lease;
 pub(crate) mod leader_tracking;
@@ -28,6 +33,7 @@ mod shard_owner_report;
 pub(crate) mod stale_data_dir;
 pub(crate) mod status_report;
 pub(crate) mod up_down_logging;
+mod vote_requests;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64};
@@ -36,7 +42,6 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use crate::model::NodeId;
-use crate::model::limits::HASHES_KEPT;
 use crate::raft::common::executor_hooks::{ExecutorHooks, HandlerNames};
 use crate::raft::common::node_context::NodeContext;
 use crate::raft::common::node_health::LocalStatus;
@@ -48,6 +53,10 @@ use peer_profile_exchange::PeerProfiles;
 use shard_owner_leases::Leases;
 use stale_data_dir::StaleCheck;
 use status_report::{NodeReport, PeerRegistry};
+use vote_requests::ElectionBackoff;
+
+/// Number of state hashes in a heartbeat.
+const HEARTBEAT_HASHES: usize = 3;
 
 /// This node's knowledge of its peers, maintained by heartbeats.
 pub(crate) struct Nodes {
@@ -64,6 +73,7 @@ pub(crate) struct Nodes {
     leader_tracker: LeaderTracker,
     stale_check: StaleCheck,
     profiles: PeerProfiles,
+    election_backoff: ElectionBackoff,
     /// When this node last accepted an append from a member, in monotonic microseconds.
     last_append_us: AtomicU64,
     /// When this node first learned of its removal, on the monotonic clock.
@@ -98,6 +108,7 @@ impl Nodes {
             leader_tracker: LeaderTracker::default(),
             stale_check: StaleCheck::default(),
             profiles: PeerProfiles::default(),
+            election_backoff: ElectionBackoff::default(),
             last_append_us: AtomicU64::new(0),
             removed: OnceLock::new(),
             skew_us: AtomicI64::new(0),
@@ -106,23 +117,24 @@ impl Nodes {
         }
     }
 
-    /// Builds the status report that this node sends to peers. With `all`, it includes every recent
-    /// hash of the state that the node still has, for comparison between replicas.
-    pub(crate) fn report(&self, all: bool) -> NodeReport {
-        let kept = if all { HASHES_KEPT } else { 3 };
-        let (applied, mut hashes) = self.replica.state.read(|state| {
-            let mut hashes: Vec<_> = state.hashes().collect();
-            if all {
-                hashes.push((state.applied(), state.hash()));
-                hashes.dedup_by_key(|(index, _)| *index);
-            }
-            (state.applied(), hashes)
+    /// Like [`Nodes::report`], but with all recent hashes and that of the current state, for
+    /// comparison between replicas. Takes the state lock.
+    pub(crate) fn full_report(&self) -> NodeReport {
+        let report = self.report();
+        let mut hashes: Vec<_> = self.replica.state.read(|state| {
+            let current = (state.applied(), state.hash());
+            state.hashes().chain([current]).collect()
         });
-        let surplus = hashes.len().saturating_sub(kept + usize::from(all));
-        hashes.drain(..surplus);
+        hashes.dedup_by_key(|(index, _)| *index);
+        NodeReport { hashes, ..report }
+    }
+
+    /// Builds the status report that this node sends in heartbeats, without the state lock.
+    pub(crate) fn report(&self) -> NodeReport {
+        let summary = &self.replica.apply_ctx.summary;
         // Report an entry as applied only once the executor has received its changes, because the
         // leader relies on this index when it grants a dispatch lease.
-        let applied = applied.min(self.replica.applied());
+        let applied = self.replica.applied();
         // Report only fsynced entries, because peers use this index to detect a data directory that
         // was rolled back.
         let applied = applied.min(self.replica.durable());
@@ -133,7 +145,7 @@ impl Nodes {
             load: (self.executor.load() * 1_000.0) as u16,
             applied,
             checkpoint: self.replica.checkpoint(),
-            hashes,
+            hashes: summary.recent_hashes(HEARTBEAT_HASHES),
             scrub: self.local.scrub_stats(),
             disk_low: self.local.is_disk_low(),
             declines_shards: self.local.declines_shards()
@@ -149,7 +161,7 @@ impl Nodes {
 
     /// Returns whether `id` is this node or has responded within the last eight heartbeats.
     pub(crate) fn is_reachable(&self, id: NodeId) -> bool {
-        let fresh = self.ctx.timing.heartbeat() * 8;
+        let fresh = self.ctx.timing.waits().heartbeat() * 8;
         let silent = self.registry.time_since_report(id, self.ctx.now());
         id == self.ctx.node || silent.is_some_and(|silent| silent <= fresh)
     }

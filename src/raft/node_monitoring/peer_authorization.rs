@@ -32,6 +32,7 @@ impl CallerStatus {
             | rpc_kind::VOTE
             | rpc_kind::PRE_VOTE
             | rpc_kind::PING
+            | rpc_kind::TIMED_PING
             | rpc_kind::HIGH_WATER_MARK => self != CallerStatus::NonMember,
             _ => self == CallerStatus::Member,
         }
@@ -52,13 +53,13 @@ impl Nodes {
             }
             Ok(_) => {}
         }
-        let (_, longest) = self.ctx.timing.election_timeout();
+        let longest = self.ctx.timing.waits().election_lease();
         let (now, last_append_us) = (self.ctx.now(), self.last_append_us.load(Ordering::SeqCst));
         let since_us = (now.as_micros() as u64).saturating_sub(last_append_us);
         let has_leader = last_append_us > 0 && since_us < longest.as_micros() as u64;
         // Judge leadership by the leader lease rather than by Raft's role, because a partitioned
         // leader believes indefinitely that it still leads.
-        let is_leader = self.leases.is_valid(now, self.ctx.timing);
+        let is_leader = self.leases.is_valid(now, self.ctx.timing.leases());
         let removed = &self.replica.apply_ctx.removed;
         match has_leader || is_leader || removed.contains((hello.from, hello.incarnation)) {
             true => CallerStatus::NonMember,
@@ -93,6 +94,7 @@ mod tests {
             rpc_kind::SNAPSHOT,
             rpc_kind::PING,
             rpc_kind::HIGH_WATER_MARK,
+            rpc_kind::TIMED_PING,
             rpc_kind::JOIN,
         ];
         assert_eq!(allowed(Unknown), for_catching_up);

@@ -1,8 +1,8 @@
 //! A peer's profile: its `raft.timing` setting and its stall state.
 //!
 //! The heartbeat format is frozen, so these travel in a separate request, which is sent only when a
-//! heartbeat suggests that they have changed. `consensus/election_blackout.rs` explains how the
-//! timing is used.
+//! heartbeat suggests that they have changed. The setting matters only until the cluster replicates
+//! its timing.
 
 use bincode::{Decode, Encode};
 use std::collections::BTreeMap;
@@ -13,7 +13,8 @@ use super::Nodes;
 use super::heartbeat::{CONTROL_TIMEOUT, Heartbeat};
 use crate::model::{Boot, Level, NodeId};
 use crate::raft::common::node_health::Stall;
-use crate::raft::common::timing_profiles::Timing;
+use crate::raft::common::timing_profiles::{Timing, TimingProfile};
+use crate::raft::common::timing_switch::NodeTiming;
 use crate::raft::peer_rpc::{CallError, rpc_kind};
 
 /// The suffix of the error that every released version returns for an RPC kind that it does not
@@ -44,10 +45,14 @@ impl PeerProfiles {
 }
 
 impl Nodes {
+    fn own_setting(&self) -> Timing {
+        NodeTiming::unreplicated(self.ctx.timing.setting)
+    }
+
     pub(crate) fn own_profile(&self) -> NodeProfile {
         NodeProfile {
             boot: self.ctx.boot,
-            timing: Some(self.ctx.timing),
+            timing: Some(self.own_setting()),
             leads: self.replica.leader_term(),
             stall: self.local.stall(),
             standby: self.local.is_standby(),
@@ -81,18 +86,23 @@ impl Nodes {
         let Some(profile) = profile else { return };
         self.profiles.lock().insert(id, profile);
         let Some(timing) = profile.timing else { return };
-        if known.is_none() && timing != self.ctx.timing {
+        let (timing, own) = (timing.profile(), self.own_setting().profile());
+        // A cluster that is about to start at the newest level replicates its timing at once.
+        let levels = &self.replica.apply_ctx.levels;
+        let is_unreplicated = levels.supported().min(response.report.level) < Level::SCALE
+            || (Level::TASKS..Level::SCALE).contains(&levels.current());
+        if known.is_none() && timing != own && is_unreplicated {
             tracing::warn!(
-                "raft.timing differs: node {id} uses {}, this node uses {}; leases follow the \
-                 leader's setting until all nodes agree",
-                timing.name(),
-                self.ctx.timing.name()
+                "raft.timing differs: node {id} uses {timing}, this node uses {own}; leases follow \
+                 the leader's setting until all nodes agree"
             );
         }
-        if let Some(term) = profile.leads {
-            self.replica
-                .vote_hold
-                .set_timing(term, self.lease_bound(timing));
+        // A leader that cannot replicate the timing keeps its setting for the whole term.
+        if let Some(term) = profile.leads
+            && response.report.level < Level::SCALE
+        {
+            let hold = &self.replica.vote_hold;
+            hold.record_promise((term, id), self.lease_bound(timing), Duration::MAX);
         }
     }
 
@@ -123,36 +133,30 @@ impl Nodes {
 
     /// Returns the timing profile that bounds how long any shard owner's dispatch lease can last,
     /// given that the leader uses the profile `leader`.
-    pub(crate) fn lease_bound(&self, leader: Timing) -> Timing {
-        match leader != Timing::SLOWEST && self.has_legacy_member() {
-            true => Timing::SLOWEST,
+    pub(crate) fn lease_bound(&self, leader: TimingProfile) -> TimingProfile {
+        match leader != TimingProfile::SLOWEST && self.has_legacy_member() {
+            true => TimingProfile::SLOWEST,
             false => leader,
         }
     }
 
-    /// Passes a dispatch lease granted by `leader` on to this node's executor. The lease starts at
-    /// the monotonic time `contact`. Its length comes from the leader's timing profile, not this
-    /// node's.
-    pub(super) fn accept_lease(&self, (leader, boot): (NodeId, Boot), contact: Duration) {
-        let own = self.ctx.timing;
-        let known = self.profile(leader).filter(|known| known.boot == boot);
-        let granted = known.map_or(Timing::FASTEST, |known| known.timing.unwrap_or(own));
-        // The dispatch lease must end at `contact` plus the leader's lease length. The executor
-        // adds this node's own lease length to the start, and the two lengths may differ. So shift
-        // the start by the difference.
-        if let Some(start) = (contact + granted.owner_lease()).checked_sub(own.owner_lease()) {
-            self.executor.renew_lease(start);
+    /// Returns the profile of a dispatch lease whose grant does not state one: the setting of the
+    /// leader, or the fastest profile until that is known.
+    pub(super) fn assumed_lease(&self, leader: NodeId, boot: Boot) -> TimingProfile {
+        match self.profile(leader).filter(|known| known.boot == boot) {
+            Some(known) => known.timing.unwrap_or(self.own_setting()).profile(),
+            None => TimingProfile::FASTEST,
         }
     }
 
-    /// Returns the shorter of this node's and the leader's heartbeat interval, so that the leases
-    /// that the leader grants are renewed in time.
+    /// Returns the interval between heartbeats. While each node has its own timing, it is no longer
+    /// than the leader's, so that the leases that the leader grants are renewed in time.
     pub(super) fn heartbeat_interval(&self) -> Duration {
-        let own = self.ctx.timing.heartbeat();
-        let leader = self
-            .replica
-            .leader()
-            .and_then(|id| self.profile(id)?.timing);
-        leader.map_or(own, |timing| own.min(timing.heartbeat()))
+        let own = self.ctx.timing.leases();
+        let is_replicated = self.replica.apply_ctx.summary.timing().is_some();
+        let leader = self.replica.leader().filter(|_| !is_replicated);
+        let setting = leader.and_then(|id| self.profile(id)?.timing);
+        let timing = setting.map_or(own, |setting| own.min(setting.profile()));
+        timing.heartbeat()
     }
 }

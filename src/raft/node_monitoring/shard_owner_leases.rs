@@ -10,7 +10,7 @@
 //! 1. The owner requests a lease with each heartbeat, sent at time `s`. The leader responds at `r ≥
 //!    s` with the age `a` of its last quorum acknowledgement.
 //! 2. The owner's lease ends at `s - a + L`. The leader records the contact `r - a` and revokes no
-//!    shard before `r - a + T`, where `T` is `Timing::owner_timeout`:
+//!    shard before `r - a + T`, where `T` is `TimingProfile::owner_timeout`:
 //!
 //! ```text
 //! r - a + T  ≥  s - a + L + M  >  s - a + L
@@ -31,7 +31,7 @@ use super::Nodes;
 use super::status_report::NodeReport;
 use crate::bugs::{self, Bug};
 use crate::model::NodeId;
-use crate::raft::common::timing_profiles::Timing;
+use crate::raft::common::timing_profiles::TimingProfile;
 
 /// What the leader remembers about one shard owner: its latest request for a dispatch lease (the
 /// time-limited right to start attempts), and the latest lease granted to it.
@@ -71,7 +71,7 @@ impl Leases {
 
     /// Returns whether the leader lease is valid: the last quorum is so recent that no other leader
     /// can exist.
-    pub(crate) fn is_valid(&self, now: Duration, timing: Timing) -> bool {
+    pub(crate) fn is_valid(&self, now: Duration, timing: TimingProfile) -> bool {
         self.quorum_age(now)
             .is_some_and(|age| age < timing.owner_lease())
     }
@@ -94,7 +94,7 @@ impl Leases {
         report: NodeReport,
         eligible: bool,
         now: Duration,
-        timing: Timing,
+        timing: TimingProfile,
     ) -> Option<Duration> {
         let mut inner = self.lock();
         let eligible = eligible && !inner.denied.contains(&report.node);
@@ -121,7 +121,7 @@ impl Leases {
     /// If the node has not renewed its dispatch lease in time, stops granting it leases until
     /// [`Leases::allow`] is called, so that its shards can be reassigned. Returns whether the node
     /// is now denied.
-    pub(crate) fn deny(&self, node: NodeId, now: Duration, timing: Timing) -> bool {
+    pub(crate) fn deny(&self, node: NodeId, now: Duration, timing: TimingProfile) -> bool {
         let mut inner = self.lock();
         let contact = inner
             .requests
@@ -140,18 +140,17 @@ impl Leases {
     }
 }
 
-/// A vote request was rejected because a lease granted by the previous leader may still be valid.
-#[derive(Debug, thiserror::Error)]
-#[error("no vote yet: a lease of the previous leader may still be valid")]
-pub(crate) struct VoteWithheld;
-
 impl Nodes {
-    /// Handles a shard owner's request for a dispatch lease. If it is granted, returns the time
-    /// since the leader last confirmed a quorum.
+    /// Handles a shard owner's heartbeat, which may request a dispatch lease of the profile `lease`.
+    /// If that is granted, returns the time since the leader last confirmed a quorum.
     ///
     /// The owner must be up to date with all shard assignments that the leader has applied.
     /// Otherwise it could start attempts that now belong to another node.
-    pub(super) fn grant_lease(&self, report: NodeReport, requested: bool) -> Option<Duration> {
+    pub(super) fn grant_lease(
+        &self,
+        report: NodeReport,
+        lease: Option<TimingProfile>,
+    ) -> Option<Duration> {
         let is_leader = self.proposer.is_open() && !self.local.is_clock_skewed();
         if !is_leader || !self.replica.members().contains_key(&report.node) {
             return None;
@@ -168,39 +167,14 @@ impl Nodes {
         });
         let granted = self.leases.try_grant(
             report,
-            requested && up_to_date,
+            lease.is_some() && up_to_date,
             self.ctx.now(),
-            self.ctx.timing,
+            lease.unwrap_or(TimingProfile::FASTEST),
         );
         if changed {
             self.replica.apply_ctx.owners_changed.notify_one();
         }
         granted
-    }
-
-    /// Makes this node refuse to vote in elections for a while. A leader may have granted leases on
-    /// the strength of this node's acknowledgements, and those must expire first. Votes for a
-    /// leadership transfer are exempt.
-    pub(crate) fn hold_votes(&self) {
-        self.replica.vote_hold.hold_longest(self.ctx.now());
-    }
-
-    /// Checks that a vote cannot elect a leader while its predecessor's leases are valid.
-    /// Leadership transfers are exempt.
-    ///
-    /// # Errors
-    /// This node is still withholding its votes.
-    pub(crate) fn check_vote_hold(&self, transfer: bool) -> Result<(), VoteWithheld> {
-        match !transfer && self.is_holding_votes(self.ctx.now()) {
-            true => Err(VoteWithheld),
-            false => Ok(()),
-        }
-    }
-
-    /// Returns whether this node refuses to vote at `now` because a lease of the previous leader
-    /// may still be valid. Votes for a leadership transfer are exempt.
-    pub(crate) fn is_holding_votes(&self, now: Duration) -> bool {
-        self.replica.vote_hold.is_active(now)
     }
 }
 
@@ -208,7 +182,7 @@ impl Nodes {
 mod tests {
     use super::*;
 
-    const T: Timing = Timing::Steady;
+    const T: TimingProfile = TimingProfile::Steady;
 
     fn report(node: NodeId) -> NodeReport {
         NodeReport {
@@ -264,12 +238,5 @@ mod tests {
         leases.allow(2);
         assert_eq!(leases.try_grant(report(2), true, expired, T), Some(ms(0)));
         assert!(leases.deny(3, ms(0), T), "the node never had a lease");
-    }
-
-    #[test]
-    fn owner_timeout_exceeds_lease_and_margin() {
-        for timing in [Timing::Steady, Timing::Fast] {
-            assert!(timing.owner_timeout() >= timing.owner_lease() + timing.lease_margin());
-        }
     }
 }

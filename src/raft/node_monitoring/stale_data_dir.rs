@@ -221,12 +221,7 @@ impl Nodes {
         if report.applied == 0 && self.replica.applied() == 0 {
             self.stale_check.confirm(report.node);
         }
-        let owned = self.replica.state.read(|state| {
-            let ownership = state
-                .shards()
-                .filter(|(_, ownership)| ownership.node == report.node);
-            ownership.map(|(_, ownership)| ownership.boot).max()
-        });
+        let owned = self.replica.apply_ctx.summary.owner_boot(report.node);
         let logged_boot = owned.unwrap_or_default();
         self.stale_check
             .repeat_if_stuck(report, self.replica.applied());
@@ -266,7 +261,7 @@ impl Nodes {
     pub(crate) fn check_high_water_mark(&self, by: NodeId, mark: HighWaterMark) {
         let actual = HighWaterMark {
             boot: self.ctx.boot,
-            index: (self.replica.durable()).max(self.replica.state.read(|s| s.applied())),
+            index: (self.replica.durable()).max(self.replica.applied()),
         };
         // If this peer has already confirmed our data directory, compare only the boot counter. A
         // repeated `mark` may cover log entries that this process has written since it started.

@@ -23,7 +23,7 @@ impl LivenessLog {
         self.0.retain(|id, _| members.contains_key(id));
         for (id, member) in members.iter().filter(|(id, _)| **id != nodes.ctx.node) {
             let silent = nodes.registry.time_since_report(*id, now);
-            match self.changed(*id, silent, now, nodes.ctx.timing.owner_timeout()) {
+            match self.changed(*id, silent, now, nodes.ctx.timing.waits().owner_timeout()) {
                 Some(true) => tracing::warn!("node {id} at {} is not responding", member.peer),
                 Some(false) => tracing::info!("node {id} at {} is responding again", member.peer),
                 None => {}

@@ -30,6 +30,7 @@ kinds! {
     HIGH_WATER_MARK = 12 Urgent,
     PROFILE = 14 Urgent,
     OWNERS = 15 Urgent,
+    TIMED_PING = 16 Urgent,
     PROPOSE = 20 Forward,
     READ_INDEX = 21 Forward,
     WITHDRAW = 22 Forward,

@@ -51,8 +51,13 @@ impl LeaderTerm {
 
     /// Retries an event until it is committed or the term ends. Returns whether it was committed.
     pub(crate) async fn commit(&self, event: Event) -> bool {
+        self.commit_all(vec![event]).await
+    }
+
+    /// Like [`LeaderTerm::commit`], for a few events that must share a log entry.
+    pub(crate) async fn commit_all(&self, events: Vec<Event>) -> bool {
         while self.is_current() {
-            let events = vec![event.clone()];
+            let events = events.clone();
             let results = self.proposer.propose(ProposalClass::Trigger, events).await;
             if matches!(results.first(), Some(ProposalResult::Committed { .. })) {
                 return true;

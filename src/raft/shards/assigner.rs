@@ -91,7 +91,13 @@ impl<'a> ShardAssigner<'a> {
     /// Waits until it is time to re-evaluate shard ownership: the interval has passed, or a node's
     /// status has changed.
     pub(crate) async fn wait(&self) {
-        let pause = self.deps.ctx.timing.owner_lease() / RUNS_PER_LEASE;
+        let (now, timing) = (self.deps.ctx.now(), self.deps.ctx.timing.waits());
+        let mut pause = timing.owner_lease() / RUNS_PER_LEASE;
+        // Run as soon as the shards of the previous leader can move; see `lease_deadline`.
+        let takeover = self.term_start + timing.lease_margin();
+        if now < takeover {
+            pause = pause.min(takeover - now);
+        }
         #[allow(clippy::disallowed_methods)] // Leases expire without a notification.
         let pause = tokio::time::sleep(pause);
         tokio::select! {
@@ -120,7 +126,7 @@ impl<'a> ShardAssigner<'a> {
     /// owner.
     pub(crate) fn is_settled(&self) -> bool {
         let (nodes, ctx) = (&self.deps.nodes, &self.deps.ctx);
-        if ctx.now() >= self.term_start + ctx.timing.owner_timeout() {
+        if ctx.now() >= self.term_start + ctx.timing.waits().owner_timeout() {
             return true;
         }
         let owned = self.owned();
@@ -203,7 +209,8 @@ impl<'a> ShardAssigner<'a> {
         // In a new cluster, wait briefly for all nodes to be ready before the first assignment, so
         // that each gets its share of the shards.
         let all_ready = statuses.values().all(|status| status.eligible);
-        let late = self.deps.ctx.now() >= self.term_start + self.deps.ctx.timing.owner_timeout();
+        let late =
+            self.deps.ctx.now() >= self.term_start + self.deps.ctx.timing.waits().owner_timeout();
         let gone = |node: NodeId| {
             if node == 0 {
                 all_ready || late

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use crate::model::limits::{MEMO_BYTES_MAX, MEMOS_MAX};
-use crate::model::{KeepMemo, Outcome, Refusal};
+use crate::model::{KeepMemo, Outcome, Refusal, TIMING_MEMO};
 use crate::state::apply::State;
 use crate::state::records::{EntryContext, Memo, revoked_leases};
 
@@ -24,9 +24,13 @@ impl State {
         };
         // Count the metadata entries towards their limit, except those that record revoked worker
         // leases. Those could otherwise crowd out tokens or settings, and there are never more of
-        // them than there were leases.
-        let count = || self.memos.len() - revoked_leases::entries(&self.memos).count();
-        if text.len() > MEMO_BYTES_MAX || existing.is_none() && count() >= MEMOS_MAX {
+        // them than there were leases. The timing is exempt too, because every cluster needs it.
+        let count = || {
+            let timing = usize::from(self.memos.contains_key(TIMING_MEMO));
+            self.memos.len() - timing - revoked_leases::entries(&self.memos).count()
+        };
+        let is_counted = existing.is_none() && &*event.name != TIMING_MEMO;
+        if text.len() > MEMO_BYTES_MAX || is_counted && count() >= MEMOS_MAX {
             return Outcome::Refused(Refusal::MemosFull);
         }
         let version = entry.index;

@@ -50,6 +50,13 @@ fn memo_size_and_count_are_limited() {
     assert_eq!(fx.apply(write("a", 0, Some(""))), full);
     let version = memo(&fx, "0").unwrap().0;
     assert_eq!(fx.apply(write("0", version, Some("x"))), Outcome::Folded);
+    // The timing needs no free place, and takes none.
+    let timing = write(crate::model::TIMING_MEMO, 0, Some("fast"));
+    assert_eq!(fx.apply(timing), Outcome::Folded);
+    let version = memo(&fx, "0").unwrap().0;
+    assert_eq!(fx.apply(write("0", version, None)), Outcome::Folded);
+    assert_eq!(fx.apply(write("a", 0, Some(""))), Outcome::Folded);
+    assert_eq!(fx.apply(write("b", 0, Some(""))), full);
 }
 
 #[test]

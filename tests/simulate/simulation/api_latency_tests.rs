@@ -5,25 +5,34 @@ use super::*;
 use crate::links_of;
 use crate::plan_and_outcome::SETTLED_US;
 
-const SECOND_US: u64 = 1_000_000;
+pub(super) const SECOND_US: u64 = 1_000_000;
 
 impl World {
-    /// Returns an idle cluster with the default timing, a leader, and balanced shards.
+    /// Returns an idle cluster with `steady` timing, a leader, and balanced shards.
     fn settled(dir: &tempfile::TempDir) -> World {
-        let plan = Plan::random(1, 0).with_timing(Timing::Steady);
+        World::settled_with(dir, TimingProfile::Steady)
+    }
+
+    pub(super) fn settled_with(dir: &tempfile::TempDir, timing: TimingProfile) -> World {
+        let plan = Plan::random(1, 0).with_timing(timing);
         seed_rng(plan.seed);
         let mut world = World::new(&plan, dir.path().to_owned());
         world.advance(SETTLED_US);
         world
     }
 
-    fn advance(&mut self, us: u64) {
+    pub(super) fn advance(&mut self, us: u64) {
         (0..us / TICK_US).for_each(|_| self.tick());
     }
 
     /// Sends a POST if there is a body, otherwise a GET, and advances the simulation until the
     /// response arrives.
-    fn request(&mut self, node: u64, path: &'static str, body: Option<Value>) -> ApiResponse {
+    pub(super) fn request(
+        &mut self,
+        node: u64,
+        path: &'static str,
+        body: Option<Value>,
+    ) -> ApiResponse {
         let (sender, response) = std::sync::mpsc::channel();
         self.machines[node as usize - 1].spawn_request(move |router| async move {
             let method = if body.is_some() { "POST" } else { "GET" };
@@ -37,7 +46,7 @@ impl World {
     }
 
     #[track_caller]
-    fn within(&mut self, seconds: u64, mut done: impl FnMut(&mut World) -> bool) {
+    pub(super) fn within(&mut self, seconds: u64, mut done: impl FnMut(&mut World) -> bool) {
         let deadline = self.now_us() + seconds * SECOND_US;
         while !done(self) && self.now_us() <= deadline {
             self.advance(100 * TICK_US);

@@ -84,8 +84,9 @@ pub const KEYS: &[Key] = &[
         "maximum duration of `?wait=` and of synchronous execution"),
 
     key("raft.timing", Text, "",
-        "leader failure detection: `steady` (seconds) or `fast` (well under a second; needs a \
-         quiet network)"),
+        "the cluster's initial [timing](operating.md#failover-timing): `fast`, `balanced` or \
+         `steady`; if unset, `balanced` for a new cluster and `steady` for an upgraded one. Change \
+         it later with `horolog cluster timing`"),
     key("raft.snapshot_entries", Number, "",
         "log entries between snapshots; small values are for testing catch-up"),
     key("raft.kept_entries", Number, "",

@@ -76,6 +76,8 @@ pub fn page(defaults: &serde_json::Value) -> String {
     let mut page = String::from(PAGE_HEADER);
     for key in KEYS {
         let default = match defaults.pointer(&key.pointer()) {
+            // Its default depends on the cluster, as the description says.
+            _ if key.path == super::load::TIMING_KEY => String::new(),
             Some(serde_json::Value::String(text)) => format!("`{text}`"),
             Some(serde_json::Value::Number(number)) => format!("`{number}`"),
             _ => String::new(),

@@ -235,3 +235,27 @@ fn reads_secret_from_file() {
     assert_eq!(secret, Some(Hidden("abc".into())));
     assert!(read_secret("cluster.secret", &mut secret, &Some(path)).is_err());
 }
+
+#[test]
+fn options_tell_whether_the_timing_is_set() {
+    let sources = |timing: Option<&str>| Sources {
+        file: timing.map(|name| ("a.toml".into(), format!("raft.timing = '{name}'"))),
+        ..Sources::default()
+    };
+    assert_eq!(Settings::merge(sources(None)).unwrap().1.timing, None);
+    for timing in TimingProfile::ALL {
+        let (_, options) = Settings::merge(sources(Some(timing.name()))).unwrap();
+        assert_eq!(options.timing, Some(*timing));
+    }
+    let error = |name| {
+        Settings::from_sources(sources(Some(name)))
+            .unwrap_err()
+            .to_string()
+    };
+    assert!(error("balanced").contains("read_with_options"));
+    let unknown = error("slow");
+    assert!(
+        unknown.starts_with("a.toml: raft.timing: ") && unknown.contains("balanced"),
+        "{unknown}"
+    );
+}

@@ -23,7 +23,7 @@ impl ShardAssigner<'_> {
         // assignment and so knows that it lost the shards.
         if !nodes
             .leases
-            .deny(from, ctx.now(), nodes.lease_bound(ctx.timing))
+            .deny(from, ctx.now(), nodes.lease_bound(ctx.timing.waits()))
         {
             return;
         }
@@ -37,11 +37,11 @@ impl ShardAssigner<'_> {
         // not be redispatched. It may still respond, because its dispatch lease may have expired
         // only due to clock skew.
         let last_heard = nodes.registry.time_since_report(from, ctx.now());
-        let still_running = match last_heard.is_some_and(|silent| silent < ctx.timing.owner_lease())
-        {
-            true => self.release_shards(from, &shards).await.unwrap_or_default(),
-            false => Vec::new(),
-        };
+        let still_running =
+            match last_heard.is_some_and(|silent| silent < ctx.timing.waits().owner_lease()) {
+                true => self.release_shards(from, &shards).await.unwrap_or_default(),
+                false => Vec::new(),
+            };
         self.assign(to, shards, cause::LEASE, &still_running).await;
         nodes.leases.allow(from);
     }
@@ -87,7 +87,7 @@ impl ShardAssigner<'_> {
         if node == deps.ctx.node {
             return Some(deps.executor.release(&release));
         }
-        let timeout = deps.ctx.timing.heartbeat() * 2;
+        let timeout = deps.ctx.timing.waits().heartbeat() * 2;
         let response = deps
             .replica
             .request(node, rpc_kind::RELEASE, &release, timeout);

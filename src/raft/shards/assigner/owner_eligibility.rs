@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::ShardAssigner;
 use crate::model::{Boot, NodeId};
-use crate::raft::common::timing_profiles::Timing;
+use crate::raft::common::timing_profiles::TimingProfile;
 use crate::raft::node_monitoring::shard_owner_leases::LeaseRequest;
 use crate::raft::shards::plan_shard_moves::{self, OwnerCandidate};
 use crate::state::Ownership;
@@ -51,7 +51,7 @@ impl ShardAssigner<'_> {
 
     fn owner_status(&self, node: NodeId, voter: bool) -> OwnerStatus {
         let (deps, ctx) = (self.deps, &self.deps.ctx);
-        let (now, timing) = (ctx.now(), deps.nodes.lease_bound(ctx.timing));
+        let (now, timing) = (ctx.now(), deps.nodes.lease_bound(ctx.timing.waits()));
         if node == ctx.node {
             let draining = deps.local.declines_shards();
             return OwnerStatus {
@@ -75,7 +75,7 @@ impl ShardAssigner<'_> {
         // leader that lasts longer than this leader's leases, so wait for that one to expire too.
         let lease_expired = lease_expired
             && (self.prior_leases_expired
-                || now >= self.term_start + Timing::SLOWEST.lease_with_margin());
+                || now >= self.term_start + TimingProfile::SLOWEST.lease_with_margin());
         let fresh =
             |request: &&LeaseRequest| now.saturating_sub(request.at) < timing.owner_timeout();
         let report = request
@@ -99,7 +99,7 @@ impl ShardAssigner<'_> {
     /// For a node to which this leader has granted no dispatch lease, returns the time by which any
     /// lease from an earlier leader has certainly expired.
     fn lease_deadline(&self, node: NodeId) -> Duration {
-        let timing = self.deps.nodes.lease_bound(self.deps.ctx.timing);
+        let timing = self.deps.nodes.lease_bound(self.deps.ctx.timing.waits());
         match self.prior_leases_expired && self.was_silent(node) {
             true => self.term_start + timing.lease_margin(),
             false => self.term_start + timing.owner_timeout(),
@@ -110,7 +110,10 @@ impl ShardAssigner<'_> {
     /// this leader's term started, judging by its last status report. If so, the leader may be able
     /// to reassign its shards sooner.
     pub(super) fn was_silent(&self, node: NodeId) -> bool {
-        let (now, lease) = (self.deps.ctx.now(), self.deps.ctx.timing.owner_lease());
+        let (now, lease) = (
+            self.deps.ctx.now(),
+            self.deps.ctx.timing.waits().owner_lease(),
+        );
         let silent = self.deps.nodes.registry.time_since_report(node, now);
         silent.is_some_and(|silent| silent >= now.saturating_sub(self.term_start) + lease)
     }
