@@ -1,7 +1,8 @@
 //! Shares the state between the apply thread and readers, behind a briefly held mutex.
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::model::Key;
@@ -21,17 +22,31 @@ struct Inner {
     waiting: AtomicUsize,
     /// Notified when the lock is released.
     released: Condvar,
+    long_wait: LongWait,
 }
+
+/// Runs a closure that may block for a long time.
+type LongWait = fn(&mut dyn FnMut());
+
+/// A wait for the lock that lasts longer than this continues inside the [`LongWait`] function.
+const SHORT_WAIT: Duration = Duration::from_millis(20);
 
 /// Maximum time that a long scan yields the lock to other threads between two of its steps.
 const MAX_YIELD: Duration = Duration::from_millis(5);
 
 impl SharedState {
     pub fn new(state: State) -> SharedState {
+        SharedState::with_long_wait(state, |wait| wait())
+    }
+
+    /// Like [`SharedState::new`], but passes long waits for the lock to `long_wait`, which can first
+    /// move the thread's other work elsewhere.
+    pub(crate) fn with_long_wait(state: State, long_wait: LongWait) -> SharedState {
         SharedState(Arc::new(Inner {
             state: Mutex::new(state),
             waiting: AtomicUsize::new(0),
             released: Condvar::new(),
+            long_wait,
         }))
     }
 
@@ -72,11 +87,7 @@ impl SharedState {
         let mut state = self.lock();
         while !step(&mut state)? {
             let has_waiters = |_: &mut State| self.0.waiting.load(Ordering::Relaxed) > 0;
-            let wait = self
-                .0
-                .released
-                .wait_timeout_while(state, MAX_YIELD, has_waiters);
-            state = wait.unwrap_or_else(PoisonError::into_inner).0;
+            (self.0.released).wait_while_for(&mut state, has_waiters, MAX_YIELD);
         }
         drop(state);
         self.0.released.notify_one();
@@ -95,7 +106,11 @@ impl SharedState {
         self.0.waiting.fetch_add(1, Ordering::Relaxed);
         // A panic in the state machine ends the process. Until then, readers see the state as it
         // was left.
-        let state = self.0.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.state.try_lock_for(SHORT_WAIT);
+        if state.is_none() {
+            (self.0.long_wait)(&mut || state = Some(self.0.state.lock()));
+        }
+        let state = state.unwrap_or_else(|| self.0.state.lock());
         self.0.waiting.fetch_sub(1, Ordering::Relaxed);
         state
     }

@@ -1,6 +1,7 @@
 //! Runs blocking work off the async runtime, so that applying entries and serving requests do not
 //! wait for the disk. The simulator replaces the runner.
 
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 
 use crate::supervisor::guarded_blocking;
@@ -38,4 +39,14 @@ pub(crate) async fn blocking<T: Send + 'static>(
     };
     runner.run(label, Box::new(work));
     rx.await.map_err(|_| WorkAborted(label))
+}
+
+/// Runs `work` on this thread. If that is a runtime worker, another thread takes over its other tasks
+/// first, so that heartbeats do not wait for `work`.
+pub(crate) fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
+    let has_workers = |runtime: Handle| runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
+    match tokio::task::try_id().is_some() && Handle::try_current().is_ok_and(has_workers) {
+        true => tokio::task::block_in_place(work),
+        false => work(),
+    }
 }

@@ -24,8 +24,8 @@ use super::stage_and_install_snapshots::{SnapshotData, SnapshotStore};
 use super::state_summary::StateSummary;
 use crate::bugs::{self, Bug};
 use crate::feed::Feed;
-use crate::model::{Batch, Boot, Change, Epoch, Fence, Level, NodeId, Seq, decode, encode};
-use crate::raft::common::blocking_runner::{BlockingRunner, blocking};
+use crate::model::{Batch, Boot, Change, Epoch, Event, Fence, Level, NodeId, Seq, decode, encode};
+use crate::raft::common::blocking_runner::{BlockingRunner, block_in_place, blocking};
 use crate::raft::common::checkpoint_settings::Cadence;
 use crate::raft::common::executor_hooks::{ExecutorHooks, NoopHooks};
 use crate::raft::common::maintenance_jobs::{JobTracker, MaintenanceJob};
@@ -126,6 +126,16 @@ impl ApplyContext {
     }
 }
 
+/// An entry of this size takes milliseconds to apply, so it does not run on a runtime worker.
+const LARGE_ENTRY_BYTES: usize = 64 << 10;
+
+/// Returns whether a batch may take long to apply even if it is small.
+fn touches_many_tasks(batch: &Batch) -> bool {
+    let is_bulk =
+        |event: &Event| matches!(event, Event::Assign(_) | Event::Again(_) | Event::Retire(_));
+    batch.events.iter().any(is_bulk)
+}
+
 /// The replicated state machine of one node.
 pub(crate) struct StateMachine {
     state: SharedState,
@@ -164,7 +174,7 @@ impl StateMachine {
             .last_assignment
             .store(state.applied(), Ordering::SeqCst);
         Ok(StateMachine {
-            state: SharedState::new(state),
+            state: SharedState::with_long_wait(state, |wait| block_in_place(wait)),
             snapshots,
             applied: metadata.applied(),
             members: metadata.members(),
@@ -226,8 +236,8 @@ impl StateMachine {
                 });
                 let removes_memo = batch.removes_memo();
                 let (changes, apply_ctx) = (&mut self.changes, &self.apply_ctx);
-                let (dirty, wants_planner, level);
-                (reply.0, dirty, wants_planner, level) = self.state.write(|state| {
+                let is_slow = payload.0.len() >= LARGE_ENTRY_BYTES || touches_many_tasks(&batch);
+                let apply = |state: &mut State| {
                     let started = Instant::now();
                     apply_ctx
                         .wait_latency
@@ -241,7 +251,12 @@ impl StateMachine {
                         .observe(started.elapsed().as_secs_f64());
                     let (dirty, level) = (state.buffered_records(), state.level());
                     Ok::<_, io::Error>((outcomes, dirty, state.needs_replanning(), level))
-                })?;
+                };
+                let (dirty, wants_planner, level);
+                (reply.0, dirty, wants_planner, level) = match is_slow {
+                    true => block_in_place(|| self.state.write(apply)),
+                    false => self.state.write(apply),
+                }?;
                 self.apply_ctx.levels.update(level)?;
                 if removes_memo {
                     self.apply_ctx.memo_removals.notify_waiters();
@@ -394,6 +409,8 @@ impl RaftStateMachine<Types> for StateMachine {
             if let Some(responder) = responder {
                 responder.send(reply);
             }
+            // A long run of small entries must not occupy a runtime worker either.
+            tokio::task::coop::consume_budget().await;
         }
         let soonest = self.state.read(State::next_due_in_memory);
         if soonest.is_some_and(|at| at.0 < self.apply_ctx.trigger_horizon.load(Ordering::SeqCst)) {

@@ -270,3 +270,48 @@ impl Nodes {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::Cadence;
+    use crate::raft::single_node_fixture::{TestNode, manual_only};
+    use std::sync::mpsc;
+
+    /// While one thread holds the state lock, more requests wait for it than the runtime has workers.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn heartbeats_do_not_wait_for_the_state_lock() {
+        const READERS: usize = 8;
+        const DEADLINE: Duration = Duration::from_secs(20);
+        let (watchdog, retention) = manual_only();
+        let node = TestNode::start(watchdog, retention, Cadence::default()).await;
+        let (nodes, state) = (node.cluster.0.nodes.clone(), node.cluster.state());
+        let (progress, steps) = mpsc::channel();
+        let finished = state.read(|_| {
+            for _ in 0..READERS {
+                let (state, progress) = (state.clone(), progress.clone());
+                tokio::spawn(async move {
+                    progress.send(()).unwrap();
+                    state.read(|_| ());
+                });
+            }
+            let all_wait = (0..READERS).all(|_| steps.recv_timeout(DEADLINE).is_ok());
+            tokio::spawn(async move {
+                let ping = Heartbeat {
+                    report: nodes.report(),
+                    removed_in: 0,
+                    wall_us: 0,
+                    wants_lease_or_leads: true,
+                    lease_age_us: None,
+                };
+                let response = nodes.handle_timed_heartbeat(1, ping).heartbeat;
+                assert!(response.wants_lease_or_leads);
+                nodes.check_state_hashes();
+                progress.send(()).unwrap();
+            });
+            all_wait && steps.recv_timeout(DEADLINE).is_ok()
+        });
+        assert!(finished);
+        node.stop().await;
+    }
+}
