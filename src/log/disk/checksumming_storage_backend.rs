@@ -52,9 +52,9 @@ struct SharedFile {
     unsynced: AtomicU64,
     /// Writes that are buffered because the disk is full.
     disk_full_buffer: DiskFullBuffer,
-    /// Whether to split the first write to a range into single blocks, to avoid write
-    /// amplification. Linux caches a large write as one large page, and then counts every later
-    /// small write to it as a write of the whole page. Pages that are already cached keep their size.
+    /// Whether to split writes into single blocks, to avoid write amplification. Linux caches a
+    /// large write as one large page, and then counts every later small write to it as a write of
+    /// the whole page.
     write_per_block: bool,
 }
 
@@ -291,13 +291,9 @@ impl StorageBackend for ChecksummedFile {
         if checksums.len() < to {
             grow_checksum_table(&mut checksums, to);
         }
-        let is_overwrite = !checksums[from..to].contains(&UNKNOWN);
         // Invalidate the checksums first, so that they stay unknown if the write fails.
         checksums[from..to].fill(UNKNOWN);
-        let write = |offset, bytes: &[u8]| match is_overwrite {
-            true => self.0.backend.write(offset, bytes),
-            false => self.0.write(offset, bytes),
-        };
+        let write = |offset, bytes: &[u8]| self.0.write(offset, bytes);
         if self.0.disk_full_buffer.write(offset, bytes, &write)? {
             full_block_checksums(offset, bytes)
                 .for_each(|(block, checksum)| checksums[block] = checksum);
