@@ -28,11 +28,11 @@ use crate::state::store::{CheckpointMeta, Store};
 const FRAME_BYTES_MAX: usize = 64 << 20;
 /// Size of a frame's kind, length and checksum fields.
 const FRAME_HEADER_BYTES: usize = 9;
-/// Bytes per store transaction: enough for rows to share pages, and few enough that the fsync
-/// barely delays other users of the disk.
-const WRITE_BYTES: usize = 16 << 20;
+/// Bytes per store transaction. Each adds one sorted run to every index, so larger ones need fewer
+/// merges but more memory.
+const WRITE_BYTES: usize = 32 << 20;
 /// Tasks per store transaction. Each task also adds index entries.
-const WRITE_TASKS: usize = 16_384;
+const WRITE_TASKS: usize = 65_536;
 
 /// Decodes and verifies a snapshot chunk by chunk, and writes it to a store.
 pub struct SnapshotRestorer {

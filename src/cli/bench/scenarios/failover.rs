@@ -22,7 +22,7 @@ use crate::cli::bench::wait_until::{poll_until, sleep_until};
 use crate::cli::bench::webhook_receiver::BenchReceiver;
 use crate::cli::block_on;
 use crate::cli::terminal_output::plural;
-use crate::raft::Timing;
+use crate::raft::TimingProfile;
 
 /// Default rate at which tasks become due, per second.
 const RATE: f64 = 1_000.0;
@@ -89,7 +89,7 @@ pub fn run(bench: &mut BenchRun) -> Result<()> {
     let timings = bench.args.timing.clone();
     for name in &timings {
         ensure!(
-            name == DEFAULT_TIMING || Timing::parse(name).is_some(),
+            name == DEFAULT_TIMING || TimingProfile::parse(name).is_some(),
             "--timing {name}: expected `{DEFAULT_TIMING}` or a value of the setting raft.timing"
         );
     }

@@ -327,7 +327,7 @@ fn highest(samples: &[UsageSample], n: usize) -> u64 {
 fn growth_ratio(samples: &[UsageSample], n: usize) -> f64 {
     let third = samples.len() / 3;
     let (before, last) = samples[third..].split_at(third);
-    highest(last, n) as f64 / highest(before, n) as f64
+    highest(last, n) as f64 / highest(before, n).max(1) as f64
 }
 
 /// Default of `--retention`.
@@ -351,8 +351,10 @@ mod tests {
         assert!(growth_ratio(&level, 0) <= GOAL);
         let rising = samples(|n| 1_000 + 20 * n);
         assert!(growth_ratio(&rising, 3) > GOAL);
-        // If every sample is zero, the growth ratio is 0/0, which is NaN.
-        assert!(growth_ratio(&samples(|_| 0), 1).is_nan());
+        assert!(
+            growth_ratio(&samples(|_| 0), 1) <= GOAL,
+            "nothing is stored"
+        );
     }
 
     #[test]
