@@ -78,6 +78,7 @@ const EXAMPLES: &[&str] = &[
     "horolog cluster certs --dir certs --nodes 3",
     "horolog cluster drain 2",
     "horolog cluster drain 2 --undo",
+    "horolog cluster timing balanced",
     "horolog cluster check",
     "horolog cluster run checkpoint",
     "horolog backup save /backups/today",

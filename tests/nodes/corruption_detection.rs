@@ -278,8 +278,13 @@ fn detects_bit_flip_in_log_at_startup() {
 fn detects_truncated_files() {
     let mut cluster = cluster();
     let victim = follower(&cluster);
-    cluster.node(victim).kill();
-    for path in [store(cluster.node(victim)), log(cluster.node(victim))] {
+    for file in [store, log] {
+        let path = file(cluster.node(victim));
+        // After a crash redb accepts the loss of unused pages at the end, so stop cleanly for it.
+        match path == store(cluster.node(victim)) {
+            true => assert!(cluster.node(victim).terminate().success()),
+            false => cluster.node(victim).kill(),
+        }
         let original = fs::read(&path).unwrap();
         for length in [0, 1_000, original.len() / 2, original.len() - BLOCK] {
             let file = File::options().write(true).open(&path).unwrap();
@@ -290,10 +295,10 @@ fn detects_truncated_files() {
             assert!(!found.is_empty(), "cut to {length}");
             fs::write(&path, &original).unwrap();
         }
+        // With its file restored, the node runs again.
+        cluster.node(victim).start();
+        cluster.wait_ready();
     }
-    // With its files restored, the node runs again.
-    cluster.node(victim).start();
-    cluster.wait_ready();
     assert_same_state(&cluster);
 }
 

@@ -83,6 +83,8 @@ export class Cluster {
       HOROLOG_CLUSTER_SECRET: "a secret of this test",
       HOROLOG_CALLBACKS_PRIVATE: "true",
       HOROLOG_FEED_KEEP: "1h",
+      // A busy machine can stop a process for a second, which would cause an election with the default timing.
+      HOROLOG_RAFT_TIMING: "steady",
       // Disable the circuit breaker: one receiver serves both succeeding and failing paths.
       HOROLOG_CALLBACKS_BREAKER_PERCENT: "0",
       ...this.settings,
