@@ -16,6 +16,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The pause after a rewrite has failed or shrunk the store, and between warnings.
 const RETRY_INTERVAL: Duration = Duration::from_secs(600);
+/// The pause after a step equals its duration, up to this limit. A longer step has mostly waited for
+/// a checkpoint, and an equal pause would miss the gap before the next one.
+const STEP_PAUSE_MAX: Duration = Duration::from_millis(200);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The store is shrunk once it takes this many times the space of its live data...
 const SHRINK_RATIO: u64 = 3;
@@ -175,8 +178,8 @@ impl DiskManager {
                 logged_at = now;
                 tracing::info!(percent = rewrite.percent(), "the {name} is in progress");
             }
-            // Use at most half of one core, and let a waiting checkpoint go first.
-            sleep(now.saturating_sub(started)).await;
+            // Leave CPU to requests, and let a waiting checkpoint go first.
+            sleep(now.saturating_sub(started).min(STEP_PAUSE_MAX)).await;
         }
     }
 

@@ -5,6 +5,7 @@ use proptest::prelude::*;
 
 use super::{pseudo_random, replay, script_to_log, snapshot, steps};
 use crate::log::sim_disk::SimDisk;
+use crate::state::tests::Fixture;
 use crate::state::{Checkpoint, RedbStore, RewriteProgress, State, StoreFormat, StoreRewrite};
 
 fn open(disk: &SimDisk, format: StoreFormat) -> RedbStore {
@@ -145,6 +146,24 @@ fn failure_of_the_copy_at_any_write_spares_the_store() {
         failures += 1;
     }
     assert!(failures > 5, "{failures}");
+}
+
+#[test]
+fn one_step_per_checkpoint_catches_up_with_submits() {
+    let mut node = Node::begin(StoreFormat::BTrees, &[]);
+    let mut fx = Fixture::new();
+    for round in 0..20 {
+        std::mem::swap(&mut fx.state, &mut node.state);
+        for n in 0..50 {
+            fx.submit_at(&format!("t{round}-{n}"), 9_000);
+        }
+        std::mem::swap(&mut fx.state, &mut node.state);
+        node.state.checkpoint_now(Vec::new()).unwrap();
+        if node.step().unwrap() == RewriteProgress::Ready {
+            return;
+        }
+    }
+    panic!("the rewrite fell behind, at {} %", node.rewrite.percent());
 }
 
 #[test]

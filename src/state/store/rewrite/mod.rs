@@ -26,11 +26,15 @@ use crate::state::store::{
     CheckpointMeta, CheckpointWriter, Store, StoreFault, StoreImage, StoreResult,
 };
 
-/// A step handles at most this many rows, which delays a checkpoint by a few tenths of a second.
+/// A step handles this many rows at a time, which delays a checkpoint by a few tenths of a second.
 /// Small in tests, so that checkpoints fall between steps.
 const STEP_ROWS: usize = if cfg!(test) { 2 } else { 32_768 };
-/// A step also ends after this many bytes of specs.
+/// A step also writes what it has read after this many bytes of specs.
 const STEP_BYTES: usize = 32 << 20;
+/// A step handles at least this many rows for each row that checkpoints have added since the last
+/// step. Under heavy load only one step fits between two checkpoints, and a fixed size would never
+/// catch up.
+const CATCH_UP_FACTOR: u64 = 3;
 /// Rows read at a time. With the largest tasks, one batch takes 64 MiB.
 const READ_BATCH: usize = if cfg!(test) { 2 } else { 64 };
 
@@ -59,6 +63,8 @@ struct Progress {
     checkpoints: u64,
     /// Rows copied or verified.
     rows: u64,
+    /// The least number of rows that the next step must handle; see [`CATCH_UP_FACTOR`].
+    rows_owed: u64,
     /// Whether an install failed, so that it is unknown which file is the store.
     poisoned: bool,
 }
@@ -95,6 +101,7 @@ impl StoreRewrite {
     pub fn begin(&self, copy: Box<dyn Store>) {
         let mut progress = lock(&self.0.progress);
         (progress.phase, progress.rows) = (Phase::Copying(Copied::Nothing), 0);
+        progress.rows_owed = 0;
         *lock(&self.0.copy) = Some(copy);
     }
 
@@ -118,13 +125,36 @@ impl StoreRewrite {
         }
         let meta = image.checkpoint_meta()?;
         let meta = meta.ok_or_else(|| StoreFault("the store has no checkpoint".into()))?;
+        let goal = progress.rows + std::mem::take(&mut progress.rows_owed);
+        loop {
+            if self.advance(progress, &*image, &meta)? == RewriteProgress::Ready {
+                return Ok(RewriteProgress::Ready);
+            }
+            if progress.rows >= goal {
+                break;
+            }
+        }
+        let tasks: u64 = meta.counts.values().flatten().sum();
+        let total = 2 * tasks + image.archive_size()?.tasks;
+        let percent = (progress.rows * 100 / total.max(1)).clamp(1, 99);
+        self.0.percent.store(percent as u8, Ordering::Relaxed);
+        Ok(RewriteProgress::Running)
+    }
+
+    /// Copies or verifies one batch of rows.
+    fn advance(
+        &self,
+        progress: &mut Progress,
+        image: &dyn StoreImage,
+        meta: &CheckpointMeta,
+    ) -> StoreResult<RewriteProgress> {
         match &mut progress.phase {
             Phase::Idle => return Err(cancelled()),
             Phase::Failed(fault) => return Err(StoreFault(fault.0.clone())),
             Phase::Verified => return Ok(RewriteProgress::Ready),
             Phase::Copying(copied) => {
-                let layer = copied.advance(&*image, meta.core.history_floor)?;
-                self.write_copy(&layer, &meta)?;
+                let layer = copied.advance(image, meta.core.history_floor)?;
+                self.write_copy(&layer, meta)?;
                 progress.rows += layer.deltas.len() as u64;
                 if *copied == Copied::All {
                     let verification = Verification::new(self.with_copy(|copy| copy.image())?);
@@ -136,10 +166,6 @@ impl StoreRewrite {
                 rows => progress.rows += rows as u64,
             },
         }
-        let tasks: u64 = meta.counts.values().flatten().sum();
-        let total = 2 * tasks + image.archive_size()?.tasks;
-        let percent = (progress.rows * 100 / total.max(1)).clamp(1, 99);
-        self.0.percent.store(percent as u8, Ordering::Relaxed);
         Ok(RewriteProgress::Running)
     }
 
@@ -207,6 +233,10 @@ impl StoreRewrite {
             return self.write_copy(layer, meta);
         }
         store.write(layer, meta)?;
+        if !matches!(progress.phase, Phase::Idle) {
+            let added = layer.deltas.values().filter(|d| d.old_index.is_none());
+            progress.rows_owed += CATCH_UP_FACTOR * (added.count() + layer.archived.len()) as u64;
+        }
         let mirrored = match &progress.phase {
             Phase::Idle | Phase::Failed(_) | Phase::Copying(Copied::Nothing) => Ok(()),
             Phase::Copying(copied) => self.write_copy(&copied.part_of(layer), meta),
