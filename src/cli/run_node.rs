@@ -57,6 +57,7 @@ pub fn run(args: &ServeArgs) -> Result<()> {
     let mut config = Config::new(&settings).map_err(|e| anyhow!(e))?;
     config.check_implicit_bootstrap().map_err(|e| anyhow!(e))?;
     descriptors::provide(&mut config);
+    disable_huge_pages();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(worker_threads())
         .enable_all()
@@ -64,6 +65,16 @@ pub fn run(args: &ServeArgs) -> Result<()> {
         .context("cannot start the async runtime")?;
     let removed_status = i32::from(settings.node.removed_status);
     runtime.block_on(serve(config, options, removed_status, args.stop_with_stdin))
+}
+
+/// Disables transparent huge pages, unless `MIMALLOC_ALLOW_THP` is set. The allocator's partly used
+/// huge pages would add over 100 MiB to a busy node.
+fn disable_huge_pages() {
+    #[cfg(target_os = "linux")]
+    if std::env::var_os("MIMALLOC_ALLOW_THP").is_none() {
+        // A sandbox may refuse the call, which only costs memory.
+        let _ = rustix::thread::disable_transparent_huge_pages(true);
+    }
 }
 
 /// Returns the number of runtime threads: enough for Raft to make progress while some threads wait

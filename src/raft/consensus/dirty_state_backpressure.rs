@@ -9,6 +9,9 @@
 //! ≥ 2 × limit   yes                  any node stops applying entries until the checkpoint finishes
 //! ```
 //!
+//! The range from 1 to 1.5 times the limit lets submits continue during a burst of triggers. If
+//! submits and purges alone reach the limit, they are held back from there on.
+//!
 //! Memory is therefore bounded by three times the limit, regardless of the event rate and the speed
 //! of the disk: 1 × limit being written by the checkpoint, and 2 × limit accumulating.
 //!
@@ -50,6 +53,8 @@ pub(crate) struct DirtyState {
     /// effective limit is the lower of this and `bytes_max`.
     bytes_fit: AtomicU64,
     tasks: AtomicU64,
+    /// How many of `tasks` were created or purged.
+    created_or_purged: AtomicU64,
     /// Total bytes of events applied by this process.
     bytes: AtomicU64,
     /// The value of `bytes` when the latest checkpoint began.
@@ -86,6 +91,7 @@ impl DirtyState {
             tasks_fit: AtomicU64::new(u64::MAX),
             bytes_fit: AtomicU64::new(u64::MAX),
             tasks: AtomicU64::new(0),
+            created_or_purged: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
             bytes_at_checkpoint: AtomicU64::new(0),
             bytes_at_previous_checkpoint: AtomicU64::new(0),
@@ -108,6 +114,12 @@ impl DirtyState {
         if self.bytes() >= self.threshold.load(Ordering::Relaxed) {
             self.threshold_reached.notify_one();
         }
+    }
+
+    /// Records the total number of tasks created or purged since the last checkpoint began.
+    pub(crate) fn record_created_or_purged(&self, tasks: usize) {
+        self.created_or_purged
+            .store(tasks as u64, Ordering::Relaxed);
     }
 
     /// Waits until `bytes` more bytes of events have been applied. Supports one waiter at a time.
@@ -133,6 +145,7 @@ impl DirtyState {
     /// changes or a snapshot has replaced the state.
     pub(crate) fn clear(&self) {
         self.tasks.store(0, Ordering::Relaxed);
+        self.record_created_or_purged(0);
         self.bytes_at_checkpoint
             .store(self.bytes.load(Ordering::Relaxed), Ordering::Relaxed);
     }
@@ -200,7 +213,8 @@ impl DirtyState {
 
     /// Returns whether the leader must delay new submits until the running checkpoint finishes.
     pub(crate) fn throttles_submits(&self) -> bool {
-        self.is_checkpointing() && self.exceeds_halves(3)
+        let filled_alone = self.created_or_purged.load(Ordering::Relaxed) >= self.tasks_max;
+        self.is_checkpointing() && (filled_alone || self.exceeds_halves(3))
     }
 
     /// Waits for the running checkpoint to finish if the changes held in memory have reached their
@@ -270,6 +284,21 @@ mod tests {
             dirty.full.notified().now_or_never().is_some(),
             "another checkpoint is requested"
         );
+    }
+
+    #[test]
+    fn submits_that_fill_the_limit_alone_are_held_back() {
+        let dirty = Arc::new(DirtyState::new(10, 1_000));
+        let checkpoint = dirty.begin_checkpoint();
+        dirty.record(12, 0);
+        dirty.record_created_or_purged(9);
+        assert!(!dirty.throttles_submits());
+        dirty.record_created_or_purged(10);
+        assert!(dirty.throttles_submits());
+        drop(checkpoint);
+        assert!(!dirty.throttles_submits());
+        let _next = dirty.begin_checkpoint();
+        assert!(!dirty.throttles_submits());
     }
 
     #[test]

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use bincode::{Decode, Encode};
 
+use super::apply_context::ApplyContext;
 use super::election_blackout::VoteHold;
 use super::openraft_types::{Member, Raft, Types, Vote};
 use super::pin_log_for_snapshots::SnapshotTransfers;
-use super::state_machine::ApplyContext;
 use crate::log::LogStore;
 use crate::model::NodeId;
 use crate::raft::common::node_context::NodeContext;

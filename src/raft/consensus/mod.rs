@@ -1,6 +1,7 @@
 //! The openraft integration: type configuration, log storage, state machine, snapshots and network.
 
 mod append_pipeline;
+pub(crate) mod apply_context;
 pub(crate) mod cached_feature_level;
 pub(crate) mod data_dir_consistency;
 pub(crate) mod detect_lost_commits;

@@ -17,11 +17,11 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::append_pipeline::{AppendTransport, PendingResponse, pipeline};
+use super::apply_context::ApplyContext;
 use super::election_blackout::VoteHold;
 use super::openraft_types::{LeaderId, Member, Types, Vote};
 use super::pin_log_for_snapshots::SnapshotTransfers;
 use super::stage_and_install_snapshots::SnapshotData;
-use super::state_machine::ApplyContext;
 use super::{rpc_encoding, snapshot_sender};
 use crate::model::{Clock, CodecError, Level, NodeId, decode, encode};
 use crate::raft::common::blocking_runner::BlockingRunner;

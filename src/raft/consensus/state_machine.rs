@@ -6,125 +6,25 @@ use openraft::storage::{
     EntryResponder, RaftSnapshotBuilder, RaftStateMachine, Snapshot, SnapshotMeta,
 };
 use openraft::{EntryPayload, StoredMembership};
-use prometheus_client::metrics::histogram::Histogram;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use tokio::sync::{Notify, watch};
+use std::sync::atomic::Ordering;
 use tokio::time::Instant;
 
-use super::cached_feature_level::FeatureLevels;
-use super::dirty_state_backpressure::{CheckpointGuard, DirtyState};
+use super::apply_context::ApplyContext;
+use super::dirty_state_backpressure::CheckpointGuard;
 use super::openraft_types::{
     CheckpointMetadata, Entry, LeaderId, LogId, Member, RaftMembership, Reply, Types,
 };
-use super::recent_cluster_events::ClusterHistory;
-use super::removed_nodes::RemovedNodes;
 use super::stage_and_install_snapshots::{SnapshotData, SnapshotStore};
-use super::state_summary::StateSummary;
 use crate::bugs::{self, Bug};
-use crate::feed::Feed;
-use crate::model::{Batch, Boot, Change, Epoch, Event, Fence, Level, NodeId, Seq, decode, encode};
+use crate::model::{Batch, Boot, Change, Epoch, Event, NodeId, decode, encode};
 use crate::raft::common::blocking_runner::{BlockingRunner, block_in_place, blocking};
-use crate::raft::common::checkpoint_settings::Cadence;
 use crate::raft::common::executor_hooks::{ExecutorHooks, NoopHooks};
-use crate::raft::common::maintenance_jobs::{JobTracker, MaintenanceJob};
-use crate::raft::common::replication_latency_buckets::latency_histogram;
+use crate::raft::common::maintenance_jobs::MaintenanceJob;
 use crate::state::{Checkpoint, SharedState, State};
 
 type Meta = SnapshotMeta<LeaderId, u64, Member>;
-
-/// Notifications and counters that the state machine publishes to the other replication components.
-pub(crate) struct ApplyContext {
-    /// The index of the last applied entry.
-    pub(crate) applied: watch::Sender<u64>,
-    /// Wakes the leader's loop that triggers due tasks, when a task may fall due before the time
-    /// that the loop is sleeping until (`trigger_horizon`).
-    pub(crate) due: Notify,
-    /// The time, in milliseconds, at which the leader's trigger loop will next wake up. A task that
-    /// is due earlier must wake it through `due`. The loop may change this value between two
-    /// applied log entries.
-    pub(crate) trigger_horizon: AtomicU64,
-    /// Notified when new queue tasks may be available for workers to fetch.
-    pub(crate) fetchable: Notify,
-    /// Notified when a replicated metadata entry, such as an API token, may have been deleted.
-    pub(crate) memo_removals: Notify,
-    /// Wakes the planner, which turns recurring schedules into tasks, when it must reload a
-    /// schedule.
-    pub(crate) plan: Notify,
-    /// Broadcasts each task that reaches a final stage.
-    pub(crate) finished: tokio::sync::broadcast::Sender<Seq>,
-    /// The size of the changes not yet covered by a checkpoint.
-    pub(crate) dirty: Arc<DirtyState>,
-    pub(crate) jobs: JobTracker,
-    /// The log index of the latest shard assignment.
-    pub(crate) last_assignment: AtomicU64,
-    /// The epoch (version number of the shard assignment) in which this process first owned a
-    /// shard; zero if it has owned none since it started.
-    owner_since: AtomicU64,
-    /// Notified when the leader should re-evaluate shard ownership.
-    pub(crate) owners_changed: Notify,
-    /// Notified when the first log entry of a Raft term is applied. Only then may that term's
-    /// leader grant dispatch leases, which let shard owners start attempts.
-    pub(crate) new_term: Notify,
-    pub(crate) levels: FeatureLevels,
-    pub(crate) summary: StateSummary,
-    pub(crate) history: ClusterHistory,
-    pub(crate) removed: RemovedNodes,
-    /// The change feed, or `None` if it is disabled.
-    pub(crate) feed: Option<Feed>,
-    /// Time that entries waited before being applied.
-    pub(crate) wait_latency: Histogram,
-    pub(crate) apply_latency: Histogram,
-}
-
-/// Capacity of the broadcast channel that announces finished tasks. A subscriber that falls further
-/// behind misses some and must read the state instead.
-const FINISHED_BACKLOG: usize = 4_096;
-
-impl ApplyContext {
-    pub(crate) fn new(cadence: &Cadence, level: Level, feed: Option<Feed>) -> ApplyContext {
-        ApplyContext {
-            applied: watch::Sender::new(0),
-            due: Notify::new(),
-            trigger_horizon: AtomicU64::new(u64::MAX),
-            fetchable: Notify::new(),
-            memo_removals: Notify::new(),
-            plan: Notify::new(),
-            finished: tokio::sync::broadcast::Sender::new(FINISHED_BACKLOG),
-            dirty: Arc::new(DirtyState::new(cadence.tasks, cadence.bytes)),
-            jobs: JobTracker::default(),
-            last_assignment: AtomicU64::new(0),
-            owner_since: AtomicU64::new(0),
-            owners_changed: Notify::new(),
-            new_term: Notify::new(),
-            levels: FeatureLevels::new(level),
-            summary: StateSummary::default(),
-            history: ClusterHistory::default(),
-            removed: RemovedNodes::default(),
-            feed,
-            wait_latency: latency_histogram(),
-            apply_latency: latency_histogram(),
-        }
-    }
-}
-
-impl ApplyContext {
-    /// Makes `state` emit change-feed events, if the feed is enabled.
-    fn attach_feed(&self, state: &mut State) {
-        if let Some(feed) = &self.feed {
-            feed.resume_at(state.applied());
-            state.record_feed_events(true);
-        }
-    }
-
-    /// Returns whether an attempt with this fencing token was certainly dispatched to the current
-    /// process, and not to this node before a restart.
-    pub(crate) fn is_from_this_boot(&self, fence: Fence) -> bool {
-        let since = self.owner_since.load(Ordering::SeqCst);
-        since > 0 && u64::from(fence.epoch.0) >= since
-    }
-}
 
 /// An entry of this size takes milliseconds to apply, so it does not run on a runtime worker.
 const LARGE_ENTRY_BYTES: usize = 64 << 10;
@@ -246,6 +146,7 @@ impl StateMachine {
                     let outcomes = state.apply(index, batch, changes);
                     feed_events = state.take_feed_events();
                     apply_ctx.summary.update(state);
+                    (apply_ctx.dirty).record_created_or_purged(state.created_or_purged());
                     apply_ctx
                         .apply_latency
                         .observe(started.elapsed().as_secs_f64());

@@ -5,10 +5,11 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use std::sync::Arc;
 use tempfile::TempDir;
 
+use super::apply_context::ApplyContext;
 use super::log_storage::LogStorage;
 use super::openraft_types::Types;
 use super::stage_and_install_snapshots::SnapshotStore;
-use super::state_machine::{ApplyContext, StateMachine};
+use super::state_machine::StateMachine;
 use crate::log::{EngineKind, LogStore};
 use crate::model::Level;
 use crate::raft::common::blocking_runner::TokioRunner;

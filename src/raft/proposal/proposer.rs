@@ -22,8 +22,8 @@ use crate::bugs::{self, Bug};
 use crate::model::{Batch, Clock, Event, Time};
 use crate::raft::common::node_health::LocalStatus;
 use crate::raft::common::replication_latency_buckets::latency_histogram;
+use crate::raft::consensus::apply_context::ApplyContext;
 use crate::raft::consensus::openraft_types::{Payload, Raft, Reply, Types};
-use crate::raft::consensus::state_machine::ApplyContext;
 use crate::state::SharedState;
 
 /// Maximum number of entries in flight. Two keep the disk and the network busy at the same time.

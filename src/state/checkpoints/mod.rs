@@ -226,6 +226,11 @@ impl State {
         self.dirty() + self.table.read_cache[0].len() + self.table.cached_keys.len()
     }
 
+    /// Returns the number of task keys that were added or removed since the last checkpoint began.
+    pub fn created_or_purged(&self) -> usize {
+        self.table.dirty.ids.by_key().len()
+    }
+
     /// Loads one batch of the tasks due by `until` into the in-memory timer queue, unless that
     /// queue already uses `budget` bytes. Tasks that are not loaded in advance are loaded when they
     /// become due.

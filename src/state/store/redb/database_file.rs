@@ -10,8 +10,9 @@ use crate::log::{
 };
 use crate::state::store::{StoreFault, StoreResult};
 
-/// Size of redb's page cache. Due tasks are prefetched, so a larger cache would barely help.
-const CACHE_BYTES: usize = 64 << 20;
+/// Size of redb's page cache. Due tasks are prefetched and every large checkpoint flushes the
+/// cache, so a larger one would barely help.
+const CACHE_BYTES: usize = 32 << 20;
 
 /// Converts an open error into a store fault, adding recovery advice if the file is corrupt.
 fn open_error(context: &str, e: redb::DatabaseError) -> StoreFault {
