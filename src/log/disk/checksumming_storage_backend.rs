@@ -9,6 +9,7 @@
 //!
 //! The checksums use 1 MiB of memory per GiB of file.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::ops::Bound;
@@ -50,6 +51,8 @@ struct SharedFile {
     generation: AtomicU64,
     /// The approximate number of bytes written since the last sync.
     unsynced: AtomicU64,
+    /// The offsets of the writes since redb last asked for a sync. Empty for other kinds of file.
+    recent_writes: Mutex<BTreeSet<u64>>,
     /// Writes that are buffered because the disk is full.
     disk_full_buffer: DiskFullBuffer,
     /// Whether to split writes into single blocks, to avoid write amplification. Linux caches a
@@ -93,6 +96,7 @@ impl ChecksummedFile {
             checksums: Mutex::default(),
             generation: AtomicU64::default(),
             unsynced: AtomicU64::default(),
+            recent_writes: Mutex::default(),
             disk_full_buffer: DiskFullBuffer::new(strict),
             write_per_block: strict,
         });
@@ -160,6 +164,28 @@ impl SharedFile {
                 .write(offset + (n * BLOCK_BYTES) as u64, chunk)?;
         }
         Ok(())
+    }
+
+    /// Returns whether the file already has `bytes` at `offset`, from a write since the last commit.
+    ///
+    /// redb writes pages early if a transaction outgrows its cache, and at the commit it writes all
+    /// of them again, mostly unchanged. Older content is not trusted: after a failed sync, the page
+    /// cache may hold bytes that are not on the disk.
+    fn repeats_recent_write(&self, offset: u64, bytes: &[u8]) -> bool {
+        let is_page = !self.write_per_block && offset >= BLOCK_BYTES as u64;
+        if !is_page || self.recent_writes().insert(offset) {
+            return false;
+        }
+        let mut stored = vec![0; bytes.len()];
+        !self.disk_full_buffer.has_buffered_blocks()
+            && self.file.read_exact_at(&mut stored, offset).is_ok()
+            && stored == bytes
+    }
+
+    fn recent_writes(&self) -> MutexGuard<'_, BTreeSet<u64>> {
+        self.recent_writes
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn generation(&self) -> u64 {
@@ -281,11 +307,15 @@ impl StorageBackend for ChecksummedFile {
             .disk_full_buffer
             .flush(&self.0.name, &write, &on_flushed)?;
         self.0.unsynced.store(0, Ordering::Relaxed);
+        self.0.recent_writes().clear();
         self.0.backend.sync_data()
     }
 
     fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let mut checksums = self.0.checksums();
+        if self.0.repeats_recent_write(offset, bytes) {
+            return Ok(());
+        }
         let from = (offset / BLOCK_BYTES as u64) as usize;
         let to = (offset + bytes.len() as u64).div_ceil(BLOCK_BYTES as u64) as usize;
         if checksums.len() < to {
@@ -408,6 +438,28 @@ mod tests {
             blocks.check(0, 8).is_err(),
             "a misdirected write must be detected"
         );
+    }
+
+    #[test]
+    fn skips_only_identical_writes_within_a_commit() {
+        let (_dir, file, blocks, _) = checksummed_file();
+        let reaches_the_file = |block: u64, byte: u8| {
+            let before = file.0.unsynced.load(Ordering::Relaxed);
+            let mut page = [byte; BLOCK_BYTES];
+            file.write(block * 4_096, &page).unwrap();
+            file.read(block * 4_096, &mut page).unwrap();
+            assert_eq!(page, [byte; BLOCK_BYTES]);
+            file.0.unsynced.load(Ordering::Relaxed) > before
+        };
+        assert!(!reaches_the_file(3, 4));
+        assert!(reaches_the_file(3, 50));
+        assert!(!reaches_the_file(3, 50));
+        assert!(reaches_the_file(0, 1), "the header is always written");
+        file.set_len(7 * 4_096).unwrap();
+        assert!(reaches_the_file(7, 8), "the page was truncated");
+        file.sync_data().unwrap();
+        assert!(reaches_the_file(3, 50));
+        assert_eq!(blocks.check(0, 100).unwrap(), 8);
     }
 
     #[test]
