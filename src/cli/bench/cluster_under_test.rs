@@ -11,9 +11,10 @@ use super::args::BenchArgs;
 use super::load_generator::Load;
 use super::load_generator::request_template::RequestSpec;
 use super::load_generator::workload::Workload;
-use super::peer_delay_relay::PeerDelayRelay;
+use super::peer_delay_relay;
 use super::report::system_info::{ResourceUsage, cpu_time};
 use super::report::task_accounting::TaskAccounting;
+use super::server_thread::ServerThread;
 use super::wait_until::{poll_until, sleep_until};
 use super::webhook_receiver::BenchReceiver;
 use crate::api::response_types::{ClusterDto, NodeDto, TaskStats};
@@ -51,7 +52,7 @@ pub struct BenchCluster {
     nodes: Option<LocalCluster>,
     /// The parent of the nodes' data directories.
     dir: PathBuf,
-    _relay: Option<PeerDelayRelay>,
+    _relay: Option<ServerThread>,
 }
 
 impl BenchCluster {
@@ -319,7 +320,7 @@ fn new_client(url: &str, token: &Option<String>) -> Result<ApiClient> {
 }
 
 /// Starts a relay in front of the peer port of each node that the cluster may come to have.
-fn start_relay(base: u16, count: u16, delay: Span) -> Result<PeerDelayRelay> {
+fn start_relay(base: u16, count: u16, delay: Span) -> Result<ServerThread> {
     let loopback = |port| SocketAddr::from(([127, 0, 0, 1], port));
     let route = |port| {
         let address = loopback(port + RELAY_PORT_OFFSET);
@@ -328,7 +329,7 @@ fn start_relay(base: u16, count: u16, delay: Span) -> Result<PeerDelayRelay> {
         Ok((listener, loopback(port + PEER_PORT_OFFSET)))
     };
     let routes = (base..base + count.max(NODES_MAX)).map(route);
-    PeerDelayRelay::start(routes.collect::<Result<_>>()?, delay.std())
+    peer_delay_relay::start(routes.collect::<Result<_>>()?, delay.std())
 }
 
 /// Finds a base port for which the HTTP, peer and relay ports of all nodes are free.

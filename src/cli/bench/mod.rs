@@ -27,6 +27,7 @@ mod metrics_parser;
 mod peer_delay_relay;
 mod report;
 mod scenarios;
+mod server_thread;
 mod wait_until;
 mod webhook_receiver;
 

@@ -3,87 +3,33 @@
 //! Each direction of a connection is a delay line: data is read as soon as it arrives and written
 //! a fixed time later. The relay thus adds latency, but does not serialise pipelined requests.
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use bytes::{Bytes, BytesMut};
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use super::load_generator::precise_timer::Pacer;
+use super::server_thread::ServerThread;
 
 /// Maximum size of one read.
 const CHUNK_BYTES: usize = 256 << 10;
 /// Maximum number of reads in flight in one direction. Beyond that, the sender gets backpressure.
 const CHUNKS_IN_FLIGHT_MAX: usize = 1_024;
 
-/// A running relay, on a thread of its own so that the load generator does not add to the delay.
-/// Stops when dropped.
-pub struct PeerDelayRelay {
-    stop: CancellationToken,
-    thread: Option<std::thread::JoinHandle<()>>,
-}
-
-impl PeerDelayRelay {
-    /// Forwards the connections of each listener to its address, with `delay` in each direction.
-    pub fn start(
-        routes: Vec<(std::net::TcpListener, SocketAddr)>,
-        delay: Duration,
-    ) -> Result<PeerDelayRelay> {
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
-        let stop = CancellationToken::new();
-        let stopped = stop.clone();
-        let relay = async move {
-            let mut listeners = JoinSet::new();
-            for (listener, to) in routes {
-                listeners.spawn(accept(listener, to, delay));
-            }
-            stopped.cancelled().await;
-        };
-        let thread = std::thread::Builder::new()
-            .name("bench-relay".into())
-            .spawn(move || runtime.block_on(relay))
-            .context("cannot start the relay")?;
-        let thread = Some(thread);
-        Ok(PeerDelayRelay { stop, thread })
-    }
-}
-
-impl Drop for PeerDelayRelay {
-    fn drop(&mut self) {
-        self.stop.cancel();
-        if let Some(thread) = self.thread.take() {
-            // Ignore a panic in the thread: the nodes lose contact, which fails the benchmark.
-            let _ = thread.join();
-        }
-    }
-}
-
-async fn accept(
-    listener: std::net::TcpListener,
-    to: SocketAddr,
+/// Forwards the connections of each listener to its address, with `delay` in each direction.
+pub fn start(
+    routes: Vec<(std::net::TcpListener, SocketAddr)>,
     delay: Duration,
-) -> io::Result<()> {
-    listener.set_nonblocking(true)?;
-    let listener = TcpListener::from_std(listener)?;
-    let mut connections = JoinSet::new();
-    loop {
-        tokio::select! {
-            // A connection fails whenever a node is down. The other node sees it close.
-            Some(_) = connections.join_next() => {}
-            accepted = listener.accept() => {
-                connections.spawn(relay(accepted?.0, to, delay));
-            }
-        }
-    }
+) -> Result<ServerThread> {
+    let handler = |to| move |client| relay(client, to, delay);
+    let listeners = routes.into_iter().map(|(from, to)| (from, handler(to)));
+    ServerThread::start("bench-relay", listeners)
 }
 
 async fn relay(client: TcpStream, to: SocketAddr, delay: Duration) -> io::Result<()> {
@@ -132,6 +78,7 @@ async fn delay_line(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tokio::net::TcpListener;
 
     #[tokio::test]
     async fn delays_both_directions_and_preserves_the_stream() {
@@ -140,7 +87,7 @@ mod tests {
         let front = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = front.local_addr().unwrap();
         let routes = vec![(front, echo.local_addr().unwrap())];
-        let _relay = PeerDelayRelay::start(routes, DELAY).unwrap();
+        let _relay = start(routes, DELAY).unwrap();
         let mut client = TcpStream::connect(address).await.unwrap();
         let (mut server, _) = echo.accept().await.unwrap();
         let sent: Vec<u8> = (0..4 * CHUNK_BYTES).map(|n| (n % 251) as u8).collect();

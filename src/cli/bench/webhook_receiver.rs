@@ -1,9 +1,8 @@
 //! The benchmark's webhook receiver: responds with 200, optionally after a delay, and records when
 //! each task arrives.
 //!
-//! The receiver runs on its own thread, so that the load generator does not delay it. It reads the
-//! due time from the task id, which the benchmark chose, so measured lateness does not depend on
-//! what the server reports.
+//! The receiver reads the due time from the task id, which the benchmark chose, so measured
+//! lateness does not depend on what the server reports.
 
 use anyhow::{Context as _, Result};
 use std::collections::BTreeMap;
@@ -11,12 +10,12 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
-use tokio_util::sync::CancellationToken;
+use tokio::net::TcpStream;
 
 use super::latency_histogram::{LatencyHistogram, new_histogram, record_duration};
 use super::load_generator::http_parser::{head_end, header, parse_decimal};
 use super::load_generator::workload::parse_task_id;
+use super::server_thread::ServerThread;
 use super::wait_until::poll_every;
 use crate::model::Clock;
 use crate::node::SystemClock;
@@ -30,8 +29,7 @@ const OK_RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
 pub struct BenchReceiver {
     pub address: SocketAddr,
     arrivals: Arc<Mutex<Arrivals>>,
-    stop: CancellationToken,
-    thread: Option<std::thread::JoinHandle<()>>,
+    _server: ServerThread,
 }
 
 /// Statistics of the deliveries received so far.
@@ -119,22 +117,14 @@ impl BenchReceiver {
     /// Starts a receiver that delays each response.
     pub fn with_delay(response_delay: Duration) -> Result<BenchReceiver> {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").context("cannot listen")?;
-        listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
         let arrivals = Arc::<Mutex<Arrivals>>::default();
-        let stop = CancellationToken::new();
-        let (shared, stopped) = (arrivals.clone(), stop.clone());
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()?;
-        let thread = std::thread::Builder::new()
-            .name("bench-sink".into())
-            .spawn(move || runtime.block_on(accept(listener, response_delay, shared, stopped)))?;
+        let shared = arrivals.clone();
+        let handler = move |stream| receive(stream, response_delay, shared.clone());
         Ok(BenchReceiver {
             address,
             arrivals,
-            stop,
-            thread: Some(thread),
+            _server: ServerThread::start("bench-sink", [(listener, handler)])?,
         })
     }
 
@@ -178,41 +168,6 @@ impl BenchReceiver {
             poll_every(POLL_INTERVAL, timeout, arrived).await,
             Ok(Some(()))
         )
-    }
-}
-
-impl Drop for BenchReceiver {
-    fn drop(&mut self) {
-        self.stop.cancel();
-        if let Some(thread) = self.thread.take() {
-            // Ignore a panic in the thread: the final task count check reports the missing tasks.
-            let _ = thread.join();
-        }
-    }
-}
-
-async fn accept(
-    listener: std::net::TcpListener,
-    response_delay: Duration,
-    arrivals: Arc<Mutex<Arrivals>>,
-    stop: CancellationToken,
-) {
-    let Ok(listener) = TcpListener::from_std(listener) else {
-        return;
-    };
-    let mut connections = tokio::task::JoinSet::new();
-    loop {
-        let accepted = tokio::select! {
-            () = stop.cancelled() => return,
-            Some(_) = connections.join_next(), if !connections.is_empty() => continue,
-            accepted = listener.accept() => accepted,
-        };
-        let Ok((stream, _)) = accepted else { continue };
-        let arrivals = arrivals.clone();
-        connections.spawn(async move {
-            // Ignore a broken connection: the final task count check reports the missing tasks.
-            let _ = receive(stream, response_delay, arrivals).await;
-        });
     }
 }
 

@@ -39,7 +39,7 @@ pub struct BacklogCluster {
     due_from: u64,
 }
 
-/// What it took to store a number of tasks.
+/// The cost of storing a number of tasks.
 #[derive(Clone, Copy, Debug)]
 pub struct FillCost {
     pub tasks: u64,

@@ -31,6 +31,9 @@ use crate::model::Span;
 const RATE: f64 = 2_000.0;
 /// Default number of connections.
 const CONNECTIONS: usize = 16;
+/// Default number of connections with `--cancel`. Each waits for two commits per task, and one that
+/// falls behind never recovers, because its cancels then come too late.
+const CANCEL_CONNECTIONS: usize = 128;
 /// Default number of connections with `--saturate`, which submits batches.
 const SATURATE_CONNECTIONS: usize = 4;
 /// Delay from submit to due time, in milliseconds.
@@ -112,9 +115,10 @@ async fn measure(bench: &mut BenchRun, due_in: Span) -> Result<()> {
     bench.progress.add_steps(1);
     bench.progress.step("sustained load");
     let sink = BenchReceiver::start()?;
-    let connections = match bench.args.saturate {
-        true => SATURATE_CONNECTIONS,
-        false => CONNECTIONS,
+    let connections = match (bench.args.saturate, bench.args.cancel) {
+        (true, _) => SATURATE_CONNECTIONS,
+        (false, Some(_)) => CANCEL_CONNECTIONS,
+        (false, None) => CONNECTIONS,
     };
     let load = Load {
         connections: bench.connections(&[connections])[0],
