@@ -392,7 +392,7 @@ fn modules_use_only_lower_layers() {
         let module = module.trim_end_matches(".rs");
         found.extend(violations(module, file.to_str().unwrap(), source, is_test));
         for (layer, submodules) in SUBMODULES {
-            if !is_test && let Ok(file) = file.strip_prefix(format!("src/{layer}")) {
+            if let Ok(file) = file.strip_prefix(format!("src/{layer}")) {
                 let file = file.to_str().unwrap();
                 found.extend(submodule_violations(layer, submodules, file, source));
             }

@@ -26,6 +26,7 @@ mod retry;
 mod run_now_and_rerun;
 pub(crate) mod schedules;
 mod shard_ownership;
+pub(crate) mod store_fixture;
 mod submit;
 mod tasks_by_time;
 mod trigger_due_tasks;

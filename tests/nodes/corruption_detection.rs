@@ -302,6 +302,37 @@ fn detects_truncated_files() {
     assert_same_state(&cluster);
 }
 
+/// After a crash, the store's file may end with pages that nothing uses, so not every truncation
+/// loses data. The node must either stop or have the whole state.
+#[test]
+fn store_truncated_after_a_crash_is_rejected_or_whole() {
+    let mut cluster = cluster();
+    let victim = follower(&cluster);
+    let dir = cluster.node(victim).crash();
+    let path = store(cluster.node(victim));
+    let original = fs::read(&path).unwrap();
+    let blocks = original.len() / BLOCK;
+    let mut shortest_accepted = blocks;
+    for length in [blocks - 1, blocks * 3 / 4, blocks / 2, blocks / 4, 2, 0] {
+        let truncated = &original[..length * BLOCK];
+        fs::write(&path, truncated).unwrap();
+        if findings(&dir).is_empty() {
+            shortest_accepted = length;
+            continue;
+        }
+        fs::write(&path, truncated).unwrap();
+        let logs = wait_fatal_exit(&mut cluster, victim);
+        assert!(logs.contains("corrupt"), "{length} blocks: {logs}");
+    }
+    assert!(shortest_accepted > 2);
+    fs::write(&path, &original[..shortest_accepted * BLOCK]).unwrap();
+    cluster.node(victim).start();
+    cluster.wait_ready();
+    assert_same_state(&cluster);
+    assert!(cluster.node(victim).terminate().success());
+    assert_eq!(findings(&dir), "");
+}
+
 /// Simulates a lost disk write: one block of a node's file is reset to the content that it had when
 /// the node was stopped earlier.
 #[test]

@@ -223,8 +223,7 @@ fn logs_peer_loss_and_return_once() {
     sleep_for(seconds(4));
     let meanwhile = cluster.node(leader).logs().split_off(before.len());
     assert_eq!(meanwhile.matches(&text).count(), 1, "{meanwhile}");
-    let warnings = meanwhile.lines().filter(|line| !line.contains(" INFO "));
-    assert!(warnings.count() <= 6, "{meanwhile}");
+    assert!(meanwhile.lines().count() <= 6, "{meanwhile}");
     cluster.node(lost).start();
     wait_for("the peer's return to be logged", || {
         let logs = cluster.node(leader).logs();

@@ -24,8 +24,6 @@ mod pinned_checkpoint_view;
 mod row_encoding;
 mod scrub;
 mod tables;
-#[cfg(test)]
-mod test_fixture;
 
 use self::database::{StoreDatabase, View};
 use self::database_file::{builder, check_pages, create, open_database};

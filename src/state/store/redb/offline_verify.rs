@@ -71,9 +71,9 @@ impl RedbStore {
 
 #[cfg(test)]
 mod tests {
-    use super::super::test_fixture::store;
     use super::*;
     use crate::state::StoreFormat;
+    use crate::state::tests::store_fixture::store;
 
     #[test]
     fn image_outlives_its_store() {

@@ -1,4 +1,4 @@
-//! A small store for the tests of both formats.
+//! A small store for the tests of both store formats.
 
 use redb::Database;
 use std::path::Path;
@@ -8,11 +8,11 @@ use crate::model::{Cancel, Change, Event, Http, Target};
 use crate::state::{RedbStore, State, StoreFormat, verify_store};
 
 /// Returns the label that [`submit`] gives task `n`.
-pub(super) fn label(n: u64) -> (String, String) {
+pub(crate) fn label(n: u64) -> (String, String) {
     ("order".into(), n.to_string())
 }
 
-pub(super) fn submit(n: u64) -> Event {
+pub(crate) fn submit(n: u64) -> Event {
     let http = Http {
         url: "http://a/".into(),
         ..Http::default()
@@ -38,7 +38,7 @@ pub(super) fn submit(n: u64) -> Event {
 
 /// Creates a closed store with 300 tasks, one of them cancelled, and one archived task with
 /// sequence number 1.
-pub(super) fn store(format: StoreFormat) -> (tempfile::TempDir, std::path::PathBuf) {
+pub(crate) fn store(format: StoreFormat) -> (tempfile::TempDir, std::path::PathBuf) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("state.redb");
     let store = RedbStore::open(&path).unwrap().with_first_format(format);
@@ -78,13 +78,13 @@ pub(super) fn store(format: StoreFormat) -> (tempfile::TempDir, std::path::PathB
 }
 
 /// Modifies a store file directly through redb.
-pub(super) fn tamper(path: &Path, change: impl FnOnce(&redb::WriteTransaction)) {
+pub(crate) fn tamper(path: &Path, change: impl FnOnce(&redb::WriteTransaction)) {
     let db = Database::open(path).unwrap();
     let txn = db.begin_write().unwrap();
     change(&txn);
     txn.commit().unwrap();
 }
 
-pub(super) fn findings(path: &Path) -> String {
+pub(crate) fn findings(path: &Path) -> String {
     verify_store(path).unwrap().findings.join("\n")
 }
