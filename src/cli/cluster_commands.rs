@@ -295,8 +295,21 @@ fn print_status(cluster: &ClusterDto) {
             plural(open, "unfinished task")
         ));
     }
+    print_feature_level(cluster);
     print_nodes(cluster);
     print_warnings(&cluster.nodes);
+}
+
+/// Prints the cluster's level. During an upgrade, also prints the highest that each node allows.
+fn print_feature_level(cluster: &ClusterDto) {
+    let level = cluster.feature_level;
+    let mut line = format!("feature level {level}");
+    let alive = cluster.nodes.iter().filter(|node| node.alive);
+    if alive.clone().any(|node| node.feature_level > level) {
+        let each = alive.map(|node| format!("node {} allows {}", node.id, node.feature_level));
+        line += &format!("; {}", each.collect::<Vec<_>>().join(", "));
+    }
+    print_line(&line);
 }
 
 fn print_nodes(cluster: &ClusterDto) {

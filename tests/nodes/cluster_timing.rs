@@ -61,6 +61,24 @@ fn upgraded_cluster_keeps_its_timing() {
 }
 
 #[test]
+fn status_shows_which_node_holds_the_feature_level() {
+    let mut cluster = Cluster::new(3).set(LEVEL, 7).start();
+    let status = |cluster: &mut Cluster| cluster.node(2).cli(&["cluster", "status"]).stdout;
+    wait_for("level 7", || {
+        status(&mut cluster)
+            .contains("\nfeature level 7\n")
+            .then_some(())
+    });
+    assert!(cluster.node(3).terminate().success());
+    cluster.node(3).env.push((LEVEL.into(), "8".into()));
+    cluster.node(3).start();
+    let expected = "feature level 7; node 1 allows 7, node 2 allows 7, node 3 allows 8\n";
+    wait_for("each node's level", || {
+        status(&mut cluster).contains(expected).then_some(())
+    });
+}
+
+#[test]
 fn unknown_timing_is_rejected() {
     let node = Node::single(&[]);
     for body in [

@@ -89,7 +89,8 @@ fn report_leftovers(state: &Path) {
         let name = name.to_string_lossy();
         if name.ends_with(".part") || name.ends_with(".installing") {
             print_note(&format!(
-                "state/{name}: left by an interrupted snapshot; the node deletes it when it starts"
+                "state/{name}: left by an interrupted snapshot, migration or compaction; the node \
+                 deletes it when it starts"
             ));
         }
     }

@@ -89,10 +89,10 @@ impl DiskManager {
                 {
                     warned_at = Some(now);
                     tracing::warn!(
-                        needed,
-                        spare,
-                        "the {name} is postponed until the disk has more free space; the old \
-                         store stays in use"
+                        needed_bytes = needed,
+                        spare_bytes = spare,
+                        "the {name} is postponed until the disk has more free space beyond twice \
+                         `disk.refuse_below`; the old store stays in use"
                     );
                 }
                 continue;
