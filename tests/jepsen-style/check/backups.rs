@@ -76,8 +76,9 @@ fn compare_with_log(
                 // starts with deliveries paused, but it still triggers and redispatches due tasks.
                 let skipped = (&*logged.stage, &*restored.stage) == ("scheduled", "cancelled")
                     && is_run_in_operator_pause(restore, key);
+                let cancelled = skipped || is_superseded_run(restore, tasks, key, restored);
                 !["done", "dead", "cancelled"].contains(&logged.stage.as_str())
-                    && (restored.stage == "triggered" || restored.stage == logged.stage || skipped)
+                    && (["triggered", &logged.stage].contains(&&*restored.stage) || cancelled)
                     && restored.due_ms == logged.due_ms
                     && restored.attempt >= logged.attempt
             }
@@ -121,6 +122,29 @@ fn pause_of_run(restore: &Value, (app, id): &TaskKey) -> Option<SchedulePause> {
 /// the schedule. The original cluster would have skipped such a run too.
 fn is_run_in_operator_pause(restore: &Value, key: &TaskKey) -> bool {
     pause_of_run(restore, key).is_some_and(|pause| pause.covers_run && !pause.by_restore)
+}
+
+/// Returns whether `cancel_running` cancelled the run for a later one that was planned before the
+/// pause. The original cluster would have done the same.
+fn is_superseded_run(
+    restore: &Value,
+    tasks: &BTreeMap<TaskKey, TaskVersion>,
+    (app, id): &TaskKey,
+    run: &TaskVersion,
+) -> bool {
+    let Some((name, _)) = id.split_once(':') else {
+        return false;
+    };
+    let (wanted, prefix) = (format!("{app}.{name}"), format!("{name}:"));
+    let cancels = |s: &Value| s["id"] == wanted && s["overlap"] == "cancel_running";
+    let is_successor = |(key, later): (&TaskKey, &TaskVersion)| {
+        (&key.0 == app && key.1.starts_with(&prefix))
+            && (later.index >= run.index && later.due_ms > run.due_ms)
+            && pause_of_run(restore, key).is_some_and(|pause| !pause.covers_run)
+    };
+    run.stage == "cancelled"
+        && items(&restore["schedules"]).iter().any(cancels)
+        && tasks.iter().any(is_successor)
 }
 
 fn check_paused(restore: &Value, tasks: &BTreeMap<TaskKey, TaskVersion>, findings: &mut Findings) {
