@@ -211,7 +211,11 @@ fn logs_peer_loss_and_return_once() {
     let mut cluster = Cluster::new(3).start();
     let leader = cluster.wait_ready();
     let lost = leader % 3 + 1;
-    let before = cluster.node(leader).logs();
+    let before = wait_for("the last log lines of startup", || {
+        let logs = cluster.node(leader).logs();
+        let lines = ["the scrub found no corruption", "the cluster's timing is"];
+        lines.iter().all(|line| logs.contains(line)).then_some(logs)
+    });
     cluster.node(lost).kill();
     let text = format!("node {lost} at {}", cluster.node(lost).peer);
     wait_for("the loss to be logged", || {
