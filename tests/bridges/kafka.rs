@@ -31,16 +31,28 @@ fn block_on<T>(work: impl Future<Output = T>) -> T {
     runtime.enable_all().build().unwrap().block_on(work)
 }
 
+/// Creates topics and waits until they are usable. The controller acknowledges a topic before the
+/// broker's metadata lists it.
 pub fn create_topics(broker: &Server, topics: &[&str]) {
     let admin: AdminClient<DefaultClientContext> = config(broker).create().unwrap();
-    let topics = topics
+    let requests: Vec<NewTopic> = topics
         .iter()
-        .map(|topic| NewTopic::new(topic, PARTITIONS, TopicReplication::Fixed(1)));
-    let topics: Vec<NewTopic> = topics.collect();
-    let created = admin.create_topics(&topics, &AdminOptions::new());
+        .map(|topic| NewTopic::new(topic, PARTITIONS, TopicReplication::Fixed(1)))
+        .collect();
+    let created = admin.create_topics(&requests, &AdminOptions::new());
     for topic in block_on(created).unwrap() {
         topic.unwrap();
     }
+    wait_for("a leader for each new partition", || {
+        let metadata = admin.inner().fetch_metadata(None, deadline()).ok()?;
+        let led = metadata
+            .topics()
+            .iter()
+            .filter(|topic| topics.contains(&topic.name()))
+            .flat_map(|topic| topic.partitions())
+            .filter(|partition| partition.leader() >= 0);
+        (led.count() == topics.len() * PARTITIONS as usize).then_some(())
+    });
 }
 
 pub type Producer = ThreadedProducer<DefaultProducerContext>;
