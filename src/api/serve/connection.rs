@@ -6,6 +6,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderValue, Version, header};
 use axum::response::{IntoResponse, Response};
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use hyper::body::{Body as _, Bytes, Frame, Incoming, SizeHint};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -176,22 +177,19 @@ impl ConnectionServer {
         });
         let io = TokioIo::new(IdleStream::new(stream, self.limits.head, self.limits.idle));
         let mut connection = pin!(self.builder.serve_connection(io, service));
-        let mut closing = false;
-        loop {
-            let idle_limit = if closing {
-                SHORT_TIMEOUT
-            } else {
-                self.limits.head
-            };
-            tokio::select! {
-                biased;
-                // The connection has ended. Any error is ignored.
-                _ = connection.as_mut() => return,
-                () = stop.cancelled(), if !closing => {}
-                () = activity.wait_until_idle(idle_limit) => if closing { return },
-            }
-            closing = true;
-            connection.as_mut().graceful_shutdown();
+        // The set polls its future only when that was woken, instead of twice per request.
+        let mut should_close = FuturesUnordered::new();
+        should_close.push(stop.run_until_cancelled(activity.wait_until_idle(self.limits.head)));
+        // Any error of the connection is ignored.
+        tokio::select! {
+            biased;
+            _ = connection.as_mut() => return,
+            _ = should_close.next() => connection.as_mut().graceful_shutdown(),
+        }
+        tokio::select! {
+            biased;
+            _ = connection => {}
+            () = activity.wait_until_idle(SHORT_TIMEOUT) => {}
         }
     }
 }
@@ -216,6 +214,7 @@ impl RequestHandler {
             }
             _ => None,
         };
+        let is_restricted = self.restriction.is_some();
         let mut response = match problem {
             Some(problem) => problem.into_response(),
             None => self.route(request).await,
@@ -223,21 +222,21 @@ impl RequestHandler {
         // Tell the client to close a restricted connection (over the connection limit, or plain
         // HTTP on a TLS port). HTTP/2 has no `Connection: close` header, so such a connection is
         // closed after `SHORT_TIMEOUT` instead.
-        if self.restriction.is_some() && version < Version::HTTP_2 {
+        if is_restricted && version < Version::HTTP_2 {
             let close = HeaderValue::from_static("close");
             response.headers_mut().insert(header::CONNECTION, close);
         }
         response
     }
 
-    async fn route(&self, request: Request<Incoming>) -> Response {
+    async fn route(self, request: Request<Incoming>) -> Response {
         let idle = self.body_timeout;
         let mut request = request.map(|body| match body.is_end_stream() {
             true => Body::empty(),
             false => Body::new(IdleBody::new(body, idle)),
         });
         request.extensions_mut().insert(RemoteAddr(self.remote));
-        match self.router.clone().oneshot(request).await {
+        match self.router.oneshot(request).await {
             Ok(response) => response,
             Err(never) => match never {},
         }

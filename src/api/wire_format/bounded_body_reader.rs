@@ -47,6 +47,9 @@ pub async fn read(mut body: Body, max: usize) -> Result<Bytes, Problem> {
             drain(&mut body).await;
             return Err(too_large());
         }
+        if buffer.is_empty() && body.is_end_stream() {
+            return Ok(data);
+        }
         buffer.extend_from_slice(&data);
     }
     Ok(buffer.freeze())
