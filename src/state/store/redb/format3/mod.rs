@@ -199,6 +199,27 @@ mod tests {
         }
     }
 
+    /// With random ids, each look-up in an index loads a block, which the rate limit must count.
+    #[test]
+    fn scrub_counts_the_blocks_of_random_look_ups() {
+        const TASKS: u64 = 3_000;
+        let dir = tempfile::tempdir().unwrap();
+        let store = RedbStore::open(&dir.path().join("state.redb")).unwrap();
+        let mut state = State::new(Box::new(store.with_first_format(StoreFormat::SortedRuns)));
+        let random = |n: u64| submit(n.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32);
+        apply_and_checkpoint(&mut state, (0..TASKS).map(random).collect());
+        let (mut scrub, mut bytes) = (state.scrub().unwrap().unwrap(), 0);
+        loop {
+            let step = scrub.step(256 << 10).unwrap();
+            bytes += step.bytes;
+            if step.done {
+                break;
+            }
+        }
+        // Without the blocks, a task's entries and ten look-ups would count as about 3 KB.
+        assert!(bytes > TASKS * 5_000, "{bytes}");
+    }
+
     #[test]
     fn scrub_follows_checkpoints_and_pins_no_pages() {
         let file_size_after_churn = |scrubbing: bool| {

@@ -21,7 +21,7 @@ use crate::state::store::StoreResult;
 const NEARLY_EMPTY_BYTES: u64 = 8 << 20;
 
 pub struct RunView {
-    blocks: BlockReader,
+    pub(super) blocks: BlockReader,
     _txn: ReadTransaction,
     header: StoreHeader,
     pub(super) manifest: Arc<Manifest>,

@@ -17,7 +17,8 @@ use crate::state::records::label_index::labels;
 use crate::state::records::purged_task_history::ArchiveEntry;
 use crate::state::store::StoreResult;
 
-/// A look-up in another tree counts as reading this many bytes, to pace the scrub.
+/// A look-up in another tree counts as this many bytes, beside the blocks that it loads. That bounds
+/// the scrub's CPU use when the blocks are cached.
 const LOOKUP_BYTES: usize = 256;
 /// The look-ups for a task with one label: spec, history, id, label and stage.
 const LOOKUPS_PER_TASK: usize = 5;
@@ -69,19 +70,21 @@ impl RunScrub {
             TreeId::Headers => LOOKUPS_PER_TASK,
             _ => 1,
         };
-        let (mut read, mut resume) = (0, None);
+        let (mut checked, mut resume) = (0, None);
+        let loaded_before = view.blocks.loaded_bytes();
+        let loaded = || view.blocks.loaded_bytes() - loaded_before;
         view.tree(tree).scan(&self.from, None, |key, value| {
             if let Err(e) = (EntryCheck { view, checker }).check(tree, key, value) {
                 checker.add_finding(e.0);
             }
-            read += key.len() + value.len() + lookups * LOOKUP_BYTES;
-            resume = (read >= bytes).then(|| after(Some(key)));
+            checked += key.len() + value.len() + lookups * LOOKUP_BYTES;
+            resume = (checked + loaded() >= bytes).then(|| after(Some(key)));
             Ok(resume.is_none())
         })?;
         self.tree += usize::from(resume.is_none());
         self.from = resume.unwrap_or_default();
         Ok(LogScrubStep {
-            bytes: read as u64,
+            bytes: (checked + loaded()) as u64,
             done: false,
         })
     }

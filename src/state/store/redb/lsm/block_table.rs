@@ -5,7 +5,7 @@
 //! CRC-32C of the row key and the rest of the value, because redb does not verify pages on read.
 
 use redb::{ReadOnlyTable, ReadableTable, Table, TableDefinition};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -37,14 +37,23 @@ pub(super) trait Blocks {
 pub struct BlockTable<T> {
     table: T,
     cache: RefCell<[Option<Arc<Block>>; CACHE_SLOTS]>,
+    loaded_bytes: Cell<usize>,
 }
 
 pub type BlockReader = BlockTable<ReadOnlyTable<Bytes, Bytes>>;
 
 impl<T> BlockTable<T> {
     pub fn new(table: T) -> BlockTable<T> {
-        let cache = RefCell::new([const { None }; CACHE_SLOTS]);
-        BlockTable { table, cache }
+        BlockTable {
+            table,
+            cache: RefCell::new([const { None }; CACHE_SLOTS]),
+            loaded_bytes: Cell::new(0),
+        }
+    }
+
+    /// Returns the stored size of all blocks that have been read from the table.
+    pub fn loaded_bytes(&self) -> usize {
+        self.loaded_bytes.get()
     }
 
     pub fn table(&self) -> &T {
@@ -77,6 +86,8 @@ impl<T: ReadableTable<Bytes, Bytes>> Blocks for BlockTable<T> {
         let from = row_key(id, key);
         let row = self.table.range(&*from..).map_err(read_error)?.next();
         let (found, value) = row.ok_or_else(|| fault("missing"))?.map_err(read_error)?;
+        self.loaded_bytes
+            .set(self.loaded_bytes() + value.value().len());
         let body = verified(found.value(), value.value());
         let body = body.ok_or_else(|| fault("checksum mismatch"))?;
         if !found.value().starts_with(&id.to_be_bytes()) {
