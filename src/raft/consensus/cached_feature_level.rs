@@ -60,10 +60,13 @@ impl FeatureLevels {
         if current <= self.supported {
             return Ok(());
         }
+        let remedy = match current <= Level::NEWEST {
+            true => "remove `cluster.feature_level` from its settings",
+            false => "upgrade this node",
+        };
         Err(io::Error::other(format!(
             "its cluster is at feature level {current}, but this node supports only level {}: \
-             upgrade this node, or remove `cluster.feature_level` from its settings; its data is \
-             unchanged",
+             {remedy}; its data is unchanged",
             self.supported
         )))
     }
@@ -86,5 +89,16 @@ mod tests {
             "{message}"
         );
         assert!(levels.require_signing.load(Ordering::SeqCst));
+    }
+
+    #[test]
+    fn unsupported_level_names_the_remedy() {
+        let message = |level| {
+            let error = FeatureLevels::new(Level(2)).update(level).unwrap_err();
+            error.to_string()
+        };
+        let pinned = message(Level::NEWEST);
+        assert!(pinned.contains("`cluster.feature_level`") && !pinned.contains("upgrade"));
+        assert!(message(Level(Level::NEWEST.0 + 1)).contains("upgrade this node"));
     }
 }
