@@ -223,3 +223,18 @@ fn fatal_error_bypasses_log_filter() {
     node.env = vec![("HOROLOG_TELEMETRY_FILTER".into(), "warning".into())];
     assert_start_fails(&mut node, "\"warning\" is not a log level");
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn node_avoids_huge_pages_unless_allowed() {
+    let huge_pages = |pid: u32| {
+        let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+        let mut lines = status.lines();
+        lines.find_map(|line| Some(line.strip_prefix("THP_enabled:")?.trim() == "1"))
+    };
+    let inherited = huge_pages(std::process::id());
+    let default = Node::single(&[]);
+    assert_eq!(huge_pages(default.pid()), inherited.map(|_| false));
+    let allowed = Node::single(&[("MIMALLOC_ALLOW_THP", "1")]);
+    assert_eq!(huge_pages(allowed.pid()), inherited);
+}

@@ -185,7 +185,7 @@ fn check_higher_fences(run: &RecordedRun, restore: &Value, findings: &mut Findin
 #[cfg(test)]
 mod tests {
     use super::super::sample_run_builder::{RunBuilder, fence, item, us};
-    use super::NAME;
+    use super::{NAME, TaskVersion, is_superseded_run};
     use serde_json::{Value, json};
 
     /// Builds a valid recorded test run in which a backup taken at log index 6 is restored.
@@ -213,6 +213,26 @@ mod tests {
             run(|r| r["tasks"][n] = task).fails(NAME, "is restored as");
         }
         run(|r| r["tasks"][1] = item("c", 7, "scheduled", 1_000, 0)).fails(NAME, "was None");
+    }
+
+    #[test]
+    fn run_is_superseded_only_by_one_planned_before_the_pause() {
+        let is_superseded = |overlap: &str, successor_ms: u64| {
+            let paused = json!({ "since": "1970-01-01T00:00:05Z", "by": "restore" });
+            let schedule = json!({ "id": "app.s", "overlap": overlap, "paused": paused });
+            let run = |due_ms: u64, stage: &str| {
+                let version = TaskVersion::from_json(&item("s", 9, stage, due_ms, 0));
+                (("app".to_owned(), format!("s:{due_ms}")), version.unwrap())
+            };
+            let (key, first) = run(1_000, "cancelled");
+            let tasks = [(key.clone(), first.clone()), run(successor_ms, "triggered")];
+            let restore = json!({ "schedules": [schedule] });
+            is_superseded_run(&restore, &tasks.into(), &key, &first)
+        };
+        assert!(is_superseded("cancel_running", 4_000));
+        assert!(!is_superseded("cancel_running", 6_000));
+        assert!(!is_superseded("cancel_running", 500));
+        assert!(!is_superseded("skip", 4_000));
     }
 
     #[test]
