@@ -54,6 +54,9 @@ fn deferred_digests_match_like_real_ones_before_and_after_a_change() {
     let when = When::After(Span(5_000));
     let explicit = spec().with_attempts(ATTEMPTS_NEW);
     let other = spec().with_attempts(3);
+    // The retry policy is not part of the reconstructed request, so change something that is too.
+    let mut relabelled = spec();
+    relabelled.labels.insert("changed".into(), "yes".into());
     let builders = [submit_deferred, submit_with_defaults];
     for (first, again) in builders.into_iter().flat_map(|a| builders.map(|b| (a, b))) {
         let mut fx = Fixture::new();
@@ -63,6 +66,7 @@ fn deferred_digests_match_like_real_ones_before_and_after_a_change() {
         for (new_when, new_spec) in [
             (None, None),
             (Some(When::At(Time(900_000))), None),
+            (None, Some(relabelled.encode())),
             (None, Some(other.encode())),
             (None, Some(spec().with_attempts(4).encode())),
         ] {
