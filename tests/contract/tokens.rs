@@ -104,12 +104,13 @@ fn scoped_token_cannot_change_other_apps() {
         let detail = request(method, path, &body).problem(403);
         assert!(detail.contains("is for shop only"), "{path}: {detail}");
     }
-    request("POST", "/v1/schedules", &schedule("shop.nightly")).expect(201);
 
     let bulk = json!({ "filter": {}, "action": "cancel" });
     let report = request("POST", "/v1/tasks/bulk", &bulk).expect(200).json();
     assert_eq!(report["changed"], 1, "{report}");
     assert_eq!(report["skipped"]["forbidden"], 1, "{report}");
+    // Only after the tasks were counted: just before the hour, the schedule adds one.
+    request("POST", "/v1/schedules", &schedule("shop.nightly")).expect(201);
     let lines = format!("{}\n{}\n", due_later("d", "shop"), due_later("d", "bank"));
     let bearer = format!("Bearer {token}");
     let headers = [
