@@ -33,7 +33,7 @@ fn key(n: u64) -> Key {
     Key::new("shop", &random(n, 0)).expect("a valid key")
 }
 
-fn submit(n: u64) -> Event {
+fn submit(n: u64) -> LogEvent {
     let (order, token) = (random(n, 1), random(n, 2));
     let body = format!(
         r#"{{"event":"order.timeout","order":"{order}","token":"{token}","amount":{},"currency":"EUR","reason":"not paid within the payment window"}}"#,
@@ -56,7 +56,7 @@ fn submit(n: u64) -> Event {
         spec.encode(),
         When::At(Time(START.0 + scatter(n) % SPREAD_MS)),
     );
-    Event::from(Submit {
+    LogEvent::from(Submit {
         key: key(n),
         when,
         digest: Spec::digest(&spec, when),
@@ -65,8 +65,8 @@ fn submit(n: u64) -> Event {
     })
 }
 
-fn cancel(n: u64) -> Event {
-    Event::from(Cancel {
+fn cancel(n: u64) -> LogEvent {
+    LogEvent::from(Cancel {
         key: key(n),
         if_match: None,
         withdrawn: None,
@@ -74,8 +74,8 @@ fn cancel(n: u64) -> Event {
     })
 }
 
-fn purge(max: u32) -> Event {
-    Event::from(Retire {
+fn purge(max: u32) -> LogEvent {
+    LogEvent::from(Retire {
         finished_up_to: START,
         dead_up_to: Time(0),
         marks_up_to: Time(0),
@@ -86,10 +86,10 @@ fn purge(max: u32) -> Event {
 
 /// Applies `events`, `per_entry` at a time, and writes a checkpoint. Returns the time for both,
 /// without the time to generate the events.
-fn write(state: &mut State, events: impl Iterator<Item = Event>, per_entry: usize) -> Duration {
+fn write(state: &mut State, events: impl Iterator<Item = LogEvent>, per_entry: usize) -> Duration {
     let (mut events, mut elapsed) = (events.peekable(), Duration::ZERO);
     while events.peek().is_some() {
-        let batch = Batch {
+        let batch = LogBatch {
             stamp: START,
             now: START,
             events: events.by_ref().take(per_entry).collect(),

@@ -11,7 +11,7 @@ use crate::calendar::{Plan, PlanSpec, preview};
 use crate::log::sim_disk::SimDisk;
 use crate::log::{Entry, LogHead};
 use crate::model::limits::INVOKE_BYTES_MAX;
-use crate::model::{Batch, Invoke, Span, Spec, Time, decode_first};
+use crate::model::{Invoke, LogBatch, Span, Spec, Time, decode_first};
 use crate::node::settings::Settings;
 use crate::node::settings_load::Sources;
 use crate::raft;
@@ -34,8 +34,8 @@ pub const TARGETS: [(&str, FuzzTarget); 8] = [
 
 /// Fuzzes the decoders for log entries and peer messages.
 pub fn codec(bytes: &[u8]) {
-    if let Ok(batch) = Batch::decode(bytes) {
-        assert_eq!(Batch::decode(&batch.encode()).as_ref(), Ok(&batch));
+    if let Ok(batch) = LogBatch::decode(bytes) {
+        assert_eq!(LogBatch::decode(&batch.encode()).as_ref(), Ok(&batch));
     }
     if let Ok(spec) = Spec::decode(bytes) {
         assert_eq!(Spec::decode(&spec.encode()).as_ref(), Ok(&spec));
@@ -57,7 +57,7 @@ pub fn apply(mut bytes: &[u8]) {
     let mut index = 0;
     while let Ok((frame, used)) = decode_first::<Vec<u8>>(bytes) {
         bytes = &bytes[used..];
-        let Ok(batch) = Batch::decode(&frame) else {
+        let Ok(batch) = LogBatch::decode(&frame) else {
             continue;
         };
         index += 1;
@@ -231,7 +231,7 @@ mod tests {
 
     fn apply_sample_log(state: &mut State) {
         for (n, bytes) in sample_log().iter().enumerate() {
-            let batch = Batch::decode(bytes).unwrap();
+            let batch = LogBatch::decode(bytes).unwrap();
             state.prepare(&batch).unwrap();
             state.apply(n as u64 + 1, batch, &mut Vec::new());
         }

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use super::AttemptId;
 use super::classify_response::truncate;
 use crate::model::limits::{ANSWER_KEPT_BYTES, ERROR_BYTES_MAX};
-use crate::model::{Accepted, AttemptEnd, Done, Event, Failed, NodeId, Span, Time, Verdict};
+use crate::model::{Accepted, AttemptEnd, Done, Failed, LogEvent, NodeId, Span, Time, Verdict};
 
 /// The result of a broadcast attempt on one node.
 pub(super) enum BroadcastPart {
-    Ended(Event),
+    Ended(LogEvent),
     /// The node reported no outcome. Either it could not start the attempt in time, or it did not
     /// respond. In the latter case it may have started the attempt.
     Failed(String),
@@ -32,9 +32,9 @@ fn node_outcome(node: NodeId, part: BroadcastPart) -> NodeOutcome {
         ..AttemptEnd::default()
     };
     let (end, verdict, accepted) = match part {
-        BroadcastPart::Ended(Event::Done(e)) => (e.end, None, false),
-        BroadcastPart::Ended(Event::Accepted(e)) => (e.end, None, true),
-        BroadcastPart::Ended(Event::Failed(e)) => (e.end, Some(e.verdict), false),
+        BroadcastPart::Ended(LogEvent::Done(e)) => (e.end, None, false),
+        BroadcastPart::Ended(LogEvent::Accepted(e)) => (e.end, None, true),
+        BroadcastPart::Ended(LogEvent::Failed(e)) => (e.end, Some(e.verdict), false),
         BroadcastPart::Ended(_) => (failed("it answered something else"), Some(RETRY), false),
         BroadcastPart::Failed(reason) => (failed(&reason), Some(RETRY), false),
     };
@@ -61,7 +61,7 @@ pub(super) fn merge_outcomes(
     node: NodeId,
     parts: Vec<(NodeId, BroadcastPart)>,
     (started, now): (Time, Time),
-) -> Event {
+) -> LogEvent {
     let parts: Vec<NodeOutcome> = parts
         .into_iter()
         .map(|(node, part)| node_outcome(node, part))
@@ -177,13 +177,13 @@ mod tests {
         (node, BroadcastPart::Ended(failed.into()))
     }
 
-    fn merge(parts: Vec<(NodeId, BroadcastPart)>) -> Event {
+    fn merge(parts: Vec<(NodeId, BroadcastPart)>) -> LogEvent {
         merge_outcomes((Seq(1), Fence::default()), 1, parts, (Time(5), Time(9)))
     }
 
     #[test]
     fn succeeds_only_if_every_node_succeeds() {
-        let Event::Done(e) = merge(vec![done(1), done(2)]) else {
+        let LogEvent::Done(e) = merge(vec![done(1), done(2)]) else {
             panic!("all were done")
         };
         assert_eq!(
@@ -199,7 +199,7 @@ mod tests {
             not_before: Span(7),
         };
         let lost = (3, BroadcastPart::Failed("it has fallen silent".into()));
-        let Event::Failed(e) = merge(vec![done(1), failed(2, later), lost]) else {
+        let LogEvent::Failed(e) = merge(vec![done(1), failed(2, later), lost]) else {
             panic!("two have failed")
         };
         assert_eq!((e.verdict, e.end.status), (later, 500));
@@ -210,7 +210,7 @@ mod tests {
     #[test]
     fn final_only_if_every_failure_is_final() {
         for (other, verdict) in [(Verdict::Final, Verdict::Final), (RETRY, RETRY)] {
-            let Event::Failed(e) =
+            let LogEvent::Failed(e) =
                 merge(vec![failed(1, Verdict::Final), done(2), failed(3, other)])
             else {
                 panic!("two have failed")

@@ -8,7 +8,9 @@ use super::delivery_trait::{DeliveryFailure, DeliveryResult, FailureKind};
 use super::flow_control::TargetFeedback;
 use super::metrics::{AttemptResult, Metrics};
 use crate::model::limits::ERROR_BYTES_MAX;
-use crate::model::{Accepted, AttemptEnd, Done, Event, Failed, NodeId, Span, Time, Verdict, Wait};
+use crate::model::{
+    Accepted, AttemptEnd, Done, Failed, LogEvent, NodeId, Span, Time, Verdict, Wait,
+};
 use crate::raft::TargetHealth;
 
 /// Cap on `Retry-After`, so that a receiver cannot postpone a task indefinitely.
@@ -78,7 +80,10 @@ pub(super) fn feedback(delivered: &DeliveryResult, took: Duration) -> TargetFeed
         succeeded: healthy,
         has_capacity,
     };
-    TargetFeedback { health, took }
+    TargetFeedback {
+        unreachable: kind == Some(FailureKind::Connect),
+        ..TargetFeedback::new(health, took)
+    }
 }
 
 fn attempt_result(kind: FailureKind) -> AttemptResult {
@@ -129,7 +134,7 @@ pub(super) struct OutcomeBuilder {
 
 impl OutcomeBuilder {
     /// Builds the outcome of an attempted delivery.
-    pub fn delivered(self, delivery: DeliveryResult, now: Time, metrics: &Metrics) -> Event {
+    pub fn delivered(self, delivery: DeliveryResult, now: Time, metrics: &Metrics) -> LogEvent {
         let classification = classify(&delivery, now);
         let mut end = self.end(now);
         end.status = delivery.status;
@@ -168,7 +173,7 @@ impl OutcomeBuilder {
     }
 
     /// Builds the outcome of an attempt that did not start before `expires_at`.
-    pub fn expired(self, at: Time, metrics: &Metrics) -> Event {
+    pub fn expired(self, at: Time, metrics: &Metrics) -> LogEvent {
         metrics.count(AttemptResult::Expired);
         let end = self.end(self.started);
         self.failed(Verdict::Expired, end, &format!("not started by {at}"))
@@ -176,7 +181,7 @@ impl OutcomeBuilder {
 
     /// Builds the failure event for an attempt that could not start within the retry policy's
     /// `max_age`. No retry is allowed that late, so the task then ends.
-    pub fn overdue(self, reason: &str, metrics: &Metrics) -> Event {
+    pub fn overdue(self, reason: &str, metrics: &Metrics) -> LogEvent {
         metrics.count(AttemptResult::Expired);
         let end = self.end(self.started);
         let verdict = Verdict::Retry {
@@ -186,7 +191,7 @@ impl OutcomeBuilder {
     }
 
     /// Builds the outcome of an attempt whose spec this version cannot decode or execute.
-    pub fn unreadable(self, reason: &str, metrics: &Metrics) -> Event {
+    pub fn unreadable(self, reason: &str, metrics: &Metrics) -> LogEvent {
         metrics.count(AttemptResult::Broken);
         let end = self.end(self.started);
         let verdict = Verdict::Retry {
@@ -205,7 +210,7 @@ impl OutcomeBuilder {
         }
     }
 
-    fn failed(self, verdict: Verdict, mut end: AttemptEnd, error: &str) -> Event {
+    fn failed(self, verdict: Verdict, mut end: AttemptEnd, error: &str) -> LogEvent {
         end.error = Some(truncate(error, ERROR_BYTES_MAX));
         let failed = Failed {
             seq: self.id.0,

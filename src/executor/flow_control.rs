@@ -1,47 +1,47 @@
-//! Flow control for deliveries: queues, concurrency limits, circuit breakers and fair queueing. A
-//! *flow* is the queue of one application's deliveries to one target. A *permit* allows one
-//! delivery to run, and each node has a fixed number of them.
+//! Flow control for deliveries: queues, limits, circuit breakers and fair queueing. Here a *flow* is
+//! the queue of due attempts with the same application, origin, path class, endpoint and key. A
+//! *permit* allows one delivery to run, and each node has a fixed number of them.
 //!
 //! ```text
-//! due attempt ─► flow's queue ─► target has capacity ─► round-robin over applications ─► permit
+//! due attempt ─► flow's queue ─► round-robin over applications and their flows ─► gates ─► permit
 //! ```
 //!
-//! * A target (`target_state.rs`) accepts deliveries up to its adaptive concurrency limit
-//!   (`adaptive_concurrency_limit.rs`), and none while its circuit breaker is open (`circuit_breaker.rs`).
-//!   Flows that wait for the same target are served round-robin. The target *offers* its capacity
-//!   to a flow by reserving a slot for it.
+//! * A flow starts a delivery only if all its *gates* are open (`gates.rs`). Otherwise it waits in
+//!   line at the first closed one, and costs nothing until that gate wakes it.
 //! * Applications are served round-robin, one delivery each. An application with 100,000 due tasks
 //!   delays another by one delivery, not by its whole queue.
-//! * When permits are scarce, a target may hold at most twice the number that are still free (the
-//!   "dynamic threshold" rule of network switches). Unresponsive targets therefore cannot take all
-//!   permits.
-//! * An attempt that another node delivers for this one (outbound) counts against the target's
-//!   concurrency limit here, but holds no permit. One that this node delivers for another (inbound)
-//!   counts against the target's limit on that other node, and takes a permit from a second pool of
-//!   the same size.
-//! * Queue memory is shared by a similar rule (`queue_overflow.rs`). Attempts that do not fit are
-//!   *spilled*: dropped from memory and later reloaded from the replicated state. A paused
-//!   application keeps nothing in memory.
+//! * An attempt that another node delivers for this one (outbound) counts against the gates here,
+//!   but holds no permit. One that this node delivers for another (inbound) counts against the gates
+//!   on that other node, and takes a permit from a second pool of the same size.
+//! * The state machine's flows bound the number of queued attempts. Below feature level 10 it
+//!   triggers every due task, so attempts that do not fit are *spilled*: dropped from memory and
+//!   later reloaded from the replicated state (`queue_overflow.rs`).
 
 mod adaptive_concurrency_limit;
 mod circuit_breaker;
 mod delivery_permits;
+mod flow_key;
+mod gates;
+mod pacer;
 mod queue_overflow;
+mod rate_limiter;
 mod round_robin;
-mod target_state;
+mod status;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::AttemptId;
-use crate::model::{Seq, Time, Wait};
+use crate::model::{Seq, Time};
 use crate::raft::TargetHealth;
-use target_state::TargetState;
+use flow_key::GateId;
+use gates::Gates;
 
 pub use circuit_breaker::{BreakerSettings, BreakerState};
 pub(super) use delivery_permits::DeliveryPermit;
-pub use target_state::TargetView;
+pub(super) use flow_key::{FlowHash, FlowKey};
+pub use status::TargetView;
 
 /// A small handle to a due delivery attempt that is waiting for a concurrency permit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,44 +53,76 @@ pub(super) struct AttemptRef {
     /// Size of the task's encoded definition in bytes, or 0 until it has been read from the
     /// replicated state.
     pub bytes: usize,
-    /// When the attempt expires (`expires_at` or `max_age`), if known.
+    /// The earlier of `expires_at` and the end of `max_age`, if known.
     pub deadline: Option<Time>,
-    /// True if the attempt's start deadline passed while its target's circuit breaker was open. The
-    /// attempt then fails without being delivered.
+    /// The task's `expires_at`, if known and applicable.
+    pub expires_at: Option<Time>,
+    /// True if the attempt's deadline passed while it was queued. It then fails without being
+    /// delivered.
     pub overdue: bool,
     /// Whether the attempt may be offloaded to another node when this one is overloaded.
     pub offloadable: bool,
 }
 
-/// Identifies a delivery target: `scheme://host:port`, in lower case.
-pub(super) type TargetKey = Arc<str>;
+impl AttemptRef {
+    /// Refers to an attempt whose task has not been read yet.
+    pub fn new(id: AttemptId, at: Time, released_at: Time) -> AttemptRef {
+        AttemptRef {
+            id,
+            at,
+            released_at,
+            bytes: 0,
+            deadline: None,
+            expires_at: None,
+            overdue: false,
+            offloadable: false,
+        }
+    }
+}
+
 /// An application's name.
 pub(super) type App = Arc<str>;
 
-/// Identifies a flow: the deliveries of one application to one target.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct FlowKey {
-    pub app: App,
-    pub target: TargetKey,
-}
-
-/// What a delivery revealed about its target, for the circuit breaker and the concurrency limit.
+/// What a delivery revealed about its receiver.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TargetFeedback {
     pub health: TargetHealth,
     pub took: Duration,
+    /// No connection could be made, so the failure concerns the whole origin and not one path.
+    pub unreachable: bool,
 }
 
 impl TargetFeedback {
     /// The value to report when an attempt sent no request, and so revealed nothing about its
     /// target's health.
-    pub const NONE: TargetFeedback = TargetFeedback {
-        health: TargetHealth {
+    pub const NONE: TargetFeedback = TargetFeedback::new(
+        TargetHealth {
             succeeded: None,
             has_capacity: None,
         },
-        took: Duration::ZERO,
-    };
+        Duration::ZERO,
+    );
+
+    pub const fn new(health: TargetHealth, took: Duration) -> TargetFeedback {
+        TargetFeedback {
+            health,
+            took,
+            unreachable: false,
+        }
+    }
+
+    /// Returns whether the response was 429, the only one that is healthy but lacks capacity.
+    fn is_throttled(&self) -> bool {
+        self.health.succeeded == Some(true) && self.health.has_capacity == Some(false)
+    }
+
+    fn is_progress(&self) -> bool {
+        self.health.succeeded == Some(true) && !self.is_throttled()
+    }
+
+    fn was_sent(&self) -> bool {
+        self.health != TargetHealth::default()
+    }
 }
 
 /// The concurrency and memory limits of flow control.
@@ -105,26 +137,23 @@ pub(super) struct FlowLimits {
     pub breaker: BreakerSettings,
 }
 
-/// Once more targets than this are tracked, idle ones are forgotten, along with their circuit
-/// breaker and concurrency limit.
-const MAX_IDLE_TARGETS: usize = 4096;
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FlowState {
-    #[default]
+    /// The queue is empty, or its application or endpoint is paused.
     Idle,
-    /// This queue is on its target's wait list, because the target cannot take another delivery
-    /// yet.
-    Blocked,
-    /// The target has reserved a concurrency slot for this queue, which now waits for its
-    /// round-robin turn among its application's queues.
-    Offered,
+    /// In line at a gate.
+    Waiting(GateId),
+    /// In its application's round-robin order. If a gate woke the flow, the next one in line there
+    /// is woken after this one's turn.
+    Ready { woken_by: Option<GateId> },
 }
 
-#[derive(Default)]
 struct Flow {
+    key: FlowKey,
     queue: VecDeque<AttemptRef>,
     state: FlowState,
+    /// A lower bound on the deadlines in the queue.
+    first_deadline: Option<Time>,
     /// Attempts that do not fit into this queue are dropped from memory and reloaded later. This is
     /// the (due time, task sequence number) of the earliest one, where the reload starts.
     spilled: Option<(Time, Seq)>,
@@ -132,52 +161,38 @@ struct Flow {
 
 #[derive(Default)]
 struct AppFlows {
-    flows: BTreeMap<TargetKey, Flow>,
-    /// The targets that have reserved a concurrency slot for this application, in round-robin
-    /// order.
-    ring: VecDeque<TargetKey>,
-    in_ring: bool,
+    flows: BTreeSet<FlowHash>,
+    /// The ready flows, in round-robin order.
+    ring: VecDeque<FlowHash>,
     queued: usize,
-    in_flight: usize,
-    paused: bool,
-    /// When the application was last resumed. Attempts due earlier were delayed by the pause.
-    resumed: Option<Time>,
     /// The (due time, task sequence number) of the earliest attempt that was dropped from memory
-    /// because the application was paused or at its queue limit. Reloading starts there.
+    /// because the application was at its queue limit. Reloading starts there.
     spilled: Option<(Time, Seq)>,
 }
 
-impl AppFlows {
-    fn flow(&mut self, target: &TargetKey) -> &mut Flow {
-        self.flows.entry(target.clone()).or_default()
-    }
-
-    fn is_idle(&self) -> bool {
-        self.flows.is_empty()
-            && self.in_flight == 0
-            && !self.paused
-            && !self.in_ring
-            && self.spilled.is_none()
-    }
-}
-
-/// The delivery queues (one per application and target), the state of each target, and the permits.
+/// The delivery queues, their gates, and the permits.
 pub(super) struct Flows {
     limits: FlowLimits,
-    targets: HashMap<TargetKey, TargetState>,
+    flows: BTreeMap<FlowHash, Flow>,
     apps: BTreeMap<App, AppFlows>,
-    /// Round-robin order of the applications that are ready to start an attempt, because one of
-    /// their targets has reserved a concurrency slot for them.
+    /// The applications that have ready flows, in round-robin order.
     ring: VecDeque<App>,
-    /// Open circuit breakers, ordered by when they become half-open.
-    open_breakers: BTreeSet<(Duration, TargetKey)>,
+    gates: Gates,
+    /// The flows in line at each gate.
+    waiters: BTreeMap<GateId, VecDeque<FlowHash>>,
+    /// When gates that are closed for a time open again, on the monotonic clock.
+    timers: BTreeSet<(Duration, GateId)>,
+    /// Whether a timer was added before all others, so that the timer loop must be woken.
+    has_earlier_timer: bool,
+    paused: Arc<BTreeSet<App>>,
+    /// When applications were last resumed. Attempts due earlier were delayed by the pause.
+    resumed: BTreeMap<App, Time>,
     in_flight: usize,
     /// Number of attempts that this node is delivering for other nodes. They are limited separately
     /// from this node's own attempts.
     inbound: usize,
     bytes: usize,
     queued: usize,
-    sweep_at: usize,
 }
 
 impl Flows {
@@ -189,15 +204,19 @@ impl Flows {
                 queued: limits.queued.max(4),
                 ..limits
             },
-            targets: HashMap::new(),
+            flows: BTreeMap::new(),
             apps: BTreeMap::new(),
             ring: VecDeque::new(),
-            open_breakers: BTreeSet::new(),
+            gates: Gates::default(),
+            waiters: BTreeMap::new(),
+            timers: BTreeSet::new(),
+            has_earlier_timer: false,
+            paused: Arc::default(),
+            resumed: BTreeMap::new(),
             in_flight: 0,
             inbound: 0,
             bytes: 0,
             queued: 0,
-            sweep_at: MAX_IDLE_TARGETS,
         }
     }
 
@@ -206,46 +225,50 @@ impl Flows {
         self.queued
     }
 
-    /// Returns why an attempt had to wait: a pause, an open circuit breaker or ordinary queueing.
-    pub fn wait_reason(&self, key: &FlowKey, reference: AttemptRef) -> Wait {
-        let app = self.apps.get(&key.app).and_then(|app| app.resumed);
-        let target = self.targets.get(&key.target).and_then(|t| t.last_tripped);
-        if app.is_some_and(|resumed| resumed >= reference.at) {
-            Wait::Paused
-        } else if target.is_some_and(|broken| broken >= reference.released_at) {
-            Wait::Breaker
-        } else {
-            Wait::Turn
+    /// Returns whether the flow's application or endpoint is paused.
+    pub fn is_paused(&self, key: &FlowKey) -> bool {
+        self.paused.contains(&key.app) || key.policy().is_some_and(|p| p.paused.is_some())
+    }
+
+    /// Returns a flow, and creates it if necessary.
+    fn flow(&mut self, key: &FlowKey) -> &mut Flow {
+        self.flows.entry(key.hash).or_insert_with(|| {
+            let app = self.apps.entry(key.app.clone()).or_default();
+            app.flows.insert(key.hash);
+            Flow {
+                key: key.clone(),
+                queue: VecDeque::new(),
+                state: FlowState::Idle,
+                first_deadline: None,
+                spilled: None,
+            }
+        })
+    }
+
+    /// Takes note that `count` attempts have left the queues of `app`.
+    fn count_dequeued(&mut self, app: &str, count: usize) {
+        self.queued -= count;
+        if let Some(app) = self.apps.get_mut(app) {
+            app.queued -= count;
         }
     }
 
-    fn app(&mut self, name: &App) -> &mut AppFlows {
-        self.apps.entry(name.clone()).or_default()
-    }
-
-    fn adjust_queued(&mut self, key: &FlowKey, increment: bool) {
-        let adjust = |n: usize| if increment { n + 1 } else { n - 1 };
-        self.queued = adjust(self.queued);
-        let target = self.target(&key.target);
-        target.queued = adjust(target.queued);
-        let app = self.app(&key.app);
-        app.queued = adjust(app.queued);
-    }
-
-    /// Forgets `app` if it is idle, so that names that are used only once do not leak memory. If
-    /// too many targets are tracked, also forgets all idle targets and applications.
-    ///
-    /// An application that has been resumed can look idle until its attempts have been reloaded, so
-    /// only that full clean-up removes it.
-    fn evict_idle(&mut self, app: &App) {
-        let is_evictable = |app: &AppFlows| app.is_idle() && app.resumed.is_none();
-        if self.apps.get(app).is_some_and(is_evictable) {
-            self.apps.remove(app);
+    /// Forgets a flow that is idle and has no attempts to reload, and its application if that was
+    /// the last.
+    fn remove_if_unused(&mut self, hash: FlowHash) {
+        let is_unused = |flow: &Flow| {
+            flow.state == FlowState::Idle && flow.queue.is_empty() && flow.spilled.is_none()
+        };
+        if !self.flows.get(&hash).is_some_and(is_unused) {
+            return;
         }
-        if self.targets.len() > self.sweep_at {
-            self.targets.retain(|_, target| !target.is_idle());
-            self.apps.retain(|_, app| !app.is_idle());
-            self.sweep_at = MAX_IDLE_TARGETS.max(self.targets.len() * 2);
+        if let Some(flow) = self.flows.remove(&hash)
+            && let Some(app) = self.apps.get_mut(&flow.key.app)
+        {
+            app.flows.remove(&hash);
+            if app.flows.is_empty() && app.spilled.is_none() {
+                self.apps.remove(&flow.key.app);
+            }
         }
     }
 }

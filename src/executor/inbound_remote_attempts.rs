@@ -33,15 +33,8 @@ impl Inner {
         self: Arc<Self>,
         attempt: RemoteAttempt,
     ) -> Result<Option<RemoteOutcome>, AttemptRejection> {
-        let reference = AttemptRef {
-            id: (attempt.seq, attempt.fence),
-            at: attempt.at,
-            released_at: attempt.at.max(self.clock.wall()),
-            bytes: 0,
-            deadline: None,
-            overdue: false,
-            offloadable: false,
-        };
+        let released_at = attempt.at.max(self.clock.wall());
+        let reference = AttemptRef::new((attempt.seq, attempt.fence), attempt.at, released_at);
         let found = self.prepare(vec![(None, reference)]).pop();
         let Some(Ok(prepared)) = found else {
             return Err(AttemptRejection::Stale);
@@ -58,7 +51,7 @@ impl Inner {
             }
             let permit = match attempt.has_permit {
                 true => core.flows.try_acquire_inbound(key, reference),
-                false => core.flows.try_acquire(key, reference),
+                false => core.flows.try_acquire(key, reference, self.clock.steady()),
             };
             permit.ok_or(AttemptRejection::NoCapacity)?
         };

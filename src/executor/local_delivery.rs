@@ -15,7 +15,7 @@ use super::prepare_attempt::PreparedAttempt;
 use super::shared_state::Inner;
 #[cfg(feature = "otlp")]
 use super::spans::AttemptSpan;
-use crate::model::{Again, CodecError, Event, Target, Time, Wait};
+use crate::model::{Again, CodecError, LogEvent, Target, Time, Wait};
 use crate::raft::REMOTE_ATTEMPT_CAUSE;
 
 /// Delay before retrying an attempt that could not start for lack of local resources. Short,
@@ -48,7 +48,7 @@ impl Inner {
         &self,
         prepared: &PreparedAttempt,
         start: (Time, Wait),
-    ) -> Option<Event> {
+    ) -> Option<LogEvent> {
         let (dispatch, spec) = (&prepared.dispatch, prepared.spec.as_ref().ok()?);
         let due = |at: &Time| dispatch.may_expire && start.0 >= *at;
         let at = spec.expires_at.filter(due)?;
@@ -84,7 +84,7 @@ impl Inner {
         &self,
         prepared: Box<PreparedAttempt>,
         start: (Time, Wait),
-    ) -> Result<(Event, TargetFeedback), DeliveryFailure> {
+    ) -> Result<(LogEvent, TargetFeedback), DeliveryFailure> {
         if let Some(expired) = self.expired_outcome(&prepared, start) {
             return Ok((expired, TargetFeedback::NONE));
         }
@@ -183,7 +183,12 @@ impl Inner {
     /// If the task's shard is being moved to another node, this node has already reported the
     /// attempt as started and cannot hold it back. In that case, returns an event that asks the
     /// cluster to dispatch the attempt again.
-    pub fn defer_start(&self, key: &FlowKey, reference: AttemptRef, reason: &str) -> Option<Event> {
+    pub fn defer_start(
+        &self,
+        key: &FlowKey,
+        reference: AttemptRef,
+        reason: &str,
+    ) -> Option<LogEvent> {
         tracing::warn!(
             "deliveries are delayed because this node is out of resources: {reason}; no retry is \
              used up"

@@ -8,6 +8,7 @@
 
 mod attempt_phases;
 mod node_placement;
+mod prepared_cache;
 mod released_shards;
 mod remote_load_accounting;
 
@@ -21,13 +22,14 @@ use crate::bugs::{self, Bug};
 use crate::model::{Change, Epoch, Fence, NodeId, Seq, Time, Wait};
 use crate::state::{OpenAttempt, ShardRelease};
 use attempt_phases::{AttemptPhase, AttemptTable};
+use prepared_cache::PreparedCache;
 use released_shards::ReleasedShards;
 use remote_load_accounting::OutboundAttempts;
 
 pub(super) use node_placement::NodeChoice;
 
 /// Interval of the periodic check for attempts that were dropped from memory and can now be
-/// reloaded, and for attempts that expired while their target's circuit breaker was open.
+/// reloaded, and for queued attempts that have expired.
 const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The result of [`Core::try_start`], which atomically checks whether an attempt may start and
@@ -57,6 +59,9 @@ pub(super) struct Core {
     reloading_from: Option<(Time, Seq)>,
     pub attempts: AttemptTable,
     pub flows: Flows,
+    pub prepared: PreparedCache,
+    /// Counts changes of policy. An attempt that was read before one must be read again.
+    pub policy_generation: u64,
     pub outbound: OutboundAttempts,
     /// When the dispatch lease ends, on the monotonic clock. This node may start attempts only
     /// before then.
@@ -70,8 +75,7 @@ pub(super) struct Core {
     pub dispatch_requested: bool,
     /// When the periodic check last ran, on the monotonic clock.
     last_housekeeping: Duration,
-    /// Whether the timer loop should look for queued attempts that expired while their target's
-    /// circuit breaker was open.
+    /// Whether the timer loop should look for queued attempts that have expired.
     scan_overdue: bool,
 }
 
@@ -92,6 +96,8 @@ impl Core {
                 queued: held_max,
                 breaker: settings.breaker,
             }),
+            prepared: PreparedCache::default(),
+            policy_generation: 0,
             outbound: OutboundAttempts::default(),
             lease_end: None,
             released: ReleasedShards::default(),
@@ -121,18 +127,33 @@ impl Core {
             Change::Assigned { node, epoch, .. } if node == self.node => {
                 self.first_epoch.get_or_insert(epoch);
             }
-            Change::Closed { seq, fence } => self.attempts.close((seq, fence)),
+            Change::Closed { seq, fence } => {
+                self.prepared.take((seq, fence));
+                self.attempts.close((seq, fence));
+            }
             Change::Paused { .. } if bugs::on(Bug::PausedAppCalled) => {}
             Change::Paused { ref apps } => {
-                let (dropped, reload_from) = self.flows.set_paused(apps, wall);
-                dropped.iter().for_each(|one| self.attempts.remove(one.id));
-                reload_from
-                    .into_iter()
-                    .for_each(|position| self.mark_missing(position));
-                self.dispatch_requested = true;
+                for app in self.flows.set_paused(apps.clone(), wall) {
+                    self.reread(Some(&app));
+                }
             }
             _ => {}
         }
+    }
+
+    /// Drops the queued attempts of an application, or of all, so that they are read from the
+    /// replicated state again.
+    pub fn reread(&mut self, app: Option<&str>) {
+        self.policy_generation += 1;
+        for app in app.map_or_else(|| self.flows.apps(), |app| vec![app.into()]) {
+            let (dropped, reload_from) = self.flows.drop_app(&app);
+            for AttemptRef { id, .. } in dropped {
+                self.prepared.take(id);
+                self.attempts.remove(id);
+            }
+            reload_from.inspect(|position| self.mark_missing(*position));
+        }
+        self.dispatch_requested = true;
     }
 
     /// Adds an attempt to the timer heap, where it waits until it is due. If memory is full, only
@@ -188,15 +209,7 @@ impl Core {
             };
             if self.admit(id) {
                 self.attempts.set_phase(id, AttemptPhase::Queued);
-                due.push(AttemptRef {
-                    id,
-                    at,
-                    released_at: now,
-                    bytes: 0,
-                    deadline: None,
-                    overdue: false,
-                    offloadable: false,
-                });
+                due.push(AttemptRef::new(id, at, now));
             }
         }
         due
@@ -225,19 +238,22 @@ impl Core {
         reference: AttemptRef,
         monotonic: Duration,
     ) -> Option<DeliveryPermit> {
-        let queued = self.attempts.get(reference.id).map(|entry| entry.phase);
-        if queued != Some(AttemptPhase::Queued) {
+        if !self.is_queued(reference.id) {
             return None;
         }
         let leased = self.may_start(monotonic);
         let permit = leased
-            .then(|| self.flows.try_acquire(key, reference))
+            .then(|| self.flows.try_acquire(key, reference, monotonic))
             .flatten();
         if permit.is_none() && !self.flows.push(key, reference) {
             self.attempts.remove(reference.id);
         }
         self.dispatch_requested |= leased && self.flows.is_ready();
         permit
+    }
+
+    pub fn is_queued(&self, id: AttemptId) -> bool {
+        self.attempts.get(id).map(|entry| entry.phase) == Some(AttemptPhase::Queued)
     }
 
     /// Dequeues up to `max` attempts in round-robin order, each with a permit.
@@ -254,10 +270,10 @@ impl Core {
             if let Some(position) = self.flows.unspill(&key) {
                 self.mark_missing(position);
             }
-            let queued = self.attempts.get(reference.id).map(|entry| entry.phase);
-            if queued == Some(AttemptPhase::Queued) && self.admit(reference.id) {
+            if self.is_queued(reference.id) && self.admit(reference.id) {
                 taken.push((key, reference, permit));
             } else {
+                self.prepared.take(reference.id);
                 let now = (Time::default(), monotonic);
                 self.flows
                     .release_permit(&key, permit, TargetFeedback::NONE, now);
@@ -267,23 +283,23 @@ impl Core {
     }
 
     /// Returns whether the timer loop should try to start queued attempts: because that was
-    /// requested, a circuit breaker has become half-open, or it is time to look for expired
+    /// requested, a gate has opened, or it is time to look for expired
     /// attempts. Also runs the periodic housekeeping when it is due.
     pub fn should_dispatch(&mut self, monotonic: Duration) -> bool {
         if monotonic >= self.last_housekeeping.saturating_add(HOUSEKEEPING_INTERVAL) {
             self.last_housekeeping = monotonic;
-            self.scan_overdue = self.flows.next_half_open().is_some();
+            self.scan_overdue = self.flows.queued() > 0;
             if let Some(position) = self.flows.unspill_all() {
                 self.mark_missing(position);
             }
         }
-        let half_open = self.flows.poll_breakers(monotonic);
+        let opened = self.flows.poll_timers(monotonic);
         let overdue = self.scan_overdue && self.may_start(monotonic);
-        std::mem::take(&mut self.dispatch_requested) || half_open || overdue
+        std::mem::take(&mut self.dispatch_requested) || opened || overdue
     }
 
-    /// Dequeues up to `max` attempts that expired while their target's circuit breaker was open, so
-    /// that they can be reported as failed. Each takes a concurrency permit.
+    /// Dequeues up to `max` attempts that have expired, so that they can be reported as failed. Each
+    /// takes a concurrency permit.
     pub fn dequeue_overdue(
         &mut self,
         max: usize,
@@ -311,18 +327,21 @@ impl Core {
         monotonic: Duration,
     ) -> StartDecision {
         let id = reference.id;
-        let queued = self.attempts.get(id).map(|entry| entry.phase) == Some(AttemptPhase::Queued);
-        if !queued || !self.admit(id) {
+        if !self.is_queued(id) || !self.admit(id) {
             return StartDecision::Dropped;
         }
         if wall < reference.at && !bugs::on(Bug::EarlyDispatch) {
             self.hold_until(id, reference.at);
             return StartDecision::Deferred;
         }
-        if !self.may_start(monotonic) || self.flows.is_paused(&key.app) {
-            if !self.flows.put_back(key, reference) {
-                self.attempts.remove(id);
-            }
+        if !self.may_start(monotonic) || (self.flows.is_paused(key) && !reference.overdue) {
+            self.flows.put_back(
+                key,
+                AttemptRef {
+                    overdue: false,
+                    ..reference
+                },
+            );
             return StartDecision::Deferred;
         }
         self.attempts.mark_started(id, wall, monotonic);

@@ -22,8 +22,8 @@
 //! * **Nothing is lost.** Memory holds at most `held_max` attempt references. The rest are reloaded
 //!   from the state in order of due time.
 //! * **Isolation.** A slow or failing target delays only itself, and so does a busy application.
-//!   There is one queue per application and target. Each target has a concurrency limit and a
-//!   circuit breaker, and permits are granted round-robin (`flow_control.rs`).
+//!   There is one queue per flow. Each passes limits and circuit breakers of its own, and permits are
+//!   granted round-robin (`flow_control.rs`).
 //! * **Backpressure.** A delivery keeps its permit until the outcome channel accepts its event, so
 //!   fewer deliveries start when the log is slow.
 //!
@@ -70,7 +70,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::model::{Clock, Event, Fence, NodeId, Placement, Seq, Time};
+use crate::model::{Clock, Fence, LogEvent, NodeId, Placement, Seq, Time};
 use crate::state::OpenAttempt;
 use crate::supervisor::{essential, guarded_blocking};
 
@@ -196,7 +196,7 @@ impl Executor {
         clock: Arc<dyn Clock>,
         source: StateReader,
         delivery: Arc<dyn Delivery>,
-        outcomes: tokio::sync::mpsc::Sender<Event>,
+        outcomes: tokio::sync::mpsc::Sender<LogEvent>,
     ) -> Executor {
         let inner = Arc::new(Inner::new(settings, clock, source, delivery, outcomes));
         let timer_inner = inner.clone();

@@ -23,7 +23,7 @@ use super::prepare_attempt::{PLACEMENT_RETRY_DELAY, PreparedAttempt};
 use super::run_attempt::AttemptSlot;
 use super::shared_state::Inner;
 use crate::bugs::{self, Bug};
-use crate::model::{Again, Event, NodeId, Placement, Spec, Time, Wait};
+use crate::model::{Again, LogEvent, NodeId, Placement, Spec, Time, Wait};
 use crate::raft::{REMOTE_ATTEMPT_CAUSE, RemoteAttempt, RemoteResult, TargetHealth};
 
 /// After a node rejects an attempt, it is sent no further attempts for this long.
@@ -60,7 +60,7 @@ impl Inner {
         (started, waited_for): (Time, Wait),
         lease_expiry: Duration,
         slot: &mut AttemptSlot,
-    ) -> Option<Event> {
+    ) -> Option<LogEvent> {
         let start = (started, waited_for);
         let terminal = self.expired_outcome(&prepared, start).or_else(|| {
             let report = self.outcome_builder(prepared.reference, start);
@@ -104,7 +104,7 @@ impl Inner {
         node: NodeId,
         attempt: RemoteAttempt,
         prepared: &PreparedAttempt,
-    ) -> (Option<Event>, TargetFeedback) {
+    ) -> (Option<LogEvent>, TargetFeedback) {
         let sent_at = self.clock.steady();
         let result = match self.remote_nodes.get() {
             Some(remote_nodes) => remote_nodes.execute_remote(node, attempt).await,
@@ -117,7 +117,7 @@ impl Inner {
                 attempts: vec![(attempt.seq, attempt.fence)],
                 cause: REMOTE_ATTEMPT_CAUSE.into(),
             };
-            Some(Event::from(event))
+            Some(LogEvent::from(event))
         };
         let event = match result {
             RemoteResult::Finished(outcome) => {
@@ -125,10 +125,7 @@ impl Inner {
                 let took = self.clock.steady().saturating_sub(sent_at);
                 return (
                     Some(outcome.event),
-                    TargetFeedback {
-                        health: outcome.health,
-                        took,
-                    },
+                    TargetFeedback::new(outcome.health, took),
                 );
             }
             RemoteResult::Lost(reason) => {
@@ -168,7 +165,7 @@ impl Inner {
         nodes: Vec<NodeId>,
         attempt: RemoteAttempt,
         started: Time,
-    ) -> (Event, TargetFeedback) {
+    ) -> (LogEvent, TargetFeedback) {
         let sent_at = self.clock.steady();
         let calls = nodes.into_iter().map(|node| async move {
             let (part, health) = self.execute_broadcast_part(node, attempt).await;
@@ -187,13 +184,7 @@ impl Inner {
             .into_iter()
             .min_by_key(|health: &TargetHealth| health.succeeded.map_or(2, u8::from));
         let took = self.clock.steady().saturating_sub(sent_at);
-        (
-            event,
-            TargetFeedback {
-                health: worst.unwrap_or_default(),
-                took,
-            },
-        )
+        (event, TargetFeedback::new(worst.unwrap_or_default(), took))
     }
 
     /// Executes on `node` an attempt that runs on several nodes (a broadcast). If the node rejects
@@ -234,11 +225,16 @@ impl Inner {
 
     /// Adds to an outcome event from another node how long the attempt was queued and why, which
     /// only this node knows.
-    fn with_queue_delay(&self, mut event: Event, reference: AttemptRef, waited_for: Wait) -> Event {
+    fn with_queue_delay(
+        &self,
+        mut event: LogEvent,
+        reference: AttemptRef,
+        waited_for: Wait,
+    ) -> LogEvent {
         let end = match &mut event {
-            Event::Done(e) => &mut e.end,
-            Event::Accepted(e) => &mut e.end,
-            Event::Failed(e) => &mut e.end,
+            LogEvent::Done(e) => &mut e.end,
+            LogEvent::Accepted(e) => &mut e.end,
+            LogEvent::Failed(e) => &mut e.end,
             _ => return event,
         };
         let report = self.outcome_builder(reference, (end.started, waited_for));

@@ -1,16 +1,16 @@
 //! Dispatch: picks the next attempt to start and the node that executes it.
 //!
 //! An attempt needs a concurrency permit to start. If none is available when it falls due, it joins
-//! the queue for its application and target, and each released permit goes to the next attempt in
+//! the queue of its flow, and each released permit goes to the next attempt in
 //! line. Once it has a permit, the attempt runs locally, on another node or on all nodes, or waits
 //! if no node is eligible. An overloaded node also offloads queued attempts to other nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::flow_control::{AttemptRef, DeliveryPermit, TargetFeedback};
+use super::flow_control::{AttemptRef, DeliveryPermit, FlowKey, TargetFeedback};
 use super::locked_state::{Core, NodeChoice};
-use super::prepare_attempt::PreparedAttempt;
+use super::prepare_attempt::{LookupRequest, PreparedAttempt};
 use super::run_attempt::AttemptSlot;
 use super::shared_state::{Inner, LOOKUP_BATCH_SIZE};
 use crate::model::{NodeId, Placement};
@@ -26,6 +26,7 @@ impl Inner {
     /// Reads the due attempts from the replicated state. Starts those for which a concurrency
     /// permit is available immediately, and queues the rest.
     pub fn dispatch_due(self: &Arc<Self>, due: Vec<AttemptRef>) {
+        let generation = self.lock().policy_generation;
         let found = self.prepare(due.into_iter().map(|r| (None, r)).collect());
         let view = self.cluster_view_for(found.iter().flatten().map(Box::as_ref));
         // Declare this before taking the lock, so that it is dropped after the lock is released. It
@@ -34,6 +35,10 @@ impl Inner {
         let mut core = self.lock();
         for found in found {
             match found {
+                Ok(prepared) if core.policy_generation != generation => {
+                    let AttemptRef { id, at, .. } = prepared.reference;
+                    core.hold_until(id, at);
+                }
                 Ok(prepared) => {
                     placed.extend(self.place_attempt(&mut core, (prepared, None), view.as_ref()));
                 }
@@ -54,10 +59,16 @@ impl Inner {
             let monotonic = self.clock.steady();
             let mut core = self.lock();
             let mut taken = core.dequeue_overdue(LOOKUP_BATCH_SIZE, self.clock.wall(), monotonic);
-            if taken.is_empty() {
+            let was_overdue = !taken.is_empty();
+            if !was_overdue {
                 taken = core.dequeue(LOOKUP_BATCH_SIZE, monotonic);
             }
-            let wake = core.needs_reload();
+            let wake = core.needs_reload() | core.flows.take_earlier_timer();
+            let mut is_last = !core.flows.is_ready() && !was_overdue;
+            let cached = taken
+                .iter()
+                .map(|(_, r, _)| core.prepared.take(r.id))
+                .collect();
             drop(core);
             if wake {
                 self.timer.wake();
@@ -66,24 +77,25 @@ impl Inner {
                 return;
             }
             let permits: Vec<DeliveryPermit> = taken.iter().map(|(_, _, permit)| *permit).collect();
-            let taken = taken
-                .into_iter()
-                .map(|(key, r, _)| (Some(key), r))
-                .collect();
-            let found = self.prepare(taken);
+            let found = self.prepare_dequeued(taken, cached);
             // Two kinds of attempt skip node selection. An `offloadable` attempt would go to
             // another node only under overload; it has a local permit, so it runs here. An
             // `overdue` attempt has expired and is not delivered at all.
             let runs_locally = |r: &AttemptRef| r.offloadable || r.overdue;
             let placed = found.iter().flatten().map(Box::as_ref);
-            let placed = placed.filter(|p| !runs_locally(&p.reference));
-            let view = self.cluster_view_for(placed);
+            let mut placed = placed.filter(|p| !runs_locally(&p.reference)).peekable();
+            let view = placed
+                .peek()
+                .is_some()
+                .then(|| self.cluster_view_for(placed))
+                .flatten();
             for (found, permit) in found.into_iter().zip(permits) {
                 match found {
                     Ok(prepared) => {
                         let placed = match runs_locally(&prepared.reference) {
                             true => Some(self.with_slot(prepared, NodeChoice::Local, Some(permit))),
                             false => {
+                                is_last = false;
                                 let mut core = self.lock();
                                 self.place_attempt(
                                     &mut core,
@@ -98,6 +110,7 @@ impl Inner {
                     }
                     Err((key, stale)) => {
                         let now = (self.clock.wall(), self.clock.steady());
+                        is_last = false;
                         let mut core = self.lock();
                         core.attempts.remove(stale.id);
                         key.iter().for_each(|key| {
@@ -106,7 +119,38 @@ impl Inner {
                     }
                 }
             }
+            if is_last {
+                return;
+            }
         }
+    }
+
+    /// Completes dequeued attempts with their `cached` tasks, and reads the other tasks.
+    fn prepare_dequeued(
+        &self,
+        taken: Vec<(FlowKey, AttemptRef, DeliveryPermit)>,
+        cached: Vec<Option<Box<PreparedAttempt>>>,
+    ) -> Vec<Result<Box<PreparedAttempt>, LookupRequest>> {
+        let missing = taken
+            .iter()
+            .zip(&cached)
+            .filter(|(_, cached)| cached.is_none());
+        let missing: Vec<LookupRequest> = missing
+            .map(|((key, r, _), _)| (Some(key.clone()), *r))
+            .collect();
+        let mut read = match missing.is_empty() {
+            true => Vec::new().into_iter(),
+            false => self.prepare(missing).into_iter(),
+        };
+        let complete =
+            |((key, reference, _), cached): (_, Option<Box<PreparedAttempt>>)| match cached {
+                Some(mut prepared) => {
+                    prepared.reference = reference;
+                    Ok(prepared)
+                }
+                None => read.next().unwrap_or(Err((Some(key), reference))),
+            };
+        taken.into_iter().zip(cached).map(complete).collect()
     }
 
     /// Returns the live nodes and their load, if any of these attempts might run on another node.
@@ -131,20 +175,25 @@ impl Inner {
         (mut prepared, permit): (Box<PreparedAttempt>, Option<DeliveryPermit>),
         view: Option<&LiveNodes>,
     ) -> Option<(Box<PreparedAttempt>, AttemptSlot)> {
-        let placement = self.placement(&prepared);
-        prepared.reference.offloadable =
-            *placement == Placement::Owner && prepared.handler().is_none();
         let (wall, monotonic) = (self.clock.wall(), self.clock.steady());
-        let acquire = |core: &mut Core,
-                       prepared: &PreparedAttempt,
-                       permit: Option<DeliveryPermit>| {
-            permit.or_else(|| core.acquire_or_enqueue(&prepared.key, prepared.reference, monotonic))
-        };
-        let run_locally =
+        let is_anywhere =
+            *self.placement(&prepared) == Placement::Owner && prepared.handler().is_none();
+        prepared.reference.offloadable = is_anywhere;
+        // Returns the attempt with a permit, or queues it.
+        let acquire =
             |core: &mut Core, prepared: Box<PreparedAttempt>, permit: Option<DeliveryPermit>| {
-                let permit = acquire(core, &prepared, permit)?;
-                Some(self.with_slot(prepared, NodeChoice::Local, Some(permit)))
+                let (key, reference) = (&prepared.key, prepared.reference);
+                match permit.or_else(|| core.acquire_or_enqueue(key, reference, monotonic)) {
+                    Some(permit) => return Some((prepared, permit)),
+                    None if core.is_queued(reference.id) => core.prepared.insert(prepared),
+                    None => {}
+                }
+                None
             };
+        let run_locally = |core: &mut Core, prepared, permit| {
+            let (prepared, permit) = acquire(core, prepared, permit)?;
+            Some(self.with_slot(prepared, NodeChoice::Local, Some(permit)))
+        };
         let empty_view = LiveNodes::default();
         let view = match view {
             Some(view) => view,
@@ -153,18 +202,18 @@ impl Inner {
             None if !self.can_execute(&prepared) => &empty_view,
             None => return run_locally(core, prepared, permit),
         };
-        // If this node may not start attempts at the moment, or the application is paused, queue
-        // the attempt locally. Its node is chosen later.
-        if !core.may_start(monotonic) || core.flows.is_paused(&prepared.key.app) {
+        // Queue the attempt locally if it may not start at the moment, or if this node's gates must
+        // count it. Its node is chosen later, if at all.
+        let is_gated = is_anywhere && !core.flows.may_offload(&prepared.key, monotonic);
+        if !core.may_start(monotonic) || core.flows.is_paused(&prepared.key) || is_gated {
             return run_locally(core, prepared, permit);
         }
         let offloadable = prepared.reference.offloadable;
-        let permit = match offloadable {
-            true => permit,
-            // Acquire a concurrency permit before choosing a node; if none is free, queue the
-            // attempt and return. In this order, the node is chosen only once, just before the
-            // attempt starts.
-            false => Some(acquire(core, &prepared, permit)?),
+        let (prepared, permit) = match offloadable {
+            true => (prepared, permit),
+            // Acquire a concurrency permit before choosing a node; if none is free, queue the attempt
+            // and return. In this order, the node is chosen only once, just before the attempt starts.
+            false => acquire(core, prepared, permit).map(|(prepared, p)| (prepared, Some(p)))?,
         };
         let query = (
             self.placement(&prepared),
@@ -223,10 +272,7 @@ impl Inner {
             return;
         };
         let (threshold, wall) = (self.settings.placement_threshold, self.clock.wall());
-        let late = |core: &Core| {
-            let oldest = core.flows.oldest_due();
-            oldest.is_some_and(|at| wall.since(at).std() >= OFFLOAD_AFTER)
-        };
+        let is_late;
         {
             let (mut core, monotonic) = (self.lock(), self.clock.steady());
             let has_backlog = core.flows.queued() > 0 && core.may_start(monotonic);
@@ -234,22 +280,24 @@ impl Inner {
                 return;
             }
             core.outbound.next_offload_at = monotonic + OFFLOAD_INTERVAL;
-            if core.load() < threshold && !late(&core) {
+            let oldest = core.flows.oldest_queued(monotonic);
+            is_late = oldest.is_some_and(|at| wall.since(at).std() >= OFFLOAD_AFTER);
+            if core.load() < threshold && !is_late {
                 return;
             }
         }
         let view = remote_nodes.cluster_view();
         let mut placed = Vec::new();
         let mut core = self.lock();
-        let mut offloaded = Vec::new();
+        let (mut offloaded, monotonic) = (Vec::new(), self.clock.steady());
+        let mut candidates = core.flows.offload_candidates(monotonic);
         while offloaded.len() < LOOKUP_BATCH_SIZE {
-            let (monotonic, late) = (self.clock.steady(), late(&core));
             let query = (&Placement::Owner, 0, None);
-            let choice = core.choose(query, &view, (threshold, late), monotonic);
+            let choice = core.choose(query, &view, (threshold, is_late), monotonic);
             let NodeChoice::Remote(node) = choice else {
                 break;
             };
-            let Some((key, reference)) = core.dequeue_for_offload() else {
+            let Some((key, reference)) = core.dequeue_for_offload(&mut candidates) else {
                 break;
             };
             // Add the attempt to the chosen node's load right away, so that it is taken into

@@ -5,10 +5,10 @@
 use std::time::Duration;
 
 use super::AttemptId;
-use super::flow_control::{AttemptRef, FlowKey, TargetKey};
+use super::flow_control::{AttemptRef, FlowKey};
 use super::metrics::AttemptResult;
 use super::shared_state::Inner;
-use crate::model::{CodecError, Placement, Spec, Target, Time};
+use crate::model::{CodecError, NormalizedUrl, Placement, Spec, Target, Time};
 use crate::state::Dispatch;
 
 /// Minimum and maximum delay before looking again for a node, when none can currently execute an
@@ -25,7 +25,7 @@ pub(super) struct PreparedAttempt {
     pub spec: Result<Spec, CodecError>,
 }
 
-/// An attempt to look up, with the key of its (application, target) queue if that is already known.
+/// An attempt to look up, with the key of its flow if that is already known.
 pub(super) type LookupRequest = (Option<FlowKey>, AttemptRef);
 
 impl PreparedAttempt {
@@ -37,7 +37,7 @@ impl PreparedAttempt {
 
 impl Inner {
     /// Reads the attempts from the replicated state and decodes their task definitions. If an
-    /// attempt has ended or been superseded in the meantime, its request is returned as `Err`, so
+    /// attempt has ended, been superseded or must be recalled, its request is returned as `Err`, so
     /// that the caller can release any concurrency permit that it holds.
     pub fn prepare(
         &self,
@@ -49,15 +49,17 @@ impl Inner {
         requests
             .into_iter()
             .map(|(key, reference)| {
-                let Some(dispatch) = found.next().flatten() else {
+                let Some(dispatch) = found.next().flatten().filter(|found| !found.outdated) else {
                     self.metrics.count(AttemptResult::Stale);
                     return Err((key, reference));
                 };
                 let spec = decode_spec(&dispatch);
                 let key = key.unwrap_or_else(|| flow_key(&dispatch, &spec));
+                let expires_at = spec.as_ref().ok().and_then(|spec| spec.expires_at);
                 let reference = AttemptRef {
                     bytes: dispatch.spec.len(),
                     deadline: start_deadline(&dispatch, &spec),
+                    expires_at: expires_at.filter(|_| dispatch.may_expire),
                     ..reference
                 };
                 Ok(Box::new(PreparedAttempt {
@@ -124,34 +126,30 @@ pub(super) fn decode_spec(dispatch: &Dispatch) -> Result<Spec, CodecError> {
 }
 
 pub(super) fn flow_key(dispatch: &Dispatch, spec: &Result<Spec, CodecError>) -> FlowKey {
-    FlowKey {
-        app: dispatch.key.app.clone(),
-        target: target_key(spec),
-    }
-}
-
-/// Returns the string that identifies the task's target for flow control. Deliveries to the same
-/// scheme, host and port, or to the same handler, share queues and limits.
-fn target_key(spec: &Result<Spec, CodecError>) -> TargetKey {
-    let target = spec.as_ref().ok().and_then(|spec| target_of(&spec.target));
-    target.unwrap_or_default().into()
+    let spec = spec.as_ref().ok();
+    let target = match spec.map(|spec| &spec.target) {
+        Some(Target::Http(http)) => {
+            let url = NormalizedUrl::parse(&http.url);
+            (url.origin().into(), url.path_class())
+        }
+        target => (target.and_then(target_of).unwrap_or_default().into(), 0),
+    };
+    let endpoint = dispatch.endpoint.clone().map(|endpoint| {
+        let per_key = endpoint.policy.per_key.as_ref();
+        let key = spec
+            .zip(per_key)
+            .and_then(|(spec, key)| spec.labels.get(&key.label));
+        (endpoint, key.map(String::as_str))
+    });
+    FlowKey::new(dispatch.key.app.clone(), target, endpoint)
 }
 
 /// Returns the key that identifies a target: `scheme://host:port`, `handler:bean.method` or
 /// `queue:name`.
 pub fn target_of(target: &Target) -> Option<String> {
-    let http = match target {
-        Target::Http(http) => http,
-        Target::Handler(handled) => return Some(format!("handler:{}", handled.name())),
-        Target::Queue(work) => return Some(format!("queue:{}", work.queue)),
-    };
-    let uri: http::Uri = http.url.parse().ok()?;
-    let scheme = uri.scheme_str()?;
-    let port = uri
-        .port_u16()
-        .unwrap_or(if scheme == "https" { 443 } else { 80 });
-    Some(format!(
-        "{scheme}://{}:{port}",
-        uri.host()?.to_ascii_lowercase()
-    ))
+    Some(match target {
+        Target::Http(http) => NormalizedUrl::parse(&http.url).origin().to_owned(),
+        Target::Handler(handled) => format!("handler:{}", handled.name()),
+        Target::Queue(work) => format!("queue:{}", work.queue),
+    })
 }

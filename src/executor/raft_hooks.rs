@@ -39,6 +39,11 @@ impl ExecutorHooks for Executor {
         }
     }
 
+    fn on_reconfigured(&self, app: Option<&str>) {
+        self.inner.lock().reread(app);
+        self.inner.timer.wake();
+    }
+
     fn renew_lease(&self, until: Duration) {
         let mut core = self.inner.lock();
         let renewed = core.renew_lease(until, self.inner.clock.steady());
@@ -134,7 +139,8 @@ impl ExecutorHooks for Executor {
     }
 
     fn queue_age(&self) -> Duration {
-        let oldest = self.inner.lock().flows.oldest_due();
+        let monotonic = self.inner.clock.steady();
+        let oldest = self.inner.lock().flows.oldest_queued(monotonic);
         let now = self.inner.clock.wall();
         oldest.map_or(Duration::ZERO, |at| now.since(at).std())
     }

@@ -8,7 +8,7 @@ use super::flow_control::{DeliveryPermit, FlowKey, TargetFeedback};
 use super::locked_state::{NodeChoice, StartDecision};
 use super::prepare_attempt::PreparedAttempt;
 use super::shared_state::Inner;
-use crate::model::{Event, Time, Wait};
+use crate::model::{Level, LogEvent, RetryUncounted, Time, Verdict, Wait};
 
 /// RAII guard for the capacity that an attempt occupies: its concurrency permit, and its count in
 /// the load of any other nodes that execute it. Releases them on drop, even after a panic.
@@ -118,7 +118,8 @@ impl Inner {
             StartDecision::Deferred => return self.timer.wake(),
         }
         self.attempt_started.notify_one();
-        let start = (wall, waited_for);
+        let (start, level) = ((wall, waited_for), prepared.dispatch.level);
+        let key = prepared.key.clone();
         let event = match slot.is_remote() {
             // Boxed because this path is rare and its future is large.
             true => Box::pin(self.execute_remotely(prepared, start, lease_expiry, slot)).await,
@@ -128,11 +129,39 @@ impl Inner {
                 self.execute_locally(prepared, start, slot).await
             }
         };
+        let event = event.map(|event| self.discount(event, &key, level));
         match event {
             // Ignore a send error. The outcome channel closes only at shutdown, and the cluster
             // then dispatches the attempt again.
             Some(event) => drop(self.outcomes.send(event).await),
             None => slot.started = false,
+        }
+    }
+
+    /// Turns a failure into a retry that costs no attempt, if the endpoint says so for its status, or if
+    /// it is a 429 while the flow makes progress.
+    fn discount(&self, event: LogEvent, key: &FlowKey, level: Level) -> LogEvent {
+        let LogEvent::Failed(failed) = event else {
+            return event;
+        };
+        let status = failed.end.status;
+        let is_uncounted = || {
+            key.policy()
+                .is_some_and(|policy| policy.statuses.retry_uncounted.contains(&status))
+                || (status == 429 && self.lock().flows.makes_progress(key, self.clock.steady()))
+        };
+        match failed.verdict {
+            Verdict::Retry { not_before } if level >= Level::FLOWS && is_uncounted() => {
+                RetryUncounted {
+                    seq: failed.seq,
+                    fence: failed.fence,
+                    node: failed.node,
+                    not_before,
+                    end: failed.end,
+                }
+                .into()
+            }
+            _ => failed.into(),
         }
     }
 
@@ -142,7 +171,7 @@ impl Inner {
         prepared: Box<PreparedAttempt>,
         start: (Time, Wait),
         slot: &mut AttemptSlot,
-    ) -> Option<Event> {
+    ) -> Option<LogEvent> {
         let (key, reference) = (prepared.key.clone(), prepared.reference);
         match self.execute(prepared, start).await {
             Ok((event, feedback)) => {

@@ -13,7 +13,7 @@ use super::delivery_trait::Delivery;
 use super::locked_state::Core;
 use super::metrics::Metrics;
 use super::{Settings, StateReader};
-use crate::model::{Clock, Event, NodeId};
+use crate::model::{Clock, LogEvent, NodeId};
 use crate::raft::{LiveNodes, RemoteAttempt, RemoteResult};
 
 /// Maximum number of attempts looked up per acquisition of the state lock.
@@ -51,7 +51,7 @@ pub(super) struct Inner {
     pub clock: Arc<dyn Clock>,
     pub source: StateReader,
     pub delivery: Arc<dyn Delivery>,
-    pub outcomes: mpsc::Sender<Event>,
+    pub outcomes: mpsc::Sender<LogEvent>,
     core: Mutex<Core>,
     pub timer: TimerWaker,
     pub runtime: Handle,
@@ -72,7 +72,7 @@ impl Inner {
         clock: Arc<dyn Clock>,
         source: StateReader,
         delivery: Arc<dyn Delivery>,
-        outcomes: mpsc::Sender<Event>,
+        outcomes: mpsc::Sender<LogEvent>,
     ) -> Inner {
         Inner {
             core: Mutex::new(Core::new(&settings)),

@@ -130,11 +130,11 @@ impl Inner {
                 (left - SPIN_MARGIN).min(SLEEP_MAX)
             }
         };
-        let half_open_in = core
+        let gate_opens_in = core
             .flows
-            .next_half_open()
+            .next_timer()
             .map(|at| at.saturating_sub(monotonic));
-        TimerStep::Sleep(half_open_in.map_or(sleep, |half_open_in| sleep.min(half_open_in)))
+        TimerStep::Sleep(gate_opens_in.map_or(sleep, |opens_in| sleep.min(opens_in)))
     }
 
     /// Spins until the wall clock reaches `at`, yielding the CPU between reads.

@@ -12,6 +12,7 @@
 //! An [`Event`] records a client request or an external result. The state machine applies the event
 //! and returns an [`Outcome`]. A [`Change`] tells the node that owns a task what to do.
 
+mod endpoint;
 mod event_outcome;
 mod events;
 mod feed_event;
@@ -21,23 +22,30 @@ mod state_machine_effect;
 mod task_spec;
 mod tasks;
 
+#[doc(hidden)]
+pub use endpoint::{Endpoint, EndpointKeyLimits, EndpointPause, StatusRules};
 pub use event_outcome::{Outcome, Refusal, ScheduleBound};
-pub use events::batch::Batch;
 pub(crate) use events::batch::EncodedEvents;
+pub use events::batch::{Batch, LogBatch};
 pub use events::cluster::MEMOS_HIDDEN;
 pub(crate) use events::cluster::TIMING_MEMO;
 pub use events::consistency_repair::Repair;
 pub use events::event::*;
 pub use events::feature_level::Level;
+#[doc(hidden)]
+pub use events::flows::{FlowAction, Recall, RetryUncounted, TriggerFlows};
 #[cfg(test)]
 pub(crate) use events::format_tests;
 pub use feed_event::{News, Notice, NoticeKind};
 pub use primitives::clock::Clock;
+pub(crate) use primitives::codec::encode_into;
 pub use primitives::codec::{CodecError, decode, decode_first, encode};
 pub use primitives::duration::Span;
 pub use primitives::ids::{Boot, By, Digest, Epoch, Fence, IdError, Key, NodeId, Seq, Shard};
 pub use primitives::input_file_cleanup::{unmarked, utf8, without_comma};
 pub use primitives::limits;
+#[doc(hidden)]
+pub use primitives::rate::{InvalidRate, Rate};
 pub use primitives::time::Time;
 pub use schedules::definition::{CatchUp, Definition, OverlapPolicy, Version, proof_with};
 pub use schedules::run_history::{Fate, Fire};
@@ -49,9 +57,11 @@ pub use task_spec::error_group::Mistake;
 pub use task_spec::handler_call_syntax::{Argument, Invoke, InvokeError};
 pub use task_spec::http_target::{Body, Http};
 pub use task_spec::node_placement::{Placement, PlacementError};
+pub(crate) use task_spec::normalized_url::NormalizedUrl;
 pub use task_spec::queue_target::{Ticket, Work, check_lane, check_queue, is_fetched, queue_hash};
 pub use task_spec::redacted_json::{HEADERS_MASKED, MASK, SIGNING_SECRET, is_secret};
 pub use task_spec::retry::{Backoff, Retry};
+pub(crate) use task_spec::routing_fields::{Destination, RoutingFields};
 pub use task_spec::spec::{Spec, SpecError, When, check_label};
 pub use task_spec::target::{Cause, Handled, RunOf, Target};
 pub use task_spec::trace_context::{TRACEPARENT, TRACESTATE, Trace, TraceParent};

@@ -1,10 +1,12 @@
 //! Proposes the executor's outcome events to the log, retrying until they are committed.
 
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::bugs::{self, Bug};
-use crate::model::Event;
+use crate::model::LogEvent;
 use crate::raft::{Busy, Cluster, CommittedEvent, ProposalClass};
 
 /// Capacity of the outcome channel. When it is full, backpressure makes the executor start fewer
@@ -12,6 +14,10 @@ use crate::raft::{Busy, Cluster, CommittedEvent, ProposalClass};
 pub(super) const CHANNEL_CAPACITY: usize = 8_192;
 /// Maximum number of events per proposal.
 const MAX_BATCH_SIZE: usize = 512;
+/// Maximum number of proposals in flight, so that a slow commit does not cap the delivery rate.
+const MAX_BATCHES_IN_FLIGHT: usize = 4;
+/// How often to check for a full batch while a proposal is in flight.
+const FILL_CHECK_INTERVAL: std::time::Duration = std::time::Duration::from_millis(15);
 /// Delay between retries while no leader accepts the events.
 const RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_millis(50);
 
@@ -20,29 +26,43 @@ const RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_millis(50)
 /// `stop` is cancelled, drains the channel and returns.
 pub(super) async fn run(
     cluster: Cluster,
-    mut inbox: mpsc::Receiver<Event>,
+    mut inbox: mpsc::Receiver<LogEvent>,
     stop: CancellationToken,
 ) {
-    let mut events = Vec::with_capacity(MAX_BATCH_SIZE);
+    let mut in_flight = FuturesUnordered::new();
     loop {
-        let received = tokio::select! {
+        let mut events = Vec::new();
+        let has_room = in_flight.len() < MAX_BATCHES_IN_FLIGHT;
+        // Further batches start only when they are full, so that a light load shares log entries.
+        let may_start = in_flight.is_empty() || (has_room && inbox.len() >= MAX_BATCH_SIZE);
+        tokio::select! {
             biased;
-            received = inbox.recv_many(&mut events, MAX_BATCH_SIZE) => received,
-            () = stop.cancelled() => return,
-        };
-        if received == 0 {
-            return;
+            Some(()) = in_flight.next() => continue,
+            received = inbox.recv_many(&mut events, MAX_BATCH_SIZE), if may_start => {
+                if received == 0 {
+                    return;
+                }
+            }
+            () = stop.cancelled(), if in_flight.is_empty() => return,
+            () = next_check(), if has_room && !may_start => continue,
         }
-        commit_all(&mut events, |events| {
-            let cluster = cluster.clone();
-            async move { cluster.decide(ProposalClass::Outcome, events).await }
-        })
-        .await;
+        let cluster = &cluster;
+        in_flight.push(async move {
+            commit_all(&mut events, |events| {
+                cluster.decide(ProposalClass::Outcome, events)
+            })
+            .await;
+        });
     }
 }
 
+async fn next_check() {
+    #[allow(clippy::disallowed_methods)] // The channel cannot notify at a given length.
+    tokio::time::sleep(FILL_CHECK_INTERVAL).await;
+}
+
 /// Retries until every event is committed.
-async fn commit_all<F>(events: &mut Vec<Event>, decide: impl Fn(Vec<Event>) -> F)
+async fn commit_all<F>(events: &mut Vec<LogEvent>, decide: impl Fn(Vec<LogEvent>) -> F)
 where
     F: Future<Output = Vec<Result<CommittedEvent, Busy>>>,
 {
@@ -71,7 +91,7 @@ mod tests {
     #[tokio::test]
     async fn retries_uncommitted_outcomes() {
         let done = |seq| {
-            Event::from(Done {
+            LogEvent::from(Done {
                 seq: Seq(seq),
                 fence: Fence::default(),
                 node: 1,

@@ -20,7 +20,7 @@ use super::rpc_messages::GrantedTask;
 use super::task_selection::{LEASE_AHEAD, SelectedTask};
 use super::{AttemptId, Inner, RELEASE_CAUSE, RETRY_DELAY, sleep};
 use crate::bugs::{self, Bug};
-use crate::model::{Again, Event, Lease, Outcome, Time};
+use crate::model::{Again, Lease, LogEvent, Outcome, Time};
 use crate::raft::{Busy, Cluster, CommittedEvent, ProposalClass};
 use crate::state::{State, StoreFault};
 
@@ -43,7 +43,7 @@ pub(super) struct LeaseGrant {
 
 /// Builds the event that ends these worker leases and returns their tasks to the queue, without
 /// using up one of their attempts.
-pub fn release_event(attempts: Vec<AttemptId>) -> Event {
+pub fn release_event(attempts: Vec<AttemptId>) -> LogEvent {
     let cause = RELEASE_CAUSE.into();
     Again { attempts, cause }.into()
 }
@@ -59,8 +59,8 @@ impl Inner {
         .await;
     }
 
-    fn lease_event(&self, grant: &LeaseGrant) -> Event {
-        Event::from(Lease {
+    fn lease_event(&self, grant: &LeaseGrant) -> LogEvent {
+        LogEvent::from(Lease {
             node: self.node,
             worker: grant.poll.fetch.worker.clone(),
             attempts: grant.chosen.iter().map(SelectedTask::id).collect(),
@@ -221,7 +221,7 @@ impl Inner {
     }
 
     /// Proposes an idempotent event until it is committed.
-    async fn commit(&self, cluster: &Cluster, event: Event) -> Option<CommittedEvent> {
+    async fn commit(&self, cluster: &Cluster, event: LogEvent) -> Option<CommittedEvent> {
         let deadline = self.clock.steady() + PROPOSAL_TIMEOUT;
         loop {
             match cluster

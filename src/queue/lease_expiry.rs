@@ -8,10 +8,10 @@ use super::lease_deadlines::Lease;
 use super::per_queue_settings::settings_of;
 use super::{AttemptId, Inner, OwnerState, sleep};
 use crate::model::{
-    AttemptEnd, Event, Failed, NodeId, Progress, Span, Spec, Task, Time, Verdict, Wait,
+    AttemptEnd, Failed, LogEvent, NodeId, Progress, Span, Spec, Task, Time, Verdict, Wait,
 };
 use crate::raft::{Cluster, ProposalClass};
-use crate::state::State;
+use crate::state::{State, UNFETCHED_ERROR};
 
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of expiry events per proposal.
@@ -66,7 +66,7 @@ impl Inner {
         owner_state: &mut OwnerState,
         state: &State,
         now: (Time, Duration),
-    ) -> Vec<Event> {
+    ) -> Vec<LogEvent> {
         let mut events = Vec::new();
         let overdue = owner_state
             .leases
@@ -81,7 +81,7 @@ impl Inner {
                 lease.deadline = now.1 + settings_of(state, &lease.queue).0.lease().std();
             } else {
                 lease.ending = true;
-                events.extend(lease.progress(*id).map(Event::from));
+                events.extend(lease.progress(*id).map(LogEvent::from));
                 events.push(lease_expired(*id, lease, now.0, self.node));
             }
         }
@@ -100,7 +100,7 @@ impl Inner {
     /// Commits workers' progress reports to the log. Reports that fail to commit stay buffered.
     pub(super) async fn store_progress(&self, cluster: &Cluster, reports: Vec<Progress>) {
         for batch in reports.chunks(BATCH_MAX) {
-            let events = batch.iter().cloned().map(Event::from).collect();
+            let events = batch.iter().cloned().map(LogEvent::from).collect();
             let results = cluster.decide(ProposalClass::Cancel, events).await;
             let (now, mut owner_state) = (self.clock.steady(), self.lock());
             for (report, _) in batch
@@ -114,16 +114,13 @@ impl Inner {
     }
 }
 
-fn ended_unfetched(task: &Task, now: Time, node: NodeId) -> Event {
+fn ended_unfetched(task: &Task, now: Time, node: NodeId) -> LogEvent {
     let spec = Spec::decode(&task.spec).ok();
     let expires = spec.and_then(|spec| spec.expires_at);
     let expired = expires.filter(|at| task.may_expire() && *at <= now);
     let (verdict, error) = match expired {
         Some(at) => (Verdict::Expired, format!("not started by {at}")),
-        None => {
-            let error = "no worker fetched it until its max_age had passed";
-            (retry(), error.to_owned())
-        }
+        None => (retry(), UNFETCHED_ERROR.to_owned()),
     };
     let end = AttemptEnd {
         started: now,
@@ -149,7 +146,7 @@ fn retry() -> Verdict {
     }
 }
 
-fn lease_expired((seq, fence): AttemptId, lease: &Lease, now: Time, node: NodeId) -> Event {
+fn lease_expired((seq, fence): AttemptId, lease: &Lease, now: Time, node: NodeId) -> LogEvent {
     let worker = lease.worker.as_deref().unwrap_or("its worker");
     let error = format!("{worker} has fallen silent");
     let end = AttemptEnd {

@@ -49,12 +49,13 @@ use rate_limit::RateLimiter;
 use task_selection::PendingLeases;
 use worker_registry::Workers;
 
+pub use crate::model::Rate;
 pub use grant_leases::release_event;
 pub use long_poll::{ClaimedTasks, WorkerDeregistered, fetch};
 pub use owner_client::{OwnerUnavailable, deregister, extend, owner_status, save_progress};
 pub use per_queue_settings::{
-    InvalidQueueSettings, InvalidRate, KeyLimits, PerKeyLimits, QueueLimits, QueuePause,
-    QueueSettings, Rate, memo_of, settings_of,
+    InvalidQueueSettings, KeyLimits, PerKeyLimits, QueueLimits, QueuePause, QueueSettings, memo_of,
+    settings_of,
 };
 pub use rpc_messages::{ExtensionRequest, Fetch, GrantedTask, OwnedQueueStatus, RecentWorker};
 

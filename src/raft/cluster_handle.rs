@@ -22,7 +22,7 @@ use super::proposal::priority_queue::ProposalClass;
 use super::proposal::proposer::Proposer;
 use super::proposal::result::{Busy, CommittedEvent};
 use crate::feed::{Feed, FeedChunk, FeedGone, FeedPosition};
-use crate::model::{Event, Key, Level, NodeId, Seq, Task, Time};
+use crate::model::{Key, Level, LogEvent, NodeId, Seq, Task, Time};
 use crate::state::{
     ForecastScan, SharedState, State, StoreFault, TaskFilter, TaskHistory, TaskListPage,
     TimeWindowScan, TimelinePage, TimelineScan,
@@ -186,14 +186,14 @@ impl Cluster {
     pub async fn decide(
         &self,
         class: ProposalClass,
-        events: Vec<Event>,
+        events: Vec<LogEvent>,
     ) -> Vec<Result<CommittedEvent, Busy>> {
         self.0.forward.commit(class, events).await
     }
 
     /// Proposes submits. Instead of a task, each successful result holds `Outcome::Counted`: 1 if
     /// the submit created the task, 0 if it already existed.
-    pub async fn submit_all(&self, events: Vec<Event>) -> Vec<Result<CommittedEvent, Busy>> {
+    pub async fn submit_all(&self, events: Vec<LogEvent>) -> Vec<Result<CommittedEvent, Busy>> {
         self.0.forward.commit_submits(events).await
     }
 

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::log::{EngineKind, Identity, LogStore};
 use crate::model::{
-    AttemptEnd, Change, Clock, Done, Event, Fence, Http, Key, Level, Outcome, Row, RowKind, Seq,
+    AttemptEnd, Change, Clock, Done, Fence, Http, Key, Level, LogEvent, Outcome, Row, RowKind, Seq,
     Span, Spec, Submit, Target, Task, Time, When,
 };
 use crate::state::{OpenAttempt, ShardRelease};
@@ -186,7 +186,7 @@ impl TestNode {
         );
     }
 
-    async fn commit(&self, class: ProposalClass, event: Event) -> Outcome {
+    async fn commit(&self, class: ProposalClass, event: LogEvent) -> Outcome {
         let mut results = self.cluster.decide(class, vec![event]).await;
         results.pop().unwrap().unwrap().outcome
     }

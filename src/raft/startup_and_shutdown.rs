@@ -246,6 +246,10 @@ fn spawn_loops(tasks: &TaskTracker, components: &Components, raft: Raft, origin:
         "the lease loop",
         nodes.clone().renew_leader_lease(),
     ));
+    tasks.spawn(essential(
+        "the recall loop",
+        components.leader.clone().run_recalls(),
+    ));
     tasks.spawn(essential("the task loader", disk.clone().run_prefetcher()));
     tasks.spawn(essential(
         "the checkpoint loop",

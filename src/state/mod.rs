@@ -14,7 +14,7 @@
 //! ```text
 //! records/      task records, the core state, and the layers that buffer changes
 //! store/        the state as of the last checkpoint, in redb or in memory
-//! task_table/   look-up across layers and store; indexes by key, time and stage
+//! task_table/   look-up across layers and store; flows; indexes by key, time and stage
 //! apply/        event handlers, one file per family of events
 //! queries/      tasks, lists, histories, time windows
 //! checkpoints/  checkpoints, snapshots and backups
@@ -44,6 +44,8 @@ mod test_only_invariant_checks;
 mod tests;
 
 pub use apply::State;
+pub use apply::flow_triggers::UNFETCHED_ERROR;
+pub use apply::metadata_entries::SIGNING_KEYS_MEMO_PREFIX;
 pub use apply::schedules::PlannerInput;
 pub use apply::shard_ownership::{OpenAttempt, ShardRelease};
 pub use checkpoints::backup_format::{BackupEncoder, BackupHeader, BackupReader};
@@ -54,8 +56,10 @@ pub use checkpoints::{Checkpoint, CheckpointImage};
 pub use queries::activity_in_time_window::TimeWindowScan;
 pub use queries::consistency_check::{CheckBatch, Inconsistency};
 pub use queries::due_task_forecast::ForecastScan;
+pub use queries::flows::{OutdatedAttempt, OutdatedScan};
 pub use queries::stage_listing_by_time::{TimelinePage, TimelinePosition, TimelineScan};
 pub use queries::task_history::{TaskHistory, archive_cutoff, for_each_history};
+pub use queries::trigger_planner::TriggerLimits;
 pub use queries::{Dispatch, ListScan, TaskFilter, TaskListPage};
 pub use records::changes_between_checkpoints::{IndexEntry, Layer, TaskDelta};
 pub use records::delay_stats::{DELAY_BUCKETS_MS, DelayStats, MINUTES_KEPT, MinuteStats};
@@ -70,5 +74,7 @@ pub use store::{
     CheckpointMeta, CheckpointWriter, MemoryStore, RedbStore, RewriteProgress, Store, StoreFault,
     StoreFormat, StoreImage, StoreRewrite, StoreScrub, VerifyReport, verify_store,
 };
+pub use task_table::flows::EndpointBacklog;
+pub use task_table::flows::policies::{ActiveEndpoint, QUEUE_MEMO_PREFIX};
 pub use task_table::record_prefetch_and_eviction::PrefetchProgress;
 pub use task_table::worker_queue_index::{FairnessGroup, QueueIndex, QueueLease, ReadyTask};

@@ -19,7 +19,7 @@ use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 
 use super::{Checkpoint, MemoryStore, RedbStore, State, StateHash, StoreFormat};
-use crate::model::{Batch, Change, Outcome, Time};
+use crate::model::{Change, LogBatch, Outcome, Time};
 use generators::ScriptStep;
 use script_to_log::LogBuilder;
 
@@ -38,7 +38,7 @@ impl Trace {
         (0..self.hashes.len()).find_map(|n| {
             let one = (&self.outcomes[n], &self.changes[n], self.hashes[n]);
             let two = (&other.outcomes[n], &other.changes[n], other.hashes[n]);
-            let batch = Batch::decode(&log[first + n]).unwrap();
+            let batch = LogBatch::decode(&log[first + n]).unwrap();
             (one != two).then(|| format!("entry {}: {batch:?}\n{one:?}\n{two:?}", first + n + 1))
         })
     }
@@ -51,7 +51,7 @@ fn replay(state: &mut State, log: &[Vec<u8>], mut between: impl FnMut(&mut State
     for (n, bytes) in log.iter().enumerate().skip(first) {
         let index = n as u64 + 1;
         between(state, index);
-        let batch = Batch::decode(bytes).unwrap();
+        let batch = LogBatch::decode(bytes).unwrap();
         state.prepare(&batch).unwrap();
         let mut changes = Vec::new();
         trace.outcomes.push(state.apply(index, batch, &mut changes));

@@ -23,10 +23,10 @@ fn sample_state() -> Fixture {
         fx.create_in_stage(stage.name(), stage);
     }
     for event in [
-        Event::from(Raise {
+        LogEvent::from(Raise {
             level: Level::SCHEDULES,
         }),
-        Event::from(MakeSet {
+        LogEvent::from(MakeSet {
             name: "eu".into(),
             total: Some(12),
             by: "test".into(),

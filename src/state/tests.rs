@@ -70,10 +70,10 @@ impl Fixture {
         self
     }
 
-    pub(super) fn apply_batch(&mut self, events: Vec<Event>) -> Vec<Outcome> {
+    pub(super) fn apply_batch(&mut self, events: Vec<LogEvent>) -> Vec<Outcome> {
         self.index += 1;
         let (stamp, now) = (Time(self.now), Time(self.now));
-        let batch = Batch { stamp, now, events };
+        let batch = LogBatch { stamp, now, events };
         self.changes.clear();
         self.state.prepare(&batch).unwrap();
         let outcomes = self.state.apply(self.index, batch, &mut self.changes);
@@ -81,7 +81,7 @@ impl Fixture {
         outcomes
     }
 
-    pub(super) fn apply(&mut self, event: impl Into<Event>) -> Outcome {
+    pub(super) fn apply(&mut self, event: impl Into<LogEvent>) -> Outcome {
         self.apply_batch(vec![event.into()]).remove(0)
     }
 

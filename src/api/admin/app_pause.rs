@@ -12,7 +12,7 @@ use crate::api::wire_format::bounded_body_reader::JsonOrDefault;
 use crate::api::wire_format::error_response::{ApiResult, Problem};
 use crate::api::wire_format::task_request::PauseRequest;
 use crate::api::wire_format::url_params::{Params, Path};
-use crate::model::{Event, Key, Outcome, PauseApp, Paused, ResumeApp, Time};
+use crate::model::{Key, LogEvent, Outcome, PauseApp, Paused, ResumeApp, Time};
 use crate::raft::ProposalClass;
 
 /// An application and whether its deliveries are paused.
@@ -111,7 +111,7 @@ fn parse_app_name(app: &str) -> Result<Arc<str>, Problem> {
 }
 
 impl Api {
-    async fn propose_app_event(&self, app: &str, event: Event) -> ApiResult {
+    async fn propose_app_event(&self, app: &str, event: LogEvent) -> ApiResult {
         let (index, outcome) = self.propose(ProposalClass::Cancel, event).await?;
         let Outcome::App(paused) = outcome else {
             return Err(unexpected_outcome());

@@ -20,7 +20,7 @@ use crate::model::limits::REASON_BYTES_MAX;
 use crate::model::{Key, Level, Target, Time, check_queue};
 use crate::queue::{OwnedQueueStatus, QueuePause, QueueSettings, memo_of, settings_of};
 use crate::raft::Busy;
-use crate::state::{QueueIndex, State as StateMachine};
+use crate::state::{QueueIndex, State as StateMachine, StoreFault};
 
 /// Maximum compare-and-swap attempts for a settings update. After that, the caller has to retry.
 const MAX_CAS_ATTEMPTS: usize = 5;
@@ -251,9 +251,10 @@ impl Api {
             .map(|stats| (stats.queue.clone(), stats))
             .collect();
         let now = self.clock.wall();
-        Ok(self.cluster()?.state().read(|state| {
+        Ok(self.cluster()?.read(|state| {
             let mut names: BTreeSet<Arc<str>> = stats.keys().cloned().collect();
             names.extend(state.queues().map(|(name, _)| name.clone()));
+            names.extend(state.backlogged_queues().cloned());
             let memos = state
                 .memos()
                 .filter_map(|(name, _)| name.strip_prefix("queue."));
@@ -263,7 +264,7 @@ impl Api {
             }
             let view = |queue: Arc<str>| queue_view(state, &queue, stats.get(&queue), now);
             names.into_iter().map(view).collect()
-        }))
+        })?)
     }
 
     /// Fails unless every node of the cluster runs a release that supports queues, as shown by the
@@ -284,16 +285,16 @@ impl Api {
             return Ok(());
         };
         let full = self.cluster()?.state().read(|state| {
-            let contents = state.queue(&work.queue)?;
             let (settings, _) = settings_of(state, &work.queue);
-            let lane = (key.app.clone(), work.key.as_deref().map(Arc::from));
-            let (ready, _) = contents.fairness_group_counts(&lane);
-            let key_limit = settings.key_limits(work.key.as_deref()).waiting;
-            let is_full =
-                |limit: Option<u64>, ready: usize| limit.is_some_and(|n| ready as u64 >= n);
+            let lane = work.key.as_deref();
+            let key_limit = settings.key_limits(lane).waiting;
             match (
-                is_full(settings.waiting, contents.ready()),
-                is_full(key_limit, ready),
+                settings
+                    .waiting
+                    .is_some_and(|max| state.queue_ready(&work.queue) >= max.max(1)),
+                key_limit.is_some_and(|max| {
+                    state.queue_key_ready(&work.queue, &key.app, lane) >= max.max(1)
+                }),
             ) {
                 (true, _) => Some(format!("queue {}", work.queue)),
                 (_, true) => Some(match &work.key {
@@ -318,23 +319,22 @@ fn queue_view(
     queue: &Arc<str>,
     stats: Option<&OwnedQueueStatus>,
     now: Time,
-) -> QueueView {
+) -> Result<QueueView, StoreFault> {
     let (settings, _) = settings_of(state, queue);
-    let contents = state.queue(queue);
-    let ready = contents.map_or(0, QueueIndex::ready);
-    let held_by = contents.filter(|_| ready > 0);
-    QueueView {
+    let empty = QueueIndex::default();
+    let contents = state.queue(queue).unwrap_or(&empty);
+    let ready = state.queue_ready(queue) as usize;
+    let held_by = (ready > 0).then(|| blocked_by(state, contents, (&settings, stats), now));
+    Ok(QueueView {
         queue: queue.to_string(),
         ready,
-        leased: contents.map_or(0, QueueIndex::slots_used),
-        oldest_at: contents.and_then(|contents| contents.next_due(None)),
-        keys: contents.map_or(0, |contents| contents.fairness_groups().count()),
+        leased: contents.slots_used(),
+        oldest_at: state.queue_oldest(queue)?,
+        keys: contents.fairness_groups().count(),
         waiting_workers: stats.map_or(0, |stats| stats.waiting),
-        held_by: held_by
-            .and_then(|contents| blocked_by(state, contents, (&settings, stats), now))
-            .map(OpenEnum::Known),
+        held_by: held_by.flatten().map(OpenEnum::Known),
         settings: settings.with_defaults(),
-    }
+    })
 }
 
 fn blocked_by(

@@ -17,7 +17,7 @@ use crate::api::wire_format::error_response::{ApiResult, Problem};
 use crate::api::wire_format::openapi_schemas::AnyJson;
 use crate::model::limits::{ANSWER_KEPT_BYTES, ERROR_BYTES_MAX, FETCH_MAX, PROGRESS_BYTES_MAX};
 use crate::model::{
-    AttemptEnd, Done, Event, Failed, Outcome, Progress, Span, Stage, Task, Time, Verdict,
+    AttemptEnd, Done, Failed, LogEvent, Outcome, Progress, Span, Stage, Task, Time, Verdict,
 };
 use crate::queue;
 use crate::raft::{Busy, ProposalClass};
@@ -110,7 +110,7 @@ pub fn parse_progress(raw: Option<&RawValue>) -> Result<Option<Arc<str>>, Progre
 
 impl Settlement {
     /// Converts the worker's reported outcome into a release, done or failed event.
-    fn into_event(self, lease: LeaseId, task: &Task, now: Time, node: u64) -> Event {
+    fn into_event(self, lease: LeaseId, task: &Task, now: Time, node: u64) -> LogEvent {
         let LeaseId {
             seq,
             fence,
@@ -236,7 +236,7 @@ impl Api {
                         );
                     }
                     let event = settlement.into_event(*lease, task, now, cluster.node());
-                    if !has_progress && !matches!(event, Event::Done(_)) {
+                    if !has_progress && !matches!(event, LogEvent::Done(_)) {
                         unfinished.push((queue, (lease.seq, lease.fence)));
                     }
                     positions.push((settled.len(), events.len(), *lease));
@@ -251,7 +251,10 @@ impl Api {
         if !unfinished.is_empty() {
             queue::save_progress(cluster, unfinished).await;
         }
-        let is_done: Vec<bool> = events.iter().map(|e| matches!(e, Event::Done(_))).collect();
+        let is_done: Vec<bool> = events
+            .iter()
+            .map(|e| matches!(e, LogEvent::Done(_)))
+            .collect();
         // Propose the outcomes in the `Cancel` class instead of `ProposalClass::Outcome`. That
         // class delays events briefly to batch them, and here a worker is waiting for the response.
         let mut decided = cluster.decide(ProposalClass::Cancel, events).await;

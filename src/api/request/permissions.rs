@@ -12,7 +12,7 @@ use utoipa::ToSchema;
 
 use super::Api;
 use crate::api::wire_format::error_response::{Kind, Problem};
-use crate::model::{By, Event, Replace, Spec, Time, split_schedule_id};
+use crate::model::{By, LogEvent, Replace, Spec, Time, split_schedule_id};
 use crate::state::Memo;
 
 /// API tokens are stored in the replicated state under names that start with this prefix.
@@ -171,7 +171,7 @@ impl Api {
     ///
     /// # Errors
     /// 403 if it may not; 401 if the token has been revoked.
-    pub(crate) fn authorize(&self, event: &Event) -> Result<(), Problem> {
+    pub(crate) fn authorize(&self, event: &LogEvent) -> Result<(), Problem> {
         match event_principal(event) {
             Some(by) => self.authorize_apps(by, || affected_apps(event)),
             None => Ok(()),
@@ -205,41 +205,43 @@ impl Api {
 
 /// Returns the authenticated caller that requested the event, or `None` for kinds of event that do
 /// not record one.
-fn event_principal(event: &Event) -> Option<&By> {
+fn event_principal(event: &LogEvent) -> Option<&By> {
     Some(match event {
-        Event::Submit(e) | Event::Replace(Replace { submit: e }) => &e.by,
-        Event::Change(e) => &e.by,
-        Event::Cancel(e) => &e.by,
-        Event::Run(e) => &e.by,
-        Event::Complete(e) => &e.by,
-        Event::Pause(e) => &e.by,
-        Event::Resume(e) => &e.by,
-        Event::PutSchedule(e) => &e.by,
-        Event::PauseSchedule(e) => &e.by,
-        Event::DeleteSchedule(e) => &e.by,
-        Event::RunSchedule(e) => &e.by,
-        Event::MakeSet(e) => &e.by,
-        Event::FillSets(e) => &e.by,
-        Event::PopShard(e) => &e.by,
+        LogEvent::Submit(e) | LogEvent::Replace(Replace { submit: e }) => &e.by,
+        LogEvent::Change(e) => &e.by,
+        LogEvent::Cancel(e) => &e.by,
+        LogEvent::Run(e) => &e.by,
+        LogEvent::Complete(e) => &e.by,
+        LogEvent::Pause(e) => &e.by,
+        LogEvent::Resume(e) => &e.by,
+        LogEvent::PutSchedule(e) => &e.by,
+        LogEvent::PauseSchedule(e) => &e.by,
+        LogEvent::DeleteSchedule(e) => &e.by,
+        LogEvent::RunSchedule(e) => &e.by,
+        LogEvent::MakeSet(e) => &e.by,
+        LogEvent::FillSets(e) => &e.by,
+        LogEvent::PopShard(e) => &e.by,
         _ => return None,
     })
 }
 
 /// Returns the applications that an event affects; empty for a cluster-wide event.
-fn affected_apps(event: &Event) -> Vec<Arc<str>> {
+fn affected_apps(event: &LogEvent) -> Vec<Arc<str>> {
     let group = |id: &str| -> Arc<str> { split_schedule_id(id).0.into() };
     let (app, spec): (Arc<str>, &[u8]) = match event {
-        Event::Submit(e) | Event::Replace(Replace { submit: e }) => (e.key.app.clone(), &e.spec),
-        Event::Change(e) => (e.key.app.clone(), e.spec.as_deref().unwrap_or_default()),
-        Event::Cancel(e) => (e.key.app.clone(), &[]),
-        Event::Run(e) => (e.key.app.clone(), &[]),
-        Event::Complete(e) => (e.key.app.clone(), &[]),
-        Event::Pause(e) => (e.app.clone(), &[]),
-        Event::Resume(e) => (e.app.clone(), &[]),
-        Event::PutSchedule(e) => (group(&e.id), &e.definition.task),
-        Event::PauseSchedule(e) => (group(&e.id), &[]),
-        Event::DeleteSchedule(e) => (group(&e.id), &[]),
-        Event::RunSchedule(e) => (group(&e.id), &[]),
+        LogEvent::Submit(e) | LogEvent::Replace(Replace { submit: e }) => {
+            (e.key.app.clone(), &e.spec)
+        }
+        LogEvent::Change(e) => (e.key.app.clone(), e.spec.as_deref().unwrap_or_default()),
+        LogEvent::Cancel(e) => (e.key.app.clone(), &[]),
+        LogEvent::Run(e) => (e.key.app.clone(), &[]),
+        LogEvent::Complete(e) => (e.key.app.clone(), &[]),
+        LogEvent::Pause(e) => (e.app.clone(), &[]),
+        LogEvent::Resume(e) => (e.app.clone(), &[]),
+        LogEvent::PutSchedule(e) => (group(&e.id), &e.definition.task),
+        LogEvent::PauseSchedule(e) => (group(&e.id), &[]),
+        LogEvent::DeleteSchedule(e) => (group(&e.id), &[]),
+        LogEvent::RunSchedule(e) => (group(&e.id), &[]),
         _ => return Vec::new(),
     };
     let mut apps = vec![app];
@@ -305,7 +307,7 @@ mod tests {
     fn app_scoped_token_cannot_write_elsewhere() {
         let (any, shop) = (token(Role::Manage, &[]), token(Role::Manage, &["shop"]));
         let by = shop.principal();
-        let cancel = |app: &str| -> Event {
+        let cancel = |app: &str| -> LogEvent {
             let key = Key::new(app, "1").unwrap();
             let (if_match, withdrawn, by) = (None, None, by.clone());
             Cancel {

@@ -12,21 +12,21 @@ use crate::api::wire_format::task_request::{ReplacePolicy, Submission};
 use crate::api::wire_format::task_response::TaskView;
 use crate::model::limits::ATTEMPTS_NEW;
 use crate::model::{Definition, Http, Spec, Target};
-use crate::model::{Event, KeepMemo, Key, Level, Outcome, Replace, Submit, Task, When};
+use crate::model::{KeepMemo, Key, Level, LogEvent, Outcome, Replace, Submit, Task, When};
 use crate::raft::{Busy, Cluster, CommittedEvent, ProposalClass};
 
 /// A validated submit event that is ready to be proposed.
 #[derive(Clone)]
 pub struct PreparedSubmit {
     pub key: Key,
-    pub event: Event,
+    pub event: LogEvent,
 }
 
 impl PreparedSubmit {
     /// Turns the submit into a `Replace` event if the request allows replacing a finished task.
     fn with_replace_policy(self, policy: Option<ReplacePolicy>) -> PreparedSubmit {
         let event = match (self.event, policy) {
-            (Event::Submit(submit), Some(ReplacePolicy::Final)) => Replace { submit }.into(),
+            (LogEvent::Submit(submit), Some(ReplacePolicy::Final)) => Replace { submit }.into(),
             (event, _) => event,
         };
         PreparedSubmit { event, ..self }
@@ -49,7 +49,7 @@ impl Api {
     pub(crate) fn propose(
         &self,
         class: ProposalClass,
-        event: impl Into<Event>,
+        event: impl Into<LogEvent>,
     ) -> impl Future<Output = Result<(u64, Outcome), Problem>> {
         self.propose_one(class, vec![event.into()])
     }
@@ -57,7 +57,7 @@ impl Api {
     async fn propose_one(
         &self,
         class: ProposalClass,
-        events: Vec<Event>,
+        events: Vec<LogEvent>,
     ) -> Result<(u64, Outcome), Problem> {
         events.iter().try_for_each(|event| self.authorize(event))?;
         let cluster = self.cluster()?;
@@ -70,7 +70,7 @@ impl Api {
     pub(crate) fn propose_for_task(
         &self,
         class: ProposalClass,
-        event: impl Into<Event>,
+        event: impl Into<LogEvent>,
         key: &Key,
     ) -> impl Future<Output = Result<TaskWrite, Problem>> {
         let event = vec![event.into()];

@@ -19,7 +19,7 @@ use crate::api::wire_format::bounded_body_reader::Json;
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
 use crate::api::wire_format::task_request::PauseRequest;
 use crate::model::limits::PAGE_MAX;
-use crate::model::{By, DeleteSchedule, Event, Outcome, PauseSchedule, Refusal, Schedule};
+use crate::model::{By, DeleteSchedule, LogEvent, Outcome, PauseSchedule, Refusal, Schedule};
 use crate::model::{Span, Time, split_schedule_id};
 use crate::raft::{Busy, CommittedEvent, ProposalClass};
 
@@ -208,7 +208,7 @@ async fn apply_batch(
     let (mut events, mut ids) = (Vec::new(), Vec::new());
     for schedule in batch {
         let event = action_event(api, request, by, schedule);
-        let authorize = |event: Option<Event>| match &event {
+        let authorize = |event: Option<LogEvent>| match &event {
             Some(wanted) => api.authorize(wanted).map(|()| event),
             None => Ok(None),
         };
@@ -268,7 +268,7 @@ fn action_event(
     request: &ScheduleBulkRequest,
     by: &By,
     schedule: &Schedule,
-) -> Result<Option<Event>, Problem> {
+) -> Result<Option<LogEvent>, Problem> {
     let (id, by) = (schedule.id.clone(), by.clone());
     let if_version = schedule.version().map(|version| version.number);
     Ok(match request.action {

@@ -22,7 +22,7 @@ use crate::api::wire_format::error_response::{ApiResult, Problem};
 use crate::api::wire_format::forward_compatible_parsing::deserialize_fields;
 use crate::api::wire_format::task_request::PauseRequest;
 use crate::api::wire_format::url_params::Params;
-use crate::model::{DeleteSchedule, Event, Outcome, PauseSchedule, PutSchedule, Schedule};
+use crate::model::{DeleteSchedule, LogEvent, Outcome, PauseSchedule, PutSchedule, Schedule};
 use crate::raft::ProposalClass;
 
 /// The version to revert to.
@@ -288,7 +288,7 @@ impl Api {
     /// log index.
     pub(super) async fn propose_for_schedule(
         &self,
-        event: impl Into<Event>,
+        event: impl Into<LogEvent>,
     ) -> Result<(bool, Box<Schedule>, u64), Problem> {
         match self.propose(ProposalClass::Cancel, event).await? {
             (index, Outcome::Schedule { new, schedule }) => Ok((new, schedule, index)),
@@ -297,7 +297,7 @@ impl Api {
     }
 
     /// Proposes a schedule event and responds with the resulting schedule.
-    pub(super) async fn update_schedule(&self, event: impl Into<Event>) -> ApiResult {
+    pub(super) async fn update_schedule(&self, event: impl Into<LogEvent>) -> ApiResult {
         let (_, schedule, index) = self.propose_for_schedule(event).await?;
         self.schedule_response(&schedule, index)
     }

@@ -31,8 +31,8 @@ use crate::api::wire_format::bounded_body_reader;
 use crate::api::wire_format::error_response::ProblemView;
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
 use crate::api::wire_format::task_request::Submission;
-use crate::model::{Event, limits::BATCH_BODY_BYTES_MAX};
 use crate::model::{Key, Outcome, without_comma};
+use crate::model::{LogEvent, limits::BATCH_BODY_BYTES_MAX};
 use crate::raft::Busy;
 
 /// Maximum number of lines proposed together.
@@ -175,7 +175,7 @@ fn parse_line(api: &Api, submitter: &Submitter, line: &[u8]) -> ParsedLine {
 async fn propose_chunk(api: &Api, chunk: Vec<ParsedLine>) -> Bytes {
     let mut events = Vec::with_capacity(chunk.len());
     let mut keyed = |PreparedSubmit { key, event }| {
-        let is_replace = matches!(event, Event::Replace(_));
+        let is_replace = matches!(event, LogEvent::Replace(_));
         events.push(event);
         (key, is_replace)
     };

@@ -25,7 +25,7 @@ use crate::api::wire_format::task_request::check_expiry;
 use crate::api::wire_format::task_response::decode_spec;
 use crate::bugs::{self, Bug};
 use crate::model::limits::{PAGE_EXAMINED_MAX, PAGE_MAX};
-use crate::model::{By, Cancel, ChangeTask, Complete, Event, IfMatch, Key, Outcome};
+use crate::model::{By, Cancel, ChangeTask, Complete, IfMatch, Key, LogEvent, Outcome};
 use crate::model::{Refusal, Run, Span, Stage, Task, When};
 use crate::raft::{Busy, CommittedEvent, ProposalClass};
 use crate::state::TaskFilter;
@@ -319,17 +319,17 @@ impl BulkScan<'_> {
     }
 
     /// Builds the event that applies the action to this version of the task.
-    fn event(&self, task: &Task, position: usize) -> Result<Event, Problem> {
+    fn event(&self, task: &Task, position: usize) -> Result<LogEvent, Problem> {
         let (key, by) = (task.key.clone(), self.by.clone());
         let if_match: IfMatch = Some((task.seq, task.version));
         Ok(match self.action {
-            TaskAction::Cancel => Event::from(Cancel {
+            TaskAction::Cancel => LogEvent::from(Cancel {
                 key,
                 if_match,
                 withdrawn: None,
                 by,
             }),
-            TaskAction::Run => Event::from(Run {
+            TaskAction::Run => LogEvent::from(Run {
                 key,
                 if_match,
                 again: false,
@@ -349,7 +349,7 @@ impl BulkScan<'_> {
                 if let Some(when) = when.filter(|_| !patch.touches_spec()) {
                     check_expiry(decode_spec(task)?.expires_at, when)?;
                 }
-                Event::from(ChangeTask {
+                LogEvent::from(ChangeTask {
                     key,
                     if_match,
                     withdrawn: None,
@@ -361,7 +361,7 @@ impl BulkScan<'_> {
                     by,
                 })
             }
-            TaskAction::Done => Event::from(Complete {
+            TaskAction::Done => LogEvent::from(Complete {
                 key,
                 fence: None,
                 asked: None,

@@ -48,18 +48,18 @@ pub async fn late(State(api): State<Arc<Api>>, params: Params) -> ApiResult {
         .unwrap_or(DEFAULT_OVERDUE_THRESHOLD);
     let cluster = api.read_barrier(params.local_read()?).await?;
     let before = Time(api.clock.wall().0.saturating_sub(threshold.0));
-    let (overdue, triggered_until, shards) = cluster.state().read(|state| {
-        (
-            state.count_delayed(before),
+    let ((overdue, is_lower_bound), triggered_until, shards) = cluster.read(|state| {
+        Ok((
+            state.count_delayed(before)?,
             state.triggered_until(),
             state.shard_total(),
-        )
-    });
+        ))
+    })?;
     // Also count due tasks that have not even been assigned to a node. They stay `Scheduled` or
     // `Retrying` if there is no leader, or if the leader cannot keep up.
     let untriggered = [Stage::Scheduled, Stage::Retrying].into_iter();
     let untriggered = untriggered.filter(|_| triggered_until < before);
-    let (mut tasks, mut count, mut more) = (Vec::<Task>::new(), overdue, false);
+    let (mut tasks, mut count, mut more) = (Vec::<Task>::new(), overdue, is_lower_bound);
     for stage in [Stage::Triggered].into_iter().chain(untriggered) {
         let filter = TaskFilter {
             stage: Some(stage),

@@ -8,7 +8,7 @@ use super::{StoppedNode, for_each_entry};
 use crate::api::event_views;
 use crate::cli::terminal_output::{print_note, try_print_data};
 use crate::log::{Entry, LogEntryKind, LogStore};
-use crate::model::Batch;
+use crate::model::LogBatch;
 use crate::raft::decode_membership;
 use crate::state::{RedbStore, Store, TaskHistory, for_each_history};
 
@@ -47,10 +47,10 @@ fn entry_to_json(entry: &Entry) -> Result<Vec<Value>> {
             object["members"] = serde_json::to_value(members)?;
             return Ok(vec![object]);
         }
-        LogEntryKind::Batch => Batch::decode(&entry.payload),
+        LogEntryKind::Batch => LogBatch::decode(&entry.payload),
     };
     let batch = batch.with_context(context)?;
-    let event = |event: &crate::model::Event| {
+    let event = |event: &crate::model::LogEvent| {
         let mut object = header(&event.name().to_ascii_lowercase());
         object["stamp"] = json!(batch.stamp);
         object["now"] = json!(batch.now);

@@ -9,7 +9,7 @@ use crate::cli::terminal_output::{plural, print_note};
 use crate::feed;
 use crate::log::{Entry, LogEntryKind, LogStore};
 use crate::model::limits::HASH_EVERY;
-use crate::model::{Batch, Time};
+use crate::model::{LogBatch, Time};
 use crate::state::{MemoryStore, RedbStore, State, StateHash, VerifyReport, verify_store};
 
 /// Returns all problems found in the directory.
@@ -110,7 +110,7 @@ fn check_log(log: &LogStore, entries: &mut u64, findings: &mut Vec<String>) -> R
         }
         term = entry.at.term;
         if entry.kind == LogEntryKind::Batch {
-            match Batch::decode(&entry.payload) {
+            match LogBatch::decode(&entry.payload) {
                 Ok(batch) if batch.stamp < stamp => {
                     findings.push(format!(
                         "log: entry {index}: its timestamp is earlier than that of the previous \
@@ -192,7 +192,7 @@ fn apply_entry(state: &mut State, entry: &Entry) -> Result<()> {
         return Ok(());
     }
     let failed = |e: &dyn std::fmt::Display| anyhow!("entry {index}: {e}");
-    let batch = Batch::decode(&entry.payload).map_err(|e| failed(&e))?;
+    let batch = LogBatch::decode(&entry.payload).map_err(|e| failed(&e))?;
     state.prepare(&batch).map_err(|e| failed(&e))?;
     state.apply(index, batch, &mut Vec::new());
     Ok(())

@@ -112,7 +112,7 @@ mod tests {
             succeeded: None,
             has_capacity,
         };
-        TargetFeedback { health, took }
+        TargetFeedback::new(health, took)
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! A per-target circuit breaker: stops deliveries to a failing target, then probes it.
+//! A circuit breaker: stops deliveries to a failing origin or path, then probes it.
 //!
 //! ```text
 //!            failure rate in the window ≥ percent, with enough deliveries
@@ -76,7 +76,7 @@ impl BreakerState {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct BreakerGeneration(u32);
 
-/// The circuit breaker of one target.
+/// The circuit breaker of one origin or path class.
 #[derive(Clone, Debug)]
 pub(super) struct CircuitBreaker {
     state: BreakerState,
@@ -85,6 +85,7 @@ pub(super) struct CircuitBreaker {
     buckets: [(u64, u32, u32); BUCKETS],
     /// Number of times the breaker has opened since it was last closed.
     open_count: u32,
+    half_open_since: Duration,
     probes_in_flight: u32,
     probe_successes: u32,
 }
@@ -96,6 +97,7 @@ impl Default for CircuitBreaker {
             generation: BreakerGeneration(0),
             buckets: [(0, 0, 0); BUCKETS],
             open_count: 0,
+            half_open_since: Duration::ZERO,
             probes_in_flight: 0,
             probe_successes: 0,
         }
@@ -107,13 +109,29 @@ impl CircuitBreaker {
         self.state
     }
 
-    /// Returns whether one more delivery may start, counting `reserved` deliveries that are about
-    /// to start.
-    pub fn admits(&self, settings: &BreakerSettings, reserved: u32) -> bool {
+    /// Returns the state that [`CircuitBreaker::poll`] would lead to.
+    pub fn state_at(&self, now: Duration) -> BreakerState {
+        match self.state {
+            BreakerState::Open { until } if until <= now => BreakerState::HalfOpen,
+            state => state,
+        }
+    }
+
+    /// Returns whether the breaker is half-open, or its open time ended less than `span` ago.
+    pub fn was_open_within(&self, span: Duration, now: Duration) -> bool {
+        match self.state {
+            BreakerState::Closed => false,
+            BreakerState::Open { until } => now < until + span,
+            BreakerState::HalfOpen => now < self.half_open_since + span,
+        }
+    }
+
+    /// Returns whether one more delivery may start.
+    pub fn admits(&self, settings: &BreakerSettings) -> bool {
         match self.state {
             BreakerState::Closed => true,
             BreakerState::Open { .. } => false,
-            BreakerState::HalfOpen => self.probes_in_flight + reserved < settings.probes.max(1),
+            BreakerState::HalfOpen => self.probes_in_flight < settings.probes.max(1),
         }
     }
 
@@ -121,6 +139,7 @@ impl CircuitBreaker {
     pub fn poll(&mut self, now: Duration) -> bool {
         match self.state {
             BreakerState::Open { until } if until <= now => {
+                self.half_open_since = now;
                 self.enter(BreakerState::HalfOpen);
                 true
             }
@@ -241,7 +260,7 @@ mod tests {
     }
 
     fn call(breaker: &mut CircuitBreaker, success: bool, now: Duration) -> bool {
-        assert!(breaker.admits(&S, 0));
+        assert!(breaker.admits(&S));
         let generation = breaker.on_start();
         breaker.on_finish(&S, generation, Some(success), now)
     }
@@ -266,8 +285,8 @@ mod tests {
         assert!(!(0..2).any(|_| call(&mut breaker, false, at(13))), "2 of 5");
         assert!(call(&mut breaker, false, at(13)), "3 of 6");
         assert_eq!(breaker.state(), BreakerState::Open { until: at(15) });
-        assert!(!breaker.admits(&S, 0) && !breaker.poll(at(14)));
-        assert!(breaker.poll(at(15)) && breaker.admits(&S, 0));
+        assert!(!breaker.admits(&S) && !breaker.poll(at(14)));
+        assert!(breaker.poll(at(15)) && breaker.admits(&S));
     }
 
     #[test]
@@ -281,9 +300,9 @@ mod tests {
         }
         breaker.poll(at(16));
         let (one, two) = (breaker.on_start(), breaker.on_start());
-        assert!(!breaker.admits(&S, 0), "two probes at once");
+        assert!(!breaker.admits(&S), "two probes at once");
         breaker.on_finish(&S, one, Some(true), at(17));
-        assert!(breaker.admits(&S, 0));
+        assert!(breaker.admits(&S));
         breaker.on_finish(&S, two, Some(true), at(17));
         assert_eq!(breaker.state(), BreakerState::Closed);
         assert_eq!(breaker.window_counts(&S, at(17)), (0, 0));
@@ -329,7 +348,7 @@ mod tests {
                     0 => {
                         breaker.poll(now);
                     }
-                    1 if breaker.admits(&S, 0) => in_flight.push((breaker.on_start(), now)),
+                    1 if breaker.admits(&S) => in_flight.push((breaker.on_start(), now)),
                     _ if !in_flight.is_empty() => {
                         let (generation, _) = in_flight.remove(pass as usize % in_flight.len());
                         let signal = (what != 3).then_some(success);
@@ -348,7 +367,7 @@ mod tests {
             now += S.open_max;
             breaker.poll(now);
             for _ in 0..S.probes {
-                prop_assert!(breaker.admits(&S, 0));
+                prop_assert!(breaker.admits(&S));
                 let generation = breaker.on_start();
                 breaker.on_finish(&S, generation, Some(true), now);
             }

@@ -2,18 +2,16 @@
 
 use std::time::Duration;
 
-use super::circuit_breaker::BreakerGeneration;
-use super::{AppFlows, AttemptRef, FlowKey, Flows, TargetFeedback, TargetKey};
-use crate::model::Time;
-
-/// One target may hold at most this multiple of the number of delivery permits that are still free,
-/// so that it can never take them all.
-const DYNAMIC_THRESHOLD: usize = 2;
+use super::gates::GatePass;
+use super::{AttemptRef, FlowKey, Flows, TargetFeedback};
+use crate::model::{Seq, Time};
 
 /// Permission to run one delivery. Must be returned with [`Flows::release_permit`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DeliveryPermit {
-    generation: BreakerGeneration,
+    pass: GatePass,
+    /// The task that is delivered.
+    seq: u64,
     bytes: usize,
     pub(super) kind: PermitKind,
 }
@@ -31,6 +29,8 @@ pub(super) enum PermitKind {
     /// This node makes the delivery for another node, so it counts only against the separate limit
     /// for such deliveries. That other node enforces the target's concurrency limit.
     Inbound,
+    /// The attempt has expired and sends nothing, so it counts only against the node-wide limit.
+    Expiry,
 }
 
 impl Flows {
@@ -50,22 +50,19 @@ impl Flows {
     }
 
     /// Acquires a permit without queueing. Succeeds only if no queued attempt would be overtaken.
-    pub fn try_acquire(&mut self, key: &FlowKey, reference: AttemptRef) -> Option<DeliveryPermit> {
-        let has_waiters = |app: &AppFlows| app.paused || app.flows.contains_key(&key.target);
-        let must_queue = !self.ring.is_empty() || self.apps.get(&key.app).is_some_and(has_waiters);
-        if must_queue
+    pub fn try_acquire(
+        &mut self,
+        key: &FlowKey,
+        reference: AttemptRef,
+        now: Duration,
+    ) -> Option<DeliveryPermit> {
+        let must_queue = !self.ring.is_empty()
+            || self.flows.contains_key(&key.hash)
+            || self.is_paused(key)
             || self.free_permits() == 0
             || !self.fits(reference)
-            || self.exceeds_fair_share(&key.target)
-        {
-            return None;
-        }
-        let limits = self.limits;
-        let target = self.target(&key.target);
-        if !target.blocked.is_empty() || !target.has_capacity(&limits) {
-            return None;
-        }
-        Some(self.issue_permit(key, reference))
+            || self.closed_gate(key, false, now).is_some();
+        (!must_queue).then(|| self.issue_permit(key, reference, now))
     }
 
     /// Acquires a permit to deliver an attempt on behalf of another node, which has already counted
@@ -76,7 +73,7 @@ impl Flows {
         key: &FlowKey,
         reference: AttemptRef,
     ) -> Option<DeliveryPermit> {
-        let paused = self.is_paused(&key.app);
+        let paused = self.is_paused(key);
         if paused || self.inbound >= self.limits.total || !self.fits(reference) {
             return None;
         }
@@ -101,8 +98,7 @@ impl Flows {
         }
     }
 
-    /// Releases a delivery's permit, and reports the delivery's result to the target's circuit
-    /// breaker and adaptive concurrency limit.
+    /// Releases a delivery's permit, and reports the delivery's result to its gates.
     pub fn release_permit(
         &mut self,
         key: &FlowKey,
@@ -114,15 +110,22 @@ impl Flows {
         match permit.kind {
             PermitKind::Local => self.in_flight -= 1,
             PermitKind::Outbound => {}
+            PermitKind::Expiry => {
+                self.in_flight -= 1;
+                return;
+            }
             PermitKind::Inbound => {
                 self.inbound -= 1;
                 return;
             }
         }
-        self.app(&key.app).in_flight -= 1;
-        self.record_feedback(&key.target, permit.generation, feedback, now);
-        self.offer_capacity(&key.target);
-        self.evict_idle(&key.app);
+        self.gates.leave(
+            (key, Seq(permit.seq), permit.pass),
+            feedback,
+            &self.limits,
+            now,
+        );
+        key.gates.all().for_each(|gate| self.wake(gate));
     }
 
     /// Returns whether starting the attempt would stay within the limit on the total size of tasks
@@ -131,24 +134,28 @@ impl Flows {
         self.bytes == 0 || self.bytes.saturating_add(reference.bytes) <= self.limits.bytes
     }
 
-    /// Returns whether the target already holds as many delivery permits as it may. Its limit is
-    /// `DYNAMIC_THRESHOLD` times the number of permits that are still free.
-    pub(super) fn exceeds_fair_share(&self, target: &TargetKey) -> bool {
-        let in_flight = self.targets.get(target).map_or(0, |t| t.in_flight);
-        in_flight > 0 && in_flight >= self.free_permits().saturating_mul(DYNAMIC_THRESHOLD)
-    }
-
     /// Issues a permit and counts it against all limits.
-    pub(super) fn issue_permit(&mut self, key: &FlowKey, reference: AttemptRef) -> DeliveryPermit {
+    pub(super) fn issue_permit(
+        &mut self,
+        key: &FlowKey,
+        reference: AttemptRef,
+        now: Duration,
+    ) -> DeliveryPermit {
         self.in_flight += 1;
         self.bytes += reference.bytes;
-        self.apps.entry(key.app.clone()).or_default().in_flight += 1;
-        let target = self.target(&key.target);
-        target.in_flight += 1;
         DeliveryPermit {
-            generation: target.breaker.on_start(),
+            pass: self.gates.enter(key, &self.limits, now),
+            seq: reference.id.0.0,
             bytes: reference.bytes,
             kind: PermitKind::Local,
+        }
+    }
+
+    pub(super) fn issue_expiry_permit(&mut self) -> DeliveryPermit {
+        self.in_flight += 1;
+        DeliveryPermit {
+            kind: PermitKind::Expiry,
+            ..DeliveryPermit::default()
         }
     }
 }

@@ -1,18 +1,15 @@
-//! Round-robin scheduling of delivery permits: across applications, across the targets of one
-//! application, and across the applications that wait for one target.
+//! Round-robin scheduling of delivery permits: across applications, across the flows of one
+//! application, and across the flows that wait at one gate.
+//!
+//! A gate wakes only the first flow in line. After its turn, that flow wakes the next one, unless it
+//! found the gate closed again. So a gate with waiters always has a timer, a delivery in flight or a
+//! woken flow.
 
 use std::time::Duration;
 
-use super::{App, AttemptRef, DeliveryPermit, FlowKey, FlowState, Flows, TargetKey};
-use crate::executor::AttemptId;
-use crate::model::Time;
-
-/// Maximum number of (application, target) queues examined per dequeue, which bounds its cost when
-/// permits are scarce.
-const MAX_FLOWS_SCANNED: usize = 128;
-/// How many entries from the head of a queue are searched for an attempt that may run on another
-/// node.
-const OFFLOAD_SCAN_DEPTH: usize = 64;
+use super::flow_key::{FlowHash, GateId};
+use super::gates::ClosedGate;
+use super::{AttemptRef, DeliveryPermit, FlowKey, FlowState, Flows};
 
 impl Flows {
     /// Returns whether a dequeue might succeed. A cheap check that can give false positives.
@@ -21,146 +18,157 @@ impl Flows {
     }
 
     /// Dequeues the next attempt in round-robin order, with a permit.
-    pub fn dequeue(
-        &mut self,
-        monotonic: Duration,
-    ) -> Option<(FlowKey, AttemptRef, DeliveryPermit)> {
-        self.poll_breakers(monotonic);
-        for _ in 0..MAX_FLOWS_SCANNED {
-            if self.free_permits() == 0 {
+    pub fn dequeue(&mut self, now: Duration) -> Option<(FlowKey, AttemptRef, DeliveryPermit)> {
+        self.poll_timers(now);
+        while self.free_permits() > 0 {
+            let hash = *self.apps.get(self.ring.front()?)?.ring.front()?;
+            let flow = self.flows.get(&hash)?;
+            let (key, next) = (flow.key.clone(), flow.queue.front().copied());
+            let FlowState::Ready { woken_by } = flow.state else {
+                return None;
+            };
+            let next = next.filter(|_| !self.is_paused(&key));
+            let closed = next.and_then(|_| self.closed_gate(&key, woken_by.is_some(), now));
+            if closed.is_none() && next.is_some_and(|next| !self.fits(next)) {
+                // The flow stays first in line until running deliveries free enough bytes.
                 return None;
             }
-            let name = self.ring.pop_front()?;
-            let Some(app) = self.apps.get_mut(&name) else {
-                continue;
-            };
-            app.in_ring = false;
-            let Some(target) = app.ring.pop_front() else {
-                continue;
-            };
-            let key = FlowKey { app: name, target };
-            let flow = app.flows.get(&key.target);
-            let Some(next) = flow.and_then(|flow| flow.queue.front()).copied() else {
-                self.end_offer(&key);
-                continue;
-            };
-            if self.exceeds_fair_share(&key.target) {
-                self.app(&key.app).ring.push_back(key.target.clone());
-                self.join_ring(&key.app);
-                continue;
+            self.end_turn();
+            let granted = next.filter(|_| closed.is_none());
+            if let Some((gate, until)) = closed {
+                self.wait_at(hash, (gate, until), woken_by == Some(gate));
+            } else if granted.is_some() {
+                self.pop_front(&key, woken_by);
             }
-            if !self.fits(next) {
-                // The in-flight byte limit is reached. Keep this queue first in line until running
-                // deliveries free enough bytes.
-                let app = self.app(&key.app);
-                app.ring.push_front(key.target);
-                app.in_ring = true;
-                self.ring.push_front(key.app);
-                return None;
+            if let Some(gate) = woken_by.filter(|gate| closed.is_none_or(|(at, _)| at != *gate)) {
+                self.wake(gate);
             }
-            let permit = self.issue_permit(&key, next);
-            self.app(&key.app).flow(&key.target).queue.pop_front();
-            self.adjust_queued(&key, false);
-            self.end_offer(&key);
-            return Some((key, next, permit));
+            self.remove_if_unused(hash);
+            if let Some(reference) = granted {
+                let permit = self.issue_permit(&key, reference, now);
+                return Some((key, reference, permit));
+            }
         }
         None
     }
 
-    /// Releases the concurrency slot that the target had reserved for this queue, whether or not it
-    /// was used, and offers any free slot to the next queue that waits for that target.
-    fn end_offer(&mut self, key: &FlowKey) {
-        self.join_ring(&key.app);
-        self.app(&key.app).flow(&key.target).state = FlowState::Idle;
-        let target = self.target(&key.target);
-        target.offered = target.offered.saturating_sub(1);
-        self.request_capacity(key);
-    }
-
-    /// Dequeues an attempt to send to another node, without taking a local permit. It is picked
-    /// from near the front of the queue that has waited longest. Targets whose circuit breaker is
-    /// not closed are skipped, because another node could not reach them either.
-    pub fn dequeue_for_offload(&mut self) -> Option<(FlowKey, AttemptRef)> {
-        let mut first: Option<((Time, AttemptId), &App, &TargetKey, usize)> = None;
-        for (name, app) in &self.apps {
-            for (target, flow) in &app.flows {
-                let Some(head) = flow.queue.front().map(|head| (head.at, head.id)) else {
-                    continue;
-                };
-                let later = first.as_ref().is_some_and(|(oldest, ..)| *oldest <= head);
-                if later || self.is_tripped(target) {
-                    continue;
-                }
-                let mut front = flow.queue.iter().take(OFFLOAD_SCAN_DEPTH);
-                if let Some(index) = front.position(|reference| reference.offloadable) {
-                    first = Some((head, name, target, index));
-                }
-            }
+    /// Returns the gate at which a flow has to wait. Unless it was woken, it may not overtake the
+    /// flows that are in line.
+    pub(super) fn closed_gate(
+        &mut self,
+        key: &FlowKey,
+        was_woken: bool,
+        now: Duration,
+    ) -> Option<ClosedGate> {
+        let limits = (&self.limits, self.free_permits());
+        if let Err(closed) = self.gates.check(key, limits, now) {
+            return Some(closed);
         }
-        let (_, app, target, index) = first?;
-        let (app, target) = (app.clone(), target.clone());
-        let key = FlowKey { app, target };
-        let reference = self.app(&key.app).flow(&key.target).queue.remove(index)?;
-        self.adjust_queued(&key, false);
-        self.deactivate_if_empty(&key);
-        self.evict_idle(&key.app);
-        Some((key, reference))
-    }
-
-    /// If the queue is now empty, removes it from the round-robin order and from its target's wait
-    /// list. Needed after an attempt has been removed outside the normal round-robin dequeue.
-    pub(super) fn deactivate_if_empty(&mut self, key: &FlowKey) {
-        let app = self.app(&key.app);
-        let flow = app.flow(&key.target);
-        if flow.queue.is_empty() {
-            match std::mem::take(&mut flow.state) {
-                FlowState::Idle => {}
-                FlowState::Blocked => {
-                    let target = self.target(&key.target);
-                    target.blocked.retain(|app| *app != key.app);
-                }
-                FlowState::Offered => {
-                    app.ring.retain(|target| *target != key.target);
-                    if app.ring.is_empty() && std::mem::take(&mut app.in_ring) {
-                        self.ring.retain(|name| *name != key.app);
-                    }
-                    let target = self.target(&key.target);
-                    target.offered = target.offered.saturating_sub(1);
-                }
-            }
+        if was_woken || self.waiters.is_empty() {
+            return None;
         }
-        self.request_capacity(key);
+        let applies = |gate: &GateId| match *gate {
+            gate if gate == key.gates.pacer => self.gates.is_paced(key, now),
+            gate if gate == key.gates.target_share => !self.gates.may_use_reserve(key),
+            _ => true,
+        };
+        let mut gates = key
+            .gates
+            .all()
+            .filter(|gate| self.waiters.contains_key(gate));
+        gates.find(applies).map(|gate| (gate, None))
     }
 
-    /// Puts a non-empty queue on its target's wait list for a concurrency slot, unless it is
-    /// already waiting.
-    ///
-    /// Deletes an empty queue, unless it has attempts that were dropped from memory and must be
-    /// reloaded.
-    pub(super) fn request_capacity(&mut self, key: &FlowKey) {
-        let Some(app) = self.apps.get_mut(&key.app) else {
+    /// Takes the first flow of the first application out of the round-robin order.
+    fn end_turn(&mut self) {
+        let Some(name) = self.ring.pop_front() else {
             return;
         };
-        let Some(flow) = app.flows.get_mut(&key.target) else {
+        let Some(app) = self.apps.get_mut(&name) else {
             return;
         };
-        if flow.state == FlowState::Idle && !flow.queue.is_empty() {
-            flow.state = FlowState::Blocked;
-            let app = key.app.clone();
-            self.target(&key.target).blocked.push_back(app);
-        } else if flow.state == FlowState::Idle && flow.spilled.is_none() {
-            app.flows.remove(&key.target);
+        if let Some(flow) = app.ring.pop_front().and_then(|h| self.flows.get_mut(&h)) {
+            flow.state = FlowState::Idle;
         }
-        self.offer_capacity(&key.target);
+        if !app.ring.is_empty() {
+            self.ring.push_back(name);
+        }
     }
 
-    pub(super) fn join_ring(&mut self, name: &App) {
-        if let Some(app) = self.apps.get_mut(name)
-            && !app.in_ring
-            && !app.ring.is_empty()
+    /// Removes a flow's first attempt. If more follow, the flow goes to the end of the line that it
+    /// came from.
+    fn pop_front(&mut self, key: &FlowKey, woken_by: Option<GateId>) {
+        let queue = &mut self.flow(key).queue;
+        queue.pop_front();
+        let has_more = !queue.is_empty();
+        self.count_dequeued(&key.app, 1);
+        match woken_by {
+            Some(gate) if has_more => self.wait_at(key.hash, (gate, None), false),
+            None if has_more => self.make_ready(key.hash, None),
+            _ => {}
+        }
+    }
+
+    fn wait_at(&mut self, hash: FlowHash, (gate, until): ClosedGate, keeps_place: bool) {
+        let Some(flow) = self.flows.get_mut(&hash) else {
+            return;
+        };
+        flow.state = FlowState::Waiting(gate);
+        let line = self.waiters.entry(gate).or_default();
+        match keeps_place {
+            true => line.push_front(hash),
+            false => line.push_back(hash),
+        }
+        if let Some(until) = until {
+            self.has_earlier_timer |= self.next_timer().is_none_or(|next| until < next);
+            self.timers.insert((until, gate));
+        }
+    }
+
+    /// Adds a flow to the round-robin order. It must be in no line.
+    pub(super) fn make_ready(&mut self, hash: FlowHash, woken_by: Option<GateId>) {
+        if let Some(flow) = self.flows.get_mut(&hash)
+            && let Some(app) = self.apps.get_mut(&flow.key.app)
         {
-            app.in_ring = true;
-            self.ring.push_back(name.clone());
+            flow.state = FlowState::Ready { woken_by };
+            if app.ring.is_empty() {
+                self.ring.push_back(flow.key.app.clone());
+            }
+            app.ring.push_back(hash);
         }
+    }
+
+    /// Gives the first flow in line at `gate` another turn.
+    pub(super) fn wake(&mut self, gate: GateId) {
+        let Some(line) = self.waiters.get_mut(&gate) else {
+            return;
+        };
+        let first = line.pop_front();
+        if line.is_empty() {
+            self.waiters.remove(&gate);
+        }
+        first.inspect(|hash| self.make_ready(*hash, Some(gate)));
+    }
+
+    /// Returns when the next gate that is closed for a time opens.
+    pub fn next_timer(&self) -> Option<Duration> {
+        self.timers.first().map(|(until, _)| *until)
+    }
+
+    /// Returns whether [`Flows::next_timer`] has become earlier since the last call.
+    pub fn take_earlier_timer(&mut self) -> bool {
+        std::mem::take(&mut self.has_earlier_timer)
+    }
+
+    /// Wakes the gates whose time has come. Returns whether there were any.
+    pub fn poll_timers(&mut self, now: Duration) -> bool {
+        let mut any = false;
+        while self.next_timer().is_some_and(|until| until <= now)
+            && let Some((_, gate)) = self.timers.pop_first()
+        {
+            self.wake(gate);
+            any = true;
+        }
+        any
     }
 }

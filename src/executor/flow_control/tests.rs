@@ -3,6 +3,7 @@
 
 mod breaker_and_overflow;
 mod fairness;
+mod gates;
 mod remote_attempts;
 
 use proptest::prelude::*;
@@ -18,6 +19,7 @@ const SUCCESS: TargetFeedback = TargetFeedback {
         has_capacity: Some(true),
     },
     took: Duration::from_millis(5),
+    unreachable: false,
 };
 const FAILURE: TargetFeedback = TargetFeedback {
     health: TargetHealth {
@@ -25,6 +27,7 @@ const FAILURE: TargetFeedback = TargetFeedback {
         has_capacity: None,
     },
     took: Duration::from_millis(5),
+    unreachable: false,
 };
 
 fn reference(seq: u64) -> AttemptRef {
@@ -34,16 +37,23 @@ fn reference(seq: u64) -> AttemptRef {
         released_at: Time(seq),
         bytes: 100,
         deadline: None,
+        expires_at: None,
         overdue: false,
         offloadable: seq.is_multiple_of(2),
     }
 }
 
 fn key(app: &str, target: &str) -> FlowKey {
-    FlowKey {
-        app: app.into(),
-        target: target.into(),
-    }
+    FlowKey::new(app.into(), (target.into(), 0), None)
+}
+
+/// Pauses exactly `apps`, and returns the attempts that resuming the others has dropped.
+fn set_paused(flows: &mut Flows, apps: &BTreeSet<App>) -> Vec<AttemptRef> {
+    let resumed = flows.set_paused(Arc::new(apps.clone()), NOW.0);
+    resumed
+        .iter()
+        .flat_map(|app| flows.drop_app(app).0)
+        .collect()
 }
 
 fn flows(per_target: usize, total: usize, queue_max: usize) -> Flows {
@@ -72,58 +82,54 @@ fn seqs(dequeued: &[(FlowKey, u64, DeliveryPermit)]) -> Vec<u64> {
 
 /// Checks the invariants, recomputing every counter from the queues.
 fn check_invariants(flows: &Flows) {
-    let all = || {
-        flows
-            .apps
-            .iter()
-            .flat_map(|(name, app)| app.flows.iter().map(move |f| (name, f)))
+    let queued = |hashes: &mut dyn Iterator<Item = &FlowHash>| -> usize {
+        hashes.map(|hash| flows.flows[hash].queue.len()).sum()
     };
-    let queued: usize = all().map(|(_, (_, f))| f.queue.len()).sum();
-    assert_eq!(flows.queued, queued);
-    for (key, target) in &flows.targets {
-        let own = || all().filter(|(_, (target, _))| *target == key);
-        assert_eq!(
-            target.queued,
-            own().map(|(_, (_, f))| f.queue.len()).sum::<usize>()
-        );
-        let offered = own()
-            .filter(|(_, (_, f))| f.state == FlowState::Offered)
-            .count();
-        assert_eq!(target.offered, offered);
-        let mut blocked: Vec<_> = target.blocked.iter().collect();
-        let mut expected: Vec<_> = own()
-            .filter(|(_, (_, f))| f.state == FlowState::Blocked)
-            .map(|(name, _)| name)
+    assert_eq!(flows.queued, queued(&mut flows.flows.keys()));
+    for (hash, flow) in &flows.flows {
+        let ring = flows.apps[&flow.key.app].ring.iter();
+        let in_ring = ring.filter(|other| *other == hash).count();
+        let lines = flows
+            .waiters
+            .iter()
+            .flat_map(|(gate, line)| line.iter().map(move |other| (*gate, other)));
+        let lines: Vec<GateId> = lines
+            .filter(|(_, other)| *other == hash)
+            .map(|(gate, _)| gate)
             .collect();
-        blocked.sort();
-        expected.sort();
-        assert_eq!(blocked, expected);
-        let waits = !blocked.is_empty() && target.has_capacity(&flows.limits);
-        assert!(!waits, "a flow is blocked although its target has capacity");
-        assert!(target.in_flight <= flows.limits.per_target);
+        match flow.state {
+            FlowState::Idle => {
+                assert_eq!((in_ring, lines.len()), (0, 0));
+                assert!(
+                    flow.queue.is_empty() || flows.is_paused(&flow.key),
+                    "a flow is forgotten"
+                );
+            }
+            FlowState::Waiting(gate) => assert_eq!((in_ring, lines), (0, vec![gate])),
+            FlowState::Ready { .. } => assert_eq!((in_ring, lines.len()), (1, 0)),
+        }
     }
     for (name, app) in &flows.apps {
-        let mut ring: Vec<_> = app.ring.iter().collect();
-        let offered = app
-            .flows
-            .iter()
-            .filter(|(_, f)| f.state == FlowState::Offered);
-        ring.sort();
-        assert_eq!(ring, offered.map(|(key, _)| key).collect::<Vec<_>>());
-        assert_eq!(app.in_ring, flows.ring.contains(name));
-        assert!(app.in_ring || app.ring.is_empty());
-        assert!(!app.paused || app.flows.is_empty());
-        let queued: usize = app.flows.values().map(|f| f.queue.len()).sum();
-        assert_eq!(app.queued, queued);
+        let in_ring = flows.ring.iter().filter(|other| *other == name).count();
+        assert_eq!(in_ring, usize::from(!app.ring.is_empty()));
+        assert_eq!(app.queued, queued(&mut app.flows.iter()));
     }
+    assert!(flows.waiters.values().all(|line| !line.is_empty()));
+    assert!(
+        flows
+            .gates
+            .targets
+            .values()
+            .all(|t| t.in_flight <= flows.limits.per_target)
+    );
     assert!(flows.in_flight <= flows.limits.total);
 }
 
 proptest! {
     #![proptest_config(crate::test_config::cases(300))]
 
-    /// For any sequence of operations the counters stay correct, no queue waits while its target
-    /// has capacity, and every queued attempt is eventually dequeued exactly once.
+    /// For any sequence of operations the counters stay correct, and every
+/// queued attempt is eventually dequeued exactly once.
     #[test]
     fn every_attempt_is_dequeued_exactly_once(
         steps in prop::collection::vec((0u8..11, 0u64..4, 0u64..4, 0u64..500), 0..200),
@@ -142,7 +148,7 @@ proptest! {
         };
         for (seq, (op, app, target, n)) in steps.into_iter().enumerate() {
             steady += Duration::from_millis(n);
-            let key = key(&format!("a{app}"), &format!("t{target}"));
+            let key = gates::mixed_key(app, target, n);
             match op {
                 0..=2 => {
                     if flows.push(&key, reference(seq as u64)) {
@@ -152,7 +158,7 @@ proptest! {
                 3..=5 if !in_flight.is_empty() => {
                     let (key, reference, permit): (FlowKey, AttemptRef, DeliveryPermit) =
                         in_flight.remove(n as usize % in_flight.len());
-                    let feedback = [SUCCESS, FAILURE, TargetFeedback::NONE][op as usize - 3];
+                    let feedback = [SUCCESS, FAILURE, gates::THROTTLED, gates::UNREACHABLE, TargetFeedback::NONE][(op as usize + n as usize) % 5];
                     prop_assert!(done.insert(reference.id.0.0), "taken twice");
                     flows.release_permit(&key, permit, feedback, (NOW.0, steady));
                 }
@@ -161,13 +167,13 @@ proptest! {
                         true => paused.remove(&key.app),
                         false => paused.insert(key.app.clone()),
                     };
-                    let (dropped, _) = flows.set_paused(&paused, NOW.0);
-                    for reference in dropped {
+                    for reference in set_paused(&mut flows, &paused) {
                         prop_assert!(queued.remove(&reference.id.0.0));
                     }
                 }
                 7 => {
-                    if let Some((_, offloaded)) = flows.dequeue_for_offload() {
+                    let mut candidates = flows.offload_candidates(steady);
+                    if let Some((_, offloaded)) = flows.dequeue_for_offload(&mut candidates) {
                         prop_assert!(offloaded.offloadable && queued.remove(&offloaded.id.0.0));
                     }
                 }
@@ -193,8 +199,10 @@ proptest! {
         for (key, permit) in inbound {
             flows.release_permit(&key, permit, SUCCESS, (NOW.0, steady));
         }
-        flows.set_paused(&BTreeSet::new(), NOW.0);
-        loop {
+        for reference in set_paused(&mut flows, &BTreeSet::new()) {
+            prop_assert!(queued.remove(&reference.id.0.0));
+        }
+        for _ in 0..1_000 {
             steady += flows.limits.breaker.open_max;
             in_flight.extend(run(&mut flows, steady));
             if in_flight.is_empty() && flows.queued == 0 {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::attempt_phases::AttemptPhase;
 use super::node_placement::{NodeChoice, PlacementContext};
 use super::{AttemptRef, Core, FlowKey};
+use crate::executor::flow_control::FlowHash;
 use crate::model::{NodeId, Placement, Time};
 use crate::raft::{LiveNode, LiveNodes, random_below};
 
@@ -109,8 +110,12 @@ impl Core {
 
     /// Dequeues the oldest attempt that may run on another node. If that frees capacity for
     /// attempts that were dropped from memory, schedules their reload.
-    pub fn dequeue_for_offload(&mut self) -> Option<(FlowKey, AttemptRef)> {
-        let (key, reference) = self.flows.dequeue_for_offload()?;
+    pub fn dequeue_for_offload(
+        &mut self,
+        candidates: &mut Vec<FlowHash>,
+    ) -> Option<(FlowKey, AttemptRef)> {
+        let (key, reference) = self.flows.dequeue_for_offload(candidates)?;
+        self.prepared.take(reference.id);
         if let Some(position) = self.flows.unspill(&key) {
             self.mark_missing(position);
         }

@@ -76,10 +76,7 @@ fn about_to_start() -> (Core, FlowKey, AttemptRef, DeliveryPermit) {
     core.renew_lease(NOW + LEASE, NOW);
     core.hold(OPEN);
     let reference = core.pop_due(Time(5), 9)[0];
-    let key = FlowKey {
-        app: "shop".into(),
-        target: "a".into(),
-    };
+    let key = FlowKey::new("shop".into(), ("a".into(), 0), None);
     let permit = core.acquire_or_enqueue(&key, reference, NOW).unwrap();
     (core, key, reference, permit)
 }
@@ -155,10 +152,10 @@ fn start_rechecks_pause_and_resume_reloads() {
     );
     core.release_permit(&key, permit, TargetFeedback::NONE, (Time(5), NOW));
     assert!(
-        !core.is_tracked(&OPEN, NOW) && core.flows.has_spilled(&key, (OPEN.at, OPEN.seq)),
+        core.is_tracked(&OPEN, NOW),
         "the watchdog must not redispatch it"
     );
-    assert!(!core.needs_reload() && core.waiting() == 0);
+    assert!(core.dequeue(9, NOW).is_empty() && core.waiting() == 1);
     core.change(&paused(&[]), Time(6));
     assert!(core.needs_reload() && core.is_tracked(&OPEN, NOW));
     core.change(&assigned(1, 1), Time(6));

@@ -1,6 +1,6 @@
 //! A cache of every application's decrypted signing keys.
 //!
-//! Each attempt is read from the replicated state just before delivery. Under the same lock, the
+//! A due attempt is read from the replicated state, and again if keys change. Under the same lock, the
 //! cache checks whether the stored keys of the attempt's application have changed. A request is
 //! therefore never signed with keys older than those in place when its task was submitted, and keys
 //! are only parsed and decrypted when they change.

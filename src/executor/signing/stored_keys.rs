@@ -5,14 +5,11 @@ use serde::{Deserialize, Serialize};
 use super::encryption_at_rest::MasterKeys;
 use super::hmac_secret::Secret;
 use crate::model::Time;
+use crate::state::SIGNING_KEYS_MEMO_PREFIX;
 
 /// Maximum number of signing keys per application. Each adds a signature to every request's
 /// `webhook-signature` header.
 pub const KEYS_MAX: usize = 4;
-/// An application's signing keys are stored in the replicated state under this prefix followed by
-/// the application's name.
-const MEMO_PREFIX: &str = "keys.";
-
 /// A stored signing key.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Key {
@@ -78,7 +75,7 @@ impl Key {
 
 /// Returns the name under which an application's signing keys are stored in the replicated state.
 pub fn memo_of(app: &str) -> String {
-    format!("{MEMO_PREFIX}{app}")
+    format!("{SIGNING_KEYS_MEMO_PREFIX}{app}")
 }
 
 /// Parses an application's signing keys from their stored JSON text.

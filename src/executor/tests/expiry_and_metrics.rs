@@ -16,7 +16,7 @@ async fn reports_long_running_attempts_once_in_a_batch() {
     fixture.trigger(2, START, "http://slow/");
     fixture.expect_started(vec![1, 2]).await;
     fixture.clock.advance(Duration::from_secs(1));
-    let Event::Started(started) = fixture.outcome().await else {
+    let LogEvent::Started(started) = fixture.outcome().await else {
         panic!("no report")
     };
     assert_eq!(started.node, NODE);
@@ -30,7 +30,7 @@ async fn reports_long_running_attempts_once_in_a_batch() {
     fixture.clock.advance(Duration::from_secs(5));
     fixture.delivery.gate.add_permits(2);
     for _ in 0..2 {
-        assert!(matches!(fixture.outcome().await, Event::Done(_)));
+        assert!(matches!(fixture.outcome().await, LogEvent::Done(_)));
     }
 }
 
@@ -43,7 +43,7 @@ async fn expired_task_is_not_delivered() {
     };
     let change = fixture.state.trigger(1, fence(1, 1), START, &late);
     fixture.executor.on_changes(&[change]);
-    let Event::Failed(failed) = fixture.outcome().await else {
+    let LogEvent::Failed(failed) = fixture.outcome().await else {
         panic!("no failure")
     };
     assert_eq!(failed.verdict, Verdict::Expired);
@@ -53,7 +53,7 @@ async fn expired_task_is_not_delivered() {
     // tasks that never started, and attempt 1 may have started on another node.
     let change = fixture.state.trigger(2, fence(1, 2), START, &late);
     fixture.executor.on_changes(&[change]);
-    assert!(matches!(fixture.outcome().await, Event::Done(_)));
+    assert!(matches!(fixture.outcome().await, LogEvent::Done(_)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -62,7 +62,7 @@ async fn measures_lateness_and_queue_time_separately() {
     let at = START.plus(Span(100));
     fixture.trigger(1, at, "http://a/");
     fixture.set_wall(at.plus(Span(30)));
-    let Event::Done(done) = fixture.outcome().await else {
+    let LogEvent::Done(done) = fixture.outcome().await else {
         panic!("expected Done")
     };
     assert_eq!(
@@ -87,7 +87,7 @@ async fn measures_lateness_and_queue_time_separately() {
 async fn delivery_panic_fails_attempt() {
     let mut fixture = ExecutorFixture::new(settings());
     fixture.trigger(1, START, "http://defect/");
-    let Event::Failed(failed) = fixture.outcome().await else {
+    let LogEvent::Failed(failed) = fixture.outcome().await else {
         panic!("no failure")
     };
     assert!(matches!(failed.verdict, Verdict::Retry { .. }));

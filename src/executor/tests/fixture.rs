@@ -112,6 +112,9 @@ impl FakeState {
             at,
             tries: 0,
             may_expire: fence.attempt == 1,
+            endpoint: None,
+            outdated: false,
+            level: crate::model::Level::NEWEST,
             group: None,
         };
         self.open.lock().unwrap().insert((at, seq), dispatch);
@@ -225,7 +228,7 @@ pub struct ExecutorFixture {
     pub state: Arc<FakeState>,
     pub delivery: Arc<FakeDelivery>,
     pub executor: Executor,
-    pub outcomes: mpsc::Receiver<Event>,
+    pub outcomes: mpsc::Receiver<LogEvent>,
 }
 
 pub fn settings() -> Settings {
@@ -332,16 +335,16 @@ impl ExecutorFixture {
 
     /// Returns the next outcome event, and tells the executor that the attempt has ended, as the
     /// state machine would.
-    pub async fn outcome(&mut self) -> Event {
+    pub async fn outcome(&mut self) -> LogEvent {
         let event = tokio::time::timeout(deadline(), self.outcomes.recv());
         let event = event
             .await
             .expect("an outcome in time")
             .expect("an open channel");
         let ended = match &event {
-            Event::Done(e) => Some((e.seq, e.fence)),
-            Event::Failed(e) => Some((e.seq, e.fence)),
-            Event::Accepted(e) => Some((e.seq, e.fence)),
+            LogEvent::Done(e) => Some((e.seq, e.fence)),
+            LogEvent::Failed(e) => Some((e.seq, e.fence)),
+            LogEvent::Accepted(e) => Some((e.seq, e.fence)),
             _ => None,
         };
         if let Some((seq, fence)) = ended {

@@ -415,9 +415,9 @@ async fn maps_statuses_to_outcome_events() {
     let mut results_by_status = HashMap::new();
     for _ in statuses {
         let (seq, text, end) = match outcomes.recv().await.unwrap() {
-            Event::Done(e) => (e.seq.0, "done".to_owned(), e.end),
-            Event::Accepted(e) => (e.seq.0, "accepted".to_owned(), e.end),
-            Event::Failed(e) => (e.seq.0, format!("{:?}", e.verdict), e.end),
+            LogEvent::Done(e) => (e.seq.0, "done".to_owned(), e.end),
+            LogEvent::Accepted(e) => (e.seq.0, "accepted".to_owned(), e.end),
+            LogEvent::Failed(e) => (e.seq.0, format!("{:?}", e.verdict), e.end),
             other => panic!("{other:?}"),
         };
         assert_eq!(u64::from(end.status), seq);

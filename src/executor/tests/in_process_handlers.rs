@@ -83,7 +83,7 @@ fn call(fixture: &ExecutorFixture, seq: u64, invoke: &str) {
 async fn handler_receives_typed_arguments_and_context() {
     let (mut fixture, seen) = fixture();
     call(&fixture, 7, r#"demo.note("ä", 'b', true, 2L, 3D, 4)"#);
-    let Event::Done(event) = fixture.outcome().await else {
+    let LogEvent::Done(event) = fixture.outcome().await else {
         panic!("expected Done")
     };
     let answer = event.end.answer.unwrap();
@@ -143,7 +143,7 @@ async fn handler_failure_affects_only_its_attempt() {
         ),
     ] {
         call(&fixture, seq, invoke);
-        let Event::Failed(event) = fixture.outcome().await else {
+        let LogEvent::Failed(event) = fixture.outcome().await else {
             panic!("expected {invoke} to fail")
         };
         let error = event.end.error.unwrap();
@@ -151,7 +151,7 @@ async fn handler_failure_affects_only_its_attempt() {
         assert!(error.contains(expected), "{invoke}: {error}");
     }
     call(&fixture, 9, "demo.note('on')");
-    assert!(matches!(fixture.outcome().await, Event::Done(e) if e.seq == Seq(9)));
+    assert!(matches!(fixture.outcome().await, LogEvent::Done(e) if e.seq == Seq(9)));
     assert_eq!(seen.lock().unwrap().len(), 1);
     until(|| fixture.executor.in_flight() == 0).await;
 }
@@ -170,9 +170,9 @@ async fn missing_handler_waits_until_max_age() {
     fixture.executor.on_changes(&[change]);
     fixture.set_wall(START.plus(Span::seconds(29)));
     call(&fixture, 2, "demo.note('x')");
-    assert!(matches!(fixture.outcome().await, Event::Done(e) if e.seq == Seq(2)));
+    assert!(matches!(fixture.outcome().await, LogEvent::Done(e) if e.seq == Seq(2)));
     fixture.set_wall(START.plus(Span::seconds(30)));
-    let Event::Failed(event) = fixture.outcome().await else {
+    let LogEvent::Failed(event) = fixture.outcome().await else {
         panic!("expected Failed")
     };
     let error = event.end.error.unwrap();

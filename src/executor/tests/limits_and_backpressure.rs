@@ -29,7 +29,7 @@ async fn unresponsive_target_delays_no_other() {
         fixture.trigger(seq, START, "http://quick/");
     }
     for _ in 0..100 {
-        assert!(matches!(fixture.outcome().await, Event::Done(done) if done.seq.0 >= 100));
+        assert!(matches!(fixture.outcome().await, LogEvent::Done(done) if done.seq.0 >= 100));
     }
     until(|| fixture.executor.in_flight() == 2).await;
     assert_eq!(fixture.queued(), 98);
@@ -96,7 +96,7 @@ async fn overflow(urls: &[&str], ahead: u64) {
     fixture.delivery.gate.add_permits(1_000);
     let mut seen = HashSet::new();
     for _ in 0..1_000 {
-        let Event::Done(done) = fixture.outcome().await else {
+        let LogEvent::Done(done) = fixture.outcome().await else {
             panic!("expected Done")
         };
         assert!(seen.insert(done.seq), "{:?} came twice", done.seq);
@@ -124,7 +124,7 @@ async fn stuck_target_cannot_exhaust_memory() {
         fixture.trigger(seq, START, "http://quick/");
     }
     for _ in 0..200 {
-        assert!(matches!(fixture.outcome().await, Event::Done(done) if done.seq.0 >= 500));
+        assert!(matches!(fixture.outcome().await, LogEvent::Done(done) if done.seq.0 >= 500));
     }
     fixture.delivery.gate.add_permits(500);
     for _ in 0..500 {
@@ -160,7 +160,7 @@ async fn stop_waits_for_in_flight_deliveries() {
     fixture.trigger(2, START, "http://a/");
     fixture.delivery.gate.add_permits(1);
     stopping.await.unwrap();
-    assert!(matches!(fixture.outcome().await, Event::Done(done) if done.seq == Seq(1)));
+    assert!(matches!(fixture.outcome().await, LogEvent::Done(done) if done.seq == Seq(1)));
     assert_eq!(fixture.delivery.started(), [1]);
     assert_eq!(fixture.executor.in_flight(), 0);
 }
@@ -296,7 +296,7 @@ async fn uncommitted_outcome_counts_as_lost_after_grace() {
     let mut fixture = ExecutorFixture::new(small(2, 16, 1 << 10));
     fixture.trigger(1, START, "http://quick/");
     let dropped = fixture.outcomes.recv().await.unwrap();
-    assert!(matches!(dropped, Event::Done(_)));
+    assert!(matches!(dropped, LogEvent::Done(_)));
     until(|| fixture.executor.in_flight() == 0).await;
     assert_eq!(tracked(&fixture, 0..5), [1], "it may be on its way");
     fixture.clock.advance(limits::OUTCOME_GRACE.std());
@@ -337,7 +337,7 @@ async fn slow_target_leaves_permits_for_others() {
         fixture.trigger(seq, START, "http://quick/");
     }
     for _ in 0..100 {
-        assert!(matches!(fixture.outcome().await, Event::Done(done) if done.seq.0 >= 500));
+        assert!(matches!(fixture.outcome().await, LogEvent::Done(done) if done.seq.0 >= 500));
     }
     until(|| fixture.executor.in_flight() <= 43).await;
 }
@@ -349,13 +349,13 @@ fn pause(fixture: &ExecutorFixture, apps: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn paused_application_is_spilled_and_resumes() {
+async fn paused_application_waits_and_resumes() {
     let mut fixture = ExecutorFixture::new(small(2, 16, 1 << 10));
     pause(&fixture, &["shop"]);
     for seq in 0..300 {
         fixture.trigger(seq, START, "http://quick/");
     }
-    until(|| fixture.waiting() == 0).await;
+    until(|| fixture.executor.inner.lock().held() == 0).await;
     assert_eq!(
         tracked(&fixture, 0..300).len(),
         300,
@@ -370,7 +370,7 @@ async fn paused_application_is_spilled_and_resumes() {
     pause(&fixture, &["another"]);
     let mut seen = HashSet::new();
     for _ in 0..299 {
-        let Event::Done(done) = fixture.outcome().await else {
+        let LogEvent::Done(done) = fixture.outcome().await else {
             panic!("expected Done")
         };
         assert_eq!(done.end.waited_for, Wait::Paused);

@@ -94,7 +94,7 @@ fn done(attempt: RemoteAttempt) -> RemoteResult {
 
 /// Returns the response of a peer that executed an attempt, with this outcome event and this report
 /// on the target's health.
-fn ended(event: Event, healthy: bool) -> RemoteResult {
+fn ended(event: LogEvent, healthy: bool) -> RemoteResult {
     RemoteResult::Finished(RemoteOutcome {
         event,
         health: TargetHealth {
@@ -123,7 +123,7 @@ fn fixture_with_peer(
 async fn remote_attempt_carries_owner_lease_and_fence() {
     let (mut fixture, fake) = fixture_with_peer("label:gpu=yes", |_, attempt| done(attempt));
     fixture.trigger(1, START, "http://a/");
-    let Event::Done(event) = fixture.outcome().await else {
+    let LogEvent::Done(event) = fixture.outcome().await else {
         panic!("expected Done")
     };
     assert_eq!((event.seq, event.node), (Seq(1), OTHER));
@@ -144,7 +144,7 @@ async fn no_remote_attempt_without_lease() {
     until(|| fixture.queued() == 1).await;
     assert!(fake.requests().is_empty());
     fixture.renew();
-    assert!(matches!(fixture.outcome().await, Event::Done(_)));
+    assert!(matches!(fixture.outcome().await, LogEvent::Done(_)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -188,7 +188,7 @@ async fn rejected_attempt_reports_wait_for_node() {
     fixture.clock.advance(LATE.std());
     fixture.renew();
     fixture.set_wall(START.plus(LATE));
-    let Event::Done(event) = fixture.outcome().await else {
+    let LogEvent::Done(event) = fixture.outcome().await else {
         panic!("expected Done")
     };
     assert_eq!((event.end.queued, event.end.waited_for), (LATE, Wait::Node));
@@ -208,9 +208,9 @@ async fn unplaceable_attempt_fails_at_max_age() {
     fixture.executor.on_changes(&[change]);
     fixture.set_wall(START.plus(Span::seconds(29)));
     fixture.settle_locally(90).await;
-    assert!(matches!(fixture.outcome().await, Event::Done(e) if e.seq == Seq(90)));
+    assert!(matches!(fixture.outcome().await, LogEvent::Done(e) if e.seq == Seq(90)));
     fixture.set_wall(START.plus(Span::seconds(30)));
-    let Event::Failed(event) = fixture.outcome().await else {
+    let LogEvent::Failed(event) = fixture.outcome().await else {
         panic!("expected Failed")
     };
     let error = event.end.error.unwrap();
@@ -228,7 +228,7 @@ async fn handler_runs_on_node_that_has_it() {
         .state
         .trigger(1, fence(1, 1), START, &invokes("other.work(1)"));
     fixture.executor.on_changes(&[change]);
-    assert!(matches!(fixture.outcome().await, Event::Done(e) if e.node == OTHER));
+    assert!(matches!(fixture.outcome().await, LogEvent::Done(e) if e.node == OTHER));
     let change = fixture
         .state
         .trigger(2, fence(1, 1), START, &invokes("nobodys.work(1)"));
@@ -257,7 +257,7 @@ async fn pause_blocks_remote_attempts() {
     until(|| fixture.waiting() == 0).await;
     assert!(fake.requests().is_empty());
     fixture.executor.on_changes(&[pause(&[])]);
-    assert!(matches!(fixture.outcome().await, Event::Done(e) if e.seq == Seq(1)));
+    assert!(matches!(fixture.outcome().await, LogEvent::Done(e) if e.seq == Seq(1)));
     assert_eq!(fake.requests().len(), 1);
 }
 
@@ -298,7 +298,7 @@ async fn remote_attempts_queue_on_owner() {
     assert!(fake.requests()[0].has_permit && fixture.executor.in_flight() == 0);
     for seq in 1..=3 {
         fake.gate.add_permits(1);
-        assert!(matches!(fixture.outcome().await, Event::Failed(e) if e.seq == Seq(seq)));
+        assert!(matches!(fixture.outcome().await, LogEvent::Failed(e) if e.seq == Seq(seq)));
     }
     fake.gate.add_permits(1);
     let is_open = |view: &TargetView| matches!(view.breaker, BreakerState::Open { .. });
@@ -306,7 +306,7 @@ async fn remote_attempts_queue_on_owner() {
     assert_eq!(fake.requests().len(), 3, "the fourth waits");
     fixture.clock.advance(BreakerSettings::default().open);
     fixture.renew();
-    assert!(matches!(fixture.outcome().await, Event::Failed(e) if e.seq == Seq(4)));
+    assert!(matches!(fixture.outcome().await, LogEvent::Failed(e) if e.seq == Seq(4)));
 }
 
 /// Attempts that are spread over the nodes round-robin must keep that order. Each advances the
@@ -328,7 +328,7 @@ async fn queued_attempts_keep_round_robin_order() {
     (1..=8).for_each(|seq| fixture.trigger(seq, START, "http://a/"));
     let mut nodes = Vec::new();
     while nodes.len() < 8 {
-        if let Event::Done(event) = fixture.outcome().await {
+        if let LogEvent::Done(event) = fixture.outcome().await {
             nodes.push(event.node);
         }
     }
@@ -340,7 +340,7 @@ async fn queued_attempts_keep_round_robin_order() {
 async fn lost_attempt_is_redispatched_through_log() {
     let (mut fixture, _) = fixture_with_peer("leader", |_, _| RemoteResult::Lost("gone".into()));
     fixture.trigger(1, START, "http://a/");
-    let Event::Again(again) = fixture.outcome().await else {
+    let LogEvent::Again(again) = fixture.outcome().await else {
         panic!("expected Again")
     };
     assert_eq!(again.attempts, [(Seq(1), fence(1, 1))]);
@@ -371,7 +371,7 @@ async fn rejection_after_shard_release_is_redispatched() {
     };
     assert_eq!(fixture.executor.release(&release), [(Seq(1), fence(1, 1))]);
     fake.gate.add_permits(1);
-    assert!(matches!(fixture.outcome().await, Event::Again(_)));
+    assert!(matches!(fixture.outcome().await, LogEvent::Again(_)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -398,7 +398,7 @@ async fn overloaded_node_offloads_queued_attempts() {
     while ended.len() < 2 {
         fixture.clock.advance(Duration::from_millis(50));
         fixture.renew();
-        if let Event::Done(event) = fixture.outcome().await {
+        if let LogEvent::Done(event) = fixture.outcome().await {
             assert_eq!(event.node, OTHER);
             ended.push(event.seq.0);
         }
@@ -407,7 +407,7 @@ async fn overloaded_node_offloads_queued_attempts() {
     assert_eq!(ended, [3, 4]);
     fixture.delivery.gate.add_permits(2);
     for _ in 0..2 {
-        let Event::Done(event) = fixture.outcome().await else {
+        let LogEvent::Done(event) = fixture.outcome().await else {
             panic!("expected Done")
         };
         assert_eq!(event.node, NODE);
@@ -421,7 +421,7 @@ async fn overloaded_node_offloads_queued_attempts() {
 async fn broadcast_yields_one_merged_outcome() {
     let (mut fixture, fake) = fixture_with_peer("broadcast", |_, attempt| done(attempt));
     fixture.trigger(1, START, "http://a/");
-    let Event::Done(event) = fixture.outcome().await else {
+    let LogEvent::Done(event) = fixture.outcome().await else {
         panic!("expected Done")
     };
     assert_eq!((event.node, fake.requests().len()), (NODE, 1));
@@ -514,7 +514,7 @@ async fn inbound_attempt_needs_current_fence_lease_and_capacity() {
         panic!("expected an outcome")
     };
     assert_eq!(outcome.health.succeeded, Some(true));
-    let Event::Done(event) = outcome.event else {
+    let LogEvent::Done(event) = outcome.event else {
         panic!("expected Done")
     };
     assert_eq!(

@@ -22,7 +22,7 @@ async fn withdraw_races_with_start() {
             withdrawn += 1;
             fixture.close(seq);
         } else {
-            let Event::Done(done) = fixture.outcome().await else {
+            let LogEvent::Done(done) = fixture.outcome().await else {
                 panic!("expected Done")
             };
             assert_eq!(done.seq, Seq(seq));
@@ -178,7 +178,7 @@ async fn resource_exhaustion_uses_no_retry() {
         "it has not started"
     );
     fixture.set_wall(START.plus(Span::seconds(1)));
-    let Event::Done(done) = fixture.outcome().await else {
+    let LogEvent::Done(done) = fixture.outcome().await else {
         panic!("a retry was used up")
     };
     assert_eq!((done.seq, done.fence), (Seq(1), fence(1, 1)));

@@ -64,7 +64,7 @@ async fn measure(rate: u64, seconds: u64) -> Vec<u64> {
         }
     });
     for _ in 0..count {
-        let Some(Event::Done(done)) = outcomes.recv().await else {
+        let Some(LogEvent::Done(done)) = outcomes.recv().await else {
             panic!("expected Done")
         };
         executor.on_changes(&[log.close(done.seq, done.fence)]);

@@ -11,7 +11,7 @@
 
 use std::sync::Arc;
 
-use super::event::{Event, Submit};
+use super::event::{Event, LogEvent, Submit};
 use crate::model::primitives::codec::{self, CodecError};
 use crate::model::primitives::ids::{Digest, Key};
 use crate::model::primitives::time::Time;
@@ -23,7 +23,7 @@ const SUBMIT_KIND: u16 = 1;
 const HEADER_BYTES: usize = 2 + 1 + 8 + 8 + 4;
 const EVENT_HEADER_BYTES: usize = 2 + 4;
 
-/// The events of one log entry.
+/// The events of one log entry, as of feature level 7.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
     /// The log timestamp. Never decreases, even across leader changes.
@@ -32,6 +32,35 @@ pub struct Batch {
     /// backwards.
     pub now: Time,
     pub events: Vec<Event>,
+}
+
+impl Batch {
+    /// Encodes the batch as the log stores it.
+    pub fn encode(&self) -> Vec<u8> {
+        let events = self.events.iter().cloned().map(LogEvent::from).collect();
+        let (stamp, now) = (self.stamp, self.now);
+        LogBatch { stamp, now, events }.encode()
+    }
+
+    /// Decodes the output of [`Batch::encode`]. Fails on an event that a later feature level added.
+    pub fn decode(bytes: &[u8]) -> Result<Batch, CodecError> {
+        let LogBatch { stamp, now, events } = LogBatch::decode(bytes)?;
+        let events = events.into_iter().map(LogEvent::into_public);
+        let events = events.collect::<Result<_, _>>()?;
+        Ok(Batch { stamp, now, events })
+    }
+}
+
+/// The events of one log entry.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogBatch {
+    /// The log timestamp. Never decreases, even across leader changes.
+    pub stamp: Time,
+    /// The leader's wall-clock time, from which delays and deadlines are computed. May go
+    /// backwards.
+    pub now: Time,
+    pub events: Vec<LogEvent>,
 }
 
 /// Consecutive events of a batch, in their encoded form.
@@ -43,7 +72,7 @@ pub(crate) struct EncodedEvents {
 
 impl EncodedEvents {
     pub(crate) fn new<'a>(
-        events: impl IntoIterator<Item = &'a Event, IntoIter: Clone>,
+        events: impl IntoIterator<Item = &'a LogEvent, IntoIter: Clone>,
     ) -> EncodedEvents {
         let events = events.into_iter();
         let mut bytes = Vec::with_capacity(events.clone().map(estimated_size).sum());
@@ -70,25 +99,26 @@ impl EncodedEvents {
 }
 
 /// Estimates the encoded size of an event, so that the buffer seldom has to grow.
-fn estimated_size(event: &Event) -> usize {
+fn estimated_size(event: &LogEvent) -> usize {
     const SMALL: usize = 160;
     match event {
-        Event::Submit(submit) => submit.spec.len() + SMALL,
+        LogEvent::Submit(submit) => submit.spec.len() + SMALL,
         _ => SMALL,
     }
 }
 
-impl Batch {
+impl LogBatch {
     /// Returns whether any event deletes a metadata entry.
     pub(crate) fn removes_memo(&self) -> bool {
-        let removes = |event: &Event| matches!(event, Event::KeepMemo(memo) if memo.text.is_none());
+        let removes =
+            |event: &LogEvent| matches!(event, LogEvent::KeepMemo(memo) if memo.text.is_none());
         self.events.iter().any(removes)
     }
 
     /// Encodes the batch for storage and replication.
     pub fn encode(&self) -> Vec<u8> {
         let events = EncodedEvents::new(&self.events);
-        Batch::encode_parts(self.stamp, self.now, &[events])
+        LogBatch::encode_parts(self.stamp, self.now, &[events])
     }
 
     /// Encodes a batch whose events are already encoded.
@@ -107,8 +137,8 @@ impl Batch {
         out
     }
 
-    /// Decodes the output of [`Batch::encode`].
-    pub fn decode(bytes: &[u8]) -> Result<Batch, CodecError> {
+    /// Decodes the output of [`LogBatch::encode`].
+    pub fn decode(bytes: &[u8]) -> Result<LogBatch, CodecError> {
         let truncated = || CodecError::Malformed("the batch is truncated".into());
         let header = bytes.get(..HEADER_BYTES).ok_or_else(truncated)?;
         if header[..2] != MAGIC {
@@ -133,8 +163,8 @@ impl Batch {
                 .ok_or_else(truncated)?;
             let submit = (kind == SUBMIT_KIND).then(|| decode_submit(body, events.last()));
             events.push(match submit.flatten() {
-                Some(submit) => Event::Submit(submit),
-                None => Event::decode_body(kind, body)?,
+                Some(submit) => LogEvent::Submit(submit),
+                None => LogEvent::decode_body(kind, body)?,
             });
             rest = &rest[EVENT_HEADER_BYTES + length..];
         }
@@ -144,18 +174,18 @@ impl Batch {
                 rest.len()
             )));
         }
-        Ok(Batch { stamp, now, events })
+        Ok(LogBatch { stamp, now, events })
     }
 }
 
-/// Decodes a submit like [`Event::decode_body`], with a quarter of the allocations: it copies each
+/// Decodes a submit like [`LogEvent::decode_body`], with a quarter of the allocations: it copies each
 /// field once, and shares the application and principal with the previous submit if they are equal.
 /// Returns `None` if the body is malformed.
-fn decode_submit(body: &[u8], previous: Option<&Event>) -> Option<Submit> {
+fn decode_submit(body: &[u8], previous: Option<&LogEvent>) -> Option<Submit> {
     let (app, id, when, spec, digest, by): (&str, &str, When, &[u8], Digest, &str) =
         codec::decode_borrowed(body)?;
     let previous = previous.and_then(|event| match event {
-        Event::Submit(submit) => Some(submit),
+        LogEvent::Submit(submit) => Some(submit),
         _ => None,
     });
     let share = |text: &str, earlier: Option<&Arc<str>>| match earlier {
@@ -194,14 +224,19 @@ mod tests {
             by: by.into(),
         };
         let submits = [submit("a", "x"), submit("a", "y"), submit("b", "y")];
-        let batch = Batch {
+        let batch = LogBatch {
             stamp: Time(1),
             now: Time(2),
-            events: submits.clone().map(Event::from).into(),
+            events: submits.clone().map(LogEvent::from).into(),
         };
-        let decoded = Batch::decode(&batch.encode()).unwrap();
+        let decoded = LogBatch::decode(&batch.encode()).unwrap();
         assert_eq!(decoded, batch);
-        let [Event::Submit(a), Event::Submit(b), Event::Submit(c)] = &decoded.events[..] else {
+        let [
+            LogEvent::Submit(a),
+            LogEvent::Submit(b),
+            LogEvent::Submit(c),
+        ] = &decoded.events[..]
+        else {
             panic!("{decoded:?}")
         };
         assert!(Arc::ptr_eq(&a.key.app, &b.key.app) && Arc::ptr_eq(&b.by, &c.by));
@@ -214,8 +249,8 @@ mod tests {
             body
         });
         for body in truncated.chain(flipped).chain([[&body[..], &[0]].concat()]) {
-            let expected = Event::decode_body(SUBMIT_KIND, &body).ok();
-            assert_eq!(decode_submit(&body, None).map(Event::from), expected);
+            let expected = LogEvent::decode_body(SUBMIT_KIND, &body).ok();
+            assert_eq!(decode_submit(&body, None).map(LogEvent::from), expected);
         }
     }
 }

@@ -1,4 +1,7 @@
-//! The `Event` enum: everything that the log can contain.
+//! The events that the log can contain.
+//!
+//! [`Event`] is exhaustive and public, so it is frozen at the events of feature level 7. The node
+//! itself uses [`LogEvent`], which has the same variants and kind numbers, and all later ones.
 //!
 //! Each event has a frozen `…V1` struct and an explicit kind number that is independent of the
 //! enum's order. To change an event's shape, add a `…V2` with a new number; old versions must stay
@@ -7,6 +10,8 @@
 
 use serde::Serialize;
 
+use super::feature_level::Level;
+use super::flows::{Recall, RetryUncounted, TriggerFlows};
 use crate::model::primitives::codec::{self, CodecError};
 
 pub use super::cluster::*;
@@ -45,78 +50,140 @@ pub use StartedV1 as Started;
 pub use SubmitV1 as Submit;
 pub use TriggerV1 as Trigger;
 
-/// Declares `Event` and its kind numbers together, so that they stay in sync.
-macro_rules! events {
-    ($($number:literal $name:ident($body:ident),)*) => {
-        /// An input to the state machine. Every state change is caused by an event.
+/// Declares an enum of events with their kind numbers and feature levels.
+macro_rules! event_enum {
+    ($(#[$meta:meta])* $enum:ident { $($number:literal $name:ident($body:ident) $level:ident,)* }) => {
+        $(#[$meta])*
         #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
         #[serde(untagged)]
-        pub enum Event {
+        pub enum $enum {
             $($name($body),)*
         }
 
-        impl Event {
+        impl $enum {
             /// The kind number and name of every event.
             pub const KINDS: &'static [(u16, &'static str)] = &[$(($number, stringify!($name)),)*];
 
             /// Returns the kind number that identifies this event in the log.
             pub const fn kind(&self) -> u16 {
-                match self { $(Event::$name(_) => $number,)* }
+                match self { $($enum::$name(_) => $number,)* }
             }
 
-            /// Returns the event's name, as listed in [`Event::KINDS`].
+            /// Returns the event's name, as listed in [`Self::KINDS`].
             pub const fn name(&self) -> &'static str {
-                match self { $(Event::$name(_) => stringify!($name),)* }
+                match self { $($enum::$name(_) => stringify!($name),)* }
             }
 
-            pub(super) fn encode_body(&self, out: &mut Vec<u8>) {
-                match self { $(Event::$name(body) => codec::encode_into(body, out),)* }
-            }
-
-            pub(super) fn decode_body(kind: u16, bytes: &[u8]) -> Result<Event, CodecError> {
-                match kind {
-                    $($number => codec::decode::<$body>(bytes).map(Event::$name),)*
-                    _ => Err(CodecError::UnknownKind(kind)),
-                }
+            /// Returns the lowest feature level at which this event may be written.
+            pub const fn level(&self) -> Level {
+                match self { $($enum::$name(_) => Level::$level,)* }
             }
         }
 
-        $(impl From<$body> for Event {
-            fn from(body: $body) -> Event { Event::$name(body) }
+        $(impl From<$body> for $enum {
+            fn from(body: $body) -> $enum {
+                $enum::$name(body)
+            }
         })*
     };
 }
 
+/// Declares the encoding of each [`LogEvent`].
+macro_rules! event_codec {
+    ($($number:literal $name:ident($body:ident),)*) => {
+        impl LogEvent {
+            pub(super) fn encode_body(&self, out: &mut Vec<u8>) {
+                match self { $(LogEvent::$name(body) => codec::encode_into(body, out),)* }
+            }
+
+            pub(super) fn decode_body(kind: u16, bytes: &[u8]) -> Result<LogEvent, CodecError> {
+                match kind {
+                    $($number => codec::decode::<$body>(bytes).map(LogEvent::$name),)*
+                    _ => Err(CodecError::UnknownKind(kind)),
+                }
+            }
+        }
+    };
+}
+
+/// Declares [`Event`] and [`LogEvent`] together, so that they stay in sync.
+macro_rules! events {
+    (
+        public { $($number:literal $name:ident($body:ident) $level:ident,)* }
+        internal { $($i_number:literal $i_name:ident($i_body:ident) $i_level:ident,)* }
+    ) => {
+        event_enum! {
+            /// An input to the state machine, as of feature level 7.
+            Event { $($number $name($body) $level,)* }
+        }
+
+        event_enum! {
+            /// An input to the state machine. Every state change is caused by an event.
+            #[doc(hidden)]
+            #[non_exhaustive]
+            LogEvent {
+                $($number $name($body) $level,)*
+                $($i_number $i_name($i_body) $i_level,)*
+            }
+        }
+
+        event_codec! { $($number $name($body),)* $($i_number $i_name($i_body),)* }
+
+        impl From<Event> for LogEvent {
+            fn from(event: Event) -> LogEvent {
+                match event { $(Event::$name(body) => LogEvent::$name(body),)* }
+            }
+        }
+
+        impl LogEvent {
+            /// Converts the event to the public type, which does not know the later kinds.
+            pub(super) fn into_public(self) -> Result<Event, CodecError> {
+                match self {
+                    $(LogEvent::$name(body) => Ok(Event::$name(body)),)*
+                    later => Err(CodecError::UnknownKind(later.kind())),
+                }
+            }
+        }
+    };
+}
+
 events! {
-    1 Submit(SubmitV1),
-    2 Cancel(CancelV1),
-    3 Change(ChangeV1),
-    4 Run(RunV1),
-    5 Complete(CompleteV1),
-    6 Pause(PauseV1),
-    7 Resume(ResumeV1),
-    10 Trigger(TriggerV1),
-    11 Started(StartedV1),
-    12 Accepted(AcceptedV1),
-    13 Done(DoneV1),
-    14 Failed(FailedV1),
-    20 Assign(AssignV1),
-    21 Again(AgainV1),
-    22 MakeSet(MakeSetV1),
-    23 FillSets(FillSetsV1),
-    24 PopShard(PopShardV1),
-    25 Raise(RaiseV1),
-    30 Retire(RetireV1),
-    40 PutSchedule(PutScheduleV1),
-    41 PauseSchedule(PauseScheduleV1),
-    42 DeleteSchedule(DeleteScheduleV1),
-    43 RunSchedule(RunScheduleV1),
-    44 Fire(FireV1),
-    45 Mend(MendV1),
-    46 Rewind(RewindV1),
-    47 Replace(ReplaceV1),
-    50 KeepMemo(KeepMemoV1),
-    51 FireObserved(FireV2),
-    60 Lease(LeaseV1),
-    61 Progress(ProgressV1),
+    public {
+        1 Submit(SubmitV1) TASKS,
+        2 Cancel(CancelV1) TASKS,
+        3 Change(ChangeV1) TASKS,
+        4 Run(RunV1) TASKS,
+        5 Complete(CompleteV1) TASKS,
+        6 Pause(PauseV1) SCHEDULES,
+        7 Resume(ResumeV1) SCHEDULES,
+        10 Trigger(TriggerV1) TASKS,
+        11 Started(StartedV1) TASKS,
+        12 Accepted(AcceptedV1) TASKS,
+        13 Done(DoneV1) TASKS,
+        14 Failed(FailedV1) TASKS,
+        20 Assign(AssignV1) TASKS,
+        21 Again(AgainV1) TASKS,
+        22 MakeSet(MakeSetV1) SCHEDULES,
+        23 FillSets(FillSetsV1) SCHEDULES,
+        24 PopShard(PopShardV1) SCHEDULES,
+        25 Raise(RaiseV1) TASKS,
+        30 Retire(RetireV1) TASKS,
+        40 PutSchedule(PutScheduleV1) SCHEDULES,
+        41 PauseSchedule(PauseScheduleV1) SCHEDULES,
+        42 DeleteSchedule(DeleteScheduleV1) SCHEDULES,
+        43 RunSchedule(RunScheduleV1) SCHEDULES,
+        44 Fire(FireV1) SCHEDULES,
+        45 Mend(MendV1) SCHEDULES,
+        46 Rewind(RewindV1) GUARDED,
+        47 Replace(ReplaceV1) DEFAULTS,
+        50 KeepMemo(KeepMemoV1) MEMOS,
+        51 FireObserved(FireV2) CALENDARS,
+        60 Lease(LeaseV1) QUEUES,
+        61 Progress(ProgressV1) QUEUES,
+    }
+    internal {
+        70 TriggerFlows(TriggerFlows) FLOWS,
+        71 Recall(Recall) FLOWS,
+        72 RetryUncounted(RetryUncounted) FLOWS,
+    }
 }

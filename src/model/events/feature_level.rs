@@ -9,8 +9,6 @@
 use bincode::{Decode, Encode};
 use serde::Serialize;
 
-use super::event::Event;
-
 /// A version number for the set of cluster features. Each node supports levels up to some maximum,
 /// and the cluster enables a level only once every node supports it.
 #[derive(
@@ -40,50 +38,15 @@ impl Level {
     pub const SAFETY: Level = Level(8);
     /// Replicates the Raft timing, and lets each node migrate its store to format 3.
     pub const SCALE: Level = Level(9);
+    /// Indexes waiting tasks by flow and triggers each flow only as far as it has credit. Adds
+    /// endpoints.
+    pub const FLOWS: Level = Level(10);
     /// The highest level that this version supports.
-    pub const NEWEST: Level = Level::SCALE;
+    pub const NEWEST: Level = Level::FLOWS;
 }
 
 impl std::fmt::Display for Level {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.0.fmt(f)
-    }
-}
-
-impl Event {
-    /// Returns the lowest feature level at which this event may be written.
-    pub const fn level(&self) -> Level {
-        match self {
-            Event::Pause(_)
-            | Event::Resume(_)
-            | Event::MakeSet(_)
-            | Event::FillSets(_)
-            | Event::PopShard(_)
-            | Event::PutSchedule(_)
-            | Event::PauseSchedule(_)
-            | Event::DeleteSchedule(_)
-            | Event::RunSchedule(_)
-            | Event::Fire(_)
-            | Event::Mend(_) => Level::SCHEDULES,
-            Event::Rewind(_) => Level::GUARDED,
-            Event::Replace(_) => Level::DEFAULTS,
-            Event::KeepMemo(_) => Level::MEMOS,
-            Event::FireObserved(_) => Level::CALENDARS,
-            Event::Lease(_) | Event::Progress(_) => Level::QUEUES,
-            Event::Submit(_)
-            | Event::Cancel(_)
-            | Event::Change(_)
-            | Event::Run(_)
-            | Event::Complete(_)
-            | Event::Trigger(_)
-            | Event::Started(_)
-            | Event::Accepted(_)
-            | Event::Done(_)
-            | Event::Failed(_)
-            | Event::Assign(_)
-            | Event::Again(_)
-            | Event::Raise(_)
-            | Event::Retire(_) => Level::TASKS,
-        }
     }
 }

@@ -7,8 +7,9 @@
 
 use proptest::prelude::*;
 
-use super::batch::Batch;
-use super::event::Event;
+use super::batch::{Batch, LogBatch};
+use super::event::LogEvent;
+use super::feature_level::Level;
 use crate::model::primitives::codec::{CodecError, decode, decode_first, encode};
 use crate::model::primitives::ids::Key;
 use crate::model::primitives::time::Time;
@@ -48,8 +49,8 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn batch(events: Vec<Event>) -> Batch {
-    Batch {
+fn batch(events: Vec<LogEvent>) -> LogBatch {
+    LogBatch {
         stamp: Time(1_790_000_000_123),
         now: Time(1_790_000_000_120),
         events,
@@ -57,12 +58,13 @@ fn batch(events: Vec<Event>) -> Batch {
 }
 
 /// Fixture files and the number of samples in each. New samples go in a new file.
-const FIXTURE_FILES: [(&str, usize); 5] = [
+const FIXTURE_FILES: [(&str, usize); 6] = [
     ("batch-1", 31),
     ("batch-2", 1),
     ("batch-3", 1),
     ("batch-4", 3),
     ("batch-5", 1),
+    ("batch-6", 3),
 ];
 
 #[test]
@@ -75,7 +77,7 @@ fn event_encoding_matches_fixtures() {
     }
     kinds.sort_unstable();
     kinds.dedup();
-    let known: Vec<u16> = Event::KINDS.iter().map(|(kind, _)| *kind).collect();
+    let known: Vec<u16> = LogEvent::KINDS.iter().map(|(kind, _)| *kind).collect();
     assert_eq!(kinds, known, "every event kind needs a sample");
     for (file, count) in FIXTURE_FILES {
         let later = samples.split_off(count);
@@ -88,18 +90,34 @@ fn event_encoding_matches_fixtures() {
 #[test]
 fn batch_and_spec_round_trip() {
     let all = batch(events().into_iter().map(|(_, event)| event).collect());
-    assert_eq!(Batch::decode(&all.encode()), Ok(all));
+    assert_eq!(LogBatch::decode(&all.encode()), Ok(all));
     assert_eq!(Spec::decode(&full_spec().encode()), Ok(full_spec()));
+}
+
+#[test]
+fn public_batch_has_the_same_encoding_and_rejects_later_events() {
+    for (name, event) in events() {
+        let bytes = batch(vec![event.clone()]).encode();
+        let expected = match event.level() <= Level::QUEUES {
+            true => Ok(bytes.clone()),
+            false => Err(CodecError::UnknownKind(event.kind())),
+        };
+        assert_eq!(
+            Batch::decode(&bytes).map(|batch| batch.encode()),
+            expected,
+            "{name}"
+        );
+    }
 }
 
 #[test]
 fn rejects_unknown_schema_and_event_kind() {
     let mut bytes = batch(vec![events().remove(9).1]).encode();
     bytes[2] = 2;
-    assert_eq!(Batch::decode(&bytes), Err(CodecError::UnknownSchema(2)));
+    assert_eq!(LogBatch::decode(&bytes), Err(CodecError::UnknownSchema(2)));
     bytes[2] = 1;
     bytes[23..25].copy_from_slice(&999u16.to_le_bytes());
-    let error = Batch::decode(&bytes).unwrap_err();
+    let error = LogBatch::decode(&bytes).unwrap_err();
     assert_eq!(error, CodecError::UnknownKind(999));
     assert!(error.to_string().contains("upgrade"), "{error}");
 }
@@ -109,15 +127,15 @@ fn rejects_truncated_or_malformed_batch() {
     let all = batch(events().into_iter().map(|(_, event)| event).collect());
     let bytes = all.encode();
     for cut in 0..bytes.len() {
-        let cut = Batch::decode(&bytes[..cut]);
+        let cut = LogBatch::decode(&bytes[..cut]);
         assert!(matches!(cut, Err(CodecError::Malformed(_))), "{cut:?}");
     }
     let mut longer = bytes.clone();
     longer.push(0);
-    assert!(Batch::decode(&longer).is_err());
+    assert!(LogBatch::decode(&longer).is_err());
     let mut other = bytes;
     other[0] = b'h';
-    assert!(Batch::decode(&other).is_err());
+    assert!(LogBatch::decode(&other).is_err());
 }
 
 /// A huge length prefix must cause a decoding error, not an allocation failure that aborts the
@@ -138,13 +156,13 @@ proptest! {
 
     #[test]
     fn decoding_random_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200), kind in 0u16..48) {
-        let _ = Batch::decode(&bytes);
+        let _ = LogBatch::decode(&bytes);
         let mut framed = batch(vec![]).encode();
         framed[19] = 1;
         framed.extend_from_slice(&kind.to_le_bytes());
         framed.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
         framed.extend_from_slice(&bytes);
-        let _ = Batch::decode(&framed);
+        let _ = LogBatch::decode(&framed);
     }
 
     /// The encoding is canonical: corrupted bytes that still decode must re-encode to the same
@@ -159,7 +177,7 @@ proptest! {
             let offset = offset.index(bytes.len());
             bytes[offset] ^= 1 << bit;
         }
-        if let Ok(read) = Batch::decode(&bytes) {
+        if let Ok(read) = LogBatch::decode(&bytes) {
             prop_assert_eq!(read.encode(), bytes);
         }
     }

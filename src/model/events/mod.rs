@@ -5,6 +5,7 @@ pub(crate) mod cluster;
 pub(crate) mod consistency_repair;
 pub(crate) mod event;
 pub(crate) mod feature_level;
+pub(crate) mod flows;
 #[cfg(test)]
 pub(crate) mod format_tests;
 mod schedules;

@@ -76,6 +76,28 @@ pub const JITTER_DEFAULT_MILLI: u32 = 100;
 /// Maximum number of tasks per `Trigger` event, so that applying it locks the state for at most 5
 /// ms.
 pub const TRIGGER_MAX: u32 = 8_192;
+/// Tasks are triggered at least this long before they are due and held by their owner, so that
+/// replication adds no delay. Most fsyncs take a millisecond, but some take a hundred.
+pub const TRIGGER_LEAD: Span = Span::millis(200);
+/// One trigger covers the tasks that fall due within this span, so a steady load needs only one log
+/// entry per span. It is short because a triggered task is harder to cancel.
+pub const TRIGGER_STEP: Span = Span::millis(50);
+/// Maximum number of waiting tasks that one log entry counts as due. Takes about a millisecond.
+pub const WATERMARK_STEP_MAX: usize = 8_192;
+/// Maximum number of attempts that one flow may have triggered but not started. Covers
+/// [`TRIGGER_LEAD`] at 30,000 tasks per second.
+pub const FLOW_WINDOW_MAX: usize = 8_192;
+/// The number of triggered attempts that all flows share. Bounds their memory, and the work after a
+/// node fails.
+pub const TRIGGERED_BUDGET: usize = 32_768;
+/// Maximum number of flows, apart from the first of each group. Each takes about 500 bytes.
+pub const FLOWS_MAX: usize = 131_072;
+/// Maximum number of flows that one application's queue, endpoint or other targets get before their
+/// tasks are due. Further tasks share one flow until then.
+pub const GROUP_FLOWS_AHEAD_MAX: usize = 1_024;
+/// Maximum number of keys or path classes of one application's queue, endpoint or other targets
+/// that have triggered attempts at the same time. The tasks of further ones wait in due order.
+pub const GROUP_ACTIVE_FLOWS_MAX: usize = 8_192;
 /// Maximum number of in-flight attempts that one `Assign` event redispatches. Bounds how long the
 /// state is locked.
 pub const ASSIGN_MAX: usize = 8_192;

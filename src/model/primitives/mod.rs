@@ -6,4 +6,5 @@ pub(crate) mod duration;
 pub(crate) mod ids;
 pub(crate) mod input_file_cleanup;
 pub mod limits;
+pub(crate) mod rate;
 pub(crate) mod time;

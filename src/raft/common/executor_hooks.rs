@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::model::{Change, Event, Fence, Seq, Span, Time};
+use crate::model::{Change, Fence, LogEvent, Seq, Span, Time};
 use crate::state::{OpenAttempt, ShardRelease};
 
 /// The names of the handlers registered on a node.
@@ -38,7 +38,7 @@ pub struct RemoteAttempt {
 #[derive(Clone, Debug, PartialEq)]
 pub struct RemoteOutcome {
     /// The event that records how the attempt ended. The shard's owner proposes it to the Raft log.
-    pub event: Event,
+    pub event: LogEvent,
     pub health: TargetHealth,
 }
 
@@ -91,6 +91,10 @@ pub trait ExecutorHooks: Send + Sync + 'static {
     /// Receives the changes that applying one log entry produced, in log order. Called while the
     /// entry is being applied, so it must not block.
     fn on_changes(&self, changes: &[Change]);
+    /// Reports that the endpoints or signing keys of an application, or of any for `None`, have
+    /// changed. The executor must read its waiting attempts again before it starts them.
+    fn on_reconfigured(&self, _app: Option<&str>) {}
+
     /// Takes back a dispatched attempt unless it has started. If this returns `true`, the attempt
     /// will not start until [`ExecutorHooks::restore`] is called.
     fn withdraw(&self, seq: Seq, fence: Fence) -> bool;
@@ -118,7 +122,7 @@ pub trait ExecutorHooks: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<Option<RemoteOutcome>, AttemptRejection>>;
     /// Returns running attempts divided by capacity, from 0 to 1.
     fn load(&self) -> f64;
-    /// Returns how overdue the oldest queued attempt is.
+    /// Returns how long the oldest attempt has been queued for lack of this node's capacity.
     fn queue_age(&self) -> Duration;
 }
 

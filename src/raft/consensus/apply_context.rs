@@ -22,14 +22,16 @@ pub(crate) struct ApplyContext {
     /// The index of the last applied entry.
     pub(crate) applied: watch::Sender<u64>,
     /// Wakes the leader's loop that triggers due tasks, when a task may fall due before the time
-    /// that the loop is sleeping until (`trigger_horizon`).
+    /// that the loop is sleeping until (`trigger_wakeup`).
     pub(crate) due: Notify,
     /// The time, in milliseconds, at which the leader's trigger loop will next wake up. A task that
-    /// is due earlier must wake it through `due`. The loop may change this value between two
+    /// needs an earlier trigger must wake it through `due`. The loop may change this value between two
     /// applied log entries.
-    pub(crate) trigger_horizon: AtomicU64,
+    pub(crate) trigger_wakeup: AtomicU64,
     /// Notified when new queue tasks may be available for workers to fetch.
     pub(crate) fetchable: Notify,
+    /// Notified when attempts may have to be recalled.
+    pub(crate) policy_changed: Notify,
     /// Notified when a replicated metadata entry, such as an API token, may have been deleted.
     pub(crate) memo_removals: Notify,
     /// Wakes the planner, which turns recurring schedules into tasks, when it must reload a
@@ -70,8 +72,9 @@ impl ApplyContext {
         ApplyContext {
             applied: watch::Sender::new(0),
             due: Notify::new(),
-            trigger_horizon: AtomicU64::new(u64::MAX),
+            trigger_wakeup: AtomicU64::new(u64::MAX),
             fetchable: Notify::new(),
+            policy_changed: Notify::new(),
             memo_removals: Notify::new(),
             plan: Notify::new(),
             finished: tokio::sync::broadcast::Sender::new(FINISHED_BACKLOG),

@@ -217,11 +217,16 @@ impl DirtyState {
         self.is_checkpointing() && (filled_alone || self.exceeds_halves(3))
     }
 
+    /// Returns whether a burst of triggers must wait for the running checkpoint to finish.
+    pub(crate) fn throttles_triggers(&self) -> bool {
+        self.is_checkpointing() && self.is_full()
+    }
+
     /// Waits for the running checkpoint to finish if the changes held in memory have reached their
     /// limit. Called before triggering more tasks, because each triggered task later adds its
     /// outcome to those changes.
     pub(crate) async fn wait_to_trigger(&self) {
-        if self.is_checkpointing() && self.is_full() {
+        if self.throttles_triggers() {
             // Cannot fail: `self` holds the sender.
             let _ = self
                 .subscribe()

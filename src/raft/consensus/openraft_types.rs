@@ -29,7 +29,7 @@ pub(crate) type Entry = EntryOf<Types>;
 pub(crate) type RaftMembership = StoredMembershipOf<Types>;
 pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
 
-/// The payload of a Raft log entry: an encoded `Batch` of events. The same bytes are stored,
+/// The payload of a Raft log entry: an encoded `LogBatch` of events. The same bytes are stored,
 /// replicated and applied.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Payload(pub(crate) Bytes);

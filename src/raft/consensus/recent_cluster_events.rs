@@ -8,7 +8,7 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::model::{Batch, By, Event, NodeId, Shard, Time};
+use crate::model::{By, LogBatch, LogEvent, NodeId, Shard, Time};
 
 /// Number of most recent events retained: a few hundred kB at most. A stable cluster records a few
 /// per day.
@@ -67,8 +67,8 @@ impl ClusterHistory {
 
     /// Records the cluster events in a batch that is about to be applied. `owners` returns the
     /// owner of each shard before the batch.
-    pub(crate) fn record_batch(&self, batch: &Batch, owners: impl FnOnce() -> Vec<NodeId>) {
-        let assigns = |event: &Event| matches!(event, Event::Assign(_));
+    pub(crate) fn record_batch(&self, batch: &LogBatch, owners: impl FnOnce() -> Vec<NodeId>) {
+        let assigns = |event: &LogEvent| matches!(event, LogEvent::Assign(_));
         let owners = match batch.events.iter().any(assigns) {
             true => owners(),
             false => Vec::new(),
@@ -111,9 +111,9 @@ impl ClusterHistory {
     }
 }
 
-fn cluster_events(event: &Event, owners: &[NodeId]) -> Vec<ClusterEvent> {
+fn cluster_events(event: &LogEvent, owners: &[NodeId]) -> Vec<ClusterEvent> {
     vec![match event {
-        Event::Assign(e) => {
+        LogEvent::Assign(e) => {
             let owner = |shard: &Shard| owners.get(usize::from(shard.0)).copied();
             let from: BTreeSet<NodeId> = e.shards.iter().filter_map(owner).collect();
             let assigned = |from| ClusterEvent::Assigned {
@@ -123,12 +123,12 @@ fn cluster_events(event: &Event, owners: &[NodeId]) -> Vec<ClusterEvent> {
             };
             return from.into_iter().map(assigned).collect();
         }
-        Event::Pause(e) => ClusterEvent::Paused {
+        LogEvent::Pause(e) => ClusterEvent::Paused {
             app: e.app.clone(),
             reason: e.reason.clone(),
             by: e.by.clone(),
         },
-        Event::Resume(e) => ClusterEvent::Resumed {
+        LogEvent::Resume(e) => ClusterEvent::Resumed {
             app: e.app.clone(),
             by: e.by.clone(),
         },
@@ -146,7 +146,7 @@ mod tests {
         let history = ClusterHistory::default();
         assert_eq!(history.between(Time(0), Time::MAX), (None, Vec::new()));
         history.record_term(3, 7);
-        let resume = |stamp| Batch {
+        let resume = |stamp| LogBatch {
             stamp: Time(stamp),
             now: Time(stamp),
             events: vec![
@@ -176,7 +176,7 @@ mod tests {
             cause: "lease".into(),
             kept: Vec::new(),
         };
-        let lost = Batch {
+        let lost = LogBatch {
             events: vec![lost.into()],
             ..resume(9_000)
         };

@@ -215,7 +215,9 @@ impl ReceivedSnapshot {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{Batch, By, Event, Http, Key, Spec, Submit, Target, Time, When, encode};
+    use crate::model::{
+        By, Http, Key, LogBatch, LogEvent, Spec, Submit, Target, Time, When, encode,
+    };
     use crate::raft::common::store_directory_trait::FsStoreDir;
     use crate::raft::consensus::openraft_types::log_id;
     use crate::state::StateHash;
@@ -227,7 +229,7 @@ mod tests {
         SnapshotStore::open(Arc::new(FsStoreDir::open(dir.to_owned()).unwrap())).unwrap()
     }
 
-    fn submit(n: u64) -> Event {
+    fn submit(n: u64) -> LogEvent {
         let http = Http {
             url: "http://a/".into(),
             ..Http::default()
@@ -242,7 +244,7 @@ mod tests {
             next: Default::default(),
         };
         let (spec, when) = (spec.encode(), When::At(Time(10_000_000 + n)));
-        Event::from(Submit {
+        LogEvent::from(Submit {
             key: Key::new("shop", &format!("order-{n}")).unwrap(),
             when,
             digest: Spec::digest(&spec, when),
@@ -259,7 +261,7 @@ mod tests {
         for index in 1..=entries {
             let events = (0..40).map(|n| submit(index * 100 + n)).collect();
             let (stamp, now) = (Time(1_000), Time(1_000));
-            let batch = Batch { stamp, now, events };
+            let batch = LogBatch { stamp, now, events };
             state.prepare(&batch).unwrap();
             state.apply(index, batch, &mut Vec::new());
         }

@@ -18,7 +18,7 @@ use super::openraft_types::{
 };
 use super::stage_and_install_snapshots::{SnapshotData, SnapshotStore};
 use crate::bugs::{self, Bug};
-use crate::model::{Batch, Boot, Change, Epoch, Event, NodeId, decode, encode};
+use crate::model::{Boot, Change, Epoch, LogBatch, LogEvent, NodeId, decode, encode};
 use crate::raft::common::blocking_runner::{BlockingRunner, block_in_place, blocking};
 use crate::raft::common::executor_hooks::{ExecutorHooks, NoopHooks};
 use crate::raft::common::maintenance_jobs::MaintenanceJob;
@@ -29,10 +29,18 @@ type Meta = SnapshotMeta<LeaderId, u64, Member>;
 /// An entry of this size takes milliseconds to apply, so it does not run on a runtime worker.
 const LARGE_ENTRY_BYTES: usize = 64 << 10;
 
+/// The same for a trigger with this many tasks.
+const LARGE_TRIGGER_TASKS: usize = 512;
+
 /// Returns whether a batch may take long to apply even if it is small.
-fn touches_many_tasks(batch: &Batch) -> bool {
-    let is_bulk =
-        |event: &Event| matches!(event, Event::Assign(_) | Event::Again(_) | Event::Retire(_));
+fn touches_many_tasks(batch: &LogBatch) -> bool {
+    let is_bulk = |event: &LogEvent| match event {
+        LogEvent::TriggerFlows(trigger) => trigger.tasks.len() >= LARGE_TRIGGER_TASKS,
+        LogEvent::Assign(_) | LogEvent::Again(_) | LogEvent::Recall(_) | LogEvent::Retire(_) => {
+            true
+        }
+        _ => false,
+    };
     batch.events.iter().any(is_bulk)
 }
 
@@ -124,7 +132,7 @@ impl StateMachine {
         match entry.payload {
             EntryPayload::Blank => self.advance(index),
             EntryPayload::Normal(payload) => {
-                let batch = Batch::decode(&payload.0).map_err(io::Error::other)?;
+                let batch = LogBatch::decode(&payload.0).map_err(io::Error::other)?;
                 self.apply_ctx.history.record_batch(&batch, || {
                     let owners = |state: &State| {
                         state
@@ -135,6 +143,9 @@ impl StateMachine {
                     self.state.read(owners)
                 });
                 let removes_memo = batch.removes_memo();
+                let changes_policy =
+                    |event: &LogEvent| matches!(event, LogEvent::KeepMemo(_) | LogEvent::Raise(_));
+                let may_change_policy = batch.events.iter().any(changes_policy);
                 let (changes, apply_ctx) = (&mut self.changes, &self.apply_ctx);
                 let is_slow = payload.0.len() >= LARGE_ENTRY_BYTES || touches_many_tasks(&batch);
                 let apply = |state: &mut State| {
@@ -161,6 +172,12 @@ impl StateMachine {
                 self.apply_ctx.levels.update(level)?;
                 if removes_memo {
                     self.apply_ctx.memo_removals.notify_waiters();
+                }
+                if may_change_policy {
+                    for app in self.state.write(State::take_reconfigured_apps) {
+                        self.executor.on_reconfigured(Some(&app));
+                    }
+                    self.apply_ctx.policy_changed.notify_one();
                 }
                 if wants_planner {
                     self.apply_ctx.plan.notify_one();
@@ -313,8 +330,8 @@ impl RaftStateMachine<Types> for StateMachine {
             // A long run of small entries must not occupy a runtime worker either.
             tokio::task::coop::consume_budget().await;
         }
-        let soonest = self.state.read(State::next_due_in_memory);
-        if soonest.is_some_and(|at| at.0 < self.apply_ctx.trigger_horizon.load(Ordering::SeqCst)) {
+        let soonest = self.state.read(State::next_trigger_in_memory);
+        if soonest.is_some_and(|at| at.0 < self.apply_ctx.trigger_wakeup.load(Ordering::SeqCst)) {
             self.apply_ctx.due.notify_one();
         }
         Ok(())
@@ -382,7 +399,9 @@ impl RaftStateMachine<Types> for StateMachine {
         let drop_old = Box::new(move || drop(old));
         self.runner.run("dropping the replaced state", drop_old);
         self.apply_ctx.applied.send_replace(index);
+        self.executor.on_reconfigured(None);
         self.dispatch_open_attempts();
+        self.apply_ctx.policy_changed.notify_one();
         self.apply_ctx.due.notify_one();
         self.apply_ctx.fetchable.notify_one();
         Ok(())

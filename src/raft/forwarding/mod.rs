@@ -19,7 +19,7 @@ use super::consensus::local_replica_handle::Replica;
 use super::disk_maintenance::DiskManager;
 use super::node_monitoring::Nodes;
 use super::proposal::proposer::Proposer;
-use crate::model::{Batch, CodecError, EncodedEvents, Event, Time};
+use crate::model::{CodecError, EncodedEvents, LogBatch, LogEvent, Time};
 
 /// Routes requests to the responsible node, and serves those that peers route here.
 pub(crate) struct Forwarder {
@@ -41,7 +41,7 @@ pub(crate) enum MalformedRequest {
     #[error("the request contains no event")]
     NoEvent,
     #[error(transparent)]
-    Batch(#[from] CodecError),
+    LogBatch(#[from] CodecError),
 }
 
 impl Forwarder {
@@ -66,12 +66,12 @@ impl Forwarder {
     }
 }
 
-/// Encodes events for an RPC by wrapping them in a `Batch`, whose timestamps the receiver ignores.
-fn encode_events(events: impl AsRef<[Event]>) -> Vec<u8> {
-    Batch::encode_parts(Time(0), Time(0), &[EncodedEvents::new(events.as_ref())])
+/// Encodes events for an RPC by wrapping them in a `LogBatch`, whose timestamps the receiver ignores.
+fn encode_events(events: impl AsRef<[LogEvent]>) -> Vec<u8> {
+    LogBatch::encode_parts(Time(0), Time(0), &[EncodedEvents::new(events.as_ref())])
 }
 
 /// Decodes a single event encoded by [`encode_events`].
-fn decode_event(batch: &[u8]) -> Option<Event> {
-    Batch::decode(batch).ok()?.events.pop()
+fn decode_event(batch: &[u8]) -> Option<LogEvent> {
+    LogBatch::decode(batch).ok()?.events.pop()
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::reply_detail::{ReplyDetail, restore_specs};
 use super::{Forwarder, MalformedRequest, encode_events};
 use crate::bugs::{self, Bug};
-use crate::model::{Batch, Event, NodeId, Span};
+use crate::model::{LogBatch, LogEvent, NodeId, Span};
 use crate::raft::common::retry_until_deadline::{OUTCOME_TIMEOUT, RetryTimer};
 use crate::raft::peer_rpc::rpc_kind;
 use crate::raft::proposal::priority_queue::ProposalClass;
@@ -23,7 +23,7 @@ const RETRY_AFTER_FULL_LEADER: Span = Span::seconds(1);
 pub(crate) struct ProposeRequest {
     /// The proposal class and the detail of the reply (see `reply_detail.rs`).
     pub(crate) class: u8,
-    /// The events to propose, encoded as a `Batch` whose timestamps the leader ignores.
+    /// The events to propose, encoded as a `LogBatch` whose timestamps the leader ignores.
     pub(crate) events: Vec<u8>,
 }
 
@@ -34,11 +34,14 @@ impl Forwarder {
     pub(crate) async fn commit(
         self: &Arc<Self>,
         class: ProposalClass,
-        events: Vec<Event>,
+        events: Vec<LogEvent>,
     ) -> Vec<Result<CommittedEvent, Busy>> {
-        let may_need_owner = events
-            .iter()
-            .any(|e| matches!(e, Event::Cancel(_) | Event::Change(_) | Event::Complete(_)));
+        let may_need_owner = events.iter().any(|e| {
+            matches!(
+                e,
+                LogEvent::Cancel(_) | LogEvent::Change(_) | LogEvent::Complete(_)
+            )
+        });
         let originals = if may_need_owner {
             events.clone()
         } else {
@@ -63,7 +66,7 @@ impl Forwarder {
     /// 1 if the event created it, 0 if it already existed.
     pub(crate) async fn commit_submits(
         &self,
-        events: Vec<Event>,
+        events: Vec<LogEvent>,
     ) -> Vec<Result<CommittedEvent, Busy>> {
         let (class, detail) = (ProposalClass::Submit, ReplyDetail::Counts);
         let mut results = self.propose_with(class, detail, events).await;
@@ -79,7 +82,7 @@ impl Forwarder {
     pub(super) fn propose(
         &self,
         class: ProposalClass,
-        events: Vec<Event>,
+        events: Vec<LogEvent>,
     ) -> impl Future<Output = Vec<ProposalResult>> {
         self.propose_with(class, ReplyDetail::WithoutNewSpecs, events)
     }
@@ -90,7 +93,7 @@ impl Forwarder {
         &self,
         class: ProposalClass,
         detail: ReplyDetail,
-        events: Vec<Event>,
+        events: Vec<LogEvent>,
     ) -> Vec<ProposalResult> {
         let count = events.len();
         let retry = RetryTimer::start();
@@ -124,7 +127,7 @@ impl Forwarder {
         &self,
         class: ProposalClass,
         detail: ReplyDetail,
-        events: &[Event],
+        events: &[LogEvent],
     ) -> (Vec<ProposalResult>, bool) {
         let all = |result: ProposalResult| vec![result; events.len()];
         let Some(leader) = self.replica.leader() else {
@@ -148,7 +151,7 @@ impl Forwarder {
         leader: NodeId,
         class: ProposalClass,
         detail: ReplyDetail,
-        events: &[Event],
+        events: &[LogEvent],
     ) -> (Vec<ProposalResult>, bool) {
         let all = |result: ProposalResult| vec![result; events.len()];
         let propose = ProposeRequest {
@@ -173,7 +176,7 @@ impl Forwarder {
     ) -> Result<Vec<ProposalResult>, MalformedRequest> {
         let (detail, class) =
             ReplyDetail::decode(request.class).ok_or(MalformedRequest::UnknownClass)?;
-        let batch = Batch::decode(&request.events)?;
+        let batch = LogBatch::decode(&request.events)?;
         let mut results = self.proposer.propose_checked(class, &batch.events).await;
         detail.reduce(&mut results);
         Ok(results)
@@ -210,19 +213,21 @@ impl Forwarder {
 ///   so the repeat would be accepted too, and would end the task.
 /// * A success without a fencing token is not safe. If the task is run again, the repeat could
 ///   complete the later attempt.
-fn is_idempotent(event: &Event) -> bool {
+fn is_idempotent(event: &LogEvent) -> bool {
     match event {
         _ if bugs::on(Bug::BlindRepeat) => true,
-        Event::Cancel(_) | Event::Change(_) | Event::Run(_) | Event::Replace(_) => false,
+        LogEvent::Cancel(_) | LogEvent::Change(_) | LogEvent::Run(_) | LogEvent::Replace(_) => {
+            false
+        }
         // These events dispatch tasks to consumers, so they are not safe to repeat: a repeat would
         // dispatch tasks that no consumer receives, or that a consumer already holds.
-        Event::PopShard(_) | Event::FillSets(_) => false,
+        LogEvent::PopShard(_) | LogEvent::FillSets(_) => false,
         // Repeating a pause or resume could undo the opposite request that another client made in
         // between.
-        Event::Pause(_) | Event::Resume(_) => false,
-        Event::DeleteSchedule(_) | Event::PauseSchedule(_) => false,
-        Event::PutSchedule(put) => put.create,
-        Event::Complete(complete) => complete.ok && complete.fence.is_some(),
+        LogEvent::Pause(_) | LogEvent::Resume(_) => false,
+        LogEvent::DeleteSchedule(_) | LogEvent::PauseSchedule(_) => false,
+        LogEvent::PutSchedule(put) => put.create,
+        LogEvent::Complete(complete) => complete.ok && complete.fence.is_some(),
         _ => true,
     }
 }
@@ -251,7 +256,7 @@ mod tests {
     #[test]
     fn non_idempotent_events_are_not_retried() {
         let complete = |ok, fence| {
-            Event::from(Complete {
+            LogEvent::from(Complete {
                 key: Key::new("a", "b").unwrap(),
                 fence,
                 asked: None,

@@ -3,7 +3,7 @@
 //! From `Level::SCALE` on, the high four bits of the class byte of a `ProposeRequest` say how much
 //! detail the reply must have. Earlier releases leave them at zero and get the full reply.
 
-use crate::model::{Event, Outcome, Replace};
+use crate::model::{LogEvent, Outcome, Replace};
 use crate::raft::proposal::priority_queue::ProposalClass;
 use crate::raft::proposal::result::ProposalResult;
 
@@ -56,12 +56,12 @@ impl ReplyDetail {
 /// Gives each new task in `results` the spec of the event that created it.
 pub(super) fn restore_specs(
     mut results: Vec<ProposalResult>,
-    events: &[Event],
+    events: &[LogEvent],
 ) -> Vec<ProposalResult> {
     for (result, event) in results.iter_mut().zip(events) {
         if let ProposalResult::Committed { outcome, .. } = result
             && let Outcome::Task { new: true, task } = outcome
-            && let Event::Submit(submit) | Event::Replace(Replace { submit }) = event
+            && let LogEvent::Submit(submit) | LogEvent::Replace(Replace { submit }) = event
         {
             task.spec = submit.spec.clone();
         }
@@ -72,15 +72,15 @@ pub(super) fn restore_specs(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{Batch, Key, Submit, Time, When, encode};
+    use crate::model::{Key, LogBatch, Submit, Time, When, encode};
     use crate::state::{MemoryStore, State};
 
     const SPEC: [u8; 1_000] = [0; 1_000];
 
     /// Returns a new submit, its repeat and a conflicting one, with their results.
-    fn submits() -> (Vec<Event>, Vec<ProposalResult>) {
+    fn submits() -> (Vec<LogEvent>, Vec<ProposalResult>) {
         let events = [1, 1, 2].map(|digest| {
-            Event::from(Submit {
+            LogEvent::from(Submit {
                 key: Key::new("shop", "a").unwrap(),
                 when: When::At(Time(9)),
                 spec: SPEC.into(),
@@ -88,7 +88,7 @@ mod tests {
                 by: "test".into(),
             })
         });
-        let batch = Batch {
+        let batch = LogBatch {
             stamp: Time(1),
             now: Time(1),
             events: events.to_vec(),

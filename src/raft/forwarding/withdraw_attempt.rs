@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use super::{Forwarder, MalformedRequest, decode_event, encode_events};
 use crate::model::{
-    Cancel, ChangeTask, Complete, Event, Fence, NodeId, Outcome, Refusal, Seq, Stage,
+    Cancel, ChangeTask, Complete, Fence, LogEvent, NodeId, Outcome, Refusal, Seq, Stage,
 };
 use crate::raft::common::retry_until_deadline::{LEADER_TIMEOUT, OUTCOME_TIMEOUT, RetryTimer};
 use crate::raft::peer_rpc::rpc_kind;
@@ -31,7 +31,7 @@ const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct WithdrawRequest {
     pub(crate) seq: Seq,
     pub(crate) fence: Fence,
-    /// An encoded `Batch` of one event.
+    /// An encoded `LogBatch` of one event.
     pub(crate) event: Vec<u8>,
 }
 
@@ -43,7 +43,7 @@ impl Forwarder {
     pub(super) async fn withdraw_if_needed(
         self: &Arc<Self>,
         class: ProposalClass,
-        event: &Event,
+        event: &LogEvent,
         mut result: ProposalResult,
         request: &RetryTimer,
     ) -> ProposalResult {
@@ -67,7 +67,7 @@ impl Forwarder {
     async fn withdraw(
         self: &Arc<Self>,
         attempt: (Seq, Fence, NodeId),
-        event: Event,
+        event: LogEvent,
     ) -> ProposalResult {
         let (seq, fence, owner) = attempt;
         if owner == self.ctx.node {
@@ -102,7 +102,7 @@ impl Forwarder {
         self: &Arc<Self>,
         seq: Seq,
         fence: Fence,
-        event: Event,
+        event: LogEvent,
     ) -> ProposalResult {
         if !self.replica.apply_ctx.is_from_this_boot(fence) {
             // This node may have started the attempt before it restarted. The caller retries until
@@ -110,7 +110,7 @@ impl Forwarder {
             return ProposalResult::NotLeader;
         }
         let withdrawn = self.executor.withdraw(seq, fence);
-        if !withdrawn && !matches!(event, Event::Complete(_)) {
+        if !withdrawn && !matches!(event, LogEvent::Complete(_)) {
             let outcome = Outcome::Refused(Refusal::Stage {
                 stage: Stage::Running,
             });
@@ -118,15 +118,15 @@ impl Forwarder {
             return ProposalResult::Committed { index, outcome };
         }
         let event = match event {
-            Event::Cancel(e) => Event::Cancel(Cancel {
+            LogEvent::Cancel(e) => LogEvent::Cancel(Cancel {
                 withdrawn: Some(fence),
                 ..e
             }),
-            Event::Change(e) => Event::Change(ChangeTask {
+            LogEvent::Change(e) => LogEvent::Change(ChangeTask {
                 withdrawn: Some(fence),
                 ..e
             }),
-            Event::Complete(e) => Event::Complete(Complete {
+            LogEvent::Complete(e) => LogEvent::Complete(Complete {
                 asked: Some(fence),
                 ..e
             }),
@@ -164,7 +164,7 @@ impl Forwarder {
         &self,
         seq: Seq,
         fence: Fence,
-        event: Event,
+        event: LogEvent,
     ) -> (ProposalResult, bool) {
         let mut lost = false;
         loop {
@@ -240,7 +240,7 @@ mod tests {
         let node = TestNode::start(watchdog, retention, Cadence::default()).await;
         let task = node.submit("a").await;
         let cancel = || {
-            Event::from(Cancel {
+            LogEvent::from(Cancel {
                 key: task.key.clone(),
                 if_match: None,
                 withdrawn: None,

@@ -1,7 +1,7 @@
 //! Raises the cluster's feature level once every member supports a higher one.
 
 use super::Leader;
-use crate::model::{Event, KeepMemo, Level, Raise, TIMING_MEMO};
+use crate::model::{KeepMemo, Level, LogEvent, Raise, TIMING_MEMO};
 use crate::raft::common::timing_profiles::TimingProfile;
 use crate::raft::common::timing_switch::NodeTiming;
 use crate::raft::proposal::term_scoped_proposer::LeaderTerm;
@@ -39,9 +39,9 @@ impl Leader {
 /// Commits `level`. If that level replicates the timing and the cluster has none yet, the same log
 /// entry sets it to `timing`.
 async fn raise(term: &LeaderTerm, level: Level, timing: TimingProfile) {
-    let mut events = vec![Event::from(Raise { level })];
+    let mut events = vec![LogEvent::from(Raise { level })];
     if level >= Level::SCALE && term.replica.apply_ctx.summary.timing().is_none() {
-        events.push(Event::from(KeepMemo {
+        events.push(LogEvent::from(KeepMemo {
             name: TIMING_MEMO.into(),
             if_version: 0,
             text: Some(timing.name().into()),

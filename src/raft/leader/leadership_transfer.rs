@@ -13,8 +13,8 @@ use std::time::Duration;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
-use super::trigger_due_tasks::TRIGGER_HORIZON;
-use crate::model::{NodeId, Trigger};
+use super::trigger_due_tasks::plan_trigger;
+use crate::model::NodeId;
 use crate::raft::common::node_context::NodeContext;
 use crate::raft::common::node_health::LocalStatus;
 use crate::raft::consensus::local_replica_handle::{Replica, acknowledged};
@@ -198,19 +198,10 @@ impl LeadershipTransfer {
     /// Triggers the tasks that are about to fall due, so that their owners can still run them while
     /// there is no leader.
     async fn trigger_ahead(&self) {
-        let clock = &self.ctx.clock;
-        let until = clock.wall().plus(TRIGGER_HORIZON);
-        let due = || {
-            let (now, state) = (clock.wall(), &self.replica.state);
-            self.ctx
-                .value_or_fail(state.write(|state| state.has_due(until, now)))
-        };
-        while self.proposer.is_open() && due() {
-            let max = self.replica.apply_ctx.dirty.max_batch_size() as u32;
-            let event = Trigger { until, max };
-            let proposal = self
-                .proposer
-                .propose(ProposalClass::Trigger, vec![event.into()]);
+        while self.proposer.is_open()
+            && let Some(event) = plan_trigger(&self.replica)
+        {
+            let proposal = self.proposer.propose(ProposalClass::Trigger, [event]);
             if !matches!(
                 proposal.await.first(),
                 Some(ProposalResult::Committed { .. })

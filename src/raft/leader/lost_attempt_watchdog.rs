@@ -59,7 +59,7 @@ pub(crate) struct Watchdog {
     ctx: Arc<NodeContext>,
     replica: Arc<Replica>,
     forward: Arc<Forwarder>,
-    executor: Arc<dyn ExecutorHooks>,
+    pub(super) executor: Arc<dyn ExecutorHooks>,
     pub(super) settings: Watch,
 }
 

@@ -6,6 +6,7 @@
 //! schedule_planner.rs       plans schedule occurrences
 //! purge_finished_tasks.rs   purges expired tasks and history
 //! lost_attempt_watchdog.rs  redispatches lost attempts
+//! recall_outdated_attempts.rs  recalls attempts after a change of policy
 //! feature_level_upgrade.rs  raises the cluster's feature level
 //! consistency_check.rs      checks and repairs schedules, runs and tasks
 //! leadership_transfer.rs    transfers leadership to another voter
@@ -17,6 +18,7 @@ mod leader_loop;
 pub(crate) mod leadership_transfer;
 pub(crate) mod lost_attempt_watchdog;
 pub(crate) mod purge_finished_tasks;
+mod recall_outdated_attempts;
 mod schedule_planner;
 mod trigger_due_tasks;
 

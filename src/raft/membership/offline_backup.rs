@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use super::quorum_recovery::BoxError;
 use crate::log::{EngineKind, Entry, Identity, LogEntryKind, LogFault, LogStore, SalvagedLog};
-use crate::model::{Batch, Level, NodeId};
+use crate::model::{Level, LogBatch, NodeId};
 use crate::raft::common::store_directory_trait::FsStoreDir;
 use crate::raft::consensus::data_dir_consistency;
 use crate::raft::consensus::openraft_types::position;
@@ -136,7 +136,7 @@ pub fn backup_offline(
 fn replay(state: &mut State, entry: &Entry) -> Result<(), BoxError> {
     match entry.kind {
         LogEntryKind::Batch => {
-            let batch = Batch::decode(&entry.payload)?;
+            let batch = LogBatch::decode(&entry.payload)?;
             state.prepare(&batch)?;
             state.apply(entry.at.index, batch, &mut Vec::new());
         }

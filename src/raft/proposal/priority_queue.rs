@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use super::fair_queue::{FairQueue, PushError, RequestSize};
 use super::result::ProposalResult;
 use crate::model::limits::{BATCH_BYTES_MAX, BATCH_EVENTS_MAX};
-use crate::model::{EncodedEvents, Event, Span};
+use crate::model::{EncodedEvents, LogEvent, Span};
 
 /// The priority of a proposal, highest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,7 +77,7 @@ pub(crate) struct Proposal {
 
 impl Proposal {
     pub fn new<'a>(
-        events: impl Iterator<Item = &'a Event> + Clone,
+        events: impl Iterator<Item = &'a LogEvent> + Clone,
         now: Duration,
     ) -> (Proposal, oneshot::Receiver<Vec<ProposalResult>>) {
         let (reply, receiver) = oneshot::channel();
@@ -274,12 +274,12 @@ fn overloaded() -> ProposalResult {
 /// single group.
 pub(crate) fn group_by_app(
     class: ProposalClass,
-    events: &[Event],
+    events: &[LogEvent],
 ) -> BTreeMap<Arc<str>, Vec<usize>> {
     let app_of = |position: usize| match (&events[position], class) {
-        (Event::Submit(submit), ProposalClass::Submit) => Some(&submit.key.app),
-        (Event::Replace(replace), ProposalClass::Submit) => Some(&replace.submit.key.app),
-        (Event::Run(run), ProposalClass::Submit) => Some(&run.key.app),
+        (LogEvent::Submit(submit), ProposalClass::Submit) => Some(&submit.key.app),
+        (LogEvent::Replace(replace), ProposalClass::Submit) => Some(&replace.submit.key.app),
+        (LogEvent::Run(run), ProposalClass::Submit) => Some(&run.key.app),
         _ => None,
     };
     let mut parts: BTreeMap<Arc<str>, Vec<usize>> = BTreeMap::new();
@@ -296,10 +296,14 @@ pub(crate) fn group_by_app(
 }
 
 /// Returns whether the event is an executor's report on an attempt.
-fn is_report(event: &Event) -> bool {
+fn is_report(event: &LogEvent) -> bool {
     matches!(
         event,
-        Event::Started(_) | Event::Accepted(_) | Event::Done(_) | Event::Failed(_)
+        LogEvent::Started(_)
+            | LogEvent::Accepted(_)
+            | LogEvent::Done(_)
+            | LogEvent::Failed(_)
+            | LogEvent::RetryUncounted(_)
     )
 }
 
@@ -307,13 +311,13 @@ fn is_report(event: &Event) -> bool {
 mod tests {
     use super::*;
     use crate::model::{
-        AttemptEnd, Batch, Cancel, Digest, Done, Fence, Key, Retire, Seq, Submit, Time, Trigger,
+        AttemptEnd, Cancel, Digest, Done, Fence, Key, LogBatch, Retire, Seq, Submit, Time, Trigger,
         When,
     };
 
     const NOW: Duration = Duration::from_secs(10);
 
-    fn submit(app: &str, id: usize) -> Event {
+    fn submit(app: &str, id: usize) -> LogEvent {
         Submit {
             key: Key::new(app, &id.to_string()).unwrap(),
             when: When::At(Time(5)),
@@ -324,7 +328,7 @@ mod tests {
         .into()
     }
 
-    fn cancel() -> Event {
+    fn cancel() -> LogEvent {
         Cancel {
             key: Key::new("shop", "a").unwrap(),
             if_match: None,
@@ -334,12 +338,12 @@ mod tests {
         .into()
     }
 
-    fn trigger() -> Event {
+    fn trigger() -> LogEvent {
         let (until, max) = (Time(5), 1);
         Trigger { until, max }.into()
     }
 
-    fn retire() -> Event {
+    fn retire() -> LogEvent {
         let zero = Time(0);
         Retire {
             finished_up_to: zero,
@@ -354,7 +358,7 @@ mod tests {
     fn push(
         queue: &mut ProposalQueue,
         class: ProposalClass,
-        event: Event,
+        event: LogEvent,
     ) -> Result<(), ProposalResult> {
         let events = [event];
         let app = group_by_app(class, &events).into_keys().next();
@@ -365,13 +369,13 @@ mod tests {
     fn kinds(taken: &[Proposal]) -> Vec<&'static str> {
         let events = taken.iter().flat_map(|request| {
             let parts = std::slice::from_ref(&request.events);
-            let batch = Batch::decode(&Batch::encode_parts(Time(0), Time(0), parts));
+            let batch = LogBatch::decode(&LogBatch::encode_parts(Time(0), Time(0), parts));
             batch.unwrap().events
         });
         events.map(|event| event.name()).collect()
     }
 
-    fn report(seq: usize) -> Event {
+    fn report(seq: usize) -> LogEvent {
         let (seq, fence, end) = (Seq(seq as u64), Fence::default(), AttemptEnd::default());
         let node = 1;
         Done {
@@ -485,10 +489,11 @@ mod tests {
     #[test]
     fn full_class_does_not_block_other_classes() {
         let mut queue = ProposalQueue::new(0);
-        let taken = |queue: &mut ProposalQueue, class: ProposalClass, event: fn(usize) -> Event| {
-            let taken = (0..80_000).filter(|n| push(queue, class, event(*n)).is_ok());
-            taken.count()
-        };
+        let taken =
+            |queue: &mut ProposalQueue, class: ProposalClass, event: fn(usize) -> LogEvent| {
+                let taken = (0..80_000).filter(|n| push(queue, class, event(*n)).is_ok());
+                taken.count()
+            };
         assert_eq!(
             taken(&mut queue, ProposalClass::Cancel, |_| cancel()),
             MAX_QUEUED_EVENTS

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use super::priority_queue::{Proposal, ProposalClass, ProposalQueue, group_by_app};
 use super::result::ProposalResult;
 use crate::bugs::{self, Bug};
-use crate::model::{Batch, Clock, Event, Time};
+use crate::model::{Clock, LogBatch, LogEvent, Time};
 use crate::raft::common::node_health::LocalStatus;
 use crate::raft::common::replication_latency_buckets::latency_histogram;
 use crate::raft::consensus::apply_context::ApplyContext;
@@ -107,10 +107,10 @@ impl Proposer {
     pub(crate) async fn propose_checked(
         &self,
         class: ProposalClass,
-        events: &[Event],
+        events: &[LogEvent],
     ) -> Vec<ProposalResult> {
         let levels = &self.apply_ctx.levels;
-        let needs = events.iter().map(Event::level).max().unwrap_or_default();
+        let needs = events.iter().map(LogEvent::level).max().unwrap_or_default();
         if self.is_open() && !levels.allows(needs) {
             let reached = levels.current();
             return vec![ProposalResult::Level { needs, reached }; events.len()];
@@ -135,7 +135,7 @@ impl Proposer {
     pub(crate) async fn propose(
         &self,
         class: ProposalClass,
-        events: impl AsRef<[Event]>,
+        events: impl AsRef<[LogEvent]>,
     ) -> Vec<ProposalResult> {
         let events = events.as_ref();
         let count = events.len();
@@ -254,7 +254,7 @@ impl Proposer {
             return reject_not_leader(requests);
         };
         let events = requests.iter_mut().map(|r| std::mem::take(&mut r.events));
-        let batch = Batch::encode_parts(self.stamp(state, now), now, &Vec::from_iter(events));
+        let batch = LogBatch::encode_parts(self.stamp(state, now), now, &Vec::from_iter(events));
         let payload = Payload(batch.into());
         let (responder, response) = ProgressResponder::<Types, _>::complete_only();
         let start = self.clock.steady();
@@ -363,7 +363,7 @@ mod tests {
         let first = proposer();
         assert_eq!(first.stamp(&state, Time(1_000)), Time(1_000));
         assert_eq!(first.stamp(&state, Time(700)), Time(1_000), "I-10");
-        let batch = Batch {
+        let batch = LogBatch {
             stamp: Time(1_000),
             now: Time(700),
             events: Vec::new(),
@@ -383,7 +383,7 @@ mod tests {
         assert_eq!(proposer.term(), 7);
         proposer.local.set_clock_skewed(true);
         assert!(!proposer.is_open() && proposer.term() == 0);
-        let event = || -> Vec<Event> {
+        let event = || -> Vec<LogEvent> {
             let (app, by) = ("shop".into(), "test".into());
             vec![crate::model::ResumeApp { app, by }.into()]
         };

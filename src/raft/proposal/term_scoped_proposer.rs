@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::priority_queue::ProposalClass;
 use super::proposer::Proposer;
 use super::result::ProposalResult;
-use crate::model::Event;
+use crate::model::LogEvent;
 use crate::raft::consensus::local_replica_handle::Replica;
 
 /// Delay before the leader's background work retries a failed proposal or checks again for a
@@ -50,12 +50,12 @@ impl LeaderTerm {
     }
 
     /// Retries an event until it is committed or the term ends. Returns whether it was committed.
-    pub(crate) async fn commit(&self, event: Event) -> bool {
+    pub(crate) async fn commit(&self, event: LogEvent) -> bool {
         self.commit_all(vec![event]).await
     }
 
     /// Like [`LeaderTerm::commit`], for a few events that must share a log entry.
-    pub(crate) async fn commit_all(&self, events: Vec<Event>) -> bool {
+    pub(crate) async fn commit_all(&self, events: Vec<LogEvent>) -> bool {
         while self.is_current() {
             let events = events.clone();
             let results = self.proposer.propose(ProposalClass::Trigger, events).await;

@@ -1,8 +1,8 @@
 //! Pauses and resumes applications.
 //!
-//! A pause stops only deliveries. Tasks are still accepted and triggered; they then wait at their
-//! owner, where they can be cancelled. The state machine therefore only records the pause and
-//! notifies the executor. Pauses are hashed, checkpointed and included in snapshots.
+//! A pause stops only deliveries. Tasks are still accepted, and those that fall due wait in their
+//! flows. Attempts that were already triggered wait at their owner, which is notified. Pauses are
+//! hashed, checkpointed and included in snapshots.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -40,6 +40,7 @@ impl State {
     /// Resumes an application. Idempotent: does nothing if the application is not paused.
     pub(super) fn resume(&mut self, e: &ResumeApp) -> Outcome {
         if self.core.paused.remove(&e.app).is_some() {
+            self.table.flows.resume(&e.app);
             self.emit_app_notice(NoticeKind::AppResumed, &e.app, &e.by, &None);
             self.notify_paused_apps();
         }

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use crate::bugs::{self, Bug};
 use crate::model::limits::{OUTCOME_GRACE, TRIGGER_MAX};
 use crate::model::{
-    Accepted, AttemptEnd, Decision, Done, Failed, Fence, NodeId, Outcome, Refusal, RowKind, Seq,
-    Span, Spec, Stage, Started, Time, Trigger, Verb, Verdict,
+    Accepted, AttemptEnd, Decision, Done, Failed, Fence, NodeId, Outcome, Refusal, RetryUncounted,
+    RowKind, Seq, Span, Spec, Stage, Started, Time, Trigger, Verb, Verdict,
 };
 use crate::state::apply::State;
 use crate::state::records::EntryContext;
@@ -19,16 +19,23 @@ use crate::state::records::task_record::NewRow;
 /// times are clamped.
 const MAX_REPORTED_SKEW: Span = Span::seconds(1);
 
+/// The minimum delay before an uncounted retry, since no attempt limit would end a tight loop.
+const UNCOUNTED_DELAY_MIN: Span = Span::millis(100);
+
 impl State {
     /// Times out the attempts whose deadline has passed, then triggers due tasks. Handles at most
     /// `event.max` tasks in total.
     pub(super) fn trigger(&mut self, entry: EntryContext, event: &Trigger) -> Outcome {
-        let max = event.max.min(TRIGGER_MAX) as usize;
-        let (expired, more_expired) = self.table.take_deadlines(entry.now, max);
-        for seq in &expired {
-            self.handle_deadline(entry, *seq);
+        let (expired, more_expired) = self.time_out_attempts(entry, event.max);
+        if self.table.flows.enabled {
+            // The event was proposed just before the feature level rose.
+            return Outcome::Counted {
+                count: expired as u32,
+                more: more_expired,
+            };
         }
-        let (due, more_due) = self.table.take_due(event.until, max - expired.len());
+        let max = event.max.min(TRIGGER_MAX) as usize;
+        let (due, more_due) = self.table.take_due(event.until, max - expired);
         let mut last = None;
         for seq in &due {
             let Some(task) = self.table.task(*seq) else {
@@ -52,9 +59,19 @@ impl State {
         };
         self.core.triggered_until = self.core.triggered_until.max(reached);
         Outcome::Counted {
-            count: (expired.len() + due.len()) as u32,
+            count: (expired + due.len()) as u32,
             more: more_expired || more_due,
         }
+    }
+
+    /// Times out up to `max` attempts. Returns how many, and whether more have passed their deadline.
+    pub(super) fn time_out_attempts(&mut self, entry: EntryContext, max: u32) -> (usize, bool) {
+        let max = max.min(TRIGGER_MAX) as usize;
+        let (expired, more) = self.table.take_deadlines(entry.now, max);
+        for seq in &expired {
+            self.handle_deadline(entry, *seq);
+        }
+        (expired.len(), more)
     }
 
     fn handle_deadline(&mut self, entry: EntryContext, seq: Seq) {
@@ -165,6 +182,57 @@ impl State {
         Outcome::Folded
     }
 
+    /// Schedules a retry without counting the attempt. The back-off grows with the attempt number,
+    /// and `max_age` still ends the task.
+    pub(super) fn retry_uncounted(
+        &mut self,
+        entry: EntryContext,
+        event: RetryUncounted,
+    ) -> Outcome {
+        let RetryUncounted {
+            seq,
+            fence,
+            node,
+            not_before,
+            end,
+        } = event;
+        if !self.is_current_attempt(seq, fence) {
+            return self.reject_stale_result(entry, seq, fence, node, end);
+        }
+        self.record_start_delay(entry, seq, end.started);
+        self.delay_stats.record_failure(entry.now);
+        let policy = self.spec(seq).map(|spec| spec.retry()).unwrap_or_default();
+        let from = entry.now.max(clamp_reported_time(end.ended, entry.now));
+        let next = from.plus(
+            policy
+                .delay(fence.attempt, seq)
+                .max(not_before)
+                .max(UNCOUNTED_DELAY_MIN),
+        );
+        let error = end.error.clone().unwrap_or_else(|| "failed".into());
+        let row = attempt_end_row(RowKind::Retry, node, end);
+        let due = self.table.task(seq).map_or(next, |task| task.due);
+        if policy.max_age.is_some_and(|age| next > due.plus(age)) {
+            let row = NewRow {
+                kind: RowKind::Dead,
+                ..row
+            };
+            self.dead_letter(entry, seq, past_max_age(&error), row);
+            return Outcome::Folded;
+        }
+        self.close_attempt(seq);
+        let row = NewRow {
+            until: next,
+            by: Some(RetryUncounted::CAUSE.into()),
+            ..row
+        };
+        self.table.edit(entry, seq, row, |task| {
+            (task.stage, task.at, task.error) = (Stage::Retrying, next, Some(error));
+        });
+        self.trigger_if_due(entry, seq);
+        Outcome::Folded
+    }
+
     /// Adds the delay between an attempt's due time and its start to the statistics. Only the first
     /// report about the attempt is counted.
     fn record_start_delay(&mut self, entry: EntryContext, seq: Seq, started: Time) {
@@ -201,7 +269,7 @@ impl State {
         let allowed = policy.attempts() + u32::from(bugs::on(Bug::OneRetryTooMany));
         if tries >= allowed || too_old {
             let reason = match too_old && tries < policy.attempts() {
-                true => format!("{error}; the next attempt would come after max_age").into(),
+                true => past_max_age(&error),
                 false => error,
             };
             self.dead_letter(
@@ -270,6 +338,10 @@ impl State {
         self.table.append_history(entry, seq, row);
         Outcome::Stale { held: current }
     }
+}
+
+fn past_max_age(error: &str) -> Arc<str> {
+    format!("{error}; the next attempt would come after max_age").into()
 }
 
 /// Caps a time reported by another node at `now` plus the tolerated clock skew.

@@ -6,9 +6,9 @@ use crate::state::records::EntryContext;
 
 impl State {
     /// Returns whether a task is still waiting although all tasks due at its time should already
-    /// have been triggered.
+    /// have been triggered. With flows, that is normal.
     pub(crate) fn missed_trigger(&self, task: &Task) -> bool {
-        task.stage.is_waiting() && task.at <= self.core.triggered_until
+        !self.table.flows.enabled && task.stage.is_waiting() && task.at <= self.core.triggered_until
     }
 
     /// Applies each repair whose inconsistency still exists, so repeating a repair is harmless.

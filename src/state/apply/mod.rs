@@ -17,6 +17,7 @@
 //! ```text
 //! task_commands.rs                submit, cancel, change, run, complete
 //! attempt_lifecycle.rs            trigger, started, accepted, done, failed, deadlines
+//! flow_triggers.rs                triggers by flow, expiry in a backlog, recalls
 //! task_chains.rs                  successor tasks
 //! task_groups.rs                  tasks that wait for other tasks
 //! schedules/                      definitions, occurrences, run history
@@ -35,7 +36,8 @@ mod app_pauses;
 mod attempt_lifecycle;
 mod consistency_repairs;
 mod consumer_shard_sets;
-mod metadata_entries;
+pub(super) mod flow_triggers;
+pub(super) mod metadata_entries;
 pub(super) mod post_restore_pause;
 mod retention;
 pub mod schedules;
@@ -46,13 +48,14 @@ mod task_commands;
 mod task_groups;
 mod worker_leases;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use crate::bugs::{self, Bug};
 use crate::model::limits::{HASH_EVERY, HASHES_KEPT, RETIRE_MAX, TRIGGER_MAX};
 use crate::model::{
-    Batch, By, Change, Event, Fence, News, Outcome, Repair, Replace, RowKind, Seq, Shard, Ticket,
-    Time,
+    By, Change, Fence, LogBatch, LogEvent, News, Outcome, Repair, Replace, RowKind, Seq, Shard,
+    Stage, Task, Ticket, Time,
 };
 use crate::state::records::delay_stats::DelayStats;
 use crate::state::records::state_hash::StateHash;
@@ -62,6 +65,7 @@ use crate::state::records::{
 };
 use crate::state::store::{Store, StoreFault, StoreRewrite};
 use crate::state::task_table::Table;
+use crate::state::task_table::flows::WatermarkStep;
 
 /// The whole replicated state of one node.
 pub struct State {
@@ -75,6 +79,10 @@ pub struct State {
     pub(crate) changes: Vec<Change>,
     /// Scheduling delay statistics. Not replicated.
     pub(crate) delay_stats: DelayStats,
+    /// What [`State::prepare`] has read for the next entry.
+    watermark_step: Option<WatermarkStep>,
+    /// See [`State::take_reconfigured_apps`].
+    reconfigured_apps: BTreeSet<Arc<str>>,
 }
 
 impl State {
@@ -88,6 +96,8 @@ impl State {
             hashes: VecDeque::new(),
             changes: Vec::new(),
             delay_stats: DelayStats::default(),
+            watermark_step: None,
+            reconfigured_apps: BTreeSet::new(),
         }
     }
 
@@ -96,48 +106,57 @@ impl State {
     ///
     /// # Errors
     /// The store cannot be read. The state is unchanged, and the node must stop.
-    pub fn prepare(&mut self, batch: &Batch) -> Result<(), StoreFault> {
+    pub fn prepare(&mut self, batch: &LogBatch) -> Result<(), StoreFault> {
         // `limit` is the number of tasks to load for an event that triggers or purges tasks. It
         // grows with each such event, because an earlier event in the batch may consume the tasks
         // that were loaded for a later one.
         let mut limit = batch.events.len() + 1;
         for event in &batch.events {
             match event {
-                Event::Submit(e) | Event::Replace(Replace { submit: e }) => {
+                LogEvent::Submit(e) | LogEvent::Replace(Replace { submit: e }) => {
                     self.prefetch_task_by_key(&e.key)?;
                     self.prefetch_chain(&e.key, &e.spec)?;
                 }
-                Event::Cancel(e) => self.prefetch_task_by_key(&e.key)?,
-                Event::Change(e) => {
+                LogEvent::Cancel(e) => self.prefetch_task_by_key(&e.key)?,
+                LogEvent::Change(e) => {
                     self.prefetch_task_by_key(&e.key)?;
                     let spec = e.spec.as_deref().unwrap_or_default();
                     self.prefetch_chain(&e.key, spec)?;
                 }
-                Event::Run(e) => self.prefetch_task_by_key(&e.key)?,
-                Event::Complete(e) => self.prefetch_task_by_key(&e.key)?,
-                Event::Pause(_) | Event::Resume(_) => {}
-                Event::Accepted(e) => self.prefetch_task_by_seq(e.seq)?,
-                Event::Done(e) => self.prefetch_task_by_seq(e.seq)?,
-                Event::Failed(e) => self.prefetch_task_by_seq(e.seq)?,
-                Event::Started(e) => {
+                LogEvent::Run(e) => self.prefetch_task_by_key(&e.key)?,
+                LogEvent::Complete(e) => self.prefetch_task_by_key(&e.key)?,
+                LogEvent::Pause(_) | LogEvent::Resume(_) => {}
+                LogEvent::Accepted(e) => self.prefetch_task_by_seq(e.seq)?,
+                LogEvent::Done(e) => self.prefetch_task_by_seq(e.seq)?,
+                LogEvent::Failed(e) => self.prefetch_task_by_seq(e.seq)?,
+                LogEvent::Started(e) => {
                     let mut seqs = e.attempts.iter().map(|(seq, ..)| *seq);
                     seqs.try_for_each(|seq| self.prefetch_task_by_seq(seq))?;
                 }
-                Event::Lease(e) => {
+                LogEvent::Lease(e) => {
                     let mut seqs = e.attempts.iter().map(|(seq, _)| *seq);
                     seqs.try_for_each(|seq| self.table.prefetch_seq(seq))?;
                 }
-                Event::Progress(e) => self.table.prefetch_seq(e.seq)?,
-                Event::Trigger(e) => {
+                LogEvent::Progress(e) => self.table.prefetch_seq(e.seq)?,
+                LogEvent::Trigger(e) => {
                     limit += e.max.min(TRIGGER_MAX) as usize;
-                    self.table.prefetch_deadlines(batch.now, limit)?;
-                    let expired = self.table.expired_deadlines(batch.now, limit);
-                    expired
-                        .into_iter()
-                        .try_for_each(|seq| self.prefetch_chain_of(seq))?;
-                    self.table.prefetch_due(e.until, limit)?;
+                    self.prefetch_timeouts(batch.now, limit)?;
+                    if !self.table.flows.enabled {
+                        self.table.prefetch_due(e.until, limit)?;
+                    }
                 }
-                Event::Retire(e) => {
+                LogEvent::TriggerFlows(e) => {
+                    limit += e.max_timeouts.min(TRIGGER_MAX) as usize + e.tasks.len();
+                    self.prefetch_timeouts(batch.now, limit)?;
+                    let mut seqs = e.tasks.iter().map(|(seq, _)| *seq);
+                    seqs.try_for_each(|seq| self.prefetch_task_by_seq(seq))?;
+                }
+                LogEvent::Recall(e) => {
+                    let mut seqs = e.attempts.iter().map(|(seq, _)| *seq);
+                    seqs.try_for_each(|seq| self.table.prefetch_seq(seq))?;
+                }
+                LogEvent::RetryUncounted(e) => self.prefetch_task_by_seq(e.seq)?,
+                LogEvent::Retire(e) => {
                     limit += e.max.min(RETIRE_MAX) as usize;
                     self.table.prefetch_finished(
                         RetentionClass::Finished,
@@ -148,40 +167,50 @@ impl State {
                         .prefetch_finished(RetentionClass::Dead, e.dead_up_to, limit)?;
                     self.table.prefetch_marks(e.marks_up_to, limit)?;
                 }
-                Event::Assign(e) => {
+                LogEvent::Assign(e) => {
                     let total = self.shard_total();
                     self.table
                         .prefetch_open(|hash| e.shards.contains(&Shard::of(hash, total)))?;
                 }
                 // These events touch no task records, only state that is always in memory.
-                Event::MakeSet(_) | Event::FillSets(_) | Event::PopShard(_) | Event::Raise(_) => {}
-                Event::Again(e) => {
+                LogEvent::MakeSet(_)
+                | LogEvent::FillSets(_)
+                | LogEvent::PopShard(_)
+                | LogEvent::Raise(_) => {}
+                LogEvent::Again(e) => {
                     let mut lost = e.attempts.iter();
                     lost.try_for_each(|(seq, _)| self.table.prefetch_seq(*seq))?;
                 }
-                Event::Fire(e) => {
+                LogEvent::Fire(e) => {
                     let mut stretches = e.stretches.iter();
                     stretches.try_for_each(|stretch| self.prefetch_stretch(stretch))?;
                 }
-                Event::FireObserved(e) => {
+                LogEvent::FireObserved(e) => {
                     let mut stretches = e.stretches.iter().map(|observed| &observed.stretch);
                     stretches.try_for_each(|stretch| self.prefetch_stretch(stretch))?;
                 }
-                Event::RunSchedule(e) => self.prefetch_manual_run(e)?,
-                Event::Mend(e) => {
+                LogEvent::RunSchedule(e) => self.prefetch_manual_run(e)?,
+                LogEvent::Mend(e) => {
                     let mut tasks = e.repairs.iter().filter_map(Repair::task);
                     tasks.try_for_each(|seq| self.table.prefetch_seq(seq))?;
                 }
-                Event::DeleteSchedule(e) => self.prefetch_runs(&e.id)?,
+                LogEvent::DeleteSchedule(e) => self.prefetch_runs(&e.id)?,
                 // These events need nothing loaded, because schedules and metadata entries are
                 // always in memory.
-                Event::PutSchedule(_)
-                | Event::PauseSchedule(_)
-                | Event::Rewind(_)
-                | Event::KeepMemo(_) => {}
+                LogEvent::PutSchedule(_)
+                | LogEvent::PauseSchedule(_)
+                | LogEvent::Rewind(_)
+                | LogEvent::KeepMemo(_) => {}
             }
         }
-        Ok(())
+        self.prepare_watermark(batch)
+    }
+
+    /// Loads at least `limit` tasks whose deadline has passed, with their follow-up tasks.
+    fn prefetch_timeouts(&mut self, now: Time, limit: usize) -> Result<(), StoreFault> {
+        self.table.prefetch_deadlines(now, limit)?;
+        let mut expired = self.table.expired_deadlines(now, limit).into_iter();
+        expired.try_for_each(|seq| self.prefetch_chain_of(seq))
     }
 
     /// Applies a batch of events whose records [`State::prepare`] has loaded. This is deterministic
@@ -189,7 +218,12 @@ impl State {
     ///
     /// Returns one outcome per event, in order, and appends the notifications for the executor to
     /// `changes`.
-    pub fn apply(&mut self, index: u64, batch: Batch, changes: &mut Vec<Change>) -> Vec<Outcome> {
+    pub fn apply(
+        &mut self,
+        index: u64,
+        batch: LogBatch,
+        changes: &mut Vec<Change>,
+    ) -> Vec<Outcome> {
         self.core.stamp = self.core.stamp.max(batch.stamp);
         let now = match bugs::on(Bug::OwnClock) {
             true => Time(bugs::own_clock_ms(batch.now.0)),
@@ -201,6 +235,7 @@ impl State {
             now,
         };
         self.delay_stats.mark_started(now);
+        self.move_watermark();
         let resumed = self.holds_ended_by(&batch);
         let outcomes = batch
             .events
@@ -231,6 +266,11 @@ impl State {
             .unwrap_or_default()
     }
 
+    /// Returns the applications whose endpoints or signing keys have changed since the last call.
+    pub fn take_reconfigured_apps(&mut self) -> BTreeSet<Arc<str>> {
+        std::mem::take(&mut self.reconfigured_apps)
+    }
+
     /// Marks `index` as applied and periodically records the state hash. Called directly for
     /// entries without events.
     pub fn advance(&mut self, index: u64) {
@@ -243,42 +283,45 @@ impl State {
         }
     }
 
-    fn apply_event(&mut self, entry: EntryContext, event: Event) -> Outcome {
+    fn apply_event(&mut self, entry: EntryContext, event: LogEvent) -> Outcome {
         match event {
-            Event::Submit(e) => self.submit(entry, e),
-            Event::Replace(e) => self.replace(entry, e.submit),
-            Event::Cancel(e) => self.cancel(entry, &e),
-            Event::Change(e) => self.change(entry, e),
-            Event::Run(e) => self.run(entry, &e),
-            Event::Complete(e) => self.complete(entry, e),
-            Event::Pause(e) => self.pause(entry, e),
-            Event::Resume(e) => self.resume(&e),
-            Event::Trigger(e) => self.trigger(entry, &e),
-            Event::Started(e) => self.started(entry, e),
-            Event::Accepted(e) => self.accepted(entry, e),
-            Event::Done(e) => self.done(entry, e),
-            Event::Failed(e) => self.failed(entry, e),
-            Event::Assign(e) => self.assign(entry, &e),
-            Event::Again(e) => self.redispatch_listed(entry, &e),
-            Event::Retire(e) => self.purge(&e),
-            Event::MakeSet(e) => self.put_set(e),
-            Event::FillSets(e) => self.fill_sets(entry, &e),
-            Event::PopShard(e) => self.pop_shard(&e),
-            Event::Raise(e) => {
-                self.core.level = self.core.level.max(e.level);
+            LogEvent::Submit(e) => self.submit(entry, e),
+            LogEvent::Replace(e) => self.replace(entry, e.submit),
+            LogEvent::Cancel(e) => self.cancel(entry, &e),
+            LogEvent::Change(e) => self.change(entry, e),
+            LogEvent::Run(e) => self.run(entry, &e),
+            LogEvent::Complete(e) => self.complete(entry, e),
+            LogEvent::Pause(e) => self.pause(entry, e),
+            LogEvent::Resume(e) => self.resume(&e),
+            LogEvent::Trigger(e) => self.trigger(entry, &e),
+            LogEvent::TriggerFlows(e) => self.trigger_flows(entry, &e),
+            LogEvent::Recall(e) => self.recall(entry, &e),
+            LogEvent::RetryUncounted(e) => self.retry_uncounted(entry, e),
+            LogEvent::Started(e) => self.started(entry, e),
+            LogEvent::Accepted(e) => self.accepted(entry, e),
+            LogEvent::Done(e) => self.done(entry, e),
+            LogEvent::Failed(e) => self.failed(entry, e),
+            LogEvent::Assign(e) => self.assign(entry, &e),
+            LogEvent::Again(e) => self.redispatch_listed(entry, &e),
+            LogEvent::Retire(e) => self.purge(&e),
+            LogEvent::MakeSet(e) => self.put_set(e),
+            LogEvent::FillSets(e) => self.fill_sets(entry, &e),
+            LogEvent::PopShard(e) => self.pop_shard(&e),
+            LogEvent::Raise(e) => {
+                self.raise_level(e.level);
                 Outcome::Folded
             }
-            Event::PutSchedule(e) => self.put_schedule(entry, e),
-            Event::PauseSchedule(e) => self.pause_schedule(entry, e),
-            Event::DeleteSchedule(e) => self.delete_schedule(entry, &e),
-            Event::RunSchedule(e) => self.run_schedule(entry, &e),
-            Event::Fire(e) => self.fire(entry, &e.into()),
-            Event::FireObserved(e) => self.fire(entry, &e),
-            Event::Mend(e) => self.apply_repairs(entry, &e.repairs),
-            Event::Rewind(e) => self.rewind(entry, &e),
-            Event::KeepMemo(e) => self.write_memo(entry, e),
-            Event::Lease(e) => self.lease(entry, &e),
-            Event::Progress(e) => self.record_progress(entry, e),
+            LogEvent::PutSchedule(e) => self.put_schedule(entry, e),
+            LogEvent::PauseSchedule(e) => self.pause_schedule(entry, e),
+            LogEvent::DeleteSchedule(e) => self.delete_schedule(entry, &e),
+            LogEvent::RunSchedule(e) => self.run_schedule(entry, &e),
+            LogEvent::Fire(e) => self.fire(entry, &e.into()),
+            LogEvent::FireObserved(e) => self.fire(entry, &e),
+            LogEvent::Mend(e) => self.apply_repairs(entry, &e.repairs),
+            LogEvent::Rewind(e) => self.rewind(entry, &e),
+            LogEvent::KeepMemo(e) => self.write_memo(entry, e),
+            LogEvent::Lease(e) => self.lease(entry, &e),
+            LogEvent::Progress(e) => self.record_progress(entry, e),
         }
     }
 
@@ -292,20 +335,19 @@ impl State {
         at: Time,
         by: Option<By>,
     ) {
+        let flow = self.table.flow_when_due(seq);
         let Some(task) = self.table.task(seq) else {
             return;
         };
         let ticket = Ticket::of(&task.spec);
         let is_queued = ticket.is_some();
-        let hash = ticket.map_or_else(|| task.key.hash(), |ticket| ticket.hash());
+        let hash = ticket.map_or_else(
+            || self.table.shard_hash(&task.key, flow),
+            |ticket| ticket.hash(),
+        );
         let ownership = self.ownership(Shard::of(hash, self.shard_total()));
         let old = task.fence;
-        if task.stage.is_open() && !is_queued {
-            self.changes.push(Change::Closed { seq, fence: old });
-        }
-        if task.stage.is_final() {
-            self.track_unfinished(seq);
-        }
+        self.end_previous_attempt(seq);
         let reuse_attempt = bugs::on(Bug::SameAttempt) && kind == RowKind::Redispatched;
         let fence = Fence {
             // Never lower the epoch, because a task's fencing tokens must increase. The shard's
@@ -321,19 +363,10 @@ impl State {
             ..NewRow::of(kind)
         };
         self.table.edit(entry, seq, row, |task| {
-            if task.stage.is_final() {
-                // A finished task is being run again. Reset its due time, attempt count and error,
-                // so that its retry limits apply afresh.
-                task.due = at;
-                task.tries = 0;
-                task.error = None;
-            }
-            task.stage = crate::model::Stage::Triggered;
+            reopen(task, at);
+            task.stage = Stage::Triggered;
             task.fence = fence;
-            task.at = at;
             task.owner = ownership.node;
-            task.finished = None;
-            task.outcome = None;
         });
         if !is_queued {
             self.changes.push(Change::Triggered {
@@ -343,6 +376,14 @@ impl State {
                 owner: ownership.node,
                 hash,
             });
+        }
+    }
+
+    /// Closes a task's open attempt, or counts a finished task as unfinished again.
+    fn end_previous_attempt(&mut self, seq: Seq) {
+        self.close_attempt(seq);
+        if self.stage(seq).is_some_and(Stage::is_final) {
+            self.track_unfinished(seq);
         }
     }
 
@@ -356,11 +397,25 @@ impl State {
 
     /// Returns the hash of the whole replicated state, which replicas compare to detect divergence.
     pub fn hash(&self) -> StateHash {
-        full_state_hash(self.table.hash(), &self.core, &self.memos)
+        full_state_hash(
+            self.table.hash(),
+            self.table.flows.hash(),
+            &self.core,
+            &self.memos,
+        )
     }
 
     /// Returns the recent state hashes with their log indexes, oldest first.
     pub fn hashes(&self) -> impl Iterator<Item = (u64, StateHash)> + '_ {
         self.hashes.iter().copied()
     }
+}
+
+/// Sets the time of a task's next attempt. A finished task starts afresh, so that its retry limits
+/// apply again.
+fn reopen(task: &mut Task, at: Time) {
+    if task.stage.is_final() {
+        (task.due, task.tries, task.error) = (at, 0, None);
+    }
+    (task.at, task.finished, task.outcome) = (at, None, None);
 }

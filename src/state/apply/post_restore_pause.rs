@@ -11,7 +11,7 @@
 
 use std::sync::Arc;
 
-use crate::model::{Batch, Event};
+use crate::model::{LogBatch, LogEvent};
 use crate::state::apply::State;
 
 /// Name of the metadata entry that records a restore from backup. Its version is the log index of
@@ -40,9 +40,9 @@ impl State {
     }
 
     /// Returns the applications that are paused by a restore and that `batch` resumes.
-    pub(super) fn holds_ended_by(&self, batch: &Batch) -> Vec<Arc<str>> {
+    pub(super) fn holds_ended_by(&self, batch: &LogBatch) -> Vec<Arc<str>> {
         let resumed = batch.events.iter().filter_map(|event| match event {
-            Event::Resume(e) if self.is_held_by_restore(&e.app) => Some(e.app.clone()),
+            LogEvent::Resume(e) if self.is_held_by_restore(&e.app) => Some(e.app.clone()),
             _ => None,
         });
         resumed.collect()

@@ -21,7 +21,7 @@ pub struct OpenAttempt {
     pub at: Time,
     pub seq: Seq,
     pub fence: Fence,
-    /// The hash of the task's key, which determines its shard for any shard count.
+    /// The hash that determines the attempt's shard, for any shard count.
     pub hash: u64,
 }
 
@@ -101,8 +101,16 @@ impl State {
     ) -> Outcome {
         for seq in &lost {
             let at = self.restart_at(*seq, entry.now);
-            let by = Some(cause.clone());
-            self.trigger_attempt(entry, *seq, RowKind::Redispatched, at, by);
+            let (kind, by, flows) = (RowKind::Redispatched, cause.clone(), &self.table.flows);
+            let flow = self
+                .table
+                .current_flow(*seq)
+                .and_then(|id| flows.flows.get(&id));
+            // A limited endpoint's attempts may have to wait for those that the old owner keeps.
+            match !flows.enabled || flow.is_some_and(|flow| !flow.descriptor.group.is_limited()) {
+                true => self.trigger_attempt(entry, *seq, kind, at, Some(by)),
+                false => self.wait_again(entry, *seq, kind, at, by),
+            }
         }
         Outcome::Counted {
             count: lost.len() as u32,

@@ -22,10 +22,7 @@ impl State {
             return self.create_task(entry, event, None);
         };
         if self.has_same_content(task, &event) || bugs::on(Bug::ContentIgnored) {
-            return Outcome::Task {
-                new: false,
-                task: Box::new(task.clone()),
-            };
+            return self.task_outcome(task.seq, false);
         }
         let stage = task.stage;
         Outcome::Refused(
@@ -222,6 +219,7 @@ impl State {
         };
         match decision {
             Decision::Same => {}
+            Decision::To(_) if self.table.is_backlogged(seq) => {}
             Decision::To(_) => self.run_now(entry, seq, event),
             Decision::Again(_) if event.again || bugs::on(Bug::DoneRevived) => {
                 self.run_now(entry, seq, event);
@@ -233,7 +231,11 @@ impl State {
     }
 
     fn run_now(&mut self, entry: EntryContext, seq: Seq, event: &Run) {
-        self.trigger_attempt(entry, seq, RowKind::Run, entry.now, Some(event.by.clone()));
+        let (by, flow) = (event.by.clone(), self.table.flow_when_due(seq));
+        match flow.is_none_or(|flow| self.has_credit(entry, seq, flow, entry.now)) {
+            true => self.trigger_attempt(entry, seq, RowKind::Run, entry.now, Some(by)),
+            false => self.wait_again(entry, seq, RowKind::Run, entry.now, by),
+        }
     }
 
     pub(super) fn complete(&mut self, entry: EntryContext, event: Complete) -> Outcome {
@@ -282,7 +284,7 @@ impl State {
             by: by.clone(),
             ..NewRow::of(kind)
         };
-        match stage.decide(verb) {
+        match self.table.reported_stage(seq).unwrap_or(stage).decide(verb) {
             Decision::Same => {}
             Decision::To(Stage::Done) => {
                 let reason = event.result.as_deref().unwrap_or("marked done");
@@ -372,15 +374,15 @@ impl State {
     }
 
     fn reject_for_stage(&self, seq: Seq) -> Outcome {
-        let stage = self.table.task(seq).map_or(Stage::Done, |task| task.stage);
+        let stage = self.table.reported_stage(seq).unwrap_or(Stage::Done);
         Outcome::Refused(Refusal::Stage { stage })
     }
 
     pub(super) fn task_outcome(&self, seq: Seq, new: bool) -> Outcome {
-        match self.table.task(seq) {
+        match self.table.reported(seq) {
             Some(task) => Outcome::Task {
                 new,
-                task: Box::new(task.clone()),
+                task: Box::new(task),
             },
             None => Outcome::Refused(Refusal::Unknown),
         }
@@ -399,15 +401,22 @@ impl State {
     }
 
     fn is_due(&self, entry: EntryContext, task: &Task) -> bool {
-        task.stage.is_waiting() && task.at <= self.core.triggered_until.max(entry.now)
+        let is_counted =
+            (task.at, task.seq) <= self.table.flows.watermark && self.table.flows.enabled;
+        task.stage.is_waiting()
+            && (task.at <= self.core.triggered_until.max(entry.now) || is_counted)
     }
 
-    /// Triggers a waiting task immediately if it is already due.
+    /// Triggers a waiting task immediately if it is already due and its flow has credit.
     pub(super) fn trigger_if_due(&mut self, entry: EntryContext, seq: Seq) {
         let Some(task) = self.table.task(seq) else {
             return;
         };
-        if self.is_due(entry, task) {
+        let has_credit = || {
+            let flow = self.table.current_flow(seq);
+            flow.is_some_and(|flow| self.has_credit(entry, seq, flow, task.at))
+        };
+        if self.is_due(entry, task) && (!self.table.flows.enabled || has_credit()) {
             self.trigger_attempt(entry, seq, RowKind::Triggered, task.at, None);
         }
     }

@@ -26,12 +26,16 @@ impl State {
         };
         if let Some(group) = spec.next.group_of(&event.key) {
             let task = self.table.find(&group);
-            if !task.is_some_and(|task| task.group.is_some() && task.stage == Stage::Scheduled) {
+            if !task.is_some_and(|task| task.group.is_some() && self.is_scheduled(task)) {
                 let group = group.to_string();
                 return Err(Refusal::NoGroup { group });
             }
         }
         Ok(spec.next.waits_for.map(Group::of))
+    }
+
+    fn is_scheduled(&self, task: &Task) -> bool {
+        self.table.reported_stage(task.seq) == Some(Stage::Scheduled)
     }
 
     /// Adds a finished task to the counts of its group. The last member to finish makes the group
@@ -53,7 +57,7 @@ impl State {
         let Some(task) = self.table.find(&group).filter(is_same_group) else {
             return;
         };
-        let Some(mut counts) = task.group.filter(|_| task.stage == Stage::Scheduled) else {
+        let Some(mut counts) = task.group.filter(|_| self.is_scheduled(task)) else {
             return;
         };
         counts.add(end);

@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use super::snapshot_encoder::{SnapshotEncoder, SnapshotError};
 use crate::model::{Level, Time, decode, encode};
+use crate::state::records::flow_descriptors::flows_hash;
 use crate::state::records::full_state_hash;
 use crate::state::store::{StoreFault, StoreImage};
 
@@ -77,7 +78,13 @@ impl BackupEncoder {
             at: meta.core.stamp,
             level: meta.core.level,
             time_zones: meta.core.tz.clone(),
-            state_hash: full_state_hash(meta.hash, &meta.core, &meta.memos).to_string(),
+            state_hash: full_state_hash(
+                meta.hash,
+                flows_hash(meta.flows.next_id, meta.flows.watermark),
+                &meta.core,
+                &meta.memos,
+            )
+            .to_string(),
             tasks: meta.counts.values().flatten().sum(),
         };
         Ok(Some(BackupEncoder {

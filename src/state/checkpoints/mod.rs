@@ -13,7 +13,7 @@ pub mod snapshot_restore;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::bugs::{self, Bug};
-use crate::model::{Seq, Time};
+use crate::model::{Level, Seq, Time};
 use crate::state::apply::State;
 use crate::state::records::changes_between_checkpoints::Layer;
 use crate::state::records::schedule_hash::schedule_hash;
@@ -22,6 +22,7 @@ use crate::state::store::{
     CheckpointMeta, CheckpointWriter, Store, StoreFault, StoreFormat, StoreImage, StoreRewrite,
     StoreScrub,
 };
+use crate::state::task_table::flows::FlowTable;
 use crate::state::task_table::record_prefetch_and_eviction::PrefetchProgress;
 
 /// A checkpoint in progress. Write it on any thread, then call `State::end_checkpoint`.
@@ -78,6 +79,8 @@ impl State {
         state.core = meta.core;
         state.memos = meta.memos;
         state.load_holds();
+        let has_flows = state.core.level >= Level::FLOWS;
+        state.table.flows = FlowTable::open(meta.flows, &state.memos, has_flows);
         state.hashes = meta.hashes.into();
         if bugs::on(Bug::WheelNotRebuilt) {
             state.table.horizon = Some((Time(u64::MAX), Seq(u64::MAX)));
@@ -91,7 +94,7 @@ impl State {
         for seq in state.table.store.open_tasks()? {
             let missing = || StoreFault(format!("open task {} is not in the store", seq.0));
             let record = state.table.store.record(seq)?.ok_or_else(missing)?;
-            state.table.index_open(&record.task);
+            state.table.index_open(&record);
         }
         state.table.queues.load_revoked(&state.memos);
         state.table.queues.may_have_work = false;
@@ -138,6 +141,7 @@ impl State {
             hashes: self.hashes.iter().copied().collect(),
             attachment,
             memos: self.memos.clone(),
+            flows: self.table.flows.stored(),
         }
     }
 
@@ -231,9 +235,8 @@ impl State {
         self.table.dirty.ids.by_key().len()
     }
 
-    /// Loads one batch of the tasks due by `until` into the in-memory timer queue, unless that
-    /// queue already uses `budget` bytes. Tasks that are not loaded in advance are loaded when they
-    /// become due.
+    /// Loads the positions of one batch of the tasks due by `until`, unless those in memory already
+    /// use `budget` bytes. Tasks that are not loaded in advance are loaded when they become due.
     ///
     /// # Errors
     /// The store cannot be read; the node must stop.
@@ -242,6 +245,9 @@ impl State {
         until: Time,
         budget: usize,
     ) -> Result<PrefetchProgress, StoreFault> {
+        if self.table.flows.enabled {
+            return self.table.load_flows_ahead(until, budget);
+        }
         if self.table.waiting.memory() >= budget {
             return Ok(PrefetchProgress {
                 tasks: 0,

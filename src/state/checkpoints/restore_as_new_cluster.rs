@@ -10,7 +10,7 @@ use std::sync::Arc;
 use crate::bugs::{self, Bug};
 use crate::model::limits::ASSIGN_MAX;
 use crate::model::{
-    Again, Batch, Boot, By, Epoch, Event, Fence, Key, Level, NodeId, PauseSchedule, Paused,
+    Again, Boot, By, Epoch, Fence, Key, Level, LogBatch, LogEvent, NodeId, PauseSchedule, Paused,
     Schedule, Seq, Span, Stage, Task, Time, all_that_follow, is_fetched, split_schedule_id,
 };
 use crate::state::apply::State;
@@ -91,7 +91,7 @@ impl State {
         self.core.level = self.core.level.max(Level::SAFETY);
         self.hold_apps(inventory.apps, by, reason);
         let pauses = inventory.report.schedules.iter().map(|schedule| {
-            Event::from(PauseSchedule {
+            LogEvent::from(PauseSchedule {
                 id: schedule.id.clone(),
                 paused: true,
                 reason: Some(reason.clone()),
@@ -152,8 +152,8 @@ impl State {
 
     /// Applies events as if they were the next log entry, using the backup's timestamp, without
     /// writing them to a log.
-    fn apply_unlogged(&mut self, events: Vec<Event>) -> Result<(), StoreFault> {
-        let batch = Batch {
+    fn apply_unlogged(&mut self, events: Vec<LogEvent>) -> Result<(), StoreFault> {
+        let batch = LogBatch {
             stamp: self.core.stamp,
             now: self.core.stamp,
             events,
@@ -174,7 +174,7 @@ impl State {
             while !self.list_step(&mut listing)? {}
             let page = listing.into_page();
             for task in &page.tasks {
-                inventory.add_task(task, node, now);
+                inventory.add_task(task, self.table.has_attempt(task), node, now);
             }
             after = page.next;
             if after.is_none() {
@@ -221,7 +221,7 @@ impl Inventory {
         }
     }
 
-    fn add_task(&mut self, task: &Task, node: NodeId, now: Time) {
+    fn add_task(&mut self, task: &Task, has_attempt: bool, node: NodeId, now: Time) {
         self.add_chain(&task.key, &task.spec);
         let app = &task.key.app;
         if has_deadline(task.stage) {
@@ -234,7 +234,7 @@ impl Inventory {
             (Stage::Triggered | Stage::Running, false) => task.owner != node,
             _ => false,
         };
-        if redispatch {
+        if redispatch && has_attempt {
             self.redispatch.push((task.seq, task.fence));
         }
         match (task.stage, queued) {

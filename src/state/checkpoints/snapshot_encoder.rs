@@ -2,7 +2,8 @@
 //! backups.
 //!
 //! ```text
-//! "HSNP" | format u8 = 5, or 6 with metadata entries | header frame | task frames, by seq
+//! "HSNP" | format u8 = 5, 6 with metadata entries, or 7 with flows
+//!        | header frame | task frames, by seq
 //!        | frames of completions that arrived before their task | schedule frames
 //!        | archived task frames, by finish time | end frame
 //! frame: kind u8 | length u32 | crc32c u32 | body
@@ -16,7 +17,7 @@ use bincode::{Decode, Encode};
 use bytes::BytesMut;
 
 use crate::bugs::{self, Bug};
-use crate::model::{Seq, Time, encode};
+use crate::model::{Level, Seq, Time, encode};
 use crate::state::records::task_record::Record;
 use crate::state::store::{CheckpointMeta, StoreFault, StoreImage};
 
@@ -24,6 +25,9 @@ pub(crate) const MAGIC: &[u8; 5] = b"HSNP\x05";
 /// Magic bytes of snapshot format 6, which adds metadata entries to the header. Older versions
 /// cannot read it.
 pub(crate) const MAGIC_WITH_MEMOS: &[u8; 5] = b"HSNP\x06";
+/// Magic bytes of snapshot format 7, from feature level 10. It adds flows to the header and extras
+/// to records.
+pub(crate) const MAGIC_WITH_FLOWS: &[u8; 5] = b"HSNP\x07";
 pub(crate) const HEADER: u8 = 1;
 pub(crate) const RECORDS: u8 = 2;
 pub(crate) const END: u8 = 3;
@@ -115,6 +119,7 @@ impl SnapshotEncoder {
                 let meta = meta.ok_or_else(|| corrupt("the store has no checkpoint"))?;
                 self.history_floor = meta.core.history_floor;
                 let magic = match meta.memos.is_empty() {
+                    _ if meta.core.level >= Level::FLOWS => MAGIC_WITH_FLOWS,
                     true => MAGIC,
                     false => MAGIC_WITH_MEMOS,
                 };

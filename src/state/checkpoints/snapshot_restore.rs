@@ -13,8 +13,8 @@ use std::sync::Arc;
 use crate::model::{Key, Row, Schedule, decode, decode_first};
 use crate::state::apply::State;
 use crate::state::checkpoints::snapshot_encoder::{
-    ARCHIVE, END, HEADER, MAGIC, MAGIC_WITH_MEMOS, MARKS, RECORDS, SCHEDULES, SnapshotError,
-    SnapshotTotals, checksum, corrupt,
+    ARCHIVE, END, HEADER, MAGIC, MAGIC_WITH_FLOWS, MAGIC_WITH_MEMOS, MARKS, RECORDS, SCHEDULES,
+    SnapshotError, SnapshotTotals, checksum, corrupt,
 };
 use crate::state::records::CompletionMark;
 use crate::state::records::changes_between_checkpoints::Layer;
@@ -95,7 +95,7 @@ impl SnapshotRestorer {
             if self.bytes.len() < MAGIC.len() + FRAME_HEADER_BYTES {
                 return Ok(());
             }
-            let known = [MAGIC, MAGIC_WITH_MEMOS];
+            let known = [MAGIC, MAGIC_WITH_FLOWS, MAGIC_WITH_MEMOS];
             if !known.iter().any(|magic| self.bytes.starts_with(*magic)) {
                 return Err(corrupt("unknown magic or format"));
             }
@@ -189,7 +189,8 @@ impl SnapshotRestorer {
         self.received.records += 1;
         self.hash.add(record.hash);
         let row = self.counts.entry(record.task.key.app.clone()).or_default();
-        row[record.task.stage as usize] += 1;
+        let watermark = self.meta.as_ref().map(|meta| meta.flows.watermark);
+        row[watermark.map_or(record.task.stage, |at| record.reported_stage(at)) as usize] += 1;
         self.layer.import_task(record, rows);
         Ok(())
     }

@@ -39,14 +39,14 @@ impl InvariantChecker {
         &mut self,
         state: &State,
         triggered_until: Time,
-        batch: &Batch,
+        batch: &LogBatch,
         outcomes: &[Outcome],
         changes: &[Change],
     ) {
         assert_eq!(outcomes.len(), batch.events.len(), "one outcome per event");
         self.clocks.push(batch.now);
         let until = batch.events.iter().filter_map(|event| match event {
-            Event::Trigger(trigger) => Some(trigger.until),
+            LogEvent::Trigger(trigger) => Some(trigger.until),
             _ => None,
         });
         let reached = until.fold(triggered_until.max(batch.now), Time::max);
@@ -66,7 +66,7 @@ impl InvariantChecker {
         let tasks = list_all(state);
         self.check_counts(state, &tasks);
         self.check_executor_view(&tasks);
-        if let [Event::Trigger(_)] = batch.events[..] {
+        if let [LogEvent::Trigger(_)] = batch.events[..] {
             check_trigger_order(triggered_until, changes, &outcomes[0], &tasks);
         }
         for task in &tasks {
@@ -83,7 +83,7 @@ impl InvariantChecker {
         if !batch
             .events
             .iter()
-            .any(|event| matches!(event, Event::Retire(_)))
+            .any(|event| matches!(event, LogEvent::Retire(_)))
         {
             self.check_chains();
             self.check_groups();
@@ -184,9 +184,9 @@ impl InvariantChecker {
 
     /// Asserts that a purged task can still be read from the archive, unchanged, until its history
     /// expires, and not afterwards.
-    fn check_archive(&mut self, state: &State, batch: &Batch, tasks: &[Task]) {
+    fn check_archive(&mut self, state: &State, batch: &LogBatch, tasks: &[Task]) {
         for event in &batch.events {
-            if let Event::Retire(retire) = event {
+            if let LogEvent::Retire(retire) = event {
                 self.floor = self.floor.max(retire.history_up_to);
             }
         }
@@ -226,14 +226,14 @@ impl InvariantChecker {
     /// Records acknowledged cancels, to check that a cancelled task is never delivered (invariant
     /// I-18 in docs/testing.md). Cancels that share a log entry with other events are checked
     /// through the task histories instead.
-    fn record_cancels(&mut self, batch: &Batch, outcomes: &[Outcome]) {
+    fn record_cancels(&mut self, batch: &LogBatch, outcomes: &[Outcome]) {
         for (event, outcome) in batch.events.iter().zip(outcomes) {
             match (event, outcome) {
-                (Event::Cancel(_), Outcome::Task { task, .. }) if outcomes.len() == 1 => {
+                (LogEvent::Cancel(_), Outcome::Task { task, .. }) if outcomes.len() == 1 => {
                     assert_eq!(task.stage, Stage::Cancelled);
                     self.cancelled.insert(task.seq);
                 }
-                (Event::Run(_), Outcome::Task { task, .. }) => {
+                (LogEvent::Run(_), Outcome::Task { task, .. }) => {
                     self.cancelled.remove(&task.seq);
                 }
                 _ => {}
@@ -243,11 +243,11 @@ impl InvariantChecker {
 
     /// Asserts that a report is accepted only for the task's current attempt, as the executor knows
     /// it (invariant I-15 in docs/testing.md).
-    fn check_fencing(&self, event: &Event, outcome: &Outcome) {
+    fn check_fencing(&self, event: &LogEvent, outcome: &Outcome) {
         let (seq, fence) = match event {
-            Event::Accepted(e) => (e.seq, e.fence),
-            Event::Done(e) => (e.seq, e.fence),
-            Event::Failed(e) => (e.seq, e.fence),
+            LogEvent::Accepted(e) => (e.seq, e.fence),
+            LogEvent::Done(e) => (e.seq, e.fence),
+            LogEvent::Failed(e) => (e.seq, e.fence),
             _ => return,
         };
         let seen = self.histories.get(&seq);

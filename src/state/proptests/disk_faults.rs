@@ -15,7 +15,7 @@ use super::generators::ScriptStep;
 use super::script_to_log;
 use super::{State, StateHash, empty, steps};
 use crate::log::sim_disk::SimDisk;
-use crate::model::{Batch, Time};
+use crate::model::{LogBatch, Time};
 use crate::rng::SplitMix64;
 use crate::test_config;
 
@@ -82,7 +82,7 @@ impl ReferenceLog {
 }
 
 fn apply_entry(state: &mut State, log: &[Vec<u8>], index: usize) -> Result<(), String> {
-    let batch = Batch::decode(&log[index - 1]).unwrap();
+    let batch = LogBatch::decode(&log[index - 1]).unwrap();
     state.prepare(&batch).map_err(|e| e.to_string())?;
     state.apply(index as u64, batch, &mut Vec::new());
     Ok(())

@@ -28,8 +28,8 @@ impl Coverage {
         self.successor_conflicts += writer.checker.successor_conflicts;
         self.groups_completed += writer.checker.groups_completed;
         for bytes in &writer.log {
-            let batch = Batch::decode(bytes).unwrap();
-            self.kinds.extend(batch.events.iter().map(Event::kind));
+            let batch = LogBatch::decode(bytes).unwrap();
+            self.kinds.extend(batch.events.iter().map(LogEvent::kind));
         }
         for (outcome, n) in &writer.checker.outcomes {
             *self.outcomes.entry(outcome).or_default() += n;
@@ -39,7 +39,7 @@ impl Coverage {
     pub(super) fn assert_complete(&self) {
         assert_eq!(self.stages.len(), Stage::ALL.len(), "{:?}", self.stages);
         // Exclude schedule and metadata events, which have their own tests.
-        let of_tasks = Event::KINDS
+        let of_tasks = LogEvent::KINDS
             .iter()
             .filter(|(kind, _)| !(40..60).contains(kind));
         assert_eq!(self.kinds.len(), of_tasks.count(), "{:?}", self.kinds);

@@ -86,10 +86,10 @@ struct PauseInterval {
 struct ScheduleLogBuilder {
     state: State,
     log: Vec<Vec<u8>>,
-    pending: Vec<Event>,
+    pending: Vec<LogEvent>,
     now: u64,
     overlap: [OverlapPolicy; 2],
-    stale: Option<Event>,
+    stale: Option<LogEvent>,
     pauses: Vec<PauseInterval>,
 }
 
@@ -118,7 +118,7 @@ impl ScheduleLogBuilder {
         }
     }
 
-    fn event(&mut self, schedule_index: usize, action: &ScheduleOp) -> Option<Event> {
+    fn event(&mut self, schedule_index: usize, action: &ScheduleOp) -> Option<LogEvent> {
         let id = IDS[schedule_index];
         Some(match *action {
             ScheduleOp::Put {
@@ -222,7 +222,7 @@ impl ScheduleLogBuilder {
     fn commit_entry(&mut self) {
         let now = Time(self.now);
         let events = std::mem::take(&mut self.pending);
-        let batch = Batch {
+        let batch = LogBatch {
             stamp: now,
             now,
             events,
@@ -240,7 +240,7 @@ impl ScheduleLogBuilder {
         self.check(index);
     }
 
-    fn track_pauses(&mut self, event: &Event, at: (u64, Time)) {
+    fn track_pauses(&mut self, event: &LogEvent, at: (u64, Time)) {
         let id = |id: &str| IDS.into_iter().find(|known| *known == id).unwrap();
         let end = |pauses: &mut Vec<PauseInterval>, id: &str| {
             for pause in pauses
@@ -251,12 +251,12 @@ impl ScheduleLogBuilder {
             }
         };
         match event {
-            Event::PauseSchedule(e) if e.paused => {
+            LogEvent::PauseSchedule(e) if e.paused => {
                 let (id, from, until) = (id(&e.id), at, None);
                 self.pauses.push(PauseInterval { id, from, until });
             }
-            Event::PauseSchedule(e) => end(&mut self.pauses, &e.id),
-            Event::DeleteSchedule(e) => end(&mut self.pauses, &e.id),
+            LogEvent::PauseSchedule(e) => end(&mut self.pauses, &e.id),
+            LogEvent::DeleteSchedule(e) => end(&mut self.pauses, &e.id),
             _ => {}
         }
     }

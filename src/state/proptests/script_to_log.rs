@@ -21,7 +21,7 @@ pub(super) struct LogBuilder {
     pub(super) state: State,
     pub(super) log: Vec<Vec<u8>>,
     pub(super) checker: InvariantChecker,
-    pending: Vec<Event>,
+    pending: Vec<LogEvent>,
     now: u64,
     stamp: u64,
     boot: u64,
@@ -60,7 +60,7 @@ impl LogBuilder {
     /// Applies the pending events as one log entry.
     pub(super) fn commit_entry(&mut self) {
         self.stamp = self.stamp.max(self.now);
-        let batch = Batch {
+        let batch = LogBatch {
             stamp: Time(self.stamp),
             now: Time(self.now),
             events: std::mem::take(&mut self.pending),
@@ -81,7 +81,7 @@ impl LogBuilder {
             .check_entry(&self.state, triggered_until, &batch, &outcomes, &changes);
     }
 
-    fn event(&mut self, action: &ScriptAction) -> Option<Event> {
+    fn event(&mut self, action: &ScriptAction) -> Option<LogEvent> {
         let by = tests::by();
         Some(match *action {
             ScriptAction::Submit {
@@ -90,7 +90,7 @@ impl LogBuilder {
                 variant,
             } => self.submit(key(n), due, variant),
             ScriptAction::Grouped { .. } => return None,
-            ScriptAction::Cancel { key: n, variant } => Event::from(Cancel {
+            ScriptAction::Cancel { key: n, variant } => LogEvent::from(Cancel {
                 key: key(n),
                 if_match: self.if_match(n, variant),
                 withdrawn: self.withdrawn(n, variant),
@@ -100,7 +100,7 @@ impl LogBuilder {
                 key: n,
                 due,
                 variant,
-            } => Event::from(ChangeTask {
+            } => LogEvent::from(ChangeTask {
                 key: key(n),
                 if_match: self.if_match(n, variant),
                 withdrawn: self.withdrawn(n, variant),
@@ -108,7 +108,7 @@ impl LogBuilder {
                 spec: (variant > 1).then(|| spec(&key(n), variant).encode()),
                 by,
             }),
-            ScriptAction::Run { key: n, again } => Event::from(Run {
+            ScriptAction::Run { key: n, again } => LogEvent::from(Run {
                 key: key(n),
                 if_match: None,
                 again,
@@ -126,20 +126,20 @@ impl LogBuilder {
             ScriptAction::Set { kind, total } => {
                 let name = "eu".into();
                 match kind {
-                    0 => Event::from(MakeSet {
+                    0 => LogEvent::from(MakeSet {
                         name,
                         total: (total > 0).then_some(total),
                         by,
                     }),
-                    2 if total % 3 == 0 => Event::from(Raise {
+                    2 if total % 3 == 0 => LogEvent::from(Raise {
                         level: Level(total),
                     }),
-                    1 | 2 => Event::from(FillSets {
+                    1 | 2 => LogEvent::from(FillSets {
                         name: (kind == 1).then_some(name),
                         window: Span(u64::from(total) * 1_000),
                         by,
                     }),
-                    _ => Event::from(PopShard { name, by }),
+                    _ => LogEvent::from(PopShard { name, by }),
                 }
             }
             ScriptAction::Trigger { ahead, max } => tests::trigger(self.now + ahead, max).into(),
@@ -171,7 +171,7 @@ impl LogBuilder {
         }
     }
 
-    fn submit(&self, key: Key, due: i64, variant: u8) -> Event {
+    fn submit(&self, key: Key, due: i64, variant: u8) -> LogEvent {
         // Derive the spec from the key and `variant` alone, so that some submits exactly repeat an
         // earlier one. Copying the earlier submit is not an option, because the state does not
         // return its original content.
@@ -185,7 +185,7 @@ impl LogBuilder {
         };
         let encoded = spec.encode();
         let digest = Spec::digest(&encoded, when);
-        Event::from(Submit {
+        LogEvent::from(Submit {
             key,
             when,
             spec: encoded,
@@ -194,7 +194,7 @@ impl LogBuilder {
         })
     }
 
-    fn grouped(&self, kind: u8) -> Vec<Event> {
+    fn grouped(&self, kind: u8) -> Vec<LogEvent> {
         let part = MEMBER_KEYS[usize::from(kind) % MEMBER_KEYS.len()];
         match kind {
             0..=3 => {
@@ -203,7 +203,7 @@ impl LogBuilder {
                 [group].into_iter().chain(parts).collect()
             }
             4..=10 => vec![self.complete(part, kind != 7, 0)],
-            _ => vec![Event::from(Cancel {
+            _ => vec![LogEvent::from(Cancel {
                 key: key(part),
                 if_match: None,
                 withdrawn: self.withdrawn(part, 0),
@@ -212,14 +212,14 @@ impl LogBuilder {
         }
     }
 
-    fn complete(&self, n: u8, ok: bool, variant: u8) -> Event {
+    fn complete(&self, n: u8, ok: bool, variant: u8) -> LogEvent {
         let (key, asked) = (key(n), self.withdrawn(n, variant));
         let fence = self
             .state
             .task(&key)
             .unwrap()
             .map(|task| task.fence.number());
-        Event::from(Complete {
+        LogEvent::from(Complete {
             key,
             fence: match variant {
                 1 => fence,
@@ -235,13 +235,13 @@ impl LogBuilder {
         })
     }
 
-    fn report(&self, task: &Task, kind: u8, delay: u64) -> Event {
+    fn report(&self, task: &Task, kind: u8, delay: u64) -> LogEvent {
         let not_before = Span(if kind == 5 { delay } else { 0 });
         let mut event = tests::failed_with(task, Verdict::Retry { not_before });
         // Simulate clock skew: the end time may be in the leader's past or future.
         event.end.ended = Time((self.now + delay).saturating_sub(300));
         match kind {
-            7 if is_fetched(&task.spec) => Event::from(Progress {
+            7 if is_fetched(&task.spec) => LogEvent::from(Progress {
                 seq: task.seq,
                 fence: task.fence,
                 progress: "{}".into(),
@@ -254,7 +254,7 @@ impl LogBuilder {
         }
     }
 
-    fn assign(&mut self, node: u64, part: u8) -> Event {
+    fn assign(&mut self, node: u64, part: u8) -> LogEvent {
         self.boot += 1;
         let mut event = assign_all(node, self.boot);
         event

@@ -36,6 +36,7 @@ type ScanPosition = (Time, Seq);
 enum ScanCategory {
     Finished(RetentionClass),
     Open,
+    /// Waiting for a retry, or in a backlog.
     Retrying,
     /// Accepted by the receiver and awaiting completion.
     Accepted,
@@ -54,7 +55,7 @@ impl ScanCategory {
                 RetentionClass::of(task.stage) == Some(class) && task.at == at
             }
             ScanCategory::Open => task.stage.is_open(),
-            ScanCategory::Retrying => task.stage == Stage::Retrying,
+            ScanCategory::Retrying => matches!(task.stage, Stage::Retrying | Stage::Triggered),
             ScanCategory::Accepted => task.stage == Stage::Accepted,
             ScanCategory::Archived => false,
         }
@@ -191,8 +192,23 @@ impl State {
         // Skip the `Retrying` and `Accepted` stages if they have no tasks, as is usual. Searching
         // for them would examine many other tasks.
         let counts = self.stats(scan.app.as_deref());
+        let has_retries = counts[Stage::Retrying as usize] > 0;
+        let has_backlog = self.table.flows.backlog > 0 && counts[Stage::Triggered as usize] > 0;
         let positions = match (category, source) {
-            (ScanCategory::Retrying, _) if counts[Stage::Retrying as usize] == 0 => Vec::new(),
+            (ScanCategory::Retrying, _) if !has_retries && !has_backlog => Vec::new(),
+            (ScanCategory::Retrying, ScanSource::Store) => {
+                let until = if has_retries {
+                    Time::MAX
+                } else {
+                    self.backlog_end()
+                };
+                (self.table).stored_waiting_after(
+                    Some(scan.after),
+                    until,
+                    BATCH_SIZE,
+                    !has_backlog,
+                )?
+            }
             (ScanCategory::Accepted, _) if counts[Stage::Accepted as usize] == 0 => Vec::new(),
             (ScanCategory::Accepted, ScanSource::Store) => self.table.stored_open_after(scan)?,
             _ => self.table.positions_after(category, source, scan.after)?,
@@ -271,10 +287,6 @@ impl Table {
                 let ended = layer.finished[class as usize].range(range);
                 ended.take(BATCH_SIZE).copied().collect()
             }),
-            (ScanCategory::Retrying, ScanSource::Store) => {
-                self.store
-                    .waiting_after(Some(after), Time::MAX, BATCH_SIZE)?
-            }
             (ScanCategory::Retrying | ScanCategory::Accepted, _) => {
                 layer.map_or_else(Vec::new, |layer| {
                     let cells = layer

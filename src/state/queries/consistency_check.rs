@@ -148,6 +148,9 @@ impl State {
         after: Option<(Time, Seq)>,
         max: usize,
     ) -> Result<CheckBatch<(Time, Seq)>, StoreFault> {
+        if self.has_flows() {
+            return Ok(CheckBatch::default());
+        }
         let positions = self
             .table
             .store

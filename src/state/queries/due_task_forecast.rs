@@ -89,11 +89,11 @@ impl ForecastScan {
             .range((from, Bound::Unbounded))
             .take(BATCH_SIZE)
         {
-            if let Some(IndexEntry::Waiting(at)) = cell.old_index {
+            if let Some(IndexEntry::Waiting(at) | IndexEntry::InFlow(at)) = cell.old_index {
                 self.add(at, -1);
             }
-            if let Some(IndexEntry::Waiting(at)) =
-                cell.record.as_ref().map(|now| IndexEntry::of(&now.task))
+            if let Some(IndexEntry::Waiting(at) | IndexEntry::InFlow(at)) =
+                cell.record.as_ref().map(|now| IndexEntry::of(now))
             {
                 self.add(at, 1);
             }
@@ -127,7 +127,7 @@ impl State {
             ForecastPhase::Store(after) => {
                 let after = after.or(Some((Time(scan.from.0.saturating_sub(1)), Seq(u64::MAX))));
                 let end = Time(scan.until.0.saturating_sub(1));
-                let positions = table.store.waiting_after(after, end, BATCH_SIZE)?;
+                let positions = table.stored_waiting_after(after, end, BATCH_SIZE, false)?;
                 positions.iter().for_each(|(at, _)| scan.add(*at, 1));
                 scan.examined += positions.len();
                 scan.phase = match positions.last() {

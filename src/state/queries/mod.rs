@@ -4,15 +4,17 @@
 pub mod activity_in_time_window;
 pub mod consistency_check;
 pub mod due_task_forecast;
+pub mod flows;
 pub mod stage_listing_by_time;
 pub mod task_history;
+pub mod trigger_planner;
 pub mod worker_queues;
 
 use std::cmp::Reverse;
 use std::sync::Arc;
 
 use crate::bugs::{self, Bug};
-use crate::model::limits::PAGE_EXAMINED_MAX;
+use crate::model::limits::{PAGE_EXAMINED_MAX, TRIGGER_LEAD};
 use crate::model::{
     Fence, Group, Key, Level, Mistake, NodeId, Row, Seq, Shard, Spec, Stage, Task, Time,
 };
@@ -20,8 +22,10 @@ use crate::state::apply::State;
 use crate::state::apply::shard_ownership::OpenAttempt;
 use crate::state::records::delay_stats::DelayStats;
 use crate::state::records::label_index::LabelHash;
+use crate::state::records::task_record::Record;
 use crate::state::store::StoreFault;
 use crate::state::task_table::Lookup;
+use crate::state::task_table::flows::policies::ActiveEndpoint;
 
 /// Number of keys that a list query examines before it releases the state lock. Reading a record
 /// from disk takes about 10 µs. Small in tests, to exercise batch boundaries.
@@ -44,6 +48,12 @@ pub struct Dispatch {
     pub may_expire: bool,
     /// If the task is a group (it waits for other tasks), the counts of its member tasks.
     pub group: Option<Group>,
+    /// The endpoint that covers the task.
+    pub endpoint: Option<Arc<ActiveEndpoint>>,
+    /// The attempt was triggered under another policy. It must not start, and will be recalled.
+    pub outdated: bool,
+    /// The cluster's feature level, which limits the events that may report the outcome.
+    pub level: Level,
 }
 
 /// Selects the tasks of a list.
@@ -190,13 +200,17 @@ impl State {
         Ok((due, self.table.deadlines.next()))
     }
 
-    /// Returns the earliest time at which a task in memory is due or times out. Every task that
-    /// changed since the last checkpoint is in memory.
-    pub fn next_due_in_memory(&self) -> Option<Time> {
+    /// Returns a lower bound on when the leader has to trigger a task that is in memory. Every task
+    /// that changed since the last checkpoint is.
+    pub fn next_trigger_in_memory(&self) -> Option<Time> {
         let table = &self.table;
+        if table.flows.enabled {
+            return self.next_trigger_at();
+        }
         let beyond_horizon = table.dirty.beyond_horizon.first().map(|(at, _)| *at);
-        let queued = [table.waiting.next(), table.deadlines.next()];
-        queued.into_iter().flatten().chain(beyond_horizon).min()
+        let due = table.waiting.next().into_iter().chain(beyond_horizon);
+        let triggers = due.map(|at| Time(at.0.saturating_sub(TRIGGER_LEAD.0)));
+        triggers.chain(table.deadlines.next()).min()
     }
 
     /// Returns whether any task is due by `until` or has timed out at `now`, in which case a
@@ -217,23 +231,24 @@ impl State {
     /// Returns the data for executing an attempt, or `None` if the attempt has finished or its
     /// fencing token is stale.
     pub fn dispatch(&self, seq: Seq, fence: Fence) -> StoreResult<Option<Dispatch>> {
-        let Some(task) = self.task_by_seq(seq)? else {
-            return Ok(None);
-        };
-        if task.fence != fence || !task.stage.is_open() {
-            return Ok(None);
-        }
-        Ok(Some(Dispatch {
-            seq,
-            fence,
-            may_expire: task.may_expire() && !self.is_held_by_restore(&task.key.app),
-            key: task.key,
-            spec: task.spec,
-            due: task.due,
-            at: task.at,
-            tries: task.tries,
-            group: task.group,
-        }))
+        let dispatch = self.read_record(seq, |record| {
+            let task = &record.task;
+            (task.fence == fence && task.stage.is_open()).then(|| Dispatch {
+                seq,
+                fence,
+                may_expire: task.may_expire() && !self.is_held_by_restore(&task.key.app),
+                key: task.key.clone(),
+                spec: task.spec.clone(),
+                due: task.due,
+                at: task.at,
+                tries: task.tries,
+                group: task.group,
+                endpoint: self.endpoint_for(task).cloned(),
+                outdated: self.is_outdated(record),
+                level: self.core.level,
+            })
+        })?;
+        Ok(dispatch.flatten())
     }
 
     /// Returns whether an attempt has finished or been superseded. Returns `false` if this node
@@ -242,11 +257,11 @@ impl State {
         if seq.0 >= self.core.next_seq {
             return Ok(false);
         }
-        let finished = |task: Task| match task.fence == fence {
+        let finished = |Record { task, .. }: &Record| match task.fence == fence {
             true => !task.stage.is_open(),
             false => task.fence > fence,
         };
-        Ok(self.task_by_seq(seq)?.is_none_or(finished))
+        Ok(self.read_record(seq, finished)?.unwrap_or(true))
     }
 
     /// Returns the attempts that were dispatched to `node` and not reported as started, in (time,
@@ -275,11 +290,16 @@ impl State {
         }
     }
 
+    /// Returns a task as the API reports it: if it is backlogged, it is `Triggered` and has no owner.
     pub fn task_by_seq(&self, seq: Seq) -> StoreResult<Option<Task>> {
+        self.read_record(seq, |record| record.reported(self.table.flows.watermark))
+    }
+
+    fn read_record<T>(&self, seq: Seq, read: impl FnOnce(&Record) -> T) -> StoreResult<Option<T>> {
         match self.table.lookup_record(seq) {
-            Lookup::Found(record) => Ok(Some(record.task.clone())),
+            Lookup::Found(record) => Ok(Some(read(record))),
             Lookup::Absent => Ok(None),
-            Lookup::NotCached => Ok(self.table.store.record(seq)?.map(|record| record.task)),
+            Lookup::NotCached => Ok(self.table.store.record(seq)?.as_ref().map(read)),
         }
     }
 
@@ -316,7 +336,7 @@ impl State {
             }
             page.examined += 1;
             let found = match bugs::on(Bug::ListSkipsFar) {
-                true => self.table.task(seq).cloned(),
+                true => self.table.reported(seq),
                 false => self.task_by_seq(seq)?,
             };
             if let Some(task) = found.filter(|task| filter.matches(task)) {

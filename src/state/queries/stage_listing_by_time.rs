@@ -16,7 +16,8 @@ use crate::model::{Key, Seq, Stage, Task, Time};
 use crate::state::apply::State;
 use crate::state::records::RetentionClass;
 use crate::state::records::changes_between_checkpoints::Layer;
-use crate::state::store::{Store, StoreResult};
+use crate::state::records::task_record::Record;
+use crate::state::store::StoreResult;
 
 /// Number of stored records read per step while the state is locked, at about 10 µs each.
 const STORE_BATCH_SIZE: usize = if cfg!(test) { 3 } else { 128 };
@@ -151,7 +152,10 @@ impl<'a> TimelineScan<'a> {
     fn record_batch(&mut self, count: usize, last: Option<TimelinePosition>) -> bool {
         self.examined += count;
         if self.examined >= PAGE_EXAMINED_MAX {
-            self.truncated_at = last;
+            let earlier = self
+                .truncated_at
+                .filter(|at| last.is_none_or(|last| self.rank(*at) < self.rank(last)));
+            self.truncated_at = earlier.or(last);
         }
         // The scan can stop if the batch's last index entry is already outside the time range or
         // would not fit on the page, because the same holds for all later ones.
@@ -162,23 +166,36 @@ impl<'a> TimelineScan<'a> {
         count < STORE_BATCH_SIZE || beyond || self.truncated_at.is_some()
     }
 
-    /// Reads the next batch of (time, sequence number) pairs from the store's index of finished or
-    /// waiting tasks, depending on the queried stage.
+    /// Reads the next batch of positions from the store's index of finished or waiting tasks.
     fn stored_positions(
         &self,
-        store: &dyn Store,
+        state: &State,
         after: Option<TimelinePosition>,
     ) -> StoreResult<Vec<TimelinePosition>> {
+        let (table, max) = (&state.table, STORE_BATCH_SIZE);
         match RetentionClass::of(self.stage) {
-            Some(class) => store.finished_before(class, after, STORE_BATCH_SIZE),
-            None => store.waiting_after(after, self.until, STORE_BATCH_SIZE),
+            Some(class) => table.store.finished_before(class, after, max),
+            None if self.stage == Stage::Triggered => {
+                table.stored_waiting_after(after, self.until.min(state.backlog_end()), max, false)
+            }
+            None => table.stored_waiting_after(after, self.until, max, true),
+        }
+    }
+
+    fn add_record(&mut self, record: &Record, watermark: TimelinePosition) {
+        match record.is_backlogged(watermark) {
+            true if self.stage == Stage::Triggered => {
+                self.add_candidate(&record.reported(watermark))
+            }
+            true => {}
+            false => self.add_candidate(&record.task),
         }
     }
 }
 
 /// Returns one batch of the changed tasks in `layer` after `after`, and the last sequence number if
 /// more may follow.
-fn layer_tasks(layer: &Layer, after: Option<Seq>) -> (impl Iterator<Item = &Task>, Option<Seq>) {
+fn layer_tasks(layer: &Layer, after: Option<Seq>) -> (impl Iterator<Item = &Record>, Option<Seq>) {
     let from = after.map_or(Bound::Unbounded, Bound::Excluded);
     let cells = || {
         layer
@@ -188,7 +205,7 @@ fn layer_tasks(layer: &Layer, after: Option<Seq>) -> (impl Iterator<Item = &Task
     };
     let more = cells().nth(MEMORY_BATCH_SIZE - 1).map(|(seq, _)| *seq);
     let records = cells().filter_map(|(_, cell)| cell.record.as_ref());
-    (records.map(|record| &record.task), more)
+    (records.map(Box::as_ref), more)
 }
 
 impl State {
@@ -238,8 +255,9 @@ impl State {
                     more = last;
                     // Skip tasks that changed again after the checkpoint began: the newest changes
                     // are scanned next.
-                    let tasks = tasks.filter(|task| !table.dirty.deltas.contains_key(&task.seq));
-                    tasks.for_each(|task| page.add_candidate(task));
+                    let tasks =
+                        tasks.filter(|record| !table.dirty.deltas.contains_key(&record.task.seq));
+                    tasks.for_each(|record| page.add_record(record, table.flows.watermark));
                 }
                 page.step = more.map_or(TimelinePhase::Dirty(None), |last| {
                     TimelinePhase::Frozen(Some(last))
@@ -248,17 +266,23 @@ impl State {
             }
             TimelinePhase::Dirty(after) => {
                 let (tasks, more) = layer_tasks(&table.dirty, after);
-                tasks.for_each(|task| page.add_candidate(task));
+                tasks.for_each(|record| page.add_record(record, table.flows.watermark));
                 let next = || TimelinePhase::Store(page.start_after);
                 page.step = more.map_or_else(next, |last| TimelinePhase::Dirty(Some(last)));
                 Ok(false)
             }
             TimelinePhase::Open(after) => {
                 let positions = table.open_after(after, STORE_BATCH_SIZE);
-                self.examine_positions(page, &positions)
+                let done = self.examine_positions(page, &positions)?;
+                // Backlogged tasks are reported as triggered, but are indexed as waiting.
+                if done && page.stage == Stage::Triggered && table.flows.backlog > 0 {
+                    page.step = TimelinePhase::Frozen(None);
+                    return Ok(false);
+                }
+                Ok(done)
             }
             TimelinePhase::Store(after) => {
-                let positions = page.stored_positions(&*table.store, after)?;
+                let positions = page.stored_positions(self, after)?;
                 self.examine_positions(page, &positions)
             }
         }
@@ -285,11 +309,17 @@ impl State {
         Ok(page.record_batch(positions.len(), last))
     }
 
-    /// Counts the attempts that were due before `before` and are not known to have started.
-    pub fn count_delayed(&self, before: Time) -> usize {
+    /// Counts the tasks that were due before `before` and are not known to have started. Also returns
+    /// whether the count is only a lower bound.
+    ///
+    /// # Errors
+    /// The store cannot be read; the node must stop.
+    pub fn count_delayed(&self, before: Time) -> StoreResult<(usize, bool)> {
         let open = self.table.open().range(..(before, Seq(0)));
         let queued = self.table.queues.positions().range(..(before, Seq(0)));
-        open.filter(|(_, open)| !open.started).count() + queued.count()
+        let attempts = open.filter(|(_, open)| !open.started).count() + queued.count();
+        let (backlog, more) = self.count_backlog_before(before)?;
+        Ok((attempts + backlog as usize, more))
     }
 
     /// Returns up to `limit` matching tasks whose id starts with `prefix`.

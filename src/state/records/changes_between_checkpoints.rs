@@ -11,6 +11,7 @@ use std::sync::Arc;
 use crate::bugs::{self, Bug};
 use crate::model::limits::HISTORY_ROWS_MAX;
 use crate::model::{Key, Row, Schedule, Seq, Stage, Task, Time};
+use crate::state::records::flow_index::FlowIndexChanges;
 use crate::state::records::key_filter::KeyFilter;
 use crate::state::records::label_index::{LabelHash, labels};
 use crate::state::records::purged_task_history::{ArchiveEntry, ArchivedTask};
@@ -20,8 +21,10 @@ use crate::state::records::{CompletionMark, RetentionClass};
 /// The secondary index in which the store lists a task, derived from the task's stage and time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IndexEntry {
-    /// The task waits until this time.
+    /// The task has no flow, and waits until this time.
     Waiting(Time),
+    /// The task waits until this time, and only the flow index lists it.
+    InFlow(Time),
     /// An attempt is in flight, or the task awaits completion.
     Open,
     /// The task finished at this time.
@@ -29,8 +32,10 @@ pub enum IndexEntry {
 }
 
 impl IndexEntry {
-    pub(crate) fn of(task: &Task) -> IndexEntry {
+    pub(crate) fn of(record: &Record) -> IndexEntry {
+        let task = &record.task;
         match (task.stage.is_waiting(), RetentionClass::of(task.stage)) {
+            (true, _) if record.extras.slot.is_some() => IndexEntry::InFlow(task.at),
             (true, _) => IndexEntry::Waiting(task.at),
             (false, Some(class)) => IndexEntry::Finished(class, task.at),
             (false, None) => IndexEntry::Open,
@@ -118,6 +123,7 @@ pub struct Layer {
     pub ids: KeyChanges,
     /// Label index entries that were added (`Some`) or removed (`None`).
     pub(crate) labels: BTreeMap<(LabelHash, Key), Option<Seq>>,
+    pub(crate) flow_index: FlowIndexChanges,
     /// Completions that arrived before their task was submitted: added (`Some`) or removed
     /// (`None`).
     pub(crate) marks: BTreeMap<Key, Option<CompletionMark>>,
@@ -208,6 +214,9 @@ impl Layer {
     /// Adds a task with its whole history, for a store that does not have it yet.
     pub(crate) fn import_task(&mut self, record: Record, rows: Vec<Row>) {
         self.index_task(&record.task);
+        for (key, value) in record.flow_entries() {
+            self.flow_index.insert(key, value);
+        }
         let seq = record.task.seq;
         let delta = TaskDelta {
             record: Some(Box::new(record)),

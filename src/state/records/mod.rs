@@ -3,6 +3,8 @@
 pub mod changes_between_checkpoints;
 pub mod delay_stats;
 pub mod finished_tasks_watermark;
+pub mod flow_descriptors;
+pub mod flow_index;
 mod key_filter;
 pub mod label_index;
 pub mod purged_task_history;
@@ -58,7 +60,7 @@ pub(crate) struct CoreState {
     pub(crate) applied: u64,
     /// The highest timestamp of any applied log entry.
     pub(crate) stamp: Time,
-    /// All tasks due at or before this time have been triggered.
+    /// All tasks due at or before this time have been triggered, or are in a flow's backlog.
     pub(crate) triggered_until: Time,
     pub(crate) next_seq: u64,
     /// Incremented by every shard assignment.
@@ -129,10 +131,18 @@ impl RetentionClass {
     }
 }
 
-/// Combines the summed record hashes `rows` with the core state and the metadata entries. The
+/// Combines the summed record hashes `rows` with the flows, core state and metadata entries. The
 /// applied index is included, so hashes can match only at the same log position.
-pub(crate) fn full_state_hash(rows: StateHash, core: &CoreState, memos: &Memos) -> StateHash {
+pub(crate) fn full_state_hash(
+    rows: StateHash,
+    flows: StateHash,
+    core: &CoreState,
+    memos: &Memos,
+) -> StateHash {
     let mut sum = rows;
+    if core.level >= Level::FLOWS {
+        sum.add(flows);
+    }
     sum.add(StateHash::of(&encode(core)));
     // If there are no metadata entries, the hash must equal the one computed by older versions that
     // do not support them.

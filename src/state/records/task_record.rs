@@ -1,15 +1,19 @@
 //! The stored record of a task, and the hashes that protect it and its history.
 
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 use std::sync::Arc;
 
 use crate::model::limits::HISTORY_ROWS_MAX;
-use crate::model::{AttemptEnd, By, NodeId, Row, RowKind, Task, Time};
+use crate::model::{AttemptEnd, By, NodeId, Row, RowKind, Stage, Task, Time};
 use crate::state::records::EntryContext;
+use crate::state::records::flow_index::{FlowKey, FlowSlot, Position};
 use crate::state::records::state_hash::StateHash;
 
 /// A task with the length and hash of its history.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     pub(crate) task: Task,
     /// Number of history events ever written for the task, including evicted ones.
@@ -20,6 +24,56 @@ pub struct Record {
     pub(crate) spec_hash: u64,
     /// This record's contribution to the state hash.
     pub(crate) hash: StateHash,
+    pub(crate) extras: RecordExtras,
+}
+
+/// The data that feature level 10 adds to a task. Records without it keep their earlier encoding
+/// and hash.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct RecordExtras {
+    /// The flow of an unfinished task.
+    pub slot: Option<FlowSlot>,
+}
+
+impl RecordExtras {
+    pub fn is_empty(&self) -> bool {
+        *self == RecordExtras::default()
+    }
+}
+
+/// Set in the encoded row count if [`RecordExtras`] follow the record.
+const HAS_EXTRAS: u32 = 1 << 31;
+
+impl Encode for Record {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        let has_extras = !self.extras.is_empty();
+        self.task.encode(encoder)?;
+        (self.rows | if has_extras { HAS_EXTRAS } else { 0 }).encode(encoder)?;
+        (self.history_hash, self.spec_hash, self.hash).encode(encoder)?;
+        if has_extras {
+            self.extras.encode(encoder)?;
+        }
+        Ok(())
+    }
+}
+
+impl Decode<()> for Record {
+    fn decode<D: Decoder<Context = ()>>(decoder: &mut D) -> Result<Record, DecodeError> {
+        let (task, rows, history_hash, spec_hash, hash): (_, u32, _, _, _) =
+            Decode::decode(decoder)?;
+        let extras = match rows & HAS_EXTRAS {
+            0 => RecordExtras::default(),
+            _ => Decode::decode(decoder)?,
+        };
+        Ok(Record {
+            task,
+            rows: rows & !HAS_EXTRAS,
+            history_hash,
+            spec_hash,
+            hash,
+            extras,
+        })
+    }
 }
 
 /// The fields of a task history event that a handler supplies. The task table adds the log index,
@@ -58,7 +112,48 @@ impl Record {
             history_hash: 0,
             spec_hash,
             hash: StateHash::ZERO,
+            extras: RecordExtras::default(),
         }
+    }
+
+    /// Returns the slot of a waiting task that has a flow.
+    pub(crate) fn waiting_slot(&self) -> Option<FlowSlot> {
+        self.extras.slot.filter(|_| self.task.stage.is_waiting())
+    }
+
+    /// Returns the task's entries in the flow index.
+    pub(crate) fn flow_entries(&self) -> impl Iterator<Item = (FlowKey, u64)> {
+        self.waiting_slot()
+            .into_iter()
+            .flat_map(|slot| slot.entries(&self.task))
+    }
+
+    /// Returns whether the task waits and has no flow.
+    pub(crate) fn is_unassigned(&self) -> bool {
+        self.task.stage.is_waiting() && self.extras.slot.is_none()
+    }
+
+    /// Returns whether the task is due and waits in its flow.
+    pub(crate) fn is_backlogged(&self, watermark: Position) -> bool {
+        let slot = self.waiting_slot();
+        slot.is_some_and(|slot| slot.overdue || (self.task.at, self.task.seq) <= watermark)
+    }
+
+    /// Returns the stage that queries and counts report.
+    pub(crate) fn reported_stage(&self, watermark: Position) -> Stage {
+        match self.is_backlogged(watermark) {
+            true => Stage::Triggered,
+            false => self.task.stage,
+        }
+    }
+
+    /// Returns the task as queries report it. A backlogged task is `Triggered`, but has no owner.
+    pub(crate) fn reported(&self, watermark: Position) -> Task {
+        let mut task = self.task.clone();
+        if self.is_backlogged(watermark) {
+            (task.stage, task.owner) = (Stage::Triggered, 0);
+        }
+        task
     }
 
     /// Builds the task's next history event, and adds it to the history's length and rolling hash.
@@ -75,7 +170,7 @@ impl Record {
             end: new.end,
         };
         self.history_hash = extend_hash(self.history_hash, &row);
-        self.rows = self.rows.saturating_add(1);
+        self.rows = (self.rows + 1).min(!HAS_EXTRAS);
         row
     }
 
@@ -115,6 +210,9 @@ impl Record {
             let text = text.map_or("", |t| t);
             bytes.extend_from_slice(&(text.len() as u32).to_le_bytes());
             bytes.extend_from_slice(text.as_bytes());
+        }
+        if !self.extras.is_empty() {
+            crate::model::encode_into(&self.extras, &mut bytes);
         }
         StateHash::of(&bytes)
     }

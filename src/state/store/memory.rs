@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use super::{CheckpointMeta, CheckpointWriter, Store, StoreImage, StoreResult, StoreScrub};
 use crate::model::{Key, Row, Schedule, Seq, Time};
 use crate::state::records::changes_between_checkpoints::{IndexEntry, Layer, TaskDelta};
+use crate::state::records::flow_index::{FlowId, FlowKey};
 use crate::state::records::label_index::LabelHash;
 use crate::state::records::purged_task_history::{ArchiveEntry, ArchiveSize, removal_limit};
 use crate::state::records::task_record::{self, Record};
@@ -18,6 +19,7 @@ struct MemoryTables {
     keys: BTreeMap<Key, Seq>,
     labels: BTreeMap<(LabelHash, Key), Seq>,
     waiting: BTreeSet<(Time, Seq)>,
+    flow_index: BTreeMap<FlowKey, u64>,
     open: BTreeSet<Seq>,
     finished: [BTreeSet<(Time, Seq)>; 2],
     marks: BTreeMap<Key, CompletionMark>,
@@ -66,6 +68,7 @@ impl MemoryTables {
         }
         match (entry, add) {
             (IndexEntry::Waiting(at), add) => put(&mut self.waiting, (at, seq), add),
+            (IndexEntry::InFlow(_), _) => {}
             (IndexEntry::Open, add) => put(&mut self.open, seq, add),
             (IndexEntry::Finished(class, at), add) => {
                 put(&mut self.finished[class as usize], (at, seq), add);
@@ -81,7 +84,7 @@ impl MemoryTables {
             self.records.remove(&seq);
             return;
         };
-        self.place(seq, IndexEntry::of(&record.task), true);
+        self.place(seq, IndexEntry::of(record), true);
         let mut rows = self
             .records
             .remove(&seq)
@@ -160,6 +163,7 @@ impl CheckpointWriter for MemoryStore {
             .for_each(|(seq, delta)| rows.write(*seq, delta));
         apply_changes(&mut rows.keys, layer.ids.by_key());
         apply_changes(&mut rows.labels, &layer.labels);
+        apply_changes(&mut rows.flow_index, &layer.flow_index.iter().collect());
         apply_changes(&mut rows.marks, &layer.marks);
         apply_changes(&mut rows.schedules, &layer.schedules);
         rows.meta = Some(meta.clone());
@@ -219,6 +223,22 @@ impl Store for MemoryStore {
         let rows = self.lock();
         let waiting = between(&rows.waiting, after, until);
         Ok(waiting.take(max).copied().collect())
+    }
+
+    fn flow_entries(
+        &self,
+        flow: FlowId,
+        from: (Time, Seq),
+        until: Time,
+        max: usize,
+    ) -> StoreResult<Vec<((Time, Seq), u64)>> {
+        let rows = self.lock();
+        let entries = rows.flow_index.range((flow, from)..);
+        let entries = entries.take_while(|((of, (at, _)), _)| *of == flow && *at <= until);
+        Ok(entries
+            .take(max)
+            .map(|((_, position), value)| (*position, *value))
+            .collect())
     }
 
     fn open_tasks(&self) -> StoreResult<Vec<Seq>> {

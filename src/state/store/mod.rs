@@ -16,6 +16,8 @@ use std::sync::Arc;
 
 use crate::model::{Key, Level, Row, Schedule, Seq, Time};
 use crate::state::records::changes_between_checkpoints::Layer;
+use crate::state::records::flow_descriptors::StoredFlows;
+use crate::state::records::flow_index::FlowId;
 use crate::state::records::label_index::LabelHash;
 use crate::state::records::purged_task_history::{ArchiveEntry, ArchiveSize};
 use crate::state::records::state_hash::StateHash;
@@ -58,11 +60,14 @@ pub struct CheckpointMeta {
     /// Opaque bytes that the Raft layer stores with the checkpoint.
     pub(crate) attachment: Vec<u8>,
     pub(crate) memos: Memos,
+    pub(crate) flows: StoredFlows,
 }
 
 /// Format number of the optional section at the end of a checkpoint's encoded metadata. That
 /// section holds the replicated key-value entries (`Memo`).
 const META_EXTENSION_FORMAT: u8 = 2;
+/// The same from feature level 10, when the section also holds the flows.
+const META_FLOWS_FORMAT: u8 = 3;
 
 impl Encode for CheckpointMeta {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
@@ -71,6 +76,9 @@ impl Encode for CheckpointMeta {
         self.hash.encode(encoder)?;
         self.hashes.encode(encoder)?;
         self.attachment.encode(encoder)?;
+        if self.core.level >= Level::FLOWS {
+            return (META_FLOWS_FORMAT, &self.memos, &self.flows).encode(encoder);
+        }
         // Omit the trailing section if there are no metadata entries (`memos`), so that older
         // horolog versions can still read such a checkpoint.
         if !self.memos.is_empty() {
@@ -90,10 +98,12 @@ impl Decode<()> for CheckpointMeta {
             hashes: Decode::decode(decoder)?,
             attachment: Decode::decode(decoder)?,
             memos: Memos::new(),
+            flows: StoredFlows::default(),
         };
         if decoder.reader().peek_read(1).is_some() {
             match u8::decode(decoder)? {
                 META_EXTENSION_FORMAT => meta.memos = Decode::decode(decoder)?,
+                META_FLOWS_FORMAT => (meta.memos, meta.flows) = Decode::decode(decoder)?,
                 newer => {
                     let message = format!("unsupported format {newer}, written by a newer version");
                     return Err(DecodeError::OtherString(message));
@@ -128,8 +138,17 @@ pub trait Store: Send {
         after: Option<&Key>,
         max: usize,
     ) -> StoreResult<Vec<(Key, Seq)>>;
-    /// Returns up to `max` waiting tasks after the position `after` that are due by `until`, in
-    /// order.
+    /// Returns up to `max` entries of one flow in the flow index, from the position `from` up to the
+    /// time `until`.
+    fn flow_entries(
+        &self,
+        flow: FlowId,
+        from: (Time, Seq),
+        until: Time,
+        max: usize,
+    ) -> StoreResult<Vec<((Time, Seq), u64)>>;
+    /// Returns up to `max` waiting tasks without a flow after the position `after` that are due by
+    /// `until`, in order.
     fn waiting_after(
         &self,
         after: Option<(Time, Seq)>,

@@ -15,6 +15,7 @@
 mod archive_lookup;
 pub mod attempt_deadline_index;
 mod completion_marks;
+pub mod flows;
 mod key_and_history_scans;
 pub mod record_prefetch_and_eviction;
 pub mod schedule_table;
@@ -30,13 +31,17 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use crate::bugs::{self, Bug};
-use crate::model::{Fence, Key, News, NodeId, Row, RowKind, Seq, Spec, Task, Time};
+use crate::model::{
+    Fence, Key, News, NodeId, RoutingFields, Row, RowKind, Seq, Spec, Stage, Task, Time,
+};
 use crate::state::records::changes_between_checkpoints::{IndexEntry, Layer, TaskDelta};
+use crate::state::records::flow_index::FlowId;
 use crate::state::records::purged_task_history::ArchivedTask;
 use crate::state::records::state_hash::StateHash;
 use crate::state::records::task_record::{NewRow, Record};
 use crate::state::records::{CompletionMark, EntryContext};
 use crate::state::store::Store;
+use crate::state::task_table::flows::{Admission, FlowTable};
 use crate::state::task_table::schedule_table::ScheduleTable;
 use crate::state::task_table::timer_queue::TimerQueue;
 use crate::state::task_table::worker_queue_index::WorkerQueues;
@@ -47,7 +52,7 @@ use crate::state::task_table::worker_queue_index::WorkerQueues;
 pub(crate) struct OpenAttemptEntry {
     pub(crate) fence: Fence,
     pub(crate) owner: NodeId,
-    /// The hash of the task's key, which determines its shard for any shard count.
+    /// The hash that determines the attempt's shard; see [`Table::shard_hash`].
     pub(crate) hash: u64,
     /// Whether the attempt was reported as started.
     pub(crate) started: bool,
@@ -87,6 +92,8 @@ pub(crate) struct Table {
     /// The ready and leased tasks in worker queues. Their attempts are tracked here instead of in
     /// `open`, which holds the other unfinished attempts.
     pub(crate) queues: WorkerQueues,
+    pub(crate) flows: FlowTable,
+    /// The number of tasks per application, by reported stage.
     pub(crate) counts: BTreeMap<Arc<str>, [u64; 8]>,
     pub(crate) hash: StateHash,
     pub(crate) schedules: ScheduleTable,
@@ -122,6 +129,7 @@ impl Table {
             mark_purge_candidates: BTreeSet::new(),
             open: BTreeMap::new(),
             queues: WorkerQueues::default(),
+            flows: FlowTable::open(Default::default(), &Default::default(), false),
             counts: BTreeMap::new(),
             hash: StateHash::ZERO,
             schedules: ScheduleTable::default(),
@@ -171,11 +179,52 @@ impl Table {
         }
     }
 
-    pub(crate) fn task(&self, seq: Seq) -> Option<&Task> {
+    pub(crate) fn record(&self, seq: Seq) -> Option<&Record> {
         match self.lookup_record(seq) {
-            Lookup::Found(record) => Some(&record.task),
+            Lookup::Found(record) => Some(record),
             _ => None,
         }
+    }
+
+    pub(crate) fn task(&self, seq: Seq) -> Option<&Task> {
+        self.record(seq).map(|record| &record.task)
+    }
+
+    /// See [`Record::reported`].
+    pub(crate) fn reported(&self, seq: Seq) -> Option<Task> {
+        Some(self.record(seq)?.reported(self.flows.watermark))
+    }
+
+    pub(crate) fn reported_stage(&self, seq: Seq) -> Option<Stage> {
+        Some(self.record(seq)?.reported_stage(self.flows.watermark))
+    }
+
+    pub(crate) fn is_backlogged(&self, seq: Seq) -> bool {
+        self.record(seq)
+            .is_some_and(|record| record.is_backlogged(self.flows.watermark))
+    }
+
+    /// Returns a task's flow, if attempts can be triggered from it.
+    pub(crate) fn current_flow(&self, seq: Seq) -> Option<FlowId> {
+        self.flows.current_flow(self.record(seq)?)
+    }
+
+    /// Returns the flow that a task would wait in if it became due now, and creates it if necessary.
+    pub(crate) fn flow_when_due(&mut self, seq: Seq) -> Option<FlowId> {
+        if let Some(flow) = self.current_flow(seq) {
+            return Some(flow);
+        }
+        let task = self.task(seq).filter(|_| self.flows.enabled)?.clone();
+        let fields = RoutingFields::of(&task.spec);
+        Some(self.flows.admit(&task, fields.as_ref(), Admission::Due))
+    }
+
+    /// Returns the hash that selects the shard of a delivery: that of its endpoint if the endpoint is
+    /// limited, and otherwise that of the task's key.
+    pub(crate) fn shard_hash(&self, key: &Key, flow: Option<FlowId>) -> u64 {
+        let flow = flow.and_then(|id| self.flows.flows.get(&id));
+        let endpoint = flow.and_then(|flow| flow.descriptor.group.shard_hash());
+        endpoint.unwrap_or_else(|| key.hash())
     }
 
     pub(crate) fn find(&self, key: &Key) -> Option<&Task> {
@@ -187,6 +236,12 @@ impl Table {
 
     pub(crate) fn open(&self) -> &BTreeMap<(Time, Seq), OpenAttemptEntry> {
         &self.open
+    }
+
+    /// Returns whether a task has an unfinished attempt. A backlogged task has none.
+    pub(crate) fn has_attempt(&self, task: &Task) -> bool {
+        let position = (task.at, task.seq);
+        self.open.contains_key(&position) || self.queues.positions().contains(&position)
     }
 
     /// Returns the (time, seq) of up to `max` unfinished attempts after `after`, including those in
@@ -227,12 +282,13 @@ impl Table {
     /// Inserts a new task with its first history event.
     pub(crate) fn create(&mut self, entry: EntryContext, task: Task, row: NewRow) {
         let mut record = Record::new(task);
+        self.flows.assign(&mut record, entry.now, None);
         let row = record.append_row(entry, row);
         self.emit_row(&record.task, &row);
         record.hash = record.content_hash();
         self.hash.add(record.hash);
-        self.count(&record.task, true);
-        self.index(&record.task);
+        self.count(&record, true);
+        self.index(&record);
         let seq = record.task.seq;
         self.dirty.index_task(&record.task);
         self.dirty.deltas.insert(
@@ -258,9 +314,19 @@ impl Table {
             return;
         };
         if let Some(record) = &mut delta.record {
-            self.unindex(&record.task);
+            self.unindex(&record);
             self.hash.remove(record.hash);
-            let (stage, spec) = (record.task.stage, record.task.spec.clone());
+            let (stage, spec) = (
+                record.reported_stage(self.flows.watermark),
+                record.task.spec.clone(),
+            );
+            if let Some(slot) = record
+                .extras
+                .slot
+                .filter(|_| row.end.is_some() && record.task.stage.is_open())
+            {
+                self.flows.count_drained(slot.flow, entry.now);
+            }
             f(&mut record.task);
             if !Arc::ptr_eq(&spec, &record.task.spec) {
                 // A deferred digest can only be computed from the spec that was submitted.
@@ -270,7 +336,9 @@ impl Table {
                 record.spec_hash = xxhash_rust::xxh3::xxh3_64(&record.task.spec);
                 delta.spec_changed = true;
                 self.dirty.relabel(&spec, &record.task);
+                record.extras.slot = None;
             }
+            self.flows.assign(record, entry.now, None);
             record.task.index = entry.index;
             record.task.version = record.task.version.wrapping_add(1);
             let row = record.append_row(entry, row);
@@ -278,10 +346,26 @@ impl Table {
             delta.rows.push(row);
             record.hash = record.content_hash();
             self.hash.add(record.hash);
-            self.index(&record.task);
-            if stage != record.task.stage {
-                self.recount(&record.task, stage);
-            }
+            self.index(&record);
+            self.recount(record, stage);
+        }
+        self.dirty.deltas.insert(seq, delta);
+    }
+
+    /// Assigns a waiting task to a flow again, without changing the task or its history.
+    pub(crate) fn reassign(&mut self, entry: EntryContext, seq: Seq, admission: Option<Admission>) {
+        let Some(mut delta) = self.take_delta(seq) else {
+            return;
+        };
+        if let Some(record) = &mut delta.record {
+            let stage = record.reported_stage(self.flows.watermark);
+            self.unindex(record);
+            self.hash.remove(record.hash);
+            self.flows.assign(record, entry.now, admission);
+            record.hash = record.content_hash();
+            self.hash.add(record.hash);
+            self.index(record);
+            self.recount(record, stage);
         }
         self.dirty.deltas.insert(seq, delta);
     }
@@ -301,8 +385,8 @@ impl Table {
             // Index the task again although it is unchanged. Its record has moved to the newest
             // change buffer, and each buffer keeps its own index of the finished tasks that it
             // holds.
-            self.unindex(&record.task);
-            self.index(&record.task);
+            self.unindex(&record);
+            self.index(&record);
         }
         self.dirty.deltas.insert(seq, delta);
     }
@@ -315,9 +399,9 @@ impl Table {
         };
         let Some(record) = delta.record else { return };
         self.emit(|| News::Retired(Arc::new((record.task.clone(), now))));
-        self.unindex(&record.task);
+        self.unindex(&record);
         self.hash.remove(record.hash);
-        self.count(&record.task, false);
+        self.count(&record, false);
         self.dirty.unindex_task(&record.task);
         let mut rows = Vec::new();
         if record.task.at > history_floor {
@@ -360,7 +444,7 @@ impl Table {
             },
         };
         Some(TaskDelta {
-            old_index: Some(IndexEntry::of(&record.task)),
+            old_index: Some(IndexEntry::of(&record)),
             record: Some(record),
             rows: Vec::new(),
             spec_changed: false,

@@ -11,22 +11,27 @@ use crate::state::records::changes_between_checkpoints::{
 use crate::state::records::task_record::Record;
 
 impl Table {
-    pub(super) fn count(&mut self, task: &Task, increment: bool) {
+    pub(super) fn count(&mut self, record: &Record, increment: bool) {
+        let (task, stage) = (&record.task, record.reported_stage(self.flows.watermark));
         let row = match self.counts.get_mut(&task.key.app) {
             Some(row) => row,
             None => self.counts.entry(task.key.app.clone()).or_default(),
         };
-        let slot = &mut row[task.stage as usize];
+        let slot = &mut row[stage as usize];
         *slot = if increment { *slot + 1 } else { *slot - 1 };
         if !increment && row.iter().all(|n| *n == 0) {
             self.counts.remove(&task.key.app);
         }
     }
 
-    pub(super) fn recount(&mut self, task: &Task, before: Stage) {
-        let row = self.counts.entry(task.key.app.clone()).or_default();
-        row[before as usize] -= 1;
-        row[task.stage as usize] += 1;
+    pub(super) fn recount(&mut self, record: &Record, before: Stage) {
+        let stage = record.reported_stage(self.flows.watermark);
+        if stage != before
+            && let Some(row) = self.counts.get_mut(&record.task.key.app)
+        {
+            row[before as usize] -= 1;
+            row[stage as usize] += 1;
+        }
     }
 
     /// Returns whether a waiting task that is due at `at` is due soon enough to be kept in the
@@ -36,23 +41,40 @@ impl Table {
     }
 
     /// Adds a task to every index that its stage requires.
-    pub(super) fn index(&mut self, task: &Task) {
-        let (stage, at, seq) = (task.stage, task.at, task.seq);
+    pub(super) fn index(&mut self, record: &Record) {
+        let Task { stage, at, seq, .. } = record.task;
         let lost = bugs::on(Bug::RetryLost) && stage == Stage::Retrying;
-        if stage.is_waiting() && !lost {
+        if let Some(slot) = record.waiting_slot() {
+            self.flows.add_waiting(record, slot);
+            for (key, value) in record.flow_entries() {
+                self.dirty.flow_index.insert(key, value);
+            }
+            if lost {
+                self.flows.remove_waiting(record, slot);
+                self.dirty
+                    .flow_index
+                    .remove((slot.flow, slot.position(&record.task)));
+            }
+        } else if stage.is_waiting() && self.flows.enabled {
+            self.flows.count_unassigned((at, seq), true);
+        } else if stage.is_waiting() && !lost {
             match self.is_within_horizon(at, seq) {
                 true => self.waiting.insert(at, seq),
                 false => drop(self.dirty.beyond_horizon.insert((at, seq))),
             }
         }
-        self.index_open(task);
+        self.index_open(record);
         if let Some(class) = RetentionClass::of(stage) {
             self.dirty.finished[class as usize].insert((at, seq));
         }
     }
 
     /// Adds a task to the indexes that exist only in memory: deadlines and unfinished attempts.
-    pub(crate) fn index_open(&mut self, task: &Task) {
+    pub(crate) fn index_open(&mut self, record: &Record) {
+        let (task, slot) = (&record.task, record.extras.slot);
+        if task.stage.is_open() || task.stage == Stage::Accepted {
+            self.flows.count_open(task, slot, true);
+        }
         if has_deadline(task.stage) {
             self.index_deadline(task);
         }
@@ -65,16 +87,27 @@ impl Table {
             let open = OpenAttemptEntry {
                 fence: task.fence,
                 owner: task.owner,
-                hash: task.key.hash(),
+                hash: self.shard_hash(&task.key, slot.map(|slot| slot.flow)),
                 started: task.stage == Stage::Running,
             };
             self.open.insert((task.at, task.seq), open);
         }
     }
 
-    pub(super) fn unindex(&mut self, task: &Task) {
+    pub(super) fn unindex(&mut self, record: &Record) {
+        let task = &record.task;
         let (stage, at, seq) = (task.stage, task.at, task.seq);
-        if stage.is_waiting() {
+        if stage.is_open() || stage == Stage::Accepted {
+            self.flows.count_open(task, record.extras.slot, false);
+        }
+        if let Some(slot) = record.waiting_slot() {
+            self.flows.remove_waiting(record, slot);
+            for (key, _) in record.flow_entries() {
+                self.dirty.flow_index.remove(key);
+            }
+        } else if stage.is_waiting() && self.flows.enabled {
+            self.flows.count_unassigned((at, seq), false);
+        } else if stage.is_waiting() {
             match self.is_within_horizon(at, seq) {
                 true => self.waiting.invalidate(at, seq),
                 false => drop(self.dirty.beyond_horizon.remove(&(at, seq))),
@@ -114,8 +147,9 @@ impl Table {
         }
     }
 
-    /// Compacts the timer queues when most of their entries are stale.
+    /// Deletes empty flows, and compacts the timer queues when most of their entries are stale.
     pub(crate) fn sweep(&mut self) {
+        self.flows.prune();
         let mut waiting = std::mem::replace(&mut self.waiting, TimerQueue::new());
         waiting.sweep(|at, seq| self.liveness(seq, |record| is_due_at(record, at)));
         self.waiting = waiting;

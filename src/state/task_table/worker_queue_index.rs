@@ -8,9 +8,10 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::model::limits::PRIORITY_STEP;
-use crate::model::{Fence, NodeId, Seq, Spec, Stage, Task, Ticket, Time};
+use crate::model::{Fence, NodeId, RoutingFields, Seq, Stage, Task, Ticket, Time};
 use crate::state::records::Memos;
 use crate::state::records::revoked_leases::{self, RevokedLease};
+use crate::state::task_table::flows::expiry_time;
 
 /// An application and an optional fairness key, such as a tenant. Within a worker queue, tasks are
 /// leased round-robin across these pairs.
@@ -87,11 +88,7 @@ fn fairness_group(task: &Task, ticket: &Ticket<'_>) -> FairnessGroup {
 
 /// Returns the time at which a ready task expires, by `expires_at` or `max_age`.
 fn expiry(task: &Task) -> Option<Time> {
-    let spec = Spec::decode(&task.spec).ok()?;
-    let expires = spec.expires_at.filter(|_| task.may_expire());
-    let age = spec.retry.and_then(|retry| retry.max_age);
-    let age = age.map(|age| task.due.plus(age));
-    expires.into_iter().chain(age).min()
+    expiry_time(task, &RoutingFields::of(&task.spec)?)
 }
 
 impl WorkerQueues {

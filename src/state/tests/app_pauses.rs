@@ -72,7 +72,7 @@ fn paused_app_count_is_limited() {
         let batch = pause(&format!("a{n}")).into();
         let (stamp, now) = (Time(1), Time(1));
         let events = vec![batch];
-        let batch = Batch { stamp, now, events };
+        let batch = LogBatch { stamp, now, events };
         fx.index += 1;
         fx.state.prepare(&batch).unwrap();
         // Each pause emits a notification with the whole set of paused applications. Discard these

@@ -129,7 +129,7 @@ fn stale_result_is_rejected_and_recorded() {
     let task = fx.task("a");
     let held = task.fence;
     for event in [
-        Event::from(done(&old)),
+        LogEvent::from(done(&old)),
         accepted(&old).into(),
         failed(&old).into(),
         failed_with(&old, Verdict::Final).into(),

@@ -35,11 +35,11 @@ fn collect_findings<T>(
 
 impl Fixture {
     /// Applies an event without the invariant check, which the injected fault would fail.
-    fn apply_unchecked(&mut self, event: impl Into<Event>) -> Outcome {
+    fn apply_unchecked(&mut self, event: impl Into<LogEvent>) -> Outcome {
         self.index += 1;
         let (stamp, now) = (Time(self.now), Time(self.now));
         let events = vec![event.into()];
-        let batch = Batch { stamp, now, events };
+        let batch = LogBatch { stamp, now, events };
         self.state.prepare(&batch).unwrap();
         let outcomes = self.state.apply(self.index, batch, &mut self.changes);
         outcomes.into_iter().next().unwrap()

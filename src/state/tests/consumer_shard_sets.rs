@@ -106,7 +106,7 @@ fn default_set_cannot_be_resized_or_deleted() {
 fn rejects_unknown_set_and_enforces_limit() {
     let mut fx = Fixture::new();
     for event in [
-        Event::from(pop("nobody")),
+        LogEvent::from(pop("nobody")),
         remove("nobody").into(),
         fill(Some("nobody")).into(),
     ] {

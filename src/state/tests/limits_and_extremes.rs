@@ -50,7 +50,7 @@ fn trigger_is_capped_at_trigger_max() {
     let mut fx = Fixture::new();
     let count = limits::TRIGGER_MAX + 1;
     let events = (0..count).map(|n| submit(&format!("t{n}"), When::At(Time(2_000)), &spec()));
-    fx.apply_batch(events.map(Event::from).collect());
+    fx.apply_batch(events.map(LogEvent::from).collect());
     fx.state.checkpoint_and_evict(|task| task.seq.0 % 2 == 0);
     assert_eq!(
         fx.apply(trigger(2_000, u32::MAX)),
@@ -97,7 +97,7 @@ fn burst_triggers_in_order_with_bounded_memory() {
     let due = |n: u64| 600_000 + if n.is_multiple_of(3) { n } else { 20_000 };
     let mut fx = Fixture::new();
     let submits = (0..BURST).map(|n| submit(&format!("t{n}"), When::At(Time(due(n))), &spec()));
-    fx.apply_batch(submits.map(Event::from).collect());
+    fx.apply_batch(submits.map(LogEvent::from).collect());
     fx.state.checkpoint_and_evict(|_| true);
     // Set the memory budget to slightly more than a timer queue with one entry needs.
     let mut baseline = TimerQueue::new();
@@ -116,7 +116,7 @@ fn burst_triggers_in_order_with_bounded_memory() {
         // invariants after each entry, which reads every task.
         let (stamp, now) = (Time(660_000), Time(660_000));
         let events = vec![trigger(660_000, PER_TRIGGER).into()];
-        let batch = Batch { stamp, now, events };
+        let batch = LogBatch { stamp, now, events };
         fx.index += 1;
         fx.state.prepare(&batch).unwrap();
         let mut changes = Vec::new();

@@ -99,7 +99,7 @@ fn delete_cancels_untriggered_runs() {
 
 #[test]
 fn older_level_keeps_pending_runs() {
-    for event in [Event::from(pause(ID, true)), delete().into()] {
+    for event in [LogEvent::from(pause(ID, true)), delete().into()] {
         let mut fx = jittered(Level::GUARDED, every(500));
         fx.apply(event);
         fx.trigger(9_000);

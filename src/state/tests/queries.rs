@@ -93,10 +93,10 @@ fn label_filter_examines_only_labelled_tasks() {
     let labelled = |id: &str, due: u64, labels: &[(&str, &str)]| {
         let labels = labels.iter().map(|(n, v)| (n.to_string(), v.to_string()));
         let labels = labels.collect();
-        Event::from(submit(id, When::At(Time(due)), &Spec { labels, ..spec() }))
+        LogEvent::from(submit(id, When::At(Time(due)), &Spec { labels, ..spec() }))
     };
     let all = ("all", "yes");
-    let mut events: Vec<Event> = (0..600)
+    let mut events: Vec<LogEvent> = (0..600)
         .map(|n| labelled(&format!("t{n:03}"), month, &[all]))
         .collect();
     events.extend((0..600).map(|n| labelled(&format!("u{n:03}"), 9_000, &[])));
@@ -241,7 +241,7 @@ fn page_stops_at_examined_limit() {
     let mut fx = Fixture::new();
     let count = limits::PAGE_EXAMINED_MAX + 1;
     let events = (0..count).map(|n| submit(&format!("t{n:06}"), When::At(Time(9_000)), &spec()));
-    fx.apply_batch(events.map(Event::from).collect());
+    fx.apply_batch(events.map(LogEvent::from).collect());
     let none = TaskFilter {
         stage: Some(Stage::Dead),
         ..TaskFilter::default()

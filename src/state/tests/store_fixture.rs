@@ -3,8 +3,8 @@
 use redb::Database;
 use std::path::Path;
 
-use crate::model::{Batch, By, Key, Retire, Spec, Submit, Time, When};
-use crate::model::{Cancel, Change, Event, Http, Target};
+use crate::model::{By, Key, LogBatch, Retire, Spec, Submit, Time, When};
+use crate::model::{Cancel, Change, Http, LogEvent, Target};
 use crate::state::{RedbStore, State, StoreFormat, verify_store};
 
 /// Returns the label that [`submit`] gives task `n`.
@@ -12,7 +12,7 @@ pub(crate) fn label(n: u64) -> (String, String) {
     ("order".into(), n.to_string())
 }
 
-pub(crate) fn submit(n: u64) -> Event {
+pub(crate) fn submit(n: u64) -> LogEvent {
     let http = Http {
         url: "http://a/".into(),
         ..Http::default()
@@ -27,7 +27,7 @@ pub(crate) fn submit(n: u64) -> Event {
         next: Default::default(),
     };
     let (spec, when) = (spec.encode(), When::At(Time(10_000_000 + n)));
-    Event::from(Submit {
+    LogEvent::from(Submit {
         key: Key::new("shop", &format!("order-{n}")).unwrap(),
         when,
         digest: Spec::digest(&spec, when),
@@ -44,7 +44,7 @@ pub(crate) fn store(format: StoreFormat) -> (tempfile::TempDir, std::path::PathB
     let store = RedbStore::open(&path).unwrap().with_first_format(format);
     let mut state = State::new(Box::new(store));
     let cancel = |id: &str| {
-        Event::from(Cancel {
+        LogEvent::from(Cancel {
             key: Key::new("shop", id).unwrap(),
             if_match: None,
             withdrawn: None,
@@ -52,7 +52,7 @@ pub(crate) fn store(format: StoreFormat) -> (tempfile::TempDir, std::path::PathB
         })
     };
     let mut changes: Vec<Change> = Vec::new();
-    let retire = Event::from(Retire {
+    let retire = LogEvent::from(Retire {
         finished_up_to: Time(1_000),
         dead_up_to: Time(0),
         marks_up_to: Time(0),
@@ -68,7 +68,7 @@ pub(crate) fn store(format: StoreFormat) -> (tempfile::TempDir, std::path::PathB
     ];
     for (index, events) in (1..).zip(events) {
         let (stamp, now) = (Time(1_000), Time(1_000));
-        let batch = Batch { stamp, now, events };
+        let batch = LogBatch { stamp, now, events };
         state.prepare(&batch).unwrap();
         state.apply(index, batch, &mut changes);
     }

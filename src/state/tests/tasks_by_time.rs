@@ -171,11 +171,11 @@ fn attempt_counts_as_delayed_until_started() {
     fx.submit_at("a", 2_000);
     fx.submit_at("b", 2_000);
     fx.trigger(2_000);
-    assert_eq!(fx.state.count_delayed(Time(2_000)), 0);
-    assert_eq!(fx.state.count_delayed(Time(2_001)), 2);
+    assert_eq!(fx.state.count_delayed(Time(2_000)).unwrap(), (0, false));
+    assert_eq!(fx.state.count_delayed(Time(2_001)).unwrap(), (2, false));
     let task = fx.task("a");
     fx.apply(started(&task));
-    assert_eq!(fx.state.count_delayed(Time(2_001)), 1);
+    assert_eq!(fx.state.count_delayed(Time(2_001)).unwrap(), (1, false));
     let minutes: Vec<_> = fx.state.delay_stats().minutes(Time(0)).collect();
     assert_eq!(
         minutes

@@ -50,8 +50,8 @@ fn revoked_lease_holds_its_slot_until_settled() {
         ok: false,
         ..complete("a")
     };
-    let revocations: [Event; 3] = [cancel("a").into(), complete("a").into(), fail.into()];
-    let settlements: [fn(&Task) -> Event; 3] = [
+    let revocations: [LogEvent; 3] = [cancel("a").into(), complete("a").into(), fail.into()];
+    let settlements: [fn(&Task) -> LogEvent; 3] = [
         |t| done(t).into(),
         |t| failed(t).into(),
         |t| release(t).into(),

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::state_fixture::{START, StateFixture, submit_batches};
 use crate::log::{EngineKind, Entry, LogEntryKind, LogPosition, LogStore};
-use crate::model::Batch;
+use crate::model::LogBatch;
 use crate::model::limits::BATCH_EVENTS_MAX;
 
 /// Number of tasks applied in each round.
@@ -61,7 +61,7 @@ pub fn measure_log(dir: &Path, duration: Duration) -> Result<f64> {
     let log = LogStore::open(dir, EngineKind::default())?;
     let events = submit_batches(BATCH_EVENTS_MAX as u64, false).remove(0);
     let count = events.len();
-    let batch = Batch {
+    let batch = LogBatch {
         stamp: START,
         now: START,
         events,

@@ -3,8 +3,8 @@
 
 use crate::model::limits::{BATCH_EVENTS_MAX, SHARDS_DEFAULT, TRIGGER_MAX};
 use crate::model::{
-    Assign, AttemptEnd, Batch, Body, Change, Done, Event, Http, Key, Shard, Spec, Submit, Target,
-    Time, Trigger, When,
+    Assign, AttemptEnd, Body, Change, Done, Http, Key, LogBatch, LogEvent, Shard, Spec, Submit,
+    Target, Time, Trigger, When,
 };
 use crate::state::{MemoryStore, State, StoreFault};
 
@@ -35,9 +35,9 @@ impl StateFixture {
         Ok(fixture)
     }
 
-    fn apply(&mut self, now: Time, events: Vec<Event>) -> Result<Vec<Change>, StoreFault> {
+    fn apply(&mut self, now: Time, events: Vec<LogEvent>) -> Result<Vec<Change>, StoreFault> {
         self.index += 1;
-        let batch = Batch {
+        let batch = LogBatch {
             stamp: now,
             now,
             events,
@@ -49,7 +49,7 @@ impl StateFixture {
     }
 
     /// Applies batches of submits.
-    pub fn apply_all(&mut self, batches: Vec<Vec<Event>>) -> Result<(), StoreFault> {
+    pub fn apply_all(&mut self, batches: Vec<Vec<LogEvent>>) -> Result<(), StoreFault> {
         for events in batches {
             self.apply(START, events)?;
         }
@@ -63,7 +63,7 @@ impl StateFixture {
             loop {
                 let max = TRIGGER_MAX;
                 let changes = self.apply(until, vec![Trigger { until, max }.into()])?;
-                let done: Vec<Event> = changes
+                let done: Vec<LogEvent> = changes
                     .iter()
                     .filter_map(|c| done_event(c, until))
                     .collect();
@@ -79,7 +79,7 @@ impl StateFixture {
     }
 }
 
-fn done_event(change: &Change, now: Time) -> Option<Event> {
+fn done_event(change: &Change, now: Time) -> Option<LogEvent> {
     let Change::Triggered { seq, fence, at, .. } = *change else {
         return None;
     };
@@ -100,7 +100,7 @@ fn done_event(change: &Change, now: Time) -> Option<Event> {
 }
 
 /// Returns `count` submits in full batches. If `labelled`, each task has a unique label value.
-pub fn submit_batches(count: u64, labelled: bool) -> Vec<Vec<Event>> {
+pub fn submit_batches(count: u64, labelled: bool) -> Vec<Vec<LogEvent>> {
     let submit = |n: u64| {
         let ms = n.wrapping_mul(0x9e37_79b9_7f4a_7c15) % (SPREAD_MS - 1);
         let when = When::At(Time(START.0 + 1 + ms));
@@ -121,7 +121,7 @@ pub fn submit_batches(count: u64, labelled: bool) -> Vec<Vec<Event>> {
             next: Default::default(),
         };
         let spec = spec.encode();
-        Event::from(Submit {
+        LogEvent::from(Submit {
             key: Key {
                 app: "bench".into(),
                 id: format!("t-{n:010}-{}", START.0).into(),

@@ -1,7 +1,9 @@
 //! Tests of open circuit breakers, paused applications, and queues that overflow their memory
 //! limit.
 
+use super::super::gates::MAX_IDLE_GATES;
 use super::*;
+use crate::model::Wait;
 
 #[test]
 fn breaker_opens_probes_and_closes() {
@@ -24,7 +26,7 @@ fn breaker_opens_probes_and_closes() {
         dequeue_all(&mut flows).is_empty(),
         "deliveries started earlier do not close the breaker"
     );
-    assert!(flows.next_half_open() == Some(until));
+    assert!(flows.next_timer() == Some(until));
     let other = key("a", "u");
     assert!(flows.push(&other, reference(99)));
     assert_eq!(
@@ -84,43 +86,39 @@ fn attempts_expire_behind_open_breaker() {
 }
 
 #[test]
-fn pause_spills_and_resume_reloads() {
+fn pause_holds_attempts_and_resume_reloads_them() {
     let mut flows = flows(1, 8, 1_000);
     let (a, b) = (key("a", "t"), key("b", "t"));
     (10..20).for_each(|n| assert!(flows.push(&a, reference(n))));
     (20..22).for_each(|n| assert!(flows.push(&b, reference(n))));
     let one = dequeue_all(&mut flows);
     assert_eq!(seqs(&one), [10]);
-    let paused = BTreeSet::from([App::from("a")]);
-    let (dropped, reload_from) = flows.set_paused(&paused, NOW.0);
-    assert_eq!((dropped.len(), reload_from), (9, None));
-    assert!(
-        !flows.push(&a, reference(5)),
-        "newly due attempts are spilled"
-    );
-    assert!(
-        !flows.put_back(&a, reference(10)),
-        "attempts about to start are spilled"
-    );
+    set_paused(&mut flows, &BTreeSet::from([App::from("a")]));
+    let expiring = AttemptRef {
+        deadline: Some(Time(50)),
+        expires_at: Some(Time(50)),
+        ..reference(5)
+    };
+    assert!(flows.push(&a, expiring));
     assert!(
         flows
-            .try_acquire(&key("a", "elsewhere"), reference(7))
+            .try_acquire(&key("a", "elsewhere"), reference(7), NOW.1)
             .is_none()
     );
     flows.release_permit(&one[0].0, one[0].2, SUCCESS, NOW);
-    let other = dequeue_all(&mut flows);
-    assert_eq!(seqs(&other), [20], "others go on");
-    assert_eq!(flows.first_spilled(), Some((Time(5), Seq(5))));
-    assert!(flows.has_spilled(&a, (Time(5), Seq(5))) && !flows.has_spilled(&a, (Time(4), Seq(4))));
-    assert!(
-        !flows.has_spilled(&b, (Time(5), Seq(5))),
-        "a different application"
+    assert_eq!(seqs(&dequeue_all(&mut flows)), [20], "others go on");
+    assert_eq!(
+        flows.dequeue_overdue(Time(50), 9).len(),
+        1,
+        "attempts expire during a pause"
     );
-    assert_eq!(flows.unspill(&a), None);
-    let (dropped, reload_from) = flows.set_paused(&BTreeSet::new(), NOW.0);
-    assert_eq!((dropped.len(), reload_from), (0, Some((Time(5), Seq(5)))));
-    assert!(flows.push(&a, reference(5)));
-    assert_eq!(flows.wait_reason(&a, reference(5)), Wait::Paused);
+    check_invariants(&flows);
+
+    assert_eq!(flows.set_paused(Arc::default(), NOW.0), [App::from("a")]);
+    let (dropped, reload_from) = flows.drop_app("a");
+    assert_eq!((dropped.len(), reload_from), (9, Some((Time(11), Seq(11)))));
+    check_invariants(&flows);
+    assert_eq!(flows.wait_reason(&a, reference(11)), Wait::Paused);
 }
 
 #[test]
@@ -161,9 +159,8 @@ fn stuck_targets_leave_memory_for_others() {
     assert!(push(&mut flows, &other) >= 50, "another application");
     assert_eq!(flows.unspill_all(), None, "as long as they are stuck");
     let first = flows.first_spilled();
-    // Pausing application `a1` frees its queue memory, which must become available to the other
-    // applications.
-    flows.set_paused(&BTreeSet::from([App::from("a1")]), NOW.0);
+    // The memory that application `a1` frees must become available to the others.
+    flows.drop_app("a1");
     check_invariants(&flows);
     assert_eq!(flows.unspill_all(), first);
     assert!(push(&mut flows, &other) > 0);
@@ -172,10 +169,10 @@ fn stuck_targets_leave_memory_for_others() {
 #[test]
 fn evicts_idle_targets_over_limit() {
     let mut flows = flows(1, 8, 100);
-    for n in 0..(3 * MAX_IDLE_TARGETS) as u64 {
+    for n in 0..(2 * MAX_IDLE_GATES) as u64 {
         let key = key("a", &format!("t{n}"));
-        let permit = flows.try_acquire(&key, reference(n)).unwrap();
+        let permit = flows.try_acquire(&key, reference(n), NOW.1).unwrap();
         flows.release_permit(&key, permit, SUCCESS, NOW);
-        assert!(flows.targets.len() <= MAX_IDLE_TARGETS + 1);
+        assert!(flows.gates.len() <= MAX_IDLE_GATES);
     }
 }

@@ -9,10 +9,9 @@ fn offloads_oldest_offloadable_attempts() {
     (1..=4).for_each(|n| assert!(flows.push(&hot, reference(n))));
     let one = dequeue_all(&mut flows);
     assert_eq!(seqs(&one), [1]);
-    // Add an attempt for a second, idle target, which immediately reserves a concurrency slot for
-    // it. The reservation must not prevent offloading the attempt to another node.
     assert!(flows.push(&cold, reference(6)));
-    let offloaded: Vec<u64> = std::iter::from_fn(|| flows.dequeue_for_offload())
+    let mut candidates = flows.offload_candidates(NOW.1);
+    let offloaded: Vec<u64> = std::iter::from_fn(|| flows.dequeue_for_offload(&mut candidates))
         .map(|(_, reference)| reference.id.0.0)
         .collect();
     assert_eq!(
@@ -21,9 +20,9 @@ fn offloads_oldest_offloadable_attempts() {
         "ordered by queue head; odd numbers are not offloadable"
     );
     check_invariants(&flows);
-    assert_eq!(flows.queued(), 1);
+    assert_eq!((flows.queued(), dequeue_all(&mut flows).len()), (1, 0));
     assert!(
-        flows.try_acquire(&cold, reference(8)).is_some(),
+        flows.try_acquire(&cold, reference(8), NOW.1).is_some(),
         "the emptied flow no longer blocks a permit"
     );
     flows.release_permit(&one[0].0, one[0].2, SUCCESS, NOW);
@@ -61,7 +60,8 @@ fn remote_failures_open_local_breaker() {
         let outbound = flows.convert_to_outbound(permit);
         flows.release_permit(&key, outbound, FAILURE, NOW);
     }
-    assert!(flows.next_half_open().is_some() && flows.queued() == 4);
+    assert!(dequeue_all(&mut flows).is_empty());
+    assert!(flows.next_timer().is_some() && flows.queued() == 4);
 }
 
 /// An attempt that this node delivers for another node does not wait in the local queues, because
@@ -72,7 +72,7 @@ fn inbound_attempt_bypasses_queues() {
     let key = key("a", "t");
     (1..=3).for_each(|n| assert!(flows.push(&key, reference(n))));
     let local = dequeue_all(&mut flows);
-    assert!(flows.try_acquire(&key, reference(4)).is_none());
+    assert!(flows.try_acquire(&key, reference(4), NOW.1).is_none());
     let inbound: Vec<DeliveryPermit> = (5..9)
         .filter_map(|n| flows.try_acquire_inbound(&key, reference(n)))
         .collect();
@@ -88,7 +88,7 @@ fn inbound_attempt_bypasses_queues() {
         [2],
         "inbound attempts do not block local ones"
     );
-    flows.set_paused(&BTreeSet::from([App::from("a")]), NOW.0);
+    set_paused(&mut flows, &BTreeSet::from([App::from("a")]));
     flows.release_permit(&key, inbound[0], SUCCESS, NOW);
     assert!(
         flows.try_acquire_inbound(&key, reference(9)).is_none(),
@@ -104,9 +104,10 @@ fn does_not_offload_behind_open_breaker() {
     for (key, _, permit) in dequeue_all(&mut flows) {
         flows.release_permit(&key, permit, FAILURE, NOW);
     }
-    assert!(flows.next_half_open().is_some() && flows.queued() == 4);
+    assert!(dequeue_all(&mut flows).is_empty());
+    assert!(flows.next_timer().is_some() && flows.queued() == 4);
     assert!(
-        flows.dequeue_for_offload().is_none(),
+        flows.offload_candidates(NOW.1).is_empty(),
         "another node could not call it"
     );
 }

@@ -4,8 +4,9 @@ use crate::model::events::cluster::{
     AgainV1, AssignV1, FillSetsV1, KeepMemoV1, MakeSetV1, MendV1, PopShardV1, RaiseV1, RetireV1,
 };
 use crate::model::events::consistency_repair::Repair;
-use crate::model::events::event::Event;
+use crate::model::events::event::LogEvent;
 use crate::model::events::feature_level::Level;
+use crate::model::events::flows::{FlowAction, Recall, RetryUncounted, TriggerFlows};
 use crate::model::events::schedules::{
     Ahead, DeleteScheduleV1, Excluded, FireV1, FireV2, Instead, Observed, PauseScheduleV1,
     PutScheduleV1, RewindV1, RunScheduleV1, Stretch,
@@ -86,7 +87,50 @@ pub(super) fn full_spec() -> Spec {
 }
 
 /// Returns at least one event of every kind, covering every variant of their fields.
-pub(super) fn events() -> Vec<(&'static str, Event)> {
+pub(super) fn events() -> Vec<(&'static str, LogEvent)> {
+    [public_events(), flow_events()].concat()
+}
+
+fn flow_events() -> Vec<(&'static str, LogEvent)> {
+    use FlowAction::*;
+    let actions = [
+        Trigger,
+        TriggerAfterBacklog,
+        TriggerAfterPause,
+        Reindex,
+        Promote,
+        Expire,
+    ];
+    let (seq, fence) = (
+        Seq(7),
+        Fence {
+            epoch: Epoch(2),
+            attempt: 3,
+        },
+    );
+    let trigger = TriggerFlows {
+        until: Time(1_790_000_000_349),
+        max_timeouts: 1_024,
+        tasks: (1..).map(Seq).zip(actions).collect(),
+    };
+    let recall = Recall {
+        attempts: vec![(seq, fence)],
+    };
+    let retry = RetryUncounted {
+        seq,
+        fence,
+        node: 2,
+        not_before: Span(1_000),
+        end: attempt_end(),
+    };
+    vec![
+        ("trigger-flows", trigger.into()),
+        ("recall", recall.into()),
+        ("retry-uncounted", retry.into()),
+    ]
+}
+
+fn public_events() -> Vec<(&'static str, LogEvent)> {
     let key = || Key::new("shop", "order-17").unwrap();
     let by = || By::from("token");
     let (seq, fence) = (

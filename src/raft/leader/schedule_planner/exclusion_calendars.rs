@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::timer_queue::PlanQueue;
 use crate::calendar::{Calendar, Plan, calendar_memo, current};
-use crate::model::{Event, Excluded, FireObserved, FireSchedules, Observed};
+use crate::model::{Excluded, FireObserved, FireSchedules, LogEvent, Observed};
 use crate::state::{Memo, SharedState};
 
 /// A cache of parsed exclusion calendars (times at which schedules must not run) with their version
@@ -25,7 +25,7 @@ impl CalendarCache {
         event: FireSchedules,
         upcoming: &PlanQueue,
         state: &SharedState,
-    ) -> Event {
+    ) -> LogEvent {
         let plan = |id: &Arc<str>| {
             let plan = upcoming.schedules.get(id)?.plan.as_ref()?;
             plan.calendars().map(|_| plan)

@@ -72,7 +72,7 @@ pub(super) struct ModelChecker {
     pub(super) model: BTreeMap<Key, ModelTask>,
     next_seq: u64,
     pub(super) now: u64,
-    log: Vec<Batch>,
+    log: Vec<LogBatch>,
     in_flight: Option<Checkpoint>,
     pub(super) scan: Option<PagedScan>,
     /// How often each interesting case occurred.
@@ -104,10 +104,10 @@ impl ModelChecker {
         *self.coverage.entry(case).or_default() += 1;
     }
 
-    fn apply(&mut self, event: Event) -> Outcome {
+    fn apply(&mut self, event: LogEvent) -> Outcome {
         let (stamp, now) = (Time(self.now), Time(self.now));
         let events = vec![event];
-        let batch = Batch { stamp, now, events };
+        let batch = LogBatch { stamp, now, events };
         self.log.push(batch.clone());
         let index = self.log.len() as u64;
         apply_batch(self.state(), index, batch).remove(0)
@@ -165,7 +165,7 @@ impl ModelChecker {
         }
         let encoded = spec.encode();
         let digest = Spec::digest(&encoded, when);
-        let outcome = self.apply(Event::from(Submit {
+        let outcome = self.apply(LogEvent::from(Submit {
             key: key.clone(),
             when,
             digest,
@@ -202,7 +202,7 @@ impl ModelChecker {
         if self.only_on_disk(&key) {
             self.record_case("change of a disk-only task");
         }
-        let outcome = self.apply(Event::from(ChangeTask {
+        let outcome = self.apply(LogEvent::from(ChangeTask {
             when: due.map(|due| When::At(Time(due))),
             spec: labels.map(|labels| spec(labels).encode()),
             key: key.clone(),
@@ -223,7 +223,7 @@ impl ModelChecker {
         if self.only_on_disk(&key) {
             self.record_case("cancel of a disk-only task");
         }
-        let outcome = self.apply(Event::from(Cancel {
+        let outcome = self.apply(LogEvent::from(Cancel {
             key: key.clone(),
             ..tests::cancel("any")
         }));
@@ -235,7 +235,7 @@ impl ModelChecker {
     }
 
     fn done(&mut self, key: Key) {
-        let outcome = self.apply(Event::from(Complete {
+        let outcome = self.apply(LogEvent::from(Complete {
             key: key.clone(),
             ..tests::complete("any")
         }));
@@ -372,7 +372,7 @@ impl ModelChecker {
     }
 }
 
-fn apply_batch(state: &mut State, index: u64, batch: Batch) -> Vec<Outcome> {
+fn apply_batch(state: &mut State, index: u64, batch: LogBatch) -> Vec<Outcome> {
     state.prepare(&batch).unwrap();
     state.apply(index, batch, &mut Vec::new())
 }

@@ -76,7 +76,9 @@ impl IntegrityChecker {
         let task = &record.task;
         self.report.history += rows.len() as u64;
         self.sum.add(record.content_hash());
-        self.counts.entry(task.key.app.clone()).or_default()[task.stage as usize] += 1;
+        let watermark = header.checkpoint.as_ref().map(|meta| meta.flows.watermark);
+        let stage = watermark.map_or(task.stage, |watermark| record.reported_stage(watermark));
+        self.counts.entry(task.key.app.clone()).or_default()[stage as usize] += 1;
         let mut fail =
             |reason: &str| self.add_finding(format!("{}: {reason}", task_subject(record)));
         let meta = header.checkpoint.as_ref();

@@ -35,6 +35,7 @@ use super::{CheckpointMeta, CheckpointWriter, Store, StoreFormat, StoreImage, St
 use crate::log::{BlockChecker, GuardedDatabase};
 use crate::model::{Key, Row, Schedule, Seq, Time};
 use crate::state::records::changes_between_checkpoints::Layer;
+use crate::state::records::flow_index::FlowId;
 use crate::state::records::label_index::LabelHash;
 use crate::state::records::purged_task_history::{ArchiveEntry, ArchiveSize};
 use crate::state::records::task_record::Record;
@@ -215,6 +216,16 @@ impl Store for RedbStore {
         max: usize,
     ) -> StoreResult<Vec<(Time, Seq)>> {
         catch_corruption(READING, || self.view.waiting_after(after, until, max))
+    }
+
+    fn flow_entries(
+        &self,
+        flow: FlowId,
+        from: (Time, Seq),
+        until: Time,
+        max: usize,
+    ) -> StoreResult<Vec<((Time, Seq), u64)>> {
+        catch_corruption(READING, || self.view.flow_entries(flow, from, until, max))
     }
 
     fn open_tasks(&self) -> StoreResult<Vec<Seq>> {

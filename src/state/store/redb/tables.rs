@@ -2,6 +2,7 @@
 
 use super::row_encoding::StoreHeader;
 use crate::model::{Key, Row, Schedule, Seq, Time};
+use crate::state::records::flow_index::FlowId;
 use crate::state::records::label_index::LabelHash;
 use crate::state::records::purged_task_history::ArchiveEntry;
 use crate::state::records::task_record::Record;
@@ -33,6 +34,13 @@ pub(super) trait Tables: Send {
         until: Time,
         max: usize,
     ) -> StoreResult<Vec<Position>>;
+    fn flow_entries(
+        &self,
+        flow: FlowId,
+        from: Position,
+        until: Time,
+        max: usize,
+    ) -> StoreResult<Vec<(Position, u64)>>;
     fn open_tasks(&self) -> StoreResult<Vec<Seq>>;
     fn finished(
         &self,

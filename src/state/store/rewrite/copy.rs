@@ -75,6 +75,7 @@ impl Copied {
         let mut part = Layer {
             deltas: deltas.map(|(seq, delta)| (*seq, delta.clone())).collect(),
             labels: labels.collect(),
+            flow_index: layer.flow_index.filtered(is_copied),
             marks: layer.marks.clone(),
             schedules: layer.schedules.clone(),
             ..Layer::default()

@@ -21,6 +21,7 @@ pub fn write(txn: &WriteTransaction, layer: &Layer, meta: &CheckpointMeta) -> Wr
     write_ids(&mut txn.open_table(IDS)?, layer)?;
     write_labels(&mut txn.open_table(LABELS)?, layer)?;
     write_stage_indexes(txn, layer)?;
+    write_flow_index(txn, layer)?;
     let mut history = txn.open_table(HISTORY)?;
     write_archive(txn, &history, layer, meta.core.history_floor)?;
     write_history(&mut history, layer)?;
@@ -88,7 +89,7 @@ fn write_stage_indexes(txn: &WriteTransaction, layer: &Layer) -> WriteResult {
         },
     ) in &layer.deltas
     {
-        let place = now.as_ref().map(|record| IndexEntry::of(&record.task));
+        let place = now.as_ref().map(|record| IndexEntry::of(record));
         if *was != place {
             moves.push((*seq, *was, place));
         }
@@ -125,6 +126,20 @@ fn write_stage_indexes(txn: &WriteTransaction, layer: &Layer) -> WriteResult {
             (_, Some(IndexEntry::Open)) => drop(table.insert(seq.0, ())?),
             (Some(IndexEntry::Open), _) => drop(table.remove(seq.0)?),
             _ => {}
+        }
+    }
+    Ok(())
+}
+
+fn write_flow_index(txn: &WriteTransaction, layer: &Layer) -> WriteResult {
+    if layer.flow_index.is_empty() {
+        return Ok(());
+    }
+    let mut table = txn.open_table(FLOWS)?;
+    for ((flow, (at, seq)), value) in layer.flow_index.iter() {
+        match value {
+            Some(value) => drop(table.insert((flow.0, at.0, seq.0), value)?),
+            None => drop(table.remove((flow.0, at.0, seq.0))?),
         }
     }
     Ok(())

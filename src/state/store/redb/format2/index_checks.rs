@@ -26,6 +26,7 @@ pub(super) struct ExpectedSizes {
     /// The waiting, open and finished indexes.
     stages: [u64; 3],
     labels: u64,
+    flows: u64,
 }
 
 pub(super) struct IndexChecker<'a> {
@@ -79,7 +80,14 @@ impl IndexChecker<'_> {
                 self.add_finding(format!("{subject}: missing or wrong entry in `labels`"));
             }
         }
-        let (n, name, indexed) = match IndexEntry::of(task) {
+        for ((flow, position), value) in record.flow_entries() {
+            self.expected.flows += 1;
+            if view.flow_entries(flow, position, position.0, 1)? != [(position, value)] {
+                self.add_finding(format!("{subject}: missing or wrong entry in `flows`"));
+            }
+        }
+        let (n, name, indexed) = match IndexEntry::of(&record) {
+            IndexEntry::InFlow(_) => return Ok(read),
             IndexEntry::Waiting(at) => {
                 let row = view.waiting.get((at.0, seq.0)).map_err(read_error)?;
                 (0, "far", row.is_some())
@@ -179,6 +187,11 @@ impl IndexChecker<'_> {
             ("ids", view.ids.len(), v.tasks),
             ("labels", view.labels.len(), self.expected.labels),
             ("far", view.waiting.len(), waiting),
+            (
+                "flows",
+                view.flows.as_ref().map_or(Ok(0), |flows| flows.len()),
+                self.expected.flows,
+            ),
             ("open", view.open.len(), open),
             ("finished", view.finished.len(), finished),
             ("history", view.history.len(), v.history),
@@ -204,7 +217,7 @@ impl IndexChecker<'_> {
             // it.
             Ok(row.and_then(|row| decode_checked::<Record>("", row.value()).ok()))
         };
-        let index_entry = |seq: u64| Ok(record(seq)?.map(|record| IndexEntry::of(&record.task)));
+        let index_entry = |seq: u64| Ok(record(seq)?.map(|record| IndexEntry::of(&record)));
         for row in view.ids.iter().map_err(read_error)? {
             let (key, seq) = row.map_err(read_error)?;
             let found = record(seq.value())?.map(|record| encode_key(&record.task.key));

@@ -25,7 +25,7 @@ mod tests {
 
     use super::super::row_encoding::*;
     use super::table_schema::*;
-    use crate::model::{Batch, Key, Time};
+    use crate::model::{Key, LogBatch, Time};
     use crate::state::tests::store_fixture::{self, findings, label, submit, tamper};
     use crate::state::{LabelHash, RedbStore, State, StoreFormat};
 
@@ -95,7 +95,7 @@ mod tests {
                 // Write a checkpoint while the scrub is in progress.
                 let (stamp, now) = (Time(2_000), Time(2_000));
                 let events = (300..400).map(submit).collect();
-                let batch = Batch { stamp, now, events };
+                let batch = LogBatch { stamp, now, events };
                 state.prepare(&batch).unwrap();
                 state.apply(5, batch, &mut Vec::new());
                 let checkpoint = state.begin_checkpoint(Vec::new()).unwrap();

@@ -9,6 +9,7 @@ use super::super::tables::Tables;
 use super::table_schema::*;
 use crate::log::page_bytes;
 use crate::model::{Key, Row, Schedule, Seq, Time};
+use crate::state::records::flow_index::FlowId;
 use crate::state::records::label_index::LabelHash;
 use crate::state::records::purged_task_history::ArchiveEntry;
 use crate::state::records::task_record::Record;
@@ -25,6 +26,7 @@ pub struct BTreeView {
     pub(super) ids: ReadOnlyTable<&'static [u8], u64>,
     pub(super) labels: ReadOnlyTable<(u128, &'static [u8]), u64>,
     pub(super) waiting: ReadOnlyTable<(u64, u64), ()>,
+    pub(super) flows: Option<ReadOnlyTable<(u64, u64, u64), u64>>,
     pub(super) open: ReadOnlyTable<u64, ()>,
     pub(super) finished: ReadOnlyTable<(u8, u64, u64), ()>,
     pub(super) history: ReadOnlyTable<(u64, u32), &'static [u8]>,
@@ -55,6 +57,10 @@ impl BTreeView {
             ids: txn.open_table(IDS).map_err(read_error)?,
             labels: txn.open_table(LABELS).map_err(read_error)?,
             waiting: txn.open_table(WAITING).map_err(read_error)?,
+            flows: match txn.open_table(FLOWS) {
+                Err(redb::TableError::TableDoesNotExist(_)) => None,
+                table => Some(table.map_err(read_error)?),
+            },
             open: txn.open_table(OPEN).map_err(read_error)?,
             finished: txn.open_table(FINISHED).map_err(read_error)?,
             history: txn.open_table(HISTORY).map_err(read_error)?,
@@ -113,8 +119,10 @@ impl Tables for BTreeView {
             &self.archive_ids,
         ];
         let bytes = |table: &&dyn ReadableTableMetadata| table.stats().map(|s| page_bytes(&s));
+        let flows = self.flows.as_ref().map(|t| t as &dyn ReadableTableMetadata);
         tables
             .iter()
+            .chain(&flows)
             .map(bytes)
             .sum::<Result<u64, _>>()
             .map_err(read_error)
@@ -195,6 +203,26 @@ impl Tables for BTreeView {
         rows.map(|row| {
             let (at, seq) = row.map_err(read_error)?.0.value();
             Ok((Time(at), Seq(seq)))
+        })
+        .collect()
+    }
+
+    fn flow_entries(
+        &self,
+        flow: FlowId,
+        from: (Time, Seq),
+        until: Time,
+        max: usize,
+    ) -> StoreResult<Vec<((Time, Seq), u64)>> {
+        let Some(table) = self.flows.as_ref().filter(|_| from.0 <= until) else {
+            return Ok(Vec::new());
+        };
+        let range = (flow.0, from.0.0, from.1.0)..=(flow.0, until.0, u64::MAX);
+        let rows = table.range(range).map_err(read_error)?.take(max);
+        rows.map(|row| {
+            let (key, value) = row.map_err(read_error)?;
+            let (_, at, seq) = key.value();
+            Ok(((Time(at), Seq(seq)), value.value()))
         })
         .collect()
     }

@@ -14,6 +14,9 @@ pub(super) const LABELS: TableDefinition<(u128, &[u8]), u64> = TableDefinition::
 /// Waiting tasks by (due time, sequence number). Each task has its own row, so that even many tasks
 /// with the same due time can be read in batches.
 pub(super) const WAITING: TableDefinition<(u64, u64), ()> = TableDefinition::new("far");
+/// The flow index: (flow, time, sequence number) → value. Exists only if the cluster has reached
+/// feature level 10 before this store is migrated.
+pub(super) const FLOWS: TableDefinition<(u64, u64, u64), u64> = TableDefinition::new("flows");
 pub(super) const OPEN: TableDefinition<u64, ()> = TableDefinition::new("open");
 /// Finished tasks by (retention class, finish time, sequence number).
 pub(super) const FINISHED: TableDefinition<(u8, u64, u64), ()> = TableDefinition::new("finished");

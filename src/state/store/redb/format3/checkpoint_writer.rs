@@ -40,6 +40,7 @@ pub fn write(
     writer.write_records()?;
     writer.write_ids_and_labels()?;
     writer.write_stage_indexes()?;
+    writer.write_flow_index()?;
     let archived = writer.write_history(meta.core.history_floor)?;
     let archive_size = writer.write_archive(archived, meta.core.history_floor)?;
     writer.write_marks()?;
@@ -130,12 +131,12 @@ impl<'txn> Writer<'_, 'txn> {
         // The tree, the position, and whether the entry is added.
         let mut changes: Vec<((TreeId, Position), bool)> = Vec::new();
         for (seq, delta) in &self.layer.deltas {
-            let new = delta.record.as_ref().map(|r| IndexEntry::of(&r.task));
+            let new = delta.record.as_ref().map(|r| IndexEntry::of(r));
             if delta.old_index != new {
                 let entries = [(delta.old_index, false), (new, true)].into_iter();
                 changes.extend(
                     entries
-                        .filter_map(|(entry, added)| Some((stage_position(entry?, *seq), added))),
+                        .filter_map(|(entry, added)| Some((stage_position(entry?, *seq)?, added))),
                 );
             }
         }
@@ -156,6 +157,23 @@ impl<'txn> Writer<'_, 'txn> {
             tree.finish()?;
         }
         Ok(())
+    }
+
+    fn write_flow_index(&mut self) -> StoreResult<()> {
+        let (layer, buffer) = (self.layer, &mut Vec::new());
+        // Versions that support only feature level 9 reject a manifest that lists this tree.
+        if layer.flow_index.is_empty() && !self.manifest.trees.contains_key(&(TreeId::Flows as u8))
+        {
+            return Ok(());
+        }
+        let mut tree = self.flush(TreeId::Flows);
+        for (key, value) in layer.flow_index.iter() {
+            tree.set(
+                &flow_key(key),
+                value.map(|value| encode_value(&value, buffer)),
+            )?;
+        }
+        tree.finish()
     }
 
     /// Returns the encoded archive entries of the purged tasks that finished after `floor`. They

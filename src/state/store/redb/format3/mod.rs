@@ -24,7 +24,7 @@ mod tests {
     use super::manifest::Manifest;
     use super::schema::*;
     use crate::log::sim_disk::SimDisk;
-    use crate::model::{Batch, Cancel, Event, Key, Level, Raise, Seq, Time};
+    use crate::model::{Cancel, Key, Level, LogBatch, LogEvent, Raise, Seq, Time};
     use crate::state::tests::store_fixture::{self, findings, label, submit, tamper};
     use crate::state::{LabelHash, RedbStore, State, Store, StoreFormat};
 
@@ -44,9 +44,9 @@ mod tests {
         }
     }
 
-    fn apply_and_checkpoint(state: &mut State, events: Vec<Event>) {
+    fn apply_and_checkpoint(state: &mut State, events: Vec<LogEvent>) {
         let (stamp, now) = (Time(2_000), Time(2_000));
-        let batch = Batch { stamp, now, events };
+        let batch = LogBatch { stamp, now, events };
         state.prepare(&batch).unwrap();
         state.apply(state.applied() + 1, batch, &mut Vec::new());
         state.checkpoint_now(Vec::new()).unwrap();

@@ -11,6 +11,7 @@ use super::manifest::{Manifest, ManifestCache};
 use super::schema::*;
 use crate::log::page_bytes;
 use crate::model::{Key, Row, Schedule, Seq, Time};
+use crate::state::records::flow_index::FlowId;
 use crate::state::records::label_index::LabelHash;
 use crate::state::records::purged_task_history::ArchiveEntry;
 use crate::state::records::task_record::Record;
@@ -181,6 +182,22 @@ impl Tables for RunView {
         max: usize,
     ) -> StoreResult<Vec<Position>> {
         self.positions(TreeId::Waiting, after, until, max)
+    }
+
+    fn flow_entries(
+        &self,
+        flow: FlowId,
+        from: Position,
+        until: Time,
+        max: usize,
+    ) -> StoreResult<Vec<(Position, u64)>> {
+        let (from, to) = (
+            flow_key((flow, from)),
+            flow_key((flow, (until, Seq(u64::MAX)))),
+        );
+        self.range(TreeId::Flows, (&from, Some(&to)), max, |key, value| {
+            Ok((decode_position(split_number(key)?.1)?, decode_value(value)?))
+        })
     }
 
     fn open_tasks(&self) -> StoreResult<Vec<Seq>> {

@@ -3,6 +3,9 @@
 //! Numbers in keys are big-endian, so that bytes sort like the numbers. Values use bincode's varint
 //! encoding; blocks carry the checksums.
 
+use bincode::de::{Decoder, read::Reader as _};
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 use std::sync::Arc;
 
@@ -13,8 +16,9 @@ use super::super::tables::Position;
 use crate::model::{Key, Seq, Task, Time};
 use crate::state::records::RetentionClass;
 use crate::state::records::changes_between_checkpoints::IndexEntry;
+use crate::state::records::flow_index::FlowKey;
 use crate::state::records::label_index::LabelHash;
-use crate::state::records::task_record::Record;
+use crate::state::records::task_record::{Record, RecordExtras};
 use crate::state::store::StoreResult;
 
 /// Bounds the allocations of decoding one value.
@@ -36,7 +40,7 @@ pub(super) enum TreeId {
     Ids = 4,
     /// label hash, task key → seq
     Labels = 5,
-    /// due time, seq → nothing
+    /// due time, seq → nothing, for waiting tasks without a flow
     Waiting = 6,
     /// seq → nothing, for tasks with an unfinished attempt
     Open = 7,
@@ -54,10 +58,12 @@ pub(super) enum TreeId {
     Archive = 13,
     /// task key, a zero byte, seq → finish time
     ArchiveIds = 14,
+    /// flow, time, seq → a number; see `records/flow_index.rs`
+    Flows = 15,
 }
 
 impl TreeId {
-    pub(super) const ALL: [TreeId; 14] = [
+    pub(super) const ALL: [TreeId; 15] = [
         TreeId::Headers,
         TreeId::Specs,
         TreeId::History,
@@ -72,6 +78,7 @@ impl TreeId {
         TreeId::Schedules,
         TreeId::Archive,
         TreeId::ArchiveIds,
+        TreeId::Flows,
     ];
 
     /// Indexes are not compressed: they are merged most often, and shared prefixes already remove
@@ -88,7 +95,8 @@ impl TreeId {
             | TreeId::Finished
             | TreeId::Dead
             | TreeId::MarksByTime
-            | TreeId::ArchiveIds => (false, FilterKey::None),
+            | TreeId::ArchiveIds
+            | TreeId::Flows => (false, FilterKey::None),
         };
         TreeOptions {
             compress,
@@ -115,6 +123,7 @@ impl TreeId {
             TreeId::Schedules => "schedules",
             TreeId::Archive => "archive",
             TreeId::ArchiveIds => "archive-ids",
+            TreeId::Flows => "flows",
         }
     }
 
@@ -135,7 +144,31 @@ pub(super) struct Header {
     history_hash: [u8; 8],
     /// Part of the record's hash. It detects a header that is joined with the wrong spec.
     check: [u8; 4],
+    extras: TrailingExtras,
 }
+
+/// Takes no space if it is empty, so it must be the last field of a value.
+struct TrailingExtras(RecordExtras);
+
+impl Encode for TrailingExtras {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        match self.0.is_empty() {
+            true => Ok(()),
+            false => self.0.encode(encoder),
+        }
+    }
+}
+
+impl<Context> Decode<Context> for TrailingExtras {
+    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        match decoder.reader().peek_read(1) {
+            Some(_) => Decode::decode(decoder).map(TrailingExtras),
+            None => Ok(TrailingExtras(RecordExtras::default())),
+        }
+    }
+}
+
+bincode::impl_borrow_decode!(TrailingExtras);
 
 impl Header {
     pub(super) fn of(record: &Record) -> Header {
@@ -148,6 +181,7 @@ impl Header {
             rows: record.rows,
             history_hash: record.history_hash.to_le_bytes(),
             check: record.hash.fingerprint(),
+            extras: TrailingExtras(record.extras.clone()),
         }
     }
 
@@ -159,6 +193,7 @@ impl Header {
             ..self.task
         });
         record.rows = self.rows;
+        record.extras = self.extras.0;
         record.history_hash = u64::from_le_bytes(self.history_hash);
         record.hash = record.content_hash();
         match record.hash.fingerprint() == self.check {
@@ -202,6 +237,13 @@ pub(super) fn position_key((at, seq): Position) -> [u8; 16] {
     (u128::from(at.0) << 64 | u128::from(seq.0)).to_be_bytes()
 }
 
+pub(super) fn flow_key((flow, position): FlowKey) -> [u8; 24] {
+    let mut key = [0; 24];
+    key[..8].copy_from_slice(&flow.0.to_be_bytes());
+    key[8..].copy_from_slice(&position_key(position));
+    key
+}
+
 /// Returns the smallest byte string above `key`, or the empty one for `None`.
 pub(super) fn after(key: Option<impl AsRef<[u8]>>) -> Vec<u8> {
     key.map_or_else(Vec::new, |key| [key.as_ref(), &[0]].concat())
@@ -222,11 +264,12 @@ pub(super) fn archive_id_key(key: &Key, seq: Seq) -> Vec<u8> {
 
 /// Returns the tree that lists a task in this stage, and the task's position in it. The time is 0
 /// in [`TreeId::Open`]; see [`stage_key`].
-pub(super) fn stage_position(entry: IndexEntry, seq: Seq) -> (TreeId, Position) {
+pub(super) fn stage_position(entry: IndexEntry, seq: Seq) -> Option<(TreeId, Position)> {
     match entry {
-        IndexEntry::Waiting(at) => (TreeId::Waiting, (at, seq)),
-        IndexEntry::Open => (TreeId::Open, (Time(0), seq)),
-        IndexEntry::Finished(class, at) => (TreeId::of_class(class), (at, seq)),
+        IndexEntry::Waiting(at) => Some((TreeId::Waiting, (at, seq))),
+        IndexEntry::InFlow(_) => None,
+        IndexEntry::Open => Some((TreeId::Open, (Time(0), seq))),
+        IndexEntry::Finished(class, at) => Some((TreeId::of_class(class), (at, seq))),
     }
 }
 

@@ -144,7 +144,12 @@ impl EntryCheck<'_> {
         for label in labels(&record.task.spec) {
             self.require(subject, (TreeId::Labels, &label_key(label, &key)), seq)?;
         }
-        let (tree, position) = stage_position(IndexEntry::of(&record.task), seq);
+        for (key, value) in record.flow_entries() {
+            self.require(subject, (TreeId::Flows, &flow_key(key)), value)?;
+        }
+        let Some((tree, position)) = stage_position(IndexEntry::of(&record), seq) else {
+            return Ok(());
+        };
         let key = position_key(position);
         self.require(subject, (tree, stage_key(tree, &key)), ())
     }
@@ -210,9 +215,19 @@ impl EntryCheck<'_> {
             }
             TreeId::Waiting | TreeId::Open | TreeId::Finished | TreeId::Dead => {
                 let seq = decode_last_seq(key)?;
-                let matches = self.header(seq)?.is_some_and(|header| {
-                    let (tree, position) = stage_position(IndexEntry::of(&header.task), seq);
+                let record = self.view.record(seq)?;
+                let listed = record.and_then(|record| stage_position(IndexEntry::of(&record), seq));
+                let matches = listed.is_some_and(|(tree, position)| {
                     tree == index && stage_key(tree, &position_key(position)) == key
+                });
+                (seq, matches)
+            }
+            TreeId::Flows => {
+                let seq = decode_last_seq(key)?;
+                let matches = self.view.record(seq)?.is_some_and(|record| {
+                    record
+                        .flow_entries()
+                        .any(|(entry, _)| flow_key(entry) == key)
                 });
                 (seq, matches)
             }

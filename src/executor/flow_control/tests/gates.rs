@@ -1,0 +1,135 @@
+//! Tests of endpoint limits, pacing, and the isolation of paths on one origin.
+
+use super::*;
+use crate::model::{Endpoint, EndpointKeyLimits};
+use crate::state::ActiveEndpoint;
+
+pub(super) const THROTTLED: TargetFeedback = TargetFeedback {
+    health: TargetHealth {
+        succeeded: Some(true),
+        has_capacity: Some(false),
+    },
+    ..SUCCESS
+};
+pub(super) const UNREACHABLE: TargetFeedback = TargetFeedback {
+    unreachable: true,
+    ..FAILURE
+};
+
+fn path(app: &str, class: u64) -> FlowKey {
+    FlowKey::new(app.into(), ("t".into(), class), None)
+}
+
+fn limited(policy: &Endpoint, class: u64, key: Option<&str>) -> FlowKey {
+    let endpoint = Arc::new(ActiveEndpoint::new("api", 1, policy.clone()));
+    FlowKey::new("a".into(), ("t".into(), class), Some((endpoint, key)))
+}
+
+fn two_with_one_per_key() -> Endpoint {
+    let per_key = EndpointKeyLimits {
+        concurrency: Some(1),
+        ..EndpointKeyLimits::default()
+    };
+    Endpoint {
+        concurrency: Some(2),
+        per_key: Some(per_key),
+        ..Endpoint::default()
+    }
+}
+
+/// Returns keys that share gates in every combination.
+pub(super) fn mixed_key(app: u64, target: u64, n: u64) -> FlowKey {
+    let policy = Endpoint {
+        rate: "2/s".parse().ok(),
+        ..two_with_one_per_key()
+    };
+    match (app, target) {
+        (0, 0 | 1) => limited(
+            &policy,
+            target,
+            [None, Some("x"), Some("y")][n as usize % 3],
+        ),
+        _ => FlowKey::new(
+            format!("a{app}").into(),
+            (["t", "u"][target as usize % 2].into(), n % 2),
+            None,
+        ),
+    }
+}
+
+/// Queues `count` attempts and ends all that start with `feedback`.
+fn deliver(flows: &mut Flows, key: &FlowKey, count: u64, feedback: TargetFeedback) -> usize {
+    (0..count).for_each(|n| assert!(flows.push(key, reference(n))));
+    let started = dequeue_all(flows);
+    for (key, _, permit) in &started {
+        flows.release_permit(key, *permit, feedback, NOW);
+    }
+    started.len()
+}
+
+#[test]
+fn failing_path_blocks_neither_other_paths_nor_other_applications() {
+    let mut flows = flows(64, 1_000, 1_000);
+    deliver(&mut flows, &path("a", 1), 8, FAILURE);
+    assert_eq!(deliver(&mut flows, &path("a", 1), 8, FAILURE), 0);
+    assert_eq!(deliver(&mut flows, &path("a", 2), 8, SUCCESS), 8);
+    assert_eq!(deliver(&mut flows, &path("b", 1), 8, SUCCESS), 8);
+}
+
+#[test]
+fn failed_connections_stop_the_whole_origin() {
+    let mut flows = flows(64, 1_000, 1_000);
+    deliver(&mut flows, &path("a", 1), 8, UNREACHABLE);
+    assert_eq!(deliver(&mut flows, &path("b", 2), 8, SUCCESS), 0);
+}
+
+#[test]
+fn hanging_path_leaves_slots_for_other_paths() {
+    let mut flows = flows(64, 1_000, 1_000);
+    (100..200).for_each(|n| assert!(flows.push(&path("a", 1), reference(n))));
+    assert_eq!(dequeue_all(&mut flows).len(), 60);
+    assert_eq!(deliver(&mut flows, &path("a", 2), 2, SUCCESS), 2);
+}
+
+#[test]
+fn concurrency_limits_span_paths_and_apply_per_key() {
+    let (mut flows, policy) = (flows(64, 1_000, 1_000), two_with_one_per_key());
+    for (seq, class, key) in [(1, 1, "x"), (2, 2, "x"), (3, 1, "y"), (4, 2, "z")] {
+        assert!(flows.push(&limited(&policy, class, Some(key)), reference(seq)));
+    }
+    let started = dequeue_all(&mut flows);
+    assert_eq!(seqs(&started), [1, 3]);
+    flows.release_permit(&started[1].0, started[1].2, SUCCESS, NOW);
+    assert_eq!(seqs(&dequeue_all(&mut flows)), [4]);
+    flows.release_permit(&started[0].0, started[0].2, SUCCESS, NOW);
+    assert_eq!(seqs(&dequeue_all(&mut flows)), [2]);
+}
+
+#[test]
+fn attempt_that_sends_nothing_uses_no_rate() {
+    let mut flows = flows(64, 1_000, 1_000);
+    let policy = Endpoint {
+        rate: "1/m".parse().ok(),
+        ..Endpoint::default()
+    };
+    let key = limited(&policy, 1, None);
+    assert_eq!(deliver(&mut flows, &key, 3, TargetFeedback::NONE), 1);
+    assert_eq!(deliver(&mut flows, &key, 0, SUCCESS), 1);
+    assert_eq!(deliver(&mut flows, &key, 0, SUCCESS), 0);
+    assert!(
+        flows.offload_candidates(NOW.1).is_empty(),
+        "another node would not know the limit"
+    );
+}
+
+#[test]
+fn repeated_429_paces_only_the_throttled_paths() {
+    let mut flows = flows(64, 1_000, 1_000);
+    let (throttled, healthy) = (path("a", 1), path("a", 2));
+    deliver(&mut flows, &throttled, 5, THROTTLED);
+    assert!(!flows.makes_progress(&throttled, NOW.1));
+    assert_eq!(deliver(&mut flows, &throttled, 9, SUCCESS), 1);
+    assert!(flows.makes_progress(&throttled, NOW.1));
+    assert_eq!(deliver(&mut flows, &healthy, 9, SUCCESS), 9);
+    assert_eq!(deliver(&mut flows, &path("b", 1), 9, SUCCESS), 9);
+}

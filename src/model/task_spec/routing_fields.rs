@@ -1,0 +1,190 @@
+//! The fields of an encoded spec that decide a task's flow, decoded without copying its payload.
+
+use bincode::BorrowDecode;
+
+use super::retry::Retry;
+use super::target::Cause;
+use crate::model::primitives::codec;
+use crate::model::primitives::duration::Span;
+use crate::model::primitives::time::Time;
+
+/// Where a task goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Destination<'a> {
+    Url(&'a str),
+    /// A handler's name, without arguments.
+    Handler(&'a str),
+    Queue {
+        name: &'a str,
+        key: Option<&'a str>,
+        priority: u8,
+    },
+}
+
+/// A borrowed view of an encoded `Spec`.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct RoutingFields<'a> {
+    labels: Vec<(&'a str, &'a str)>,
+    pub destination: Destination<'a>,
+    pub expires_at: Option<Time>,
+    pub max_age: Option<Span>,
+}
+
+/// Mirrors `Spec` up to `expires_at`.
+type SpecPrefix<'a> = (
+    Vec<(&'a str, &'a str)>,
+    EncodedTarget<'a>,
+    Option<Retry>,
+    Option<Span>,
+    Option<Time>,
+);
+
+/// Mirrors `RunOf`.
+type EncodedRun<'a> = Option<(&'a [u8], u32, Time, Cause)>;
+
+/// Mirrors `Target`. Text that is only skipped is read as bytes, which avoids validating it.
+#[derive(BorrowDecode)]
+enum EncodedTarget<'a> {
+    Http {
+        _method: Option<&'a [u8]>,
+        url: &'a str,
+        _headers: Vec<(&'a [u8], &'a [u8])>,
+        _body: EncodedBody<'a>,
+        _timeout: Option<Span>,
+    },
+    Handler {
+        invoke: &'a str,
+        _params: Option<&'a [u8]>,
+        _timeout: Option<Span>,
+        _run_of: EncodedRun<'a>,
+    },
+    Queue {
+        name: &'a str,
+        key: Option<&'a str>,
+        priority: u8,
+        _payload: Option<&'a [u8]>,
+        _invoke: Option<&'a [u8]>,
+        _timeout: Option<Span>,
+        _run_of: EncodedRun<'a>,
+        _trace: Option<&'a [u8]>,
+    },
+}
+
+/// Mirrors `Body`.
+#[derive(BorrowDecode)]
+enum EncodedBody<'a> {
+    Empty,
+    Text { _text: &'a [u8] },
+    Json { _text: &'a [u8] },
+    Bytes { _bytes: &'a [u8] },
+}
+
+impl<'a> RoutingFields<'a> {
+    /// Returns `None` if the bytes are not an encoded spec.
+    pub fn of(encoded: &'a [u8]) -> Option<RoutingFields<'a>> {
+        let (labels, target, retry, _, expires_at) =
+            codec::decode_prefix_borrowed::<SpecPrefix<'a>>(encoded)?;
+        let destination = match target {
+            EncodedTarget::Http { url, .. } => Destination::Url(url),
+            EncodedTarget::Handler { invoke, .. } => {
+                Destination::Handler(invoke.split('(').next().unwrap_or_default().trim())
+            }
+            EncodedTarget::Queue {
+                name,
+                key,
+                priority,
+                ..
+            } => Destination::Queue {
+                name,
+                key,
+                priority,
+            },
+        };
+        Some(RoutingFields {
+            labels,
+            destination,
+            expires_at,
+            max_age: retry.and_then(|retry| retry.max_age),
+        })
+    }
+
+    pub fn label(&self, name: &str) -> Option<&'a str> {
+        let found = self.labels.iter().find(|(label, _)| *label == name);
+        found.map(|(_, value)| *value)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::{Backoff, Body, Handled, Http, Next, RunOf, Spec, Target, Work};
+
+    #[test]
+    fn reads_the_fields_after_every_kind_of_target() {
+        let run_of = Some(RunOf {
+            schedule: "shop.report".into(),
+            version: 3,
+            planned: Time(7),
+            cause: Cause::Manual,
+        });
+        let http = |body| {
+            let target = Target::Http(Http {
+                method: Some("PUT".into()),
+                url: "http://shop/hook".into(),
+                headers: [("a".into(), "b".into())].into(),
+                body,
+                timeout: Some(Span(1)),
+            });
+            (target, Destination::Url("http://shop/hook"))
+        };
+        let handler = Target::Handler(Handled {
+            invoke: "mail.send (1)".into(),
+            params: Some("{}".into()),
+            timeout: None,
+            run_of: run_of.clone(),
+        });
+        let queue = Target::Queue(Work {
+            queue: "mail".into(),
+            key: Some("tenant".into()),
+            priority: 9,
+            payload: Some("[]".into()),
+            invoke: Some("a.b".into()),
+            timeout: Some(Span(2)),
+            run_of,
+            trace: Some("00".into()),
+        });
+        let in_queue = Destination::Queue {
+            name: "mail",
+            key: Some("tenant"),
+            priority: 9,
+        };
+        for (target, destination) in [
+            http(Body::Empty),
+            http(Body::Text("a".into())),
+            http(Body::Json("1".into())),
+            http(Body::Bytes(vec![0xff])),
+            (handler, Destination::Handler("mail.send")),
+            (queue, in_queue),
+        ] {
+            let spec = Spec {
+                labels: [("tenant".into(), "acme".into())].into(),
+                target,
+                retry: Some(Retry {
+                    backoff: Some(Backoff::List(vec![Span(1)])),
+                    max_age: Some(Span(5)),
+                    ..Retry::default()
+                }),
+                accept_timeout: Some(Span(6)),
+                expires_at: Some(Time(8)),
+                placement: None,
+                next: Next::default(),
+            };
+            let encoded = spec.encode();
+            let fields = RoutingFields::of(&encoded).unwrap();
+            assert_eq!(fields.destination, destination);
+            assert_eq!(fields.label("tenant"), Some("acme"));
+            assert_eq!(fields.max_age, Some(Span(5)));
+            assert_eq!(fields.expires_at, Some(Time(8)));
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! The flow index, which lists waiting tasks by (flow, time, sequence number), and the part of a
+//! record that determines its entries.
+//!
+//! A waiting task has up to three entries: one in its flow, one in [`FlowId::BY_TIME`], and one in
+//! its application's expiry flow.
+
+use bincode::{Decode, Encode};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use crate::model::{Seq, Stage, Task, Time};
+
+/// A place in a sequence of tasks that is ordered by time.
+pub(crate) type Position = (Time, Seq);
+
+/// The position before all others.
+pub(crate) const FIRST_POSITION: Position = (Time(0), Seq(0));
+
+/// Returns the position that directly follows `position`.
+pub(crate) fn next_position((at, seq): Position) -> Position {
+    match seq.0.checked_add(1) {
+        Some(next) => (at, Seq(next)),
+        None => (Time(at.0.saturating_add(1)), Seq(0)),
+    }
+}
+
+/// The number of a flow. Numbers are assigned in log order and never reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct FlowId(pub(crate) u64);
+
+impl FlowId {
+    /// Lists the waiting tasks of all flows by due time. Its values are [`DueEntry`]s.
+    pub(crate) const BY_TIME: FlowId = FlowId(0);
+    pub(crate) const FIRST: FlowId = FlowId(1);
+}
+
+/// The key of an entry in the flow index.
+pub(crate) type FlowKey = (FlowId, Position);
+
+/// An unfinished task's membership in a flow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub(crate) struct FlowSlot {
+    pub flow: FlowId,
+    /// The task was already due when it began to wait, so it belongs to the backlog even if the
+    /// watermark has not reached it.
+    pub overdue: bool,
+    /// The flow is ordered, so the task keeps its place while it waits for a retry.
+    pub ordered: bool,
+    /// The expiry flow that lists the waiting task, and the time at which it expires.
+    pub expiry: Option<(FlowId, Time)>,
+}
+
+impl FlowSlot {
+    /// Returns the position of a waiting task in its flow.
+    pub fn position(&self, task: &Task) -> Position {
+        match self.ordered {
+            true => (task.due.min(task.at), task.seq),
+            false => (task.at, task.seq),
+        }
+    }
+
+    /// Returns the index entries of a waiting task.
+    pub fn entries(&self, task: &Task) -> impl Iterator<Item = (FlowKey, u64)> + use<> {
+        let due = DueEntry {
+            flow: self.flow,
+            retrying: task.stage == Stage::Retrying,
+            overdue: self.overdue,
+        };
+        let expiry = self.expiry.map(|(flow, at)| ((flow, (at, task.seq)), 0));
+        let always = [
+            ((FlowId::BY_TIME, (task.at, task.seq)), due.pack()),
+            ((self.flow, self.position(task)), 0),
+        ];
+        always.into_iter().chain(expiry)
+    }
+}
+
+/// What is needed to count a task as due without reading its record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct DueEntry {
+    pub flow: FlowId,
+    pub retrying: bool,
+    /// See [`FlowSlot::overdue`].
+    pub overdue: bool,
+}
+
+impl DueEntry {
+    fn pack(self) -> u64 {
+        self.flow.0 << 2 | u64::from(self.retrying) << 1 | u64::from(self.overdue)
+    }
+
+    pub fn unpack(value: u64) -> DueEntry {
+        DueEntry {
+            flow: FlowId(value >> 2),
+            retrying: value & 2 != 0,
+            overdue: value & 1 != 0,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+enum EntryChange {
+    /// No older layer has the key, so removing it again leaves no tombstone.
+    Added(u64),
+    Replaced(u64),
+    Removed,
+}
+
+impl EntryChange {
+    fn value(self) -> Option<u64> {
+        match self {
+            EntryChange::Added(value) | EntryChange::Replaced(value) => Some(value),
+            EntryChange::Removed => None,
+        }
+    }
+}
+
+/// The changes to the flow index between two checkpoints.
+#[derive(Default)]
+pub(crate) struct FlowIndexChanges(BTreeMap<FlowKey, EntryChange>);
+
+impl FlowIndexChanges {
+    /// Adds an entry whose key is not in the index.
+    pub fn insert(&mut self, key: FlowKey, value: u64) {
+        (self.0.entry(key))
+            .and_modify(|change| *change = EntryChange::Replaced(value))
+            .or_insert(EntryChange::Added(value));
+    }
+
+    pub fn remove(&mut self, key: FlowKey) {
+        match self.0.entry(key) {
+            Entry::Occupied(entry) if matches!(entry.get(), EntryChange::Added(_)) => {
+                entry.remove();
+            }
+            entry => drop(entry.insert_entry(EntryChange::Removed)),
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the changes in key order. `None` removes the key.
+    pub fn iter(&self) -> impl Iterator<Item = (FlowKey, Option<u64>)> {
+        self.0.iter().map(|(key, change)| (*key, change.value()))
+    }
+
+    /// Returns the changes in one flow, from the position `from` up to the time `until`.
+    pub fn range(
+        &self,
+        flow: FlowId,
+        from: Position,
+        until: Time,
+    ) -> impl Iterator<Item = (Position, Option<u64>)> {
+        let changes = self.0.range((flow, from)..);
+        changes
+            .take_while(move |((of, (at, _)), _)| *of == flow && *at <= until)
+            .map(|((_, position), change)| (*position, change.value()))
+    }
+
+    /// Returns the changes for the tasks that satisfy `keep`.
+    pub fn filtered(&self, keep: impl Fn(&Seq) -> bool) -> FlowIndexChanges {
+        let kept = self.0.iter().filter(|((_, (_, seq)), _)| keep(seq));
+        FlowIndexChanges(kept.map(|(key, change)| (*key, *change)).collect())
+    }
+}

@@ -1,0 +1,109 @@
+//! How many attempts a flow may have triggered but not started: its *window*. Its *credit* is the
+//! unused part.
+//!
+//! The window needs no feedback from the executor. If a receiver is down, a limit is reached or a
+//! queue has no workers, the attempts do not start, so the window stays full and the rest of the
+//! backlog stays on disk.
+//!
+//! Windows shrink as [`TRIGGERED_BUDGET`] fills up, and one application can take at most half of it.
+//! A flow that keeps draining its window gets a larger one regardless.
+
+use super::{Flow, FlowTable};
+use crate::model::limits::{FLOW_WINDOW_MAX, TRIGGERED_BUDGET};
+use crate::model::{Rate, Span, Time};
+
+/// The window of every flow while fewer than twice [`TRIGGERED_BUDGET`] attempts are triggered.
+/// Beyond that it is 1.
+const WINDOW_MIN: usize = 16;
+/// The most that a flow can earn while twice [`TRIGGERED_BUDGET`] attempts are triggered.
+const EARNED_MAX_WHEN_FULL: usize = 64;
+/// A flow that gets credit back within this time doubles its window.
+const QUICK_DRAIN: Span = Span::seconds(2);
+/// An earned window lapses if the flow has not filled it for this long.
+const EARNED_LIFETIME: Span = Span::seconds(10);
+/// A rate-limited flow's window covers this much time at its rate.
+const RATE_COVER: Span = Span::seconds(2);
+
+/// What the leader has observed about a flow's credit. Not replicated.
+#[derive(Debug, Default)]
+pub(crate) struct CreditHistory {
+    earned: usize,
+    /// The flow's load and the time, while it is out of credit.
+    exhausted: Option<(usize, Time)>,
+    is_paused: bool,
+    /// The tasks that were due by this time had to wait for credit or for their turn.
+    pub limited_until: Time,
+    /// The tasks that were due by this time had to wait for the end of a pause.
+    pub paused_until: Time,
+    /// The delay before the flow is looked at again, while it waits for other flows.
+    pub recheck_delay: Span,
+}
+
+impl CreditHistory {
+    pub fn on_exhausted(&mut self, load: usize, now: Time) {
+        self.exhausted = Some((load, now));
+    }
+
+    pub fn on_paused(&mut self) {
+        self.is_paused = true;
+    }
+
+    /// Called whenever it is the flow's turn.
+    pub fn on_turn(&mut self, load: usize, now: Time) {
+        if std::mem::take(&mut self.is_paused) {
+            self.paused_until = now;
+        }
+        match self.exhausted.take() {
+            Some((before, since)) => {
+                self.limited_until = now;
+                self.earned = match load < before && now.since(since) <= QUICK_DRAIN {
+                    true => (2 * before).min(FLOW_WINDOW_MAX),
+                    false => self.earned / 2,
+                };
+            }
+            None if now.since(self.limited_until) > EARNED_LIFETIME => self.earned = 0,
+            None => {}
+        }
+    }
+}
+
+impl FlowTable {
+    /// Returns a flow's window. Deterministic.
+    pub fn window(&self, flow: &Flow) -> usize {
+        let of_app = self.triggered_by_app.get(&flow.descriptor.group.app);
+        let used = self.triggered + of_app.copied().unwrap_or(0);
+        let share = TRIGGERED_BUDGET.saturating_sub(used) / 2;
+        let floor = if self.is_full() { 1 } else { WINDOW_MIN };
+        share.max(floor).min(self.window_max(flow))
+    }
+
+    /// Returns a flow's window including what it has earned. For the leader only.
+    pub fn earned_window(&self, flow: &Flow) -> usize {
+        let earned = match self.is_full() {
+            true => flow.history.earned.min(EARNED_MAX_WHEN_FULL),
+            false => flow.history.earned,
+        };
+        self.window(flow).max(earned.min(self.window_max(flow)))
+    }
+
+    fn is_full(&self) -> bool {
+        self.triggered >= 2 * TRIGGERED_BUDGET
+    }
+
+    fn window_max(&self, flow: &Flow) -> usize {
+        if flow.is_ordered() {
+            return 1;
+        }
+        let key = &flow.descriptor.group;
+        let endpoint = key.endpoint();
+        let Some(endpoint) = endpoint.and_then(|name| self.policies.endpoint(&key.app, name))
+        else {
+            return FLOW_WINDOW_MAX;
+        };
+        let burst = endpoint.policy.burst.unwrap_or(0) as usize;
+        let covered = |rate: Rate| {
+            (u64::from(rate.count) * RATE_COVER.0 / rate.per.0) as usize + burst + WINDOW_MIN
+        };
+        (endpoint.policy.rate).map_or(FLOW_WINDOW_MAX, |rate| covered(rate).min(FLOW_WINDOW_MAX))
+    }
+}

@@ -1,0 +1,140 @@
+//! Which flows the leader has to look at, and when. Every node maintains this, so that any can take
+//! over, but it is not replicated and does not affect the results of the state machine.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::Flow;
+use crate::model::limits::{TRIGGER_LEAD, TRIGGER_STEP};
+use crate::model::{Span, Time};
+use crate::state::records::flow_index::FlowId;
+use crate::wheel::Wheel;
+
+/// Maximum number of timers that one call moves to the run queue.
+const EXPIRE_MAX: usize = 4_096;
+/// The run queue is compacted when deleted flows take up more entries than this.
+const GARBAGE_MAX: usize = 4_096;
+
+/// Returns when the leader triggers a task that is due at `at`. Rounding to steps lets the tasks of
+/// all flows share one log entry per step.
+pub(crate) fn trigger_time(at: Time) -> Time {
+    let ahead = at.0.saturating_sub(TRIGGER_LEAD.0);
+    Time(ahead - ahead % TRIGGER_STEP.0)
+}
+
+/// Returns the latest due time whose [`trigger_time`] has come at `now`.
+pub(crate) fn trigger_horizon(now: Time) -> Time {
+    let step_end = Time(now.0 - now.0 % TRIGGER_STEP.0).plus(Span(TRIGGER_STEP.0 - 1));
+    step_end.plus(TRIGGER_LEAD)
+}
+
+/// What a flow waits for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Wakeup {
+    /// A waiting task.
+    #[default]
+    Task,
+    /// Its turn in the run queue.
+    Turn,
+    Time(Time),
+    /// Its [`Flow::load`] falling to this number.
+    Load(usize),
+    /// The end of a pause.
+    Resume,
+}
+
+/// The flows that may have work now, in round-robin order, and the timers of the others.
+pub(crate) struct RunQueue {
+    ready: VecDeque<FlowId>,
+    /// An entry is valid only while it matches its flow's [`Wakeup`].
+    timers: Wheel,
+}
+
+impl Default for RunQueue {
+    fn default() -> RunQueue {
+        RunQueue {
+            ready: VecDeque::new(),
+            timers: Wheel::new(0),
+        }
+    }
+}
+
+impl RunQueue {
+    pub fn len(&self) -> usize {
+        self.ready.len()
+    }
+
+    /// Changes what a flow waits for. A flow stays in the run queue until it is taken from it.
+    pub fn set(&mut self, id: FlowId, flow: &mut Flow, wakeup: Wakeup) {
+        if flow.wakeup == wakeup || flow.wakeup == Wakeup::Turn {
+            return;
+        }
+        if let Wakeup::Time(_) = std::mem::replace(&mut flow.wakeup, wakeup) {
+            self.timers.cancelled(1);
+        }
+        match wakeup {
+            Wakeup::Turn => self.ready.push_back(id),
+            Wakeup::Time(at) => self.timers.insert(at.0, id.0),
+            Wakeup::Task | Wakeup::Load(_) | Wakeup::Resume => {}
+        }
+    }
+
+    /// Makes a flow that is not blocked wake up by `at`.
+    pub fn wake_by(&mut self, id: FlowId, flow: &mut Flow, at: Time) {
+        match flow.wakeup {
+            Wakeup::Time(earlier) if earlier <= at => {}
+            Wakeup::Time(_) | Wakeup::Task => self.set(id, flow, Wakeup::Time(at)),
+            Wakeup::Turn | Wakeup::Load(_) | Wakeup::Resume => {}
+        }
+    }
+
+    /// Puts the flows whose time has come at the front, ahead of those that work off a backlog.
+    pub fn expire(&mut self, flows: &mut BTreeMap<FlowId, Flow>, now: Time) {
+        let mut slots = Vec::new();
+        self.timers.expire(now.0, EXPIRE_MAX, &mut slots);
+        for slot in slots.into_iter().rev() {
+            let flow = flows.get_mut(&FlowId(slot.key));
+            let Some(flow) = flow.filter(|flow| flow.wakeup == Wakeup::Time(Time(slot.due))) else {
+                continue;
+            };
+            // The wheel returns entries early after the clock was set back.
+            if slot.due > now.0 {
+                self.timers.insert(slot.due, slot.key);
+            } else {
+                flow.wakeup = Wakeup::Turn;
+                self.ready.push_front(FlowId(slot.key));
+            }
+        }
+    }
+
+    /// Takes the flow whose turn it is. The caller must [`RunQueue::set`] its next wakeup.
+    pub fn pop(&mut self, flows: &mut BTreeMap<FlowId, Flow>) -> Option<FlowId> {
+        while let Some(id) = self.ready.pop_front() {
+            if let Some(flow) = flows.get_mut(&id) {
+                flow.wakeup = Wakeup::Task;
+                return Some(id);
+            }
+        }
+        None
+    }
+
+    /// Returns a lower bound on when a flow will next have work.
+    pub fn next_wakeup(&self) -> Option<Time> {
+        match self.ready.is_empty() {
+            true => self.timers.next_due().map(Time),
+            false => Some(Time(0)),
+        }
+    }
+
+    /// Frees the entries of deleted flows if there are many. Followers never consume them.
+    pub fn sweep(&mut self, flows: &BTreeMap<FlowId, Flow>) {
+        if self.ready.len() > 2 * flows.len() + GARBAGE_MAX {
+            self.ready.retain(|id| flows.contains_key(id));
+        }
+        if self.timers.wants_sweep() {
+            self.timers.sweep(|slot| {
+                let flow = flows.get(&FlowId(slot.key));
+                flow.is_some_and(|flow| flow.wakeup == Wakeup::Time(Time(slot.due)))
+            });
+        }
+    }
+}
