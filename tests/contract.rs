@@ -37,8 +37,10 @@ mod contract {
     mod list_tasks;
     mod maintenance_jobs;
     mod malformed_requests;
+    mod metadata_limits;
     #[cfg(feature = "otlp")]
     mod otlp_spans;
+    mod queue_order;
     mod queues;
     mod resumable_task_import;
     mod schedule_definitions;
@@ -52,6 +54,7 @@ mod contract {
     mod token_revocation;
     mod tokens;
     mod trace_context;
+    mod upsert;
     mod web_console;
     mod webhook_delivery;
     mod webhook_signatures;

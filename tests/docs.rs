@@ -183,6 +183,7 @@ fn documented_limits_match_the_code() {
         _ if bytes >= 1 << 10 => format!("{} KiB", bytes >> 10),
         _ => format!("{bytes} bytes"),
     };
+    let memos = |count: usize, bytes: usize| format!("{count}; {} in total", size(bytes));
     let expected = [
         ("application name", format!("{APP_BYTES_MAX} characters")),
         ("task id", format!("{ID_BYTES_MAX} characters")),
@@ -225,6 +226,21 @@ fn documented_limits_match_the_code() {
         ("`crons` per schedule", EXPRESSIONS_MAX.to_string()),
         ("cron expression", size(EXPRESSION_BYTES_MAX)),
         ("calendars", CALENDARS_MAX.to_string()),
+        ("tokens", memos(TOKENS_MAX, TOKENS_BYTES_MAX)),
+        (
+            "applications with signing keys",
+            memos(SIGNING_APPS_MAX, SIGNING_KEYS_BYTES_MAX),
+        ),
+        (
+            "queues with settings or pauses",
+            memos(QUEUE_SETTINGS_MAX, QUEUE_SETTINGS_BYTES_MAX),
+        ),
+        ("endpoints", memos(ENDPOINTS_MAX, ENDPOINTS_BYTES_MAX)),
+        ("bridges", memos(BRIDGES_MAX, BRIDGES_BYTES_MAX)),
+        (
+            "idempotency keys kept per task id",
+            REQUEST_IDS_KEPT.to_string(),
+        ),
         ("calendar size", size(CALENDAR_BYTES_MAX)),
         ("calendars per schedule", CALENDARS_OBSERVED_MAX.to_string()),
         ("paused applications", PAUSED_APPS_MAX.to_string()),

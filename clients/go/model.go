@@ -28,7 +28,7 @@ type Submission struct {
 	// WaitsFor makes the task a group, which becomes due once this many tasks that are PartOf it have finished.
 	WaitsFor int    `json:"waits_for"`
 	PartOf   string `json:"part_of"`
-	// Replace, if "final", replaces a finished task with the same ID.
+	// Replace, if "final", replaces a finished task with the same ID. "always" also replaces an unfinished one.
 	Replace string `json:"replace"`
 }
 

@@ -70,6 +70,6 @@ pub use super::tasks::list::{AppStats, TaskStats};
 pub use super::wire_format::error_response::ProblemView;
 pub use super::wire_format::forward_compatible_parsing::{OpenEnum, RawFields};
 pub use super::wire_format::task_request::{BackoffDto, RetryDto, TemplateDto};
-pub use super::wire_format::task_response::{GroupView, TaskPage, TaskView};
+pub use super::wire_format::task_response::{GroupView, SuccessorView, TaskPage, TaskView};
 pub use super::wire_format::task_target::{HttpDto, TargetDto};
 pub use crate::queue::{PerKeyLimits, QueuePause, QueueSettings};

@@ -131,7 +131,22 @@ async fn submit(
             };
         }
         if results.iter().any(Option::is_none) {
+            repeat_later_upserts(&submits, &mut results);
             poll_delay(RETRY_DELAY).await;
+        }
+    }
+}
+
+/// Discards the result of each `"replace": "always"` that follows an unresolved submit for the same
+/// task. Retrying only the earlier submit could overwrite the newer content.
+fn repeat_later_upserts<T>(submits: &[&Value], results: &mut [Option<T>]) {
+    let mut unresolved = std::collections::BTreeSet::new();
+    for (submit, result) in submits.iter().zip(results) {
+        let key = (submit["app"].as_str(), submit["id"].as_str());
+        if result.is_none() {
+            unresolved.insert(key);
+        } else if submit["replace"] == "always" && unresolved.contains(&key) {
+            *result = None;
         }
     }
 }
@@ -165,4 +180,20 @@ async fn post(context: &BridgeContext, path: &str, body: String) -> Result<Bytes
         .body(Body::from(body))?;
     let Ok(response) = context.api.clone().oneshot(request).await;
     Ok(response.into_body().collect().await?.to_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn upserts_after_an_unresolved_one_are_repeated() {
+        let submit = |id, replace| json!({ "app": "shop", "id": id, "replace": replace });
+        let (a, b) = (submit("a", "always"), submit("b", "always"));
+        let other = submit("a", "final");
+        let mut results = [Some(()), None, Some(()), Some(()), Some(())];
+        repeat_later_upserts(&[&a, &a, &b, &other, &a], &mut results);
+        assert_eq!(results, [Some(()), None, Some(()), Some(()), None]);
+    }
 }

@@ -7,7 +7,7 @@ use crate::model::Time;
 use crate::model::limits::{MEMO_BYTES_MAX, VERSIONS_KEPT};
 
 /// Name prefix of the metadata entries that hold calendars.
-const MEMO_PREFIX: &str = "calendar.";
+const MEMO_PREFIX: &str = crate::model::MemoKind::Calendar.prefix();
 
 /// One version of a named calendar.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -104,6 +104,7 @@ pub struct ApiRequest<'a> {
     method: Method,
     target: String,
     body: Option<(&'static str, Vec<u8>)>,
+    idempotency_key: Option<http::HeaderValue>,
     extra_timeout: Span,
     keep_positions: bool,
 }
@@ -204,6 +205,7 @@ impl ApiClient {
             method,
             target: path.into(),
             body: None,
+            idempotency_key: None,
             extra_timeout: Span::ZERO,
             keep_positions: false,
         }
@@ -322,6 +324,11 @@ impl ApiRequest<'_> {
         }
     }
 
+    pub fn idempotency_key(mut self, key: Option<http::HeaderValue>) -> Self {
+        self.idempotency_key = key;
+        self
+    }
+
     /// Extends the timeout by `wait`.
     pub fn extend_timeout(self, wait: Span) -> Self {
         Self {
@@ -341,6 +348,9 @@ impl ApiRequest<'_> {
         let mut request = http::Request::builder().method(self.method).uri(&uri);
         if let Some(token) = &server.token {
             request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+        }
+        if let Some(key) = self.idempotency_key {
+            request = request.header("idempotency-key", key);
         }
         if let Some((media_type, _)) = &self.body {
             request = request.header(header::CONTENT_TYPE, *media_type);

@@ -45,6 +45,9 @@ pub enum QueueCommand {
         /// Maximum number of due tasks waiting per fairness key.
         #[arg(long, value_name = "N")]
         key_waiting: Option<String>,
+        /// Whether the tasks of each fairness key run one at a time and in order, across retries.
+        #[arg(long, value_name = "BOOL")]
+        key_ordered: Option<bool>,
         /// How long a worker may hold a task before its lease expires, unless the worker extends
         /// it.
         #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
@@ -109,6 +112,7 @@ pub async fn run(args: RemoteCommand<QueueCommand>) -> Result<()> {
             key_concurrency,
             key_rate,
             key_waiting,
+            key_ordered,
             lease,
             weight,
         } => {
@@ -133,6 +137,9 @@ pub async fn run(args: RemoteCommand<QueueCommand>) -> Result<()> {
                 if let Some(value) = value {
                     settings["per_key"][name] = limit_to_json(&value);
                 }
+            }
+            if let Some(ordered) = key_ordered {
+                settings["per_key"]["ordered"] = json!(ordered);
             }
             if let Some(lease) = lease {
                 settings["lease"] = json!(lease);

@@ -16,6 +16,7 @@ mod endpoint;
 mod event_outcome;
 mod events;
 mod feed_event;
+mod memo_kind;
 mod primitives;
 mod schedules;
 mod state_machine_effect;
@@ -36,7 +37,11 @@ pub use events::feature_level::Level;
 pub use events::flows::{FlowAction, Recall, RetryUncounted, TriggerFlows};
 #[cfg(test)]
 pub(crate) use events::format_tests;
+pub(crate) use events::upsert::UpsertEffect;
+#[doc(hidden)]
+pub use events::upsert::{RequestId, Upsert, UpsertMode};
 pub use feed_event::{News, Notice, NoticeKind};
+pub(crate) use memo_kind::{MemoKind, MemoUsage};
 pub use primitives::clock::Clock;
 pub(crate) use primitives::codec::encode_into;
 pub use primitives::codec::{CodecError, decode, decode_first, encode};

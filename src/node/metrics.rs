@@ -367,7 +367,7 @@ fn backpressure_metrics(cluster: &Cluster, executor: &Executor) -> Vec<Metric> {
 fn queue_metrics(cluster: &Cluster, now: Time) -> Vec<Metric> {
     let stats: Vec<(String, [u64; 2], f64)> = cluster.state().read(|state| {
         let configured = state
-            .memos()
+            .memos_of(crate::model::MemoKind::Queue)
             .filter_map(|(name, _)| name.strip_prefix("queue."));
         let mut names: Vec<&str> = state
             .queues()

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 use crate::model::{Rate, Span, Time, check_lane};
-use crate::state::{QUEUE_MEMO_PREFIX, State};
+use crate::state::{Memo, QUEUE_MEMO_PREFIX, State};
 
 /// Default lease duration.
 const LEASE_DEFAULT: Span = Span::seconds(30);
@@ -54,6 +54,11 @@ pub struct PerKeyLimits {
     pub rate: Option<Rate>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting: Option<u64>,
+    /// Runs the tasks of each key one at a time, by due time and then by submission. A task that
+    /// waits for a retry blocks the later tasks of its key, and `priority` has no effect.
+    // Not stored when false, because older nodes reject unknown fields.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ordered: bool,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub overrides: BTreeMap<String, KeyLimits>,
 }
@@ -128,6 +133,11 @@ pub enum InvalidQueueSettings {
     Weight,
     #[error("`concurrency` must be at least 1; to stop leasing tasks, pause the queue")]
     ZeroConcurrency,
+    #[error(
+        "`per_key.ordered` runs one task per key at a time; remove `concurrency` from `per_key` \
+         and its `overrides`, or set it to 1"
+    )]
+    OrderedConcurrency,
     #[error("at most {KEYS_MAX} keys can have overrides, and at most {KEYS_MAX} can be paused")]
     TooManyKeys,
     #[error("the key {key:?} {reason}")]
@@ -135,6 +145,13 @@ pub enum InvalidQueueSettings {
 }
 
 impl QueueSettings {
+    /// Parses stored settings only if they may have a `waiting` limit. Every submit to a queue asks,
+    /// and searching the text is much cheaper than parsing hundreds of overrides.
+    pub fn if_backlog_is_limited(memo: &Memo) -> Option<QueueSettings> {
+        let is_limited = memo.text.contains("\"waiting\"");
+        is_limited.then(|| serde_json::from_str(&memo.text).ok())?
+    }
+
     /// Validates the settings. The error says what to change.
     pub fn check(&self) -> Result<(), InvalidQueueSettings> {
         let lease = self.lease();
@@ -153,6 +170,11 @@ impl QueueSettings {
                 .any(|limits| limits.concurrency == Some(0))
         {
             return Err(InvalidQueueSettings::ZeroConcurrency);
+        }
+        let overrides = self.per_key.overrides.values();
+        let key_concurrency = overrides.map(|limits| limits.concurrency).max().flatten();
+        if self.per_key.ordered && key_concurrency.max(self.per_key.concurrency) > Some(1) {
+            return Err(InvalidQueueSettings::OrderedConcurrency);
         }
         if self.per_key.overrides.len().max(self.paused_keys.len()) > KEYS_MAX {
             return Err(InvalidQueueSettings::TooManyKeys);
@@ -198,8 +220,13 @@ impl QueueSettings {
             return QueueLimits::default();
         };
         let overrides = self.per_key.overrides.get(key).copied().unwrap_or_default();
+        // The state machine orders the tasks. This limit also makes a key wait for a worker that
+        // is still running a cancelled task.
+        let ordered = self.per_key.ordered.then_some(1);
         QueueLimits {
-            concurrency: overrides.concurrency.or(self.per_key.concurrency),
+            concurrency: ordered
+                .or(overrides.concurrency)
+                .or(self.per_key.concurrency),
             rate: overrides.rate.or(self.per_key.rate),
             waiting: overrides.waiting.or(self.per_key.waiting),
         }
@@ -265,6 +292,20 @@ mod tests {
     }
 
     #[test]
+    fn ordered_implies_one_lease_per_key_and_is_stored_only_if_set() {
+        let mut settings = QueueSettings::default();
+        assert!(
+            !serde_json::to_string(&settings)
+                .unwrap()
+                .contains("ordered")
+        );
+        settings.per_key.ordered = true;
+        assert_eq!(settings.check(), Ok(()));
+        assert_eq!(settings.key_limits(Some("a")).concurrency, Some(1));
+        assert_eq!(settings.key_limits(None).concurrency, None);
+    }
+
+    #[test]
     fn timed_pause_expires() {
         let pause = |until| QueuePause {
             since: Time(1),
@@ -290,6 +331,14 @@ mod tests {
             (r#"{"weight":0}"#, "`weight`"),
             (r#"{"concurrency":0}"#, "pause the queue"),
             (r#"{"per_key":{"overrides":{"":{}}}}"#, "the key"),
+            (
+                r#"{"per_key":{"ordered":true,"concurrency":2}}"#,
+                "set it to 1",
+            ),
+            (
+                r#"{"per_key":{"ordered":true,"overrides":{"a":{"concurrency":2}}}}"#,
+                "set it to 1",
+            ),
         ] {
             let settings: QueueSettings = serde_json::from_str(text).unwrap();
             let reason = settings.check().unwrap_err().to_string();

@@ -68,6 +68,7 @@ pub use records::label_index::LabelHash;
 pub use records::purged_task_history::{ArchiveSize, ArchivedTask};
 pub use records::state_hash::StateHash;
 pub use records::task_record::Record;
+pub use records::upsert_state::Successor;
 pub use records::{CompletionMark, Memo, Ownership, RetentionClass};
 pub use shared_state::SharedState;
 pub use store::{

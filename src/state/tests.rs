@@ -17,6 +17,7 @@ mod consumer_shard_sets;
 mod fan_in_task_groups;
 mod limits_and_extremes;
 mod metadata_entries;
+mod metadata_limits;
 mod pause_during_jitter_delay;
 mod post_restore_pause;
 mod queries;
@@ -31,6 +32,8 @@ mod submit;
 mod tasks_by_time;
 mod trigger_due_tasks;
 mod update_task;
+mod upsert;
+mod upsert_successors;
 mod worker_leases;
 
 use std::sync::Arc;

@@ -74,6 +74,7 @@ fn decisions(lease: &Value, url: &str) -> Vec<(&'static str, Decision)> {
         ("POST /v1/tasks", Denied(queue_task("bank", "new", "q"))),
         ("POST /v1/tasks", Denied(queue_task("shop.eu", "new", "q"))),
         ("POST /v1/tasks", Denied(own(json!({ "app": "bank", "replace": "final" })))),
+        ("POST /v1/tasks", Denied(own(json!({ "app": "bank", "id": "u", "replace": "always" })))),
         ("POST /v1/tasks", Denied(own(chain.clone()))),
         ("POST /v1/tasks", Denied(own(nested.clone()))),
         ("POST /v1/tasks/batch", Filtered(own(nested.clone()), r#""status":403"#)),

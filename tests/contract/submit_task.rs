@@ -135,7 +135,7 @@ fn replace_final_reuses_id_of_finished_task() {
     let other = with(later.clone(), json!({ "delay": "3h" }));
     let detail = node.post("/v1/tasks", &other).problem(409);
     assert!(detail.contains("has not finished"), "{detail}");
-    let wrong = with(later, json!({ "replace": "always" }));
+    let wrong = with(later, json!({ "replace": "sometimes" }));
     node.post("/v1/tasks", &wrong).problem(422);
 }
 

@@ -17,13 +17,13 @@ use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
 use crate::api::wire_format::task_request::PauseRequest;
 use crate::api::wire_format::url_params::{Params, Path};
 use crate::feed::FeedPosition;
-use crate::model::{Boot, NodeId, Time};
+use crate::model::{Boot, MemoKind, NodeId, Time};
 use crate::raft::Cluster;
 use crate::state::Memo;
 
 /// Each bridge's status is stored in the replicated state as a metadata entry whose name starts
 /// with this prefix.
-const STATUS_ENTRY_PREFIX: &str = "bridge.";
+const STATUS_ENTRY_PREFIX: &str = MemoKind::Bridge.prefix();
 /// Maximum compare-and-swap attempts for a status update. After that, the caller has to retry.
 const MAX_CAS_ATTEMPTS: usize = 5;
 
@@ -216,9 +216,12 @@ pub fn all_statuses(cluster: &Cluster) -> Vec<(String, BridgeStatus)> {
         let name = name.strip_prefix(STATUS_ENTRY_PREFIX)?;
         Some((name.to_owned(), serde_json::from_str(&memo.text).ok()?))
     };
-    cluster
-        .state()
-        .read(|state| state.memos().filter_map(status).collect())
+    cluster.state().read(|state| {
+        state
+            .memos_of(MemoKind::Bridge)
+            .filter_map(status)
+            .collect()
+    })
 }
 
 /// Reads a bridge's status from this node's local state, with the version needed for

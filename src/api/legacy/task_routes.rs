@@ -12,7 +12,7 @@ use crate::api::request::Api;
 use crate::api::request::auth::Principal;
 use crate::api::request::legacy_route_config::CompatStatus;
 use crate::api::request::principal_and_trace_context::Submitter;
-use crate::api::request::propose_events::{PreparedSubmit, TaskWrite, json, with_index_header};
+use crate::api::request::propose_events::{TaskWrite, json, with_index_header};
 use crate::api::wire_format::bounded_body_reader::read_json_bytes;
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
 use crate::model::{Complete, Key, Run, Task};
@@ -153,8 +153,8 @@ impl Api {
         let key = Key::new(&task.app_id, &id)?;
         let (when, mut spec) = task.split()?;
         delegate_to_legacy_service(&self.settings.compat, &key, when, &mut spec);
-        let prepared = self.submit_event(&key.app, Some(&id), when, spec, submitter)?;
-        let PreparedSubmit { key, event } = prepared;
+        let event = self.submit_event(&key.app, Some(&id), when, spec, submitter)?;
+        let key = event.key.clone();
         let written = self
             .propose_for_task(ProposalClass::Submit, event, &key)
             .await?;

@@ -17,13 +17,15 @@ use crate::api::wire_format::forward_compatible_parsing::OpenEnum;
 use crate::api::wire_format::forward_compatible_parsing::lenient;
 use crate::api::wire_format::url_params::Path;
 use crate::model::limits::REASON_BYTES_MAX;
-use crate::model::{Key, Level, Target, Time, check_queue};
+use crate::model::{Key, Level, MemoKind, Target, Time, check_queue};
 use crate::queue::{OwnedQueueStatus, QueuePause, QueueSettings, memo_of, settings_of};
 use crate::raft::Busy;
 use crate::state::{QueueIndex, State as StateMachine, StoreFault};
 
 /// Maximum compare-and-swap attempts for a settings update. After that, the caller has to retry.
 const MAX_CAS_ATTEMPTS: usize = 5;
+/// Number of queues that a list describes before it releases the state lock.
+const QUEUES_PER_READ: usize = 128;
 
 /// What blocks ready tasks from being leased.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -114,6 +116,9 @@ pub async fn put(
         let detail = "pauses cannot be set here; use `horolog queue pause` or \
                       POST /v1/queues/{queue}/pause";
         return Err(Problem::invalid(detail));
+    }
+    if request.per_key.ordered {
+        api.require_level(Level::FLOWS)?;
     }
     let if_match = headers
         .get(header::IF_MATCH)
@@ -251,20 +256,23 @@ impl Api {
             .map(|stats| (stats.queue.clone(), stats))
             .collect();
         let now = self.clock.wall();
-        Ok(self.cluster()?.read(|state| {
-            let mut names: BTreeSet<Arc<str>> = stats.keys().cloned().collect();
-            names.extend(state.queues().map(|(name, _)| name.clone()));
-            names.extend(state.backlogged_queues().cloned());
-            let memos = state
-                .memos()
-                .filter_map(|(name, _)| name.strip_prefix("queue."));
-            names.extend(memos.map(Arc::from));
-            if let Some(only) = only {
-                names = [only.into()].into();
+        let cluster = self.cluster()?;
+        let names: Vec<Arc<str>> = match only {
+            Some(only) => vec![only.into()],
+            None => {
+                let mut names = cluster.state().read(known_queues);
+                names.extend(stats.keys().cloned());
+                names.into_iter().collect()
             }
-            let view = |queue: Arc<str>| queue_view(state, &queue, stats.get(&queue), now);
-            names.into_iter().map(view).collect()
-        })?)
+        };
+        let mut views = Vec::with_capacity(names.len());
+        for names in names.chunks(QUEUES_PER_READ) {
+            views.append(&mut cluster.read(|state| {
+                let view = |queue: &Arc<str>| queue_view(state, queue, stats.get(queue), now);
+                names.iter().map(view).collect()
+            })?);
+        }
+        Ok(views)
     }
 
     /// Fails unless every node of the cluster runs a release that supports queues, as shown by the
@@ -284,8 +292,12 @@ impl Api {
         let Some(work) = target.work() else {
             return Ok(());
         };
-        let full = self.cluster()?.state().read(|state| {
-            let (settings, _) = settings_of(state, &work.queue);
+        let state = self.cluster()?.state();
+        let memo = state.read(|state| state.memo(&memo_of(&work.queue)).cloned());
+        let Some(settings) = memo.as_ref().and_then(QueueSettings::if_backlog_is_limited) else {
+            return Ok(());
+        };
+        let full = state.read(|state| {
             let lane = work.key.as_deref();
             let key_limit = settings.key_limits(lane).waiting;
             match (
@@ -312,6 +324,16 @@ impl Api {
             })
         })
     }
+}
+
+/// Returns the queues that have tasks or settings.
+fn known_queues(state: &StateMachine) -> BTreeSet<Arc<str>> {
+    let mut names: BTreeSet<_> = state.queues().map(|(name, _)| name.clone()).collect();
+    names.extend(state.backlogged_queues().cloned());
+    let prefix = MemoKind::Queue.prefix();
+    let memos = state.memos_of(MemoKind::Queue);
+    names.extend(memos.filter_map(|(name, _)| name.strip_prefix(prefix).map(Arc::from)));
+    names
 }
 
 fn queue_view(

@@ -255,6 +255,10 @@ impl Api {
             .iter()
             .map(|e| matches!(e, LogEvent::Done(_)))
             .collect();
+        let is_failure: Vec<bool> = events
+            .iter()
+            .map(|e| matches!(e, LogEvent::Failed(_)))
+            .collect();
         // Propose the outcomes in the `Cancel` class instead of `ProposalClass::Outcome`. That
         // class delays events briefly to batch them, and here a worker is waiting for the response.
         let mut decided = cluster.decide(ProposalClass::Cancel, events).await;
@@ -268,7 +272,7 @@ impl Api {
             );
             match took_effect && is_done[event] {
                 true => settled[position].stage = Some(Stage::Done.name().into()),
-                false => unsure.push((position, took_effect, lease)),
+                false => unsure.push((position, took_effect, is_failure[event], lease)),
             }
             last_index = last_index.max(index);
         }
@@ -278,7 +282,7 @@ impl Api {
         let applied = cluster.unless_blocked(cluster.folded(last_index)).await;
         applied.ok_or(Busy::Unknown)?;
         let unsure_leases: Vec<_> = unsure.iter().map(|(.., lease)| Some(*lease)).collect();
-        for ((position, took_effect, lease), task) in unsure
+        for ((position, took_effect, is_failure, lease), task) in unsure
             .into_iter()
             .zip(self.leased_tasks(&unsure_leases).await?)
         {
@@ -292,6 +296,8 @@ impl Api {
                 .filter(|task| took_effect || is_duplicate(task))
             {
                 Some(task) => result.stage = Some(task.stage.name().into()),
+                // The failure ended the task, and its successor has replaced it.
+                None if took_effect && is_failure => result.stage = Some(Stage::Dead.name().into()),
                 None => result.lost = loss_reason(task.as_ref(), lease.fence).map(Cow::Borrowed),
             }
         }

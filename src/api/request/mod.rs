@@ -8,11 +8,13 @@ pub(crate) mod configured_secrets;
 pub(crate) mod cross_site;
 pub(crate) mod if_match;
 pub(crate) mod legacy_route_config;
+mod memo_limits;
 pub(crate) mod permissions;
 pub(crate) mod principal_and_trace_context;
 pub(crate) mod propose_events;
 pub(crate) mod query_validation;
 pub(crate) mod read_state;
+pub(crate) mod replace_options;
 pub(crate) mod session_crypto;
 pub(crate) mod settings;
 

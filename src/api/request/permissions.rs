@@ -12,11 +12,11 @@ use utoipa::ToSchema;
 
 use super::Api;
 use crate::api::wire_format::error_response::{Kind, Problem};
-use crate::model::{By, LogEvent, Replace, Spec, Time, split_schedule_id};
+use crate::model::{By, LogEvent, MemoKind, Replace, Spec, Time, Upsert, split_schedule_id};
 use crate::state::Memo;
 
 /// API tokens are stored in the replicated state under names that start with this prefix.
-pub const TOKEN_ENTRY_PREFIX: &str = "token.";
+pub const TOKEN_ENTRY_PREFIX: &str = MemoKind::Token.prefix();
 /// A request that uses an API token stored in the cluster is attributed to this prefix followed by
 /// the token's name.
 const PRINCIPAL_PREFIX: &str = "token:";
@@ -120,6 +120,20 @@ pub fn token_memo_name(secret: &str) -> String {
     )
 }
 
+/// Copies metadata entries, so that they can be parsed without the state lock.
+fn owned<'a>(memos: impl Iterator<Item = (&'a Arc<str>, &'a Memo)>) -> Vec<(Arc<str>, Memo)> {
+    let copy = |(name, memo): (&Arc<str>, &Memo)| (name.clone(), memo.clone());
+    memos.map(copy).collect()
+}
+
+fn parse_tokens(memos: Vec<(Arc<str>, Memo)>) -> Vec<(String, u64, Token)> {
+    let parse = |(name, memo): (Arc<str>, Memo)| {
+        let token = serde_json::from_str(&memo.text).ok()?;
+        Some((name.to_string(), memo.version, token))
+    };
+    memos.into_iter().filter_map(parse).collect()
+}
+
 impl Api {
     /// Looks up an API token in the replicated state by its secret.
     pub(crate) fn token(&self, secret: &str) -> Option<Token> {
@@ -131,20 +145,17 @@ impl Api {
     /// Returns every stored API token, each with the name that it is stored under and the version
     /// needed to change it by compare-and-swap.
     pub(crate) fn tokens(&self) -> Result<Vec<(String, u64, Token)>, Problem> {
-        let read = |(name, memo): (&Arc<str>, &Memo)| {
-            let is_token = name.starts_with(TOKEN_ENTRY_PREFIX);
-            let token = is_token.then(|| serde_json::from_str(&memo.text).ok())??;
-            Some((name.to_string(), memo.version, token))
-        };
         let state = self.cluster()?.state();
-        Ok(state.read(|state| state.memos().filter_map(read).collect()))
+        Ok(parse_tokens(
+            state.read(|state| owned(state.memos_of(MemoKind::Token))),
+        ))
     }
 
     /// Returns the tokens called `name`, oldest first. Concurrent creations can briefly leave
     /// several; the oldest wins.
     pub(crate) fn tokens_named(&self, name: &str) -> Result<Vec<(String, u64, Token)>, Problem> {
-        let mut tokens = self.tokens()?;
-        tokens.retain(|(.., token)| token.name == name);
+        let state = self.cluster()?.state();
+        let mut tokens = parse_tokens(state.read(|state| owned(state.token_memos(name))));
         tokens.sort_by_key(|(_, version, _)| *version);
         Ok(tokens)
     }
@@ -207,7 +218,9 @@ impl Api {
 /// not record one.
 fn event_principal(event: &LogEvent) -> Option<&By> {
     Some(match event {
-        LogEvent::Submit(e) | LogEvent::Replace(Replace { submit: e }) => &e.by,
+        LogEvent::Submit(e)
+        | LogEvent::Replace(Replace { submit: e })
+        | LogEvent::Upsert(Upsert { submit: e, .. }) => &e.by,
         LogEvent::Change(e) => &e.by,
         LogEvent::Cancel(e) => &e.by,
         LogEvent::Run(e) => &e.by,
@@ -229,9 +242,9 @@ fn event_principal(event: &LogEvent) -> Option<&By> {
 fn affected_apps(event: &LogEvent) -> Vec<Arc<str>> {
     let group = |id: &str| -> Arc<str> { split_schedule_id(id).0.into() };
     let (app, spec): (Arc<str>, &[u8]) = match event {
-        LogEvent::Submit(e) | LogEvent::Replace(Replace { submit: e }) => {
-            (e.key.app.clone(), &e.spec)
-        }
+        LogEvent::Submit(e)
+        | LogEvent::Replace(Replace { submit: e })
+        | LogEvent::Upsert(Upsert { submit: e, .. }) => (e.key.app.clone(), &e.spec),
         LogEvent::Change(e) => (e.key.app.clone(), e.spec.as_deref().unwrap_or_default()),
         LogEvent::Cancel(e) => (e.key.app.clone(), &[]),
         LogEvent::Run(e) => (e.key.app.clone(), &[]),

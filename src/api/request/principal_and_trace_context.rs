@@ -1,18 +1,20 @@
-//! Extractor for the principal and W3C trace context of a submit request.
+//! Extractor for the principal, W3C trace context and idempotency key of a submit request.
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue};
 
 use super::auth::Principal;
+use super::replace_options::IdempotencyKey;
 use crate::api::wire_format::error_response::Problem;
 use crate::model::{By, TRACEPARENT, TRACESTATE, Trace};
 
-/// The caller that submits a task, and its trace context.
+/// The caller that submits a task, and the headers that affect the submit.
 #[derive(Clone)]
 pub struct Submitter {
     pub by: By,
     pub trace: Option<Trace>,
+    pub idempotency_key: IdempotencyKey,
 }
 
 impl<S: Sync> FromRequestParts<S> for Submitter {
@@ -21,7 +23,12 @@ impl<S: Sync> FromRequestParts<S> for Submitter {
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Submitter, Problem> {
         let Principal(by) = Principal::from_request_parts(parts, state).await?;
         let trace = trace_context(&parts.headers);
-        Ok(Submitter { by, trace })
+        let idempotency_key = IdempotencyKey::from_headers(&parts.headers);
+        Ok(Submitter {
+            by,
+            trace,
+            idempotency_key,
+        })
     }
 }
 

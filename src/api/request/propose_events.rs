@@ -6,31 +6,26 @@ use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 
 use super::Api;
+use super::memo_limits::RejectedWrite;
 use super::principal_and_trace_context::Submitter;
+use super::replace_options::{IdempotencyKey, ReplaceOptions};
 use crate::api::wire_format::error_response::{ApiResult, INDEX_HEADER, Kind, Problem};
 use crate::api::wire_format::task_request::{ReplacePolicy, Submission};
-use crate::api::wire_format::task_response::TaskView;
+use crate::api::wire_format::task_response::{SuccessorView, TaskView};
 use crate::model::limits::ATTEMPTS_NEW;
 use crate::model::{Definition, Http, Spec, Target};
-use crate::model::{KeepMemo, Key, Level, LogEvent, Outcome, Replace, Submit, Task, When};
+use crate::model::{
+    KeepMemo, Key, Level, LogEvent, MemoKind, Outcome, Refusal, Submit, Task, When,
+};
 use crate::raft::{Busy, Cluster, CommittedEvent, ProposalClass};
+use crate::state::Successor;
 
 /// A validated submit event that is ready to be proposed.
 #[derive(Clone)]
 pub struct PreparedSubmit {
     pub key: Key,
     pub event: LogEvent,
-}
-
-impl PreparedSubmit {
-    /// Turns the submit into a `Replace` event if the request allows replacing a finished task.
-    fn with_replace_policy(self, policy: Option<ReplacePolicy>) -> PreparedSubmit {
-        let event = match (self.event, policy) {
-            (LogEvent::Submit(submit), Some(ReplacePolicy::Final)) => Replace { submit }.into(),
-            (event, _) => event,
-        };
-        PreparedSubmit { event, ..self }
-    }
+    pub replace: Option<ReplacePolicy>,
 }
 
 /// The outcome of a committed task event.
@@ -88,14 +83,23 @@ impl Api {
         &self,
         mut submission: Submission,
         submitter: &Submitter,
+        idempotency_key: IdempotencyKey,
     ) -> Result<PreparedSubmit, Problem> {
+        let options = ReplaceOptions::new(&submission, idempotency_key);
         let (app, id) = (std::mem::take(&mut submission.app), submission.id.take());
-        let policy = submission.replace;
-        let prepared = self.require_replace_support(policy).and_then(|()| {
+        let replace = submission.replace;
+        let prepared = options.and_then(|options| {
+            options
+                .level()
+                .map_or(Ok(()), |level| self.require_level(level))?;
             let (when, spec) = submission.split()?;
-            self.submit_event(&app, id.as_deref(), when, spec, submitter)
+            let submit = self.submit_event(&app, id.as_deref(), when, spec, submitter)?;
+            Ok(PreparedSubmit {
+                key: submit.key.clone(),
+                event: options.event(submit, || self.is_at(Level::FLOWS)),
+                replace,
+            })
         });
-        let prepared = prepared.map(|prepared| prepared.with_replace_policy(policy));
         prepared.map_err(|problem| match id.map(|id| Key::new(&app, &id)) {
             Some(Ok(key)) => problem.with_task(&key),
             _ => problem,
@@ -118,7 +122,7 @@ impl Api {
         when: When,
         spec: Spec,
         submitter: &Submitter,
-    ) -> Result<PreparedSubmit, Problem> {
+    ) -> Result<Submit, Problem> {
         let key = match id {
             Some(id) => Key::new(app, id)?,
             None => Key::new(app, &(self.new_id)())?,
@@ -136,16 +140,13 @@ impl Api {
                 (spec, digest)
             }
         };
-        let event = Submit {
-            key: key.clone(),
+        let by = submitter.by.clone();
+        Ok(Submit {
+            key,
             when,
             spec,
             digest,
-            by: submitter.by.clone(),
-        };
-        Ok(PreparedSubmit {
-            key,
-            event: event.into(),
+            by,
         })
     }
 
@@ -199,12 +200,6 @@ impl Api {
         .encode();
     }
 
-    /// Rejects the submit option `replace` unless all nodes support it. Proposing the event anyway
-    /// would also fail the other events that are batched with it.
-    fn require_replace_support(&self, policy: Option<ReplacePolicy>) -> Result<(), Problem> {
-        policy.map_or(Ok(()), |_| self.require_level(Level::DEFAULTS))
-    }
-
     /// Fails unless every node supports the feature level (cluster protocol version) `needs`.
     pub(crate) fn require_level(&self, needs: Level) -> Result<(), Problem> {
         let reached = self.cluster()?.state().read(|state| state.level());
@@ -243,7 +238,7 @@ impl Api {
     /// Builds the response to a task write: the task, its ETag and the log index.
     pub(crate) fn write_response(&self, status: StatusCode, written: &TaskWrite) -> ApiResult {
         let mut response = match &written.task {
-            Some(task) => self.task_response(task)?,
+            Some(task) => self.task_response(task, None)?,
             None => json(&serde_json::json!({})),
         };
         *response.status_mut() = status;
@@ -251,10 +246,10 @@ impl Api {
     }
 
     /// Builds a response with the task as JSON and its ETag.
-    pub(crate) fn task_response(&self, task: &Task) -> ApiResult {
-        let shards = self.cluster()?.shard_total();
-        let etag = [(header::ETAG, task.etag())];
-        Ok((etag, json(&TaskView::new(task, shards)?)).into_response())
+    pub(crate) fn task_response(&self, task: &Task, successor: Option<&Successor>) -> ApiResult {
+        let mut view = TaskView::new(task, self.cluster()?.shard_total())?;
+        view.successor = successor.map(SuccessorView::new).transpose()?.map(Box::new);
+        Ok(([(header::ETAG, task.etag())], json(&view)).into_response())
     }
 }
 
@@ -263,13 +258,19 @@ impl Api {
 /// new version.
 ///
 /// # Errors
-/// [`Kind::Contended`] if the entry has been written since it was read.
+/// [`Kind::Contended`] if the entry has been written since it was read, and [`Kind::Invalid`] if
+/// the write would exceed a limit.
 pub async fn write_memo(
     cluster: &Cluster,
     name: String,
     version: u64,
     text: Option<String>,
 ) -> Result<u64, Problem> {
+    let write = RejectedWrite {
+        kind: MemoKind::of(&name),
+        bytes: text.as_ref().map_or(0, String::len),
+        is_new: version == 0,
+    };
     let memo = KeepMemo {
         name: name.into(),
         if_version: version,
@@ -278,7 +279,20 @@ pub async fn write_memo(
     let mut results = cluster
         .decide(ProposalClass::Outcome, vec![memo.into()])
         .await;
-    into_outcome(results.pop().unwrap_or(Err(Busy::Unknown))).map(|(index, _)| index)
+    let committed = results.pop().unwrap_or(Err(Busy::Unknown))?;
+    if committed.outcome != Outcome::Refused(Refusal::MemosFull) {
+        return into_outcome(Ok(committed)).map(|(index, _)| index);
+    }
+    // The rejection does not say which limit was reached, but the state at that index does.
+    cluster
+        .unless_blocked(cluster.folded(committed.index))
+        .await;
+    let state = cluster.state();
+    let detail = state.read(|state| write.describe(state.level(), state.memo_count(write.kind)));
+    Err(Problem {
+        detail,
+        ..Problem::from_refusal(&Refusal::MemosFull, committed.index)
+    })
 }
 
 /// Returns the log index and outcome of a Raft proposal. If the proposal failed or the state

@@ -9,7 +9,7 @@ use crate::api::request::Api;
 use crate::api::wire_format::error_response::Problem;
 use crate::calendar::{Calendar, Plan, Then, calendar_of, current};
 use crate::model::limits::NEXT_DAY_RUNS_MAX;
-use crate::model::{Definition, Schedule, Span, Time};
+use crate::model::{Definition, MemoKind, Schedule, Span, Time};
 use crate::state::{SharedState, State};
 
 /// A snapshot of the cluster's calendars, each parsed on first use.
@@ -22,7 +22,7 @@ pub struct CalendarSet {
 impl CalendarSet {
     pub fn snapshot(state: &SharedState) -> CalendarSet {
         let texts = |state: &State| {
-            let memos = state.memos();
+            let memos = state.memos_of(MemoKind::Calendar);
             let calendars = memos.filter_map(|(name, memo)| Some((calendar_of(name)?, &memo.text)));
             calendars
                 .map(|(name, text)| (name.to_owned(), text.clone()))

@@ -22,7 +22,7 @@ use crate::calendar::{
     calendar_versions,
 };
 use crate::model::limits::{CALENDAR_BYTES_MAX, CALENDARS_MAX};
-use crate::model::{By, Key, Level, Time};
+use crate::model::{By, Key, Level, MemoKind, Time};
 use crate::raft::Cluster;
 
 /// Maximum compare-and-swap attempts for a calendar update. After that, the caller has to retry.
@@ -357,7 +357,9 @@ fn check_version(expected: Option<&[u32]>, current: u32) -> Result<(), Problem> 
 
 fn calendar_names(cluster: &Cluster) -> Vec<String> {
     cluster.state().read(|state| {
-        let names = state.memos().filter_map(|(name, _)| calendar_of(name));
+        let names = state
+            .memos_of(MemoKind::Calendar)
+            .filter_map(|(name, _)| calendar_of(name));
         names.map(str::to_owned).collect()
     })
 }

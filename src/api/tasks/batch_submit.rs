@@ -4,6 +4,9 @@
 //! Lines are grouped into chunks, and several chunks are proposed concurrently, so that a single
 //! client can fill the pipeline. Results are buffered up to a limit, so that a client that sends
 //! everything before it reads does not deadlock.
+//!
+//! Concurrent proposals can overtake each other. Chunks with `"replace": "always"` are therefore
+//! proposed one at a time, so that the last line for an id wins.
 
 use axum::Extension;
 use axum::body::Body;
@@ -19,7 +22,7 @@ use std::convert::Infallible;
 use std::io::Write as _;
 use std::pin::pin;
 use std::sync::Arc;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::ndjson_reader::{LineItem, LineReader};
@@ -27,12 +30,13 @@ use crate::api::request::Api;
 use crate::api::request::abort_on_revocation::Grant;
 use crate::api::request::principal_and_trace_context::Submitter;
 use crate::api::request::propose_events::{PreparedSubmit, into_outcome, unexpected_outcome};
+use crate::api::request::replace_options::explain_conflict;
 use crate::api::wire_format::bounded_body_reader;
 use crate::api::wire_format::error_response::ProblemView;
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
-use crate::api::wire_format::task_request::Submission;
+use crate::api::wire_format::task_request::{ReplacePolicy, Submission};
+use crate::model::limits::BATCH_BODY_BYTES_MAX;
 use crate::model::{Key, Outcome, without_comma};
-use crate::model::{LogEvent, limits::BATCH_BODY_BYTES_MAX};
 use crate::raft::Busy;
 
 /// Maximum number of lines proposed together.
@@ -46,7 +50,8 @@ const MAX_BUFFERED_CHUNKS: usize = 256;
 /// gets an error object instead.
 #[derive(Clone, Debug, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct BatchLine {
-    /// 201 if the task is new; 200 if it already existed with the same content.
+    /// 201 if the task is new; 200 if it already existed with the same content, or `replace` has
+    /// updated it.
     pub status: u16,
     pub id: String,
     pub index: u64,
@@ -67,6 +72,7 @@ type ParsedLine = Result<PreparedSubmit, Problem>;
 
 /// Submits many tasks, one per line.
 #[utoipa::path(post, path = "/v1/tasks/batch", tag = "tasks",
+    params(("idempotency-key" = Option<String>, Header, description = "For lines with `replace`, tells a retried batch from new work")),
     request_body(content = Submission, content_type = "application/x-ndjson",
         description = "One task per line, up to 1 MiB per line and 64 MiB in total"),
     responses((status = 200, description = "A `BatchLine` or a problem for each line, in order",
@@ -117,9 +123,10 @@ async fn process(
     sender: mpsc::Sender<Bytes>,
 ) {
     let chunks = chunks(&api, submitter, body).then(move |chunk| authorize(grant.clone(), chunk));
+    let upsert_turn = Semaphore::new(1);
     let mut results = pin!(
         chunks
-            .map(|chunk| propose_chunk(&api, chunk))
+            .map(|chunk| propose_chunk(&api, chunk, &upsert_turn))
             .buffered(CHUNKS_IN_FLIGHT)
     );
     while let Some(output) = results.next().await {
@@ -145,26 +152,31 @@ async fn authorize(grant: Option<Arc<Grant>>, chunk: Vec<ParsedLine>) -> Vec<Par
 /// Groups lines into chunks: full ones under load, and smaller ones when the client pauses.
 fn chunks(api: &Arc<Api>, submitter: Submitter, body: Body) -> impl Stream<Item = Vec<ParsedLine>> {
     let (api, submitter) = (Arc::clone(api), Arc::new(submitter));
-    futures::stream::unfold(LineReader::new(body), move |mut lines| {
-        let (api, submitter) = (Arc::clone(&api), Arc::clone(&submitter));
-        async move {
-            let mut chunk = Vec::new();
-            while chunk.len() < CHUNK_LINES {
-                let parsed = match lines.next(chunk.is_empty()).await {
-                    LineItem::Line(line) => parse_line(&api, &submitter, &line),
-                    LineItem::Invalid(problem) => Err(problem),
-                    LineItem::Pending | LineItem::End => break,
-                };
-                chunk.push(parsed);
+    futures::stream::unfold(
+        (LineReader::new(body), 0),
+        move |(mut lines, mut number)| {
+            let (api, submitter) = (Arc::clone(&api), Arc::clone(&submitter));
+            async move {
+                let mut chunk = Vec::new();
+                while chunk.len() < CHUNK_LINES {
+                    let parsed = match lines.next(chunk.is_empty()).await {
+                        LineItem::Line(line) => parse_line(&api, &submitter, &line, number),
+                        LineItem::Invalid(problem) => Err(problem),
+                        LineItem::Pending | LineItem::End => break,
+                    };
+                    chunk.push(parsed);
+                    number += 1;
+                }
+                (!chunk.is_empty()).then_some((chunk, (lines, number)))
             }
-            (!chunk.is_empty()).then_some((chunk, lines))
-        }
-    })
+        },
+    )
 }
 
-fn parse_line(api: &Api, submitter: &Submitter, line: &[u8]) -> ParsedLine {
+fn parse_line(api: &Api, submitter: &Submitter, line: &[u8], number: u64) -> ParsedLine {
     let submission: Submission = bounded_body_reader::parse(without_comma(line))?;
-    let prepared = api.prepare_submit(submission, submitter)?;
+    let key = submitter.idempotency_key.for_line(number);
+    let prepared = api.prepare_submit(submission, submitter, key)?;
     match api.authorize(&prepared.event) {
         Ok(()) => Ok(prepared),
         Err(problem) => Err(problem.with_task(&prepared.key)),
@@ -172,15 +184,19 @@ fn parse_line(api: &Api, submitter: &Submitter, line: &[u8]) -> ParsedLine {
 }
 
 /// Proposes one chunk and returns its results as NDJSON.
-async fn propose_chunk(api: &Api, chunk: Vec<ParsedLine>) -> Bytes {
-    let mut events = Vec::with_capacity(chunk.len());
-    let mut keyed = |PreparedSubmit { key, event }| {
-        let is_replace = matches!(event, LogEvent::Replace(_));
-        events.push(event);
-        (key, is_replace)
+async fn propose_chunk(api: &Api, chunk: Vec<ParsedLine>, upsert_turn: &Semaphore) -> Bytes {
+    let is_upsert = |line: &PreparedSubmit| line.replace == Some(ReplacePolicy::Always);
+    // Chunks are first polled in order, and the semaphore is fair.
+    let _turn = match chunk.iter().flatten().any(is_upsert) {
+        true => upsert_turn.acquire().await.ok(),
+        false => None,
     };
-    let chunk: Vec<Result<(Key, bool), Problem>> =
-        chunk.into_iter().map(|line| line.map(&mut keyed)).collect();
+    let mut events = Vec::with_capacity(chunk.len());
+    let mut keyed = |line: PreparedSubmit| {
+        events.push(line.event);
+        (line.key, line.replace)
+    };
+    let chunk: Vec<_> = chunk.into_iter().map(|line| line.map(&mut keyed)).collect();
     let results = match api.cluster() {
         _ if events.is_empty() => Ok(Vec::new()),
         Ok(cluster) => Ok(cluster.submit_all(events).await),
@@ -192,13 +208,13 @@ async fn propose_chunk(api: &Api, chunk: Vec<ParsedLine>) -> Bytes {
     };
     let mut out = Vec::with_capacity(chunk.len() * 96);
     for line in chunk {
-        let written = line.and_then(|(key, is_replace)| {
+        let written = line.and_then(|(key, replace)| {
             let outcome = match &unavailable {
                 Some(problem) => Err(problem.clone()),
                 None => into_outcome(results.next().unwrap_or(Err(Busy::Unknown))),
             };
             let written = outcome.and_then(|outcome| write_accepted(&mut out, &key, outcome));
-            written.map_err(|problem| problem.for_submit(is_replace).with_task(&key))
+            written.map_err(|problem| explain_conflict(problem, replace).with_task(&key))
         });
         if let Err(problem) = written {
             out.extend_from_slice(&problem.json());

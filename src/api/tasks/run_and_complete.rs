@@ -149,6 +149,16 @@ impl Api {
         };
         if let Some(current) = current {
             **task = current;
+            return Ok(());
+        }
+        // A successor has replaced the task. The archive has its outcome, but not its spec.
+        let mut histories = cluster
+            .read(|state| state.histories(&task.key))?
+            .into_iter();
+        if let Some(history) = histories.find(|history| history.task.seq == task.seq) {
+            let spec = std::mem::take(&mut task.spec);
+            **task = history.task;
+            task.spec = spec;
         }
         Ok(())
     }

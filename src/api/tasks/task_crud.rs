@@ -9,23 +9,27 @@ use super::patch::TaskPatch;
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
 use crate::api::request::principal_and_trace_context::Submitter;
-use crate::api::request::propose_events::PreparedSubmit;
+use crate::api::request::propose_events::{PreparedSubmit, TaskWrite, with_index_header};
+use crate::api::request::read_state::task_not_found;
+use crate::api::request::replace_options::explain_conflict;
 use crate::api::wire_format::bounded_body_reader::Json;
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
 use crate::api::wire_format::task_request::{ReplacePolicy, Submission, check_expiry};
 use crate::api::wire_format::task_response::{TaskView, decode_spec};
 use crate::api::wire_format::url_params::{Params, TaskKey};
 use crate::model::limits::{ATTEMPTS_DEFAULT, ATTEMPTS_NEW};
-use crate::model::{By, Cancel, ChangeTask, IfMatch, Key, Level, Spec, Task, When};
+use crate::model::{By, Cancel, ChangeTask, IfMatch, Key, Level, Spec, Stage, Task, When};
 use crate::raft::ProposalClass;
 
 /// Maximum attempts to apply a patch without `If-Match` when the task changes concurrently.
 const MAX_PATCH_ATTEMPTS: usize = 4;
 
 /// Submits a task.
-#[utoipa::path(post, path = "/v1/tasks", operation_id = "submit_task", tag = "tasks", responses(
+#[utoipa::path(post, path = "/v1/tasks", operation_id = "submit_task", tag = "tasks", params(
+    ("idempotency-key" = Option<String>, Header, description = "With `replace`, tells a retried request from new work"),
+), responses(
     (status = 201, description = "The new task", body = TaskView),
-    (status = 200, description = "The task already exists with the same content", body = TaskView),
+    (status = 200, description = "The task already exists with the same content, or `replace` has updated it", body = TaskView),
     (status = 409, description = "The task already exists with different content"),
     (status = 504, description = "The outcome is unknown; use the returned `id` to look up the task"),
 ))]
@@ -34,13 +38,18 @@ pub async fn submit(
     submitter: Submitter,
     Json(submission): Json<Submission>,
 ) -> ApiResult {
-    // Match without borrowing: a borrow would keep `submission` in the future across the await.
-    let is_replace = matches!(submission.replace, Some(ReplacePolicy::Final));
-    let PreparedSubmit { key, event } = api.prepare_submit(submission, &submitter)?;
+    let PreparedSubmit {
+        key,
+        event,
+        replace,
+    } = api.prepare_submit(submission, &submitter, submitter.idempotency_key)?;
     let written = api
         .propose_for_task(ProposalClass::Submit, event, &key)
         .await
-        .map_err(|problem| problem.for_submit(is_replace))?;
+        .map_err(|problem| explain_conflict(problem, replace))?;
+    if !written.new && replace == Some(ReplacePolicy::Always) {
+        return Box::pin(api.upsert_response(&key, &written)).await;
+    }
     if !written.new {
         return api.write_response(StatusCode::OK, &written);
     }
@@ -54,8 +63,10 @@ pub async fn submit(
     params(("read" = Option<String>, Query)),
     responses((status = 200, description = "The task", body = TaskView)))]
 pub async fn read(State(api): State<Arc<Api>>, TaskKey(key): TaskKey, params: Params) -> ApiResult {
-    let task = api.task(&key, params.local_read()?).await?;
-    api.task_response(&task)
+    let cluster = api.read_barrier(params.local_read()?).await?;
+    let found = cluster.read(|state| state.task_with_successor(&key))?;
+    let (task, successor) = found.ok_or_else(|| task_not_found(&key))?;
+    api.task_response(&task, successor.as_ref())
 }
 
 /// Cancels a task that has not started, or a queue task that a worker has leased.
@@ -153,6 +164,24 @@ async fn build_change_event(
 }
 
 impl Api {
+    /// Responds to `"replace": "always"` on an existing task. The event's outcome cannot carry a
+    /// successor, so a task that may have one is read again once this node has applied the event.
+    async fn upsert_response(&self, key: &Key, written: &TaskWrite) -> ApiResult {
+        let cluster = self.cluster()?;
+        let stage = written.task.as_ref().map(|task| task.stage);
+        if stage.is_some_and(|stage| stage != Stage::Scheduled && !stage.is_final())
+            && cluster
+                .unless_blocked(cluster.folded(written.index))
+                .await
+                .is_some()
+            && let Some((task, successor)) = cluster.read(|state| state.task_with_successor(key))?
+        {
+            let response = self.task_response(&task, successor.as_ref())?;
+            return Ok(with_index_header(written.index, response));
+        }
+        self.write_response(StatusCode::OK, written)
+    }
+
     /// Returns the task's spec with the patch applied, validated and encoded.
     pub(super) fn patched_spec(&self, task: &Task, patch: TaskPatch) -> Result<Arc<[u8]>, Problem> {
         let mut spec = decode_spec(task)?;

@@ -187,17 +187,6 @@ impl Problem {
         }
     }
 
-    /// Gives a conflict a more precise message if the submit asked to replace an existing task.
-    /// Such a submit can conflict only because that task has not finished.
-    pub(crate) fn for_submit(mut self, is_replace: bool) -> Problem {
-        if is_replace && self.kind == Kind::Content {
-            self.detail = "the task with this id has not finished, so it cannot be replaced; \
-                           update or cancel it, or use another id"
-                .into();
-        }
-        self
-    }
-
     /// Attaches the task key, so that the caller can identify the task in a batch or after a 504.
     pub fn with_task(mut self, key: &Key) -> Problem {
         self.key = Some(key.clone());

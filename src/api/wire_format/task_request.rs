@@ -53,9 +53,12 @@ pub struct Submission {
     /// Makes this task a group that waits for this many member tasks (see `part_of`). It becomes
     /// due when they have finished, or at its own due time at the latest.
     pub waits_for: Option<u32>,
-    /// Set to `final` to replace an existing task with the same ID, provided that it has finished
-    /// (done, dead or cancelled).
+    /// Whether to replace an existing task with the same ID: `final` if it has finished (done, dead
+    /// or cancelled), or `always`.
     pub replace: Option<ReplacePolicy>,
+    /// With `"replace": "always"`, limits how far repeated submits postpone the task: it is due at
+    /// most this long after the first submit that has not been attempted yet.
+    pub max_delay: Option<Span>,
 }
 
 /// Options for pausing a resource such as an application or schedule.
@@ -79,12 +82,14 @@ impl PauseRequest {
 }
 
 /// Replace policy: which existing task with the same ID a submit may replace.
-#[derive(Clone, Copy, Debug, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 #[schema(as = Former)]
 pub enum ReplacePolicy {
     /// A finished task: done, dead or cancelled.
     Final,
+    /// Any task. If it is running, the submit becomes its successor.
+    Always,
 }
 
 /// A follow-up task, submitted when the preceding task finishes.

@@ -18,6 +18,7 @@ use crate::model::{
     Backoff, Body, Group, Http, Next, NodeId, Placement, Retry, Spec, Target, Task, Template, Time,
     is_secret,
 };
+use crate::state::Successor;
 
 /// The placeholder for secret values in responses.
 pub use crate::model::MASK;
@@ -70,6 +71,36 @@ pub struct TaskView {
     /// For a group, the progress of its members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group: Option<GroupView>,
+    /// The submit that replaces this task when it finishes. Included only when the task is read by
+    /// its ID, and in the response to a submit with `"replace": "always"`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub successor: Option<Box<SuccessorView>>,
+}
+
+/// The newest submit with `"replace": "always"` that arrived while the task was running.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[schema(as = Successor)]
+pub struct SuccessorView {
+    /// It runs at this time, or when the current task has finished if that is later.
+    pub due_at: Time,
+    /// The time of the first submit that it stands for, from which `max_delay` counts.
+    pub pending_since: Time,
+    pub labels: BTreeMap<String, String>,
+    #[serde(deserialize_with = "lenient")]
+    pub target: TargetDto,
+}
+
+impl SuccessorView {
+    pub fn new(successor: &Successor) -> Result<SuccessorView, Problem> {
+        let fault = |_| Problem::new(Kind::Fault, "cannot decode the stored successor");
+        let spec = Spec::decode(&successor.submit.spec).map_err(fault)?;
+        Ok(SuccessorView {
+            due_at: successor.due(),
+            pending_since: successor.pending_since,
+            labels: spec.labels,
+            target: target_dto(spec.target)?,
+        })
+    }
 }
 
 /// The number of members that a group waits for, and how many have finished in each stage.
@@ -130,6 +161,7 @@ impl TaskView {
             on_failure,
             part_of,
             group: task.group.map(GroupView::from),
+            successor: None,
         })
     }
 }

@@ -122,6 +122,7 @@ pub async fn run(args: RemoteCommand<TaskCommand>) -> Result<()> {
     let request = match args.verb {
         TaskCommand::Submit(args) => {
             let request = server.post("/v1/tasks").raw_json(args.json()?);
+            let request = request.idempotency_key(args.idempotency_key());
             request.keep_error_positions(args.is_from_file())
         }
         TaskCommand::Get(name) => server.get(name.path()),

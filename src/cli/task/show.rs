@@ -33,7 +33,7 @@ pub fn print_task(response: &ApiResponse) -> Result<()> {
 fn print_task_fields(task: &TaskView) {
     let label = |(key, value)| format!("{}={}", cell(key), cell(value));
     let labels: Vec<_> = task.labels.iter().map(label).collect();
-    let fields = [
+    let mut fields = vec![
         ("app", cell(&task.app)),
         ("id", cell(&task.id)),
         ("stage", cell(&task.stage)),
@@ -51,6 +51,13 @@ fn print_task_fields(task: &TaskView) {
         ("target", escape_inline(&describe_target(&task.target))),
         ("labels", labels.join(" ")),
     ];
+    if let Some(successor) = &task.successor {
+        let target = escape_inline(&describe_target(&successor.target));
+        fields.push((
+            "successor",
+            format!("{target}, due at {}", successor.due_at),
+        ));
+    }
     print_fields(NAME_WIDTH, &fields);
 }
 

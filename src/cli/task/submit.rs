@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result};
 use clap::{ArgGroup, Args};
+use http::HeaderValue;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -11,7 +12,7 @@ use crate::cli::flag_and_file_input::{parse_pairs, read_input};
 use crate::model::{Placement, Span, Time};
 
 /// The flags that conflict with `--file`.
-const FIELD_FLAGS: [&str; 22] = [
+const FIELD_FLAGS: [&str; 25] = [
     "app",
     "id",
     "at",
@@ -34,6 +35,9 @@ const FIELD_FLAGS: [&str; 22] = [
     "label",
     "placement",
     "replace",
+    "replace_always",
+    "max_delay",
+    "idempotency_key",
 ];
 
 // clap waives `requires` if the required flag conflicts with one that is present, so each flag also
@@ -42,6 +46,7 @@ const FIELD_FLAGS: [&str; 22] = [
 #[command(group(
     ArgGroup::new("target").args(["url", "queue", "invoke", "file"]).required(true).multiple(true)
 ))]
+#[command(group(ArgGroup::new("replace_policy").args(["replace", "replace_always"])))]
 pub struct SubmitArgs {
     /// Application that the task belongs to.
     #[arg(long, required_unless_present = "file")]
@@ -118,6 +123,21 @@ pub struct SubmitArgs {
     /// Replace an existing task with this id, if that task has finished.
     #[arg(long, requires = "id")]
     replace: bool,
+    /// Replace any task with this id. If that task is running, run this one after it.
+    #[arg(long, requires = "id")]
+    replace_always: bool,
+    /// With --replace-always, the longest time for which repeated submits can postpone the task.
+    #[arg(
+        long,
+        value_name = "DURATION",
+        value_parser = Span::parse,
+        requires = "replace_always",
+        conflicts_with = "replace"
+    )]
+    max_delay: Option<Span>,
+    /// With --replace or --replace-always, a unique value that makes it safe to repeat the command.
+    #[arg(long, value_name = "KEY", requires = "replace_policy")]
+    idempotency_key: Option<HeaderValue>,
     /// JSON file with the whole task, or - for standard input.
     #[arg(long, value_name = "FILE", conflicts_with_all = FIELD_FLAGS)]
     file: Option<PathBuf>,
@@ -145,6 +165,8 @@ struct SubmitBody<'a> {
     placement: &'a Option<Placement>,
     #[serde(skip_serializing_if = "Option::is_none")]
     replace: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_delay: Option<Span>,
 }
 
 #[derive(Serialize)]
@@ -204,6 +226,10 @@ impl SubmitArgs {
         self.file.is_some()
     }
 
+    pub fn idempotency_key(&self) -> Option<HeaderValue> {
+        self.idempotency_key.clone()
+    }
+
     /// Builds the request body.
     pub fn json(&self) -> Result<Vec<u8>> {
         if let Some(file) = &self.file {
@@ -253,7 +279,11 @@ impl SubmitArgs {
             expires_at: self.expires_at,
             labels: parse_pairs("--label", '=', &self.label)?,
             placement: &self.placement,
-            replace: self.replace.then_some("final"),
+            replace: self
+                .replace
+                .then_some("final")
+                .or(self.replace_always.then_some("always")),
+            max_delay: self.max_delay,
         };
         Ok(serde_json::to_vec(&task)?)
     }
@@ -334,6 +364,21 @@ mod tests {
         }
         parse("--queue q --key k --priority 1 --payload 1").unwrap();
         parse("--queue q --key k --invoke i --params {}").unwrap();
+    }
+
+    #[test]
+    fn replace_options_need_their_policy() {
+        for flags in [
+            "--replace-always",
+            "--id i --replace --replace-always",
+            "--id i --max-delay 1m",
+            "--id i --replace --max-delay 1m",
+            "--id i --idempotency-key k",
+        ] {
+            let error = parse(&format!("--url u {flags}")).unwrap_err();
+            assert_eq!(error.exit_code(), 2, "{flags}");
+        }
+        parse("--url u --id i --replace --idempotency-key k").unwrap();
     }
 
     #[test]

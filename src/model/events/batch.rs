@@ -103,6 +103,7 @@ fn estimated_size(event: &LogEvent) -> usize {
     const SMALL: usize = 160;
     match event {
         LogEvent::Submit(submit) => submit.spec.len() + SMALL,
+        LogEvent::Upsert(upsert) => upsert.submit.spec.len() + SMALL,
         _ => SMALL,
     }
 }

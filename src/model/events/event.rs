@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use super::feature_level::Level;
 use super::flows::{Recall, RetryUncounted, TriggerFlows};
+use super::upsert::Upsert;
 use crate::model::primitives::codec::{self, CodecError};
 
 pub use super::cluster::*;
@@ -185,5 +186,6 @@ events! {
         70 TriggerFlows(TriggerFlows) FLOWS,
         71 Recall(Recall) FLOWS,
         72 RetryUncounted(RetryUncounted) FLOWS,
+        73 Upsert(Upsert) FLOWS,
     }
 }

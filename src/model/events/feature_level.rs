@@ -39,7 +39,7 @@ impl Level {
     /// Replicates the Raft timing, and lets each node migrate its store to format 3.
     pub const SCALE: Level = Level(9);
     /// Indexes waiting tasks by flow and triggers each flow only as far as it has credit. Adds
-    /// endpoints.
+    /// endpoints, upserts, and a separate limit for each kind of metadata entry.
     pub const FLOWS: Level = Level(10);
     /// The highest level that this version supports.
     pub const NEWEST: Level = Level::FLOWS;

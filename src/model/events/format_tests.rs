@@ -58,13 +58,14 @@ fn batch(events: Vec<LogEvent>) -> LogBatch {
 }
 
 /// Fixture files and the number of samples in each. New samples go in a new file.
-const FIXTURE_FILES: [(&str, usize); 6] = [
+const FIXTURE_FILES: [(&str, usize); 7] = [
     ("batch-1", 31),
     ("batch-2", 1),
     ("batch-3", 1),
     ("batch-4", 3),
     ("batch-5", 1),
     ("batch-6", 3),
+    ("batch-7", 2),
 ];
 
 #[test]

@@ -10,3 +10,4 @@ pub(crate) mod flows;
 pub(crate) mod format_tests;
 mod schedules;
 mod tasks;
+pub(crate) mod upsert;

@@ -69,8 +69,11 @@ pub const ATTEMPTS_NEW: u32 = 10;
 /// retry after a lost response. Such a retry replaces nothing.
 ///
 /// This applies if the existing task has the same key and content, was submitted within this
-/// window, and has run.
+/// window, and has run. It does not apply to a submit with an idempotency key.
 pub const REPLACE_REPEATED_WITHIN: Span = Span::minutes(5);
+/// Number of idempotency keys remembered per task id. A retry is recognised until this many later
+/// submits with a key have arrived. Each key takes 8 bytes in the task's record.
+pub const REQUEST_IDS_KEPT: usize = 32;
 /// Default retry jitter, in thousandths of the delay.
 pub const JITTER_DEFAULT_MILLI: u32 = 100;
 /// Maximum number of tasks per `Trigger` event, so that applying it locks the state for at most 5
@@ -159,9 +162,36 @@ pub const PROGRESS_BUCKET_BITS: u32 = 10;
 /// Maximum number of buckets in which a shard's unfinished tasks are counted by log index. Keeps
 /// the counts of 64 shards within 100 kB, which hashes in well under a millisecond.
 pub const PROGRESS_BUCKETS_MAX: usize = 64;
-/// Maximum number of metadata entries (small replicated key-value records) in the cluster. Each
-/// bridge to a message broker uses one for its offsets.
+/// Maximum number of metadata entries (small replicated key-value records) in the cluster. From
+/// feature level 10, it covers only the entries that have no limit of their own below.
 pub const MEMOS_MAX: usize = 1_000;
+/// Maximum total size of the metadata entries, as the sum of the limits for each kind. They travel
+/// in the header frame of a snapshot, which holds 64 MiB and also lists flows and applications.
+pub const ALL_MEMOS_BYTES_MAX: usize = 40 << 20;
+/// Maximum number of API tokens.
+pub const TOKENS_MAX: usize = 10_000;
+/// Maximum total size of all API tokens. A token for one application takes about 200 bytes.
+pub const TOKENS_BYTES_MAX: usize = 4 << 20;
+/// Maximum number of applications that have signing keys.
+pub const SIGNING_APPS_MAX: usize = 10_000;
+/// Maximum total size of all signing keys. Lets every application rotate its key at the same time.
+pub const SIGNING_KEYS_BYTES_MAX: usize = 6 << 20;
+/// Maximum number of queues that have settings or pauses. Other queues are not limited.
+pub const QUEUE_SETTINGS_MAX: usize = 10_000;
+/// Maximum total size of all queue settings. Without overrides, a queue takes up to 300 bytes.
+pub const QUEUE_SETTINGS_BYTES_MAX: usize = 4 << 20;
+/// Maximum number of endpoints, across all applications.
+pub const ENDPOINTS_MAX: usize = 10_000;
+/// Maximum total size of all endpoints, including their credentials.
+pub const ENDPOINTS_BYTES_MAX: usize = 10 << 20;
+/// Maximum total size of all calendars. Fits [`CALENDARS_MAX`] entries of [`MEMO_BYTES_MAX`].
+pub const CALENDARS_BYTES_MAX: usize = 13 << 20;
+/// Maximum number of bridges that have a stored offset.
+pub const BRIDGES_MAX: usize = 1_000;
+/// Maximum total size of the offsets and statuses of all bridges.
+pub const BRIDGES_BYTES_MAX: usize = 2 << 20;
+/// Maximum total size of the cluster's own metadata entries, of which there are only a few.
+pub const OTHER_MEMOS_BYTES_MAX: usize = 1 << 20;
 /// Maximum size of a metadata entry (a small replicated key-value record), in bytes. Enough for a
 /// message broker bridge to store its offsets for several hundred partitions.
 pub const MEMO_BYTES_MAX: usize = 64 << 10;

@@ -208,6 +208,7 @@ impl Forwarder {
 /// Returns whether an event may safely be proposed again after its outcome was unknown.
 ///
 /// * A submit is safe, because repeats are deduplicated.
+/// * An upsert is safe only with a request id. Otherwise a repeat is new work.
 /// * An executor's report is safe, because a repeat is ignored as stale.
 /// * An externally reported failure is not safe. A task awaiting its retry keeps its fencing token,
 ///   so the repeat would be accepted too, and would end the task.
@@ -227,6 +228,7 @@ fn is_idempotent(event: &LogEvent) -> bool {
         LogEvent::Pause(_) | LogEvent::Resume(_) => false,
         LogEvent::DeleteSchedule(_) | LogEvent::PauseSchedule(_) => false,
         LogEvent::PutSchedule(put) => put.create,
+        LogEvent::Upsert(upsert) => upsert.request.is_some(),
         LogEvent::Complete(complete) => complete.ok && complete.fence.is_some(),
         _ => true,
     }
@@ -251,7 +253,9 @@ fn final_result(result: ProposalResult, maybe_committed: bool) -> ProposalResult
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{By, Complete, Key, PauseSchedule};
+    use crate::model::{
+        By, Complete, Key, PauseSchedule, RequestId, Submit, Upsert, UpsertMode, When,
+    };
 
     #[test]
     fn non_idempotent_events_are_not_retried() {
@@ -278,6 +282,22 @@ mod tests {
             by: By::from("test"),
         };
         assert!(!is_idempotent(&paused.into()));
+        for request in [None, Some(RequestId(1))] {
+            let submit = Submit {
+                key: Key::new("a", "b").unwrap(),
+                when: When::Now,
+                spec: [].into(),
+                digest: [0; 16],
+                by: By::from("test"),
+            };
+            let mode = UpsertMode::Always { max_delay: None };
+            let upsert = Upsert {
+                submit,
+                mode,
+                request,
+            };
+            assert_eq!(is_idempotent(&upsert.into()), request.is_some());
+        }
     }
 
     /// Regression test: a batch was reported as rejected (503) although it had taken effect.

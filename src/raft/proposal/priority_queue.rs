@@ -279,6 +279,7 @@ pub(crate) fn group_by_app(
     let app_of = |position: usize| match (&events[position], class) {
         (LogEvent::Submit(submit), ProposalClass::Submit) => Some(&submit.key.app),
         (LogEvent::Replace(replace), ProposalClass::Submit) => Some(&replace.submit.key.app),
+        (LogEvent::Upsert(upsert), ProposalClass::Submit) => Some(&upsert.submit.key.app),
         (LogEvent::Run(run), ProposalClass::Submit) => Some(&run.key.app),
         _ => None,
     };

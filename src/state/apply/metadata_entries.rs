@@ -6,12 +6,12 @@
 use std::sync::Arc;
 
 use crate::model::limits::{MEMO_BYTES_MAX, MEMOS_MAX};
-use crate::model::{Endpoint, KeepMemo, Outcome, Refusal, TIMING_MEMO};
+use crate::model::{Endpoint, KeepMemo, Level, MemoKind, Outcome, Refusal, TIMING_MEMO};
 use crate::state::apply::State;
-use crate::state::records::{EntryContext, Memo, revoked_leases};
+use crate::state::records::{EntryContext, Memo};
 
 /// An application's signing keys are stored under this prefix followed by its name.
-pub const SIGNING_KEYS_MEMO_PREFIX: &str = "keys.";
+pub const SIGNING_KEYS_MEMO_PREFIX: &str = MemoKind::SigningKeys.prefix();
 
 impl State {
     /// Writes or deletes a metadata entry if its version equals `if_version` (0 if it must not
@@ -26,15 +26,7 @@ impl State {
             self.on_memo_changed(&event.name);
             return Outcome::Folded;
         };
-        // Count the metadata entries towards their limit, except those that record revoked worker
-        // leases. Those could otherwise crowd out tokens or settings, and there are never more of
-        // them than there were leases. The timing is exempt too, because every cluster needs it.
-        let count = || {
-            let timing = usize::from(self.memos.contains_key(TIMING_MEMO));
-            self.memos.len() - timing - revoked_leases::entries(&self.memos).count()
-        };
-        let is_counted = existing.is_none() && &*event.name != TIMING_MEMO;
-        if text.len() > MEMO_BYTES_MAX || is_counted && count() >= MEMOS_MAX {
+        if !self.memo_fits(&event.name, &text) {
             return Outcome::Refused(Refusal::MemosFull);
         }
         let version = entry.index;
@@ -42,6 +34,30 @@ impl State {
             .insert(event.name.clone(), Memo { version, text });
         self.on_memo_changed(&event.name);
         Outcome::Folded
+    }
+
+    /// Returns whether writing `text` keeps the metadata entries within their limits. An entry that
+    /// does not grow always fits, even if its kind was over the limit when the feature level rose.
+    fn memo_fits(&self, name: &str, text: &str) -> bool {
+        if text.len() > MEMO_BYTES_MAX {
+            return false;
+        }
+        if name == TIMING_MEMO {
+            return true;
+        }
+        let existing = self.memos.get(name);
+        if self.core.level < Level::FLOWS {
+            let counts = MemoKind::ALL.map(|kind| self.memos.usage(kind).count);
+            return existing.is_some() || counts.iter().sum::<usize>() < MEMOS_MAX;
+        }
+        let kind = MemoKind::of(name);
+        let (usage, limit) = (self.memos.usage(kind), kind.limit());
+        let growth = match existing {
+            Some(memo) => text.len().saturating_sub(memo.text.len()),
+            None if usage.count >= limit.count => return false,
+            None => name.len() + text.len(),
+        };
+        growth == 0 || usage.bytes + growth <= limit.bytes
     }
 
     fn on_memo_changed(&mut self, name: &str) {
@@ -54,6 +70,20 @@ impl State {
     /// Returns all metadata entries, sorted by name.
     pub fn memos(&self) -> impl Iterator<Item = (&Arc<str>, &Memo)> {
         self.memos.iter()
+    }
+
+    /// Returns the metadata entries of one kind, sorted by name.
+    pub(crate) fn memos_of(&self, kind: MemoKind) -> impl Iterator<Item = (&Arc<str>, &Memo)> {
+        self.memos.with_prefix(kind.prefix())
+    }
+
+    pub(crate) fn memo_count(&self, kind: MemoKind) -> usize {
+        self.memos.usage(kind).count
+    }
+
+    /// Returns the metadata entries that store an API token called `name`.
+    pub(crate) fn token_memos(&self, name: &str) -> impl Iterator<Item = (&Arc<str>, &Memo)> {
+        self.memos.tokens_named(name)
     }
 
     pub fn memo(&self, name: &str) -> Option<&Memo> {

@@ -16,6 +16,7 @@
 //!
 //! ```text
 //! task_commands.rs                submit, cancel, change, run, complete
+//! upserts.rs                      submits that replace a task
 //! attempt_lifecycle.rs            trigger, started, accepted, done, failed, deadlines
 //! flow_triggers.rs                triggers by flow, expiry in a backlog, recalls
 //! task_chains.rs                  successor tasks
@@ -46,6 +47,7 @@ pub mod shard_ownership;
 mod task_chains;
 mod task_commands;
 mod task_groups;
+mod upserts;
 mod worker_leases;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -55,9 +57,10 @@ use crate::bugs::{self, Bug};
 use crate::model::limits::{HASH_EVERY, HASHES_KEPT, RETIRE_MAX, TRIGGER_MAX};
 use crate::model::{
     By, Change, Fence, LogBatch, LogEvent, News, Outcome, Repair, Replace, RowKind, Seq, Shard,
-    Stage, Task, Ticket, Time,
+    Stage, Task, Ticket, Time, Upsert,
 };
 use crate::state::records::delay_stats::DelayStats;
+use crate::state::records::memo_table::MemoTable;
 use crate::state::records::state_hash::StateHash;
 use crate::state::records::task_record::NewRow;
 use crate::state::records::{
@@ -70,7 +73,7 @@ use crate::state::task_table::flows::WatermarkStep;
 /// The whole replicated state of one node.
 pub struct State {
     pub(crate) core: CoreState,
-    pub(crate) memos: Memos,
+    pub(crate) memos: MemoTable,
     pub(crate) table: Table,
     pub(crate) rewrite: StoreRewrite,
     /// Recent state hashes by log index, for comparison with other replicas.
@@ -83,6 +86,8 @@ pub struct State {
     watermark_step: Option<WatermarkStep>,
     /// See [`State::take_reconfigured_apps`].
     reconfigured_apps: BTreeSet<Arc<str>>,
+    /// The tasks with a successor that the current event has finished.
+    superseded: Vec<Seq>,
 }
 
 impl State {
@@ -90,7 +95,7 @@ impl State {
     pub fn new(store: Box<dyn Store>) -> State {
         State {
             core: CoreState::default(),
-            memos: Memos::new(),
+            memos: MemoTable::new(Memos::new()),
             table: Table::new(store),
             rewrite: StoreRewrite::default(),
             hashes: VecDeque::new(),
@@ -98,6 +103,7 @@ impl State {
             delay_stats: DelayStats::default(),
             watermark_step: None,
             reconfigured_apps: BTreeSet::new(),
+            superseded: Vec::new(),
         }
     }
 
@@ -113,7 +119,9 @@ impl State {
         let mut limit = batch.events.len() + 1;
         for event in &batch.events {
             match event {
-                LogEvent::Submit(e) | LogEvent::Replace(Replace { submit: e }) => {
+                LogEvent::Submit(e)
+                | LogEvent::Replace(Replace { submit: e })
+                | LogEvent::Upsert(Upsert { submit: e, .. }) => {
                     self.prefetch_task_by_key(&e.key)?;
                     self.prefetch_chain(&e.key, &e.spec)?;
                 }
@@ -240,7 +248,11 @@ impl State {
         let outcomes = batch
             .events
             .into_iter()
-            .map(|event| self.apply_event(entry, event))
+            .map(|event| {
+                let outcome = self.apply_event(entry, event);
+                self.start_successors(entry);
+                outcome
+            })
             .collect();
         if std::mem::take(&mut self.table.queues.may_have_work) {
             self.changes.push(Change::Fetchable);
@@ -287,6 +299,7 @@ impl State {
         match event {
             LogEvent::Submit(e) => self.submit(entry, e),
             LogEvent::Replace(e) => self.replace(entry, e.submit),
+            LogEvent::Upsert(e) => self.upsert(entry, e),
             LogEvent::Cancel(e) => self.cancel(entry, &e),
             LogEvent::Change(e) => self.change(entry, e),
             LogEvent::Run(e) => self.run(entry, &e),

@@ -97,6 +97,10 @@ impl State {
     }
 
     pub(super) fn prefetch_chain_of(&mut self, seq: Seq) -> Result<(), StoreFault> {
+        // A pending upsert replaces the task when it finishes, and may finish in the same batch.
+        if let Some(next) = self.table.successor(seq).map(|next| next.submit.clone()) {
+            self.prefetch_chain(&next.key, &next.spec)?;
+        }
         let task = self.table.task(seq);
         let Some(task) = task.filter(|task| Spec::concerns_others(&task.spec)) else {
             return Ok(());

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 
 use crate::bugs::{self, Bug};
-use crate::model::limits::REPLACE_REPEATED_WITHIN;
 use crate::model::{
     Cancel, Change, ChangeTask, Complete, Decision, Fence, Key, Level, Outcome, Refusal, RowKind,
     Run, Seq, Span, Spec, Stage, Submit, Task, Time, Verb, is_fetched,
@@ -33,26 +32,7 @@ impl State {
         )
     }
 
-    /// Submits a task, replacing any finished task with the same key. Exception: if the existing
-    /// task was created recently, has the same content and was not cancelled, it is kept, because
-    /// the client is probably resending this request after a lost response.
-    pub(super) fn replace(&mut self, entry: EntryContext, event: Submit) -> Outcome {
-        let repeated = |task: &Task| {
-            task.stage != Stage::Cancelled
-                && entry.now.since(task.created) < REPLACE_REPEATED_WITHIN
-                && self.has_same_content(task, &event)
-        };
-        let previous = self.table.find(&event.key);
-        match previous.filter(|task| task.stage.is_final() && !repeated(task)) {
-            Some(previous) => {
-                let previous = previous.clone();
-                self.create_task(entry, event, Some(&previous))
-            }
-            None => self.submit(entry, event),
-        }
-    }
-
-    fn has_same_content(&self, task: &Task, event: &Submit) -> bool {
+    pub(super) fn has_same_content(&self, task: &Task, event: &Submit) -> bool {
         match self.core.level >= Level::DEFAULTS {
             // A verbatim repeat needs no normalisation.
             true if task.digest == event.digest && task.spec == event.spec => true,
@@ -475,6 +455,7 @@ impl State {
         if first {
             self.count_group_member(entry, seq, stage);
         }
+        self.release_successor(entry, seq, stage);
     }
 
     /// Finishes a task as permanently failed (dead-lettered) with `error`.

@@ -17,6 +17,7 @@ use super::snapshot_encoder::{SnapshotEncoder, SnapshotError};
 use crate::model::{Level, Time, decode, encode};
 use crate::state::records::flow_descriptors::flows_hash;
 use crate::state::records::full_state_hash;
+use crate::state::records::memo_table::MemoTable;
 use crate::state::store::{StoreFault, StoreImage};
 
 const MAGIC: &[u8; 4] = b"HBAK";
@@ -82,7 +83,7 @@ impl BackupEncoder {
                 meta.hash,
                 flows_hash(meta.flows.next_id, meta.flows.watermark),
                 &meta.core,
-                &meta.memos,
+                &MemoTable::new(meta.memos),
             )
             .to_string(),
             tasks: meta.counts.values().flatten().sum(),

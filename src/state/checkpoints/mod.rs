@@ -16,6 +16,7 @@ use crate::bugs::{self, Bug};
 use crate::model::{Level, Seq, Time};
 use crate::state::apply::State;
 use crate::state::records::changes_between_checkpoints::Layer;
+use crate::state::records::memo_table::MemoTable;
 use crate::state::records::schedule_hash::schedule_hash;
 use crate::state::records::task_record::Record;
 use crate::state::store::{
@@ -77,7 +78,7 @@ impl State {
             return Ok((state, Vec::new()));
         };
         state.core = meta.core;
-        state.memos = meta.memos;
+        state.memos = MemoTable::new(meta.memos);
         state.load_holds();
         let has_flows = state.core.level >= Level::FLOWS;
         state.table.flows = FlowTable::open(meta.flows, &state.memos, has_flows);

@@ -23,6 +23,7 @@ use crate::state::apply::shard_ownership::OpenAttempt;
 use crate::state::records::delay_stats::DelayStats;
 use crate::state::records::label_index::LabelHash;
 use crate::state::records::task_record::Record;
+use crate::state::records::upsert_state::Successor;
 use crate::state::store::StoreFault;
 use crate::state::task_table::Lookup;
 use crate::state::task_table::flows::policies::ActiveEndpoint;
@@ -280,6 +281,18 @@ impl State {
             Some(seq) => self.task_by_seq(seq),
             None => Ok(None),
         }
+    }
+
+    /// Returns a task, and the submit that will replace it when it finishes.
+    pub fn task_with_successor(&self, key: &Key) -> StoreResult<Option<(Task, Option<Successor>)>> {
+        let Some(seq) = self.seq(key)? else {
+            return Ok(None);
+        };
+        self.read_record(seq, |record| {
+            let upsert = record.extras.upsert.as_ref();
+            let successor = upsert.and_then(|upsert| upsert.successor.clone());
+            (record.reported(self.table.flows.watermark), successor)
+        })
     }
 
     fn seq(&self, key: &Key) -> StoreResult<Option<Seq>> {

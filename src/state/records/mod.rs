@@ -7,11 +7,13 @@ pub mod flow_descriptors;
 pub mod flow_index;
 mod key_filter;
 pub mod label_index;
+pub mod memo_table;
 pub mod purged_task_history;
 pub mod revoked_leases;
 pub mod schedule_hash;
 pub mod state_hash;
 pub mod task_record;
+pub mod upsert_state;
 
 use bincode::{Decode, Encode};
 use std::collections::BTreeMap;
@@ -20,6 +22,7 @@ use std::sync::Arc;
 use crate::model::limits::SHARDS_DEFAULT;
 use crate::model::{Boot, By, Epoch, Key, Level, NodeId, Paused, ShardSet, Stage, Time, encode};
 use finished_tasks_watermark::ProgressTracker;
+use memo_table::MemoTable;
 use state_hash::StateHash;
 
 /// Shard sets (task partitionings for external consumers) by name. The default set always exists
@@ -137,17 +140,16 @@ pub(crate) fn full_state_hash(
     rows: StateHash,
     flows: StateHash,
     core: &CoreState,
-    memos: &Memos,
+    memos: &MemoTable,
 ) -> StateHash {
     let mut sum = rows;
+    sum.add(StateHash::of(&encode(core)));
     if core.level >= Level::FLOWS {
         sum.add(flows);
-    }
-    sum.add(StateHash::of(&encode(core)));
-    // If there are no metadata entries, the hash must equal the one computed by older versions that
-    // do not support them.
-    if !memos.is_empty() {
-        sum.add(StateHash::of(&encode(memos)));
+        sum.add(memos.hash());
+    } else if !memos.is_empty() {
+        // Without metadata entries, the hash must equal that of versions that do not support them.
+        sum.add(StateHash::of(&encode(&**memos)));
     }
     sum
 }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use super::{Memo, Memos};
 use crate::model::{Fence, Seq};
 
-const PREFIX: &str = "revoked-lease.";
+pub(super) const PREFIX: &str = "revoked-lease.";
 
 /// A lease whose attempt has ended although its worker may still be running. The JSON form is
 /// stored and hashed, so the field names and their order must not change.

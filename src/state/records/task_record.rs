@@ -11,6 +11,7 @@ use crate::model::{AttemptEnd, By, NodeId, Row, RowKind, Stage, Task, Time};
 use crate::state::records::EntryContext;
 use crate::state::records::flow_index::{FlowKey, FlowSlot, Position};
 use crate::state::records::state_hash::StateHash;
+use crate::state::records::upsert_state::UpsertState;
 
 /// A task with the length and hash of its history.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +34,7 @@ pub struct Record {
 pub(crate) struct RecordExtras {
     /// The flow of an unfinished task.
     pub slot: Option<FlowSlot>,
+    pub upsert: Option<Box<UpsertState>>,
 }
 
 impl RecordExtras {

@@ -24,6 +24,7 @@ mod stage_indexes;
 #[cfg(test)]
 mod test_only_full_scans;
 pub mod timer_queue;
+mod upsert_state;
 pub mod worker_queue_index;
 
 use std::collections::{BTreeMap, BTreeSet};

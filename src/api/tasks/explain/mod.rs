@@ -10,6 +10,7 @@ mod local_time;
 mod past_status;
 pub(crate) mod phrases;
 pub(crate) mod time_window;
+mod upserts;
 
 use std::cmp::Ordering;
 
@@ -18,8 +19,9 @@ use self::phrases::{
     ExecutorKind, LatenessBreakdown, RedispatchCause, by_suffix, describe_attempt_end, relative_to,
     shard_move_reason,
 };
+use self::upserts::{describe_pending_successor, describe_upsert};
 use crate::api::wire_format::stored_error_wording::display_text;
-use crate::model::{Row, RowKind, Spec, Stage, Task, Time};
+use crate::model::{Row, RowKind, Spec, Stage, Task, Time, UpsertEffect};
 use crate::queue::RELEASE_CAUSE;
 use crate::raft::{REMOTE_ATTEMPT_CAUSE, WATCHDOG};
 
@@ -27,6 +29,7 @@ use crate::raft::{REMOTE_ATTEMPT_CAUSE, WATCHDOG};
 /// `is_paused` is whether its application is paused.
 pub fn explain(task: &Task, rows: &[Row], now: Time, is_paused: bool) -> Vec<String> {
     let mut sentences = Narrator::from_rows(task, rows).sentences;
+    sentences.extend(describe_pending_successor(task, rows));
     sentences.extend(describe_current_status(task, now, is_paused));
     sentences
 }
@@ -151,6 +154,12 @@ impl<'a> Narrator<'a> {
     }
 
     fn changed(&mut self, row: &Row) {
+        if let Some(effect) = UpsertEffect::of(row) {
+            if effect == UpsertEffect::Replaced {
+                (self.due, self.submitted, self.first_dispatched) = (row.until, row.at, None);
+            }
+            return self.push(describe_upsert(row, effect));
+        }
         if row.until.0 != 0 {
             self.due = row.until;
         }

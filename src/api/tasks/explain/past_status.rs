@@ -2,7 +2,7 @@
 
 use super::phrases::{DelayCause, ExecutorKind, by_suffix, describe_attempt_end};
 use crate::api::wire_format::stored_error_wording::display_text;
-use crate::model::{Row, RowKind, Span, Spec, Stage, Task, Time};
+use crate::model::{Row, RowKind, Span, Spec, Stage, Task, Time, UpsertEffect};
 
 /// Describes what the task was doing at time `at`.
 pub fn describe_status_at(task: &Task, rows: &[Row], at: Time) -> String {
@@ -15,7 +15,7 @@ pub fn describe_status_at(task: &Task, rows: &[Row], at: Time) -> String {
             RowKind::Gathered,
             RowKind::Progress,
         ];
-        !informational.contains(&row.kind)
+        !informational.contains(&row.kind) && UpsertEffect::of(row) != Some(UpsertEffect::Successor)
     };
     let Some(last) = before.iter().rev().find(changes_stage) else {
         return format!(

@@ -15,6 +15,7 @@ use crate::model::events::tasks::{
     AcceptedV1, CancelV1, ChangeV1, CompleteV1, DoneV1, FailedV1, LeaseV1, PauseV1, ProgressV1,
     ReplaceV1, ResumeV1, RunV1, StartedV1, SubmitV1, TriggerV1, Verdict,
 };
+use crate::model::events::upsert::{RequestId, Upsert, UpsertMode};
 use crate::model::primitives::duration::Span;
 use crate::model::primitives::ids::{By, Epoch, Fence, Key, Seq, Shard};
 use crate::model::primitives::time::Time;
@@ -88,7 +89,35 @@ pub(super) fn full_spec() -> Spec {
 
 /// Returns at least one event of every kind, covering every variant of their fields.
 pub(super) fn events() -> Vec<(&'static str, LogEvent)> {
-    [public_events(), flow_events()].concat()
+    [public_events(), flow_events(), upsert_events()].concat()
+}
+
+fn upsert_events() -> Vec<(&'static str, LogEvent)> {
+    let upsert = |mode, request| {
+        let submit = SubmitV1 {
+            key: Key::new("shop", "order-17").unwrap(),
+            when: When::After(Span(5_000)),
+            spec: [1, 2, 3].into(),
+            digest: [7; 16],
+            by: "token".into(),
+        };
+        LogEvent::Upsert(Upsert {
+            submit,
+            mode,
+            request,
+        })
+    };
+    let max_delay = Some(Span(60_000));
+    vec![
+        (
+            "upsert-final",
+            upsert(UpsertMode::Final, Some(RequestId(9))),
+        ),
+        (
+            "upsert-always",
+            upsert(UpsertMode::Always { max_delay }, None),
+        ),
+    ]
 }
 
 fn flow_events() -> Vec<(&'static str, LogEvent)> {

@@ -1,0 +1,207 @@
+//! Handles submits that replace the task with their key.
+//!
+//! ```text
+//! existing task                      "final"      "always"
+//! none                               create       create
+//! finished                           new task     new task
+//! waiting, or ready for a worker     reject       replace in place
+//! an attempt may be running          reject       becomes the successor
+//! ```
+//!
+//! A task has at most one successor, the newest such submit. It is stored in the task's record and
+//! replaces the task in the event that finishes it, so no crash can lose or repeat it. Only the
+//! owner knows whether a triggered delivery has started, so such a task counts as running.
+//!
+//! Groups, their members and schedule runs are tracked elsewhere until they finish, so they cannot
+//! be replaced before that. A successor therefore joins no group, and creating it cannot fail.
+
+use crate::model::limits::REPLACE_REPEATED_WITHIN;
+use crate::model::{
+    Level, Outcome, Refusal, RequestId, RowKind, Seq, Span, Spec, Stage, Submit, Task, Time,
+    Upsert, UpsertEffect, UpsertMode, When, is_fetched,
+};
+use crate::state::apply::State;
+use crate::state::records::EntryContext;
+use crate::state::records::task_record::NewRow;
+use crate::state::records::upsert_state::{Successor, UpsertState};
+
+impl State {
+    /// Handles `"replace": "final"` without an idempotency key. A recent task with the same content
+    /// is kept unless it was cancelled, because the client is probably resending its request after
+    /// a lost response. From feature level 10, that task must itself come from a `replace`.
+    pub(super) fn replace(&mut self, entry: EntryContext, event: Submit) -> Outcome {
+        let is_repeat = |task: &Task| {
+            task.stage != Stage::Cancelled
+                && entry.now.since(task.created) < REPLACE_REPEATED_WITHIN
+                && (self.core.level < Level::FLOWS || self.table.upsert_state(task.seq).is_some())
+                && self.has_same_content(task, &event)
+        };
+        match self.table.find(&event.key) {
+            Some(task) if !task.stage.is_final() || is_repeat(task) => self.submit(entry, event),
+            previous => {
+                let previous = previous.cloned();
+                self.create_replacement(entry, event, previous.as_ref(), None, None)
+            }
+        }
+    }
+
+    pub(super) fn upsert(&mut self, entry: EntryContext, event: Upsert) -> Outcome {
+        let Upsert {
+            mut submit,
+            mode,
+            request,
+        } = event;
+        let existing = self.table.find(&submit.key).cloned();
+        if let Some(task) = &existing
+            && let Some(state) = self.table.upsert_state(task.seq)
+            && request.is_some_and(|request| state.requests.contains(&request))
+        {
+            return self.task_outcome(task.seq, false);
+        }
+        let unfinished = existing.as_ref().filter(|task| !task.stage.is_final());
+        match (mode, unfinished) {
+            (UpsertMode::Final, Some(_)) => return Outcome::Refused(Refusal::Content),
+            (UpsertMode::Final, None) => {}
+            (UpsertMode::Always { .. }, _) if involves_group(&submit.spec) => {
+                return Outcome::Refused(Refusal::Content);
+            }
+            (UpsertMode::Always { max_delay }, Some(task)) => {
+                return self.replace_unfinished(entry, task, submit, max_delay, request);
+            }
+            (UpsertMode::Always { max_delay }, None) => {
+                submit.when = When::At(bounded_due(submit.when, entry.now, entry.now, max_delay));
+            }
+        }
+        self.create_replacement(entry, submit, existing.as_ref(), request, None)
+    }
+
+    /// Creates a task in place of the finished task `previous`, if any, and passes on the requests
+    /// that it remembered.
+    fn create_replacement(
+        &mut self,
+        entry: EntryContext,
+        submit: Submit,
+        previous: Option<&Task>,
+        request: Option<RequestId>,
+        pending_since: Option<Time>,
+    ) -> Outcome {
+        let mut state = self.next_upsert_state(previous, request);
+        state.pending_since = pending_since;
+        let outcome = self.create_task(entry, submit, previous);
+        if let Outcome::Task { task, .. } = &outcome
+            && self.core.level >= Level::FLOWS
+        {
+            self.table.set_upsert_state(entry, task.seq, state, None);
+        }
+        outcome
+    }
+
+    /// Returns a state that has only the requests of `task`, and `request`.
+    fn next_upsert_state(&self, task: Option<&Task>, request: Option<RequestId>) -> UpsertState {
+        let current = task.and_then(|task| self.table.upsert_state(task.seq));
+        let mut state = UpsertState {
+            requests: current.map_or_else(Vec::new, |state| state.requests.clone()),
+            ..UpsertState::default()
+        };
+        state.remember(request);
+        state
+    }
+
+    fn replace_unfinished(
+        &mut self,
+        entry: EntryContext,
+        task: &Task,
+        mut submit: Submit,
+        max_delay: Option<Span>,
+        request: Option<RequestId>,
+    ) -> Outcome {
+        let seq = task.seq;
+        if self.table.run_of(seq).is_some() || involves_group(&task.spec) {
+            return Outcome::Refused(Refusal::Content);
+        }
+        // The log shows whether a worker has leased a task, but not whether a delivery has started.
+        let in_place =
+            task.stage.is_waiting() || task.stage == Stage::Triggered && is_fetched(&task.spec);
+        let pending_since = self.pending_since(task, in_place).unwrap_or(entry.now);
+        let due = bounded_due(submit.when, entry.now, pending_since, max_delay);
+        let row = |effect: UpsertEffect| NewRow {
+            until: due,
+            error: Some(effect.note().into()),
+            by: Some(submit.by.clone()),
+            ..NewRow::of(RowKind::Changed)
+        };
+        let mut state = self.next_upsert_state(Some(task), request);
+        if in_place {
+            let row = row(UpsertEffect::Replaced);
+            self.table.edit(entry, seq, row, |task| {
+                // `edit` would resolve a deferred digest against the old spec.
+                task.digest = Spec::resolve_digest(&submit.digest, &submit.spec);
+                task.spec = submit.spec;
+                (task.stage, task.due, task.at) = (Stage::Scheduled, due, due);
+                // The new content gets all of its attempts, and its `expires_at` applies.
+                (task.tries, task.error, task.ended) = (0, None, false);
+            });
+            state.pending_since = Some(pending_since);
+            self.table.set_upsert_state(entry, seq, state, None);
+            self.trigger_if_due(entry, seq);
+        } else {
+            let row = row(UpsertEffect::Successor);
+            submit.when = When::At(due);
+            state.successor = Some(Successor {
+                submit,
+                pending_since,
+            });
+            self.table.set_upsert_state(entry, seq, state, Some(row));
+        }
+        self.task_outcome(seq, false)
+    }
+
+    /// Returns the time of the earliest submit for this task that no attempt has covered yet.
+    /// `is_waiting` is whether the task certainly has no running attempt.
+    fn pending_since(&self, task: &Task, is_waiting: bool) -> Option<Time> {
+        if let Some(successor) = self.table.successor(task.seq) {
+            return Some(successor.pending_since);
+        }
+        let is_attempted = task.tries > 0 || task.ended || task.error.is_some();
+        let state = self.table.upsert_state(task.seq);
+        let since = state.and_then(|state| state.pending_since);
+        (is_waiting && !is_attempted).then(|| since.unwrap_or(task.created))
+    }
+
+    /// Called when a task has finished. Cancelling a task also cancels its successor.
+    pub(super) fn release_successor(&mut self, entry: EntryContext, seq: Seq, end: Stage) {
+        if self.table.successor(seq).is_none() {
+            return;
+        }
+        if end == Stage::Cancelled {
+            let state = self.next_upsert_state(self.table.task(seq), None);
+            self.table.set_upsert_state(entry, seq, state, None);
+        } else {
+            self.superseded.push(seq);
+        }
+    }
+
+    /// Replaces the tasks that the current event has finished with their successors. Runs after the
+    /// event's handler, which still needs the finished tasks for its outcome.
+    pub(super) fn start_successors(&mut self, entry: EntryContext) {
+        for seq in std::mem::take(&mut self.superseded) {
+            let (task, successor) = (self.table.task(seq), self.table.successor(seq));
+            if let Some((task, successor)) = task.cloned().zip(successor.cloned()) {
+                let since = Some(successor.pending_since);
+                self.create_replacement(entry, successor.submit, Some(&task), None, since);
+            }
+        }
+    }
+}
+
+/// Resolves `when`, but to at most `max_delay` after `pending_since`.
+fn bounded_due(when: When, now: Time, pending_since: Time, max_delay: Option<Span>) -> Time {
+    let due = when.resolve(now);
+    max_delay.map_or(due, |delay| due.min(pending_since.plus(delay)))
+}
+
+/// Returns whether a task with this spec is a group or a member of one.
+fn involves_group(spec: &[u8]) -> bool {
+    let is_grouped = |spec: Spec| spec.next.part_of.is_some() || spec.next.waits_for.is_some();
+    (Spec::concerns_others(spec) || Spec::waits(spec)) && Spec::decode(spec).is_ok_and(is_grouped)
+}

@@ -1,0 +1,49 @@
+//! Reads and writes the part of a task's record that belongs to submits with `replace`.
+
+use super::Table;
+use crate::model::Seq;
+use crate::state::records::EntryContext;
+use crate::state::records::task_record::NewRow;
+use crate::state::records::upsert_state::{Successor, UpsertState};
+
+impl Table {
+    pub(crate) fn upsert_state(&self, seq: Seq) -> Option<&UpsertState> {
+        self.record(seq)?.extras.upsert.as_deref()
+    }
+
+    pub(crate) fn successor(&self, seq: Seq) -> Option<&Successor> {
+        self.upsert_state(seq)?.successor.as_ref()
+    }
+
+    /// Stores a task's upsert state. With a `row`, this is a change that clients see: the task gets
+    /// a new version and a history event.
+    ///
+    /// Unlike [`Table::edit`], it leaves an open attempt in its flow, even an outdated one.
+    pub(crate) fn set_upsert_state(
+        &mut self,
+        entry: EntryContext,
+        seq: Seq,
+        state: UpsertState,
+        row: Option<NewRow>,
+    ) {
+        let Some(mut delta) = self.take_delta(seq) else {
+            return;
+        };
+        if let Some(record) = &mut delta.record {
+            self.unindex(record);
+            self.hash.remove(record.hash);
+            record.extras.upsert = Some(Box::new(state));
+            if let Some(row) = row {
+                record.task.index = entry.index;
+                record.task.version = record.task.version.wrapping_add(1);
+                let row = record.append_row(entry, row);
+                self.emit_row(&record.task, &row);
+                delta.rows.push(row);
+            }
+            record.hash = record.content_hash();
+            self.hash.add(record.hash);
+            self.index(record);
+        }
+        self.dirty.deltas.insert(seq, delta);
+    }
+}
