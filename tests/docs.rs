@@ -206,6 +206,18 @@ fn documented_limits_match_the_code() {
         ("history events per task", HISTORY_ROWS_MAX.to_string()),
         ("tasks started by a chain", TEMPLATES_MAX.to_string()),
         ("tasks in a group", GROUP_TASKS_MAX.to_string()),
+        (
+            "triggered attempts that all flows share",
+            TRIGGERED_BUDGET.to_string(),
+        ),
+        (
+            "flows of one group before their tasks are due",
+            GROUP_FLOWS_AHEAD_MAX.to_string(),
+        ),
+        (
+            "flows of one group with triggered attempts",
+            GROUP_ACTIVE_FLOWS_MAX.to_string(),
+        ),
         ("page size", format!("{PAGE_DEFAULT} | {PAGE_MAX}")),
         (
             "queue task `timeout`",

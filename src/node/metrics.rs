@@ -345,6 +345,16 @@ fn backpressure_metrics(cluster: &Cluster, executor: &Executor) -> Vec<Metric> {
             gauge(cluster.state().read(|state| state.paused_apps().count())),
         ),
         (
+            "horolog_backlog_tasks",
+            "Due tasks that wait on disk because their flow has no credit",
+            gauge(cluster.state().read(|state| state.backlog_and_flows().0)),
+        ),
+        (
+            "horolog_flows",
+            "Flows that have unfinished tasks",
+            gauge(cluster.state().read(|state| state.backlog_and_flows().1)),
+        ),
+        (
             "horolog_disk_free_bytes",
             "Free space on the disk that holds the data directory",
             gauge(free),
@@ -372,14 +382,16 @@ fn queue_metrics(cluster: &Cluster, now: Time) -> Vec<Metric> {
         let mut names: Vec<&str> = state
             .queues()
             .map(|(name, _)| &**name)
+            .chain(state.backlogged_queues().map(|name| &**name))
             .chain(configured)
             .collect();
         names.sort_unstable();
         names.dedup();
         let stats = names.into_iter().take(MAX_QUEUES_REPORTED).map(|name| {
-            let contents = state.queue(name);
-            let counts = contents.map_or([0, 0], |q| [q.ready() as u64, q.slots_used() as u64]);
-            let oldest = contents.and_then(|contents| contents.next_due(None));
+            let leased = state.queue(name).map_or(0, |queue| queue.slots_used());
+            let counts = [state.queue_ready(name), leased as u64];
+            // A store error stops the node elsewhere.
+            let oldest = state.queue_oldest(name).unwrap_or_default();
             let age = oldest.map_or(0.0, |at| now.since(at).std().as_secs_f64());
             (name.to_owned(), counts, age)
         });

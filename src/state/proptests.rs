@@ -18,7 +18,7 @@ mod store_rewrite;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 
-use super::{Checkpoint, MemoryStore, RedbStore, State, StateHash, StoreFormat};
+use super::{Checkpoint, MemoryStore, RedbStore, State, StateHash, StoreFormat, TriggerLimits};
 use crate::model::{Change, LogBatch, Outcome, Time};
 use generators::ScriptStep;
 use script_to_log::LogBuilder;
@@ -92,6 +92,18 @@ fn advance_horizon(state: &mut State, seed: u64, index: u64) {
     );
     match pseudo_random(seed, index, 2) % 4 {
         0 => drop(state.load_ahead(until, usize::MAX).unwrap()),
+        1 if state.has_flows() => {
+            let (now, max) = (until, 3);
+            drop(
+                state
+                    .plan_trigger(TriggerLimits {
+                        now,
+                        max,
+                        throttled: false,
+                    })
+                    .unwrap(),
+            );
+        }
         1 => drop(state.has_due(until, state.stamp()).unwrap()),
         _ => {}
     }
@@ -132,8 +144,28 @@ fn steps() -> impl Strategy<Value = Vec<ScriptStep>> {
     prop::collection::vec(generators::step(), 1..160)
 }
 
+/// Returns scripts that start below feature level 10 and reach it on the way.
+fn flow_steps() -> impl Strategy<Value = Vec<ScriptStep>> {
+    prop::collection::vec(generators::flow_step(), 1..160)
+}
+
+fn any_steps() -> impl Strategy<Value = Vec<ScriptStep>> {
+    prop_oneof![steps(), flow_steps()]
+}
+
 proptest! {
     #![proptest_config(crate::test_config::cases(72))]
+
+    /// Whatever happened before, the leader's plans let every task finish: no flow misses a wakeup.
+    #[test]
+    fn flows_drain_after_any_history(steps in flow_steps()) {
+        let mut writer = LogBuilder::new();
+        steps.iter().for_each(|step| writer.run_step(step));
+        writer.commit_entry();
+        if writer.state.has_flows() {
+            writer.drain();
+        }
+    }
 
     /// Checks the state machine's invariants and task counts after every entry of a random log
     /// (I-7, I-10, I-13, I-14, I-15, I-18 and I-19 in docs/testing.md).
@@ -147,7 +179,7 @@ proptest! {
     /// The state depends only on the log, not on which records happen to be in memory (invariant
     /// I-27 in docs/testing.md).
     #[test]
-    fn replicas_agree_despite_different_evictions(steps in steps(), seeds in any::<[u64; 2]>()) {
+    fn replicas_agree_despite_different_evictions(steps in any_steps(), seeds in any::<[u64; 2]>()) {
         let log = script_to_log::log(&steps);
         let mut reference = empty();
         let expected = replay(&mut reference, &log, |_, _| {});
@@ -162,7 +194,7 @@ proptest! {
     /// Restoring a snapshot and applying the rest of the log gives the same state hashes as
     /// replaying the whole log (invariants I-5 and I-27 in docs/testing.md).
     #[test]
-    fn snapshot_plus_log_tail_equals_replay(steps in steps(), cut in any::<prop::sample::Index>(), seed: u64) {
+    fn snapshot_plus_log_tail_equals_replay(steps in any_steps(), cut in any::<prop::sample::Index>(), seed: u64) {
         let log = script_to_log::log(&steps);
         let cut = cut.index(log.len() + 1);
         let mut reference = empty();
@@ -194,7 +226,7 @@ proptest! {
     /// same result as replaying the whole log (invariants I-5, I-9 and I-27 in docs/testing.md).
     #[test]
     fn reopened_store_plus_log_tail_equals_replay(
-        steps in steps(),
+        steps in any_steps(),
         cuts in any::<[prop::sample::Index; 3]>(),
         format in prop::sample::select(&StoreFormat::ALL[..]),
         seed: u64,

@@ -35,8 +35,9 @@ impl State {
         }
         for (record, rows) in self.table.all() {
             assert!(record.is_intact(&rows), "I-28: {}", record.task.key);
+            let stage = record.reported_stage(self.table.flows.watermark);
             let task = record.task;
-            counts.entry(task.key.app.clone()).or_default()[task.stage as usize] += 1;
+            counts.entry(task.key.app.clone()).or_default()[stage as usize] += 1;
             keys.push((task.key.clone(), task.seq));
             for label in labels(&task.spec) {
                 let tasks = labelled.entry(label).or_default();
@@ -53,7 +54,7 @@ impl State {
                 }
             }
             assert!(
-                !task.stage.is_waiting() || task.at > self.core.triggered_until,
+                !self.missed_trigger(&task),
                 "I-9: {} is due at {:?}, but tasks are triggered until {:?}",
                 task.key,
                 task.at,
@@ -89,6 +90,7 @@ impl State {
         assert_eq!(self.table.queues.all(), queues.all(), "the queues");
         assert_eq!(positions.0, positions.1, "the index across all queues");
         assert_eq!(self.table.counts(), &counts, "the counts by stage");
+        self.table.audit_flows();
         self.audit_schedules();
         assert_eq!(self.inconsistencies(), [], "the consistency check");
         self.audit_keys(None, keys);

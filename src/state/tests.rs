@@ -15,6 +15,7 @@ mod complete_task;
 mod consistency_check;
 mod consumer_shard_sets;
 mod fan_in_task_groups;
+pub(crate) mod flows;
 mod limits_and_extremes;
 mod metadata_entries;
 mod pause_during_jitter_delay;

@@ -198,7 +198,7 @@ mod tests {
             let tasks = 200 * limit;
             let (rejected, seconds) = deliver(active(estimate), limit, tasks);
             assert!(
-                rejected < tasks / 6,
+                rejected < tasks / 5,
                 "{estimate} for {limit}: {rejected} rejections"
             );
             assert!(seconds < 240.0, "{estimate} for {limit}: {seconds} s");

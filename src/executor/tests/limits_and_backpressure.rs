@@ -332,14 +332,14 @@ async fn slow_target_leaves_permits_for_others() {
     for seq in 0..500 {
         fixture.trigger(seq, START, "http://slow/");
     }
-    until(|| fixture.executor.in_flight() >= 42).await;
+    until(|| fixture.executor.in_flight() >= 40).await;
     for seq in 500..600 {
         fixture.trigger(seq, START, "http://quick/");
     }
     for _ in 0..100 {
         assert!(matches!(fixture.outcome().await, LogEvent::Done(done) if done.seq.0 >= 500));
     }
-    until(|| fixture.executor.in_flight() <= 43).await;
+    until(|| fixture.executor.in_flight() <= 40).await;
 }
 
 fn pause(fixture: &ExecutorFixture, apps: &[&str]) {

@@ -252,9 +252,7 @@ async fn pause_blocks_remote_attempts() {
     };
     fixture.executor.on_changes(&[pause(&["shop"])]);
     fixture.trigger(1, START, "http://a/");
-    // The paused application's attempt is dropped from memory, and reloaded when the application is
-    // resumed.
-    until(|| fixture.waiting() == 0).await;
+    until(|| fixture.executor.inner.lock().flows.queued() == 1).await;
     assert!(fake.requests().is_empty());
     fixture.executor.on_changes(&[pause(&[])]);
     assert!(matches!(fixture.outcome().await, LogEvent::Done(e) if e.seq == Seq(1)));

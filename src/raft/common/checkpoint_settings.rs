@@ -36,7 +36,7 @@ impl Default for Cadence {
     ///   memory.
     /// * `kept`: a restarted follower lags by at most 10,000 entries, so it needs no snapshot.
     /// * `kept_bytes`: startup scans the log file, so its size must be limited too.
-    /// * `window_bytes`: 256 MiB holds sixteen million prefetched tasks.
+    /// * `window_bytes`: 256 MiB holds eight million prefetched tasks.
     fn default() -> Cadence {
         Cadence {
             entries: 100_000,

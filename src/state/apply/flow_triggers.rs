@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use crate::model::limits::{TRIGGER_LEAD, TRIGGER_MAX, TRIGGER_STEP};
 use crate::model::{
-    AttemptEnd, By, FlowAction, Level, LogBatch, LogEvent, Outcome, Recall, RoutingFields, RowKind,
-    Seq, Span, Stage, Time, TriggerFlows,
+    By, FlowAction, Level, LogBatch, LogEvent, Outcome, Recall, RoutingFields, RowKind, Seq, Span,
+    Stage, Time, TriggerFlows,
 };
 use crate::state::apply::State;
 use crate::state::records::EntryContext;
@@ -118,15 +118,7 @@ impl State {
             Some(at) => format!("not started by {at}").into(),
             None => UNFETCHED_ERROR.into(),
         };
-        let end = AttemptEnd {
-            started: entry.now,
-            ended: entry.now,
-            queued: entry.now.since(task.at),
-            error: Some(error.clone()),
-            ..AttemptEnd::default()
-        };
         let row = |kind| NewRow {
-            end: Some(Box::new(end)),
             // No attempt was open, so the row must not change the result of the previous one.
             fence: Some(Default::default()),
             ..NewRow::of(kind)

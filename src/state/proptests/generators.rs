@@ -67,6 +67,10 @@ pub(super) enum ScriptAction {
         ahead: u64,
         max: u32,
     },
+    /// Raises the feature level to `Level::FLOWS` the first time, and later changes a policy.
+    Policy {
+        kind: u8,
+    },
     Started {
         pick: u8,
     },
@@ -123,6 +127,17 @@ fn action() -> impl Strategy<Value = ScriptAction> {
         2 => (0u64..40_000, 0u64..80_000, 0u32..4)
             .prop_map(|(age, history, max)| ScriptAction::Purge { age, history, max }),
     ]
+}
+
+/// Like [`step`], but with flows.
+pub(super) fn flow_step() -> impl Strategy<Value = ScriptStep> {
+    (step(), 0u8..100).prop_map(|(step, kind)| match kind {
+        0..=9 => ScriptStep {
+            action: ScriptAction::Policy { kind },
+            ..step
+        },
+        _ => step,
+    })
 }
 
 pub(super) fn step() -> impl Strategy<Value = ScriptStep> {

@@ -6,7 +6,7 @@ use super::generators::{
 };
 use super::{State, empty};
 use crate::model::*;
-use crate::state::tests::{self, assign_all};
+use crate::state::tests::{self, assign_all, flows};
 
 /// Converts a sequence of test actions into encoded log entries.
 pub(super) fn log(steps: &[ScriptStep]) -> Vec<Vec<u8>> {
@@ -48,6 +48,9 @@ impl LogBuilder {
     pub(super) fn run_step(&mut self, step: &ScriptStep) {
         self.now = self.now.saturating_add_signed(step.clock_delta);
         let events = match step.action {
+            ScriptAction::Trigger { max, .. } if self.state.has_flows() => Vec::from_iter(
+                flows::next_leader_event(&mut self.state, self.now, max as usize + 1),
+            ),
             ScriptAction::Grouped { kind } => self.grouped(kind),
             _ => self.event(&step.action).into_iter().collect(),
         };
@@ -77,8 +80,71 @@ impl LogBuilder {
             }
         }
         self.state.audit();
-        self.checker
-            .check_entry(&self.state, triggered_until, &batch, &outcomes, &changes);
+        // The checker models triggers in one global order.
+        if !self.state.has_flows() {
+            self.checker
+                .check_entry(&self.state, triggered_until, &batch, &outcomes, &changes);
+        }
+    }
+
+    /// Acts as the leader, the receivers and the workers until all tasks have finished.
+    pub(super) fn drain(&mut self) {
+        self.commit_entry();
+        self.pending = ["shop", "bank"].map(|app| tests::resume(app).into()).into();
+        self.pending.extend(self.policy(4));
+        self.pending.extend(self.policy(5));
+        for _ in 0..1_000 {
+            self.commit_entry();
+            if let Some(task) = self.pick_open(0) {
+                self.pending.push(tests::done(&task).into());
+            } else if let Some(event) = flows::next_leader_event(&mut self.state, self.now, 4) {
+                self.pending.push(event);
+            } else if let Some(at) = self.state.next_trigger_at() {
+                self.now = at.0;
+            } else {
+                break;
+            }
+        }
+        let counts = self.state.stats(None);
+        let unfinished = Stage::ALL.into_iter().filter(|stage| !stage.is_final());
+        assert_eq!(
+            unfinished.map(|stage| counts[stage as usize]).sum::<u64>(),
+            0,
+            "{counts:?}"
+        );
+        assert_eq!(self.state.backlog_and_flows(), (0, 0));
+    }
+
+    fn policy(&self, kind: u8) -> Option<LogEvent> {
+        if !self.state.has_flows() {
+            return Some(flows::raise().into());
+        }
+        let (origin, hook) = (
+            Endpoint::memo_name("shop", "origin"),
+            Endpoint::memo_name("shop", "hook"),
+        );
+        let (name, text) = match kind {
+            0 => (
+                &*origin,
+                Some(r#"{"url":"http://shop.example","concurrency":1}"#),
+            ),
+            1 | 2 => (
+                &*origin,
+                Some(r#"{"url":"http://shop.example","per_key":{"label":"how","ordered":true}}"#),
+            ),
+            3 => (
+                &*hook,
+                Some(
+                    r#"{"url":"http://shop.example/hook","paused":{"since":"2026-01-01T00:00:00Z","by":"me"}}"#,
+                ),
+            ),
+            4 => (&*hook, None),
+            5 => (&*origin, None),
+            6 => (&*hook, Some(r#"{"url":"http://shop.example/other"}"#)),
+            7 | 8 => ("queue.a", Some(r#"{"per_key":{"ordered":true}}"#)),
+            _ => ("queue.a", None),
+        };
+        Some(flows::put_memo(&self.state, name, text).into())
     }
 
     fn event(&mut self, action: &ScriptAction) -> Option<LogEvent> {
@@ -90,6 +156,7 @@ impl LogBuilder {
                 variant,
             } => self.submit(key(n), due, variant),
             ScriptAction::Grouped { .. } => return None,
+            ScriptAction::Policy { kind } => self.policy(kind)?,
             ScriptAction::Cancel { key: n, variant } => LogEvent::from(Cancel {
                 key: key(n),
                 if_match: self.if_match(n, variant),
@@ -175,7 +242,10 @@ impl LogBuilder {
         // Derive the spec from the key and `variant` alone, so that some submits exactly repeat an
         // earlier one. Copying the earlier submit is not an option, because the state does not
         // return its original content.
-        let spec = spec(&key, variant);
+        let mut spec = spec(&key, variant);
+        if self.state.has_flows() && due % 3 == 0 {
+            spec.expires_at = Some(Time(self.now + 2_000));
+        }
         let when = match variant {
             5 => When::Now,
             // This task waits for a task group. Delay it, so that some of the group's members
@@ -245,6 +315,13 @@ impl LogBuilder {
                 seq: task.seq,
                 fence: task.fence,
                 progress: "{}".into(),
+            }),
+            8 if self.state.has_flows() => LogEvent::from(RetryUncounted {
+                seq: task.seq,
+                fence: task.fence,
+                node: task.owner,
+                not_before: Span(delay),
+                end: event.end,
             }),
             0 | 1 => tests::done(task).into(),
             2 | 3 => tests::accepted(task).into(),

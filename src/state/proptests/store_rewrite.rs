@@ -3,7 +3,7 @@
 
 use proptest::prelude::*;
 
-use super::{pseudo_random, replay, script_to_log, snapshot, steps};
+use super::{any_steps, pseudo_random, replay, script_to_log, snapshot};
 use crate::log::sim_disk::SimDisk;
 use crate::state::tests::Fixture;
 use crate::state::{Checkpoint, RedbStore, RewriteProgress, State, StoreFormat, StoreRewrite};
@@ -91,7 +91,7 @@ proptest! {
 
     #[test]
     fn rewrite_during_checkpoints_preserves_state(
-        steps in steps(),
+        steps in any_steps(),
         start: prop::sample::Index,
         from in prop::sample::select(&StoreFormat::ALL[..]),
         seed: u64,

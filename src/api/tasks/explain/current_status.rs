@@ -48,6 +48,17 @@ pub fn describe_current_status(task: &Task, now: Time, is_paused: bool) -> Optio
              extending its lease.",
             fence.attempt
         ),
+        Stage::Triggered if owner == 0 && at > now => {
+            format!("It is about to be due, at {at}, {relative}.")
+        }
+        Stage::Triggered if owner == 0 && is_paused => format!(
+            "It has been due since {at}, {relative}; it is waiting for its application to be \
+             resumed."
+        ),
+        Stage::Triggered if owner == 0 => format!(
+            "It has been due since {at}, {relative}; it is waiting in the backlog of its target, \
+             which costs no attempt."
+        ),
         Stage::Triggered if at > now => {
             format!(
                 "Node {owner} holds attempt {} until {at}, {relative}.",

@@ -15,11 +15,13 @@ use std::cmp::Ordering;
 
 use self::current_status::describe_current_status;
 use self::phrases::{
-    ExecutorKind, LatenessBreakdown, RedispatchCause, by_suffix, describe_attempt_end, relative_to,
-    shard_move_reason,
+    DelayCause, ExecutorKind, LatenessBreakdown, RedispatchCause, by_suffix, describe_attempt_end,
+    relative_to, shard_move_reason,
 };
 use crate::api::wire_format::stored_error_wording::display_text;
-use crate::model::{Row, RowKind, Spec, Stage, Task, Time};
+use crate::model::{
+    FlowAction, Recall, RetryUncounted, Row, RowKind, Spec, Stage, Task, Time, Wait,
+};
 use crate::queue::RELEASE_CAUSE;
 use crate::raft::{REMOTE_ATTEMPT_CAUSE, WATCHDOG};
 
@@ -49,6 +51,7 @@ struct Narrator<'a> {
     first_dispatched: Option<Time>,
     /// Why the attempt was most recently taken from its node or worker and dispatched again.
     redispatch_cause: RedispatchCause,
+    trigger_delay: DelayCause,
     attempts: Vec<(&'a Row, LatenessBreakdown)>,
     sentences: Vec<String>,
 }
@@ -69,6 +72,7 @@ impl<'a> Narrator<'a> {
             triggered: None,
             first_dispatched: None,
             redispatch_cause: RedispatchCause::ShardMoved,
+            trigger_delay: DelayCause::Uncommitted,
             attempts: Vec::new(),
             sentences: Vec::new(),
         }
@@ -167,6 +171,15 @@ impl<'a> Narrator<'a> {
     fn run(&mut self, row: &Row) {
         self.due = row.at;
         self.submitted = row.at;
+        if row.node == 0 {
+            (self.triggered, self.first_dispatched) = (None, None);
+            return self.push(format!(
+                "It was run manually at {}{} (log index {}), and had to wait for its turn.",
+                row.at,
+                by_suffix(row),
+                row.index
+            ));
+        }
         self.triggered = Some(row.at);
         self.first_dispatched = Some(row.at);
         self.push(format!(
@@ -180,6 +193,11 @@ impl<'a> Narrator<'a> {
     }
 
     fn triggered(&mut self, row: &Row) {
+        self.trigger_delay = match row.by.as_deref() {
+            Some(FlowAction::BACKLOG_CAUSE) => DelayCause::Backlog,
+            Some(FlowAction::PAUSE_CAUSE) => DelayCause::Queued(Wait::Paused),
+            _ => DelayCause::Uncommitted,
+        };
         self.triggered = Some(row.at);
         self.first_dispatched = Some(row.at);
         self.push(format!(
@@ -207,11 +225,19 @@ impl<'a> Narrator<'a> {
             crate::state::State::RESTORE_ACTOR => {
                 (RedispatchCause::ShardMoved, "It was restored from a backup")
             }
+            Recall::CAUSE => (RedispatchCause::PolicyChanged, "It was recalled"),
             _ => (RedispatchCause::ShardMoved, "Its shard moved"),
         };
         self.redispatch_cause = redispatch_cause;
         let reason =
             shard_move_reason(cause).map_or(String::new(), |why| format!(" because {why}"));
+        if row.node == 0 {
+            return self.push(format!(
+                "{summary}{reason}: it waited for its turn again from log index {}; this does not \
+                 count towards the retry limit.",
+                row.index
+            ));
+        }
         self.push(format!(
             "{summary}{reason}: attempt {} was dispatched to node {} at log index {}, {} after \
              the previous one; this does not count towards the retry limit.",
@@ -230,6 +256,7 @@ impl<'a> Narrator<'a> {
                 first_dispatched: self.first_dispatched,
                 triggered: self.triggered,
                 redispatch_cause: self.redispatch_cause,
+                trigger_delay: self.trigger_delay,
                 started: end.started,
                 queued: end.queued,
                 waited_for: end.waited_for,
@@ -275,8 +302,14 @@ impl<'a> Narrator<'a> {
         self.due = row.until;
         self.submitted = row.at;
         self.first_dispatched = None;
+        let uncounted = match row.by.as_deref() {
+            Some(RetryUncounted::CAUSE) if row.end.is_some() => {
+                "; the attempt does not count towards the retry limit"
+            }
+            _ => "",
+        };
         self.push(format!(
-            "{failure}It will be retried no earlier than {}, {} later.",
+            "{failure}It will be retried no earlier than {}, {} later{uncounted}.",
             row.until,
             row.until.since(row.at)
         ));

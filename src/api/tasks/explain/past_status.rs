@@ -25,6 +25,7 @@ pub fn describe_status_at(task: &Task, rows: &[Row], at: Time) -> String {
     };
     match last.kind {
         RowKind::Submitted | RowKind::Changed => describe_waiting(last, at),
+        RowKind::Redispatched | RowKind::Run if last.node == 0 => describe_waiting(last, at),
         RowKind::Triggered | RowKind::Redispatched | RowKind::Run | RowKind::Started => {
             let executor = ExecutorKind::from_spec(Spec::decode(&task.spec).ok().as_ref());
             describe_attempt(last, after, at, executor)

@@ -4,7 +4,7 @@
 use std::cmp::Ordering;
 
 use crate::api::wire_format::stored_error_wording::{display_principal, display_text};
-use crate::model::{AttemptEnd, Paused, Row, Span, Spec, Target, Time, Wait};
+use crate::model::{AttemptEnd, Paused, Recall, Row, Span, Spec, Target, Time, Wait};
 use crate::raft::LiveNodes;
 
 /// Lateness up to this is normal for a healthy cluster, and is not broken down by cause.
@@ -21,6 +21,8 @@ pub struct LatenessBreakdown {
     /// If the attempt was taken from the first node that it was dispatched to and dispatched again,
     /// the reason.
     pub redispatch_cause: RedispatchCause,
+    /// Why the attempt was not dispatched as soon as it was due.
+    pub trigger_delay: DelayCause,
     pub started: Time,
     pub queued: Span,
     /// Why the attempt was queued.
@@ -37,6 +39,8 @@ pub enum RedispatchCause {
     /// The worker released its lease on the task.
     Released,
     Lost,
+    /// Its endpoint or queue was reconfigured, or the cluster was upgraded.
+    PolicyChanged,
 }
 
 /// A cause of delay between an attempt's due time and its start.
@@ -44,6 +48,8 @@ pub enum RedispatchCause {
 pub enum DelayCause {
     Submitted,
     Uncommitted,
+    /// Earlier tasks for the same destination had not started yet.
+    Backlog,
     Redispatched(RedispatchCause),
     Queued(Wait),
     Node,
@@ -56,6 +62,10 @@ impl DelayCause {
         match self {
             DelayCause::Submitted => "because it was submitted late",
             DelayCause::Uncommitted => "until its trigger was committed",
+            DelayCause::Backlog => "in the backlog of its target",
+            DelayCause::Redispatched(RedispatchCause::PolicyChanged) => {
+                "until it was dispatched under a new policy"
+            }
             DelayCause::Redispatched(RedispatchCause::ShardMoved) => "until its shard had moved",
             DelayCause::Redispatched(RedispatchCause::NoResponse) => {
                 "until it was redispatched because the remote executor did not respond"
@@ -88,6 +98,10 @@ impl DelayCause {
             }
             DelayCause::Redispatched(RedispatchCause::Released) => "a worker released its lease",
             DelayCause::Redispatched(RedispatchCause::Lost) => "an earlier dispatch was lost",
+            DelayCause::Redispatched(RedispatchCause::PolicyChanged) => {
+                "the delivery policy changed"
+            }
+            DelayCause::Backlog => "the target had a backlog of earlier tasks",
             DelayCause::Queued(Wait::Turn) => "the target's concurrency limit was reached",
             DelayCause::Queued(Wait::Breaker) => {
                 "deliveries to the target had failed too often, so its circuit breaker was open"
@@ -146,7 +160,7 @@ impl LatenessBreakdown {
         let queued = self.queued.min(rest);
         [
             (submitted.since(self.due), DelayCause::Submitted),
-            (first_dispatched.since(submitted), DelayCause::Uncommitted),
+            (first_dispatched.since(submitted), self.trigger_delay),
             (
                 triggered.since(first_dispatched),
                 DelayCause::Redispatched(self.redispatch_cause),
@@ -205,6 +219,7 @@ pub fn shard_move_reason(cause: &str) -> Option<&'static str> {
         "lease" => Some("a node missed its heartbeats"),
         "drain" => Some("a node was shut down or drained"),
         "balance" => Some("shards were rebalanced"),
+        Recall::CAUSE => Some("its delivery policy changed or the cluster was upgraded"),
         _ => None,
     }
 }

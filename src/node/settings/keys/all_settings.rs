@@ -107,7 +107,7 @@ pub const KEYS: &[Key] = &[
     key("store.window", Span, "",
         "how long before their due time tasks are prefetched from the store"),
     key("store.window_bytes", Number, "",
-        "memory for prefetched tasks, 16 bytes each; when full, tasks are read in batches when due"),
+        "memory for prefetched tasks, 32 bytes each; when full, tasks are read in batches when due"),
     key("store.load_period", Span, "",
         "interval between prefetch checks"),
     key("scrub.every", Span, "",

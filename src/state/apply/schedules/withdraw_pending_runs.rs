@@ -79,7 +79,7 @@ impl State {
                 .table
                 .task(run.seq)
                 .is_some_and(|task| task.stage == Stage::Scheduled && task.fence.attempt == 0);
-            if pending {
+            if pending && !self.table.is_backlogged(run.seq) {
                 self.withdraw_run(entry, s, run, Fate::Cancelled, "its schedule was deleted");
             }
         }

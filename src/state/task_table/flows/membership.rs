@@ -83,6 +83,10 @@ impl FlowTable {
         self.cache.entries -= flow.ahead.len();
         flow.ahead.insert(position, capacity);
         self.cache.entries += flow.ahead.len();
+        if matches!(flow.wakeup, Wakeup::Load(_)) && flow.triggered.first() > Some(&position) {
+            // After the clock was set back, the window may be full of attempts that are not due.
+            self.run_queue.set(id, flow, Wakeup::Turn);
+        }
         let at = flow.wakeup_time(position.0);
         self.run_queue.wake_by(id, flow, at);
     }

@@ -17,6 +17,8 @@
 //! count these tasks without rewriting them, a replicated *watermark* moves through the index.
 
 mod assignment;
+#[cfg(test)]
+mod audit;
 mod credit;
 mod index_scans;
 mod membership;

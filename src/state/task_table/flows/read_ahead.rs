@@ -64,6 +64,13 @@ impl ReadAhead {
         self.loaded.remove(&position);
     }
 
+    /// Panics unless the invariant holds for a flow with these `entries`.
+    #[cfg(test)]
+    pub fn audit<'a>(&self, entries: impl Iterator<Item = &'a Position>) {
+        let before = entries.take_while(|entry| self.rest.is_none_or(|rest| **entry < rest));
+        assert!(before.eq(&self.loaded), "{self:?}");
+    }
+
     /// Appends the entries that follow the loaded ones. `rest` bounds those that remain.
     pub fn extend(&mut self, entries: impl Iterator<Item = Position>, rest: Option<Position>) {
         self.loaded.extend(entries);
