@@ -261,7 +261,7 @@ fn unfinished_run_of_a_schedule_cannot_be_replaced() {
     let (node, app) = (shared(), "u-schedule");
     let url = receiver().on("/u-schedule", |_| Reply::Status(202));
     let schedule =
-        json!({ "id": "u-schedule.s", "cron": "0 0 1 1 *", "target": { "http": { "url": url } } });
+        json!({ "id": "u-schedule.s", "crons": ["@yearly"], "target": { "http": { "url": url } } });
     node.post("/v1/schedules", &schedule).expect(201);
     assert!(
         node.post("/v1/schedules/u-schedule.s/run", &json!({}))

@@ -162,18 +162,14 @@ fn replacing_a_retrying_task_restarts_its_attempts_and_max_delay() {
 fn always_replaces_a_backlogged_task_in_place() {
     let mut fx = fixture();
     fx.apply(pause("shop"));
-    // The shared invariant check is bypassed, so that this test covers only the upsert.
-    let mut apply = |event: Upsert| {
-        fx.index += 1;
-        let (stamp, now, events) = (Time(1_000), Time(1_000), vec![event.into()]);
-        let batch = LogBatch { stamp, now, events };
-        fx.state.prepare(&batch).unwrap();
-        expect_task(fx.state.apply(fx.index, batch, &mut Vec::new()).remove(0))
-    };
-    assert_eq!(apply(always(&version(1), 0)).stage, Stage::Triggered);
-    let task = apply(always(&version(2), 5_000));
-    assert_eq!((task.stage, version_of(&task.spec)), (Stage::Scheduled, 2));
-    fx.state.audit();
+    let first = expect_task(fx.apply(always(&version(1), 0)));
+    assert_eq!((first.stage, first.owner), (Stage::Triggered, 0));
+    fx.state.checkpoint_and_evict(|_| true);
+    // `max_delay` keeps the task's position in the backlog.
+    let task = expect_task(fx.at(9_000).apply(debounced(2, 0, 0)));
+    assert_eq!((task.due, version_of(&task.spec)), (first.due, 2));
+    let task = expect_task(fx.apply(always(&version(3), 5_000)));
+    assert_eq!((task.stage, version_of(&task.spec)), (Stage::Scheduled, 3));
 }
 
 #[test]
