@@ -266,8 +266,13 @@ fn scripts_cover_all_stages_events_and_outcomes() {
     use proptest::test_runner::TestRunner;
     let mut runner = TestRunner::deterministic();
     let mut seen = generator_coverage::Coverage::default();
-    for _ in 0..120 {
-        let steps = steps().new_tree(&mut runner).unwrap().current();
+    for n in 0..140 {
+        let strategy = if n < 120 {
+            steps().boxed()
+        } else {
+            flow_steps().boxed()
+        };
+        let steps = strategy.new_tree(&mut runner).unwrap().current();
         let mut writer = LogBuilder::new();
         steps.iter().for_each(|step| writer.run_step(step));
         writer.commit_entry();

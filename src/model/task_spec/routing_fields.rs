@@ -2,6 +2,7 @@
 
 use bincode::BorrowDecode;
 
+use super::node_placement::Placement;
 use super::retry::Retry;
 use super::target::Cause;
 use crate::model::primitives::codec;
@@ -28,15 +29,17 @@ pub(crate) struct RoutingFields<'a> {
     pub destination: Destination<'a>,
     pub expires_at: Option<Time>,
     pub max_age: Option<Span>,
+    pub placement: Option<Placement>,
 }
 
-/// Mirrors `Spec` up to `expires_at`.
+/// Mirrors `Spec` up to `placement`.
 type SpecPrefix<'a> = (
     Vec<(&'a str, &'a str)>,
     EncodedTarget<'a>,
     Option<Retry>,
     Option<Span>,
     Option<Time>,
+    Option<Placement>,
 );
 
 /// Mirrors `RunOf`.
@@ -82,7 +85,7 @@ enum EncodedBody<'a> {
 impl<'a> RoutingFields<'a> {
     /// Returns `None` if the bytes are not an encoded spec.
     pub fn of(encoded: &'a [u8]) -> Option<RoutingFields<'a>> {
-        let (labels, target, retry, _, expires_at) =
+        let (labels, target, retry, _, expires_at, placement) =
             codec::decode_prefix_borrowed::<SpecPrefix<'a>>(encoded)?;
         let destination = match target {
             EncodedTarget::Http { url, .. } => Destination::Url(url),
@@ -105,6 +108,7 @@ impl<'a> RoutingFields<'a> {
             destination,
             expires_at,
             max_age: retry.and_then(|retry| retry.max_age),
+            placement,
         })
     }
 
@@ -176,13 +180,14 @@ mod tests {
                 }),
                 accept_timeout: Some(Span(6)),
                 expires_at: Some(Time(8)),
-                placement: None,
+                placement: Some(Placement::Leader),
                 next: Next::default(),
             };
             let encoded = spec.encode();
             let fields = RoutingFields::of(&encoded).unwrap();
             assert_eq!(fields.destination, destination);
             assert_eq!(fields.label("tenant"), Some("acme"));
+            assert_eq!(fields.placement, Some(Placement::Leader));
             assert_eq!(fields.max_age, Some(Span(5)));
             assert_eq!(fields.expires_at, Some(Time(8)));
         }

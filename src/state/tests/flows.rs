@@ -389,6 +389,25 @@ fn urgent_job_is_offered_despite_a_backlog() {
 }
 
 #[test]
+fn tasks_for_a_labelled_node_have_their_own_flow() {
+    let mut fx = Fixture::with_flows();
+    let placement = Some(Placement::Label {
+        name: "gpu".into(),
+        value: "yes".into(),
+    });
+    fx.apply(submit(
+        "gpu",
+        When::Now,
+        &Spec {
+            placement,
+            ..spec()
+        },
+    ));
+    fx.submit_at("any", 900);
+    assert_eq!(fx.state.backlog_and_flows(), (0, 2));
+}
+
+#[test]
 fn uncounted_retry_backs_off_and_ends_at_max_age() {
     let mut fx = Fixture::with_flows();
     let retry = Retry {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::model::{Destination, Endpoint, NormalizedUrl, RoutingFields};
+use crate::model::{Destination, Endpoint, NormalizedUrl, Placement, RoutingFields};
 use crate::state::records::Memo;
 use crate::state::records::flow_descriptors::{GroupKey, GroupKind};
 
@@ -210,8 +210,15 @@ impl Policies {
             destination: 0,
         };
         let Some(fields) = fields else { return route };
+        // Tasks that wait for a node with some label must not fill the window of the others.
+        let by_placement = |lane: u64| match &fields.placement {
+            Some(Placement::Label { name, value }) => {
+                xxh3_64_with_seed(value.as_bytes(), xxh3_64_with_seed(name.as_bytes(), lane))
+            }
+            _ => lane,
+        };
         match fields.destination {
-            Destination::Handler(name) => route.lane = xxh3_64(name.as_bytes()),
+            Destination::Handler(name) => route.lane = by_placement(xxh3_64(name.as_bytes())),
             Destination::Queue {
                 name,
                 key,
@@ -227,7 +234,7 @@ impl Policies {
             }
             Destination::Url(url) => {
                 let url = NormalizedUrl::parse(url);
-                route.lane = url.path_class();
+                route.lane = by_placement(url.path_class());
                 route.destination = origin_destination(app, &url);
                 if let Some(endpoint) = self.matching(app, &url) {
                     let per_key = endpoint.policy.per_key.as_ref();
