@@ -79,7 +79,7 @@ pub struct TaskView {
 
 /// The newest submit with `"replace": "always"` that arrived while the task was running.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-#[schema(as = Successor)]
+#[schema(as = PendingSuccessor)]
 pub struct SuccessorView {
     /// It runs at this time, or when the current task has finished if that is later.
     pub due_at: Time,

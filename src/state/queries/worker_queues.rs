@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::model::{Fence, NodeId, RowKind, Seq, queue_hash};
+use crate::model::{Fence, NodeId, Row, RowKind, Seq, UpsertEffect, queue_hash};
 use crate::state::apply::State;
 use crate::state::records::Ownership;
 use crate::state::records::revoked_leases::{self, RevokedLease};
@@ -60,13 +60,15 @@ impl State {
         (leased.fence == fence).then_some(leased)
     }
 
-    /// Returns the last progress report for a task.
+    /// Returns the last progress report for a task's current content.
     ///
     /// # Errors
     /// The store cannot be read.
     pub fn last_progress(&self, seq: Seq) -> Result<Option<Arc<str>>, StoreFault> {
         let rows = self.table.history(seq)?;
-        let report = rows.iter().rev().find(|row| row.kind == RowKind::Progress);
+        let is_current = |row: &&Row| UpsertEffect::of(row) != Some(UpsertEffect::Replaced);
+        let mut current = rows.iter().rev().take_while(is_current);
+        let report = current.find(|row| row.kind == RowKind::Progress);
         Ok(report.and_then(|row| row.error.clone()))
     }
 }

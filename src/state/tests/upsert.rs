@@ -183,6 +183,23 @@ fn always_replaces_a_task_that_is_ready_for_a_worker() {
 }
 
 #[test]
+fn new_content_does_not_inherit_progress() {
+    let mut fx = fixture();
+    let task = expect_task(fx.apply(always(&queued(1), 0)));
+    let (seq, fence, progress) = (task.seq, task.fence, "400".into());
+    fx.apply(lease(&task));
+    fx.apply(Progress {
+        seq,
+        fence,
+        progress,
+    });
+    fx.apply(failed(&task));
+    assert_eq!(fx.state.last_progress(seq).unwrap(), Some("400".into()));
+    fx.apply(always(&queued(2), 0));
+    assert_eq!(fx.state.last_progress(seq).unwrap(), None);
+}
+
+#[test]
 fn always_replaces_a_finished_task_with_equal_content() {
     let mut fx = fixture();
     let first = expect_task(fx.apply(always(&version(1), 0)));

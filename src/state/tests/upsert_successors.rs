@@ -219,6 +219,18 @@ fn chain_of_the_successor_is_prefetched() {
     assert_eq!(fx.task("b"), existing);
 }
 
+/// The state is stored and hashed, so its encoding is frozen.
+#[test]
+fn upsert_state_matches_golden_file() {
+    let (mut fx, task) = with_successor();
+    fx.apply(with_request(debounced(3, 5_000, 9_000), 7));
+    let samples = [(
+        "upsert-state",
+        encode(&fx.state.table.upsert_state(task.seq)),
+    )];
+    format_tests::assert_frozen("state/fixtures/upsert-state-1.hex", &samples);
+}
+
 #[test]
 fn successor_is_hashed_and_survives_a_snapshot() {
     let (mut fx, first) = with_successor();
