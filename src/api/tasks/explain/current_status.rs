@@ -139,6 +139,7 @@ mod tests {
             let task = Task {
                 stage: Stage::Triggered,
                 at: Time(10_000),
+                owner: 2,
                 ..crate::api::wire_format::task_response::tests::task(&text)
             };
             explanation(&task, &rows)
@@ -151,6 +152,7 @@ mod tests {
         let handled = Task {
             stage: Stage::Triggered,
             at: Time(10_000),
+            owner: 2,
             ..crate::api::wire_format::task_response::tests::task(
                 r#"{"app":"a","due_at":"1970-01-01T00:00:10Z","target":{"invoke":"demo.run(1)"}}"#,
             )
