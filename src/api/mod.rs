@@ -20,7 +20,7 @@
 //! queues/       queues, and the routes that workers use to lease and settle tasks
 //! feed/         the change feed
 //! schedules/    schedule definitions, versions, run history and audit
-//! admin/        membership, shards, targets, applications, health, metrics
+//! admin/        membership, shards, targets, applications, endpoints, health, metrics
 //! legacy/       the legacy routes: the same events in the legacy envelope
 //! ```
 //!
@@ -53,7 +53,7 @@ pub use request::configured_secrets::Credential;
 pub use request::legacy_route_config::{Compat, CompatStatus};
 pub(crate) use request::permissions::TOKEN_ENTRY_PREFIX as TOKEN_MEMO_PREFIX;
 pub use request::settings::ApiSettings;
-pub use request::{Api, CheckTarget, ListTargets, NewId};
+pub use request::{Api, CheckTarget, CredentialsError, ListTargets, NewId};
 pub use routes::{internal_router, router};
 pub use serve::tls::{ServerTls, ServerTlsFiles};
 pub use tasks::explain::explain;

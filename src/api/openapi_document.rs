@@ -43,9 +43,14 @@ const DEFAULT_PARAMETER_DESCRIPTIONS: [(&str, &str); 8] = [
     ("schedule", "Only match this schedule"),
 ];
 
-/// The errors to document for routes on one task, schedule or calendar: (route prefix, error if it
-/// does not exist, error if `If-Match` does not match its version).
-const RESOURCE_PROBLEMS: [(&str, Kind, Kind); 3] = [
+/// The errors to document for routes on one endpoint, task, schedule or calendar: (route prefix,
+/// error if it does not exist, error if `If-Match` does not match its version).
+const RESOURCE_PROBLEMS: [(&str, Kind, Kind); 4] = [
+    (
+        "/v1/apps/{app}/endpoints/{name}",
+        Kind::UnknownEndpoint,
+        Kind::EndpointChanged,
+    ),
     ("/v1/tasks/{app}/{id}", Kind::UnknownTask, Kind::Changed),
     (
         "/v1/schedules/{id}",

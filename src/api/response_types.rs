@@ -22,6 +22,13 @@ pub use super::admin::cluster_status::{
 };
 pub use super::admin::consistency_check::{CheckView, FindingView};
 pub use super::admin::consumer_shard_sets::{FillView, PoppedView, SetView, SetsView};
+pub use super::admin::endpoints::credentials::{
+    ClientCertificateSettings, CredentialSettings, OAuth2Settings,
+};
+pub use super::admin::endpoints::settings::{
+    EndpointKeySettings, EndpointSettings, StatusSettings,
+};
+pub use super::admin::endpoints::view::{EndpointPage, EndpointPauseView, EndpointView};
 pub use super::admin::health_and_metrics::Readiness;
 pub use super::admin::maintenance_jobs::MaintenanceRunView;
 pub use super::admin::signing_keys::{CreatedKey, KeyState, KeyView, Keys};
@@ -72,4 +79,5 @@ pub use super::wire_format::forward_compatible_parsing::{OpenEnum, RawFields};
 pub use super::wire_format::task_request::{BackoffDto, RetryDto, TemplateDto};
 pub use super::wire_format::task_response::{GroupView, TaskPage, TaskView};
 pub use super::wire_format::task_target::{HttpDto, TargetDto};
+pub use crate::executor::endpoint_credentials::ClientAuth;
 pub use crate::queue::{PerKeyLimits, QueuePause, QueueSettings};

@@ -13,8 +13,8 @@ use utoipa_axum::routes;
 
 use super::admin::{
     app_pause, backup, bridges, browser_sessions, cluster_status, cluster_timing,
-    consistency_check, consumer_shard_sets, health_and_metrics, maintenance_jobs, membership,
-    signing_keys, target_status, tokens,
+    consistency_check, consumer_shard_sets, endpoints, health_and_metrics, maintenance_jobs,
+    membership, signing_keys, target_status, tokens,
 };
 use super::feed;
 use super::legacy::{self, task_routes};
@@ -149,6 +149,10 @@ pub(super) fn routes_with_openapi() -> (Router<Arc<Api>>, utoipa::openapi::OpenA
         .routes(routes!(app_pause::resume))
         .routes(routes!(signing_keys::list, signing_keys::create))
         .routes(routes!(signing_keys::revoke))
+        .routes(routes!(endpoints::list))
+        .routes(routes!(endpoints::read, endpoints::put, endpoints::delete))
+        .routes(routes!(endpoints::pause))
+        .routes(routes!(endpoints::resume))
         .routes(routes!(target_status::list))
         .routes(routes!(lease_tasks::fetch))
         .routes(routes!(report_outcomes::settle))

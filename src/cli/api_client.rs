@@ -104,6 +104,7 @@ pub struct ApiRequest<'a> {
     method: Method,
     target: String,
     body: Option<(&'static str, Vec<u8>)>,
+    if_match: Option<u64>,
     extra_timeout: Span,
     keep_positions: bool,
 }
@@ -204,6 +205,7 @@ impl ApiClient {
             method,
             target: path.into(),
             body: None,
+            if_match: None,
             extra_timeout: Span::ZERO,
             keep_positions: false,
         }
@@ -322,6 +324,12 @@ impl ApiRequest<'_> {
         }
     }
 
+    /// Makes the request conditional on the resource's version.
+    pub fn if_match(self, version: u64) -> Self {
+        let if_match = Some(version);
+        Self { if_match, ..self }
+    }
+
     /// Extends the timeout by `wait`.
     pub fn extend_timeout(self, wait: Span) -> Self {
         Self {
@@ -341,6 +349,9 @@ impl ApiRequest<'_> {
         let mut request = http::Request::builder().method(self.method).uri(&uri);
         if let Some(token) = &server.token {
             request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+        }
+        if let Some(version) = self.if_match {
+            request = request.header(header::IF_MATCH, format!("\"{version}\""));
         }
         if let Some((media_type, _)) = &self.body {
             request = request.header(header::CONTENT_TYPE, *media_type);

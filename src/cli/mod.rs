@@ -14,6 +14,7 @@ mod cluster_commands;
 mod consumer_shard_sets;
 mod demo;
 mod dev_cluster;
+mod endpoint;
 mod flag_and_file_input;
 mod generate_certs;
 mod help_examples;
@@ -96,6 +97,8 @@ enum Command {
     Backup(RemoteCommand<backup::BackupCommand>),
     /// Pauses and resumes applications, and manages their signing keys.
     App(RemoteCommand<app_commands::AppCommand>),
+    /// Manages endpoints: limits, status rules and credentials for the tasks under a URL prefix.
+    Endpoint(RemoteCommand<endpoint::EndpointCommand>),
     /// Lists, pauses and checks bridges (connectors to other systems).
     Bridge(RemoteCommand<bridge_commands::BridgeCommand>),
     /// Lists queues and workers; sets queue limits; pauses and resumes queues.
@@ -157,6 +160,7 @@ pub fn run() -> ExitCode {
         Command::Cluster(args) => block_on(cluster_commands::run(args)),
         Command::Backup(args) => block_on(backup::run(args)),
         Command::App(args) => block_on(app_commands::run(args)),
+        Command::Endpoint(args) => block_on(endpoint::run(args)),
         Command::Bridge(args) => block_on(bridge_commands::run(args)),
         Command::Queue(args) => block_on(queue_commands::run(args)),
         Command::Token(args) => block_on(token_commands::run(args)),

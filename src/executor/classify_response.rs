@@ -9,7 +9,7 @@ use super::flow_control::TargetFeedback;
 use super::metrics::{AttemptResult, Metrics};
 use crate::model::limits::ERROR_BYTES_MAX;
 use crate::model::{
-    Accepted, AttemptEnd, Done, Failed, LogEvent, NodeId, Span, Time, Verdict, Wait,
+    Accepted, AttemptEnd, Done, Failed, LogEvent, NodeId, Span, StatusRules, Time, Verdict, Wait,
 };
 use crate::raft::TargetHealth;
 
@@ -30,17 +30,20 @@ enum Classification {
 
 /// Classifies a delivery result as success, retryable failure or permanent failure. HTTP 410 and
 /// the non-standard 489 mean permanent failure even if the rest of the response was cut off, but a
-/// success requires the complete response.
-fn classify(delivered: &DeliveryResult, now: Time) -> Classification {
+/// success requires the complete response. An endpoint's `rules` override the defaults.
+fn classify(delivered: &DeliveryResult, rules: &StatusRules, now: Time) -> Classification {
     let status = delivered.status;
-    let header = match status {
-        429 | 503 => delivered.retry_after.as_deref(),
-        _ => None,
-    };
+    let [is_success, is_permanent, is_uncounted] =
+        [&rules.success, &rules.permanent, &rules.retry_uncounted].map(|s| s.contains(&status));
+    let has_rule = is_success || is_permanent || is_uncounted;
+    let honours_header = is_uncounted || matches!(status, 429 | 503);
+    let header = delivered.retry_after.as_deref().filter(|_| honours_header);
     let delay = header.map_or(Some(Span::ZERO), |value| parse_retry_after(value, now));
     let not_before = delay.unwrap_or_default();
+    let kind = delivered.failure.as_ref().map(|failure| failure.kind);
     let verdict = match status {
-        410 | 489 => Verdict::Final,
+        _ if is_permanent || kind == Some(FailureKind::AmbiguousPath) => Verdict::Final,
+        410 | 489 if !has_rule => Verdict::Final,
         _ => Verdict::Retry { not_before },
     };
     let failed = |result, error| Classification::Failed {
@@ -50,8 +53,9 @@ fn classify(delivered: &DeliveryResult, now: Time) -> Classification {
     };
     match &delivered.failure {
         Some(DeliveryFailure { kind, text }) => failed(attempt_result(*kind), text.clone()),
-        None if status == 202 => Classification::Accepted,
-        None if (200..300).contains(&status) => Classification::Done,
+        None if is_success => Classification::Done,
+        None if !has_rule && status == 202 => Classification::Accepted,
+        None if !has_rule && (200..300).contains(&status) => Classification::Done,
         None if delay.is_none() => failed(
             AttemptResult::FailedStatus,
             format!(
@@ -65,10 +69,16 @@ fn classify(delivered: &DeliveryResult, now: Time) -> Classification {
 
 /// Derives the feedback for the target's circuit breaker and concurrency limit. A 4xx rejects only
 /// this request, so the target counts as healthy. A request that was never sent gives no signal.
-pub(super) fn feedback(delivered: &DeliveryResult, took: Duration) -> TargetFeedback {
+pub(super) fn feedback(
+    delivered: &DeliveryResult,
+    rules: &StatusRules,
+    took: Duration,
+) -> TargetFeedback {
     let kind = delivered.failure.as_ref().map(|failure| failure.kind);
     let (healthy, has_capacity) = match (kind, delivered.status) {
-        (Some(FailureKind::Denied | FailureKind::ResourceExhausted), _) => (None, None),
+        (None, status) if rules.success.contains(&status) => (Some(true), Some(true)),
+        (Some(FailureKind::Denied | FailureKind::AmbiguousPath), _) => (None, None),
+        (Some(kind), _) if kind.is_deferral() => (None, None),
         (Some(FailureKind::Handler), 500..) => (Some(false), None),
         (Some(FailureKind::Handler), _) => (Some(true), Some(true)),
         (Some(_), _) | (None, 503) => (Some(false), Some(false)),
@@ -91,7 +101,8 @@ fn attempt_result(kind: FailureKind) -> AttemptResult {
         FailureKind::Timeout => AttemptResult::Timeout,
         FailureKind::Connect => AttemptResult::Connect,
         FailureKind::ResourceExhausted => AttemptResult::ResourceExhausted,
-        FailureKind::Denied => AttemptResult::Denied,
+        FailureKind::AwaitingCredentials { .. } => AttemptResult::AwaitingCredentials,
+        FailureKind::Denied | FailureKind::AmbiguousPath => AttemptResult::Denied,
         FailureKind::Broken => AttemptResult::Broken,
         FailureKind::Handler => AttemptResult::FailedStatus,
     }
@@ -134,8 +145,14 @@ pub(super) struct OutcomeBuilder {
 
 impl OutcomeBuilder {
     /// Builds the outcome of an attempted delivery.
-    pub fn delivered(self, delivery: DeliveryResult, now: Time, metrics: &Metrics) -> LogEvent {
-        let classification = classify(&delivery, now);
+    pub fn delivered(
+        self,
+        delivery: DeliveryResult,
+        rules: &StatusRules,
+        now: Time,
+        metrics: &Metrics,
+    ) -> LogEvent {
+        let classification = classify(&delivery, rules, now);
         let mut end = self.end(now);
         end.status = delivery.status;
         end.answer = delivery.body;
@@ -235,6 +252,10 @@ pub(super) fn truncate(text: &str, bytes: usize) -> Arc<str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn classify(delivered: &DeliveryResult, now: Time) -> Classification {
+        super::classify(delivered, &StatusRules::default(), now)
+    }
 
     fn verdict(status: u16, retry_after: Option<&str>) -> Option<Verdict> {
         let delivered = DeliveryResult {

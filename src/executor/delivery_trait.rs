@@ -2,16 +2,23 @@
 //! types.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 
 use crate::model::{Fence, Group, Http, Key, NodeId, Seq, Span, Time};
+use crate::state::ActiveEndpoint;
 
 /// Sends webhook requests. Implemented over HTTP, and by fakes in tests.
 pub trait Delivery: Send + Sync + 'static {
     /// Sends one request. The future must complete within the request's timeout, because the
     /// executor sets no deadline of its own.
     fn deliver(&self, call: DeliveryRequest) -> BoxFuture<'static, DeliveryResult>;
+
+    /// Returns why the endpoint's deliveries wait for credentials, if they do on this node.
+    fn credentials_error(&self, _app: &str, _endpoint: &Arc<ActiveEndpoint>) -> Option<String> {
+        None
+    }
 }
 
 /// One webhook request to send.
@@ -28,6 +35,8 @@ pub struct DeliveryRequest {
     /// The node that sends the request.
     pub node: NodeId,
     pub http: Http,
+    /// The endpoint that covers the URL.
+    pub endpoint: Option<Arc<ActiveEndpoint>>,
     /// Covers the whole exchange, from connecting to the end of the response.
     pub timeout: Span,
 }
@@ -63,10 +72,29 @@ pub enum FailureKind {
     /// This node is out of file descriptors, ports or memory. Nothing was sent, and the same
     /// attempt is started again.
     ResourceExhausted,
+    /// The endpoint's credentials are not available, or the receiver rejected its access token
+    /// (`was_sent`). The same attempt is started again after `retry_in`.
+    AwaitingCredentials {
+        retry_in: Duration,
+        was_sent: bool,
+    },
+    /// The URL could lead the endpoint's credentials outside its prefix. Nothing was sent, and the
+    /// failure is permanent.
+    AmbiguousPath,
     /// The connection failed mid-request, or the response was incomplete.
     Broken,
     /// A handler returned an error or panicked. The status says whether the failure is retryable.
     Handler,
+}
+
+impl FailureKind {
+    /// Returns whether the attempt has no outcome, and is started again later.
+    pub fn is_deferral(self) -> bool {
+        matches!(
+            self,
+            FailureKind::ResourceExhausted | FailureKind::AwaitingCredentials { .. }
+        )
+    }
 }
 
 impl DeliveryResult {

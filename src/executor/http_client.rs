@@ -1,52 +1,55 @@
-//! The HTTP client for webhook deliveries: builds the request and reads a bounded part of the
-//! response.
+//! The HTTP client for webhook deliveries: builds the request, sends it and reads the response.
 //!
 //! Redirects are not followed, because only URLs that a client submitted may be called. If the
 //! connection breaks mid-request, the attempt counts as failed, since the receiver may have acted
 //! on it. The exceptions are requests that were certainly not processed or are idempotent, which
 //! may be resent immediately (`resend.rs`). Requests are signed if the application has signing keys
-//! (`signing/`).
+//! (`signing/`), and carry their endpoint's credentials (`credential_cache.rs`).
 
 mod connector;
+mod credential_cache;
 mod dns;
 mod non_public_addresses;
+mod oauth2;
 mod proxy;
 mod resend;
 mod resource_exhaustion;
+mod response_reader;
 mod ssrf_guard;
+mod token_request;
 mod trust_store;
 
 use std::error::Error;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::header::{
-    CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue, PROXY_AUTHORIZATION, RETRY_AFTER,
-    USER_AGENT,
+    CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue, PROXY_AUTHORIZATION, USER_AGENT,
 };
 use http::{Method, StatusCode};
-use http_body_util::{BodyExt, Full};
-use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
-use hyper_util::client::legacy::Client;
+use http_body_util::Full;
+use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use hyper_util::client::legacy::connect::{Connected, capture_connection};
+use hyper_util::client::legacy::{Builder, Client};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
+use rustls::sign::CertifiedKey;
 use tokio::time::{Instant, timeout_at};
 
 use super::Settings;
-use super::classify_response::truncate;
 use super::delivery_trait::{
     Delivery, DeliveryFailure, DeliveryRequest, DeliveryResult, FailureKind,
 };
 use super::signing::Keyring;
-use crate::model::limits::{ANSWER_KEPT_BYTES, ANSWER_READ_BYTES};
 use crate::model::{Body, Time};
-use connector::{ConnectError, HasResponded, find_cause};
+use crate::state::ActiveEndpoint;
+use connector::{ConnectError, find_cause};
+use credential_cache::{CredentialCache, RequestCredentials};
 use resend::Resends;
+use response_reader::read_response;
 
 pub(crate) use connector::Connector;
 pub use proxy::Proxy;
@@ -62,13 +65,23 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);
 /// because a single-threaded receiver cannot respond while it is busy.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(30);
 
+type HttpClient = Client<Connector, RequestBody>;
+
 /// The production `Delivery`, with a connection pool per target.
 pub struct HttpDelivery {
-    client: Client<Connector, RequestBody>,
-    user_agent: Option<HeaderValue>,
+    transport: Arc<Transport>,
     trust: Arc<TrustStore>,
+}
+
+/// What all requests share.
+struct Transport {
+    client: HttpClient,
+    builder: Builder,
+    connector: Connector,
+    user_agent: Option<HeaderValue>,
     proxy: Option<Arc<Proxy>>,
     keyring: Arc<Keyring>,
+    credentials: CredentialCache,
 }
 
 impl HttpDelivery {
@@ -79,25 +92,25 @@ impl HttpDelivery {
             settings.ca_file.clone(),
         ));
         let proxy = settings.proxy.clone().map(Arc::new);
-        let client = Client::builder(TokioExecutor::new())
+        let mut builder = Client::builder(TokioExecutor::new());
+        builder
             .timer(TokioTimer::new())
             .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
             .http2_keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(POOL_IDLE_TIMEOUT)
-            .pool_max_idle_per_host(settings.per_target)
-            .build(Connector::new(
-                settings.guard.clone(),
-                trust.clone(),
-                proxy.clone(),
-            ));
-        HttpDelivery {
-            client,
+            .pool_max_idle_per_host(settings.per_target);
+        let connector = Connector::new(settings.guard.clone(), trust.clone(), proxy.clone());
+        let transport = Arc::new(Transport {
+            client: builder.build(connector.clone()),
+            builder,
+            connector,
             user_agent: HeaderValue::from_str(&settings.user_agent).ok(),
-            trust,
             proxy,
             keyring: settings.keyring.clone(),
-        }
+            credentials: CredentialCache::default(),
+        });
+        HttpDelivery { transport, trust }
     }
 
     /// Loads or reloads the CA certificates used to verify https receivers.
@@ -112,63 +125,98 @@ impl HttpDelivery {
 
 impl Delivery for HttpDelivery {
     fn deliver(&self, call: DeliveryRequest) -> BoxFuture<'static, DeliveryResult> {
-        let (client, user_agent) = (self.client.clone(), self.user_agent.clone());
-        let (proxy, keyring) = (self.proxy.clone(), self.keyring.clone());
+        let transport = self.transport.clone();
         Box::pin(async move {
-            let deadline = Instant::now() + call.timeout.std();
-            let timed_out = || DeliveryFailure {
-                kind: FailureKind::Timeout,
-                text: format!("timed out after {}", call.timeout),
-            };
-            let mut resends = Resends::default();
-            let message = match SignedPayload::new(&call, &keyring) {
-                Ok(message) => message,
-                Err(reason) => {
-                    return DeliveryResult::failed(FailureKind::ResourceExhausted, reason);
+            match transport.credentials.resolve(&call, &transport) {
+                Ok(None) => transport.send(&call, None).await,
+                Ok(Some(credentials)) => {
+                    let result = transport.send(&call, Some(&credentials)).await;
+                    credentials.on_response(&call, result)
                 }
-            };
-            loop {
-                let request = build_request(&call, &message, user_agent.clone(), proxy.as_deref());
-                let mut request = match request {
-                    Ok(request) => request,
-                    Err(error) => {
-                        let text = format!("the request cannot be written: {error}");
-                        return DeliveryResult::failed(FailureKind::Broken, text);
-                    }
-                };
-                let method = request.method().clone();
-                let (captured, sent_at) = (capture_connection(&mut request), Instant::now());
-                let delivered = match timeout_at(deadline, client.request(request)).await {
-                    Err(_) => DeliveryResult {
-                        failure: Some(timed_out()),
-                        ..DeliveryResult::default()
-                    },
-                    Ok(Err(error)) if resends.should_resend(&error, &method, sent_at.elapsed()) => {
-                        continue;
-                    }
-                    Ok(Err(error)) => {
-                        let mut failure = describe_error(&error);
-                        if resends.may_have_been_processed()
-                            && failure.kind == FailureKind::ResourceExhausted
-                        {
-                            // Running out of local resources normally means that the attempt never
-                            // started. But this was a resend, and the receiver may have processed
-                            // the earlier request, so report a failed attempt instead.
-                            failure.kind = FailureKind::Connect;
-                        }
-                        DeliveryResult {
-                            failure: Some(failure),
-                            ..DeliveryResult::default()
-                        }
-                    }
-                    Ok(Ok(response)) => read_response(response, deadline, timed_out).await,
-                };
-                if let Some(connection) = &*captured.connection_metadata() {
-                    return check_connection(delivered, connection, proxy.as_deref());
-                }
-                return delivered;
+                Err(unsent) => unsent,
             }
         })
+    }
+
+    fn credentials_error(&self, app: &str, endpoint: &Arc<ActiveEndpoint>) -> Option<String> {
+        self.transport.credentials.error(app, endpoint)
+    }
+}
+
+impl Transport {
+    /// Builds a client with a connection pool of its own, so that no other request can use a
+    /// connection that was authenticated with this certificate.
+    fn client_with_certificate(&self, identity: CertifiedKey) -> HttpClient {
+        self.builder
+            .build(self.connector.with_client_certificate(identity))
+    }
+
+    async fn send(
+        &self,
+        call: &DeliveryRequest,
+        credentials: Option<&RequestCredentials>,
+    ) -> DeliveryResult {
+        let own_client = credentials.and_then(|credentials| credentials.client.as_ref());
+        let (client, proxy) = (own_client.unwrap_or(&self.client), self.proxy.as_deref());
+        let secrets = credentials
+            .map(RequestCredentials::secrets)
+            .unwrap_or_default();
+        let deadline = Instant::now() + call.timeout.std();
+        let timed_out = || DeliveryFailure {
+            kind: FailureKind::Timeout,
+            text: format!("timed out after {}", call.timeout),
+        };
+        let mut resends = Resends::default();
+        let message = match SignedPayload::new(call, &self.keyring) {
+            Ok(message) => message,
+            Err(reason) => {
+                return DeliveryResult::failed(FailureKind::ResourceExhausted, reason);
+            }
+        };
+        loop {
+            let request = build_request(call, &message, self.user_agent.clone(), proxy);
+            let mut request = match request {
+                Ok(request) => request,
+                Err(error) => {
+                    let text = format!("the request cannot be written: {error}");
+                    return DeliveryResult::failed(FailureKind::Broken, text);
+                }
+            };
+            if let Some(credentials) = credentials {
+                request.headers_mut().extend(credentials.headers.clone());
+            }
+            let method = request.method().clone();
+            let (captured, sent_at) = (capture_connection(&mut request), Instant::now());
+            let delivered = match timeout_at(deadline, client.request(request)).await {
+                Err(_) => DeliveryResult {
+                    failure: Some(timed_out()),
+                    ..DeliveryResult::default()
+                },
+                Ok(Err(error)) if resends.should_resend(&error, &method, sent_at.elapsed()) => {
+                    continue;
+                }
+                Ok(Err(error)) => {
+                    let mut failure = describe_error(&error);
+                    if resends.may_have_been_processed()
+                        && failure.kind == FailureKind::ResourceExhausted
+                    {
+                        // Running out of local resources normally means that the attempt never
+                        // started. But this was a resend, and the receiver may have processed
+                        // the earlier request, so report a failed attempt instead.
+                        failure.kind = FailureKind::Connect;
+                    }
+                    DeliveryResult {
+                        failure: Some(failure),
+                        ..DeliveryResult::default()
+                    }
+                }
+                Ok(Ok(response)) => read_response(response, &secrets, deadline, timed_out).await,
+            };
+            if let Some(connection) = &*captured.connection_metadata() {
+                return check_connection(delivered, connection, proxy);
+            }
+            return delivered;
+        }
     }
 }
 
@@ -195,53 +243,6 @@ fn check_connection(
         delivered.failure = Some(DeliveryFailure { kind, text });
     }
     delivered
-}
-
-/// Reads the response until its end, the size limit or the deadline.
-async fn read_response(
-    response: http::Response<Incoming>,
-    deadline: Instant,
-    timed_out: impl Fn() -> DeliveryFailure,
-) -> DeliveryResult {
-    let (head, mut body) = response.into_parts();
-    if let Some(HasResponded(answered)) = head.extensions.get() {
-        answered.store(true, Relaxed);
-    }
-    let mut kept = Vec::new();
-    let mut size = 0;
-    let mut failure = None;
-    // Past the limit, drop the connection so that a receiver cannot keep this node reading.
-    while size <= ANSWER_READ_BYTES {
-        match timeout_at(deadline, body.frame()).await {
-            Err(_) => failure = Some(timed_out()),
-            Ok(None) => break,
-            Ok(Some(Ok(frame))) => {
-                let bytes = frame.data_ref().map_or(&[][..], |bytes| bytes);
-                size += bytes.len();
-                let remaining = ANSWER_KEPT_BYTES - kept.len();
-                kept.extend_from_slice(&bytes[..bytes.len().min(remaining)]);
-            }
-            Ok(Some(Err(error))) => {
-                let text = format!("the answer broke off: {}", root_cause(&error));
-                let kind = FailureKind::Broken;
-                failure = Some(DeliveryFailure { kind, text });
-            }
-        }
-        if failure.is_some() {
-            break;
-        }
-    }
-    let retry_after = head
-        .headers
-        .get(RETRY_AFTER)
-        .and_then(|value| value.to_str().ok());
-    let text = String::from_utf8_lossy(&kept);
-    DeliveryResult {
-        status: head.status.as_u16(),
-        retry_after: retry_after.map(Into::into),
-        body: (!kept.is_empty()).then(|| truncate(&text, ANSWER_KEPT_BYTES)),
-        failure,
-    }
 }
 
 /// A request body that gives no size hint when empty, so that the method alone decides whether

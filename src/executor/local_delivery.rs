@@ -15,7 +15,7 @@ use super::prepare_attempt::PreparedAttempt;
 use super::shared_state::Inner;
 #[cfg(feature = "otlp")]
 use super::spans::AttemptSpan;
-use crate::model::{Again, CodecError, LogEvent, Target, Time, Wait};
+use crate::model::{Again, CodecError, LogEvent, StatusRules, Target, Time, Wait};
 use crate::raft::REMOTE_ATTEMPT_CAUSE;
 
 /// Delay before retrying an attempt that could not start for lack of local resources. Short,
@@ -78,8 +78,8 @@ impl Inner {
 
     /// Executes the attempt and returns its outcome event and the feedback on the target's health.
     ///
-    /// An error names the local resource that is exhausted. Nothing was sent then, and the attempt
-    /// does not count as started.
+    /// An error names what is missing: a local resource, or the endpoint's credentials. The receiver
+    /// has not acted on the attempt then, and it does not count as started.
     pub async fn execute(
         &self,
         prepared: Box<PreparedAttempt>,
@@ -93,6 +93,7 @@ impl Inner {
             let given_up = report.overdue(BREAKER_OPEN_ERROR, &self.metrics);
             return Ok((given_up, TargetFeedback::NONE));
         }
+        let endpoint = prepared.dispatch.endpoint.clone();
         let in_flight = match self.start_delivery(*prepared, start.0) {
             Ok(in_flight) => in_flight,
             Err(reason) => {
@@ -112,7 +113,7 @@ impl Inner {
             )
         });
         if let Some(failure) = &delivered.failure
-            && failure.kind == FailureKind::ResourceExhausted
+            && failure.kind.is_deferral()
         {
             return Err(failure.clone());
         }
@@ -120,9 +121,11 @@ impl Inner {
         if let Some((spans, span)) = self.settings.spans.as_ref().zip(in_flight.span) {
             spans.end_span(span, &delivered, self.clock.wall_us());
         }
-        let feedback =
-            classify_response::feedback(&delivered, self.clock.steady().saturating_sub(sent_at));
-        let event = report.delivered(delivered, self.clock.wall(), &self.metrics);
+        let no_rules = StatusRules::default();
+        let rules = endpoint.as_ref().map_or(&no_rules, |e| &e.policy.statuses);
+        let took = self.clock.steady().saturating_sub(sent_at);
+        let feedback = classify_response::feedback(&delivered, rules, took);
+        let event = report.delivered(delivered, rules, self.clock.wall(), &self.metrics);
         Ok((event, feedback))
     }
 
@@ -153,6 +156,7 @@ impl Inner {
                 started,
                 node,
                 http,
+                endpoint: dispatch.endpoint,
                 timeout,
             }),
             Target::Handler(handled) => {
@@ -178,7 +182,7 @@ impl Inner {
         })
     }
 
-    /// Schedules another try for an attempt that could not start for lack of local resources.
+    /// Schedules another try for an attempt that lacks local resources or credentials.
     ///
     /// If the task's shard is being moved to another node, this node has already reported the
     /// attempt as started and cannot hold it back. In that case, returns an event that asks the
@@ -187,15 +191,26 @@ impl Inner {
         &self,
         key: &FlowKey,
         reference: AttemptRef,
-        reason: &str,
+        failure: &DeliveryFailure,
     ) -> Option<LogEvent> {
-        tracing::warn!(
-            "deliveries are delayed because this node is out of resources: {reason}; no retry is \
-             used up"
-        );
-        self.metrics.count(AttemptResult::ResourceExhausted);
-        let until = self.clock.wall().plus(RESOURCE_RETRY_DELAY.into());
+        let (result, delay) = match failure.kind {
+            // The credential cache logs each new cause once.
+            FailureKind::AwaitingCredentials { retry_in, .. } => {
+                (AttemptResult::AwaitingCredentials, retry_in)
+            }
+            _ => {
+                let reason = &failure.text;
+                tracing::warn!(
+                    "deliveries are delayed because this node is out of resources: {reason}; no \
+                     retry is used up"
+                );
+                (AttemptResult::ResourceExhausted, RESOURCE_RETRY_DELAY)
+            }
+        };
+        self.metrics.count(result);
+        let until = self.clock.wall().plus(delay.into());
         let requeued = self.lock().revert_start(key, reference, Some(until));
+        self.timer.wake();
         let redispatch = Again {
             attempts: vec![reference.id],
             cause: REMOTE_ATTEMPT_CAUSE.into(),

@@ -33,7 +33,7 @@ results! {
     Timeout = "timeout",
     /// The connection could not be established.
     Connect = "connect",
-    /// Denied by the SSRF guard.
+    /// Denied by the SSRF guard, or because the path is unsafe for the endpoint's credentials.
     Denied = "denied",
     /// The request or response was interrupted, or the task's spec could not be decoded.
     Broken = "broken",
@@ -49,6 +49,8 @@ results! {
     Lost = "lost",
     /// Deferred because this node was out of file descriptors, ports or memory.
     ResourceExhausted = "short",
+    /// Deferred until the endpoint's credentials are available.
+    AwaitingCredentials = "awaiting_credentials",
 }
 
 pub(super) struct Metrics {

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use super::AttemptId;
+use super::delivery_trait::FailureKind;
 use super::flow_control::{DeliveryPermit, FlowKey, TargetFeedback};
 use super::locked_state::{NodeChoice, StartDecision};
 use super::prepare_attempt::PreparedAttempt;
@@ -178,7 +179,13 @@ impl Inner {
                 slot.feedback = feedback;
                 Some(event)
             }
-            Err(failure) => self.defer_start(&key, reference, &failure.text),
+            Err(failure) => {
+                if let FailureKind::AwaitingCredentials { was_sent: true, .. } = failure.kind {
+                    // The rejected request counts against the endpoint's rate.
+                    slot.feedback.health.succeeded = Some(true);
+                }
+                self.defer_start(&key, reference, &failure)
+            }
         }
     }
 }

@@ -1,6 +1,7 @@
 //! A node's Prometheus metrics: names, help texts and current values.
 
 use super::backups::Backups;
+use super::endpoint_metrics::endpoint_metrics;
 use super::process_stats;
 use crate::api::AccessLog;
 use crate::api::bridges;
@@ -85,6 +86,7 @@ pub(super) fn member_metrics(
     }
     list.extend(schedule_metrics(cluster, now));
     list.extend(queue_metrics(cluster, now));
+    list.extend(endpoint_metrics(cluster, now));
     #[cfg(feature = "otlp")]
     if let Some(spans) = executor.span_counts() {
         let spans = spans.map(|(result, count)| ([("result", result)], count));

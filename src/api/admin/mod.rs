@@ -9,6 +9,7 @@ pub(crate) mod cluster_status;
 pub(crate) mod cluster_timing;
 pub(crate) mod consistency_check;
 pub(crate) mod consumer_shard_sets;
+pub(crate) mod endpoints;
 pub(crate) mod health_and_metrics;
 pub(crate) mod maintenance_jobs;
 pub(crate) mod membership;

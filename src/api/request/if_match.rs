@@ -14,7 +14,7 @@ use crate::model::{IfMatch, Key, Seq, Task};
 const NO_MATCH: (Seq, u32) = (Seq(u64::MAX), u32::MAX);
 
 /// Returns the entity tags of all `If-Match` headers, or `None` if any version is acceptable.
-fn entity_tags(headers: &HeaderMap) -> Result<Option<Vec<&str>>, Problem> {
+pub fn entity_tags(headers: &HeaderMap) -> Result<Option<Vec<&str>>, Problem> {
     let mut tags = Vec::new();
     for value in headers.get_all(header::IF_MATCH) {
         let text = value.to_str().unwrap_or_default();

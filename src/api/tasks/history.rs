@@ -6,6 +6,9 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
+use super::explain::endpoint::{
+    explain_credentials_error, explain_endpoint_limits, explain_endpoint_pause,
+};
 use super::explain::explain;
 use super::explain::phrases::{explain_handler, explain_pause};
 use crate::api::request::Api;
@@ -232,7 +235,8 @@ impl Api {
     }
 
     /// Describes what currently keeps a waiting task from starting, if this node knows: its
-    /// application is paused, no node has its handler, or its target's circuit breaker is open.
+    /// application or endpoint is paused, no node has its handler, credentials are missing, its
+    /// target's circuit breaker is open, or its endpoint has limits.
     fn explain_blocker(&self, history: &TaskHistory) -> Result<Option<String>, Problem> {
         let task = &history.task;
         let is_waiting = matches!(
@@ -250,23 +254,33 @@ impl Api {
         let spec = Spec::decode(&task.spec).ok();
         let handler = spec.as_ref().and_then(|spec| spec.target.handler());
         let missing_handler = handler.and_then(|name| explain_handler(name, &cluster.picture()));
-        let blocker = paused.or(missing_handler);
+        let endpoint = (cluster.state()).read(|state| state.endpoint_for(task).cloned());
+        let held_by_endpoint = endpoint.as_ref().and_then(|endpoint| {
+            explain_endpoint_pause(endpoint).or_else(|| {
+                let error = (self.credentials_error)(app, endpoint)?;
+                Some(explain_credentials_error(endpoint, &error))
+            })
+        });
+        let limited = endpoint.filter(|_| task.at <= self.clock.wall());
+        let limits = limited.and_then(|limited| explain_endpoint_limits(&limited, spec.as_ref()?));
+        let blocker = paused.or(missing_handler).or(held_by_endpoint);
         if blocker.is_some() || task.owner != cluster.node() {
-            return Ok(blocker);
+            return Ok(blocker.or(limits));
         }
         let target = spec.and_then(|spec| target_of(&spec.target));
         let status = (self.targets)().into_iter();
         let tripped = status
             .filter(|status| status.breaker != BreakerState::Closed)
             .find(|status| Some(&status.target) == target.as_ref());
-        Ok(tripped.map(|status| {
+        let tripped = tripped.map(|status| {
             format!(
                 "The circuit breaker of {} is {} on this node because recent deliveries failed. \
                  Due attempts wait until the target recovers.",
                 status.target,
                 status.breaker.name().replace('_', "-")
             )
-        }))
+        });
+        Ok(tripped.or(limits))
     }
 
     /// Returns the history of the latest task with this application and ID, and the histories of

@@ -9,8 +9,9 @@ use tokio::task::spawn_blocking;
 use super::{open, print_data, print_line, print_note};
 use crate::api::TOKEN_MEMO_PREFIX;
 use crate::cli::terminal_output::{plural, print_table};
+use crate::executor::endpoint_credentials::{Credentials, StoredSecret};
 use crate::executor::signing::{self, MasterKeys};
-use crate::model::{Clock as _, NodeId, Time};
+use crate::model::{Clock as _, Endpoint, NodeId, Time};
 use crate::node::backups::{Place, RestoreStaging};
 use crate::node::{self, SystemClock};
 use crate::raft::{self, RestoreSummary};
@@ -57,9 +58,9 @@ pub async fn run(args: &RestoreArgs, json: bool) -> Result<()> {
     }
     if !encrypted.is_empty() {
         print_note(&format!(
-            "warning: the signing keys of {} are encrypted. Start the nodes with the old \
-             cluster's master key\n(callbacks.master_key), which is not in the backup. Without \
-             it, their deliveries are blocked.",
+            "warning: the signing keys or endpoint credentials of {} are encrypted. Start the nodes \
+             with the old cluster's master key\n(callbacks.master_key), which is not in the backup. \
+             Without it, their deliveries are blocked.",
             encrypted.join(", ")
         ));
     }
@@ -76,7 +77,8 @@ pub async fn run(args: &RestoreArgs, json: bool) -> Result<()> {
     Ok(())
 }
 
-/// Returns the applications with an active signing key that cannot be read without a master key.
+/// Returns the applications with an active signing key or endpoint credentials that cannot be read
+/// without a master key.
 fn apps_with_encrypted_keys(restored: &RestoreSummary, now: Time) -> Vec<&str> {
     let (prefix, no_master_key) = (signing::memo_of(""), MasterKeys::default());
     let apps = restored.memos.iter().filter_map(|(name, text)| {
@@ -86,7 +88,16 @@ fn apps_with_encrypted_keys(restored: &RestoreSummary, now: Time) -> Vec<&str> {
             .any(|key| key.is_active(now) && key.secret(app, &no_master_key).is_none())
             .then_some(app)
     });
-    apps.collect()
+    let with_credentials = restored.memos.iter().filter_map(|(name, text)| {
+        let (app, _) = Endpoint::parse_memo_name(name)?;
+        let credentials = Credentials::of(&serde_json::from_str(text).ok()?).ok()?;
+        let is_encrypted = credentials.secrets().any(StoredSecret::is_encrypted);
+        is_encrypted.then_some(app)
+    });
+    let mut apps: Vec<&str> = apps.chain(with_credentials).collect();
+    apps.sort_unstable();
+    apps.dedup();
+    apps
 }
 
 fn json_report(restored: &RestoreSummary, encrypted: &[&str]) -> serde_json::Value {

@@ -19,6 +19,8 @@ use futures::future::BoxFuture;
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
@@ -32,6 +34,11 @@ use crate::executor::delivery_trait::FailureKind;
 
 /// Connect timeout per address, while more addresses remain to be tried.
 const PER_ADDRESS_TIMEOUT: Duration = Duration::from_secs(3);
+/// TCP keep-alive probes start after this much silence and repeat at this interval. They keep NAT
+/// gateways and firewalls from dropping a connection while a slow receiver works.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
+/// Number of unanswered keep-alive probes after which the connection fails.
+const KEEP_ALIVE_PROBES: u32 = 4;
 
 /// A failure to establish a connection.
 #[derive(Debug, thiserror::Error)]
@@ -88,6 +95,7 @@ pub(crate) struct Connector {
     resolver: Resolver,
     trust: Arc<TrustStore>,
     proxy: Option<Arc<Proxy>>,
+    client_certificate: Option<Arc<SingleCertAndKey>>,
 }
 
 impl Connector {
@@ -97,6 +105,15 @@ impl Connector {
             resolver: Resolver::default(),
             trust,
             proxy,
+            client_certificate: None,
+        }
+    }
+
+    /// Returns a connector that presents this certificate to servers that ask for one.
+    pub(super) fn with_client_certificate(&self, identity: CertifiedKey) -> Connector {
+        Connector {
+            client_certificate: Some(Arc::new(identity.into())),
+            ..self.clone()
         }
     }
 
@@ -126,7 +143,7 @@ impl Connector {
         let bare = host.trim_matches(['[', ']']).to_owned();
         let name = ServerName::try_from(bare)
             .map_err(|_| ConnectError::new(format!("{host} is no name for TLS")))?;
-        let connector = self.trust.connector();
+        let connector = self.trust.connector(self.client_certificate.clone());
         let connector = connector.map_err(|e| ConnectError::new(e.to_string()))?;
         let connected = connector.connect(name, stream).await;
         let stream =
@@ -215,7 +232,15 @@ async fn connect_to_any(addresses: &[IpAddr], port: u16) -> Result<TcpStream, Co
             connect.await
         };
         match connected {
-            Ok(stream) => return Ok(stream),
+            Ok(stream) => {
+                let keep_alive = TcpKeepalive::new()
+                    .with_time(KEEP_ALIVE_INTERVAL)
+                    .with_interval(KEEP_ALIVE_INTERVAL)
+                    .with_retries(KEEP_ALIVE_PROBES);
+                // Without keep-alive, the request's timeout still detects a dead peer.
+                let _ = SockRef::from(&stream).set_tcp_keepalive(&keep_alive);
+                return Ok(stream);
+            }
             // This node is out of file descriptors, ports or memory. Give up, because the next
             // address would fail too.
             Err(error) if is_connect_exhaustion(&error, address) => {

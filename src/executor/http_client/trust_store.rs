@@ -9,6 +9,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
+use rustls::client::Resumption;
+use rustls::sign::SingleCertAndKey;
 use rustls::{CertificateError, ClientConfig, Error, OtherError, RootCertStore};
 use tokio_rustls::TlsConnector;
 
@@ -84,14 +86,22 @@ impl TrustStore {
     }
 
     /// Returns a TLS connector with the current certificates, loading them if necessary.
-    pub(super) fn connector(&self) -> Result<TlsConnector, TrustError> {
+    pub(super) fn connector(
+        &self,
+        client_certificate: Option<Arc<SingleCertAndKey>>,
+    ) -> Result<TlsConnector, TrustError> {
         let cached = {
             let config = self.config.read().unwrap_or_else(PoisonError::into_inner);
             config.clone()
         };
-        cached
-            .map_or_else(|| self.load_config(), Ok)
-            .map(Into::into)
+        let mut config = cached.map_or_else(|| self.load_config(), Ok)?;
+        if let Some(client_certificate) = client_certificate {
+            let config = Arc::make_mut(&mut config);
+            config.client_auth_cert_resolver = client_certificate;
+            // A resumed session keeps its client identity, so stay out of the shared session cache.
+            config.resumption = Resumption::disabled();
+        }
+        Ok(config.into())
     }
 
     /// Describes a TLS handshake failure and how to fix it.

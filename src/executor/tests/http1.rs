@@ -115,6 +115,7 @@ fn call(http: Http) -> DeliveryRequest {
         key: Key::new("shop", "order-17").unwrap(),
         due: Time(1_700_000_000_123),
         group: None,
+        endpoint: None,
         started: Time(1_700_000_001_999),
         timeout: http.timeout.unwrap_or(Span::seconds(10)),
         http,

@@ -114,6 +114,7 @@ pub fn call(url: &str) -> DeliveryRequest {
         key: Key::new("shop", "order-1").unwrap(),
         due: START,
         group: None,
+        endpoint: None,
         started: START,
         http: Http {
             url: url.into(),

@@ -118,7 +118,7 @@ pub const DECODE_BYTES_MAX: usize = 256 << 20;
 pub const HISTORY_ROWS_MAX: usize = 512;
 /// Number of response body bytes stored with an attempt.
 pub const ANSWER_KEPT_BYTES: usize = 1 << 10;
-/// Maximum number of response body bytes to read.
+/// Unused, and kept for compatibility: a response is read to its end, whatever its size.
 pub const ANSWER_READ_BYTES: usize = 64 << 10;
 /// Maximum length of the error text stored with a task, in bytes.
 pub const ERROR_BYTES_MAX: usize = 512;

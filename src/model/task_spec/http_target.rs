@@ -119,7 +119,8 @@ impl Http {
     }
 }
 
-fn check_header(name: &str, value: &str) -> Result<(), String> {
+/// Validates a request header. The error does not quote its value.
+pub(crate) fn check_header(name: &str, value: &str) -> Result<(), String> {
     let lower = name.to_ascii_lowercase();
     if http::HeaderName::from_bytes(name.as_bytes()).is_err() {
         return Err(format!("{name:?} is not a valid header name"));

@@ -26,4 +26,4 @@ pub(crate) mod routing_fields;
 pub(crate) mod spec;
 pub(crate) mod target;
 pub(crate) mod trace_context;
-mod url;
+pub(crate) mod url;

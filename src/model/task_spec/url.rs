@@ -38,7 +38,7 @@ pub(super) fn percent_encode(url: &str) -> Cow<'_, str> {
 }
 
 /// Checks that `url` is a usable HTTP or HTTPS URL, and parses it. The error is a message for the user.
-pub(super) fn check(url: &str) -> Result<http::Uri, String> {
+pub(crate) fn check(url: &str) -> Result<http::Uri, String> {
     let invalid = |reason: &str| {
         Err(format!(
             "{url:?} {reason}; expected http://host/path or https://…"

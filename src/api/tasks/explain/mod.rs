@@ -6,6 +6,7 @@
 
 pub(crate) mod all_tasks_problem_summary;
 mod current_status;
+pub(crate) mod endpoint;
 mod local_time;
 mod past_status;
 pub(crate) mod phrases;

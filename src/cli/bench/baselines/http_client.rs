@@ -75,6 +75,7 @@ fn new_request(workload: Workload, number: u64, url: &str) -> DeliveryRequest {
         },
         due: Time(0),
         group: None,
+        endpoint: None,
         node: 1,
         started: Time(0),
         http: Http {

@@ -1,0 +1,312 @@
+//! Routes to create, read, pause and delete endpoints: delivery policies for the tasks under a URL
+//! prefix.
+
+pub(crate) mod credentials;
+pub(crate) mod settings;
+pub(crate) mod view;
+
+use axum::extract::State;
+use axum::http::{HeaderMap, header};
+use axum::response::IntoResponse as _;
+use std::sync::Arc;
+
+use self::credentials::SecretWriter;
+use self::settings::EndpointSettings;
+use self::view::{EndpointPage, EndpointView};
+use crate::api::request::Api;
+use crate::api::request::auth::Principal;
+use crate::api::request::if_match::entity_tags;
+use crate::api::request::propose_events::{json, with_index_header, write_memo};
+use crate::api::wire_format::bounded_body_reader::{Json, JsonOrDefault};
+use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
+use crate::api::wire_format::task_request::PauseRequest;
+use crate::api::wire_format::url_params::{Params, Path};
+use crate::executor::endpoint_credentials::{Credentials, SecretCipher};
+use crate::model::limits::MEMO_BYTES_MAX;
+use crate::model::{By, Endpoint, EndpointPause, Key, Level, NormalizedUrl, check_url};
+use crate::state::ActiveEndpoint;
+
+/// Maximum compare-and-swap attempts for an update. After that, the caller has to retry.
+const MAX_CAS_ATTEMPTS: usize = 5;
+/// Maximum size of a stored endpoint without its pause. The rest of its metadata entry is left for
+/// that, so that an endpoint can always be paused.
+const ENDPOINT_BYTES_MAX: usize = MEMO_BYTES_MAX - (4 << 10);
+
+/// Lists the endpoints of an application.
+#[utoipa::path(get, path = "/v1/apps/{app}/endpoints", operation_id = "list_endpoints", tag = "endpoints",
+    params(("limit" = Option<usize>, Query), ("cursor" = Option<String>, Query)),
+    responses((status = 200, description = "A page of endpoints, sorted by name", body = EndpointPage)))]
+pub async fn list(
+    State(api): State<Arc<Api>>,
+    Path(app): Path<String>,
+    params: Params,
+) -> ApiResult {
+    let (app, limit) = (Key::new(&app, "any")?.app, params.limit()?);
+    let after = params.get("cursor");
+    if after.is_some_and(|name| Key::new(name, "any").is_err()) {
+        let detail = "invalid `cursor`; pass the `next` value of the previous page unchanged";
+        return Err(Problem::invalid(detail));
+    }
+    let cluster = api.read_barrier(false).await?;
+    let found: Vec<Arc<ActiveEndpoint>> = cluster.state().read(|state| {
+        let rest = (state.endpoints_of(&app)).skip_while(|e| Some(&*e.name) <= after);
+        rest.take(limit + 1).cloned().collect()
+    });
+    let views = found.iter().take(limit).map(|e| api.endpoint_view(&app, e));
+    Ok(json(&EndpointPage {
+        endpoints: views.collect::<Result<_, _>>()?,
+        next: (found.len() > limit).then(|| found[limit - 1].name.to_string()),
+    }))
+}
+
+/// Returns an endpoint and its backlog. Secrets are shown as `***`.
+#[utoipa::path(get, path = "/v1/apps/{app}/endpoints/{name}", operation_id = "read_endpoint", tag = "endpoints",
+    responses((status = 200, description = "The endpoint; the ETag is its version", body = EndpointView)))]
+pub async fn read(State(api): State<Arc<Api>>, Path(path): Path<(String, String)>) -> ApiResult {
+    let id = EndpointId::parse(&path)?;
+    let cluster = api.read_barrier(false).await?;
+    let found = (cluster.state()).read(|state| state.endpoint(&id.app, &id.name).cloned());
+    api.endpoint_response(&id, &found.ok_or_else(|| id.not_found())?)
+}
+
+/// Creates an endpoint or replaces its settings. Omitted fields revert to their defaults, except
+/// that credentials and a pause are kept. The policy also applies to tasks that already exist.
+#[utoipa::path(put, path = "/v1/apps/{app}/endpoints/{name}", operation_id = "put_endpoint", tag = "endpoints",
+    params(("if-match" = Option<String>, Header)), request_body = EndpointSettings, responses(
+    (status = 200, description = "The endpoint", body = EndpointView),
+    (status = 409, description = "Another endpoint of the application has this URL"),
+))]
+pub async fn put(
+    State(api): State<Arc<Api>>,
+    Principal(by): Principal,
+    Path(path): Path<(String, String)>,
+    headers: HeaderMap,
+    Json(settings): Json<EndpointSettings>,
+) -> ApiResult {
+    let id = EndpointId::parse(&path)?;
+    let change = |current: Option<&Endpoint>| api.build_endpoint(&id, &settings, current).map(Some);
+    api.update_endpoint(&id, &by, &headers, change).await
+}
+
+/// Deletes an endpoint. Its tasks remain, and are delivered without its limits, pause and
+/// credentials.
+#[utoipa::path(delete, path = "/v1/apps/{app}/endpoints/{name}", operation_id = "delete_endpoint", tag = "endpoints",
+    params(("if-match" = Option<String>, Header)),
+    responses((status = 200, description = "The deleted endpoint", body = EndpointView)))]
+pub async fn delete(
+    State(api): State<Arc<Api>>,
+    Principal(by): Principal,
+    Path(path): Path<(String, String)>,
+    headers: HeaderMap,
+) -> ApiResult {
+    let id = EndpointId::parse(&path)?;
+    api.update_endpoint(&id, &by, &headers, |_| Ok(None)).await
+}
+
+/// Pauses an endpoint. Its tasks wait without using attempts, and deliveries in flight continue.
+/// Pausing again does not change `since`.
+#[utoipa::path(post, path = "/v1/apps/{app}/endpoints/{name}/pause", operation_id = "pause_endpoint", tag = "endpoints",
+    params(("if-match" = Option<String>, Header)), request_body = Option<PauseRequest>,
+    responses((status = 200, description = "The endpoint", body = EndpointView)))]
+pub async fn pause(
+    State(api): State<Arc<Api>>,
+    Principal(by): Principal,
+    Path(path): Path<(String, String)>,
+    headers: HeaderMap,
+    JsonOrDefault(request): JsonOrDefault<PauseRequest>,
+) -> ApiResult {
+    let id = EndpointId::parse(&path)?;
+    let reason = request.into_reason()?.filter(|reason| !reason.is_empty());
+    let change = |current: Option<&Endpoint>| {
+        Ok(current.cloned().map(|mut endpoint| {
+            let pause = endpoint.paused.get_or_insert_with(|| EndpointPause {
+                since: api.clock.wall(),
+                reason: None,
+                by: by.to_string(),
+            });
+            if let Some(reason) = &reason {
+                pause.reason = Some(reason.to_string());
+            }
+            endpoint
+        }))
+    };
+    api.update_endpoint(&id, &by, &headers, change).await
+}
+
+/// Resumes a paused endpoint. Its backlog is delivered within its limits.
+#[utoipa::path(post, path = "/v1/apps/{app}/endpoints/{name}/resume", operation_id = "resume_endpoint", tag = "endpoints",
+    params(("if-match" = Option<String>, Header)),
+    responses((status = 200, description = "The endpoint", body = EndpointView)))]
+pub async fn resume(
+    State(api): State<Arc<Api>>,
+    Principal(by): Principal,
+    Path(path): Path<(String, String)>,
+    headers: HeaderMap,
+) -> ApiResult {
+    let id = EndpointId::parse(&path)?;
+    let change = |current: Option<&Endpoint>| {
+        Ok(current.cloned().map(|endpoint| Endpoint {
+            paused: None,
+            ..endpoint
+        }))
+    };
+    api.update_endpoint(&id, &by, &headers, change).await
+}
+
+struct EndpointId {
+    app: Arc<str>,
+    name: Arc<str>,
+}
+
+impl EndpointId {
+    /// Endpoint names follow the same rules as application names.
+    fn parse((app, name): &(String, String)) -> Result<EndpointId, Problem> {
+        let app = Key::new(app, "any")?.app;
+        let name = Key::new(name, "any").map_err(|error| {
+            Problem::invalid(error.to_string().replace("`app`", "the endpoint name"))
+        })?;
+        Ok(EndpointId {
+            app,
+            name: name.app,
+        })
+    }
+
+    fn not_found(&self) -> Problem {
+        let EndpointId { app, name } = self;
+        let detail = format!(
+            "{app} has no endpoint {name:?}; see `horolog endpoint list {app}` or GET \
+             /v1/apps/{app}/endpoints"
+        );
+        Problem::new(Kind::UnknownEndpoint, detail)
+    }
+}
+
+fn etag(version: u64) -> String {
+    format!("\"{version}\"")
+}
+
+/// Checks `If-Match` against an endpoint's version, which is 0 if it does not exist.
+fn check_version(headers: &HeaderMap, id: &EndpointId, version: u64) -> Result<(), Problem> {
+    let matches = match entity_tags(headers)? {
+        Some(tags) => tags.contains(&&*etag(version)),
+        None => version > 0 || !headers.contains_key(header::IF_MATCH),
+    };
+    matches.then_some(()).ok_or_else(|| {
+        let detail = format!("the endpoint {} has changed; read it again", id.name);
+        Problem::new(Kind::EndpointChanged, detail)
+    })
+}
+
+impl Api {
+    /// Replaces an endpoint by compare-and-swap, retrying on conflict. `change` maps the current
+    /// policy to the new one; `None` means that there is none.
+    async fn update_endpoint(
+        &self,
+        id: &EndpointId,
+        by: &By,
+        headers: &HeaderMap,
+        change: impl Fn(Option<&Endpoint>) -> Result<Option<Endpoint>, Problem>,
+    ) -> ApiResult {
+        let memo_name = Endpoint::memo_name(&id.app, &id.name);
+        for _ in 0..MAX_CAS_ATTEMPTS {
+            let cluster = self.read_barrier(false).await?;
+            self.authorize_app(by, &id.app)?;
+            self.require_level(Level::FLOWS)?;
+            let (current, version) = cluster.state().read(|state| {
+                let version = state.memo(&memo_name).map_or(0, |memo| memo.version);
+                (state.endpoint(&id.app, &id.name).cloned(), version)
+            });
+            check_version(headers, id, version)?;
+            let policy = match (change(current.as_ref().map(|c| &c.policy))?, &current) {
+                (None, None) => return Err(id.not_found()),
+                (Some(policy), Some(current)) if policy == current.policy => {
+                    return self.endpoint_response(id, current);
+                }
+                (policy, _) => policy,
+            };
+            let text = policy.as_ref().map(|p| serde_json::json!(p).to_string());
+            let index = match write_memo(cluster, memo_name.clone(), version, text).await {
+                Err(problem) if problem.kind == Kind::Contended => continue,
+                result => result?,
+            };
+            // The write has succeeded either way. Without the barrier, only the backlog in the
+            // response may be stale.
+            let _ = self.read_barrier(false).await;
+            let written = policy.map(|p| Arc::new(ActiveEndpoint::new(&id.name, index, p)));
+            let shown = written.or(current).ok_or_else(|| id.not_found())?;
+            return Ok(with_index_header(
+                index,
+                self.endpoint_response(id, &shown)?,
+            ));
+        }
+        let detail = "too many concurrent updates to this endpoint; try again later";
+        Err(Problem::new(Kind::Contended, detail))
+    }
+
+    /// Validates `settings` and returns the policy that replaces `current`.
+    fn build_endpoint(
+        &self,
+        id: &EndpointId,
+        settings: &EndpointSettings,
+        current: Option<&Endpoint>,
+    ) -> Result<Endpoint, Problem> {
+        let mut endpoint = settings.to_policy()?;
+        self.check_endpoint_url("url", &endpoint.url)?;
+        let prefix = NormalizedUrl::parse(&endpoint.url);
+        let is_new_url = current.is_none_or(|old| NormalizedUrl::parse(&old.url) != prefix);
+        if is_new_url {
+            self.check_url_unused(id, &prefix)?;
+        }
+
+        let stored = current.map(Credentials::of).transpose();
+        let stored = stored.map_err(|error| Problem::new(Kind::Fault, error.to_string()))?;
+        let cipher = SecretCipher::new(self.keyring.seal(), &id.app, &id.name);
+        let writer = SecretWriter::new(cipher, stored.unwrap_or_default(), is_new_url);
+        let credentials = writer.apply(&settings.credentials)?;
+        if let Some(oauth2) = &credentials.oauth2 {
+            self.check_endpoint_url("credentials.oauth2.token_url", &oauth2.token_url)?;
+        }
+        if credentials.client_certificate.is_some() && !prefix.origin().starts_with("https:") {
+            let detail = "`credentials.client_certificate` needs a `url` that starts with https://";
+            return Err(Problem::invalid(detail));
+        }
+        endpoint.credentials = credentials.to_stored();
+
+        let size = serde_json::json!(endpoint).to_string().len();
+        if size > ENDPOINT_BYTES_MAX {
+            return Err(Problem::invalid(format!(
+                "the endpoint takes {size} bytes when stored, at most {ENDPOINT_BYTES_MAX} are allowed"
+            )));
+        }
+        if !credentials.secrets().all(|secret| secret.is_encrypted()) {
+            tracing::warn!(
+                endpoint = format!("{}/{}", id.app, id.name),
+                "storing credentials unencrypted, because callbacks.master_key is not set"
+            );
+        }
+        endpoint.paused = current.and_then(|current| current.paused.clone());
+        Ok(endpoint)
+    }
+
+    /// Applies the same address checks as to a task's URL.
+    fn check_endpoint_url(&self, field: &str, url: &str) -> Result<(), Problem> {
+        let checked = check_url(url).and_then(|uri| (self.check_target)(&uri));
+        checked.map_err(|reason| Problem::invalid(format!("`{field}`: {reason}")))
+    }
+
+    fn check_url_unused(&self, id: &EndpointId, prefix: &NormalizedUrl) -> Result<(), Problem> {
+        let state = self.cluster()?.state();
+        let covering = state.read(|s| s.endpoint_for_url(&id.app, prefix.as_str()).cloned());
+        let Some(other) = covering.filter(|other| other.prefix == *prefix) else {
+            return Ok(());
+        };
+        let (name, url) = (&other.name, &other.policy.url);
+        let detail = format!("the endpoint {name:?} already covers {url}; update or delete it");
+        Err(Problem::new(Kind::EndpointUrl, detail))
+    }
+
+    fn endpoint_response(&self, id: &EndpointId, endpoint: &Arc<ActiveEndpoint>) -> ApiResult {
+        let view = self.endpoint_view(&id.app, endpoint)?;
+        Ok(([(header::ETAG, etag(endpoint.version))], json(&view)).into_response())
+    }
+}

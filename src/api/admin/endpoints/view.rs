@@ -1,0 +1,102 @@
+//! The response that describes an endpoint: its settings, pause and backlog.
+
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use utoipa::ToSchema;
+
+use super::settings::EndpointSettings;
+use crate::api::request::Api;
+use crate::api::wire_format::error_response::Problem;
+use crate::api::wire_format::forward_compatible_parsing::lenient;
+use crate::executor::endpoint_credentials::{Credentials, SecretCipher};
+use crate::model::Time;
+use crate::state::ActiveEndpoint;
+
+/// An endpoint and its backlog.
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
+#[schema(as = Endpoint)]
+pub struct EndpointView {
+    pub app: String,
+    pub name: String,
+    /// Changes with the settings and the pause. The `ETag` is this number in quotes.
+    pub version: u64,
+    /// Can be sent back unchanged with `PUT`.
+    #[serde(deserialize_with = "lenient")]
+    pub settings: EndpointSettings,
+    pub paused: Option<EndpointPauseView>,
+    /// The number of due tasks that have not finished an attempt yet.
+    pub backlog: u64,
+    /// The earliest due time in the backlog.
+    pub oldest_at: Option<Time>,
+    /// Finished attempts per second, over the last ten seconds.
+    pub drain_rate: f64,
+    /// The number of the application's tasks that await re-indexing after a change of its
+    /// endpoints. Until it is 0, `backlog` may be incomplete.
+    pub reindexing: u64,
+    /// Whether all secrets are encrypted with this node's current master key, the first in
+    /// `callbacks.master_key`. Only present if there are credentials.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encrypted: Option<bool>,
+    /// Why the responding node cannot use the credentials, so that deliveries wait.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub credentials_error: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[schema(as = EndpointPause)]
+pub struct EndpointPauseView {
+    pub since: Time,
+    /// The authenticated caller that paused the endpoint.
+    pub by: String,
+    pub reason: Option<String>,
+}
+
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
+pub struct EndpointPage {
+    pub endpoints: Vec<EndpointView>,
+    /// The `cursor` of the next page, or null on the last one.
+    pub next: Option<String>,
+}
+
+const UNENCRYPTED_WARNING: &str = "the credentials are stored unencrypted in the log, store and \
+    backups; set callbacks.master_key on all nodes, then update the endpoint";
+
+impl Api {
+    pub(super) fn endpoint_view(
+        &self,
+        app: &str,
+        endpoint: &Arc<ActiveEndpoint>,
+    ) -> Result<EndpointView, Problem> {
+        let (name, policy, now) = (&endpoint.name, &endpoint.policy, self.clock.wall());
+        let backlog = (self.cluster()?).read(|state| state.endpoint_backlog(app, name, now))?;
+        let cipher = SecretCipher::new(self.keyring.seal(), app, name);
+        let (credentials, unreadable) = match Credentials::of(policy) {
+            Ok(credentials) => (credentials, None),
+            Err(error) => (Credentials::default(), Some(error)),
+        };
+        let undecryptable = || credentials.secrets().find_map(|s| cipher.decrypt(s).err());
+        let error = unreadable.or_else(undecryptable).map(|e| e.to_string());
+        let is_current = credentials.secrets().all(|s| cipher.is_current(s));
+        let has_plaintext = credentials.secrets().any(|s| !s.is_encrypted());
+        Ok(EndpointView {
+            app: app.to_owned(),
+            name: name.to_string(),
+            version: endpoint.version,
+            settings: EndpointSettings::masked(policy, &credentials),
+            paused: policy.paused.clone().map(|pause| EndpointPauseView {
+                since: pause.since,
+                by: pause.by,
+                reason: pause.reason,
+            }),
+            backlog: backlog.tasks,
+            oldest_at: backlog.oldest,
+            drain_rate: backlog.drain_rate,
+            reindexing: backlog.reindexing,
+            encrypted: credentials.secrets().next().map(|_| is_current),
+            credentials_error: error.or_else(|| (self.credentials_error)(app, endpoint)),
+            warning: has_plaintext.then(|| UNENCRYPTED_WARNING.to_owned()),
+        })
+    }
+}
