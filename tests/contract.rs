@@ -31,6 +31,11 @@ mod contract {
     mod consumer_shard_sets;
     mod dev_cluster;
     mod doc_examples;
+    mod endpoint_api;
+    mod endpoint_delivery;
+    mod endpoint_helpers;
+    mod endpoint_oauth2;
+    mod endpoint_secrets;
     mod error_and_lateness_reports;
     mod input_formats;
     mod legacy_routes;

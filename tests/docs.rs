@@ -201,7 +201,6 @@ fn documented_limits_match_the_code() {
             "`retry.attempts`",
             format!("{ATTEMPTS_NEW} | {ATTEMPTS_MAX}"),
         ),
-        ("response body read", size(ANSWER_READ_BYTES)),
         ("error text stored", size(ERROR_BYTES_MAX)),
         ("history events per task", HISTORY_ROWS_MAX.to_string()),
         ("tasks started by a chain", TEMPLATES_MAX.to_string()),

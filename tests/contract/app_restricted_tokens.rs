@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use super::bearer_token_client_helper::{Caller, SETTINGS, queue_task};
 use super::task_helpers::with;
 use crate::support::node_process::Node;
+use crate::support::ports::closed_url;
 use crate::support::wait_for;
 
 /// How a route responds when a `manage` token that is scoped to the application `shop` addresses
@@ -30,6 +31,7 @@ enum Decision {
 const READS: &[&str] = &[
     "GET /livez", "GET /readyz", "GET /metrics", "GET /openapi.json", "GET /uuid", "GET /v1/me", "POST /v1/sessions",
     "GET /v1/apps", "GET /v1/apps/{app}/keys", "GET /v1/audit", "GET /v1/bridges", "GET /v1/cluster",
+    "GET /v1/apps/{app}/endpoints", "GET /v1/apps/{app}/endpoints/{name}",
     "GET /v1/calendars", "GET /v1/calendars/{name}", "GET /v1/calendars/{name}/history",
     "GET /v1/explain?at=2026-01-01T00:00:00Z", "GET /v1/feed?follow=false", "GET /v1/forecast", "GET /v1/late",
     "GET /v1/lateness", "GET /v1/mistakes", "GET /v1/runs", "GET /v1/stats", "GET /v1/targets",
@@ -86,6 +88,10 @@ fn decisions(lease: &Value, url: &str) -> Vec<(&'static str, Decision)> {
         ("POST /v1/tasks/{app}/{id}/run", none()),
         ("POST /v1/apps/{app}/keys", none()),
         ("DELETE /v1/apps/{app}/keys/{key}", none()),
+        ("PUT /v1/apps/{app}/endpoints/{name}", Denied(json!({ "url": url }))),
+        ("DELETE /v1/apps/{app}/endpoints/{name}", none()),
+        ("POST /v1/apps/{app}/endpoints/{name}/pause", none()),
+        ("POST /v1/apps/{app}/endpoints/{name}/resume", none()),
         ("POST /v1/apps/{app}/pause", none()),
         ("POST /v1/apps/{app}/resume", none()),
         ("POST /v1/schedules", Denied(schedule("bank.new"))),
@@ -153,6 +159,10 @@ fn create_objects(admin: &Caller) -> Value {
         ("POST /v1/schedules", schedule("bank.x")),
         ("POST /v1/schedules", schedule("shop.x")),
         ("PUT /v1/calendars/x", json!({ "weekdays": ["SUN"] })),
+        (
+            "PUT /v1/apps/bank/endpoints/x",
+            json!({ "url": closed_url() }),
+        ),
         ("PUT /v1/shards/x", json!({ "total": 2 })),
     ] {
         let response = admin.send(route, &body);

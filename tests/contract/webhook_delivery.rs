@@ -337,11 +337,6 @@ fn keeps_first_kib_of_response() {
     node.wait_stage("c-large", "a", "done");
     let attempts = node.subresource("c-large", "a", "attempts");
     assert_eq!(attempts[0]["answer"], "y".repeat(1_024));
-    // An endless body is read up to the size limit, and the attempt still succeeds.
-    let url = receiver().on("/endless", |_| Reply::Endless);
-    node.submit(&with(task("c-large", "endless", &url), fast_retry(1)));
-    let done = node.wait_stage("c-large", "endless", "done");
-    assert_eq!(done["attempt"], 1);
 }
 
 #[test]

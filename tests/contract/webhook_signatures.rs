@@ -174,7 +174,7 @@ fn scoped_token_manages_only_own_keys() {
     assert_eq!(listed.json()["keys"][0]["encrypted"], false);
 }
 
-fn is_in_files(dir: &Path, text: &str) -> bool {
+pub fn is_in_files(dir: &Path, text: &str) -> bool {
     fs::read_dir(dir).unwrap().flatten().any(|entry| {
         let path = entry.path();
         match path.is_dir() {

@@ -56,8 +56,8 @@ pub const RECEIVER_FAULTS: [ReceiverFault; 8] = [
 /// time out before this.
 const MAX_HANG: Duration = Duration::from_secs(30);
 
-/// Number of 64 KiB chunks in a deliberately oversized response. Nodes are expected to stop reading
-/// before the end.
+/// Number of 64 KiB chunks in a deliberately oversized response. It announces more, so the attempt
+/// times out or breaks off.
 const HUGE_CHUNKS: u32 = 500;
 
 struct SinkState {

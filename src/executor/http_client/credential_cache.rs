@@ -178,12 +178,12 @@ impl RequestCredentials {
     /// Returns the byte strings to mask in a response: each header value, also without a scheme such
     /// as `Bearer`.
     pub fn secrets(&self) -> Vec<&[u8]> {
-        let values = self.headers.values().map(|value| value.as_bytes());
-        let last_words = values.clone().filter_map(|value| {
+        let values = || self.headers.values().map(|value| value.as_bytes());
+        let last_words = values().filter_map(|value| {
             let space = value.iter().rposition(|byte| *byte == b' ')?;
             Some(&value[space + 1..])
         });
-        values.chain(last_words).collect()
+        values().chain(last_words).collect()
     }
 
     /// Replaces a 401 with a deferral if the attempt should be sent again with a new access token.

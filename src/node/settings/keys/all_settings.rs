@@ -132,9 +132,9 @@ pub const KEYS: &[Key] = &[
         "CA certificates (PEM) trusted for HTTPS callbacks besides the public and system ones; \
          reloaded on SIGHUP"),
     key("callbacks.master_key", Text, "",
-        "encrypts the [signing keys](security.md#webhook-signatures) in log, store and backups: 32 or \
-         more characters, identical on all nodes; of several whitespace-separated values, the \
-         first encrypts and all decrypt"),
+        "encrypts the [signing keys](security.md#webhook-signatures) and endpoint credentials in \
+         log, store and backups: 32 or more characters, identical on all nodes; of several \
+         whitespace-separated values, the first encrypts and all decrypt"),
     key("callbacks.master_key_file", Text, "",
         "file containing `callbacks.master_key`; reloaded on SIGHUP"),
     key("callbacks.proxy", Text, "",
