@@ -126,8 +126,17 @@ impl Inner {
             true => Box::pin(self.execute_remotely(prepared, start, lease_expiry, slot)).await,
             false => {
                 let due_us = prepared.reference.at.0.saturating_mul(1000);
-                self.metrics.record_lateness(wall_us.saturating_sub(due_us));
-                self.execute_locally(prepared, start, slot).await
+                let record = || self.metrics.record_lateness(wall_us.saturating_sub(due_us));
+                // An attempt that waits for credentials starts many times. Record only the last.
+                let may_wait = key.policy().is_some_and(|p| p.credentials.is_some());
+                if !may_wait {
+                    record();
+                }
+                let event = self.execute_locally(prepared, start, slot).await;
+                if may_wait && event.is_some() {
+                    record();
+                }
+                event
             }
         };
         let event = event.map(|event| self.discount(event, &key, level));

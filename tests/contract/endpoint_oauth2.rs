@@ -9,7 +9,8 @@ use super::endpoint_helpers::quick_retry;
 use super::task_helpers::{task, with};
 use crate::support::mock_webhook_receiver::{Receiver, Reply};
 use crate::support::node_process::{Node, shared};
-use crate::support::wait_for;
+use crate::support::task_helpers::metric;
+use crate::support::{now_ms, wait_for};
 
 const SECRET: &str = "s3cret +/:";
 
@@ -146,6 +147,8 @@ fn tasks_wait_while_the_token_server_fails() {
     }
     assert_eq!(tokens_seen(&receiver), ["Bearer token-0"; TASKS - 1]);
     assert!(node.endpoint(app)["credentials_error"].is_null());
+    let starts = metric(&mut node.client(), "horolog_lateness_seconds_count");
+    assert_eq!(starts, TASKS as u64 - 1);
     let logs = node.logs();
     assert_eq!(logs.matches("invalid_client").count(), 1, "{logs}");
     assert!(!logs.contains("s3cret"), "{logs}");
@@ -157,7 +160,7 @@ fn task_expires_while_waiting_for_a_token() {
     receiver.on("/token", |_| Reply::Hang);
     node.put_endpoint(app, &settings(&receiver, json!({})))
         .expect(200);
-    let expiry = json!({ "expires_at": crate::support::now_ms() + 2_000 });
+    let expiry = json!({ "expires_at": now_ms() + 2_000 });
     node.submit(&with(task(app, "a", &receiver.url("/api")), expiry));
     node.wait_stage(app, "a", "dead");
     assert!(receiver.seen("/api").is_empty());
@@ -203,7 +206,7 @@ fn urls_pass_the_address_checks() {
     node.wait_credentials_error("shop", "callbacks.deny");
     wait_for("the deferral to be counted", || {
         let sample = "horolog_attempts_total{result=\"awaiting_credentials\"}";
-        (crate::support::task_helpers::metric(&mut node.client(), sample) > 0).then_some(())
+        (metric(&mut node.client(), sample) > 0).then_some(())
     });
     assert_eq!(receiver.count(), 0);
 }

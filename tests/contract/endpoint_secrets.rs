@@ -16,6 +16,7 @@ use super::task_helpers::{task, with};
 use super::webhook_signatures::is_in_files;
 use crate::support::mock_webhook_receiver::{Arrival, Receiver, Reply};
 use crate::support::node_process::{Node, cli, shared};
+use crate::support::wait_for;
 
 const SECRET: &str = "hunter2-hunter2";
 
@@ -177,7 +178,7 @@ fn master_key_encrypts_credentials_and_can_be_rotated() {
     node.crash_and_restart();
     node.submit(&with(task("shop", "a", &receiver.url), quick_retry(1)));
     node.wait_credentials_error("shop", "callbacks.master_key");
-    crate::support::wait_for("the delivery to be deferred", || {
+    wait_for("the delivery to be deferred", || {
         node.explanation("shop", "a")
             .contains("callbacks.master_key")
             .then_some(())
