@@ -105,6 +105,7 @@ pub struct ApiRequest<'a> {
     target: String,
     body: Option<(&'static str, Vec<u8>)>,
     idempotency_key: Option<http::HeaderValue>,
+    if_match: Option<u64>,
     extra_timeout: Span,
     keep_positions: bool,
 }
@@ -206,6 +207,7 @@ impl ApiClient {
             target: path.into(),
             body: None,
             idempotency_key: None,
+            if_match: None,
             extra_timeout: Span::ZERO,
             keep_positions: false,
         }
@@ -329,6 +331,12 @@ impl ApiRequest<'_> {
         self
     }
 
+    /// Makes the request conditional on the resource's version.
+    pub fn if_match(self, version: u64) -> Self {
+        let if_match = Some(version);
+        Self { if_match, ..self }
+    }
+
     /// Extends the timeout by `wait`.
     pub fn extend_timeout(self, wait: Span) -> Self {
         Self {
@@ -351,6 +359,9 @@ impl ApiRequest<'_> {
         }
         if let Some(key) = self.idempotency_key {
             request = request.header("idempotency-key", key);
+        }
+        if let Some(version) = self.if_match {
+            request = request.header(header::IF_MATCH, format!("\"{version}\""));
         }
         if let Some((media_type, _)) = &self.body {
             request = request.header(header::CONTENT_TYPE, *media_type);

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use super::AttemptId;
+use super::delivery_trait::FailureKind;
 use super::flow_control::{DeliveryPermit, FlowKey, TargetFeedback};
 use super::locked_state::{NodeChoice, StartDecision};
 use super::prepare_attempt::PreparedAttempt;
@@ -125,8 +126,17 @@ impl Inner {
             true => Box::pin(self.execute_remotely(prepared, start, lease_expiry, slot)).await,
             false => {
                 let due_us = prepared.reference.at.0.saturating_mul(1000);
-                self.metrics.record_lateness(wall_us.saturating_sub(due_us));
-                self.execute_locally(prepared, start, slot).await
+                let record = || self.metrics.record_lateness(wall_us.saturating_sub(due_us));
+                // An attempt that waits for credentials starts many times. Record only the last.
+                let may_wait = key.policy().is_some_and(|p| p.credentials.is_some());
+                if !may_wait {
+                    record();
+                }
+                let event = self.execute_locally(prepared, start, slot).await;
+                if may_wait && event.is_some() {
+                    record();
+                }
+                event
             }
         };
         let event = event.map(|event| self.discount(event, &key, level));
@@ -178,7 +188,13 @@ impl Inner {
                 slot.feedback = feedback;
                 Some(event)
             }
-            Err(failure) => self.defer_start(&key, reference, &failure.text),
+            Err(failure) => {
+                if let FailureKind::AwaitingCredentials { was_sent: true, .. } = failure.kind {
+                    // The rejected request counts against the endpoint's rate.
+                    slot.feedback.health.succeeded = Some(true);
+                }
+                self.defer_start(&key, reference, &failure)
+            }
         }
     }
 }
