@@ -127,6 +127,24 @@ bugs! {
     /// Seeded bug: listing tasks omits those that are only on disk and not in memory.
     ListSkipsFar = "list-skips-far",
 
+    // Flows, endpoints and upserts.
+    /// Seeded bug: resuming an application does not wake the flows that its pause has blocked.
+    BacklogNotWoken = "backlog-not-woken",
+    /// Seeded bug: a task does not expire while it waits in a backlog.
+    BacklogNeverExpires = "backlog-never-expires",
+    /// Seeded bug: a change of policy leaves the stored tasks in their old flows.
+    ReindexSkipped = "reindex-skipped",
+    /// Seeded bug: a task that waits for a retry loses its place in an ordered flow.
+    RetryLosesOrder = "retry-loses-order",
+    /// Seeded bug: each node applies an endpoint's limits to its own share of the tasks.
+    LimitPerNode = "limit-per-node",
+    /// Seeded bug: an endpoint's new node starts attempts before the old one has finished its own.
+    HandoverIgnored = "handover-ignored",
+    /// Seeded bug: a submit that would replace a running task is acknowledged and then dropped.
+    SuccessorLost = "successor-lost",
+    /// Seeded bug: a repeated request with the same idempotency key counts as new work.
+    RequestForgotten = "request-forgotten",
+
     // Schedules.
     /// Seeded bug: a new leader resumes schedules from now, losing the occurrences before.
     OccurrenceLost = "occurrence-lost",

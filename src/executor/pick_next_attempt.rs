@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::flow_control::{AttemptRef, DeliveryPermit, FlowKey, TargetFeedback};
 use super::locked_state::{Core, NodeChoice};
-use super::prepare_attempt::{LookupRequest, PreparedAttempt};
+use super::prepare_attempt::{Lookup, LookupRequest, PreparedAttempt};
 use super::run_attempt::AttemptSlot;
 use super::shared_state::{Inner, LOOKUP_BATCH_SIZE};
 use crate::model::{NodeId, Placement};
@@ -42,7 +42,7 @@ impl Inner {
                 Ok(prepared) => {
                     placed.extend(self.place_attempt(&mut core, (prepared, None), view.as_ref()));
                 }
-                Err((_, stale)) => core.attempts.remove(stale.id),
+                Err(stale) => core.attempts.remove(stale.1.id),
             }
         }
         drop(core);
@@ -108,7 +108,8 @@ impl Inner {
                             self.spawn(prepared, slot);
                         }
                     }
-                    Err((key, stale)) => {
+                    Err(request) => {
+                        let (key, stale) = *request;
                         let now = (self.clock.wall(), self.clock.steady());
                         is_last = false;
                         let mut core = self.lock();
@@ -130,7 +131,7 @@ impl Inner {
         &self,
         taken: Vec<(FlowKey, AttemptRef, DeliveryPermit)>,
         cached: Vec<Option<Box<PreparedAttempt>>>,
-    ) -> Vec<Result<Box<PreparedAttempt>, LookupRequest>> {
+    ) -> Vec<Lookup> {
         let missing = taken
             .iter()
             .zip(&cached)
@@ -148,7 +149,9 @@ impl Inner {
                     prepared.reference = reference;
                     Ok(prepared)
                 }
-                None => read.next().unwrap_or(Err((Some(key), reference))),
+                None => read
+                    .next()
+                    .unwrap_or_else(|| Err(Box::new((Some(key), reference)))),
             };
         taken.into_iter().zip(cached).map(complete).collect()
     }
@@ -320,7 +323,7 @@ impl Inner {
                         None,
                     ));
                 }
-                Err((_, stale)) => core.attempts.remove(stale.id),
+                Err(stale) => core.attempts.remove(stale.1.id),
             }
         }
         drop(core);

@@ -28,6 +28,10 @@ pub(super) struct PreparedAttempt {
 /// An attempt to look up, with the key of its flow if that is already known.
 pub(super) type LookupRequest = (Option<FlowKey>, AttemptRef);
 
+/// An attempt that can start, or the request for one that has ended, been superseded or must be
+/// recalled. The caller must then release any concurrency permit that it holds.
+pub(super) type Lookup = Result<Box<PreparedAttempt>, Box<LookupRequest>>;
+
 impl PreparedAttempt {
     /// Returns the handler name, if the target is a handler.
     pub fn handler(&self) -> Option<&str> {
@@ -36,13 +40,8 @@ impl PreparedAttempt {
 }
 
 impl Inner {
-    /// Reads the attempts from the replicated state and decodes their task definitions. If an
-    /// attempt has ended, been superseded or must be recalled, its request is returned as `Err`, so
-    /// that the caller can release any concurrency permit that it holds.
-    pub fn prepare(
-        &self,
-        requests: Vec<LookupRequest>,
-    ) -> Vec<Result<Box<PreparedAttempt>, LookupRequest>> {
+    /// Reads the attempts from the replicated state and decodes their task definitions.
+    pub fn prepare(&self, requests: Vec<LookupRequest>) -> Vec<Lookup> {
         let ids: Vec<AttemptId> = requests.iter().map(|(_, reference)| reference.id).collect();
         let found = (self.source.dispatch)(&ids);
         let mut found = found.into_iter();
@@ -51,7 +50,7 @@ impl Inner {
             .map(|(key, reference)| {
                 let Some(dispatch) = found.next().flatten().filter(|found| !found.outdated) else {
                     self.metrics.count(AttemptResult::Stale);
-                    return Err((key, reference));
+                    return Err(Box::new((key, reference)));
                 };
                 let spec = decode_spec(&dispatch);
                 let key = key.unwrap_or_else(|| flow_key(&dispatch, &spec));

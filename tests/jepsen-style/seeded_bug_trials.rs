@@ -83,6 +83,14 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::DeadlineIgnored
         | Bug::DoneRevived
         | Bug::OwnerNotAsked => &[STATE_MACHINE, NO_FAULTS],
+        Bug::BacklogNotWoken
+        | Bug::BacklogNeverExpires
+        | Bug::ReindexSkipped
+        | Bug::RetryLosesOrder
+        | Bug::LimitPerNode
+        | Bug::SuccessorLost
+        | Bug::RequestForgotten => &[SIMULATED, STATE_MACHINE],
+        Bug::HandoverIgnored => &[STATE_MACHINE],
         Bug::OccurrenceLost => &[SIMULATED, KILLS],
         Bug::PlannedTwice
         | Bug::VersionNotTold

@@ -152,6 +152,10 @@ impl Env for RealEnv {
         now_us()
     }
 
+    fn url(&self, _: &str, script: &str) -> String {
+        self.caller.shared.sink.url(script)
+    }
+
     fn below(&mut self, end: u64) -> u64 {
         self.caller.rng.below(end)
     }
@@ -172,6 +176,7 @@ impl Env for RealEnv {
             None => ("", String::new()),
         };
         let mut client = Client::with_timeout(address, timeout);
+        client.idempotency_key = request.idempotency_key;
         let response = client.send(request.method, &request.path, media_type, body.as_bytes());
         response.ok().map(|response| Response {
             node,

@@ -115,7 +115,8 @@ fn dispatch(machine: &Machine, request: Request, mut reply: oneshot::Sender<Resp
                 return Some((200, read_backup(cluster?).await?));
             }
             let parts = (request.method, request.path.as_str(), request.body.as_ref());
-            let (status, _, body) = exchange_bytes(&router, parts).await;
+            let key = request.idempotency_key.as_deref();
+            let (status, _, body) = exchange_bytes(&router, parts, key).await;
             Some((status, body?.to_vec()))
         };
         let response = tokio::select! {
@@ -156,6 +157,10 @@ impl Env for SimEnv {
 
     fn now_us(&self) -> u64 {
         EPOCH_US + self.true_time.us()
+    }
+
+    fn url(&self, app: &str, script: &str) -> String {
+        format!("http://{app}.example/{script}")
     }
 
     fn below(&mut self, end: u64) -> u64 {

@@ -20,6 +20,8 @@ pub struct Client {
     address: SocketAddr,
     connection: Option<BufReader<TcpStream>>,
     timeout: Duration,
+    /// Sent with every request, if set.
+    pub idempotency_key: Option<String>,
 }
 
 /// An HTTP response. Header names are lower case.
@@ -114,6 +116,7 @@ impl Client {
             address,
             connection: None,
             timeout,
+            idempotency_key: None,
         }
     }
 
@@ -159,6 +162,11 @@ impl Client {
         let bearer = TOKEN.get().map(|token| format!("Bearer {token}"));
         let mut headers = Vec::new();
         headers.extend(bearer.as_deref().map(|bearer| ("authorization", bearer)));
+        headers.extend(
+            self.idempotency_key
+                .as_deref()
+                .map(|key| ("idempotency-key", key)),
+        );
         if !media_type.is_empty() {
             headers.push(("content-type", media_type));
         }

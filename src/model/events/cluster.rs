@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::consistency_repair::Repair;
 use super::feature_level::Level;
+use crate::model::endpoint::Endpoint;
 use crate::model::primitives::duration::Span;
 use crate::model::primitives::ids::{Boot, By, Fence, NodeId, Seq, Shard};
 use crate::model::primitives::time::Time;
@@ -79,10 +80,10 @@ pub(crate) const TIMING_MEMO: &str = "cluster.timing";
 
 impl Serialize for KeepMemoV1 {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let hidden = self.name.starts_with(MEMOS_HIDDEN);
-        let redact = |text: &Arc<str>| match hidden {
-            true => MASK.to_owned(),
-            false => mask_signing_secrets(text),
+        let redact = |text: &Arc<str>| match &*self.name {
+            name if name.starts_with(Endpoint::MEMO_PREFIX) => Endpoint::mask_credentials(text),
+            name if name.starts_with(MEMOS_HIDDEN) => MASK.to_owned(),
+            _ => mask_signing_secrets(text),
         };
         let mut fields = serializer.serialize_struct("KeepMemoV1", 3)?;
         fields.serialize_field("name", &self.name)?;

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use crate::bugs::{self, Bug};
 use crate::model::limits::{TRIGGER_LEAD, TRIGGER_MAX, TRIGGER_STEP};
 use crate::model::{
     By, FlowAction, Level, LogBatch, LogEvent, Outcome, Recall, RoutingFields, RowKind, Seq, Span,
@@ -168,7 +169,7 @@ impl State {
             return false;
         };
         let owner = self.owner_of(hash).node;
-        group.owners.keys().any(|node| *node != owner)
+        group.owners.keys().any(|node| *node != owner) && !bugs::on(Bug::HandoverIgnored)
     }
 
     pub(super) fn recall(&mut self, entry: EntryContext, event: &Recall) -> Outcome {

@@ -15,6 +15,7 @@
 //! Groups, their members and schedule runs are tracked elsewhere until they finish, so they cannot
 //! be replaced before that. A successor therefore joins no group, and creating it cannot fail.
 
+use crate::bugs::{self, Bug};
 use crate::model::limits::REPLACE_REPEATED_WITHIN;
 use crate::model::{
     Level, Outcome, Refusal, RequestId, RowKind, Seq, Span, Spec, Stage, Submit, Task, Time,
@@ -55,6 +56,7 @@ impl State {
         if let Some(task) = &existing
             && let Some(state) = self.table.upsert_state(task.seq)
             && request.is_some_and(|request| state.requests.contains(&request))
+            && !bugs::on(Bug::RequestForgotten)
         {
             return self.task_outcome(task.seq, false);
         }
@@ -173,7 +175,7 @@ impl State {
         if self.table.successor(seq).is_none() {
             return;
         }
-        if end == Stage::Cancelled {
+        if end == Stage::Cancelled || bugs::on(Bug::SuccessorLost) {
             let state = self.next_upsert_state(self.table.task(seq), None);
             self.table.set_upsert_state(entry, seq, state, None);
         } else {

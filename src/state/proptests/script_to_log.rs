@@ -16,6 +16,20 @@ pub(super) fn log(steps: &[ScriptStep]) -> Vec<Vec<u8>> {
     builder.log
 }
 
+/// Turns a submit into one that replaces its task, with options that depend on `choice`.
+fn upsert(submit: Submit, choice: i64) -> Upsert {
+    Upsert {
+        submit,
+        mode: match choice % 5 {
+            0 => UpsertMode::Final,
+            n => UpsertMode::Always {
+                max_delay: (n == 1).then_some(Span(500)),
+            },
+        },
+        request: (choice % 7 < 3).then_some(RequestId(choice.unsigned_abs() % 7)),
+    }
+}
+
 /// Builds a log, applying and checking each entry as it is added.
 pub(super) struct LogBuilder {
     pub(super) state: State,
@@ -154,7 +168,12 @@ impl LogBuilder {
                 key: n,
                 due,
                 variant,
-            } => self.submit(key(n), due, variant),
+            } => match self.submit(key(n), due, variant) {
+                LogEvent::Submit(submit) if self.state.has_flows() && due % 2 == 1 => {
+                    upsert(submit, due).into()
+                }
+                event => event,
+            },
             ScriptAction::Grouped { .. } => return None,
             ScriptAction::Policy { kind } => self.policy(kind)?,
             ScriptAction::Cancel { key: n, variant } => LogEvent::from(Cancel {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::flow_index::{FIRST_POSITION, FlowId, Position};
 use super::state_hash::StateHash;
+use crate::bugs::{self, Bug};
 use crate::model::{Endpoint, encode};
 
 /// Identifies a group: the flows of one application that share a policy.
@@ -66,7 +67,9 @@ impl GroupKey {
 
     /// For a limited endpoint, returns the hash that selects the shard of all its attempts.
     pub fn shard_hash(&self) -> Option<u64> {
-        let name = self.endpoint().filter(|_| self.is_limited())?;
+        let name = self
+            .endpoint()
+            .filter(|_| self.is_limited() && !bugs::on(Bug::LimitPerNode))?;
         let name = Endpoint::memo_name(&self.app, name);
         Some(xxhash_rust::xxh3::xxh3_64(name.as_bytes()))
     }

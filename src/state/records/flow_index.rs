@@ -132,7 +132,7 @@ impl FlowIndexChanges {
             Entry::Occupied(entry) if matches!(entry.get(), EntryChange::Added(_)) => {
                 entry.remove();
             }
-            entry => drop(entry.insert_entry(EntryChange::Removed)),
+            entry => *entry.or_insert(EntryChange::Removed) = EntryChange::Removed,
         }
     }
 

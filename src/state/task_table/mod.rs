@@ -315,7 +315,7 @@ impl Table {
             return;
         };
         if let Some(record) = &mut delta.record {
-            self.unindex(&record);
+            self.unindex(record);
             self.hash.remove(record.hash);
             let (stage, spec) = (
                 record.reported_stage(self.flows.watermark),
@@ -347,7 +347,7 @@ impl Table {
             delta.rows.push(row);
             record.hash = record.content_hash();
             self.hash.add(record.hash);
-            self.index(&record);
+            self.index(record);
             self.recount(record, stage);
         }
         self.dirty.deltas.insert(seq, delta);
@@ -386,8 +386,8 @@ impl Table {
             // Index the task again although it is unchanged. Its record has moved to the newest
             // change buffer, and each buffer keeps its own index of the finished tasks that it
             // holds.
-            self.unindex(&record);
-            self.index(&record);
+            self.unindex(record);
+            self.index(record);
         }
         self.dirty.deltas.insert(seq, delta);
     }

@@ -88,6 +88,16 @@ fn compare_with_log(
                     && pause_of_run(restore, key).is_some_and(|pause| !pause.covers_run)
             }
             (Some(_), None) => replayed.model.purged.contains(key),
+            // A task that is due but held by the pause is reported as triggered.
+            (Some(logged), Some(restored))
+                if ["scheduled", "retrying"].contains(&&*logged.stage) =>
+            {
+                let backlogged = TaskVersion {
+                    stage: "triggered".into(),
+                    ..logged.clone()
+                };
+                restored == logged || *restored == backlogged
+            }
             _ => logged == restored,
         };
         findings.check(matches, || {

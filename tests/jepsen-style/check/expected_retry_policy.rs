@@ -23,6 +23,9 @@ pub struct TaskPolicy {
     pub queue: Option<String>,
     /// The task's fairness key within its queue.
     pub queue_key: Option<String>,
+    /// Empty for a queue task.
+    pub url: String,
+    pub labels: Value,
 }
 
 impl TaskPolicy {
@@ -33,6 +36,11 @@ impl TaskPolicy {
         TaskPolicy {
             queue: queue_target["queue"].as_str().map(str::to_owned),
             queue_key: queue_target["key"].as_str().map(str::to_owned),
+            url: spec["target"]["http"]["url"]
+                .as_str()
+                .unwrap_or_default()
+                .to_owned(),
+            labels: spec["labels"].clone(),
             attempts: retry["attempts"].as_u64().unwrap_or(3),
             backoff: retry["backoff"].clone(),
             jitter_milli: retry["jitter_milli"].as_u64().unwrap_or(100),

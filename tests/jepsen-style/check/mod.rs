@@ -20,6 +20,8 @@
 //! | `consumer_shard_sets.rs` | each partition of a shard set goes to one consumer per round |
 //! | `single_lease_holder.rs` | a task has one lease holder at a time |
 //! | `queue_limits.rs` | the concurrency limits of queues and keys hold |
+//! | `endpoint_limits.rs` | the rate and concurrency of an endpoint hold at the receiver |
+//! | `upserts.rs` | a task runs after every submit that replaced it |
 //! | `change_feed.rs` | the change feed has no gap, duplicate or disagreement |
 //! | `backups.rs` | a restore yields the state at the backup's index |
 //! | `delivery_despite_full_disk.rs` | deliveries continue while one disk is full |
@@ -59,6 +61,7 @@ mod change_feed;
 mod consumer_shard_sets;
 mod deliveries;
 pub mod delivery_despite_full_disk;
+mod endpoint_limits;
 mod expected_occurrences;
 mod expected_retry_policy;
 mod final_task_states_helper;
@@ -74,6 +77,7 @@ mod responses_match_model;
 mod schedules;
 mod single_lease_holder;
 mod task_listings;
+mod upserts;
 
 #[cfg(test)]
 mod sample_run_builder;
@@ -189,6 +193,12 @@ pub fn check(dir: &Path, clock: Clock) -> Vec<Verdict> {
     if has("grant") {
         verdicts.push(single_lease_holder::check(&run, &replayed));
         verdicts.push(queue_limits::check(&run, &replayed));
+    }
+    if has("endpoint") {
+        verdicts.push(endpoint_limits::check(&run, &replayed, clock));
+    }
+    if has("upsert") {
+        verdicts.push(upserts::check(&run));
     }
     if has("feed") || has("feed-stuck") {
         verdicts.push(change_feed::check(&run, &replayed));

@@ -66,10 +66,19 @@ pub fn replay(run: &RecordedRun) -> ReplayedLog {
 /// Applies the events of one entry and returns its log timestamp.
 fn apply_entry(replayed: &mut ReplayedLog, index: u64, lines: &[LogLine]) -> u64 {
     let mut stamp = 0;
-    for line in lines {
-        // Parsing cannot fail here: the same line was already parsed when the recorded test run was
-        // loaded.
-        let value: Value = serde_json::from_str(&line.text).unwrap_or_default();
+    // Parsing cannot fail here: the same lines were parsed when the run was loaded.
+    let parse = |line: &LogLine| serde_json::from_str(&line.text).unwrap_or_default();
+    let values: Vec<Value> = lines.iter().map(parse).collect();
+    let triggers = values
+        .iter()
+        .filter(|value| value["kind"] == "triggerflows");
+    if let Some(until) = triggers
+        .filter_map(|value| timestamp_ms(&value["event"]["until"]))
+        .max()
+    {
+        replayed.model.move_watermark(until);
+    }
+    for value in &values {
         let (at, now) = (timestamp_ms(&value["stamp"]), timestamp_ms(&value["now"]));
         let (Some(at), Some(now)) = (at, now) else {
             replayed

@@ -57,7 +57,7 @@ pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
 
 /// Returns whether the task ever had the state `observed`.
 fn ever_had_state(replayed: &ReplayedLog, key: &TaskKey, observed: &TaskVersion) -> bool {
-    let versions = replayed.model.versions.get(key);
+    let versions = replayed.model.reported.get(key);
     versions.is_some_and(|all| all.iter().any(|version| state_matches(version, observed)))
 }
 
@@ -75,7 +75,7 @@ fn state_matches(version: &TaskVersion, observed: &TaskVersion) -> bool {
 /// Formats, for an error message, the three states that the task had in the reference model closest
 /// to log index `index`.
 fn nearest_states(replayed: &ReplayedLog, key: &TaskKey, index: u64) -> String {
-    let versions = replayed.model.versions.get(key).into_iter().flatten();
+    let versions = replayed.model.reported.get(key).into_iter().flatten();
     let mut versions: Vec<&TaskVersion> = versions.collect();
     versions.sort_by_key(|version| version.index.abs_diff(index));
     format!("{:?}", &versions[..versions.len().min(3)])

@@ -1,10 +1,12 @@
 //! Stateful clients that the fault harness and the simulator share: queue workers, change-feed
-//! consumers and a backup job.
+//! consumers, a backup job, an operator of endpoints, and a client that replaces tasks.
 //!
 //! A client performs all I/O through an [`Env`] and records what it observes in `clients.ndjson`.
-//! The checkers `leases`, `queue_limits`, `feed` and `backups` read those records.
+//! The checkers read those records.
 
 pub mod backup;
+pub mod debouncer;
+pub mod endpoint_operator;
 mod feed_consumer;
 mod queue_workers;
 
@@ -31,6 +33,7 @@ pub struct Request {
     pub method: &'static str,
     pub path: String,
     pub body: Option<Value>,
+    pub idempotency_key: Option<String>,
     /// Time after which the client closes the connection.
     pub timeout_ms: u64,
 }
@@ -41,6 +44,7 @@ impl Request {
             method: "GET",
             path: path.into(),
             body: None,
+            idempotency_key: None,
             timeout_ms: TIMEOUT_MS,
         }
     }
@@ -71,6 +75,8 @@ pub trait Env {
     fn phase(&self) -> Phase;
     /// Microseconds since 1970, on the clock that timestamps the recorded history.
     fn now_us(&self) -> u64;
+    /// The URL of an application's receiver that responds as `script` says.
+    fn url(&self, app: &str, script: &str) -> String;
     /// A random number in `0..end`.
     fn below(&mut self, end: u64) -> u64;
     /// Sleeps for `ms`, but may return early when the test run enters a new phase.
@@ -107,11 +113,14 @@ pub enum Role {
     /// A change-feed consumer, with its mean interval between reads in milliseconds.
     Consumer(u64),
     Backup,
+    EndpointProducer,
+    EndpointChanger,
+    Debouncer,
 }
 
 /// The clients that every test run starts. One change-feed consumer is deliberately slow, so that
 /// it still has to read events from before a fault once that fault has happened.
-pub const ROLES: [Role; 8] = [
+pub const ROLES: [Role; 11] = [
     Role::Producer,
     Role::Worker("w-1"),
     Role::Worker("w-2"),
@@ -120,6 +129,9 @@ pub const ROLES: [Role; 8] = [
     Role::Consumer(200),
     Role::Consumer(4_000),
     Role::Backup,
+    Role::EndpointProducer,
+    Role::EndpointChanger,
+    Role::Debouncer,
 ];
 
 impl Role {
@@ -129,6 +141,9 @@ impl Role {
             Role::Producer => queue_workers::produce(&mut env).await,
             Role::Worker(name) => queue_workers::work(&mut env, name).await,
             Role::Consumer(interval_ms) => feed_consumer::consume(&mut env, interval_ms).await,
+            Role::EndpointProducer => endpoint_operator::produce(&mut env).await,
+            Role::EndpointChanger => endpoint_operator::change(&mut env).await,
+            Role::Debouncer => debouncer::run(&mut env).await,
             Role::Backup => return backup::take(&mut env).await,
         }
         Vec::new()

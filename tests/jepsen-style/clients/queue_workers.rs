@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use super::{Env, Phase, Request, TIMEOUT_MS};
 
 pub const APP: &str = "jobs";
-pub const QUEUES: [&str; 2] = ["serial", "paired"];
+pub const QUEUES: [&str; 3] = ["serial", "paired", "ordered"];
 const KEYS: u64 = 3;
 /// The shortest lease that a queue accepts.
 const LEASE_MS: u64 = 5_000;
@@ -29,6 +29,7 @@ pub async fn produce(env: &mut impl Env) {
     let settings = [
         json!({ "lease": LEASE_MS, "per_key": { "concurrency": 1 } }),
         json!({ "lease": LEASE_MS, "concurrency": 4, "per_key": { "concurrency": 2 } }),
+        json!({ "lease": LEASE_MS, "per_key": { "ordered": true } }),
     ];
     for (queue, settings) in QUEUES.into_iter().zip(settings) {
         let put = || Request::json("PUT", format!("/v1/queues/{queue}"), settings.clone());
@@ -41,7 +42,7 @@ pub async fn produce(env: &mut impl Env) {
     }
     let mut count = 0;
     while env.phase() == Phase::Load {
-        let queue = QUEUES[env.below(2) as usize];
+        let queue = QUEUES[[0, 0, 1, 1, 2][env.below(5) as usize]];
         let key = format!("k-{}", env.below(KEYS));
         let due_ms = env.now_us() / 1_000 + env.below(2) * env.below(1_000);
         for _ in 0..2 + env.below(3) {
@@ -96,7 +97,7 @@ impl<E: Env> Worker<'_, E> {
         self.env.record(record);
     }
 
-    /// Long-polls one or both test queues for tasks to lease. To exercise error paths, it abandons
+    /// Long-polls some of the test queues for tasks to lease. To exercise error paths, it abandons
     /// some polls, and repeats some failed ones with the same request id.
     async fn poll(&mut self) {
         self.polls += 1;

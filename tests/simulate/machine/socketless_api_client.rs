@@ -17,7 +17,7 @@ pub async fn exchange(
     router: &Router,
     request: (&str, &str, Option<&serde_json::Value>),
 ) -> ApiResponse {
-    let (status, decided, bytes) = exchange_bytes(router, request).await;
+    let (status, decided, bytes) = exchange_bytes(router, request, None).await;
     let body = bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok());
     ApiResponse {
         status,
@@ -31,8 +31,12 @@ pub async fn exchange(
 pub async fn exchange_bytes(
     router: &Router,
     (method, path, body): (&str, &str, Option<&serde_json::Value>),
+    idempotency_key: Option<&str>,
 ) -> (u16, Option<u64>, Option<Bytes>) {
-    let request = http::Request::builder().method(method).uri(path);
+    let mut request = http::Request::builder().method(method).uri(path);
+    if let Some(key) = idempotency_key {
+        request = request.header("idempotency-key", key);
+    }
     let request = match body {
         Some(body) => request
             .header("content-type", "application/json")

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::FlowTable;
 use super::policies::{Route, app_destination};
+use crate::bugs::{self, Bug};
 use crate::model::limits::{FLOWS_MAX, GROUP_ACTIVE_FLOWS_MAX, GROUP_FLOWS_AHEAD_MAX};
 use crate::model::{Destination, RoutingFields, Stage, Task, Time};
 use crate::state::records::flow_descriptors::{FlowDescriptor, GroupKey, GroupKind};
@@ -58,13 +59,13 @@ impl FlowTable {
             .then(|| RoutingFields::of(&task.spec))
             .flatten();
         let flow = current.unwrap_or_else(|| self.admit(task, fields.as_ref(), admission));
-        let expires_at = fields.filter(|_| is_waiting);
+        let expires_at = fields.filter(|_| is_waiting && !bugs::on(Bug::BacklogNeverExpires));
         let expires_at = expires_at.and_then(|fields| expiry_time(task, &fields));
         let ordered = |flow: &super::Flow| flow.descriptor.group.is_ordered();
         record.extras.slot = Some(FlowSlot {
             flow,
             overdue: is_waiting && task.at <= now,
-            ordered: self.flows.get(&flow).is_some_and(ordered),
+            ordered: self.flows.get(&flow).is_some_and(ordered) && !bugs::on(Bug::RetryLosesOrder),
             expiry: expires_at.map(|at| (self.expiry_flow(&task.key.app), at.max(task.at))),
         });
     }

@@ -7,6 +7,7 @@ use super::membership::BACKLOG_CACHED_MAX;
 use super::read_ahead::ReadAhead;
 use crate::model::limits::WATERMARK_STEP_MAX;
 use crate::model::{Seq, Stage, Time};
+use crate::state::records::changes_between_checkpoints::Layer;
 use crate::state::records::flow_index::{DueEntry, FlowId, Position, next_position};
 use crate::state::store::StoreResult;
 use crate::state::task_table::record_prefetch_and_eviction::PrefetchProgress;
@@ -44,7 +45,7 @@ impl Table {
         let mut found = Vec::new();
         let mut batch = max.max(SCAN_BATCH_MIN);
         while found.len() < max {
-            let changes = |layer: &crate::state::Layer| -> Vec<_> {
+            let changes = |layer: &Layer| -> Vec<_> {
                 let changes = layer.flow_index.range(flow, from, until);
                 changes.take(batch).collect()
             };

@@ -334,7 +334,9 @@ impl FlowTable {
 
     fn retire(&mut self, id: FlowId) {
         let flow = self.flows.get_mut(&id);
-        let Some(flow) = flow.filter(|flow| !flow.descriptor.retired) else {
+        let Some(flow) =
+            flow.filter(|flow| !flow.descriptor.retired && !bugs::on(Bug::ReindexSkipped))
+        else {
             return;
         };
         flow.descriptor.retired = true;
@@ -353,6 +355,9 @@ impl FlowTable {
 
     /// Wakes the flows that a pause of `app` has blocked.
     pub fn resume(&mut self, app: &str) {
+        if bugs::on(Bug::BacklogNotWoken) {
+            return;
+        }
         for (id, flow) in &mut self.flows {
             if flow.wakeup == Wakeup::Resume && *flow.descriptor.group.app == *app {
                 self.run_queue.set(*id, flow, Wakeup::Turn);

@@ -12,18 +12,17 @@ const TRIGGER_MAX: u64 = 8_192;
 pub(super) const OUTCOME_GRACE_MS: u64 = 30_000;
 /// How far ahead of the leader's clock a time reported by another node may be.
 const MAX_CLOCK_LEAD_MS: u64 = 1_000;
+const UNCOUNTED_DELAY_MIN_MS: u64 = 100;
 
 impl Model {
     /// Applies a `Trigger` event: first fails the attempts whose deadline has passed, then triggers
     /// due tasks in order of time and sequence number.
     pub(super) fn trigger(&mut self, at: EntryInfo, event: &Value) {
         let until = timestamp_ms(&event["until"]).unwrap_or(0);
-        let max = event["max"].as_u64().unwrap_or(0).min(TRIGGER_MAX) as usize;
-        let expired_deadlines = earliest(&self.deadlines, at.now, max);
-        for (_, seq) in &expired_deadlines {
-            self.retry(at, *seq, at.now, AttemptEnding::Deadline);
+        let rest = self.time_out_attempts(at, event["max"].as_u64().unwrap_or(0));
+        if self.has_flows() {
+            return;
         }
-        let rest = max - expired_deadlines.len();
         let due = earliest(&self.waiting, until, rest);
         let more = earliest(&self.waiting, until, rest + 1).len() > due.len();
         for (instant, seq) in &due {
@@ -40,6 +39,16 @@ impl Model {
             (true, None) => self.triggered_until,
         };
         self.triggered_until = self.triggered_until.max(reached);
+    }
+
+    /// Fails up to `max` attempts whose deadline has passed. Returns what is left of `max`.
+    pub(super) fn time_out_attempts(&mut self, at: EntryInfo, max: u64) -> usize {
+        let max = max.min(TRIGGER_MAX) as usize;
+        let expired = earliest(&self.deadlines, at.now, max);
+        for (_, seq) in &expired {
+            self.retry(at, *seq, at.now, AttemptEnding::Deadline);
+        }
+        max - expired.len()
     }
 
     /// Finds the attempt, by task sequence number and fencing token, whose start or outcome a node
@@ -192,12 +201,29 @@ impl Model {
             }
             _ if event["verdict"] == "final" => self.finish(at, seq, "dead", AttemptEnding::Failed),
             _ => {
-                let not_before = duration_ms(&event["verdict"]["retry"]["not_before"]).unwrap_or(0);
                 let ended = timestamp_ms(&end["ended"]).unwrap_or(0);
                 let from = at.now.max(ended.min(at.now + MAX_CLOCK_LEAD_MS));
                 let task = &self.tasks[&seq];
-                let delay = task.policy.delay(task.tries + 1, seq).max(not_before);
-                self.retry_at(at, seq, from + delay, AttemptEnding::Failed);
+                let (tries, delay, not_before) = match kind {
+                    "retryuncounted" => {
+                        let delay = task.policy.delay(task.attempt, seq);
+                        (
+                            task.tries,
+                            delay.max(UNCOUNTED_DELAY_MIN_MS),
+                            &event["not_before"],
+                        )
+                    }
+                    _ => {
+                        let delay = task.policy.delay(task.tries + 1, seq);
+                        (
+                            task.tries + 1,
+                            delay,
+                            &event["verdict"]["retry"]["not_before"],
+                        )
+                    }
+                };
+                let next = from + delay.max(duration_ms(not_before).unwrap_or(0));
+                self.retry_at(at, seq, (next, tries), AttemptEnding::Failed);
             }
         }
     }
@@ -205,14 +231,19 @@ impl Model {
     pub(super) fn retry(&mut self, at: EntryInfo, seq: u64, from: u64, ending: AttemptEnding) {
         let task = &self.tasks[&seq];
         let next = from + task.policy.delay(task.tries + 1, seq);
-        self.retry_at(at, seq, next, ending);
+        self.retry_at(at, seq, (next, task.tries + 1), ending);
     }
 
     /// Schedules a retry at `next`, or dead-letters the task if it has no attempts left or would
     /// exceed `max_age`.
-    fn retry_at(&mut self, at: EntryInfo, seq: u64, next: u64, ending: AttemptEnding) {
+    fn retry_at(
+        &mut self,
+        at: EntryInfo,
+        seq: u64,
+        (next, tries): (u64, u64),
+        ending: AttemptEnding,
+    ) {
         let task = &self.tasks[&seq];
-        let tries = task.tries + 1;
         let too_old = task.policy.max_age.is_some_and(|age| next > task.due + age);
         if tries >= task.policy.attempts || too_old {
             return self.finish(at, seq, "dead", ending);
@@ -222,6 +253,7 @@ impl Model {
             task.stage = "retrying";
             task.at = next;
             task.tries = tries;
+            task.upsert.pending_since = None;
         });
         self.trigger_if_due(at, seq);
     }
@@ -235,9 +267,10 @@ impl Model {
     ) {
         self.close(seq, ending);
         self.edit(at, seq, |task| {
-            task.stage = stage;
-            task.at = at.now;
+            (task.stage, task.at, task.ended) = (stage, at.now, true);
+            task.upsert.pending_since = None;
         });
+        self.just_finished.push(seq);
         self.run_ended(at, seq, stage);
     }
 
@@ -263,17 +296,20 @@ impl Model {
     ) {
         let task = &self.tasks[&seq];
         let key = task.key.clone();
-        let epoch = self.epochs.get(&task.shard()).copied().unwrap_or(0);
-        let owner = self.owners.get(&task.shard()).copied().unwrap_or(0);
+        let shard = task.shard_in(self.route(seq).as_ref());
+        // A task that moves to another shard keeps a higher epoch.
+        let epoch = self
+            .epochs
+            .get(&shard)
+            .copied()
+            .unwrap_or(0)
+            .max(task.fence >> 32);
+        let owner = self.owners.get(&shard).copied().unwrap_or(0);
         let attempt = task.attempt + 1;
         let fence = (epoch << 32) | attempt;
         self.edit(at, seq, |task| {
-            if task.is_final() {
-                task.due = instant; // Running a finished task again resets its due time and its count of attempts.
-                task.tries = 0;
-            }
+            task.reopen(instant);
             task.stage = "triggered";
-            task.at = instant;
             task.attempt = attempt;
             task.fence = fence;
             task.owner = owner;
@@ -303,7 +339,8 @@ impl Model {
 
     pub(super) fn trigger_if_due(&mut self, at: EntryInfo, seq: u64) {
         let task = &self.tasks[&seq];
-        if task.is_waiting() && task.at <= self.triggered_until.max(at.now) {
+        let is_due = task.backlogged || task.at <= self.triggered_until.max(at.now);
+        if task.is_waiting() && is_due && self.has_credit(at, seq, task.at) {
             self.trigger_attempt(at, seq, "triggered", task.at);
         }
     }

@@ -27,7 +27,7 @@ impl Model {
         let result = ModelResult {
             kind,
             status,
-            task: self.ids.get(&key).map(|seq| self.tasks[seq].to_version()),
+            task: self.ids.get(&key).map(|seq| self.tasks[seq].to_reported()),
             changed: version(self) != before,
             needs_withdrawal,
         };
@@ -49,26 +49,9 @@ impl Model {
                 409
             };
         }
-        self.next_seq += 1;
-        let seq = self.next_seq;
         let due = requested_due(&event["when"], at.now).unwrap_or(at.now);
-        let task = ModelTask {
-            key: key.clone(),
-            stage: "scheduled",
-            due,
-            at: due,
-            attempt: 0,
-            fence: 0,
-            owner: 0,
-            tries: 0,
-            version: 0,
-            index: at.index,
-            policy: TaskPolicy::from_spec(&event["spec"]),
-            content,
-        };
-        self.ids.insert(key.clone(), seq);
-        self.tasks.insert(seq, task);
-        self.edit(at, seq, |_| {});
+        let task = ModelTask::new(key.clone(), due, &event["spec"]);
+        let seq = self.insert(at, ModelTask { content, ..task });
         if self.early_completions.remove(key).is_some() {
             self.finish(at, seq, "done", AttemptEnding::Completed);
         }
@@ -128,7 +111,11 @@ impl Model {
             ("-", _) => return (kind, 409, false),
             ("same", _) => {}
             (_, "cancel") => self.finish(at, seq, "cancelled", AttemptEnding::Withdrawn),
-            (_, "run") => self.trigger_attempt(at, seq, "run", at.now),
+            (_, "run") if self.tasks[&seq].backlogged => {}
+            (_, "run") if self.has_credit(at, seq, at.now) => {
+                self.trigger_attempt(at, seq, "run", at.now)
+            }
+            (_, "run") => self.wait_again(at, seq, at.now),
             _ => self.change(at, seq, to, event),
         }
         (kind, 200, false)
@@ -181,7 +168,7 @@ impl Model {
             return (409, true);
         }
         let verb = if ok { "complete ok" } else { "complete failed" };
-        match transition(verb, task.stage) {
+        match transition(verb, task.reported_stage()) {
             "-" => return (409, false),
             "same" => {}
             "retry" => self.retry(at, seq, at.now, AttemptEnding::Completed),
@@ -192,7 +179,7 @@ impl Model {
 }
 
 /// Returns the requested due time, by the leader's clock, or `None` if the event has none.
-fn requested_due(when: &Value, now: u64) -> Option<u64> {
+pub(super) fn requested_due(when: &Value, now: u64) -> Option<u64> {
     match when {
         Value::Null => None,
         Value::String(_) => Some(now),

@@ -12,9 +12,12 @@
 mod attempts;
 mod client_task_operations;
 mod consumer_shard_sets;
+mod flow_routing;
+mod flows;
 mod leases;
 mod schedules;
 mod transition_table;
+mod upserts;
 
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -79,6 +82,15 @@ pub struct Attempt {
     pub reported: Option<(u64, u64, u64)>,
 }
 
+impl Attempt {
+    /// Returns whether the attempt ended because its node reported the receiver's response.
+    pub fn was_answered(&self) -> bool {
+        use AttemptEnding::{Accepted, Done, Failed};
+        matches!(self.ending, Accepted | Done | Failed)
+            && self.reported.is_some_and(|(_, status, _)| status != 0)
+    }
+}
+
 #[derive(Clone, Debug)]
 pub struct ModelTask {
     pub key: TaskKey,
@@ -98,16 +110,79 @@ pub struct ModelTask {
     /// whether a later submit is a duplicate or a conflict.
     content: (Value, Value),
     policy: TaskPolicy,
+    /// Whether the task has ever finished.
+    ended: bool,
+    /// `None` for a finished task, and for one that has not changed since before feature level 10.
+    flow: Option<flow_routing::Flow>,
+    /// The log index at which the task joined `flow`.
+    joined: u64,
+    /// Whether the policy of `flow` has changed since.
+    outdated: bool,
+    /// Whether the task is due and waits in its flow. The API reports it as `triggered`.
+    backlogged: bool,
+    upsert: upserts::UpsertState,
 }
 
 impl ModelTask {
-    /// Returns the task's shard. All tasks of a queue share the shard of the queue's name.
-    fn shard(&self) -> u64 {
-        match &self.policy.queue {
-            Some(queue) => xxhash_rust::xxh3::xxh3_64(queue.as_bytes()) % SHARDS,
-            None => shard(&self.key),
+    fn new(key: TaskKey, due: u64, spec: &Value) -> ModelTask {
+        ModelTask {
+            key,
+            stage: "scheduled",
+            due,
+            at: due,
+            attempt: 0,
+            fence: 0,
+            owner: 0,
+            tries: 0,
+            version: 0,
+            index: 0,
+            content: (Value::Null, Value::Null),
+            policy: TaskPolicy::from_spec(spec),
+            ended: false,
+            flow: None,
+            joined: 0,
+            outdated: false,
+            backlogged: false,
+            upsert: Default::default(),
         }
     }
+
+    fn shard(&self) -> u64 {
+        self.shard_in(self.flow.as_ref())
+    }
+
+    /// Returns the task's shard. All tasks of a queue or of a limited endpoint share one.
+    fn shard_in(&self, flow: Option<&flow_routing::Flow>) -> u64 {
+        match (self.policy.queue.clone()).or_else(|| flow?.shard_name()) {
+            Some(name) => xxhash_rust::xxh3::xxh3_64(name.as_bytes()) % SHARDS,
+            None => shard_of(&self.key, SHARDS),
+        }
+    }
+
+    /// Sets the time of the next attempt. A finished task starts afresh.
+    fn reopen(&mut self, instant: u64) {
+        if self.is_final() {
+            (self.due, self.tries) = (instant, 0);
+        }
+        self.at = instant;
+    }
+
+    fn reported_stage(&self) -> &'static str {
+        if self.backlogged {
+            "triggered"
+        } else {
+            self.stage
+        }
+    }
+
+    /// Returns the task as the API reports it.
+    fn to_reported(&self) -> TaskVersion {
+        TaskVersion {
+            stage: self.reported_stage().into(),
+            ..self.to_version()
+        }
+    }
+
     fn is_open(&self) -> bool {
         matches!(self.stage, "triggered" | "running")
     }
@@ -165,6 +240,14 @@ pub struct Model {
     finished: [BTreeSet<(u64, u64)>; 2],
     /// All tasks due up to this time have been triggered.
     triggered_until: u64,
+    /// The waiting tasks up to this (time, sequence number) are backlogged.
+    watermark: (u64, u64),
+    policies: flow_routing::Policies,
+    flows: BTreeMap<flow_routing::Flow, flows::Members>,
+    /// The triggered and running tasks of limited endpoints.
+    limited_open: BTreeSet<u64>,
+    /// The tasks that the current event has finished.
+    just_finished: Vec<u64>,
     level: u64,
     epoch: u64,
     epochs: BTreeMap<u64, u64>,
@@ -172,6 +255,8 @@ pub struct Model {
     owners: BTreeMap<u64, u64>,
     /// Every state that each task has had, oldest first.
     pub versions: BTreeMap<TaskKey, Vec<TaskVersion>>,
+    /// Every state that the API may have reported for each task.
+    pub reported: BTreeMap<TaskKey, Vec<TaskVersion>>,
     /// All attempts, by task and fencing token.
     pub attempts: BTreeMap<TaskKey, BTreeMap<u64, Attempt>>,
     /// All granted leases, by task and fencing token.
@@ -205,9 +290,14 @@ impl Model {
             "submit" | "cancel" | "change" | "run" | "complete" => {
                 self.apply_client_event(kind, at, event)
             }
+            "upsert" => self.upsert(at, event),
             "trigger" => self.trigger(at, event),
+            "triggerflows" => self.trigger_flows(at, event),
+            "recall" => self.recall(at, event),
             "started" => self.started(at, event),
-            "accepted" | "done" | "failed" => self.apply_outcome(kind, at, event),
+            "accepted" | "done" | "failed" | "retryuncounted" => {
+                self.apply_outcome(kind, at, event)
+            }
             "lease" => self.lease(at, event),
             // A progress report is only added to the task's history, so the model ignores it.
             "progress" => {}
@@ -228,7 +318,7 @@ impl Model {
             }
             "keepmemo" => self.write_metadata(at, event),
             // The feature level determines which events and rules apply to later entries.
-            "raise" => self.level = self.level.max(event["level"].as_u64().unwrap_or(0)),
+            "raise" => self.raise_level(event["level"].as_u64().unwrap_or(0)),
             // A `mend` event repairs the state machine. It counts as a violation, because it proves
             // that the state was wrong before.
             "mend" => self.violations.push(format!(
@@ -239,6 +329,7 @@ impl Model {
                 .violations
                 .push(format!("index {}: unknown event {kind:?}", at.index)),
         }
+        self.start_successors(at);
     }
 
     /// Counts tasks by stage, optionally for one application.
@@ -246,7 +337,7 @@ impl Model {
         let mut counts: BTreeMap<_, _> = STAGES.iter().map(|stage| (*stage, 0)).collect();
         let tasks = self.tasks.values();
         for task in tasks.filter(|task| app.is_none_or(|app| task.key.0 == app)) {
-            *counts.entry(task.stage).or_default() += 1;
+            *counts.entry(task.reported_stage()).or_default() += 1;
         }
         counts
     }
@@ -272,11 +363,10 @@ impl Model {
         // those that are still running on a previous owner: the ones in this event's `kept` list,
         // and any kept by an earlier change of owner.
         let kept = parse_attempt_list(&event["kept"]);
-        let former_owner =
-            |task: &ModelTask| self.owners.get(&shard(&task.key)).copied().unwrap_or(0);
+        let former_owner = |task: &ModelTask| self.owners.get(&task.shard()).copied().unwrap_or(0);
         let open = self.tasks.iter().filter(|(_, task)| task.is_open());
         let open = open.filter(|(seq, task)| {
-            shards.contains(&shard(&task.key))
+            shards.contains(&task.shard())
                 && task.policy.queue.is_none()
                 && task.owner == former_owner(task)
                 && !kept.contains(&(**seq, task.fence))
@@ -308,8 +398,15 @@ impl Model {
                 "triggered" => task.at,
                 _ => at.now,
             };
+            // A limited endpoint's attempts may have to wait for those that the old owner keeps.
+            let is_unlimited = task
+                .current_flow()
+                .is_some_and(|flow| flow.shard_name().is_none());
             self.close(seq, AttemptEnding::Redispatched);
-            self.trigger_attempt(at, seq, "redispatched", start_at);
+            match is_unlimited || !self.has_flows() {
+                true => self.trigger_attempt(at, seq, "redispatched", start_at),
+                false => self.wait_again(at, seq, start_at),
+            }
         }
     }
 
@@ -319,9 +416,7 @@ impl Model {
         let until = until.map(|value| timestamp_ms(value).unwrap_or(0));
         for (class, until) in until.iter().enumerate() {
             for (_, seq) in earliest(&self.finished[class], *until, max) {
-                self.unindex(seq);
-                if let Some(task) = self.tasks.remove(&seq) {
-                    self.ids.remove(&task.key);
+                if let Some(task) = self.remove(seq) {
                     self.purged.insert(task.key);
                 }
             }
@@ -338,54 +433,79 @@ impl Model {
         }
     }
 
-    // All changes to a task go through `edit`, which maintains the indexes and versions.
+    /// Adds a new task and returns its sequence number.
+    fn insert(&mut self, at: EntryInfo, task: ModelTask) -> u64 {
+        self.next_seq += 1;
+        self.ids.insert(task.key.clone(), self.next_seq);
+        self.tasks.insert(self.next_seq, task);
+        self.edit(at, self.next_seq, |_| {});
+        self.next_seq
+    }
 
+    fn remove(&mut self, seq: u64) -> Option<ModelTask> {
+        self.set_indexed(seq, false);
+        let task = self.tasks.remove(&seq)?;
+        self.ids.remove(&task.key);
+        Some(task)
+    }
+
+    /// Changes a task, and moves it to the flow where it then belongs.
     fn edit(&mut self, at: EntryInfo, seq: u64, change: impl FnOnce(&mut ModelTask)) {
-        self.unindex(seq);
-        let Some(task) = self.tasks.get_mut(&seq) else {
-            return;
-        };
-        change(task);
-        task.index = at.index;
-        task.version += 1;
-        let entry = (task.at, seq);
-        if task.is_waiting() {
-            self.waiting.insert(entry);
-        }
-        if task.has_deadline() {
-            self.deadlines.insert(entry);
-        }
-        if task.is_final() {
-            self.finished[usize::from(task.stage == "dead")].insert(entry);
-        }
-        let version = task.to_version();
+        self.add_version(at, seq, change);
+        self.assign_flow(at, seq);
+    }
+
+    /// Changes a task in a way that clients see as a new version.
+    fn add_version(&mut self, at: EntryInfo, seq: u64, change: impl FnOnce(&mut ModelTask)) {
+        self.reindex(seq, |task| {
+            change(task);
+            (task.index, task.version, task.backlogged) = (at.index, task.version + 1, false);
+        });
+        let task = &self.tasks[&seq];
         self.versions
             .entry(task.key.clone())
             .or_default()
-            .push(version);
+            .push(task.to_version());
     }
 
-    fn unindex(&mut self, seq: u64) {
-        if let Some(task) = self.tasks.get(&seq) {
-            let entry = (task.at, seq);
-            self.waiting.remove(&entry);
-            self.deadlines.remove(&entry);
-            self.finished.iter_mut().for_each(|set| {
-                set.remove(&entry);
-            });
+    /// Makes any change to a task, and maintains the indexes.
+    fn reindex(&mut self, seq: u64, change: impl FnOnce(&mut ModelTask)) {
+        self.set_indexed(seq, false);
+        self.tasks.entry(seq).and_modify(change);
+        self.set_indexed(seq, true);
+        let task = &self.tasks[&seq];
+        let reported = self.reported.entry(task.key.clone()).or_default();
+        if reported.last() != Some(&task.to_reported()) {
+            reported.push(task.to_reported());
         }
     }
+
+    /// Adds a task to the indexes, or removes it.
+    fn set_indexed(&mut self, seq: u64, is_indexed: bool) {
+        self.set_member(seq, is_indexed);
+        let task = &self.tasks[&seq];
+        let index = match task.stage {
+            _ if task.is_waiting() => &mut self.waiting,
+            _ if task.has_deadline() => &mut self.deadlines,
+            "triggered" => return,
+            stage => &mut self.finished[usize::from(stage == "dead")],
+        };
+        set_contains(index, (task.at, seq), is_indexed);
+    }
+}
+
+/// Inserts `item` into `set`, or removes it.
+fn set_contains<T: Ord>(set: &mut BTreeSet<T>, item: T, contains: bool) {
+    match contains {
+        true => set.insert(item),
+        false => set.remove(&item),
+    };
 }
 
 /// Returns the first `max` or fewer `(time, task sequence number)` pairs in `set` whose time is at
 /// or before `until`.
 fn earliest(set: &BTreeSet<(u64, u64)>, until: u64, max: usize) -> Vec<(u64, u64)> {
     set.range(..=(until, u64::MAX)).take(max).copied().collect()
-}
-
-/// Returns the task's ownership shard, which determines the node that runs it.
-fn shard(key: &TaskKey) -> u64 {
-    shard_of(key, SHARDS)
 }
 
 /// Returns the task's shard when tasks are hashed into `total` shards.

@@ -8,7 +8,6 @@ mod cancel_unstarted_runs;
 use serde_json::Value;
 use std::collections::{BTreeMap, VecDeque};
 
-use super::super::expected_retry_policy::TaskPolicy;
 use super::super::json_helpers::{duration_ms, timestamp_ms};
 use super::super::load_recorded_run::TaskKey;
 use super::{AttemptEnding, EntryInfo, Model, ModelTask};
@@ -446,26 +445,8 @@ impl Model {
 
     /// Inserts a new task, as a submit would, and returns its sequence number.
     fn insert_task(&mut self, at: EntryInfo, key: TaskKey, due: u64, spec: &Value) -> u64 {
-        self.next_seq += 1;
-        let seq = self.next_seq;
-        let task = ModelTask {
-            key: key.clone(),
-            stage: "scheduled",
-            due,
-            at: due,
-            attempt: 0,
-            fence: 0,
-            owner: 0,
-            tries: 0,
-            version: 0,
-            index: at.index,
-            policy: TaskPolicy::from_spec(spec),
-            content: (Value::Null, Value::Null),
-        };
         self.schedule_runs.insert(key.clone());
-        self.ids.insert(key, seq);
-        self.tasks.insert(seq, task);
-        self.edit(at, seq, |_| {});
+        let seq = self.insert(at, ModelTask::new(key, due, spec));
         self.trigger_if_due(at, seq);
         seq
     }

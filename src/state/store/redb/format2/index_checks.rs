@@ -86,7 +86,7 @@ impl IndexChecker<'_> {
                 self.add_finding(format!("{subject}: missing or wrong entry in `flows`"));
             }
         }
-        let (n, name, indexed) = match IndexEntry::of(&record) {
+        let (n, name, indexed) = match IndexEntry::of(record) {
             IndexEntry::InFlow(_) => return Ok(read),
             IndexEntry::Waiting(at) => {
                 let row = view.waiting.get((at.0, seq.0)).map_err(read_error)?;

@@ -35,6 +35,8 @@ impl Model {
             true => self.metadata_versions.remove(name),
             false => self.metadata_versions.insert(name.to_owned(), at.index),
         };
+        let text = event["text"].as_str();
+        self.update_policy(name, text.and_then(|text| serde_json::from_str(text).ok()));
         if let Some(calendar) = name.strip_prefix("calendar.") {
             let decided = (at.index, calendar.to_owned(), "keepmemo".to_owned());
             self.schedule_events.insert(decided);

@@ -47,7 +47,8 @@ impl Model {
     /// Withdraws the unstarted runs of a deleted schedule.
     pub(super) fn withdraw_all(&mut self, at: EntryInfo, schedule: &mut Schedule) {
         for (seq, _) in schedule.running.clone() {
-            if self.level >= WITHDRAWAL_LEVEL && self.is_unstarted(seq) {
+            let is_pending = self.is_unstarted(seq) && !self.tasks[&seq].backlogged;
+            if self.level >= WITHDRAWAL_LEVEL && is_pending {
                 self.withdraw(at, schedule, seq, "cancelled");
             }
         }

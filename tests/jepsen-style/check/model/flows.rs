@@ -1,0 +1,273 @@
+//! Reference model of backlogs and of triggering by flow, written from docs/flow-control.md.
+
+use serde_json::Value;
+use std::collections::BTreeSet;
+
+use super::super::json_helpers::{items, number, text, timestamp_ms};
+use super::flow_routing::Flow;
+use super::{AttemptEnding, EntryInfo, Model, ModelTask, parse_attempt_list, set_contains};
+
+/// The feature level from which tasks are triggered by flow.
+const FLOWS_LEVEL: u64 = 10;
+/// A task is triggered without the leader only if it is due within this time.
+const IMMINENT_MS: u64 = 250;
+/// Maximum number of tasks that the watermark passes in one log entry.
+const WATERMARK_STEP_MAX: usize = 8_192;
+
+/// The unfinished tasks of a flow.
+#[derive(Default)]
+pub struct Members {
+    /// The waiting tasks, by due time.
+    waiting: BTreeSet<(u64, u64)>,
+    backlog: BTreeSet<u64>,
+    triggered: BTreeSet<u64>,
+    /// The running and accepted tasks.
+    in_progress: BTreeSet<u64>,
+    /// The log index at which the leader last triggered a task.
+    last_triggered: u64,
+}
+
+impl ModelTask {
+    /// Returns the task's flow, unless a change of policy has made it outdated.
+    pub(super) fn current_flow(&self) -> Option<&Flow> {
+        self.flow.as_ref().filter(|_| !self.outdated)
+    }
+
+    /// Returns the position of a waiting task in an ordered flow.
+    fn position(&self, seq: u64) -> (u64, u64) {
+        (self.due.min(self.at), seq)
+    }
+}
+
+impl Model {
+    pub(super) fn has_flows(&self) -> bool {
+        self.level >= FLOWS_LEVEL
+    }
+
+    pub(super) fn raise_level(&mut self, level: u64) {
+        if !self.has_flows() {
+            self.watermark = (self.triggered_until, u64::MAX);
+        }
+        self.level = self.level.max(level);
+    }
+
+    /// Adds the tasks that are due by `until` to their backlogs. This precedes all events of a log
+    /// entry that contains a `TriggerFlows` event.
+    pub fn move_watermark(&mut self, until: u64) {
+        let mut to = (until, u64::MAX);
+        if !self.has_flows() || to <= self.watermark {
+            return;
+        }
+        let due = self.waiting.range(self.watermark..=to).copied();
+        let due =
+            due.filter(|entry| *entry > self.watermark && self.tasks[&entry.1].flow.is_some());
+        let passed: Vec<(u64, u64)> = due.take(WATERMARK_STEP_MAX).collect();
+        to = passed.get(WATERMARK_STEP_MAX - 1).copied().unwrap_or(to);
+        self.watermark = to;
+        let reached = to.0 - u64::from(to.1 != u64::MAX);
+        self.triggered_until = self.triggered_until.max(reached);
+        for (_, seq) in passed {
+            self.reindex(seq, |task| task.backlogged = true);
+        }
+    }
+
+    /// Returns the flow that a task belongs in by the current policies.
+    pub(super) fn route(&self, seq: u64) -> Option<Flow> {
+        let task = &self.tasks[&seq];
+        self.has_flows()
+            .then(|| self.policies.route(&task.key.0, &task.policy))
+    }
+
+    /// Puts a task in its flow after a change. A task in progress stays where it is.
+    pub(super) fn assign_flow(&mut self, at: EntryInfo, seq: u64) {
+        let (flow, watermark) = (self.route(seq), self.watermark);
+        self.reindex(seq, |task| {
+            if !task.has_deadline() {
+                if task.current_flow() != flow.as_ref() {
+                    task.joined = at.index;
+                }
+                (task.flow, task.outdated) = (flow.filter(|_| !task.is_final()), false);
+            }
+            let is_due = task.at <= at.now || (task.at, seq) <= watermark;
+            task.backlogged = task.is_waiting() && task.flow.is_some() && is_due;
+        });
+    }
+
+    /// Adds a task to the members of its flow, or removes it.
+    pub(super) fn set_member(&mut self, seq: u64, is_member: bool) {
+        let task = &self.tasks[&seq];
+        let is_limited = task.flow.as_ref().and_then(Flow::shard_name).is_some();
+        set_contains(
+            &mut self.limited_open,
+            seq,
+            is_member && is_limited && task.is_open(),
+        );
+        let Some(flow) = task.current_flow() else {
+            return;
+        };
+        let members = self.flows.entry(flow.clone()).or_default();
+        set_contains(
+            &mut members.waiting,
+            task.position(seq),
+            is_member && task.is_waiting(),
+        );
+        set_contains(&mut members.backlog, seq, is_member && task.backlogged);
+        set_contains(
+            &mut members.triggered,
+            seq,
+            is_member && task.stage == "triggered",
+        );
+        set_contains(
+            &mut members.in_progress,
+            seq,
+            is_member && task.has_deadline(),
+        );
+    }
+
+    /// Applies a written or deleted metadata entry, if it holds an endpoint or a queue's settings.
+    pub(super) fn update_policy(&mut self, name: &str, policy: Option<Value>) {
+        for outdated in self.policies.update(name, policy) {
+            let is_covered = |task: &ModelTask| {
+                task.current_flow()
+                    .is_some_and(|flow| outdated.covers(flow))
+            };
+            let tasks = self.tasks.iter().filter(|(_, task)| is_covered(task));
+            for seq in tasks.map(|(seq, _)| *seq).collect::<Vec<u64>>() {
+                self.reindex(seq, |task| task.outdated = true);
+            }
+        }
+    }
+
+    pub(super) fn trigger_flows(&mut self, at: EntryInfo, event: &Value) {
+        self.time_out_attempts(at, number(&event["max_timeouts"]));
+        let until = timestamp_ms(&event["until"]).unwrap_or(0);
+        for item in items(&event["tasks"]) {
+            let seq = number(&item[0]);
+            if !self.tasks.get(&seq).is_some_and(ModelTask::is_waiting) {
+                continue;
+            }
+            match text(&item[1]) {
+                "trigger" | "trigger_after_backlog" | "trigger_after_pause" => {
+                    self.trigger_named(at, seq, until);
+                }
+                "reindex" => self.move_to_current_flow(at, seq),
+                "expire" => self.expire(at, seq),
+                other => self
+                    .violations
+                    .push(format!("index {}: unknown action {other:?}", at.index)),
+            }
+        }
+    }
+
+    /// Triggers a task that the leader has named, if that still applies.
+    fn trigger_named(&mut self, at: EntryInfo, seq: u64, until: u64) {
+        let task = &self.tasks[&seq];
+        let (Some(flow), instant) = (task.current_flow().cloned(), task.at) else {
+            return;
+        };
+        let is_blocked = flow.is_ordered() && self.load(&flow) > 0;
+        if instant > until || is_blocked || self.is_handing_over(&flow) {
+            return;
+        }
+        if flow.is_ordered() {
+            self.check_order(at, seq, &flow);
+        }
+        if !self.skip_if_paused(at, seq, instant) {
+            self.trigger_attempt(at, seq, "triggered", instant);
+        }
+    }
+
+    /// Checks that a task does not overtake one that the leader must have known about.
+    fn check_order(&mut self, at: EntryInfo, seq: u64, flow: &Flow) {
+        let members = self.flows.entry(flow.clone()).or_default();
+        let known_until = std::mem::replace(&mut members.last_triggered, at.index);
+        let task = &self.tasks[&seq];
+        let earlier = members.waiting.range(..task.position(seq));
+        let mut earlier = earlier.map(|(_, seq)| &self.tasks[seq]);
+        if let Some(overtaken) = earlier.find(|other| other.joined <= known_until) {
+            self.violations.push(format!(
+                "I-44: index {}: {:?} is triggered before {:?}, which is due earlier",
+                at.index, task.key, overtaken.key
+            ));
+        }
+    }
+
+    fn move_to_current_flow(&mut self, at: EntryInfo, seq: u64) {
+        if self.tasks[&seq].current_flow().is_some() {
+            return;
+        }
+        self.assign_flow(at, seq);
+        let task = &self.tasks[&seq];
+        if task.backlogged && !self.skip_if_paused(at, seq, task.at) {
+            self.trigger_if_due(at, seq);
+        }
+    }
+
+    /// Dead-letters a waiting task that is past its `expires_at`.
+    fn expire(&mut self, at: EntryInfo, seq: u64) {
+        let task = &self.tasks[&seq];
+        let expires_at = task
+            .policy
+            .expires_at
+            .filter(|_| task.tries == 0 && !task.ended);
+        if expires_at.is_some_and(|expires_at| expires_at.max(task.at) <= at.now) {
+            self.finish(at, seq, "dead", AttemptEnding::Expired);
+        }
+    }
+
+    /// Takes back attempts that were triggered under an outdated policy.
+    pub(super) fn recall(&mut self, at: EntryInfo, event: &Value) {
+        for (seq, fence) in parse_attempt_list(&event["attempts"]) {
+            if self.is_open_attempt(seq, fence) && self.tasks[&seq].stage == "triggered" {
+                self.close(seq, AttemptEnding::Withdrawn);
+                self.wait_again(at, seq, self.tasks[&seq].at);
+            }
+        }
+    }
+
+    /// Makes a task wait in its flow until `instant`, whatever its stage.
+    pub(super) fn wait_again(&mut self, at: EntryInfo, seq: u64, instant: u64) {
+        self.edit(at, seq, |task| {
+            task.reopen(instant);
+            task.stage = if task.tries == 0 {
+                "scheduled"
+            } else {
+                "retrying"
+            };
+        });
+        self.trigger_if_due(at, seq);
+    }
+
+    /// Returns whether a task that is due at `instant` may be triggered without the leader.
+    pub(super) fn has_credit(&self, at: EntryInfo, seq: u64, instant: u64) -> bool {
+        let Some(flow) = self.route(seq) else {
+            return true;
+        };
+        let members = self.flows.get(&flow);
+        let pauses = self.pauses.get(&flow.app);
+        instant <= at.now + IMMINENT_MS
+            && !flow.is_ordered()
+            && members.is_none_or(|members| members.backlog.iter().all(|other| *other == seq))
+            && self.load(&flow) < self.policies.window(&flow)
+            && pauses.and_then(|all| all.values().last()) != Some(&true)
+            && !self.policies.is_paused(&flow)
+            && !self.is_handing_over(&flow)
+    }
+
+    /// Returns the number of tasks that use up the flow's credit.
+    fn load(&self, flow: &Flow) -> usize {
+        self.flows.get(flow).map_or(0, |members| {
+            members.triggered.len() + usize::from(flow.is_ordered()) * members.in_progress.len()
+        })
+    }
+
+    /// Returns whether a limited endpoint's previous owner still has attempts in flight.
+    fn is_handing_over(&self, flow: &Flow) -> bool {
+        let mut open = self.limited_open.iter().map(|seq| &self.tasks[seq]);
+        open.any(|task| {
+            let same_group = |own: &Flow| own.app == flow.app && own.group == flow.group;
+            task.flow.as_ref().is_some_and(same_group)
+                && task.owner != self.owners.get(&task.shard()).copied().unwrap_or(0)
+        })
+    }
+}

@@ -1,0 +1,122 @@
+//! Reference model of submits with `"replace": "always"`, written from docs/api.md.
+
+use serde_json::Value;
+
+use super::super::expected_retry_policy::TaskPolicy;
+use super::super::json_helpers::{duration_ms, task_key};
+use super::super::load_recorded_run::TaskKey;
+use super::client_task_operations::requested_due;
+use super::{EntryInfo, Model, ModelTask};
+
+/// How many idempotency keys a task remembers.
+const REQUESTS_KEPT: usize = 32;
+
+/// What a task remembers of the submits that created or changed it.
+#[derive(Clone, Debug, Default)]
+pub struct UpsertState {
+    requests: Vec<u64>,
+    /// The time of the earliest submit that no attempt has covered yet.
+    pub pending_since: Option<u64>,
+    successor: Option<Successor>,
+}
+
+/// The newest submit that arrived while an attempt may have been running.
+#[derive(Clone, Debug)]
+struct Successor {
+    due: u64,
+    spec: Value,
+    pending_since: u64,
+}
+
+impl Model {
+    pub(super) fn upsert(&mut self, at: EntryInfo, event: &Value) {
+        let (submit, request) = (&event["submit"], event["request"].as_u64());
+        let key = task_key(&submit["key"]);
+        let seq = self.ids.get(&key).copied();
+        let existing = seq.map(|seq| &self.tasks[&seq]);
+        let mut requests = existing.map_or_else(Vec::new, |task| task.upsert.requests.clone());
+        if request.is_some_and(|request| requests.contains(&request)) {
+            return;
+        }
+        requests.extend(request);
+        requests.drain(..requests.len().saturating_sub(REQUESTS_KEPT));
+        let pending_since = |task: &ModelTask| match &task.upsert.successor {
+            Some(successor) => Some(successor.pending_since),
+            None => task.upsert.pending_since.filter(|_| task.is_waiting()),
+        };
+        let pending_since = existing.and_then(pending_since).unwrap_or(at.now);
+        let max_delay = duration_ms(&event["mode"]["always"]["max_delay"]);
+        let due = requested_due(&submit["when"], at.now).unwrap_or(at.now);
+        let next = Successor {
+            due: max_delay.map_or(due, |delay| due.min(pending_since + delay)),
+            spec: submit["spec"].clone(),
+            pending_since,
+        };
+        match seq.filter(|seq| !self.tasks[seq].is_final()) {
+            None => self.replace_finished(at, key, &next, requests),
+            Some(seq) if self.tasks[&seq].is_waiting() => {
+                self.edit(at, seq, |task| {
+                    task.policy = TaskPolicy::from_spec(&next.spec);
+                    (task.stage, task.due, task.at) = ("scheduled", next.due, next.due);
+                    (task.tries, task.ended) = (0, false);
+                    task.upsert = next.into_state(requests);
+                });
+                self.trigger_if_due(at, seq);
+            }
+            Some(seq) => self.add_version(at, seq, |task| {
+                (task.upsert.requests, task.upsert.successor) = (requests, Some(next));
+            }),
+        }
+    }
+
+    /// Replaces the tasks that the last event has finished with their successors. Cancelling a task
+    /// also cancels its successor.
+    pub(super) fn start_successors(&mut self, at: EntryInfo) {
+        for seq in std::mem::take(&mut self.just_finished) {
+            let Some(task) = self.tasks.get_mut(&seq) else {
+                continue;
+            };
+            if let Some(next) = task
+                .upsert
+                .successor
+                .take()
+                .filter(|_| task.stage != "cancelled")
+            {
+                let (key, requests) = (task.key.clone(), task.upsert.requests.clone());
+                self.replace_finished(at, key, &next, requests);
+            }
+        }
+    }
+
+    /// Creates a task, which continues the fencing tokens of any finished task with its key.
+    fn replace_finished(
+        &mut self,
+        at: EntryInfo,
+        key: TaskKey,
+        next: &Successor,
+        requests: Vec<u64>,
+    ) {
+        let mut task = ModelTask::new(key, next.due, &next.spec);
+        if let Some(previous) = self
+            .ids
+            .get(&task.key)
+            .copied()
+            .and_then(|seq| self.remove(seq))
+        {
+            (task.attempt, task.fence) = (previous.attempt, previous.fence);
+        }
+        task.upsert = next.clone().into_state(requests);
+        let seq = self.insert(at, task);
+        self.trigger_if_due(at, seq);
+    }
+}
+
+impl Successor {
+    fn into_state(self, requests: Vec<u64>) -> UpsertState {
+        UpsertState {
+            requests,
+            pending_since: Some(self.pending_since),
+            successor: None,
+        }
+    }
+}
