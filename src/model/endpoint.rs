@@ -5,10 +5,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::events::cluster::MEMOS_HIDDEN;
+use crate::model::events::cluster::ENDPOINT_MEMO_PREFIX;
 use crate::model::primitives::rate::Rate;
 use crate::model::primitives::time::Time;
-use crate::model::task_spec::redacted_json::MASK;
 
 /// The delivery policy for the URLs that start with `url`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -71,31 +70,17 @@ pub struct StatusRules {
 }
 
 impl Endpoint {
-    /// The prefix of the metadata entries that hold endpoints. They are hidden because they may
-    /// contain credentials.
-    pub const MEMO_PREFIX: &str = "secret.endpoint.";
+    /// The prefix of the metadata entries that hold endpoints.
+    pub const MEMO_PREFIX: &str = ENDPOINT_MEMO_PREFIX;
 
     /// Returns the name of the metadata entry that holds an endpoint.
     pub fn memo_name(app: &str, name: &str) -> String {
-        debug_assert!(Endpoint::MEMO_PREFIX.starts_with(MEMOS_HIDDEN));
         format!("{}{app}/{name}", Endpoint::MEMO_PREFIX)
     }
 
     /// The inverse of [`Endpoint::memo_name`].
     pub fn parse_memo_name(memo: &str) -> Option<(&str, &str)> {
         memo.strip_prefix(Endpoint::MEMO_PREFIX)?.split_once('/')
-    }
-
-    /// Returns the text of an endpoint's metadata entry for display.
-    pub(crate) fn mask_credentials(text: &str) -> String {
-        let masked = serde_json::from_str(text).and_then(|endpoint: Endpoint| {
-            let credentials = endpoint.credentials.as_ref().map(|_| MASK.into());
-            serde_json::to_string(&Endpoint {
-                credentials,
-                ..endpoint
-            })
-        });
-        masked.unwrap_or_else(|_| MASK.to_owned())
     }
 
     /// Returns whether a rate or concurrency limit applies. One node then starts all of the

@@ -8,11 +8,11 @@ use std::sync::Arc;
 
 use super::consistency_repair::Repair;
 use super::feature_level::Level;
-use crate::model::endpoint::Endpoint;
+
 use crate::model::primitives::duration::Span;
 use crate::model::primitives::ids::{Boot, By, Fence, NodeId, Seq, Shard};
 use crate::model::primitives::time::Time;
-use crate::model::task_spec::redacted_json::{MASK, mask_signing_secrets};
+use crate::model::task_spec::redacted_json::{MASK, mask_credentials, mask_signing_secrets};
 
 /// Assigns shards to one boot (process start) of a node. This is the only way in which ownership
 /// changes. The previous owner's in-flight attempts in these shards are redispatched, except those
@@ -75,13 +75,17 @@ pub struct KeepMemoV1 {
 /// Name prefix of metadata entries whose text is masked when events are displayed.
 pub const MEMOS_HIDDEN: &str = "secret.";
 
+/// Name prefix of the entries that hold endpoints. It starts with [`MEMOS_HIDDEN`], so that older
+/// versions mask them entirely.
+pub(crate) const ENDPOINT_MEMO_PREFIX: &str = "secret.endpoint.";
+
 /// The metadata entry that holds the name of the cluster's timing profile, from feature level 9.
 pub(crate) const TIMING_MEMO: &str = "cluster.timing";
 
 impl Serialize for KeepMemoV1 {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let redact = |text: &Arc<str>| match &*self.name {
-            name if name.starts_with(Endpoint::MEMO_PREFIX) => Endpoint::mask_credentials(text),
+            name if name.starts_with(ENDPOINT_MEMO_PREFIX) => mask_credentials(text),
             name if name.starts_with(MEMOS_HIDDEN) => MASK.to_owned(),
             _ => mask_signing_secrets(text),
         };

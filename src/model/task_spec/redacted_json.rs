@@ -76,6 +76,17 @@ pub(crate) fn mask_signing_secrets(text: &str) -> String {
     })
 }
 
+/// Returns the JSON text of an endpoint with its credentials masked.
+pub(crate) fn mask_credentials(text: &str) -> String {
+    let Ok(serde_json::Value::Object(mut fields)) = serde_json::from_str(text) else {
+        return MASK.to_owned();
+    };
+    if let Some(credentials) = fields.get_mut("credentials") {
+        *credentials = MASK.into();
+    }
+    serde_json::Value::Object(fields).to_string()
+}
+
 /// Serialises headers with credential values masked.
 pub(crate) fn headers<S: Serializer>(
     headers: &BTreeMap<String, String>,
