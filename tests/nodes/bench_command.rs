@@ -138,6 +138,16 @@ fn peer_delay_applies_to_replication_of_prefilled_tasks() {
 }
 
 #[test]
+fn isolate_and_limits_account_for_their_tasks() {
+    let report = report_of("isolate limits --behind pause --nodes 1 --pending 8 --rate 5");
+    assert_eq!(report["books"][1]["pending"], 8);
+    let value = |prefix| figure(&report["figures"], prefix)["value"].as_f64();
+    assert!(value("max lateness after a kill").is_some());
+    assert!(value("requests for 8 tasks") >= Some(8.0));
+    assert!((Some(1.0)..=Some(4.0)).contains(&value("most requests at once")));
+}
+
+#[test]
 #[ignore = "takes a minute"]
 fn soak_plateau_accounts_for_cancelled_tasks() {
     let report = report_of(

@@ -5,6 +5,7 @@ use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 
 use super::load_generator::workload::Workload;
+use super::scenarios::backlog_isolation::Obstacle;
 use super::scenarios::failover::LeaderFault;
 use super::scenarios::resource_usage_plateau;
 use crate::model::Span;
@@ -72,6 +73,7 @@ pub struct BenchArgs {
     /// * `spread`: 3000
     /// * `far`: 100
     /// * `herd`: 50, and as many reads
+    /// * `isolate`: 50
     /// * `fair`: 500, the limit of each application
     #[arg(long, value_name = "N", value_delimiter = ',', value_parser = parse_rate)]
     pub rate: Vec<f64>,
@@ -80,10 +82,13 @@ pub struct BenchArgs {
     pub lines: Vec<usize>,
     /// Number of pending tasks.
     ///
-    /// Default: 100,000 for `lateness`, 1,000,000 otherwise. `growth`, `memory` and `recover`
-    /// measure at each power of ten from 100,000 up to this number.
+    /// Default: 100,000 for `lateness`, 1,000 for `limits`, 1,000,000 otherwise. `growth`, `memory`
+    /// and `recover` measure at each power of ten from 100,000 up to this number.
     #[arg(long, value_name = "N")]
     pub pending: Option<u64>,
+    /// What holds back the backlog in `isolate`. Default: each in turn.
+    #[arg(long, value_enum, value_name = "OBSTACLE", value_delimiter = ',')]
+    pub behind: Vec<Obstacle>,
     /// At the end of the `far` benchmark, which grows one node to three, kill one of the nodes and
     /// replace it with a new one.
     #[arg(long)]
@@ -161,6 +166,10 @@ pub enum Scenario {
     Herd,
     /// End-to-end throughput of a worker queue, compared with submits alone.
     Queue,
+    /// Lateness of one application while another has very many due tasks that cannot run.
+    Isolate,
+    /// Deliveries to a receiver that responds with 429, and to an endpoint with limits.
+    Limits,
     /// Internal: runs the minimal HTTP server that serves as a baseline.
     #[value(hide = true)]
     Answer,
@@ -190,6 +199,10 @@ impl BenchArgs {
             self.what.contains(&Plateau) || (self.cancel.is_none() && !self.saturate),
             "--cancel and --saturate apply only to plateau"
         );
+        ensure!(
+            self.what.contains(&Scenario::Isolate) || self.behind.is_empty(),
+            "--behind applies only to isolate"
+        );
         let for_nodes =
             self.compare.is_some() || self.prefill.is_some() || self.peer_delay.is_some();
         ensure!(
@@ -216,10 +229,10 @@ impl Scenario {
     /// Returns true if the scenario kills nodes, reads their files or changes their settings, and
     /// so must start them itself.
     fn needs_own_nodes(self) -> bool {
-        use Scenario::{Cost, Failover, Fair, Far, Memory, Plateau, Recover, Spread};
+        use Scenario::{Cost, Failover, Fair, Far, Isolate, Memory, Plateau, Recover, Spread};
         matches!(
             self,
-            Cost | Failover | Fair | Far | Memory | Plateau | Recover | Spread
+            Cost | Failover | Fair | Far | Isolate | Memory | Plateau | Recover | Spread
         )
     }
 }

@@ -12,7 +12,7 @@ use super::load_generator::Load;
 use super::load_generator::request_template::RequestSpec;
 use super::load_generator::workload::Workload;
 use super::peer_delay_relay;
-use super::report::system_info::{ResourceUsage, cpu_time};
+use super::report::system_info::{ResourceUsage, cpu_time, peak_resident_bytes};
 use super::report::task_accounting::TaskAccounting;
 use super::server_thread::ServerThread;
 use super::wait_until::{poll_until, sleep_until};
@@ -205,6 +205,15 @@ impl BenchCluster {
         let handles = self.nodes.as_ref()?.handles();
         let usage = handles.iter().map(|node| ResourceUsage::of(node.pid?));
         usage.reduce(|one, other| Some(one?.plus(other?)))?
+    }
+
+    /// Returns the highest peak memory of any running node, in bytes.
+    pub fn peak_memory(&self) -> Option<u64> {
+        let handles = self.nodes.as_ref()?.handles();
+        handles
+            .iter()
+            .filter_map(|node| peak_resident_bytes(node.pid?))
+            .max()
     }
 
     /// Waits until the nodes have finished their background work, such as checkpoints and merges.

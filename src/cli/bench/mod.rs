@@ -21,6 +21,7 @@
 mod args;
 mod baselines;
 mod cluster_under_test;
+mod counting_receiver;
 mod latency_histogram;
 mod load_generator;
 mod metrics_parser;
@@ -47,9 +48,9 @@ use report::progress_bar::BenchProgress;
 use report::task_accounting::TaskAccounting;
 use report::{BenchReport, Measurement};
 use scenarios::{
-    backlog_growth, batch_submit, crash_recovery, delivery_lateness, failover, fairness,
-    load_distribution, resource_cost, resource_usage_plateau, scale_out, single_submit,
-    thundering_herd, worker_queue,
+    backlog_growth, backlog_isolation, batch_submit, crash_recovery, delivery_lateness,
+    delivery_limits, failover, fairness, load_distribution, resource_cost, resource_usage_plateau,
+    scale_out, single_submit, thundering_herd, worker_queue,
 };
 
 pub use args::BenchArgs;
@@ -138,6 +139,8 @@ impl BenchRun {
             Scenario::Far => scale_out::run(self),
             Scenario::Herd => thundering_herd::run(self),
             Scenario::Queue => worker_queue::run(self),
+            Scenario::Isolate => backlog_isolation::run(self),
+            Scenario::Limits => delivery_limits::run(self),
             Scenario::Answer => Ok(()),
         }
     }

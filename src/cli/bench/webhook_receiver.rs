@@ -23,7 +23,7 @@ use crate::node::SystemClock;
 /// How often the number of received tasks is checked while waiting for them. It is short because
 /// some benchmarks time that wait, and checking is cheap.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
-const OK_RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
+pub(super) const OK_RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
 
 /// A running receiver. Stops when dropped.
 pub struct BenchReceiver {
@@ -206,6 +206,11 @@ struct ParsedRequest {
     /// Id of the delivering node, or zero if unknown.
     node: usize,
     length: usize,
+}
+
+/// Returns the length of the first request in `bytes`, or `None` if it is incomplete.
+pub(super) fn request_length(bytes: &[u8]) -> Option<usize> {
+    parse_request(bytes).map(|request| request.length)
 }
 
 /// Parses the first request in `bytes`. Returns `None` if it is incomplete.

@@ -26,6 +26,9 @@ pub struct TaskAccounting {
     pub early: u64,
     pub duplicates: u64,
     pub balanced: bool,
+    /// Whether the receiver fails on purpose, so that tasks may be dead.
+    #[serde(skip)]
+    pub expects_failures: bool,
 }
 
 impl TaskAccounting {
@@ -89,7 +92,10 @@ impl TaskAccounting {
             self.early > 0,
             format!("{} arrived early", plural(self.early, "task")),
         );
-        report_if(self.dead > 0, plural(self.dead, "dead task"));
+        report_if(
+            self.dead > 0 && !self.expects_failures,
+            plural(self.dead, "dead task"),
+        );
         report_if(
             self.refused > 0,
             format!("the server rejected {}", plural(self.refused, "task")),

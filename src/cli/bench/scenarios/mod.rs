@@ -3,9 +3,11 @@
 mod background_traffic;
 mod backlog_cluster;
 pub mod backlog_growth;
+pub mod backlog_isolation;
 pub mod batch_submit;
 pub mod crash_recovery;
 pub mod delivery_lateness;
+pub mod delivery_limits;
 pub mod failover;
 pub mod fairness;
 pub mod load_distribution;

@@ -1,7 +1,7 @@
 //! `horolog bench herd`: very many tasks become due at the same time on one node, while other
 //! clients read and submit.
 //!
-//! Measures the delivery rate, and the latency that the other clients see meanwhile.
+//! Measures the delivery rate, and the latency and lateness that the other clients see meanwhile.
 
 use anyhow::{Context as _, Result, ensure};
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::background_traffic::SubmitProbe;
 use crate::cli::api_client::{ApiClient, ApiRequest, api_path};
 use crate::cli::bench::latency_histogram::{LatencyHistogram, new_histogram, record_duration};
 use crate::cli::bench::load_generator::DueTimes;
@@ -33,7 +34,9 @@ const SUBMITS_PER_SECOND: u64 = 8_000;
 const SUBMIT_MARGIN_MS: u64 = 15_000;
 /// Background traffic starts this long before the tasks are due.
 const HEAD_START: Duration = Duration::from_secs(1);
-/// Goal for the p99 latency of background requests.
+/// The other application starts to submit earlier, because its tasks have a delay.
+const PROBE_HEAD_START: Duration = Duration::from_secs(3);
+/// Goal for the p99 latency of background requests, and for the lateness of other tasks.
 const GOAL: Duration = Duration::from_millis(250);
 /// The node counts as stalled if no task arrives for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -67,6 +70,8 @@ async fn measure(bench: &mut BenchRun) -> Result<()> {
     );
 
     bench.progress.step(format!("{tasks} tasks are due"));
+    Pacer::new()?.until(due - PROBE_HEAD_START).await?;
+    let probe = SubmitProbe::start(&target, &bench.unique_app("punctual"), rate)?;
     Pacer::new()?.until(due - HEAD_START).await?;
     let (before, term) = (target.cpu_time_used(), target.term().await?);
     let stop = CancellationToken::new();
@@ -97,6 +102,11 @@ async fn measure(bench: &mut BenchRun) -> Result<()> {
         bench.report.add(figure.goal("p99 ≤ 250 ms", p99 <= GOAL));
     }
     arrived?;
+    let late = probe.stop().await?.sink.arrivals().lateness;
+    let figure = Measurement::new("herd", "lateness of another application").latency(&late);
+    bench
+        .report
+        .add(figure.goal("max ≤ 250 ms", Duration::from_micros(late.max()) <= GOAL));
     let rate = tasks as f64 / elapsed.as_secs_f64();
     let label = format!("deliveries of {tasks} tasks due at the same time");
     let figure = Measurement::new("herd", label);
