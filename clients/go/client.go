@@ -57,6 +57,8 @@ type request struct {
 	method, path string
 	body         any
 	ifMatch      string
+	// idempotencyKey lets the server tell a retry from new work.
+	idempotencyKey string
 	// once marks a request that is not idempotent.
 	once bool
 	// longPoll is how long the server may hold the request before it responds.
@@ -169,6 +171,9 @@ func (c *Client) try(ctx context.Context, address string, r request, body []byte
 	}
 	if r.ifMatch != "" {
 		call.Header.Set("If-Match", r.ifMatch)
+	}
+	if r.idempotencyKey != "" {
+		call.Header.Set("Idempotency-Key", r.idempotencyKey)
 	}
 	if token := cmp.Or(c.Token, os.Getenv("HOROLOG_TOKEN")); token != "" {
 		call.Header.Set("Authorization", "Bearer "+token)

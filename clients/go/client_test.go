@@ -57,6 +57,22 @@ func TestSubmitRetriesWithSameID(t *testing.T) {
 	}
 }
 
+func TestUpsertRetriesWithSameKey(t *testing.T) {
+	var keys []string
+	client := &Client{Addresses: []string{"http://a"}, HTTP: &http.Client{Transport: transport(func(r *http.Request) (int, string) {
+		if keys = append(keys, r.Header.Get("Idempotency-Key")); len(keys) == 1 {
+			return 504, "{}"
+		}
+		return 200, task
+	})}}
+	for range 2 {
+		must[*Task](t)(client.Submit(testContext(t), Submission{App: "shop", ID: "1", Replace: "always"}))
+	}
+	if keys[0] == "" || keys[0] != keys[1] || keys[1] == keys[2] {
+		t.Fatal(keys)
+	}
+}
+
 func TestUnknownOutcomeSurvivesLaterRejection(t *testing.T) {
 	client, bodies := scripted(t, "0", `503 {"type":"/problems/no-leader","retry_after":60}`)
 	client.Timeout = 30 * time.Second

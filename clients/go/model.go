@@ -28,8 +28,11 @@ type Submission struct {
 	// WaitsFor makes the task a group, which becomes due once this many tasks that are PartOf it have finished.
 	WaitsFor int    `json:"waits_for"`
 	PartOf   string `json:"part_of"`
-	// Replace, if "final", replaces a finished task with the same ID. "always" also replaces an unfinished one.
+	// Replace, if "final", replaces a finished task with the same ID. "always" also replaces an unfinished one;
+	// a retry by SubmitMany can then run the task twice, but one by Submit cannot.
 	Replace string `json:"replace"`
+	// MaxDelay, with "always", is how long repeated submits may postpone the task.
+	MaxDelay time.Duration `json:"max_delay"`
 }
 
 // Target is where a task runs: HTTP, a Queue for workers, or Invoke alone for a handler in a program that embeds a

@@ -27,7 +27,11 @@ func (c *Client) Submit(ctx context.Context, task Submission) (*Task, error) {
 	if task.ID == "" {
 		task.ID = newID()
 	}
-	return c.task(ctx, request{method: http.MethodPost, path: "/v1/tasks", body: task})
+	r := request{method: http.MethodPost, path: "/v1/tasks", body: task}
+	if task.Replace == "always" {
+		r.idempotencyKey = newID()
+	}
+	return c.task(ctx, r)
 }
 
 // Submitted is the result for one task of SubmitMany.

@@ -48,7 +48,8 @@ class Client(Transport):
     def submit(self, task: Submission, *, timeout: float | None = None) -> Task:
         """Submits a task. Idempotent for the same app, id and content, so automatic retries are safe. A failed call can
         be repeated safely too if the caller supplies the id."""
-        return task_of(self.request("POST", "/v1/tasks", {"id": uuid(), **task}, timeout=timeout))
+        headers = {"idempotency-key": uuid()} if task.get("replace") == "always" else None
+        return task_of(self.request("POST", "/v1/tasks", {"id": uuid(), **task}, headers=headers, timeout=timeout))
 
     def submit_many(self, tasks: Iterable[Submission], *, timeout: float | None = None) -> Iterator[Submitted]:
         """Submits any number of tasks in batches and yields one result per task, in input order."""

@@ -46,8 +46,11 @@ class Submission(TaskOptions, total=False):
     part_of: str
     #: Makes the task a group, which becomes due once this many members have finished.
     waits_for: int
-    #: Replaces a finished task with the same id.
-    replace: Literal["final"]
+    #: `final` replaces a finished task with the same id, and `always` also an unfinished one. With `always`, a retry
+    #: by `submit_many` can run the task twice; one by `submit` cannot.
+    replace: Literal["final", "always"]
+    #: With `always`, how long repeated submits may postpone the task.
+    max_delay: Duration
 
 
 class Target(TypedDict, total=False):

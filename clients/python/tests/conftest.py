@@ -69,6 +69,7 @@ class MockRequest:
     path: str
     text: str
     connection: socket.socket
+    idempotency_key: str | None
 
     @property
     def body(self) -> Any:
@@ -104,7 +105,8 @@ def serve() -> Iterator[Serve]:
                     self.close_connection = True
                     return
                 text = self.rfile.read(int(self.headers.get("content-length", 0))).decode()
-                response = respond(MockRequest(self.command, self.path, text, self.connection))
+                key = self.headers.get("idempotency-key")
+                response = respond(MockRequest(self.command, self.path, text, self.connection, key))
                 if not response:
                     self.close_connection = True
                     return

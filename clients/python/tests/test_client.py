@@ -34,6 +34,19 @@ def test_retries_submit_with_same_id(serve: Serve) -> None:
     assert re.fullmatch(r"[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}", ids[0])
 
 
+def test_retries_upsert_with_same_idempotency_key(serve: Serve) -> None:
+    keys: list[str | None] = []
+
+    def respond(request: MockRequest) -> MockResponse:
+        keys.append(request.idempotency_key)
+        return None if len(keys) == 1 else json_response(TASK_RESPONSE)
+
+    client = Client(serve(respond))
+    for _ in range(2):
+        client.submit({**TASK, "id": "a", "replace": "always", "max_delay": "1m"})
+    assert keys[0] and keys[0] == keys[1] != keys[2]
+
+
 def test_fails_over_immediately_and_avoids_failed_node(serve: Serve) -> None:
     requests = []
 

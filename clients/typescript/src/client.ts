@@ -39,7 +39,8 @@ export class Client extends Transport {
    */
   async submit(task: Submission, options: CallOptions = {}): Promise<TaskRead> {
     const body = { ...task, id: task.id ?? uuid() };
-    return taskOf(await this.request("POST", "/v1/tasks", { ...options, body }));
+    const headers = task.replace === "always" ? { "idempotency-key": uuid() } : {};
+    return taskOf(await this.request("POST", "/v1/tasks", { ...options, body, headers }));
   }
 
   /** Submits any number of tasks in batches and yields one result per task, in input order. */

@@ -28,8 +28,13 @@ export interface Submission extends TaskOptions {
   part_of?: string;
   /** Makes the task a group, which becomes due once this many members have finished. */
   waits_for?: number;
-  /** `final` replaces a finished task with the same id. */
-  replace?: "final";
+  /**
+   * `final` replaces a finished task with the same id, and `always` also an unfinished one. With `always`, a retry by
+   * `submitMany` can run the task twice; one by `submit` cannot.
+   */
+  replace?: "final" | "always";
+  /** With `always`, how long repeated submits may postpone the task. */
+  max_delay?: Duration;
 }
 
 /** Where a task runs: a URL, a handler in a program that embeds a node, or a queue that workers poll. */

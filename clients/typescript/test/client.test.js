@@ -29,6 +29,18 @@ test("retries a submit with the same id", async (t) => {
   assert.equal(new Set(ids).size, 1);
 });
 
+test("retries an upsert with the same idempotency key", async (t) => {
+  /** @type {unknown[]} */
+  const keys = [];
+  const url = await serve(t, async (request, response) => {
+    if (keys.push(request.headers["idempotency-key"]) === 1) request.socket.destroy();
+    else accept(response);
+  });
+  const client = new Client({ servers: url });
+  for (let n = 0; n < 2; n++) await client.submit({ ...TASK, id: "a", replace: "always", max_delay: "1m" });
+  assert.ok(keys[0] && keys[0] === keys[1] && keys[1] !== keys[2], String(keys));
+});
+
 test("fails over immediately and avoids the failed node", async (t) => {
   let requests = 0;
   const broken = await serve(t, (_, response) => {

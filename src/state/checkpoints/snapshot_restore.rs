@@ -26,6 +26,8 @@ use crate::state::store::{CheckpointMeta, Store};
 
 /// Maximum size of a snapshot frame. A frame must fit one task (at most 1 MiB) plus its history.
 const FRAME_BYTES_MAX: usize = 64 << 20;
+/// The same for the header, which has all metadata entries and flows, and each application's counts.
+const HEADER_FRAME_BYTES_MAX: usize = 1 << 30;
 /// Size of a frame's kind, length and checksum fields.
 const FRAME_HEADER_BYTES: usize = 9;
 /// Bytes per store transaction. Each adds one sorted run to every index, so larger ones need fewer
@@ -116,12 +118,17 @@ impl SnapshotRestorer {
         let number =
             |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
         let (kind, length, sum) = (head[0], number(1) as usize, number(5));
-        if length > FRAME_BYTES_MAX {
+        let length_max = match kind {
+            HEADER => HEADER_FRAME_BYTES_MAX,
+            _ => FRAME_BYTES_MAX,
+        };
+        if length > length_max {
             return Err(corrupt("a frame is too large"));
         }
         let frame_end = start + FRAME_HEADER_BYTES + length;
         if self.bytes.len() < frame_end {
-            self.bytes.reserve(frame_end - self.bytes.len());
+            self.bytes
+                .reserve((frame_end - self.bytes.len()).min(FRAME_BYTES_MAX));
             return Ok(None);
         }
         let body = self

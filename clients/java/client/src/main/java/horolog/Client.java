@@ -75,7 +75,9 @@ public final class Client {
 
     /** Submits a task. Idempotent for the same id and content. */
     public Task submit(Submission task) {
-        return task(new Call("POST", "/v1/tasks", withId(task)));
+        Call call = new Call("POST", "/v1/tasks", withId(task));
+        call.idempotencyKey = "always".equals(task.replace) ? newId() : null;
+        return task(call);
     }
 
     /** Serializes a task and generates a missing id before the first try, so that retries are safe. */

@@ -22,6 +22,7 @@ public final class Submission {
     Integer waitsFor;
     String partOf;
     String replace;
+    Duration maxDelay;
 
     private Submission() {}
 
@@ -118,6 +119,21 @@ public final class Submission {
     /** Replaces a finished task with the same id. */
     public Submission replaceFinal() {
         replace = "final";
+        return this;
+    }
+
+    /**
+     * Replaces any task with the same id. A retry by {@link Client#submitMany} can then run the task twice; one by
+     * {@link Client#submit} cannot.
+     */
+    public Submission replaceAlways() {
+        replace = "always";
+        return this;
+    }
+
+    /** With {@link #replaceAlways}, sets how long repeated submits may postpone the task. */
+    public Submission maxDelay(Duration maxDelay) {
+        this.maxDelay = maxDelay;
         return this;
     }
 }

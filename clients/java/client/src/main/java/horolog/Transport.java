@@ -48,6 +48,7 @@ final class Transport {
         final byte[] body;
         String contentType = "application/json";
         String ifMatch;
+        String idempotencyKey;
         /** How long the server may hold the request before it responds. */
         Duration longPoll = Duration.ZERO;
         /** Timeout for one try, on top of {@code longPoll}. */
@@ -125,6 +126,9 @@ final class Transport {
         }
         if (call.ifMatch != null) {
             request.header("if-match", call.ifMatch);
+        }
+        if (call.idempotencyKey != null) {
+            request.header("idempotency-key", call.idempotencyKey);
         }
         if (token != null) {
             request.header("authorization", "Bearer " + token);

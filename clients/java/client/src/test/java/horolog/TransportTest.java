@@ -49,6 +49,22 @@ class TransportTest {
     }
 
     @Test
+    void upsertRetriesWithSameKey() {
+        List<String> keys = Collections.synchronizedList(new ArrayList<>());
+        try (Receiver node = new Receiver((request, body) -> {
+            keys.add(request.getRequestHeaders().getFirst("idempotency-key"));
+            return keys.size() == 1 ? "504 {}" : "200" + TASK;
+        })) {
+            Submission upsert = Submission.of("shop", Target.post("http://a", null));
+            Client client = Client.to(node.address());
+            client.submit(upsert.replaceAlways());
+            client.submit(upsert);
+            assertEquals(keys.get(0), keys.get(1));
+            assertEquals(2, keys.stream().distinct().count());
+        }
+    }
+
+    @Test
     void unknownOutcomeSurvivesLaterRejection() {
         // The requested delay exceeds the timeout, so the client gives up immediately.
         try (Receiver node = responding(null, "503 {\"type\":\"/problems/no-leader\",\"retry_after\":60}")) {
