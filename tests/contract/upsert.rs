@@ -44,6 +44,27 @@ fn wait_done(node: &Node, app: &str, expected: u32) {
 }
 
 #[test]
+fn upsert_replaces_an_attempt_that_waits_for_a_rate_limit() {
+    let (node, url, app) = (shared(), receiver().url("/u-throttled"), "u-throttled");
+    let limit = |rate: &str| {
+        node.put_endpoint(app, &json!({ "url": url, "rate": rate }))
+            .expect(200)
+    };
+    limit("1/h");
+    node.submit(&with(upsert(app, &url, 0), json!({ "id": "first" })));
+    wait_for("the first delivery", || bodies("/u-throttled").pop());
+    node.submit(&upsert(app, &url, 1));
+    let second = node.post("/v1/tasks", &upsert(app, &url, 2)).expect(200);
+    assert_eq!(*version(&second.json()), 1, "the attempt is on its node");
+    wait_for("the replacement", || {
+        (*version(&node.task(app, "a")) == 2).then_some(())
+    });
+    limit("100/s");
+    wait_done(node, app, 2);
+    assert_eq!(bodies("/u-throttled"), ["0", "2"]);
+}
+
+#[test]
 fn debounce_delivers_only_the_last_submit() {
     let (node, url) = (shared(), receiver().url("/u-debounce"));
     let sent = |version, options| with(upsert("u-debounce", &url, version), options);

@@ -1,5 +1,6 @@
 //! `horolog backup`: saves and verifies backups, and restores them as a new cluster.
 
+mod ordered_backlogs;
 mod restore;
 mod resume_after_restore;
 mod save;

@@ -6,6 +6,7 @@ use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::ordered_backlogs;
 use super::restore::RESTORE_ACTOR;
 use crate::api::response_types::{Apps, BulkProgress, ListedSchedule, SchedulePage};
 use crate::cli::api_client::{ApiClient, api_path};
@@ -151,6 +152,13 @@ impl OverdueBacklog<'_> {
         let Some(pace) = args.pace else {
             return Ok(format!("{} will run now", overdue_tasks(count)));
         };
+        if let Some(ordered) = ordered_backlogs::find(self.server, self.app).await? {
+            bail!(
+                "{} stays paused, because --pace would reorder its tasks in {ordered}; set a rate \
+                 there, and resume without --pace",
+                self.app
+            );
+        }
         // Set the first new due time far enough ahead that every task has been rescheduled by then.
         // Otherwise the tasks that became due in the meantime would start in a burst.
         let counted = clock.wall();

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::api_client::{ApiClient, ApiResponse, RemoteCommand, RequestRejected, api_path};
-use super::terminal_output::{cell, print_fields, print_line, print_note, print_rows};
+use super::terminal_output::{cell, plural, print_fields, print_line, print_note, print_rows};
 use crate::api::response_types::{EndpointPage, EndpointView};
 use setting_flags::SettingFlags;
 
@@ -35,7 +35,13 @@ pub enum EndpointCommand {
         app: String,
     },
     /// Deletes an endpoint. Its tasks are then delivered without its limits, pause and credentials.
-    Delete(EndpointId),
+    Delete {
+        #[command(flatten)]
+        id: EndpointId,
+        /// Delete it even if it has a backlog.
+        #[arg(long)]
+        yes: bool,
+    },
     /// Stops deliveries to an endpoint. Its tasks wait without using attempts.
     Pause {
         #[command(flatten)]
@@ -77,7 +83,15 @@ pub async fn run(args: RemoteCommand<EndpointCommand>) -> Result<()> {
         EndpointCommand::Set { id, flags } => set(&server, &id, &flags).await?,
         EndpointCommand::Get(id) => server.get(id.path()).await?,
         EndpointCommand::List { app } => return list(&server, &app, args.remote.json).await,
-        EndpointCommand::Delete(id) => {
+        EndpointCommand::Delete { id, yes } => {
+            let EndpointView { backlog, .. } = server.get(id.path()).await?.parse()?;
+            if backlog > 0 && !yes {
+                bail!(
+                    "{} would be delivered at once, without the endpoint's limits, pause and \
+                     credentials; pass --yes to delete it anyway",
+                    plural(backlog, "due task")
+                );
+            }
             let response = server.request(Method::DELETE, id.path()).await?;
             return response.print(|deleted: &EndpointView| {
                 print_line(&format!("deleted the endpoint {}", cell(&deleted.name)));

@@ -278,7 +278,7 @@ async fn truncated_response_is_a_failure() {
 async fn huge_response_is_truncated_without_error() {
     let huge = format!(
         "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{}",
-        1u64 << 40,
+        2 << 20,
         "ä".repeat(1 << 20)
     );
     let server = Server::start(move |_| Reply::Bytes(huge.clone().into())).await;

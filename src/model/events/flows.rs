@@ -49,7 +49,8 @@ impl FlowAction {
 }
 
 /// Takes back attempts that were triggered under an outdated policy and have not started. Their
-/// tasks wait again, in the flows where they now belong.
+/// tasks wait again, in the flows where they now belong. Also used for attempts that a newer submit
+/// replaces.
 ///
 /// Unless a task targets a queue, its owner must have withdrawn the attempt first.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]

@@ -31,7 +31,7 @@ pub(crate) struct ApplyContext {
     /// Notified when new queue tasks may be available for workers to fetch.
     pub(crate) fetchable: Notify,
     /// Notified when attempts may have to be recalled.
-    pub(crate) policy_changed: Notify,
+    pub(crate) may_need_recall: Notify,
     /// Notified when a replicated metadata entry, such as an API token, may have been deleted.
     pub(crate) memo_removals: Notify,
     /// Wakes the planner, which turns recurring schedules into tasks, when it must reload a
@@ -74,7 +74,7 @@ impl ApplyContext {
             due: Notify::new(),
             trigger_wakeup: AtomicU64::new(u64::MAX),
             fetchable: Notify::new(),
-            policy_changed: Notify::new(),
+            may_need_recall: Notify::new(),
             memo_removals: Notify::new(),
             plan: Notify::new(),
             finished: tokio::sync::broadcast::Sender::new(FINISHED_BACKLOG),

@@ -162,6 +162,9 @@ impl StateMachine {
                         .apply_latency
                         .observe(started.elapsed().as_secs_f64());
                     let (dirty, level) = (state.buffered_records(), state.level());
+                    if state.has_superseded_attempts() {
+                        self.apply_ctx.may_need_recall.notify_one();
+                    }
                     Ok::<_, io::Error>((outcomes, dirty, state.needs_replanning(), level))
                 };
                 let (dirty, wants_planner, level);
@@ -177,7 +180,7 @@ impl StateMachine {
                     for app in self.state.write(State::take_reconfigured_apps) {
                         self.executor.on_reconfigured(Some(&app));
                     }
-                    self.apply_ctx.policy_changed.notify_one();
+                    self.apply_ctx.may_need_recall.notify_one();
                 }
                 if wants_planner {
                     self.apply_ctx.plan.notify_one();
@@ -401,7 +404,7 @@ impl RaftStateMachine<Types> for StateMachine {
         self.apply_ctx.applied.send_replace(index);
         self.executor.on_reconfigured(None);
         self.dispatch_open_attempts();
-        self.apply_ctx.policy_changed.notify_one();
+        self.apply_ctx.may_need_recall.notify_one();
         self.apply_ctx.due.notify_one();
         self.apply_ctx.fetchable.notify_one();
         Ok(())

@@ -1,5 +1,6 @@
 //! Recalls the attempts that were triggered under a policy that has since changed, or before the
-//! cluster had flows, so that their tasks move to the flows where they now belong.
+//! cluster had flows, so that their tasks move to the flows where they now belong. Also recalls
+//! those that a newer submit replaces.
 //!
 //! Every node recalls the attempts that its own executor holds. It withdraws each one first, as for
 //! a cancel, so no delivery is repeated. The leader also recalls those that wait for a worker; there
@@ -32,7 +33,7 @@ impl Leader {
                     #[allow(clippy::disallowed_methods)] // Paces the passes.
                     tokio::time::sleep(PASS_INTERVAL).await;
                 }
-                self.replica.apply_ctx.policy_changed.notified().await;
+                self.replica.apply_ctx.may_need_recall.notified().await;
             }
         };
         self.ctx.stop.run_until_cancelled(recalls).await;

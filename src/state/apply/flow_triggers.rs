@@ -181,7 +181,9 @@ impl State {
                 .map(|task| task.at)
                 .filter(|_| self.table.flows.enabled)
             {
-                self.wait_again(entry, *seq, RowKind::Redispatched, at, Recall::CAUSE.into());
+                if !self.replace_recalled(entry, *seq) {
+                    self.wait_again(entry, *seq, RowKind::Redispatched, at, Recall::CAUSE.into());
+                }
                 count += 1;
             }
         }

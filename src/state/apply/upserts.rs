@@ -10,7 +10,8 @@
 //!
 //! A task has at most one successor, the newest such submit. It is stored in the task's record and
 //! replaces the task in the event that finishes it, so no crash can lose or repeat it. Only the
-//! owner knows whether a triggered delivery has started, so such a task counts as running.
+//! owner knows whether a triggered delivery has started, so such a task gets a successor too. If the
+//! owner then recalls the attempt, the successor replaces the task in place.
 //!
 //! Groups, their members and schedule runs are tracked elsewhere until they finish, so they cannot
 //! be replaced before that. A successor therefore joins no group, and creating it cannot fail.
@@ -126,36 +127,84 @@ impl State {
             task.stage.is_waiting() || task.stage == Stage::Triggered && is_fetched(&task.spec);
         let pending_since = self.pending_since(task, in_place).unwrap_or(entry.now);
         let due = bounded_due(submit.when, entry.now, pending_since, max_delay);
-        let row = |effect: UpsertEffect| NewRow {
-            until: due,
-            error: Some(effect.note().into()),
-            by: Some(submit.by.clone()),
-            ..NewRow::of(RowKind::Changed)
-        };
+        submit.when = When::At(due);
         let mut state = self.next_upsert_state(Some(task), request);
+        let next = Successor {
+            submit,
+            pending_since,
+        };
         if in_place {
-            let row = row(UpsertEffect::Replaced);
-            self.table.edit(entry, seq, row, |task| {
-                // `edit` would resolve a deferred digest against the old spec.
-                task.digest = Spec::resolve_digest(&submit.digest, &submit.spec);
-                task.spec = submit.spec;
-                (task.stage, task.due, task.at) = (Stage::Scheduled, due, due);
-                // The new content gets all of its attempts, and its `expires_at` applies.
-                (task.tries, task.error, task.ended) = (0, None, false);
-            });
-            state.pending_since = Some(pending_since);
-            self.table.set_upsert_state(entry, seq, state, None);
-            self.trigger_if_due(entry, seq);
+            self.replace_in_place(entry, seq, next, state);
         } else {
-            let row = row(UpsertEffect::Successor);
-            submit.when = When::At(due);
-            state.successor = Some(Successor {
-                submit,
-                pending_since,
-            });
+            let since = match self.table.successor(seq) {
+                Some(_) => self
+                    .table
+                    .upsert_state(seq)
+                    .and_then(|state| state.pending_since),
+                None => self.pending_since(task, true),
+            };
+            // Taking the attempt back must not postpone the task beyond `max_delay`.
+            let is_in_time = |since: &Time| max_delay.is_none_or(|max| due <= since.plus(max));
+            state.pending_since =
+                since.filter(|since| task.stage == Stage::Triggered && is_in_time(since));
+            let row = upsert_row(&next, UpsertEffect::Successor);
+            state.successor = Some(next);
             self.table.set_upsert_state(entry, seq, state, Some(row));
         }
         self.task_outcome(seq, false)
+    }
+
+    /// Gives a task that has no running attempt the content and due time of `next`.
+    fn replace_in_place(
+        &mut self,
+        entry: EntryContext,
+        seq: Seq,
+        next: Successor,
+        mut state: UpsertState,
+    ) {
+        let (row, due) = (upsert_row(&next, UpsertEffect::Replaced), next.due());
+        let Successor {
+            submit,
+            pending_since,
+        } = next;
+        self.table.edit(entry, seq, row, |task| {
+            // `edit` would resolve a deferred digest against the old spec.
+            task.digest = Spec::resolve_digest(&submit.digest, &submit.spec);
+            task.spec = submit.spec;
+            (task.stage, task.due, task.at) = (Stage::Scheduled, due, due);
+            // The new content gets all of its attempts, and its `expires_at` applies.
+            (task.tries, task.error, task.ended) = (0, None, false);
+        });
+        state.pending_since = Some(pending_since);
+        self.table.set_upsert_state(entry, seq, state, None);
+        self.trigger_if_due(entry, seq);
+    }
+
+    /// Replaces a task whose attempt was recalled with its successor. Returns false if that has to
+    /// wait until the task has finished.
+    pub(super) fn replace_recalled(&mut self, entry: EntryContext, seq: Seq) -> bool {
+        let record = self
+            .table
+            .record(seq)
+            .filter(|record| record.is_superseded());
+        let Some(mut state) = record.and_then(|record| record.extras.upsert.as_deref().cloned())
+        else {
+            return false;
+        };
+        let Some((next, pending_since)) = state.successor.take().zip(state.pending_since) else {
+            return false;
+        };
+        self.close_attempt(seq);
+        self.replace_in_place(
+            entry,
+            seq,
+            Successor {
+                pending_since,
+                ..next
+            },
+            state,
+        );
+        true
     }
 
     /// Returns the time of the earliest submit for this task that no attempt has covered yet.
@@ -193,6 +242,15 @@ impl State {
                 self.create_replacement(entry, successor.submit, Some(&task), None, since);
             }
         }
+    }
+}
+
+fn upsert_row(next: &Successor, effect: UpsertEffect) -> NewRow {
+    NewRow {
+        until: next.due(),
+        error: Some(effect.note().into()),
+        by: Some(next.submit.by.clone()),
+        ..NewRow::of(RowKind::Changed)
     }
 }
 

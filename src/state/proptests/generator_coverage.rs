@@ -39,10 +39,14 @@ impl Coverage {
     pub(super) fn assert_complete(&self) {
         assert_eq!(self.stages.len(), Stage::ALL.len(), "{:?}", self.stages);
         // Exclude schedule and metadata events, which have their own tests.
-        let of_tasks = LogEvent::KINDS
-            .iter()
-            .filter(|(kind, _)| !(40..60).contains(kind));
-        assert_eq!(self.kinds.len(), of_tasks.count(), "{:?}", self.kinds);
+        let of_tasks = LogEvent::KINDS.iter().map(|(kind, _)| kind);
+        for kind in of_tasks.filter(|kind| !(40..60).contains(*kind)) {
+            assert!(
+                self.kinds.contains(kind),
+                "{kind} is not in {:?}",
+                self.kinds
+            );
+        }
         assert_eq!(self.rows.len(), 16, "{:?}", self.rows);
         let chained = (self.successors_started, self.successor_conflicts);
         assert!(chained.0 > 50 && chained.1 > 10, "{chained:?} chained");

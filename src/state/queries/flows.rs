@@ -152,11 +152,19 @@ impl State {
         self.table.flows.watermark.0.max(self.core.stamp)
     }
 
+    /// Returns whether a newer submit waits to replace an attempt that may not have started.
+    pub fn has_superseded_attempts(&self) -> bool {
+        !self.table.flows.superseded.is_empty()
+    }
+
     /// Returns whether any attempt has to be recalled.
     pub fn has_outdated_attempts(&self) -> bool {
         let flows = &self.table.flows;
         let has_attempts = |id| flows.flows.get(id).is_some_and(|f| !f.triggered.is_empty());
-        flows.enabled && (flows.unassigned.triggered > 0 || flows.retired.iter().any(has_attempts))
+        flows.enabled
+            && (flows.unassigned.triggered > 0
+                || self.has_superseded_attempts()
+                || flows.retired.iter().any(has_attempts))
     }
 
     /// Returns whether an open attempt must not start, because another policy now covers it.
@@ -179,7 +187,10 @@ impl State {
         let flows = &self.table.flows;
         let after = scan.after.map_or(Bound::Unbounded, Bound::Excluded);
         let positions: Vec<Position> = match scan.flow {
-            None if flows.unassigned.triggered == 0 => Vec::new(),
+            None if flows.unassigned.triggered == 0 => {
+                let superseded = flows.superseded.range((after, Bound::Unbounded));
+                superseded.take(max).copied().collect()
+            }
             None => self.table.open_after(scan.after, max),
             Some(id) => {
                 let flow = flows.flows.get(&id).into_iter();
@@ -192,7 +203,9 @@ impl State {
             let record = self.read_record(*seq, |record| {
                 let task = &record.task;
                 let flow = record.extras.slot.map(|slot| slot.flow);
-                (task.stage == Stage::Triggered && flow == scan.flow).then(|| OutdatedAttempt {
+                let is_wanted =
+                    flow == scan.flow || (scan.flow.is_none() && record.is_superseded());
+                (task.stage == Stage::Triggered && is_wanted).then(|| OutdatedAttempt {
                     seq: task.seq,
                     fence: task.fence,
                     holder: (!is_fetched(&task.spec)).then_some(task.owner),

@@ -141,6 +141,15 @@ impl Record {
         slot.is_some_and(|slot| slot.overdue || (self.task.at, self.task.seq) <= watermark)
     }
 
+    /// Returns whether the task's successor replaces it if its triggered attempt can be recalled.
+    pub(crate) fn is_superseded(&self) -> bool {
+        let (task, upsert) = (&self.task, self.extras.upsert.as_deref());
+        upsert.is_some_and(|state| state.successor.is_some() && state.pending_since.is_some())
+            && task.stage == Stage::Triggered
+            && task.tries == 0
+            && task.error.is_none()
+    }
+
     /// Returns the stage that queries and counts report.
     pub(crate) fn reported_stage(&self, watermark: Position) -> Stage {
         match self.is_backlogged(watermark) {

@@ -10,7 +10,8 @@ use crate::model::{RequestId, Submit, Time};
 pub(crate) struct UpsertState {
     /// The latest requests for this key, oldest first. A replacing task inherits them.
     pub requests: Vec<RequestId>,
-    /// The time from which `max_delay` counts, if it is not the task's creation.
+    /// The time from which `max_delay` counts, if it is not the task's creation. Beside a successor,
+    /// it is set only if that may replace a first attempt that has not started.
     pub pending_since: Option<Time>,
     /// Only an unfinished task has a successor.
     pub successor: Option<Successor>,

@@ -75,6 +75,9 @@ impl Table {
         if task.stage.is_open() || task.stage == Stage::Accepted {
             self.flows.count_open(task, slot, true);
         }
+        if record.is_superseded() {
+            self.flows.superseded.insert((task.at, task.seq));
+        }
         if has_deadline(task.stage) {
             self.index_deadline(task);
         }
@@ -99,6 +102,7 @@ impl Table {
         let (stage, at, seq) = (task.stage, task.at, task.seq);
         if stage.is_open() || stage == Stage::Accepted {
             self.flows.count_open(task, record.extras.slot, false);
+            self.flows.superseded.remove(&(at, seq));
         }
         if let Some(slot) = record.waiting_slot() {
             self.flows.remove_waiting(record, slot);

@@ -67,6 +67,22 @@ fn newest_submit_during_an_attempt_becomes_the_only_successor() {
 }
 
 #[test]
+fn successor_replaces_an_attempt_that_has_not_started() {
+    let (mut fx, first) = with_successor();
+    let recall = flows::next_leader_event(&mut fx.state, 1_000, 8).unwrap();
+    fx.apply(recall);
+    let task = fx.task("a");
+    assert_eq!((task.seq, task.stage), (first.seq, Stage::Scheduled));
+    assert_eq!((version_of(&task.spec), task.due), (2, Time(6_000)));
+    assert_eq!(successor(&fx.state), None);
+
+    // An attempt that has started is left alone.
+    let (mut fx, first) = with_successor();
+    fx.apply(started(&first));
+    assert!(!fx.state.has_outdated_attempts());
+}
+
+#[test]
 fn overdue_successor_is_triggered_when_the_task_finishes() {
     let (mut fx, first) = with_successor();
     fx.at(9_000).apply(done(&first));

@@ -48,6 +48,40 @@ fn level_7_backup_times_nothing_out_before_resume() {
 }
 
 #[test]
+fn pace_and_endpoint_delete_protect_ordered_backlogs() {
+    let (old, receiver) = (Node::single(&[]), Receiver::start());
+    let endpoint = ["endpoint", "set", "crm", "api", "--url", &receiver.url];
+    succeed(
+        &old,
+        &[&endpoint[..], &["--key-label", "customer", "--key-ordered"]].concat(),
+    );
+    succeed(&old, &["endpoint", "pause", "crm", "api"]);
+    succeed(&old, &["queue", "set", "jobs", "--key-ordered"]);
+    let call = json!({ "app": "crm", "labels": { "customer": "7" } });
+    let job = json!({ "app": "mail", "target": { "queue": "jobs", "key": "7" } });
+    for fields in [call, job] {
+        submit_until_acked(
+            &mut old.client(),
+            &with(task("a", now_ms() - 1_000, &receiver.url), fields),
+        );
+    }
+    let root = tempdir().unwrap();
+    let (node, _) = start_restored(root.path(), &save(&old, root.path()));
+    for (app, place) in [("crm", "the endpoint api"), ("mail", "the queue jobs")] {
+        let paced = node.cli(&["backup", "resume", app, "--pace=5/s"]);
+        assert!(paced.stderr.contains(place), "{paced:?}");
+        succeed(&node, &["backup", "resume", app]);
+    }
+    let deleted = node.cli(&["endpoint", "delete", "crm", "api"]);
+    assert!(
+        deleted.stderr.contains("1 due task would be"),
+        "{deleted:?}"
+    );
+    succeed(&node, &["endpoint", "delete", "crm", "api", "--yes"]);
+    wait_delivered(&receiver, "a");
+}
+
+#[test]
 fn skip_and_pace_leave_later_retries_alone() {
     let (old, receiver) = (Node::single(&[]), Receiver::start());
     receiver.script("retry", vec![Reply::Status(500)]);

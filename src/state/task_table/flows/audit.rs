@@ -23,6 +23,10 @@ impl Table {
         let (mut unassigned, mut unassigned_triggered) = (BTreeSet::new(), 0);
         for (record, _) in self.all() {
             let task = &record.task;
+            assert_eq!(
+                flows.superseded.contains(&(task.at, task.seq)),
+                record.is_superseded()
+            );
             let Some(slot) = record.extras.slot else {
                 unassigned.extend(task.stage.is_waiting().then_some((task.at, task.seq)));
                 unassigned_triggered += usize::from(task.stage == Stage::Triggered);

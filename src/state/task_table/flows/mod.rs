@@ -140,6 +140,8 @@ pub(crate) struct FlowTable {
     prune_candidates: Vec<FlowId>,
     pub policies: Policies,
     pub unassigned: Unassigned,
+    /// The triggered attempts that a newer submit replaces, unless they have started.
+    pub superseded: BTreeSet<Position>,
     /// The size of all backlogs.
     pub backlog: u64,
     triggered: usize,
@@ -179,6 +181,7 @@ impl FlowTable {
             prune_candidates: Vec::new(),
             policies: Policies::default(),
             unassigned: Unassigned::default(),
+            superseded: BTreeSet::new(),
             backlog: 0,
             triggered: 0,
             triggered_by_app: BTreeMap::new(),

@@ -41,7 +41,7 @@ impl DrainMeter {
         let second = now.0 / 1_000;
         let window = second.saturating_sub(DRAIN_SECONDS)..second;
         let recent = self.0.iter().filter(|(at, _)| window.contains(at));
-        recent.map(|(_, count)| f64::from(*count)).sum::<f64>() / DRAIN_SECONDS as f64
+        f64::from(recent.map(|(_, count)| count).sum::<u32>()) / DRAIN_SECONDS as f64
     }
 }
 

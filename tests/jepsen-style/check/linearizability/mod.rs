@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use super::load_recorded_run::{Completion, Op, RecordedRun, TaskKey};
 use super::{Findings, Verdict, schedules};
+use crate::clients::debouncer;
 use sequential_spec::{PossibleStates, Step, stage_names};
 
 const NAME: &str = "linearizability";
@@ -165,10 +166,10 @@ pub fn check(run: &RecordedRun) -> Verdict {
         steps.push(step);
     }
     add_listing_reads(run, &mut by_key);
-    // Tasks that schedules create have no submit operation. The "replay" checker compares them with
-    // the log instead.
+    // Tasks that schedules or upserts create have no submit operation. The "replay" checker compares
+    // them with the log instead.
     let scheduled = schedules::ScheduleNames::from_run(run);
-    by_key.retain(|key, _| !scheduled.owns_task(key));
+    by_key.retain(|key, _| !scheduled.owns_task(key) && key.0 != debouncer::APP);
     let takes_effect = |op: &&Op| op.request["dry_run"] != true && op.end != Completion::Fail;
     let bulk = run.ops.iter().filter(|op| op.f == "bulk");
     for op in bulk.filter(takes_effect) {

@@ -220,7 +220,9 @@ impl Model {
         for (seq, fence) in parse_attempt_list(&event["attempts"]) {
             if self.is_open_attempt(seq, fence) && self.tasks[&seq].stage == "triggered" {
                 self.close(seq, AttemptEnding::Withdrawn);
-                self.wait_again(at, seq, self.tasks[&seq].at);
+                if !self.replace_recalled(at, seq) {
+                    self.wait_again(at, seq, self.tasks[&seq].at);
+                }
             }
         }
     }

@@ -55,18 +55,46 @@ impl Model {
         match seq.filter(|seq| !self.tasks[seq].is_final()) {
             None => self.replace_finished(at, key, &next, requests),
             Some(seq) if self.tasks[&seq].is_waiting() => {
-                self.edit(at, seq, |task| {
-                    task.policy = TaskPolicy::from_spec(&next.spec);
-                    (task.stage, task.due, task.at) = ("scheduled", next.due, next.due);
-                    (task.tries, task.ended) = (0, false);
-                    task.upsert = next.into_state(requests);
-                });
-                self.trigger_if_due(at, seq);
+                self.replace_in_place(at, seq, next, requests)
             }
             Some(seq) => self.add_version(at, seq, |task| {
+                let is_in_time = |since| max_delay.is_none_or(|delay| next.due <= since + delay);
+                let is_triggered = task.stage == "triggered";
+                task.upsert
+                    .pending_since
+                    .take_if(|since| !is_triggered || !is_in_time(*since));
                 (task.upsert.requests, task.upsert.successor) = (requests, Some(next));
             }),
         }
+    }
+
+    fn replace_in_place(&mut self, at: EntryInfo, seq: u64, next: Successor, requests: Vec<u64>) {
+        self.edit(at, seq, |task| {
+            task.policy = TaskPolicy::from_spec(&next.spec);
+            (task.stage, task.due, task.at) = ("scheduled", next.due, next.due);
+            (task.tries, task.ended) = (0, false);
+            task.upsert = next.into_state(requests);
+        });
+        self.trigger_if_due(at, seq);
+    }
+
+    /// Replaces a task whose first attempt was recalled with its successor. Returns false if that
+    /// has to wait until the task has finished.
+    pub(super) fn replace_recalled(&mut self, at: EntryInfo, seq: u64) -> bool {
+        let state = self.tasks[&seq].upsert.clone();
+        let Some((next, pending_since)) = state.successor.zip(state.pending_since) else {
+            return false;
+        };
+        self.replace_in_place(
+            at,
+            seq,
+            Successor {
+                pending_since,
+                ..next
+            },
+            state.requests,
+        );
+        true
     }
 
     /// Replaces the tasks that the last event has finished with their successors. Cancelling a task
