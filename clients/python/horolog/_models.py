@@ -174,6 +174,8 @@ class Task:
     group: dict[str, int] | None
     #: Pass this to `change` as `if_match` for a conditional update.
     etag: str
+    #: The submit with `"replace": "always"` that will replace this task when it has finished.
+    successor: dict[str, Any] | None = None
 
 
 def task_of(response: Answer) -> Task:

@@ -39,7 +39,7 @@ export class Client extends Transport {
    */
   async submit(task: Submission, options: CallOptions = {}): Promise<TaskRead> {
     const body = { ...task, id: task.id ?? uuid() };
-    const headers = task.replace === "always" ? { "idempotency-key": uuid() } : {};
+    const headers: Record<string, string> = task.replace === "always" ? { "idempotency-key": uuid() } : {};
     return taskOf(await this.request("POST", "/v1/tasks", { ...options, body, headers }));
   }
 

@@ -135,6 +135,8 @@ export interface Task {
   on_failure?: NextTask | null;
   part_of?: string | null;
   group?: Group | null;
+  /** The submit with `replace: "always"` that will replace this task when it has finished. */
+  successor?: Record<string, unknown> | null;
 }
 
 /** Outcome counts of a group's members. */

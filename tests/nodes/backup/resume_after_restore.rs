@@ -56,7 +56,7 @@ fn pace_and_endpoint_delete_protect_ordered_backlogs() {
         &[&endpoint[..], &["--key-label", "customer", "--key-ordered"]].concat(),
     );
     succeed(&old, &["endpoint", "pause", "crm", "api"]);
-    succeed(&old, &["queue", "set", "jobs", "--key-ordered"]);
+    succeed(&old, &["queue", "set", "jobs", "--key-ordered=true"]);
     let call = json!({ "app": "crm", "labels": { "customer": "7" } });
     let job = json!({ "app": "mail", "target": { "queue": "jobs", "key": "7" } });
     for fields in [call, job] {
