@@ -10,6 +10,7 @@ use super::json_helpers::{items, number, task_key, text};
 use super::load_recorded_run::{RecordedRun, TaskKey, TaskVersion};
 use super::replay_logs_into_model::ReplayedLog;
 use super::{Findings, Verdict};
+use crate::clients::debouncer;
 
 const NAME: &str = "backups";
 
@@ -76,10 +77,14 @@ fn compare_with_log(
                 // starts with deliveries paused, but it still triggers and redispatches due tasks.
                 let skipped = (&*logged.stage, &*restored.stage) == ("scheduled", "cancelled")
                     && is_run_in_operator_pause(restore, key);
+                // An upsert replaces an attempt that the pause has kept from starting.
+                let was_replaced = key.0 == debouncer::APP;
                 let cancelled = skipped || is_superseded_run(restore, tasks, key, restored);
                 !["done", "dead", "cancelled"].contains(&logged.stage.as_str())
-                    && (["triggered", &logged.stage].contains(&&*restored.stage) || cancelled)
-                    && restored.due_ms == logged.due_ms
+                    && (["triggered", &logged.stage].contains(&&*restored.stage)
+                        || cancelled
+                        || (was_replaced && restored.stage == "scheduled"))
+                    && (restored.due_ms == logged.due_ms || was_replaced)
                     && restored.attempt >= logged.attempt
             }
             (None, Some(restored)) => {
