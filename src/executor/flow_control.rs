@@ -83,7 +83,7 @@ impl AttemptRef {
 /// An application's name.
 pub(super) type App = Arc<str>;
 
-/// What a delivery revealed about its receiver.
+/// The receiver's condition, as observed by one delivery.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TargetFeedback {
     pub health: TargetHealth,

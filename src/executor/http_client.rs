@@ -73,7 +73,7 @@ pub struct HttpDelivery {
     trust: Arc<TrustStore>,
 }
 
-/// What all requests share.
+/// State shared by all requests.
 struct Transport {
     client: HttpClient,
     builder: Builder,

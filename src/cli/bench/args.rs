@@ -86,7 +86,7 @@ pub struct BenchArgs {
     /// and `recover` measure at each power of ten from 100,000 up to this number.
     #[arg(long, value_name = "N")]
     pub pending: Option<u64>,
-    /// What holds back the backlog in `isolate`. Default: each in turn.
+    /// The obstacles that block the backlog in `isolate`. Default: each in turn.
     #[arg(long, value_enum, value_name = "OBSTACLE", value_delimiter = ',')]
     pub behind: Vec<Obstacle>,
     /// At the end of the `far` benchmark, which grows one node to three, kill one of the nodes and

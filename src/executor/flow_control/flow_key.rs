@@ -15,7 +15,7 @@ pub struct FlowHash(u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GateId(u64);
 
-/// What a flow's attempts have in common.
+/// The properties shared by a flow's attempts.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FlowKey {
     pub app: App,

@@ -84,7 +84,7 @@ struct LimitGate {
     limiter: RateLimiter,
 }
 
-/// What a delivery has taken from its gates.
+/// The permits that a delivery holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct GatePass {
     target: BreakerGeneration,

@@ -42,7 +42,7 @@ struct Entries {
 }
 
 struct Entry {
-    /// What `decrypted` was derived from.
+    /// The source of `decrypted`.
     source: (Arc<ActiveEndpoint>, Arc<MasterKeys>),
     decrypted: Result<RequestCredentials, CredentialsError>,
     last_used: Instant,

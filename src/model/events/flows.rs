@@ -24,7 +24,7 @@ pub struct TriggerFlows {
     pub tasks: Vec<(Seq, FlowAction)>,
 }
 
-/// What [`TriggerFlows`] does with a waiting task.
+/// The action that [`TriggerFlows`] applies to a waiting task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FlowAction {

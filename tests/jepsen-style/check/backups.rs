@@ -10,7 +10,6 @@ use super::json_helpers::{items, number, task_key, text};
 use super::load_recorded_run::{RecordedRun, TaskKey, TaskVersion};
 use super::replay_logs_into_model::ReplayedLog;
 use super::{Findings, Verdict};
-use crate::clients::debouncer;
 
 const NAME: &str = "backups";
 
@@ -78,7 +77,8 @@ fn compare_with_log(
                 let skipped = (&*logged.stage, &*restored.stage) == ("scheduled", "cancelled")
                     && is_run_in_operator_pause(restore, key);
                 // An upsert replaces an attempt that the pause has kept from starting.
-                let was_replaced = key.0 == debouncer::APP;
+                let replacement = replayed.model.replacement_at(key, logged.index);
+                let was_replaced = replacement.is_some() && restored.due_ms == replacement;
                 let cancelled = skipped || is_superseded_run(restore, tasks, key, restored);
                 !["done", "dead", "cancelled"].contains(&logged.stage.as_str())
                     && (["triggered", &logged.stage].contains(&&*restored.stage)

@@ -32,7 +32,7 @@ const GOAL_RESTART: Duration = Duration::from_secs(3);
 const GOAL_FAILOVER_EXTRA: Duration = Duration::from_secs(1);
 const GOAL_PEAK_MIB: f64 = 512.0;
 
-/// What keeps a backlog from running.
+/// The reason why a backlog cannot run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Obstacle {
     /// A receiver that refuses connections. An endpoint is then created over the backlog.

@@ -257,6 +257,8 @@ pub struct Model {
     pub versions: BTreeMap<TaskKey, Vec<TaskVersion>>,
     /// Every state that the API may have reported for each task.
     pub reported: BTreeMap<TaskKey, Vec<TaskVersion>>,
+    /// By task and version, the due time of a successor that replaces an unstarted attempt.
+    replacements: BTreeMap<TaskKey, BTreeMap<u64, Option<u64>>>,
     /// All attempts, by task and fencing token.
     pub attempts: BTreeMap<TaskKey, BTreeMap<u64, Attempt>>,
     /// All granted leases, by task and fencing token.
@@ -466,6 +468,7 @@ impl Model {
             .entry(task.key.clone())
             .or_default()
             .push(task.to_version());
+        self.record_replacement(at, seq);
     }
 
     /// Makes any change to a task, and maintains the indexes.
