@@ -83,14 +83,12 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::DeadlineIgnored
         | Bug::DoneRevived
         | Bug::OwnerNotAsked => &[STATE_MACHINE, NO_FAULTS],
+        Bug::ReindexSkipped | Bug::RetryLosesOrder | Bug::LimitPerNode => &[SIMULATED],
         Bug::BacklogNotWoken
         | Bug::BacklogNeverExpires
-        | Bug::ReindexSkipped
-        | Bug::RetryLosesOrder
-        | Bug::LimitPerNode
+        | Bug::HandoverIgnored
         | Bug::SuccessorLost
-        | Bug::RequestForgotten => &[SIMULATED, STATE_MACHINE],
-        Bug::HandoverIgnored => &[STATE_MACHINE],
+        | Bug::RequestForgotten => &[STATE_MACHINE, SIMULATED],
         Bug::OccurrenceLost => &[SIMULATED, KILLS],
         Bug::PlannedTwice
         | Bug::VersionNotTold

@@ -19,6 +19,12 @@ pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
         scopes.map(|scope| scope["concurrency"].as_u64().unwrap_or(u64::MAX))
     };
     for ((task, _), lease) in &replayed.model.leases {
+        if !settings.contains_key(&*lease.queue) {
+            findings.violation(format!(
+                "I-39: {task:?} is leased, but in no known queue: {lease:?}"
+            ));
+            continue;
+        }
         let [per_queue, per_key] = limits(&lease.queue);
         findings.check(
             lease.in_queue <= per_queue && lease.in_key <= per_key,
