@@ -12,6 +12,7 @@ mod dns;
 mod non_public_addresses;
 mod oauth2;
 mod proxy;
+mod request_builder;
 mod resend;
 mod resource_exhaustion;
 mod response_reader;
@@ -20,19 +21,13 @@ mod token_request;
 mod trust_store;
 
 use std::error::Error;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::future::BoxFuture;
-use http::header::{
-    CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue, PROXY_AUTHORIZATION, USER_AGENT,
-};
-use http::{Method, StatusCode};
-use http_body_util::Full;
-use hyper::body::{Body as HttpBody, Frame, SizeHint};
+use http::StatusCode;
+use http::header::HeaderValue;
+use http::uri::Scheme;
 use hyper_util::client::legacy::connect::{Connected, capture_connection};
 use hyper_util::client::legacy::{Builder, Client};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
@@ -44,10 +39,10 @@ use super::delivery_trait::{
     Delivery, DeliveryFailure, DeliveryRequest, DeliveryResult, FailureKind,
 };
 use super::signing::Keyring;
-use crate::model::{Body, Time};
 use crate::state::ActiveEndpoint;
 use connector::{ConnectError, find_cause};
 use credential_cache::{CredentialCache, RequestCredentials};
+use request_builder::{RequestBody, RequestContent};
 use resend::Resends;
 use response_reader::read_response;
 
@@ -167,14 +162,14 @@ impl Transport {
             text: format!("timed out after {}", call.timeout),
         };
         let mut resends = Resends::default();
-        let message = match SignedPayload::new(call, &self.keyring) {
-            Ok(message) => message,
+        let content = match RequestContent::signed(call, &self.keyring) {
+            Ok(content) => content,
             Err(reason) => {
                 return DeliveryResult::failed(FailureKind::ResourceExhausted, reason);
             }
         };
         loop {
-            let request = build_request(call, &message, self.user_agent.clone(), proxy);
+            let request = content.to_request(call, self.user_agent.clone(), proxy);
             let mut request = match request {
                 Ok(request) => request,
                 Err(error) => {
@@ -186,7 +181,11 @@ impl Transport {
                 request.headers_mut().extend(credentials.headers.clone());
             }
             let method = request.method().clone();
-            let (captured, sent_at) = (capture_connection(&mut request), Instant::now());
+            // Only a proxy and HTTP/2 need `check_connection`: with HTTP/1, a timeout closes the
+            // connection anyway.
+            let needs_check = proxy.is_some() || request.uri().scheme() == Some(&Scheme::HTTPS);
+            let captured = needs_check.then(|| capture_connection(&mut request));
+            let sent_at = Instant::now();
             let delivered = match timeout_at(deadline, client.request(request)).await {
                 Err(_) => DeliveryResult {
                     failure: Some(timed_out()),
@@ -212,7 +211,9 @@ impl Transport {
                 }
                 Ok(Ok(response)) => read_response(response, &secrets, deadline, timed_out).await,
             };
-            if let Some(connection) = &*captured.connection_metadata() {
+            if let Some(captured) = captured
+                && let Some(connection) = &*captured.connection_metadata()
+            {
                 return check_connection(delivered, connection, proxy);
             }
             return delivered;
@@ -243,152 +244,6 @@ fn check_connection(
         delivered.failure = Some(DeliveryFailure { kind, text });
     }
     delivered
-}
-
-/// A request body that gives no size hint when empty, so that the method alone decides whether
-/// `Content-Length: 0` is sent, also over HTTP/2.
-struct RequestBody(Full<Bytes>);
-
-impl HttpBody for RequestBody {
-    type Data = Bytes;
-    type Error = std::convert::Infallible;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        Pin::new(&mut self.0).poll_frame(cx)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.0.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        match self.0.is_end_stream() {
-            true => SizeHint::default(),
-            false => self.0.size_hint(),
-        }
-    }
-}
-
-/// Returns whether an empty request with this method omits `Content-Length` (RFC 9110, 8.6). Some
-/// servers reject the header there.
-fn omits_content_length(method: &Method) -> bool {
-    [
-        Method::GET,
-        Method::HEAD,
-        Method::DELETE,
-        Method::OPTIONS,
-        Method::TRACE,
-    ]
-    .contains(method)
-}
-
-/// The signed parts of a request, and their signatures.
-struct SignedPayload {
-    id: String,
-    timestamp: String,
-    body: Bytes,
-    signatures: Option<String>,
-}
-
-impl SignedPayload {
-    /// Builds and signs the payload.
-    ///
-    /// # Errors
-    /// Fails if the application has signing keys that this node cannot use.
-    fn new(call: &DeliveryRequest, keyring: &Keyring) -> Result<SignedPayload, String> {
-        let Time(started) = call.started;
-        let (id, timestamp) = (webhook_id(call), (started / 1000).to_string());
-        let body = match &call.http.body {
-            Body::Empty => Bytes::new(),
-            Body::Text(text) | Body::Json(text) => Bytes::copy_from_slice(text.as_bytes()),
-            Body::Bytes(bytes) => Bytes::copy_from_slice(bytes),
-        };
-        let (app, signed) = (&call.key.app, (&*id, &*timestamp));
-        let signatures = keyring.sign(app, call.started, signed, &body)?;
-        Ok(SignedPayload {
-            id,
-            timestamp,
-            body,
-            signatures,
-        })
-    }
-}
-
-/// Builds the HTTP request from the task's target and adds horolog's own headers.
-fn build_request(
-    call: &DeliveryRequest,
-    message: &SignedPayload,
-    user_agent: Option<HeaderValue>,
-    proxy: Option<&Proxy>,
-) -> Result<http::Request<RequestBody>, http::Error> {
-    let (target, bytes) = (&call.http, &message.body);
-    let mut request = http::Request::builder()
-        .method(target.method())
-        .uri(&*target.called_url())
-        .body(RequestBody(Full::new(bytes.clone())))?;
-    let send_length = !bytes.is_empty() || !omits_content_length(request.method());
-    let authorization = proxy.and_then(|proxy| proxy.authorization_for(request.uri()));
-    let headers = request.headers_mut();
-    for (name, value) in &target.headers {
-        let name = HeaderName::from_bytes(name.as_bytes())?;
-        headers.append(name, HeaderValue::from_str(value)?);
-    }
-    if matches!(target.body, Body::Json(_)) {
-        let json = HeaderValue::from_static("application/json");
-        headers.entry(CONTENT_TYPE).or_insert(json);
-    }
-    if let Some(user_agent) = user_agent {
-        headers.entry(USER_AGENT).or_insert(user_agent);
-    }
-    if send_length {
-        headers.insert(CONTENT_LENGTH, bytes.len().into());
-    }
-    if let Some(authorization) = authorization {
-        headers.insert(PROXY_AUTHORIZATION, authorization);
-    }
-    for (name, value) in horolog_headers(call, message) {
-        headers.insert(
-            HeaderName::from_static(name),
-            HeaderValue::from_str(&value)?,
-        );
-    }
-    Ok(request)
-}
-
-fn horolog_headers(
-    call: &DeliveryRequest,
-    message: &SignedPayload,
-) -> impl Iterator<Item = (&'static str, String)> {
-    let signatures = message.signatures.clone();
-    let signatures = signatures.map(|signatures| ("webhook-signature", signatures));
-    let group = call.group.map(|group| ("horolog-group", group.to_string()));
-    let always = [
-        ("webhook-id", message.id.clone()),
-        ("webhook-timestamp", message.timestamp.clone()),
-        ("horolog-app", call.key.app.to_string()),
-        ("horolog-task", call.key.id.to_string()),
-        ("horolog-attempt", call.fence.attempt.to_string()),
-        ("horolog-due", call.due.to_string()),
-        ("horolog-fence", call.fence.number().to_string()),
-        ("horolog-node", call.node.to_string()),
-    ];
-    always.into_iter().chain(signatures).chain(group)
-}
-
-/// Returns the value of the `webhook-id` header, which receivers use as an idempotency key. It is
-/// the same for all attempts of a task and differs between tasks, even across clusters. It contains
-/// no dot, because the signature format uses dots as separators.
-fn webhook_id(call: &DeliveryRequest) -> String {
-    let mut hasher = blake3::Hasher::new();
-    hasher
-        .update(call.key.app.as_bytes())
-        .update(&[0])
-        .update(call.key.id.as_bytes());
-    let hash = hasher.finalize().to_hex();
-    format!("task_{}_{}", &hash[..16], call.seq.0)
 }
 
 /// Converts a client error into a short failure description.
