@@ -53,7 +53,7 @@ pub use request::configured_secrets::Credential;
 pub use request::legacy_route_config::{Compat, CompatStatus};
 pub(crate) use request::permissions::TOKEN_ENTRY_PREFIX as TOKEN_MEMO_PREFIX;
 pub use request::settings::ApiSettings;
-pub use request::{Api, CheckTarget, CredentialsError, ListTargets, NewId};
+pub use request::{Api, CheckTarget, ListTargets, NewId};
 pub use routes::{internal_router, router};
 pub use serve::tls::{ServerTls, ServerTlsFiles};
 pub use tasks::explain::explain;

@@ -42,7 +42,6 @@ fn api(settings: ApiSettings) -> Api {
         }),
         new_id: Arc::new(|| "0190".into()),
         targets: Arc::new(Vec::new),
-        credentials_error: Arc::new(|_, _| None),
         keyring: Arc::default(),
         shutdown: Default::default(),
         access_log: None,

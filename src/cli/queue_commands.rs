@@ -46,7 +46,7 @@ pub enum QueueCommand {
         #[arg(long, value_name = "N")]
         key_waiting: Option<String>,
         /// Whether the tasks of each fairness key run one at a time and in order, across retries.
-        #[arg(long, value_name = "BOOL")]
+        #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
         key_ordered: Option<bool>,
         /// How long a worker may hold a task before its lease expires, unless the worker extends
         /// it.

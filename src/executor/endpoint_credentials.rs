@@ -71,7 +71,8 @@ pub enum CredentialsError {
     #[error("this version cannot read the stored credentials")]
     Format,
     #[error(
-        "callbacks.master_key does not decrypt the credentials; it must be the same on all nodes"
+        "the credentials are encrypted with a key that is not in callbacks.master_key; add that \
+         key on all nodes, or set the secrets again"
     )]
     MasterKey,
     #[error("`certificate` must contain PEM certificates and nothing else")]

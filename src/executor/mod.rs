@@ -72,7 +72,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::model::{Clock, Fence, LogEvent, NodeId, Placement, Seq, Time};
-use crate::state::{ActiveEndpoint, OpenAttempt};
+use crate::state::OpenAttempt;
 use crate::supervisor::{essential, guarded_blocking};
 
 pub use delivery_trait::{Delivery, DeliveryFailure, DeliveryRequest, DeliveryResult, FailureKind};
@@ -252,11 +252,6 @@ impl Executor {
     pub fn targets(&self) -> Vec<TargetView> {
         let steady = self.inner.clock.steady();
         self.inner.lock().flows.target_views(steady)
-    }
-
-    /// Returns why the endpoint's deliveries wait for credentials, if they do on this node.
-    pub fn credentials_error(&self, app: &str, endpoint: &Arc<ActiveEndpoint>) -> Option<String> {
-        self.inner.delivery.credentials_error(app, endpoint)
     }
 
     /// Returns how many attempts had this result since the executor started.

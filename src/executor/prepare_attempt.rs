@@ -2,6 +2,7 @@
 //! definition, and works out which delivery queue it joins, which node may execute it, and by when
 //! it must start.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::AttemptId;
@@ -9,7 +10,7 @@ use super::flow_control::{AttemptRef, FlowKey};
 use super::metrics::AttemptResult;
 use super::shared_state::Inner;
 use crate::model::{CodecError, NormalizedUrl, Placement, Spec, Target, Time};
-use crate::state::Dispatch;
+use crate::state::{ActiveEndpoint, Dispatch};
 
 /// Minimum and maximum delay before looking again for a node, when none can currently execute an
 /// attempt. Within these bounds, the delay is half of how overdue the attempt is, so new attempts
@@ -52,8 +53,10 @@ impl Inner {
                     self.metrics.count(AttemptResult::Stale);
                     return Err(Box::new((key, reference)));
                 };
-                let spec = decode_spec(&dispatch);
-                let key = key.unwrap_or_else(|| flow_key(&dispatch, &spec));
+                let spec = Spec::decode(&dispatch.spec);
+                let key = key.unwrap_or_else(|| {
+                    flow_key(&dispatch.key.app, dispatch.endpoint.clone(), &spec)
+                });
                 let expires_at = spec.as_ref().ok().and_then(|spec| spec.expires_at);
                 let reference = AttemptRef {
                     bytes: dispatch.spec.len(),
@@ -120,11 +123,11 @@ fn start_deadline(dispatch: &Dispatch, spec: &Result<Spec, CodecError>) -> Optio
         .min()
 }
 
-pub(super) fn decode_spec(dispatch: &Dispatch) -> Result<Spec, CodecError> {
-    Spec::decode(&dispatch.spec)
-}
-
-pub(super) fn flow_key(dispatch: &Dispatch, spec: &Result<Spec, CodecError>) -> FlowKey {
+pub(super) fn flow_key(
+    app: &Arc<str>,
+    endpoint: Option<Arc<ActiveEndpoint>>,
+    spec: &Result<Spec, CodecError>,
+) -> FlowKey {
     let spec = spec.as_ref().ok();
     let target = match spec.map(|spec| &spec.target) {
         Some(Target::Http(http)) => {
@@ -133,14 +136,14 @@ pub(super) fn flow_key(dispatch: &Dispatch, spec: &Result<Spec, CodecError>) -> 
         }
         target => (target.and_then(target_of).unwrap_or_default().into(), 0),
     };
-    let endpoint = dispatch.endpoint.clone().map(|endpoint| {
+    let endpoint = endpoint.map(|endpoint| {
         let per_key = endpoint.policy.per_key.as_ref();
         let key = spec
             .zip(per_key)
             .and_then(|(spec, key)| spec.labels.get(&key.label));
         (endpoint, key.map(String::as_str))
     });
-    FlowKey::new(dispatch.key.app.clone(), target, endpoint)
+    FlowKey::new(app.clone(), target, endpoint)
 }
 
 /// Returns the key that identifies a target: `scheme://host:port`, `handler:bean.method` or

@@ -1,15 +1,16 @@
 //! Implements the hooks through which the Raft layer drives the executor.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-use super::prepare_attempt::{decode_spec, flow_key};
+use super::prepare_attempt::flow_key;
 use super::{AttemptId, Executor};
-use crate::model::{Change, Fence, Seq};
-use crate::raft::{AttemptRejection, ExecutorHooks, RemoteAttempt, RemoteOutcome};
-use crate::state::{OpenAttempt, ShardRelease};
+use crate::model::{Change, Fence, Seq, Spec, Task};
+use crate::raft::{AttemptRejection, ExecutorHooks, RemoteAttempt, RemoteOutcome, TargetProblem};
+use crate::state::{ActiveEndpoint, OpenAttempt, ShardRelease};
 
 /// Maximum number of attempts read from the replicated state per query from the lost-attempt
 /// watchdog. The read tells a lost attempt from one that a full queue only dropped from memory.
@@ -118,7 +119,11 @@ impl ExecutorHooks for Executor {
             // Skip an attempt that has ended in the meantime; it is not lost.
             let Some(dispatch) = dispatch else { continue };
             let (key, position) = (
-                flow_key(&dispatch, &decode_spec(&dispatch)),
+                flow_key(
+                    &dispatch.key.app,
+                    dispatch.endpoint,
+                    &Spec::decode(&dispatch.spec),
+                ),
                 (open[n].at, open[n].seq),
             );
             known[n] =
@@ -143,5 +148,19 @@ impl ExecutorHooks for Executor {
         let oldest = self.inner.lock().flows.oldest_queued(monotonic);
         let now = self.inner.clock.wall();
         oldest.map_or(Duration::ZERO, |at| now.since(at).std())
+    }
+
+    fn credentials_error(&self, app: &str, endpoint: &Arc<ActiveEndpoint>) -> Option<String> {
+        self.inner.delivery.credentials_error(app, endpoint)
+    }
+
+    fn target_problem(
+        &self,
+        task: &Task,
+        endpoint: Option<Arc<ActiveEndpoint>>,
+    ) -> Option<TargetProblem> {
+        let key = flow_key(&task.key.app, endpoint, &Spec::decode(&task.spec));
+        let monotonic = self.inner.clock.steady();
+        self.inner.lock().flows.target_problem(&key, monotonic)
     }
 }

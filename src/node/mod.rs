@@ -459,7 +459,7 @@ fn api_state(
     };
     let access = config.access_log.as_ref().map(open).transpose()?;
     let mut metrics = Registry::default();
-    let (targets_executor, credentials_executor) = (executor.clone(), executor.clone());
+    let targets_executor = executor.clone();
     let (member, executor, log) = (cluster.clone(), executor.clone(), access.clone());
     let metrics_clock = clock.clone();
     let backups = config.backups.clone();
@@ -496,9 +496,6 @@ fn api_state(
                 .get()
                 .map(Executor::targets)
                 .unwrap_or_default()
-        }),
-        credentials_error: Arc::new(move |app, endpoint| {
-            credentials_executor.get()?.credentials_error(app, endpoint)
         }),
         keyring: config.keyring.clone(),
         shutdown: stop.clone(),

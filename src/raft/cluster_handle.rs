@@ -2,6 +2,7 @@
 //! cluster.
 
 use openraft::async_runtime::WatchReceiver;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use super::consensus::local_replica_handle::Replica;
 use super::consensus::recent_cluster_events::ClusterEvent;
 use super::disk_maintenance::DiskManager;
 use super::forwarding::Forwarder;
+use super::forwarding::delivery_problems::{DeliveryProblems, ProblemQuery};
 use super::forwarding::opaque_peer_queries::QueryHandler;
 use super::forwarding::remote_attempt::RemoteResult;
 use super::leader::Leader;
@@ -232,6 +234,19 @@ impl Cluster {
     ) -> Result<Vec<u8>, String> {
         let result = self.0.forward.query(node, request, timeout).await;
         result.map_err(|e| e.to_string())
+    }
+
+    /// Asks every live node what holds its deliveries back.
+    pub(crate) async fn delivery_problems(
+        &self,
+        query: &ProblemQuery,
+    ) -> BTreeMap<NodeId, DeliveryProblems> {
+        let live = self.picture().live.into_iter().map(|node| node.node);
+        // A node that is draining or cut off is not live, but may still deliver.
+        let nodes: BTreeSet<NodeId> = live.chain([self.node()]).collect();
+        (self.0.forward)
+            .delivery_problems(nodes.into_iter(), query)
+            .await
     }
 
     /// Waits until new queue tasks may be available for workers to fetch.

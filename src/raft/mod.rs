@@ -46,6 +46,7 @@ pub use common::blocking_runner::{BlockingRunner, TokioRunner};
 pub use common::checkpoint_settings::Cadence;
 pub use common::executor_hooks::{
     AttemptRejection, ExecutorHooks, HandlerNames, RemoteAttempt, RemoteOutcome, TargetHealth,
+    TargetProblem,
 };
 pub use common::maintenance_jobs::{JobStats, MaintenanceJob};
 pub use common::node_health::ScrubStats;
@@ -57,6 +58,7 @@ pub use consensus::openraft_types::{MemberAddresses, MembershipView, decode_memb
 pub use consensus::recent_cluster_events::ClusterEvent;
 pub use disk_maintenance::corruption_scrub::{SCRUB_BYTES_PER_SECOND_MIN, ScrubPace};
 pub use disk_maintenance::free_space::Watermark;
+pub(crate) use forwarding::delivery_problems::ProblemQuery;
 pub use forwarding::opaque_peer_queries::QueryHandler;
 pub use forwarding::remote_attempt::{CAUSE as REMOTE_ATTEMPT_CAUSE, RemoteResult};
 pub use leader::consistency_check::{CheckFinding, CheckReport, FINDINGS_MAX};

@@ -192,6 +192,9 @@ impl RpcService {
                 encode_response(&self.executor.release(&decode_body::<ShardRelease>(body)?))
             }
             rpc_kind::QUERY => encode_result(forward.handle_query(decode_body(body)?).await),
+            rpc_kind::DELIVERY_PROBLEMS => {
+                encode_response(&forward.local_delivery_problems(&decode_body(body)?))
+            }
             rpc_kind::FEED => encode_response(&forward.read_local_feed(decode_body(body)?).await),
             rpc_kind::ADMIN_COMMAND => encode_result(members.execute(decode_body(body)?).await),
             rpc_kind::DRAIN => encode_result(members.drain_local(decode_body(body)?).await),

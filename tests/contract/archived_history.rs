@@ -57,7 +57,10 @@ fn history_survives_purge_and_crash() {
     assert!(node.explanation("past", "a").contains("HTTP 200"));
     for (verb, expected) in [("history", "done"), ("explain", "HTTP 200")] {
         let output = node.cli(&["task", verb, "past", "a"]);
-        assert!(output.stdout.contains("Purged task: done"), "{output:?}");
+        assert!(
+            output.stdout.contains("Purged or replaced task: done"),
+            "{output:?}"
+        );
         assert!(output.stdout.contains(expected), "{output:?}");
     }
     wait_for("the history to be stored", || {

@@ -58,6 +58,7 @@ fn rejects_invalid_settings() {
     for (extra, expected) in [
         (json!({ "url": format!("{url}?a=1") }), "query"),
         (json!({ "url": format!("{url}#a") }), "fragment"),
+        (json!({ "url": format!("{url}/*") }), "wildcards"),
         (json!({ "url": format!("{url}/../a") }), "dot segments"),
         (json!({ "url": format!("{url}%2Fa") }), "encoded slashes"),
         (json!({ "url": url.replace("http", "ftp") }), "scheme"),

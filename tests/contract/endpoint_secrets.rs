@@ -184,6 +184,7 @@ fn master_key_encrypts_credentials_and_can_be_rotated() {
             .then_some(())
     });
     assert_eq!(receiver.count(), 0);
+    assert!(node.endpoint("shop")["encrypted"].is_null());
     fs::write(&file, format!("{new}\n{old}")).unwrap();
     node.signal(rustix::process::Signal::HUP);
     node.wait_stage("shop", "a", "done");

@@ -99,3 +99,34 @@ fn ordered_rejects_a_higher_concurrency_per_key() {
     let settings = shared().cli(&unordered).json()["settings"].clone();
     assert_eq!(settings["per_key"], json!({ "concurrency": 2 }));
 }
+
+#[test]
+fn explain_names_what_holds_a_task_back() {
+    let (node, queue) = (shared(), "o-explain");
+    make_ordered(queue);
+    submit(queue, "a1", "a", 0);
+    submit(queue, "a2", "a", 0);
+    let assert_explained = |id: &str, text: &str| {
+        let explanation = node.explanation(queue, id);
+        assert!(explanation.contains(text), "{explanation}");
+    };
+    let lease = lease_only(queue, "a1");
+    assert_explained("a2", "in order, and o-explain/a1 is running");
+    assert_explained("a2", "enforces strict order for the key a");
+    settle(&lease, false);
+    assert_explained("a2", "o-explain/a1 will be retried at");
+    assert!(
+        !node
+            .explanation(queue, "a2")
+            .contains("waiting for a worker")
+    );
+
+    let pause = format!("/v1/queues/{queue}/pause");
+    node.post(&pause, &json!({ "key": "b" })).expect(200);
+    submit(queue, "b1", "b", 0);
+    assert_explained("b1", "Its key b of the queue o-explain was paused");
+    node.post(&pause, &json!({ "reason": "deploy" }))
+        .expect(200);
+    assert_explained("b1", "Its queue o-explain was paused");
+    assert_explained("a2", "reason: deploy");
+}

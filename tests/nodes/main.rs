@@ -15,6 +15,7 @@ mod cluster_timing;
 mod concurrent_clients;
 mod corruption_detection;
 mod data_dir_damage;
+mod delivery_problems;
 mod disk_full;
 mod embedded;
 mod endurance;

@@ -29,7 +29,6 @@ use crate::executor::TargetView;
 use crate::executor::signing::Keyring;
 use crate::model::Clock;
 use crate::raft::Cluster;
-use crate::state::ActiveEndpoint;
 
 /// Checks whether the URL of an HTTP target is allowed. The error names the setting that forbids it.
 pub type CheckTarget = Arc<dyn Fn(&http::Uri) -> Result<(), String> + Send + Sync>;
@@ -38,8 +37,6 @@ pub type NewId = Arc<dyn Fn() -> String + Send + Sync>;
 
 /// Returns the current status of each target (host or handler) that this node delivers tasks to.
 pub type ListTargets = Arc<dyn Fn() -> Vec<TargetView> + Send + Sync>;
-/// Returns why the deliveries of an application's endpoint wait for credentials on this node.
-pub type CredentialsError = Arc<dyn Fn(&str, &Arc<ActiveEndpoint>) -> Option<String> + Send + Sync>;
 
 /// State shared by all route handlers.
 pub struct Api {
@@ -51,7 +48,6 @@ pub struct Api {
     pub check_target: CheckTarget,
     pub new_id: NewId,
     pub targets: ListTargets,
-    pub credentials_error: CredentialsError,
     /// Encrypts and decrypts signing keys and the credentials of endpoints.
     pub keyring: Arc<Keyring>,
     /// Cancelled at shutdown, to end long polls and streaming responses.

@@ -6,18 +6,13 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use super::explain::endpoint::{
-    explain_credentials_error, explain_endpoint_limits, explain_endpoint_pause,
-};
 use super::explain::explain;
-use super::explain::phrases::{explain_handler, explain_pause};
 use crate::api::request::Api;
 use crate::api::request::propose_events::json;
 use crate::api::request::read_state::task_not_found;
 use crate::api::wire_format::error_response::{ApiResult, Problem};
 use crate::api::wire_format::url_params::{Params, TaskKey};
-use crate::executor::{BreakerState, target_of};
-use crate::model::{Key, NodeId, Row, RowKind, Spec, Stage, Time};
+use crate::model::{Key, NodeId, Row, RowKind, Time};
 use crate::state::TaskHistory;
 
 /// An event in a task's history.
@@ -205,84 +200,13 @@ pub async fn explanation(
         past: past.iter().map(view).collect(),
         ..view(&current)
     };
-    if let Some(stall) = api.explain_stall(&current)? {
-        // Replace the last sentence, which only guesses what the task is waiting for, with the
-        // known cause.
-        response.sentences.pop();
-        response.sentences.push(stall);
+    if !current.purged {
+        (api.explain_wait(&current.task, &mut response.sentences)).await?;
     }
-    response.sentences.extend(api.explain_blocker(&current)?);
     Ok(json(&response))
 }
 
 impl Api {
-    /// If a due task is waiting for a node that cannot append or apply the log, returns a sentence
-    /// that names the node.
-    fn explain_stall(&self, history: &TaskHistory) -> Result<Option<String>, Problem> {
-        let (cluster, task) = (self.cluster()?, &history.task);
-        let node = match task.stage {
-            _ if history.purged || task.at > self.clock.wall() => None,
-            Stage::Triggered => Some(task.owner),
-            Stage::Scheduled | Stage::Retrying => cluster.leader(),
-            _ => None,
-        };
-        Ok(node.and_then(|node| {
-            let (at, reason) = (task.at, cluster.stall_of(node)?);
-            Some(format!(
-                "It has been due since {at}, but node {node} is stalled: {reason}."
-            ))
-        }))
-    }
-
-    /// Describes what currently keeps a waiting task from starting, if this node knows: its
-    /// application or endpoint is paused, no node has its handler, credentials are missing, its
-    /// target's circuit breaker is open, or its endpoint has limits.
-    fn explain_blocker(&self, history: &TaskHistory) -> Result<Option<String>, Problem> {
-        let task = &history.task;
-        let is_waiting = matches!(
-            task.stage,
-            Stage::Scheduled | Stage::Retrying | Stage::Triggered
-        );
-        if history.purged || !is_waiting {
-            return Ok(None);
-        }
-        let cluster = self.cluster()?;
-        let app = &task.key.app;
-        let paused = cluster
-            .state()
-            .read(|state| Some(explain_pause(app, state.paused(app)?)));
-        let spec = Spec::decode(&task.spec).ok();
-        let handler = spec.as_ref().and_then(|spec| spec.target.handler());
-        let missing_handler = handler.and_then(|name| explain_handler(name, &cluster.picture()));
-        let endpoint = (cluster.state()).read(|state| state.endpoint_for(task).cloned());
-        let held_by_endpoint = endpoint.as_ref().and_then(|endpoint| {
-            explain_endpoint_pause(endpoint).or_else(|| {
-                let error = (self.credentials_error)(app, endpoint)?;
-                Some(explain_credentials_error(endpoint, &error))
-            })
-        });
-        let limited = endpoint.filter(|_| task.at <= self.clock.wall());
-        let limits = limited.and_then(|limited| explain_endpoint_limits(&limited, spec.as_ref()?));
-        let blocker = paused.or(missing_handler).or(held_by_endpoint);
-        if blocker.is_some() || task.owner != cluster.node() {
-            return Ok(blocker.or(limits));
-        }
-        let target = spec.and_then(|spec| target_of(&spec.target));
-        let status = (self.targets)().into_iter();
-        let tripped = status
-            .filter(|status| status.breaker != BreakerState::Closed)
-            .find(|status| Some(&status.target) == target.as_ref());
-        let tripped = tripped.map(|status| {
-            format!(
-                "The circuit breaker of {} is {} on this node because recent deliveries failed. \
-                 Due attempts wait until the target recovers.",
-                status.target,
-                status.breaker.name().replace('_', "-")
-            )
-        });
-        Ok(tripped.or(limits))
-    }
-
     /// Returns the history of the latest task with this application and ID, and the histories of
     /// earlier tasks that used the same ID.
     async fn histories(

@@ -177,11 +177,20 @@ pub fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
         Ok(value) => return Ok(value),
         Err(error) => error,
     };
-    if error.classify() != serde_json::error::Category::Data {
+    // For an enum that is neither a string nor an object, serde_json reports a syntax error.
+    let is_mistyped_enum = error.to_string().starts_with("expected value")
+        && serde_json::from_slice::<serde::de::IgnoredAny>(bytes).is_ok();
+    if !error.is_data() && !is_mistyped_enum {
         return Err(syntax_error(bytes, &error));
     }
     let mut reader = serde_json::Deserializer::from_slice(bytes);
     match serde_path_to_error::deserialize::<_, T>(&mut reader) {
+        Err(traced) if is_mistyped_enum => {
+            let path = traced.path();
+            let detail =
+                format!("`{path}`: invalid type, expected the name of an option, as a string");
+            Err(Problem::invalid(detail))
+        }
         Err(traced) => {
             let path = traced.path().to_string();
             Err(data_error(Some(&path), traced.inner()))
@@ -286,6 +295,12 @@ mod tests {
             status(r#"{"app":"a","dleay":"1s","target":{"http":{"url":"http://a"}}}"#);
         assert_eq!(code, 422);
         assert!(detail.contains("dleay"), "{detail}");
+        for value in ["true", "1", "[]"] {
+            let (code, detail) = status(&format!(r#"{{"app":"a","replace":{value}}}"#));
+            assert_eq!(code, 422);
+            assert!(detail.starts_with("`replace`: invalid type"), "{detail}");
+        }
+        assert_eq!(status(r#"{"app":"a","replace":}"#).0, 400);
     }
 
     #[test]

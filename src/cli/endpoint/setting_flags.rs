@@ -34,7 +34,7 @@ pub struct SettingFlags {
     key_concurrency: Option<String>,
     /// Deliver each key's tasks one at a time and in order, also across retries.
     #[arg(long, value_name = "BOOL", help_heading = "Limits")]
-    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(num_args = 0..=1, default_missing_value = "true")]
     key_ordered: Option<bool>,
 
     /// Statuses that mean success, such as 202,409; `none` clears the list.

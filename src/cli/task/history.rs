@@ -41,11 +41,11 @@ pub fn print_attempts(history: &TaskAttempts) {
     history.past.iter().for_each(print_attempts);
 }
 
-/// Prints a heading if the task has been purged.
+/// Prints a heading if the task has been purged or replaced.
 pub fn print_purged_heading(purge: &PurgeInfo) {
     if let (Some(true), Some(task)) = (purge.retired, &purge.task) {
         print_line(&format!(
-            "Purged task: {}, submitted {}, finished {}.",
+            "Purged or replaced task: {}, submitted {}, finished {}.",
             cell(&task.stage),
             task.created_at,
             cell(&task.finished_at)

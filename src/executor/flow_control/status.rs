@@ -7,6 +7,7 @@ use super::circuit_breaker::{BreakerState, CircuitBreaker};
 use super::flow_key::{FlowHash, GateId};
 use super::{AttemptRef, DeliveryPermit, Flow, FlowKey, Flows};
 use crate::model::{Time, Wait};
+use crate::raft::TargetProblem;
 
 /// How many entries from the head of a queue are searched for an attempt that may run on another
 /// node.
@@ -93,6 +94,15 @@ impl Flows {
         } else {
             Wait::Turn
         }
+    }
+
+    /// Returns what the receiver has done to make this flow wait.
+    pub fn target_problem(&self, key: &FlowKey, now: Duration) -> Option<TargetProblem> {
+        let target = key.target.clone();
+        if self.gates.is_tripped(key) {
+            return Some(TargetProblem::BreakerOpen { target });
+        }
+        (self.gates.is_paced(key, now)).then_some(TargetProblem::Paced { target })
     }
 
     /// Returns whether a 429 for this flow is an ordinary sign of a rate limit, and not of a

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::model::{Change, Fence, LogEvent, Seq, Span, Time};
-use crate::state::{OpenAttempt, ShardRelease};
+use crate::model::{Change, Fence, LogEvent, Seq, Span, Task, Time};
+use crate::state::{ActiveEndpoint, OpenAttempt, ShardRelease};
 
 /// The names of the handlers registered on a node.
 pub type HandlerNames = Arc<BTreeSet<String>>;
@@ -85,6 +85,15 @@ pub struct TargetHealth {
     pub has_capacity: Option<bool>,
 }
 
+/// Why a node holds back its deliveries to a target.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum TargetProblem {
+    /// The circuit breaker of the target or of the path is open or half-open.
+    BreakerOpen { target: Arc<str> },
+    /// The receiver responds with 429.
+    Paced { target: Arc<str> },
+}
+
 /// Callbacks into the executor. A trait, because the executor is in a higher layer than this
 /// module.
 pub trait ExecutorHooks: Send + Sync + 'static {
@@ -124,6 +133,18 @@ pub trait ExecutorHooks: Send + Sync + 'static {
     fn load(&self) -> f64;
     /// Returns how long the oldest attempt has been queued for lack of this node's capacity.
     fn queue_age(&self) -> Duration;
+    /// Returns why the endpoint's deliveries wait for credentials, if they do on this node.
+    fn credentials_error(&self, _app: &str, _endpoint: &Arc<ActiveEndpoint>) -> Option<String> {
+        None
+    }
+    /// Returns why this node would hold back a delivery of `task`, which `endpoint` covers.
+    fn target_problem(
+        &self,
+        _task: &Task,
+        _endpoint: Option<Arc<ActiveEndpoint>>,
+    ) -> Option<TargetProblem> {
+        None
+    }
 }
 
 /// Placeholder hooks, used until the executor is attached.

@@ -3,6 +3,7 @@
 //! queries and change-feed reads are also forwarded here.
 
 pub(crate) mod change_feed_reads;
+pub(crate) mod delivery_problems;
 pub(crate) mod opaque_peer_queries;
 pub(crate) mod proposals;
 mod read_barrier;

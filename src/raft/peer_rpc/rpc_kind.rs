@@ -44,4 +44,5 @@ kinds! {
     DRAIN = 33 Forward,
     FEED = 34 Snapshot,
     QUERY = 35 Work,
+    DELIVERY_PROBLEMS = 36 Forward,
 }

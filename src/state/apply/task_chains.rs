@@ -1,12 +1,12 @@
-//! Task chains: submits a task's successor while applying the event that finishes the task.
+//! Task chains: submits a follow-up task while applying the event that finishes the task.
 //!
 //! ```text
 //! Done(seq) ─► finish(parent) ─► submit(child)         child:  submitted, by "task shop/order-17"
 //!                             └► parent's history row  parent: followed, by "shop/order-17:done"
 //! ```
 //!
-//! The successor is submitted exactly once, because both steps belong to one log event. If a task
-//! with the successor's key already exists, it is left unchanged and the parent's history records
+//! The follow-up is submitted exactly once, because both steps belong to one log event. If a task
+//! with its key already exists, it is left unchanged and the parent's history records
 //! the conflict.
 
 use crate::model::{
@@ -20,11 +20,11 @@ use crate::state::store::StoreFault;
 
 /// The message recorded in a task's history when its follow-up task cannot be submitted because a
 /// task with that id already exists.
-const SUCCESSOR_EXISTS: &str = "not started: there was a task with this id";
+const FOLLOW_UP_EXISTS: &str = "not started: there was a task with this id";
 
 impl State {
     /// Submits the follow-up task, if any, that task `seq` specifies for the way it ended (`end`).
-    pub(super) fn submit_successor(&mut self, entry: EntryContext, seq: Seq, end: Stage) {
+    pub(super) fn submit_follow_up(&mut self, entry: EntryContext, seq: Seq, end: Stage) {
         let Some(task) = self
             .table
             .task(seq)
@@ -72,7 +72,7 @@ impl State {
             Outcome::Refused(rejection @ Refusal::NoGroup { .. }) => {
                 (Time(0), Some(format!("not started: {rejection}").into()))
             }
-            _ => (Time(0), Some(SUCCESSOR_EXISTS.into())),
+            _ => (Time(0), Some(FOLLOW_UP_EXISTS.into())),
         };
         let row = NewRow {
             until,
@@ -84,7 +84,7 @@ impl State {
     }
 
     // Loads every task of the chain into memory before the batch is applied. All are needed,
-    // because one event in a batch may submit a successor that a later event in the same batch
+    // because one event in a batch may submit a follow-up that a later event in the same batch
     // finishes.
 
     pub(super) fn prefetch_chain(&mut self, key: &Key, spec: &[u8]) -> Result<(), StoreFault> {

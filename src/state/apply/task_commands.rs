@@ -451,7 +451,7 @@ impl State {
         });
         self.changes.push(Change::Finished { seq, stage });
         self.on_run_finished(entry, seq, stage);
-        self.submit_successor(entry, seq, stage);
+        self.submit_follow_up(entry, seq, stage);
         if first {
             self.count_group_member(entry, seq, stage);
         }

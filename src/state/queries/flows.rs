@@ -120,6 +120,31 @@ impl State {
         Ok(oldest)
     }
 
+    /// Returns the task that holds up the ordered key of the waiting task `seq`, unless that is
+    /// first itself.
+    ///
+    /// # Errors
+    /// The store cannot be read; the node must stop.
+    pub fn first_of_ordered_key(&self, seq: Seq) -> StoreResult<Option<Task>> {
+        let slot = self
+            .read_record(seq, |record| record.extras.slot)?
+            .flatten();
+        let flow = slot.and_then(|slot| Some((slot.flow, self.table.flows.flows.get(&slot.flow)?)));
+        let Some((id, flow)) = flow.filter(|(_, flow)| flow.is_ordered()) else {
+            return Ok(None);
+        };
+        let open = flow.ordered_in_progress.first().copied();
+        let first = match open.or(flow.triggered.first().map(|(_, seq)| *seq)) {
+            Some(open) => Some(open),
+            None => {
+                let from = flow.ahead.lower_bound().unwrap_or(FIRST_POSITION);
+                let first = self.table.scan_flow(id, from, Time(u64::MAX), 1)?.pop();
+                first.map(|((_, seq), _)| seq)
+            }
+        };
+        (first.filter(|first| *first != seq)).map_or(Ok(None), |first| self.task_by_seq(first))
+    }
+
     /// Returns the number of due tasks that wait for credit, and the number of flows.
     pub fn backlog_and_flows(&self) -> (u64, usize) {
         (self.table.flows.backlog, self.table.flows.flows.len())

@@ -340,17 +340,22 @@ impl Table {
                 record.extras.slot = None;
             }
             self.flows.assign(record, entry.now, None);
-            record.task.index = entry.index;
-            record.task.version = record.task.version.wrapping_add(1);
-            let row = record.append_row(entry, row);
-            self.emit_row(&record.task, &row);
-            delta.rows.push(row);
+            delta.rows.push(self.record_change(entry, record, row));
             record.hash = record.content_hash();
             self.hash.add(record.hash);
             self.index(record);
             self.recount(record, stage);
         }
         self.dirty.deltas.insert(seq, delta);
+    }
+
+    /// Gives a task its next version, and returns the history event for the change.
+    fn record_change(&mut self, entry: EntryContext, record: &mut Record, row: NewRow) -> Row {
+        record.task.index = entry.index;
+        record.task.version = record.task.version.wrapping_add(1);
+        let row = record.append_row(entry, row);
+        self.emit_row(&record.task, &row);
+        row
     }
 
     /// Assigns a waiting task to a flow again, without changing the task or its history.

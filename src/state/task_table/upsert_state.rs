@@ -33,13 +33,9 @@ impl Table {
             self.unindex(record);
             self.hash.remove(record.hash);
             record.extras.upsert = Some(Box::new(state));
-            if let Some(row) = row {
-                record.task.index = entry.index;
-                record.task.version = record.task.version.wrapping_add(1);
-                let row = record.append_row(entry, row);
-                self.emit_row(&record.task, &row);
-                delta.rows.push(row);
-            }
+            delta
+                .rows
+                .extend(row.map(|row| self.record_change(entry, record, row)));
             record.hash = record.content_hash();
             self.hash.add(record.hash);
             self.index(record);

@@ -52,9 +52,8 @@ pub async fn list(
         let rest = (state.endpoints_of(&app)).skip_while(|e| Some(&*e.name) <= after);
         rest.take(limit + 1).cloned().collect()
     });
-    let views = found.iter().take(limit).map(|e| api.endpoint_view(&app, e));
     Ok(json(&EndpointPage {
-        endpoints: views.collect::<Result<_, _>>()?,
+        endpoints: (api.endpoint_views(&app, &found[..found.len().min(limit)])).await?,
         next: (found.len() > limit).then(|| found[limit - 1].name.to_string()),
     }))
 }
@@ -67,6 +66,7 @@ pub async fn read(State(api): State<Arc<Api>>, Path(path): Path<(String, String)
     let cluster = api.read_barrier(false).await?;
     let found = (cluster.state()).read(|state| state.endpoint(&id.app, &id.name).cloned());
     api.endpoint_response(&id, &found.ok_or_else(|| id.not_found())?)
+        .await
 }
 
 /// Creates an endpoint or replaces its settings. Omitted fields revert to their defaults, except
@@ -220,7 +220,7 @@ impl Api {
             let policy = match (change(current.as_ref().map(|c| &c.policy))?, &current) {
                 (None, None) => return Err(id.not_found()),
                 (Some(policy), Some(current)) if policy == current.policy => {
-                    return self.endpoint_response(id, current);
+                    return self.endpoint_response(id, current).await;
                 }
                 (policy, _) => policy,
             };
@@ -236,7 +236,7 @@ impl Api {
             let shown = written.or(current).ok_or_else(|| id.not_found())?;
             return Ok(with_index_header(
                 index,
-                self.endpoint_response(id, &shown)?,
+                self.endpoint_response(id, &shown).await?,
             ));
         }
         let detail = "too many concurrent updates to this endpoint; try again later";
@@ -305,8 +305,15 @@ impl Api {
         Err(Problem::new(Kind::EndpointUrl, detail))
     }
 
-    fn endpoint_response(&self, id: &EndpointId, endpoint: &Arc<ActiveEndpoint>) -> ApiResult {
-        let view = self.endpoint_view(&id.app, endpoint)?;
+    async fn endpoint_response(
+        &self,
+        id: &EndpointId,
+        endpoint: &Arc<ActiveEndpoint>,
+    ) -> ApiResult {
+        let view = self
+            .endpoint_views(&id.app, std::slice::from_ref(endpoint))
+            .await?
+            .pop();
         Ok(([(header::ETAG, etag(endpoint.version))], json(&view)).into_response())
     }
 }

@@ -147,6 +147,10 @@ impl EndpointSettings {
         if self.url.contains('?') {
             return Err(invalid("url", "is a prefix, so it must not have a query"));
         }
+        if self.url.ends_with('*') || self.url.contains("/*/") {
+            let reason = "takes no wildcards; it is a prefix, which covers every path below it";
+            return Err(invalid("url", reason));
+        }
         check_url_syntax("url", &self.url)?;
         if NormalizedUrl::parse(&self.url).is_ambiguous() {
             let reason = "must not have dot segments, backslashes or encoded slashes";

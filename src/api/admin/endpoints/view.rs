@@ -1,6 +1,7 @@
 //! The response that describes an endpoint: its settings, pause and backlog.
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
@@ -10,6 +11,7 @@ use crate::api::wire_format::error_response::Problem;
 use crate::api::wire_format::forward_compatible_parsing::lenient;
 use crate::executor::endpoint_credentials::{Credentials, SecretCipher};
 use crate::model::Time;
+use crate::raft::ProblemQuery;
 use crate::state::ActiveEndpoint;
 
 /// An endpoint and its backlog.
@@ -34,10 +36,10 @@ pub struct EndpointView {
     /// endpoints. Until it is 0, `backlog` may be incomplete.
     pub reindexing: u64,
     /// Whether all secrets are encrypted with this node's current master key, the first in
-    /// `callbacks.master_key`. Only present if there are credentials.
+    /// `callbacks.master_key`. Only present if there are credentials that this node can decrypt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub encrypted: Option<bool>,
-    /// Why the responding node cannot use the credentials, so that deliveries wait.
+    /// Why a node cannot use the credentials, so that deliveries wait.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub credentials_error: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -64,10 +66,34 @@ const UNENCRYPTED_WARNING: &str = "the credentials are stored unencrypted in the
     backups; set callbacks.master_key on all nodes, then update the endpoint";
 
 impl Api {
-    pub(super) fn endpoint_view(
+    /// Describes endpoints of one application.
+    pub(super) async fn endpoint_views(
+        &self,
+        app: &Arc<str>,
+        endpoints: &[Arc<ActiveEndpoint>],
+    ) -> Result<Vec<EndpointView>, Problem> {
+        let with_credentials = endpoints.iter().filter(|e| e.policy.credentials.is_some());
+        let query = ProblemQuery {
+            app: app.clone(),
+            endpoints: with_credentials.map(|e| e.name.clone()).collect(),
+            task: None,
+        };
+        let problems = match query.endpoints.is_empty() {
+            true => BTreeMap::new(),
+            false => self.cluster()?.delivery_problems(&query).await,
+        };
+        let view = |endpoint: &Arc<ActiveEndpoint>| {
+            let error = (problems.values()).find_map(|of| of.credentials.get(&endpoint.name));
+            self.endpoint_view(app, endpoint, error.cloned())
+        };
+        endpoints.iter().map(view).collect()
+    }
+
+    fn endpoint_view(
         &self,
         app: &str,
-        endpoint: &Arc<ActiveEndpoint>,
+        endpoint: &ActiveEndpoint,
+        delivery_error: Option<String>,
     ) -> Result<EndpointView, Problem> {
         let (name, policy, now) = (&endpoint.name, &endpoint.policy, self.clock.wall());
         let backlog = (self.cluster()?).read(|state| state.endpoint_backlog(app, name, now))?;
@@ -94,8 +120,10 @@ impl Api {
             oldest_at: backlog.oldest,
             drain_rate: backlog.drain_rate,
             reindexing: backlog.reindexing,
-            encrypted: credentials.secrets().next().map(|_| is_current),
-            credentials_error: error.or_else(|| (self.credentials_error)(app, endpoint)),
+            encrypted: (credentials.secrets().next())
+                .filter(|_| error.is_none())
+                .map(|_| is_current),
+            credentials_error: error.or(delivery_error),
             warning: has_plaintext.then(|| UNENCRYPTED_WARNING.to_owned()),
         })
     }

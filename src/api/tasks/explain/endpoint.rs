@@ -1,7 +1,8 @@
 //! Sentences that name the endpoint that holds a task back.
 
+use super::phrases::describe_limits;
 use crate::api::wire_format::stored_error_wording::display_principal;
-use crate::model::{Rate, Spec};
+use crate::model::Spec;
 use crate::state::ActiveEndpoint;
 
 /// Describes the endpoint's pause, if it is paused.
@@ -27,19 +28,14 @@ pub fn explain_credentials_error(endpoint: &ActiveEndpoint, error: &str) -> Stri
 
 /// Describes the endpoint's limits that apply to a task, if there are any.
 pub fn explain_endpoint_limits(endpoint: &ActiveEndpoint, spec: &Spec) -> Option<String> {
-    let describe = |rate: Option<Rate>, concurrency: Option<u32>, scope: &str| {
-        let rate = rate.map(|rate| format!("a rate of {rate}{scope}"));
-        let concurrency = concurrency.map(|limit| format!("a concurrency of {limit}{scope}"));
-        rate.into_iter().chain(concurrency)
-    };
     let policy = &endpoint.policy;
-    let mut limits: Vec<String> = describe(policy.rate, policy.concurrency, "").collect();
+    let mut limits = describe_limits(policy.rate, policy.concurrency, false, "");
     if let Some(per_key) = &policy.per_key
         && let Some(key) = spec.labels.get(&per_key.label)
     {
         let scope = format!(" for {}={key}", per_key.label);
-        limits.extend(describe(per_key.rate, per_key.concurrency, &scope));
-        limits.extend(per_key.ordered.then(|| format!("strict order{scope}")));
+        let (rate, concurrency) = (per_key.rate, per_key.concurrency);
+        limits.extend(describe_limits(rate, concurrency, per_key.ordered, &scope));
     }
     (!limits.is_empty()).then(|| {
         format!(

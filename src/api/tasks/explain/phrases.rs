@@ -4,7 +4,7 @@
 use std::cmp::Ordering;
 
 use crate::api::wire_format::stored_error_wording::{display_principal, display_text};
-use crate::model::{AttemptEnd, Paused, Recall, Row, Span, Spec, Target, Time, Wait};
+use crate::model::{AttemptEnd, Paused, Rate, Recall, Row, Span, Spec, Target, Time, Wait};
 use crate::raft::LiveNodes;
 
 /// Lateness up to this is normal for a healthy cluster, and is not broken down by cause.
@@ -291,4 +291,19 @@ pub fn by_suffix(row: &Row) -> String {
     row.by
         .as_deref()
         .map_or(String::new(), |by| format!(" by {}", display_principal(by)))
+}
+
+/// Lists the limits that are set, each followed by `scope`.
+pub(super) fn describe_limits(
+    rate: Option<Rate>,
+    concurrency: Option<u32>,
+    ordered: bool,
+    scope: &str,
+) -> Vec<String> {
+    let limits = [
+        rate.map(|rate| format!("a rate of {rate}{scope}")),
+        concurrency.map(|limit| format!("a concurrency of {limit}{scope}")),
+        ordered.then(|| format!("strict order{scope}")),
+    ];
+    limits.into_iter().flatten().collect()
 }

@@ -138,6 +138,10 @@ impl FlowTable {
             adjust_count(&mut self.triggered_by_app, &task.key.app, add);
         } else {
             step(&mut flow.in_progress);
+            match add && key.is_ordered() {
+                true => flow.ordered_in_progress.insert(task.seq),
+                false => flow.ordered_in_progress.remove(&task.seq),
+            };
         }
         if task.stage.is_open() && key.is_limited() {
             adjust_count(&mut group.owners, &task.owner, add);

@@ -31,7 +31,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::bugs::{self, Bug};
-use crate::model::{NodeId, Time};
+use crate::model::{NodeId, Seq, Time};
 use crate::state::records::flow_descriptors::{
     FlowDescriptor, GroupKey, GroupKind, StoredFlows, flows_hash,
 };
@@ -56,6 +56,8 @@ pub(crate) struct Flow {
     pub triggered: BTreeSet<Position>,
     /// The number of running and accepted tasks.
     in_progress: usize,
+    /// Those tasks, if the group is ordered.
+    pub ordered_in_progress: BTreeSet<Seq>,
 
     // The remaining fields are local to this node.
     pub ahead: ReadAhead,
@@ -249,6 +251,7 @@ impl FlowTable {
             descriptor,
             triggered: BTreeSet::new(),
             in_progress: 0,
+            ordered_in_progress: BTreeSet::new(),
             ahead: ReadAhead::default(),
             wakeup: Wakeup::Task,
             history: CreditHistory::default(),

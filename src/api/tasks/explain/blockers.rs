@@ -1,0 +1,134 @@
+//! Describes what keeps a waiting task from starting. Unlike the rest of an explanation, this
+//! depends on the current settings, on other tasks and on the delivering nodes.
+
+use super::endpoint::{explain_credentials_error, explain_endpoint_limits, explain_endpoint_pause};
+use super::phrases::{explain_handler, explain_pause};
+use super::queue::{explain_queue_limits, explain_queue_pause};
+use crate::api::request::Api;
+use crate::api::wire_format::error_response::Problem;
+use crate::model::{NodeId, Spec, Stage, Task, Ticket};
+use crate::queue::settings_of;
+use crate::raft::{ProblemQuery, TargetProblem};
+use crate::state::ActiveEndpoint;
+
+impl Api {
+    /// Adds the known causes of a task's wait to its `sentences`, the last of which is its status.
+    pub(in crate::api::tasks) async fn explain_wait(
+        &self,
+        task: &Task,
+        sentences: &mut Vec<String>,
+    ) -> Result<(), Problem> {
+        if !task.stage.is_waiting() && task.stage != Stage::Triggered {
+            return Ok(());
+        }
+        let cluster = self.cluster()?;
+        let is_due = task.at <= self.clock.wall();
+        let ahead = match is_due {
+            true => cluster.read(|state| state.first_of_ordered_key(task.seq))?,
+            false => None,
+        };
+        let cause = match &ahead {
+            Some(first) => Some(explain_order(task, first)),
+            None if is_due => self.explain_stall(task)?,
+            None => None,
+        };
+        if let Some(cause) = cause {
+            // The status only guesses what the task is waiting for.
+            sentences.pop();
+            sentences.push(cause);
+        }
+        let endpoint = (cluster.state()).read(|state| state.endpoint_for(task).cloned());
+        let spec = Spec::decode(&task.spec).ok();
+        let blocker = match Ticket::of(&task.spec) {
+            Some(ticket) => self.explain_queue(&ticket, is_due)?,
+            None => {
+                let (endpoint, spec) = (endpoint.as_deref(), spec.as_ref());
+                let limited = endpoint.zip(spec).filter(|_| is_due);
+                let limits = || limited.and_then(|(e, spec)| explain_endpoint_limits(e, spec));
+                (self.explain_delivery(task, spec, endpoint).await?).or_else(limits)
+            }
+        };
+        let app = &task.key.app;
+        let paused = (cluster.state()).read(|state| Some(explain_pause(app, state.paused(app)?)));
+        sentences.extend(paused.or(blocker));
+        Ok(())
+    }
+
+    /// Names the node that a due task waits for, if that cannot append or apply the log.
+    fn explain_stall(&self, task: &Task) -> Result<Option<String>, Problem> {
+        let cluster = self.cluster()?;
+        let node = match task.stage {
+            Stage::Triggered => Some(task.owner),
+            _ => cluster.leader(),
+        };
+        Ok(node.and_then(|node| {
+            let (at, reason) = (task.at, cluster.stall_of(node)?);
+            Some(format!(
+                "It has been due since {at}, but node {node} is stalled: {reason}."
+            ))
+        }))
+    }
+
+    fn explain_queue(&self, ticket: &Ticket<'_>, is_due: bool) -> Result<Option<String>, Problem> {
+        let state = self.cluster()?.state();
+        let (settings, _) = state.read(|state| settings_of(state, ticket.queue));
+        let limits = || explain_queue_limits(ticket, &settings).filter(|_| is_due);
+        Ok(explain_queue_pause(ticket, &settings, self.clock.wall()).or_else(limits))
+    }
+
+    async fn explain_delivery(
+        &self,
+        task: &Task,
+        spec: Option<&Spec>,
+        endpoint: Option<&ActiveEndpoint>,
+    ) -> Result<Option<String>, Problem> {
+        let cluster = self.cluster()?;
+        let handler = spec.and_then(|spec| spec.target.handler());
+        let missing_handler = handler.and_then(|name| explain_handler(name, &cluster.picture()));
+        if let Some(cause) = missing_handler.or_else(|| explain_endpoint_pause(endpoint?)) {
+            return Ok(Some(cause));
+        }
+        let query = ProblemQuery {
+            app: task.key.app.clone(),
+            endpoints: Vec::from_iter(endpoint.map(|endpoint| endpoint.name.clone())),
+            task: Some(task.key.clone()),
+        };
+        let mut problems = cluster.delivery_problems(&query).await;
+        // A task in a backlog has no owner yet, and may go to any node.
+        let has_owner = task.stage == Stage::Triggered && task.owner != 0;
+        problems.retain(|node, _| !has_owner || *node == task.owner);
+        let credentials = endpoint.and_then(|endpoint| {
+            let error = (problems.values()).find_map(|of| of.credentials.get(&endpoint.name))?;
+            Some(explain_credentials_error(endpoint, error))
+        });
+        Ok(credentials.or_else(|| {
+            (problems.iter())
+                .find_map(|(node, of)| Some(explain_target(*node, of.target.as_ref()?)))
+        }))
+    }
+}
+
+fn explain_order(task: &Task, first: &Task) -> String {
+    let status = match first.stage {
+        Stage::Retrying => format!("will be retried at {}", first.at),
+        Stage::Running => "is running".to_owned(),
+        Stage::Accepted => "awaits its completion".to_owned(),
+        _ => "is next".to_owned(),
+    };
+    format!(
+        "It has been due since {}, but the tasks with its key run in order, and {} {status}.",
+        task.at, first.key
+    )
+}
+
+fn explain_target(node: NodeId, problem: &TargetProblem) -> String {
+    match problem {
+        TargetProblem::BreakerOpen { target } => format!(
+            "The circuit breaker of {target} is open on node {node} because recent deliveries \
+             failed. Due attempts wait until the target recovers."
+        ),
+        TargetProblem::Paced { target } => format!(
+            "Node {node} has slowed its deliveries to {target} because it responds with 429."
+        ),
+    }
+}

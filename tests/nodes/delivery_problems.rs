@@ -1,0 +1,55 @@
+//! Every node reports why deliveries wait, although only one of them has tried to deliver.
+
+use serde_json::json;
+
+use crate::support::cluster::Cluster;
+use crate::support::mock_webhook_receiver::{Receiver, Reply};
+use crate::support::wait_for;
+
+#[track_caller]
+fn wait_on_all_nodes(cluster: &mut Cluster, path: &str, text: &str) {
+    for id in 1..=3 {
+        let node = cluster.node(id);
+        wait_for(text, || {
+            let response = node.get(path).expect(200).json();
+            response.to_string().contains(text).then_some(())
+        });
+    }
+}
+
+#[test]
+fn credentials_errors_and_breakers_are_shown_by_all_nodes() {
+    let receiver = Receiver::start();
+    let mut cluster = Cluster::new(3)
+        .set("HOROLOG_CALLBACKS_BREAKER_CALLS", 4)
+        .set("HOROLOG_CALLBACKS_BREAKER_OPEN", "1h")
+        .set("HOROLOG_CALLBACKS_BREAKER_OPEN_MAX", "1h")
+        .start();
+    let token_url = receiver.on("/token", |_| Reply::Status(503));
+    let client = json!({ "token_url": token_url, "client_id": "a", "client_secret": "s3cret" });
+    let endpoint = json!({ "url": receiver.url("/api"), "credentials": { "oauth2": client } });
+    let (node, endpoint_path) = (cluster.node(1), "/v1/apps/shop/endpoints/api");
+    wait_for("the feature level of endpoints", || {
+        (node.send("PUT", endpoint_path, &[], &endpoint).status == 200).then_some(())
+    });
+    let failing = receiver.on("/failing", |_| Reply::Status(500));
+    for (id, url, delay) in [
+        ("token", receiver.url("/api"), "0s"),
+        ("failing", failing, "0s"),
+        ("healthy", receiver.url("/healthy"), "1h"),
+    ] {
+        let retry = json!({ "attempts": 50, "backoff": { "fixed": "50ms" } });
+        let target = json!({ "http": { "url": url } });
+        let task =
+            json!({ "app": "shop", "id": id, "delay": delay, "target": target, "retry": retry });
+        node.post("/v1/tasks", &task).expect(201);
+    }
+
+    let explain = |id: &str| format!("/v1/tasks/shop/{id}/explain");
+    wait_on_all_nodes(&mut cluster, endpoint_path, "HTTP 503");
+    wait_on_all_nodes(&mut cluster, "/v1/apps/shop/endpoints", "HTTP 503");
+    wait_on_all_nodes(&mut cluster, &explain("token"), "HTTP 503");
+    wait_on_all_nodes(&mut cluster, &explain("failing"), "is open on node");
+    let healthy = cluster.node(1).get(&explain("healthy")).json().to_string();
+    assert!(!healthy.contains("circuit breaker"), "{healthy}");
+}
