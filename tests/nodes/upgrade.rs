@@ -1,5 +1,5 @@
 //! Rolling upgrade: three nodes of an earlier version are replaced one by one with the binary under
-//! test, on the same directories, while tasks are submitted and schedules fire.
+//! test, on the same directories, while a backlog waits, tasks are submitted and schedules fire.
 //!
 //! `just upgrade` starts from the released version, `just upgrade REVISION` builds and starts from
 //! that revision, and `just upgrade PATH` starts from a binary.
@@ -16,8 +16,10 @@ use crate::support::replica_consistency::assert_same_state;
 use crate::support::schedule_helpers::{
     counts, create, definition, ok, planned_runs, wait_clean_audit,
 };
-use crate::support::task_helpers::{list, metric, submit, task, wait_all_done};
-use crate::support::{deadline, now_ms, seconds, sleep_for, sleep_until, wait_for};
+use crate::support::task_helpers::{
+    list, metric, stages_of, submit, submit_all, task, wait_all_done,
+};
+use crate::support::{deadline, now_ms, seconds, sleep_for, sleep_until, wait_for, wait_for_count};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs;
@@ -34,6 +36,8 @@ const RELEASED: &str = "7edfc26";
 /// Submits per second, across all `WORKERS`.
 const RATE: u64 = 200;
 const WORKERS: u64 = 16;
+/// Due tasks that cannot run during the upgrade, of each kind. More than all flows may trigger.
+const BACKLOG: u64 = 100_000;
 /// How long each mix of versions runs under load.
 const PHASE_DURATION: Duration = seconds(8);
 /// Version string of the fabricated time-zone data.
@@ -287,11 +291,58 @@ fn upgrade(cluster: &mut Cluster) {
     println!("feature level {before}, then {}", level(&cluster.view(1)));
 }
 
+/// Submits `count` due tasks of a paused application, and as many to a queue without workers if
+/// the cluster has queues. Returns the number of the latter.
+fn submit_backlog(cluster: &Cluster, count: u64, url: &str) -> u64 {
+    let client = &mut cluster.client(1);
+    ok(client.post("/v1/apps/paused/pause", &json!({})));
+    let queued = if level(&cluster.view(1)) >= 7 {
+        count
+    } else {
+        0
+    };
+    let paused = (0..count).map(|n| ("paused", n, json!({ "http": { "url": url } })));
+    let ready = (0..queued).map(|n| ("queued", n, json!({ "queue": "idle" })));
+    let tasks = paused.chain(ready).map(|(app, n, target)| {
+        json!({ "app": app, "id": format!("{:x}", n.reverse_bits()), "target": target })
+    });
+    let tasks: Vec<Value> = tasks.collect();
+    tasks
+        .chunks(2_000)
+        .for_each(|batch| submit_all(client, batch));
+    queued
+}
+
+/// Asserts that the backlog has waited through the upgrade, and is then delivered once.
+fn drain_backlog(cluster: &Cluster, receiver: &Receiver, count: u64, queued: u64) {
+    let client = &mut cluster.client(cluster.wait_ready());
+    assert_eq!(receiver.count(), 0);
+    assert_eq!(
+        stages_of(client, "paused"),
+        [("triggered".into(), count)].into()
+    );
+    ok(client.post("/v1/apps/paused/resume", &json!({})));
+    receiver.wait_tasks(count as usize);
+    wait_for_count("the backlog to be done", count, || {
+        stages_of(client, "paused")
+            .get("done")
+            .copied()
+            .unwrap_or(0)
+    });
+    assert_eq!(receiver.count() as u64, count);
+    assert_eq!(ok(client.get("/v1/queues/idle"))["ready"], queued);
+    let poll = json!({ "worker": "w", "queues": ["idle"], "wait": "5s" });
+    let leased = ok(client.post("/v1/leases", &poll))["tasks"]
+        .get(0)
+        .cloned();
+    assert_eq!(leased.is_some(), queued > 0);
+}
+
 #[test]
 #[ignore = "soak"]
 fn soak_rolling_upgrade_from_earlier_version() {
     let earlier = earlier_binary();
-    let receiver = Receiver::start();
+    let (receiver, backlog_receiver) = (Receiver::start(), Receiver::start());
     let mut cluster = Cluster::new(3)
         .set("HOROLOG_RAFT_SNAPSHOT_ENTRIES", 200)
         .set("HOROLOG_RAFT_KEPT_ENTRIES", 20);
@@ -306,6 +357,7 @@ fn soak_rolling_upgrade_from_earlier_version() {
             &definition(id, "1s", &receiver.url, extra),
         );
     }
+    let queued = submit_backlog(&cluster, BACKLOG, &backlog_receiver.url);
 
     let stop = AtomicBool::new(false);
     let stats: Vec<SubmitStats> = std::thread::scope(|scope| {
@@ -355,6 +407,7 @@ fn soak_rolling_upgrade_from_earlier_version() {
         println!("{id}: {:?}", counts(&planned_runs(client, id)));
     }
     let duplicates = assert_redeliveries_explained(&cluster, &receiver).duplicates;
+    drain_backlog(&cluster, &backlog_receiver, BACKLOG, queued);
     assert_same_state(&cluster);
     println!(
         "{} tasks, none lost, none early, {duplicates} duplicate deliveries, longest submit \
