@@ -1,7 +1,7 @@
 //! Plans the leader's next `TriggerFlows` event.
 //!
-//! Each round takes flows from the run queue and gives each an equal share of the event. Flows whose
-//! tasks have just become due go first, so a backlog delays them by at most one event. Planning
+//! Each round takes flows from the run queue and gives each an equal share of the event. Flows that
+//! are on time go first, so a backlog delays them by at most one event. Planning
 //! changes no replicated state, and a plan that is never committed is simply made again.
 
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ use crate::state::task_table::flows::policies::app_destination;
 use crate::state::task_table::flows::run_queue::{Wakeup, trigger_horizon, trigger_time};
 
 /// Maximum number of flows per round. Each may need a read from the store, under the state lock.
-const FLOWS_PER_ROUND: usize = 256;
+const FLOWS_PER_ROUND: usize = 512;
 /// A flow's minimum share of an event.
 const SHARE_MIN: usize = 16;
 /// Tasks that are not due are re-indexed in batches of this size.
@@ -169,6 +169,7 @@ impl State {
             return Ok(Wakeup::Task);
         };
         flow.history.on_turn(flow.load(), now);
+        let is_stalled = flow.is_stalled(now);
         let descriptor = flow.descriptor.clone();
         let is_expiry = descriptor.group.kind == GroupKind::Expiry;
         let until = if is_expiry || flow.is_ordered() {
@@ -180,6 +181,7 @@ impl State {
         let first = self.table.peek_flow(id, until, 1)?.pop();
         let is_behind = first.is_some_and(|(at, _)| now.since(at) > THROTTLED_LATENESS)
             || descriptor.backlog > round.limits.max as u64;
+        self.update_history(id, |history| history.is_behind = is_behind || is_stalled);
         if descriptor.retired {
             return match round.limits.throttled && (is_behind || first.is_none()) {
                 true => Ok(Wakeup::Time(now.plus(THROTTLED_DELAY))),

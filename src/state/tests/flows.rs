@@ -159,6 +159,30 @@ fn many_blocked_flows_share_one_budget() {
 }
 
 #[test]
+fn punctual_flow_goes_before_stalled_ones() {
+    let mut fx = Fixture::with_flows();
+    let start = fx.now;
+    // No attempt of these applications starts, and each has another task that is due a little later
+    // than the punctual one.
+    for app in (0..600).map(|n| format!("stalled-{n}")) {
+        fx.submit_many(&app, 1, start, |_| spec());
+        let later = submit("later", When::At(Time(start + 10_100)), &spec());
+        let key = Key::new(&app, "later").unwrap();
+        fx.apply_unaudited(vec![Submit { key, ..later }.into()]);
+    }
+    fx.submit_many("shop", 2, start + 10_000, |_| spec());
+    fx.lead(start + 5_000);
+    let mut trigger_at = |now: u64, max: usize| {
+        fx.now = now;
+        let event = next_leader_event(&mut fx.state, now, max).unwrap();
+        fx.apply_unaudited(vec![event]);
+    };
+    trigger_at(start + 9_800, 1);
+    trigger_at(start + 9_900, 16);
+    assert!(fx.has_attempt("t0") && fx.has_attempt("t1"));
+}
+
+#[test]
 fn backlogged_task_is_reported_as_triggered_and_accepts_commands() {
     let mut fx = Fixture::with_flows();
     fx.apply(pause("shop"));

@@ -31,6 +31,8 @@ pub(crate) struct CreditHistory {
     /// The flow's load and the time, while it is out of credit.
     exhausted: Option<(usize, Time)>,
     is_paused: bool,
+    /// Whether the flow takes its next turn after the flows that are on time.
+    pub is_behind: bool,
     /// The tasks that were due by this time had to wait for credit or for their turn.
     pub limited_until: Time,
     /// The tasks that were due by this time had to wait for the end of a pause.

@@ -13,6 +13,11 @@ use crate::wheel::Wheel;
 const EXPIRE_MAX: usize = 4_096;
 /// The run queue is compacted when deleted flows take up more entries than this.
 const GARBAGE_MAX: usize = 4_096;
+/// A flow counts as stalled if a triggered attempt has been due for this long. A start is recorded
+/// only after a little more than a second.
+const STALLED_AFTER: Span = Span::millis(1_500);
+/// The flows that are behind get at least one in this many turns.
+const BEHIND_SHARE: u32 = 8;
 
 /// Returns when the leader triggers a task that is due at `at`. Rounding to steps lets the tasks of
 /// all flows share one log entry per step.
@@ -42,9 +47,20 @@ pub(crate) enum Wakeup {
     Resume,
 }
 
-/// The flows that may have work now, in round-robin order, and the timers of the others.
+impl Flow {
+    /// Returns whether the flow has attempts that should have started by `now`.
+    pub fn is_stalled(&self, now: Time) -> bool {
+        (self.triggered.first()).is_some_and(|(at, _)| now.since(*at) > STALLED_AFTER)
+    }
+}
+
+/// The flows that may have work now, and the timers of the others.
 pub(crate) struct RunQueue {
-    ready: VecDeque<FlowId>,
+    /// The flows that are on time, in round-robin order. They go first.
+    punctual: VecDeque<FlowId>,
+    /// The flows that work off a backlog, or whose attempts do not start.
+    behind: VecDeque<FlowId>,
+    turns: u32,
     /// An entry is valid only while it matches its flow's [`Wakeup`].
     timers: Wheel,
 }
@@ -52,7 +68,9 @@ pub(crate) struct RunQueue {
 impl Default for RunQueue {
     fn default() -> RunQueue {
         RunQueue {
-            ready: VecDeque::new(),
+            punctual: VecDeque::new(),
+            behind: VecDeque::new(),
+            turns: 0,
             timers: Wheel::new(0),
         }
     }
@@ -60,7 +78,7 @@ impl Default for RunQueue {
 
 impl RunQueue {
     pub fn len(&self) -> usize {
-        self.ready.len()
+        self.punctual.len() + self.behind.len()
     }
 
     /// Changes what a flow waits for. A flow stays in the run queue until it is taken from it.
@@ -72,7 +90,8 @@ impl RunQueue {
             self.timers.cancelled(1);
         }
         match wakeup {
-            Wakeup::Turn => self.ready.push_back(id),
+            Wakeup::Turn if flow.history.is_behind => self.behind.push_back(id),
+            Wakeup::Turn => self.punctual.push_back(id),
             Wakeup::Time(at) => self.timers.insert(at.0, id.0),
             Wakeup::Task | Wakeup::Load(_) | Wakeup::Resume => {}
         }
@@ -87,11 +106,11 @@ impl RunQueue {
         }
     }
 
-    /// Puts the flows whose time has come at the front, ahead of those that work off a backlog.
+    /// Gives a turn to the flows whose time has come.
     pub fn expire(&mut self, flows: &mut BTreeMap<FlowId, Flow>, now: Time) {
         let mut slots = Vec::new();
         self.timers.expire(now.0, EXPIRE_MAX, &mut slots);
-        for slot in slots.into_iter().rev() {
+        for slot in slots {
             let flow = flows.get_mut(&FlowId(slot.key));
             let Some(flow) = flow.filter(|flow| flow.wakeup == Wakeup::Time(Time(slot.due))) else {
                 continue;
@@ -100,15 +119,21 @@ impl RunQueue {
             if slot.due > now.0 {
                 self.timers.insert(slot.due, slot.key);
             } else {
-                flow.wakeup = Wakeup::Turn;
-                self.ready.push_front(FlowId(slot.key));
+                flow.wakeup = Wakeup::Task;
+                flow.history.is_behind = flow.is_stalled(now);
+                self.set(FlowId(slot.key), flow, Wakeup::Turn);
             }
         }
     }
 
     /// Takes the flow whose turn it is. The caller must [`RunQueue::set`] its next wakeup.
     pub fn pop(&mut self, flows: &mut BTreeMap<FlowId, Flow>) -> Option<FlowId> {
-        while let Some(id) = self.ready.pop_front() {
+        self.turns = self.turns.wrapping_add(1);
+        let (first, second) = match self.turns.is_multiple_of(BEHIND_SHARE) {
+            true => (&mut self.behind, &mut self.punctual),
+            false => (&mut self.punctual, &mut self.behind),
+        };
+        while let Some(id) = first.pop_front().or_else(|| second.pop_front()) {
             if let Some(flow) = flows.get_mut(&id) {
                 flow.wakeup = Wakeup::Task;
                 return Some(id);
@@ -119,7 +144,7 @@ impl RunQueue {
 
     /// Returns a lower bound on when a flow will next have work.
     pub fn next_wakeup(&self) -> Option<Time> {
-        match self.ready.is_empty() {
+        match self.len() == 0 {
             true => self.timers.next_due().map(Time),
             false => Some(Time(0)),
         }
@@ -127,8 +152,9 @@ impl RunQueue {
 
     /// Frees the entries of deleted flows if there are many. Followers never consume them.
     pub fn sweep(&mut self, flows: &BTreeMap<FlowId, Flow>) {
-        if self.ready.len() > 2 * flows.len() + GARBAGE_MAX {
-            self.ready.retain(|id| flows.contains_key(id));
+        if self.len() > 2 * flows.len() + GARBAGE_MAX {
+            self.punctual.retain(|id| flows.contains_key(id));
+            self.behind.retain(|id| flows.contains_key(id));
         }
         if self.timers.wants_sweep() {
             self.timers.sweep(|slot| {
