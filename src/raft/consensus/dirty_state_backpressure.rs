@@ -1,16 +1,18 @@
 //! Backpressure on dirty state: the changes held in memory since the last checkpoint began.
 //!
 //! ```text
-//! dirty state   checkpoint running   effect
-//! < limit       any                  none
-//! ≥ limit       no                   a checkpoint is requested
-//! ≥ limit       yes                  the leader pauses a burst of triggers, leaving capacity for outcomes
-//! ≥ 1.5 × limit yes                  the leader holds submits back; once its queue is full it rejects them
-//! ≥ 2 × limit   yes                  any node stops applying entries until the checkpoint finishes
+//! dirty state    checkpoint running   effect
+//! < limit        any                  none
+//! ≥ limit        no                   a checkpoint is requested
+//! ≥ limit        yes                  the leader pauses a burst of triggers, leaving capacity for outcomes
+//! ≥ 1.5 × limit  yes                  the leader holds back the applications that submit in bulk
+//! ≥ 1.75 × limit yes                  the leader holds all submits back; once its queue is full it rejects them
+//! ≥ 2 × limit    yes                  any node stops applying entries until the checkpoint finishes
 //! ```
 //!
 //! The range from 1 to 1.5 times the limit lets submits continue during a burst of triggers. If
-//! submits and purges alone reach the limit, they are held back from there on.
+//! submits and purges alone reach the limit, they are held back from there on, and all of them from
+//! 1.25 times the limit.
 //!
 //! Memory is therefore bounded by three times the limit, regardless of the event rate and the speed
 //! of the disk: 1 × limit being written by the checkpoint, and 2 × limit accumulating.
@@ -38,6 +40,18 @@ const WRITE_AMPLIFICATION: u64 = 4;
 /// forced, because each checkpoint has a fixed cost.
 const MIN_TASKS: u64 = 64;
 const MIN_BYTES: u64 = 64 << 10;
+/// This percentage of the limit on changed tasks is enough to reach it with created or purged tasks,
+/// whose ids, labels and index entries take memory too.
+const CREATED_PERCENT: u64 = 75;
+
+/// Which submits must wait for the running checkpoint to finish.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Throttle {
+    None,
+    /// Those of applications that have many queued. Purges wait too.
+    Bulk,
+    All,
+}
 
 /// Tracks the size of the dirty state (changes held in memory and not yet checkpointed) against its
 /// limit.
@@ -118,8 +132,12 @@ impl DirtyState {
 
     /// Records the total number of tasks created or purged since the last checkpoint began.
     pub(crate) fn record_created_or_purged(&self, tasks: usize) {
+        let was_full = self.is_full();
         self.created_or_purged
             .store(tasks as u64, Ordering::Relaxed);
+        if !was_full && self.is_full() {
+            self.full.notify_one();
+        }
     }
 
     /// Waits until `bytes` more bytes of events have been applied. Supports one waiter at a time.
@@ -190,31 +208,39 @@ impl DirtyState {
         fit.min(BATCH_EVENTS_MAX as u64) as usize
     }
 
-    /// Returns whether the changes since the last checkpoint began have reached `halves / 2` times
-    /// their limit. For example, 3 tests for 1.5 times the limit.
-    fn exceeds_halves(&self, halves: u64) -> bool {
+    /// Returns whether the changes since the last checkpoint began have reached `percent` of their
+    /// limit.
+    fn exceeds(&self, percent: u64) -> bool {
         // A checkpoint may start between the two loads, so read the checkpoint's byte count first
         // and subtract with saturation.
         let at_checkpoint = self.bytes_at_checkpoint();
         let bytes = self.bytes().saturating_sub(at_checkpoint);
         let tasks_max = self.tasks_max.min(self.tasks_fit.load(Ordering::Relaxed));
         let bytes_max = self.bytes_max.min(self.bytes_fit.load(Ordering::Relaxed));
-        let bound = |max: u64| max.saturating_mul(halves) / 2;
+        let bound = |max: u64| max.saturating_mul(percent) / 100;
         self.tasks.load(Ordering::Relaxed) >= bound(tasks_max) || bytes >= bound(bytes_max)
     }
 
+    /// Like [`DirtyState::exceeds`], counting only the created and purged tasks.
+    fn created_exceed(&self, percent: u64) -> bool {
+        let bound = (self.tasks_max.saturating_mul(CREATED_PERCENT * percent)).div_ceil(100 * 100);
+        self.created_or_purged.load(Ordering::Relaxed) >= bound
+    }
+
     pub(crate) fn is_full(&self) -> bool {
-        self.exceeds_halves(2)
+        self.exceeds(100) || self.created_exceed(100)
     }
 
     pub(crate) fn is_checkpointing(&self) -> bool {
         *self.checkpointing.borrow()
     }
 
-    /// Returns whether the leader must delay new submits until the running checkpoint finishes.
-    pub(crate) fn throttles_submits(&self) -> bool {
-        let filled_alone = self.created_or_purged.load(Ordering::Relaxed) >= self.tasks_max;
-        self.is_checkpointing() && (filled_alone || self.exceeds_halves(3))
+    pub(crate) fn submit_throttle(&self) -> Throttle {
+        match self.is_checkpointing() {
+            true if self.created_exceed(125) || self.exceeds(175) => Throttle::All,
+            true if self.created_exceed(100) || self.exceeds(150) => Throttle::Bulk,
+            _ => Throttle::None,
+        }
     }
 
     /// Returns whether a burst of triggers must wait for the running checkpoint to finish.
@@ -243,7 +269,7 @@ impl DirtyState {
     /// Applies backpressure to the state machine: while the changes held in memory are at twice
     /// their limit, waits for the running checkpoint to finish.
     pub(crate) async fn wait_to_apply(&self) {
-        if self.is_checkpointing() && self.exceeds_halves(4) {
+        if self.is_checkpointing() && self.exceeds(200) {
             // Cannot fail: `self` holds the sender.
             let _ = self
                 .subscribe()
@@ -269,21 +295,28 @@ mod tests {
             dirty.full.notified().now_or_never().is_some(),
             "a checkpoint is requested"
         );
-        assert!(!dirty.throttles_submits(), "no checkpoint is running yet");
+        assert_eq!(
+            dirty.submit_throttle(),
+            Throttle::None,
+            "no checkpoint is running yet"
+        );
         let checkpoint = dirty.begin_checkpoint();
         assert!(!dirty.is_full());
         assert_eq!(dirty.bytes_at_checkpoint(), 999);
         dirty.record(1, 1_000);
-        assert!(dirty.is_full() && !dirty.throttles_submits());
+        assert!(dirty.is_full());
+        assert_eq!(dirty.submit_throttle(), Throttle::None);
         assert!(dirty.wait_to_trigger().now_or_never().is_none());
         dirty.record(15, 0);
-        assert!(dirty.throttles_submits());
+        assert_eq!(dirty.submit_throttle(), Throttle::Bulk);
+        dirty.record(18, 0);
+        assert_eq!(dirty.submit_throttle(), Throttle::All);
         assert!(
             dirty.wait_to_apply().now_or_never().is_some(),
             "apply is not blocked"
         );
         drop(checkpoint);
-        assert!(!dirty.throttles_submits());
+        assert_eq!(dirty.submit_throttle(), Throttle::None);
         assert!(dirty.wait_to_trigger().now_or_never().is_some());
         assert!(
             dirty.full.notified().now_or_never().is_some(),
@@ -296,14 +329,26 @@ mod tests {
         let dirty = Arc::new(DirtyState::new(10, 1_000));
         let checkpoint = dirty.begin_checkpoint();
         dirty.record(12, 0);
-        dirty.record_created_or_purged(9);
-        assert!(!dirty.throttles_submits());
+        dirty.record_created_or_purged(7);
+        assert_eq!(dirty.submit_throttle(), Throttle::None);
+        dirty.record_created_or_purged(8);
+        assert_eq!(dirty.submit_throttle(), Throttle::Bulk);
         dirty.record_created_or_purged(10);
-        assert!(dirty.throttles_submits());
+        assert_eq!(dirty.submit_throttle(), Throttle::All);
         drop(checkpoint);
-        assert!(!dirty.throttles_submits());
+        assert_eq!(dirty.submit_throttle(), Throttle::None);
         let _next = dirty.begin_checkpoint();
-        assert!(!dirty.throttles_submits());
+        assert_eq!(dirty.submit_throttle(), Throttle::None);
+    }
+
+    #[test]
+    fn created_tasks_request_a_checkpoint_earlier() {
+        let dirty = DirtyState::new(100, 1_000);
+        dirty.record_created_or_purged(74);
+        dirty.record(74, 0);
+        assert!(dirty.full.notified().now_or_never().is_none());
+        dirty.record_created_or_purged(75);
+        assert!(dirty.full.notified().now_or_never().is_some());
     }
 
     #[test]

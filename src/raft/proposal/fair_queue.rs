@@ -19,6 +19,12 @@ const QUANTUM: usize = 32 << 10;
 /// Maximum number of per-application token buckets for rate limiting. When it is exceeded, all
 /// buckets are reset.
 const MAX_BUCKETS: usize = 10_000;
+/// An application that has at most this much queued is *light*. One that submits in batches or over
+/// many connections soon has more.
+const LIGHT_MAX: RequestSize = RequestSize {
+    events: 128,
+    bytes: 256 << 10,
+};
 
 /// The size of a request or a queue, in events and bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -166,16 +172,35 @@ impl<T> FairQueue<T> {
             if !fits(size) {
                 return None;
             }
-            let item = app_queue.waiting.pop_front()?;
             app_queue.deficit -= size.bytes;
-            app_queue.size.sub(size);
-            self.size.sub(size);
-            if app_queue.waiting.is_empty() {
-                self.queues.remove(&app);
-                self.ring.pop_front();
-            }
-            return Some(item.1);
+            return self.pop(0);
         }
+    }
+
+    /// Like [`FairQueue::next`], but skips the applications that are not light.
+    pub fn next_light(&mut self, fits: impl Fn(RequestSize) -> bool) -> Option<T> {
+        let is_next = |queue: &AppQueue<T>| {
+            queue.size.events <= LIGHT_MAX.events
+                && queue.size.bytes <= LIGHT_MAX.bytes
+                && queue.waiting.front().is_some_and(|(size, _)| fits(*size))
+        };
+        let mut ring = self.ring.iter();
+        let position = ring.position(|app| self.queues.get(app).is_some_and(is_next))?;
+        self.pop(position)
+    }
+
+    /// Dequeues the first request of the application at `position` in the ring.
+    fn pop(&mut self, position: usize) -> Option<T> {
+        let app = self.ring.get(position)?;
+        let app_queue = self.queues.get_mut(app)?;
+        let (size, item) = app_queue.waiting.pop_front()?;
+        app_queue.size.sub(size);
+        self.size.sub(size);
+        if app_queue.waiting.is_empty() {
+            self.queues.remove(app);
+            self.ring.remove(position);
+        }
+        Some(item)
     }
 }
 

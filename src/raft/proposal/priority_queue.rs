@@ -17,6 +17,7 @@ use super::fair_queue::{FairQueue, PushError, RequestSize};
 use super::result::ProposalResult;
 use crate::model::limits::{BATCH_BYTES_MAX, BATCH_EVENTS_MAX};
 use crate::model::{EncodedEvents, LogEvent, Span};
+use crate::raft::consensus::dirty_state_backpressure::Throttle;
 
 /// The priority of a proposal, highest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -211,9 +212,9 @@ impl ProposalQueue {
     }
 
     /// Dequeues whole requests for one entry of up to `max_events` events, in priority order. Under
-    /// backpressure (`throttled`), submits and purges stay queued so that due tasks are not
-    /// delayed.
-    pub fn next_batch(&mut self, throttled: bool, max_events: usize) -> Vec<Proposal> {
+    /// backpressure, submits and purges stay queued so that due tasks are not delayed.
+    pub fn next_batch(&mut self, throttle: Throttle, max_events: usize) -> Vec<Proposal> {
+        let throttled = throttle != Throttle::None;
         let mut entry = EntryBuilder {
             requests: Vec::new(),
             size: RequestSize::default(),
@@ -222,6 +223,13 @@ impl ProposalQueue {
         let mut submits = 0;
         if self.submits_starved && !throttled {
             submits += self.fill_with_submits(&mut entry, STARVED_SUBMIT_SHARE);
+        }
+        // These go first, because a flood of outcomes could otherwise starve them.
+        while throttle == Throttle::Bulk
+            && entry.size.events < STARVED_SUBMIT_SHARE
+            && let Some(request) = self.submits.next_light(|size| entry.fits(size))
+        {
+            entry.push(request);
         }
         if self.fill_with_urgent(&mut entry, throttled) && !throttled {
             submits += self.fill_with_submits(&mut entry, BATCH_EVENTS_MAX);
@@ -399,12 +407,12 @@ mod tests {
         push(&mut queue, ProposalClass::Submit, submit("a", 1)).unwrap();
         assert_eq!(queue.linger_time(NOW), None);
         assert_eq!(
-            kinds(&queue.next_batch(false, BATCH_EVENTS_MAX)),
+            kinds(&queue.next_batch(Throttle::None, BATCH_EVENTS_MAX)),
             ["Done", "Submit"]
         );
         push(&mut queue, ProposalClass::Outcome, cancel()).unwrap();
         assert_eq!(queue.linger_time(NOW), None, "a client is waiting");
-        queue.next_batch(false, BATCH_EVENTS_MAX);
+        queue.next_batch(Throttle::None, BATCH_EVENTS_MAX);
         for n in 0..MAX_LINGERING {
             push(&mut queue, ProposalClass::Outcome, report(n)).unwrap();
         }
@@ -421,16 +429,41 @@ mod tests {
     }
 
     #[test]
+    fn bulk_backpressure_lets_light_applications_pass() {
+        let mut queue = ProposalQueue::new(0);
+        for _ in 0..200 {
+            push(&mut queue, ProposalClass::Submit, submit("bulk", 1)).unwrap();
+        }
+        one_of_each(&mut queue);
+        assert_eq!(
+            kinds(&queue.next_batch(Throttle::Bulk, BATCH_EVENTS_MAX)),
+            ["Submit", "Trigger", "Cancel"]
+        );
+        assert!(
+            queue
+                .next_batch(Throttle::Bulk, BATCH_EVENTS_MAX)
+                .is_empty()
+        );
+        assert_eq!(
+            queue.next_batch(Throttle::None, BATCH_EVENTS_MAX).len(),
+            201
+        );
+    }
+
+    #[test]
     fn backpressure_holds_submits_and_purges() {
         let mut queue = ProposalQueue::new(0);
         one_of_each(&mut queue);
         assert_eq!(
-            kinds(&queue.next_batch(true, BATCH_EVENTS_MAX)),
+            kinds(&queue.next_batch(Throttle::All, BATCH_EVENTS_MAX)),
             ["Trigger", "Cancel"]
         );
-        assert_eq!(kinds(&queue.next_batch(true, BATCH_EVENTS_MAX)), [""; 0]);
         assert_eq!(
-            kinds(&queue.next_batch(false, BATCH_EVENTS_MAX)),
+            kinds(&queue.next_batch(Throttle::All, BATCH_EVENTS_MAX)),
+            [""; 0]
+        );
+        assert_eq!(
+            kinds(&queue.next_batch(Throttle::None, BATCH_EVENTS_MAX)),
             ["Retire", "Submit"]
         );
     }
@@ -446,7 +479,7 @@ mod tests {
             for _ in 0..2 * BATCH_EVENTS_MAX {
                 push(&mut queue, ProposalClass::Cancel, cancel()).unwrap();
             }
-            let entry = queue.next_batch(false, BATCH_EVENTS_MAX);
+            let entry = queue.next_batch(Throttle::None, BATCH_EVENTS_MAX);
             assert_eq!(entry.len(), BATCH_EVENTS_MAX);
             let submits = kinds(&entry).into_iter().filter(|kind| *kind == "Submit");
             submitted += submits.count();
@@ -469,7 +502,7 @@ mod tests {
         ] {
             push(&mut queue, class, event).unwrap();
         }
-        assert_eq!(queue.next_batch(false, BATCH_EVENTS_MAX).len(), 3);
+        assert_eq!(queue.next_batch(Throttle::None, BATCH_EVENTS_MAX).len(), 3);
         queue.disk_full = false;
         push(&mut queue, ProposalClass::Submit, submit("a", 1)).unwrap();
     }
@@ -507,7 +540,7 @@ mod tests {
         );
         push(&mut queue, ProposalClass::Trigger, trigger()).unwrap();
         push(&mut queue, ProposalClass::Submit, submit("calm", 1)).unwrap();
-        let first = queue.next_batch(false, BATCH_EVENTS_MAX);
+        let first = queue.next_batch(Throttle::None, BATCH_EVENTS_MAX);
         assert_eq!(kinds(&first)[0], "Trigger");
         assert!(first.len() <= BATCH_EVENTS_MAX, "an entry is bounded, too");
     }

@@ -23,6 +23,7 @@ use crate::model::{Clock, LogBatch, LogEvent, Time};
 use crate::raft::common::node_health::LocalStatus;
 use crate::raft::common::replication_latency_buckets::latency_histogram;
 use crate::raft::consensus::apply_context::ApplyContext;
+use crate::raft::consensus::dirty_state_backpressure::Throttle;
 use crate::raft::consensus::openraft_types::{Payload, Raft, Reply, Types};
 use crate::state::SharedState;
 
@@ -231,8 +232,11 @@ impl Proposer {
         // Hold submits back for backpressure only while this node is still the leader. Otherwise
         // dequeue them so that they are rejected, because the checkpoint that they wait for may
         // never finish.
-        let throttled = dirty.throttles_submits() && self.is_open();
-        lock(&self.queue).next_batch(throttled, dirty.max_batch_size())
+        let throttle = match self.is_open() {
+            true => dirty.submit_throttle(),
+            false => Throttle::None,
+        };
+        lock(&self.queue).next_batch(throttle, dirty.max_batch_size())
     }
 
     async fn append(

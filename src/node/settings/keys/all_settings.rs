@@ -98,8 +98,8 @@ pub const KEYS: &[Key] = &[
          file), `redb`, or `sled` (build feature)"),
 
     key("store.checkpoint_tasks", Number, "",
-        "changed tasks that trigger a checkpoint to the store; during one, memory holds up to \
-         twice as many, then submits wait"),
+        "changed tasks that trigger a checkpoint to the store (three quarters as many if they are \
+         new or purged); during one, memory holds up to twice as many, then submits wait"),
     key("store.checkpoint_bytes", Number, "",
         "event bytes that trigger a checkpoint; limits memory likewise"),
     key("store.checkpoint_age", Span, "",
