@@ -326,7 +326,8 @@ impl Table {
                 .slot
                 .filter(|_| row.end.is_some() && record.task.stage.is_open())
             {
-                self.flows.count_drained(slot.flow, entry.now);
+                let failed = matches!(row.kind, RowKind::Retry | RowKind::Dead);
+                self.flows.record_attempt_end(slot.flow, failed, entry.now);
             }
             f(&mut record.task);
             if !Arc::ptr_eq(&spec, &record.task.spec) {

@@ -159,16 +159,35 @@ fn many_blocked_flows_share_one_budget() {
 }
 
 #[test]
-fn punctual_flow_goes_before_stalled_ones() {
+fn punctual_flow_goes_before_stalled_and_failing_ones() {
+    assert_punctual_flow_goes_first(false);
+    assert_punctual_flow_goes_first(true);
+}
+
+fn assert_punctual_flow_goes_first(others_fail: bool) {
     let mut fx = Fixture::with_flows();
     let start = fx.now;
-    // No attempt of these applications starts, and each has another task that is due a little later
-    // than the punctual one.
+    // The first attempt of these applications fails or never starts. Each has another task, which is
+    // due a little later than the punctual ones.
     for app in (0..600).map(|n| format!("stalled-{n}")) {
         fx.submit_many(&app, 1, start, |_| spec());
         let later = submit("later", When::At(Time(start + 10_100)), &spec());
         let key = Key::new(&app, "later").unwrap();
         fx.apply_unaudited(vec![Submit { key, ..later }.into()]);
+        if others_fail {
+            while let Some(event) = next_leader_event(&mut fx.state, start, 16) {
+                fx.apply_unaudited(vec![event]);
+            }
+            let first = fx
+                .state
+                .task(&Key::new(&app, "t0").unwrap())
+                .unwrap()
+                .unwrap();
+            let not_before = Span::hours(1);
+            fx.apply_unaudited(vec![
+                failed_with(&first, Verdict::Retry { not_before }).into(),
+            ]);
+        }
     }
     fx.submit_many("shop", 2, start + 10_000, |_| spec());
     fx.lead(start + 5_000);

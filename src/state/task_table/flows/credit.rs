@@ -33,6 +33,8 @@ pub(crate) struct CreditHistory {
     is_paused: bool,
     /// Whether the flow takes its next turn after the flows that are on time.
     pub is_behind: bool,
+    /// Whether the last attempt that ended has failed.
+    pub last_failed: bool,
     /// The tasks that were due by this time had to wait for credit or for their turn.
     pub limited_until: Time,
     /// The tasks that were due by this time had to wait for the end of a pause.

@@ -48,9 +48,10 @@ pub(crate) enum Wakeup {
 }
 
 impl Flow {
-    /// Returns whether the flow has attempts that should have started by `now`.
+    /// Returns whether the flow's attempts fail, or should have started by `now`.
     pub fn is_stalled(&self, now: Time) -> bool {
-        (self.triggered.first()).is_some_and(|(at, _)| now.since(*at) > STALLED_AFTER)
+        self.history.last_failed
+            || (self.triggered.first()).is_some_and(|(at, _)| now.since(*at) > STALLED_AFTER)
     }
 }
 
@@ -58,7 +59,7 @@ impl Flow {
 pub(crate) struct RunQueue {
     /// The flows that are on time, in round-robin order. They go first.
     punctual: VecDeque<FlowId>,
-    /// The flows that work off a backlog, or whose attempts do not start.
+    /// The flows that work off a backlog, or whose attempts fail or do not start.
     behind: VecDeque<FlowId>,
     turns: u32,
     /// An entry is valid only while it matches its flow's [`Wakeup`].

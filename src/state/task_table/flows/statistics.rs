@@ -46,8 +46,11 @@ impl DrainMeter {
 }
 
 impl FlowTable {
-    /// Counts a finished attempt towards its endpoint's drain rate.
-    pub fn count_drained(&mut self, id: FlowId, now: Time) {
+    /// Takes note of a finished attempt, for its flow's priority and its endpoint's drain rate.
+    pub fn record_attempt_end(&mut self, id: FlowId, failed: bool, now: Time) {
+        if let Some(flow) = self.flows.get_mut(&id) {
+            flow.history.last_failed = failed;
+        }
         if let Some(key) = self.flows.get(&id).map(|flow| &flow.descriptor.group)
             && let Some(name) = key.endpoint()
             && !self.retired.contains(&id)
