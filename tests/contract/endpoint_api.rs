@@ -179,7 +179,7 @@ fn cli_manages_endpoints() {
         output
     };
     let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&file, "from-file\n").unwrap();
+    std::fs::write(&file, "from-file\r\n  \n").unwrap();
     let file = file.path().display();
 
     assert!(

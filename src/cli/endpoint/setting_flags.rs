@@ -119,11 +119,12 @@ fn limit(flag: &Option<String>) -> Option<Value> {
     })
 }
 
-/// Reads a text file without its final line break.
+/// Reads a text file without its final line break and any blank lines after it.
 fn read_text(file: &Path) -> Result<String> {
     let text = String::from_utf8(read_input(file)?).ok();
     let text = text.with_context(|| format!("{} is not UTF-8 text", file.display()))?;
-    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+    let (content, blank) = text.split_at(text.trim_end().len());
+    Ok(content.to_owned() + blank.split(['\r', '\n']).next().unwrap_or_default())
 }
 
 fn read_env(variable: &str) -> Result<String> {
