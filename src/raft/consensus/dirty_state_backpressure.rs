@@ -45,7 +45,7 @@ const MIN_BYTES: u64 = 64 << 10;
 const CREATED_PERCENT: u64 = 75;
 
 /// Which submits must wait for the running checkpoint to finish.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Throttle {
     None,
     /// Those of applications that have many queued. Purges wait too.
@@ -69,6 +69,8 @@ pub(crate) struct DirtyState {
     tasks: AtomicU64,
     /// How many of `tasks` were created or purged.
     created_or_purged: AtomicU64,
+    /// The sum of `created_or_purged` over all checkpoints of this process.
+    total_created_or_purged: AtomicU64,
     /// Total bytes of events applied by this process.
     bytes: AtomicU64,
     /// The value of `bytes` when the latest checkpoint began.
@@ -106,6 +108,7 @@ impl DirtyState {
             bytes_fit: AtomicU64::new(u64::MAX),
             tasks: AtomicU64::new(0),
             created_or_purged: AtomicU64::new(0),
+            total_created_or_purged: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
             bytes_at_checkpoint: AtomicU64::new(0),
             bytes_at_previous_checkpoint: AtomicU64::new(0),
@@ -133,8 +136,9 @@ impl DirtyState {
     /// Records the total number of tasks created or purged since the last checkpoint began.
     pub(crate) fn record_created_or_purged(&self, tasks: usize) {
         let was_full = self.is_full();
-        self.created_or_purged
-            .store(tasks as u64, Ordering::Relaxed);
+        let before = (self.created_or_purged).swap(tasks as u64, Ordering::Relaxed);
+        let added = (tasks as u64).saturating_sub(before);
+        (self.total_created_or_purged).fetch_add(added, Ordering::Relaxed);
         if !was_full && self.is_full() {
             self.full.notify_one();
         }
@@ -223,8 +227,17 @@ impl DirtyState {
 
     /// Like [`DirtyState::exceeds`], counting only the created and purged tasks.
     fn created_exceed(&self, percent: u64) -> bool {
-        let bound = (self.tasks_max.saturating_mul(CREATED_PERCENT * percent)).div_ceil(100 * 100);
-        self.created_or_purged.load(Ordering::Relaxed) >= bound
+        self.created_or_purged.load(Ordering::Relaxed) >= self.created_limit(percent)
+    }
+
+    /// Returns how many created or purged tasks make up `percent` of the limit.
+    pub(crate) fn created_limit(&self, percent: u64) -> u64 {
+        (self.tasks_max.saturating_mul(CREATED_PERCENT * percent)).div_ceil(100 * 100)
+    }
+
+    /// Returns the number of tasks that this process has created or purged.
+    pub(crate) fn total_created_or_purged(&self) -> u64 {
+        self.total_created_or_purged.load(Ordering::Relaxed)
     }
 
     pub(crate) fn is_full(&self) -> bool {

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use super::Nodes;
 use super::cluster_timing::TimedHeartbeat;
+use super::follower_checkpoints::FollowerCheckpoints;
 use super::status_report::NodeReport;
 use super::up_down_logging::LivenessLog;
 use crate::model::{Level, NodeId};
@@ -60,6 +61,7 @@ impl Nodes {
         let mut reported_timing = None;
         let mut electable = true;
         let mut liveness = LivenessLog::default();
+        let mut followers = FollowerCheckpoints::default();
         let (mut pings, mut in_flight) = (FuturesUnordered::new(), BTreeSet::new());
         loop {
             tokio::select! {
@@ -93,6 +95,7 @@ impl Nodes {
                 ticks = ticker(interval);
             }
             self.check_state_hashes();
+            self.check_follower_checkpoints(&mut followers);
             liveness.update(&self);
         }
     }

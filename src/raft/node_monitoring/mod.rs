@@ -9,6 +9,7 @@
 //! election_timer.rs            sends Raft heartbeats and starts elections
 //! vote_requests.rs             answers requests for votes
 //! clock_skew.rs                detects a skewed local clock
+//! follower_checkpoints.rs      holds bulk submits back while a follower's checkpoints lag
 //! up_down_logging.rs           logs peers that go down and come back
 //! leader_tracking.rs           whether a leader is alive and this node has caught up
 //! shard_owner_leases.rs        dispatch leases granted to owners
@@ -23,6 +24,7 @@ pub(crate) mod available_delivery_nodes;
 pub(crate) mod clock_skew;
 pub(crate) mod cluster_timing;
 mod election_timer;
+mod follower_checkpoints;
 pub(crate) mod heartbeat;
 pub(crate) mod leader_lease;
 pub(crate) mod leader_tracking;

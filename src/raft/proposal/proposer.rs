@@ -9,7 +9,7 @@ use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use prometheus_client::metrics::histogram::Histogram;
 use std::pin::{Pin, pin};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
@@ -43,6 +43,8 @@ pub(crate) struct Proposer {
     /// This node's health flags, checked for clock skew before every entry. The leader loop steps
     /// down on skew too, but may not react immediately.
     local: Arc<LocalStatus>,
+    /// Whether bulk submits wait for a follower's checkpoint.
+    waits_for_follower: AtomicBool,
     last_stamp: AtomicU64,
     in_flight: Arc<Semaphore>,
     apply_ctx: Arc<ApplyContext>,
@@ -64,6 +66,7 @@ impl Proposer {
             work: Notify::new(),
             open_term: AtomicU64::new(0),
             local,
+            waits_for_follower: AtomicBool::new(false),
             last_stamp: AtomicU64::new(0),
             in_flight: Arc::new(Semaphore::new(MAX_ENTRIES_IN_FLIGHT)),
             apply_ctx,
@@ -175,6 +178,13 @@ impl Proposer {
         lock(&self.queue).disk_full = reject;
     }
 
+    /// Sets whether bulk submits and purges wait for a follower's checkpoint.
+    pub(crate) fn hold_bulk_submits(&self, hold: bool) {
+        if self.waits_for_follower.swap(hold, Ordering::Relaxed) && !hold {
+            self.work.notify_one();
+        }
+    }
+
     /// Appends queued events until shutdown.
     pub(crate) async fn run(
         self: Arc<Self>,
@@ -233,6 +243,9 @@ impl Proposer {
         // dequeue them so that they are rejected, because the checkpoint that they wait for may
         // never finish.
         let throttle = match self.is_open() {
+            true if self.waits_for_follower.load(Ordering::Relaxed) => {
+                dirty.submit_throttle().max(Throttle::Bulk)
+            }
             true => dirty.submit_throttle(),
             false => Throttle::None,
         };
