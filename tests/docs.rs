@@ -211,6 +211,10 @@ fn documented_limits_match_the_code() {
             TRIGGERED_BUDGET.to_string(),
         ),
         (
+            "attempts triggered per second, in all flows whose last attempt failed",
+            FAILING_TRIGGERS_PER_SECOND.to_string(),
+        ),
+        (
             "flows of one group before their tasks are due",
             GROUP_FLOWS_AHEAD_MAX.to_string(),
         ),

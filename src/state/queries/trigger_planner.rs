@@ -1,8 +1,8 @@
 //! Plans the leader's next `TriggerFlows` event.
 //!
 //! Each round takes flows from the run queue and gives each an equal share of the event. Flows that
-//! are on time go first, so a backlog delays them by at most one event. Planning
-//! changes no replicated state, and a plan that is never committed is simply made again.
+//! are on time go first, so a backlog delays them by at most one event. Failing flows share a rate
+//! limit. Planning changes no replicated state, and a plan that is never committed is made again.
 
 use std::collections::BTreeSet;
 
@@ -13,12 +13,16 @@ use crate::state::records::flow_descriptors::{FlowDescriptor, GroupKind};
 use crate::state::records::flow_index::{FlowId, Position};
 use crate::state::store::StoreResult;
 use crate::state::task_table::flows::policies::app_destination;
-use crate::state::task_table::flows::run_queue::{Wakeup, trigger_horizon, trigger_time};
+use crate::state::task_table::flows::run_queue::{
+    FAILING_BATCH, Wakeup, trigger_horizon, trigger_time,
+};
 
 /// Maximum number of flows per round. Each may need a read from the store, under the state lock.
 const FLOWS_PER_ROUND: usize = 512;
 /// A flow's minimum share of an event.
 const SHARE_MIN: usize = 16;
+/// A failing flow's minimum share. Small, so that each soon gets the chance to succeed again.
+const FAILING_SHARE_MIN: usize = 2;
 /// Tasks that are not due are re-indexed in batches of this size.
 const REINDEX_BATCH: usize = 256;
 /// Tasks that are not due are re-indexed at this rate per second, about a fifth of a core.
@@ -86,8 +90,11 @@ impl State {
 
         self.plan_unassigned(&mut round, if count == 0 { share } else { limits.max / 2 })?;
         // A flow that is put back must not get a second turn, as it would name the same tasks.
-        let mut served = Vec::new();
-        while served.len() < count && round.remaining() > 0 {
+        let mut served = self.plan_failing(&mut round)?;
+        for _ in 0..count {
+            if round.remaining() == 0 {
+                break;
+            }
             let flows = &mut self.table.flows;
             let Some(id) = flows.run_queue.pop(&mut flows.flows) else {
                 break;
@@ -133,6 +140,26 @@ impl State {
             self.table.flows.next_uncounted = self.table.first_due_after(watermark)?;
         }
         Ok(is_due(self.table.flows.next_uncounted))
+    }
+
+    /// Gives the failing flows a turn if their rate limit allows it, with at most half of the event.
+    /// Returns the flows, and what each waits for next.
+    fn plan_failing(&mut self, round: &mut Round) -> StoreResult<Vec<(FlowId, Wakeup)>> {
+        let (now, start) = (round.limits.now, round.tasks.len());
+        let count = self.table.flows.run_queue.failing_ready(now);
+        let batch = FAILING_BATCH.min(round.remaining().div_ceil(2));
+        let share = (batch / count.max(1)).max(FAILING_SHARE_MIN);
+        let mut served = Vec::new();
+        while served.len() < count.min(FLOWS_PER_ROUND) && round.tasks.len() < start + batch {
+            let flows = &mut self.table.flows;
+            let Some(id) = flows.run_queue.pop_failing(&mut flows.flows) else {
+                break;
+            };
+            let max = share.min(start + batch - round.tasks.len());
+            served.push((id, self.plan_flow(id, round, max)?));
+        }
+        (self.table.flows.run_queue).charge_failing(round.tasks.len() - start, now);
+        Ok(served)
     }
 
     /// Gives flows to the tasks from before feature level 10.

@@ -1,7 +1,9 @@
 //! Tests of flows: credit, backlogs, expiry, changes of policy, order, and the upgrade.
 
+mod fairness;
+
 use super::*;
-use crate::model::limits::{FLOW_WINDOW_MAX, GROUP_FLOWS_AHEAD_MAX, TRIGGERED_BUDGET};
+use crate::model::limits::{FLOW_WINDOW_MAX, GROUP_FLOWS_AHEAD_MAX};
 use crate::state::{OutdatedScan, TaskFilter, TimelineScan, TriggerLimits};
 
 pub(crate) fn raise() -> Raise {
@@ -112,94 +114,6 @@ fn in_queue(key: Option<String>, priority: u8) -> Spec {
 }
 
 const ORDERED: &str = r#"{"url":"http://shop.example","per_key":{"label":"k","ordered":true}}"#;
-
-#[test]
-fn backlog_gets_one_window_and_does_not_delay_other_applications() {
-    let mut fx = Fixture::with_flows();
-    fx.submit_many("herd", FLOW_WINDOW_MAX + 3_000, 5_000, |_| spec());
-    fx.submit_at("late", 5_001);
-    let first = next_leader_event(&mut fx.state, 4_800, 1_024).unwrap();
-    fx.at(4_800).apply(first);
-    assert!(fx.has_attempt("late"), "the first event covers both flows");
-
-    fx.lead(4_800);
-    let open = fx.state.table.open().len();
-    assert!(
-        (FLOW_WINDOW_MAX - 1_024..=FLOW_WINDOW_MAX + 1).contains(&open),
-        "{open}"
-    );
-    let triggered = fx.state.stats(Some("herd"))[Stage::Triggered as usize];
-    assert_eq!(triggered as usize, FLOW_WINDOW_MAX + 3_000);
-    assert_eq!(
-        fx.state.next_trigger_at(),
-        None,
-        "a blocked flow costs nothing"
-    );
-    assert_eq!(
-        fx.state.count_delayed(Time(5_001)).unwrap(),
-        (triggered as usize, false)
-    );
-
-    let open: Vec<Seq> = fx.state.table.open().keys().map(|(_, seq)| *seq).collect();
-    let finish = |seq: &Seq| done(&fx.state.task_by_seq(*seq).unwrap().unwrap()).into();
-    fx.apply_unaudited(open.iter().map(finish).collect());
-    fx.lead(6_000);
-    assert_eq!(fx.state.backlog_and_flows(), (0, 1));
-}
-
-#[test]
-fn many_blocked_flows_share_one_budget() {
-    let mut fx = Fixture::with_flows();
-    for app in 0..12 {
-        fx.submit_many(&format!("a{app}"), 3_500, 500, |_| spec());
-    }
-    assert!(fx.state.table.open().len() < TRIGGERED_BUDGET + 12 * 16);
-    fx.apply_unaudited(vec![submit("new", When::Now, &spec()).into()]);
-    assert!(fx.has_attempt("new"));
-}
-
-#[test]
-fn punctual_flow_goes_before_stalled_and_failing_ones() {
-    assert_punctual_flow_goes_first(false);
-    assert_punctual_flow_goes_first(true);
-}
-
-fn assert_punctual_flow_goes_first(others_fail: bool) {
-    let mut fx = Fixture::with_flows();
-    let start = fx.now;
-    // The first attempt of these applications fails or never starts. Each has another task, which is
-    // due a little later than the punctual ones.
-    for app in (0..600).map(|n| format!("stalled-{n}")) {
-        fx.submit_many(&app, 1, start, |_| spec());
-        let later = submit("later", When::At(Time(start + 10_100)), &spec());
-        let key = Key::new(&app, "later").unwrap();
-        fx.apply_unaudited(vec![Submit { key, ..later }.into()]);
-        if others_fail {
-            while let Some(event) = next_leader_event(&mut fx.state, start, 16) {
-                fx.apply_unaudited(vec![event]);
-            }
-            let first = fx
-                .state
-                .task(&Key::new(&app, "t0").unwrap())
-                .unwrap()
-                .unwrap();
-            let not_before = Span::hours(1);
-            fx.apply_unaudited(vec![
-                failed_with(&first, Verdict::Retry { not_before }).into(),
-            ]);
-        }
-    }
-    fx.submit_many("shop", 2, start + 10_000, |_| spec());
-    fx.lead(start + 5_000);
-    let mut trigger_at = |now: u64, max: usize| {
-        fx.now = now;
-        let event = next_leader_event(&mut fx.state, now, max).unwrap();
-        fx.apply_unaudited(vec![event]);
-    };
-    trigger_at(start + 9_800, 1);
-    trigger_at(start + 9_900, 16);
-    assert!(fx.has_attempt("t0") && fx.has_attempt("t1"));
-}
 
 #[test]
 fn backlogged_task_is_reported_as_triggered_and_accepts_commands() {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::Flow;
-use crate::model::limits::{TRIGGER_LEAD, TRIGGER_STEP};
+use crate::model::limits::{FAILING_TRIGGERS_PER_SECOND, TRIGGER_LEAD, TRIGGER_STEP};
 use crate::model::{Span, Time};
 use crate::state::records::flow_index::FlowId;
 use crate::wheel::Wheel;
@@ -18,6 +18,11 @@ const GARBAGE_MAX: usize = 4_096;
 const STALLED_AFTER: Span = Span::millis(1_500);
 /// The flows that are behind get at least one in this many turns.
 const BEHIND_SHARE: u32 = 8;
+/// Failing flows may get this far ahead of [`FAILING_TRIGGERS_PER_SECOND`].
+const FAILING_BURST: Span = TRIGGER_STEP;
+/// The most tasks of failing flows that one event triggers.
+pub(crate) const FAILING_BATCH: usize =
+    (FAILING_TRIGGERS_PER_SECOND * FAILING_BURST.0 / 1_000) as usize;
 
 /// Returns when the leader triggers a task that is due at `at`. Rounding to steps lets the tasks of
 /// all flows share one log entry per step.
@@ -48,10 +53,13 @@ pub(crate) enum Wakeup {
 }
 
 impl Flow {
-    /// Returns whether the flow's attempts fail, or should have started by `now`.
+    /// Returns whether an attempt should have started by `now`.
     pub fn is_stalled(&self, now: Time) -> bool {
-        self.history.last_failed
-            || (self.triggered.first()).is_some_and(|(at, _)| now.since(*at) > STALLED_AFTER)
+        (self.triggered.first()).is_some_and(|(at, _)| now.since(*at) > STALLED_AFTER)
+    }
+
+    fn is_failing(&self) -> bool {
+        self.history.last_failed && self.takes_attempts()
     }
 }
 
@@ -59,8 +67,13 @@ impl Flow {
 pub(crate) struct RunQueue {
     /// The flows that are on time, in round-robin order. They go first.
     punctual: VecDeque<FlowId>,
-    /// The flows that work off a backlog, or whose attempts fail or do not start.
+    /// The flows that work off a backlog, or whose attempts do not start.
     behind: VecDeque<FlowId>,
+    /// The flows whose last attempt failed. They share a rate limit, because a failure is often
+    /// instant and costs a new connection, so that they could otherwise use up the CPU.
+    failing: VecDeque<FlowId>,
+    /// The time up to which the rate limit of `failing` is used.
+    failing_until: Time,
     turns: u32,
     /// An entry is valid only while it matches its flow's [`Wakeup`].
     timers: Wheel,
@@ -71,6 +84,8 @@ impl Default for RunQueue {
         RunQueue {
             punctual: VecDeque::new(),
             behind: VecDeque::new(),
+            failing: VecDeque::new(),
+            failing_until: Time(0),
             turns: 0,
             timers: Wheel::new(0),
         }
@@ -78,6 +93,7 @@ impl Default for RunQueue {
 }
 
 impl RunQueue {
+    /// Returns the number of flows that [`RunQueue::pop`] can return.
     pub fn len(&self) -> usize {
         self.punctual.len() + self.behind.len()
     }
@@ -91,6 +107,7 @@ impl RunQueue {
             self.timers.cancelled(1);
         }
         match wakeup {
+            Wakeup::Turn if flow.is_failing() => self.failing.push_back(id),
             Wakeup::Turn if flow.history.is_behind => self.behind.push_back(id),
             Wakeup::Turn => self.punctual.push_back(id),
             Wakeup::Time(at) => self.timers.insert(at.0, id.0),
@@ -109,6 +126,9 @@ impl RunQueue {
 
     /// Gives a turn to the flows whose time has come.
     pub fn expire(&mut self, flows: &mut BTreeMap<FlowId, Flow>, now: Time) {
+        // Only has an effect if the clock was set back.
+        let latest = now.plus(FAILING_BURST).plus(FAILING_BURST);
+        self.failing_until = self.failing_until.min(latest);
         let mut slots = Vec::new();
         self.timers.expire(now.0, EXPIRE_MAX, &mut slots);
         for slot in slots {
@@ -134,28 +154,49 @@ impl RunQueue {
             true => (&mut self.behind, &mut self.punctual),
             false => (&mut self.punctual, &mut self.behind),
         };
-        while let Some(id) = first.pop_front().or_else(|| second.pop_front()) {
-            if let Some(flow) = flows.get_mut(&id) {
-                flow.wakeup = Wakeup::Task;
-                return Some(id);
-            }
+        take_turn(first, flows).or_else(|| take_turn(second, flows))
+    }
+
+    /// Returns the number of failing flows that may take a turn at `now`.
+    pub fn failing_ready(&self, now: Time) -> usize {
+        match self.failing_until < now.plus(FAILING_BURST) {
+            true => self.failing.len(),
+            false => 0,
         }
-        None
+    }
+
+    /// Like [`RunQueue::pop`], for the failing flows.
+    pub fn pop_failing(&mut self, flows: &mut BTreeMap<FlowId, Flow>) -> Option<FlowId> {
+        take_turn(&mut self.failing, flows)
+    }
+
+    /// Charges up to [`FAILING_BATCH`] triggered tasks to the rate limit of the failing flows.
+    pub fn charge_failing(&mut self, tasks: usize, now: Time) {
+        let cost = (tasks as u64 * 1_000).div_ceil(FAILING_TRIGGERS_PER_SECOND);
+        self.failing_until = self.failing_until.max(now).plus(Span(cost));
     }
 
     /// Returns a lower bound on when a flow will next have work.
     pub fn next_wakeup(&self) -> Option<Time> {
-        match self.len() == 0 {
-            true => self.timers.next_due().map(Time),
-            false => Some(Time(0)),
+        if self.len() > 0 {
+            return Some(Time(0));
         }
+        let failing = Time((self.failing_until.0 + 1).saturating_sub(FAILING_BURST.0));
+        let failing = (!self.failing.is_empty()).then_some(failing);
+        self.timers
+            .next_due()
+            .map(Time)
+            .into_iter()
+            .chain(failing)
+            .min()
     }
 
     /// Frees the entries of deleted flows if there are many. Followers never consume them.
     pub fn sweep(&mut self, flows: &BTreeMap<FlowId, Flow>) {
-        if self.len() > 2 * flows.len() + GARBAGE_MAX {
-            self.punctual.retain(|id| flows.contains_key(id));
-            self.behind.retain(|id| flows.contains_key(id));
+        if self.len() + self.failing.len() > 2 * flows.len() + GARBAGE_MAX {
+            for queue in [&mut self.punctual, &mut self.behind, &mut self.failing] {
+                queue.retain(|id| flows.contains_key(id));
+            }
         }
         if self.timers.wants_sweep() {
             self.timers.sweep(|slot| {
@@ -164,4 +205,15 @@ impl RunQueue {
             });
         }
     }
+}
+
+/// Removes the first flow that still exists from `queue`.
+fn take_turn(queue: &mut VecDeque<FlowId>, flows: &mut BTreeMap<FlowId, Flow>) -> Option<FlowId> {
+    while let Some(id) = queue.pop_front() {
+        if let Some(flow) = flows.get_mut(&id) {
+            flow.wakeup = Wakeup::Task;
+            return Some(id);
+        }
+    }
+    None
 }
