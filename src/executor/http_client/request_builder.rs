@@ -30,7 +30,8 @@ static HEADER_NAMES: [HeaderName; 8] = [
     HeaderName::from_static("horolog-node"),
 ];
 /// The usual number of further headers: the content type and length, the user agent and the host.
-const STANDARD_HEADERS: usize = 4;
+/// One more, because hyper grows a full map even to look a header up.
+const STANDARD_HEADERS: usize = 5;
 /// Enough for the values of [`HEADER_NAMES`], apart from the application and the task id.
 const HEADER_VALUES_BYTES: usize = 160;
 

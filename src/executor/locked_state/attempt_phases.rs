@@ -5,8 +5,10 @@
 //! long after its outcome was sent. Otherwise a cancel could wrongly succeed, or a reload from the
 //! replicated state could start the attempt twice.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
+
+use foldhash::HashMap;
 
 use crate::bugs::{self, Bug};
 use crate::executor::AttemptId;

@@ -1,7 +1,7 @@
 //! Keeps queued attempts as they were read and decoded, so that starting one needs neither the
 //! state lock nor a second decoding.
 
-use std::collections::HashMap;
+use foldhash::HashMap;
 
 use crate::executor::AttemptId;
 use crate::executor::prepare_attempt::PreparedAttempt;
