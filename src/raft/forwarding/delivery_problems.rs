@@ -1,4 +1,4 @@
-//! Asks every live node what holds its deliveries back. Circuit breakers, pacing and cached
+//! Asks every live node why its deliveries are delayed. Circuit breakers, pacing and cached
 //! credentials are not replicated, and the node that serves a request need not deliver anything.
 
 use bincode::{Decode, Encode};
@@ -27,7 +27,7 @@ pub(crate) struct ProblemQuery {
 pub(crate) struct DeliveryProblems {
     /// Why deliveries wait for credentials, by endpoint.
     pub credentials: BTreeMap<Arc<str>, String>,
-    /// What holds back deliveries to the task's target.
+    /// Why deliveries to the task's target are delayed.
     pub target: Option<TargetProblem>,
 }
 

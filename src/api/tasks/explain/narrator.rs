@@ -16,7 +16,7 @@ use crate::raft::{REMOTE_ATTEMPT_CAUSE, WATCHDOG};
 
 pub(super) struct Narrator<'a> {
     task: &'a Task,
-    /// What executes the task.
+    /// The kind of executor that runs the task.
     executor: ExecutorKind,
     /// The due time that the next attempt's lateness is measured from.
     due: Time,
