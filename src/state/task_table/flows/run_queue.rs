@@ -93,7 +93,7 @@ impl Default for RunQueue {
 }
 
 impl RunQueue {
-    /// Returns the number of flows that [`RunQueue::pop`] can return.
+    /// Returns the number of flows in line for [`RunQueue::pop`].
     pub fn len(&self) -> usize {
         self.punctual.len() + self.behind.len()
     }
@@ -154,7 +154,18 @@ impl RunQueue {
             true => (&mut self.behind, &mut self.punctual),
             false => (&mut self.punctual, &mut self.behind),
         };
-        take_turn(first, flows).or_else(|| take_turn(second, flows))
+        while let Some(id) = first.pop_front().or_else(|| second.pop_front()) {
+            match flows.get_mut(&id) {
+                // Its failure was recorded while it was in line.
+                Some(flow) if flow.is_failing() => self.failing.push_back(id),
+                Some(flow) => {
+                    flow.wakeup = Wakeup::Task;
+                    return Some(id);
+                }
+                None => {}
+            }
+        }
+        None
     }
 
     /// Returns the number of failing flows that may take a turn at `now`.
@@ -167,7 +178,13 @@ impl RunQueue {
 
     /// Like [`RunQueue::pop`], for the failing flows.
     pub fn pop_failing(&mut self, flows: &mut BTreeMap<FlowId, Flow>) -> Option<FlowId> {
-        take_turn(&mut self.failing, flows)
+        while let Some(id) = self.failing.pop_front() {
+            if let Some(flow) = flows.get_mut(&id) {
+                flow.wakeup = Wakeup::Task;
+                return Some(id);
+            }
+        }
+        None
     }
 
     /// Charges up to [`FAILING_BATCH`] triggered tasks to the rate limit of the failing flows.
@@ -205,15 +222,4 @@ impl RunQueue {
             });
         }
     }
-}
-
-/// Removes the first flow that still exists from `queue`.
-fn take_turn(queue: &mut VecDeque<FlowId>, flows: &mut BTreeMap<FlowId, Flow>) -> Option<FlowId> {
-    while let Some(id) = queue.pop_front() {
-        if let Some(flow) = flows.get_mut(&id) {
-            flow.wakeup = Wakeup::Task;
-            return Some(id);
-        }
-    }
-    None
 }

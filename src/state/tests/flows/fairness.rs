@@ -144,3 +144,19 @@ fn failing_flows_share_a_rate_limit_until_they_succeed() {
     assert_eq!(last.fence.attempt, 1, "a success lifts the limit");
     fx.state.audit();
 }
+
+#[test]
+fn flow_that_fails_while_in_line_is_limited() {
+    let mut fx = Fixture::with_flows();
+    let start = fx.now;
+    fx.submit_many("failing", 1_000, start + 10_000, |_| spec());
+    fx.now = start + 10_000;
+    let event = next_leader_event(&mut fx.state, fx.now, 1).unwrap();
+    fx.apply_unaudited(vec![event]);
+    fail_attempt(&mut fx, "failing", "t0");
+    let triggered = count_triggers(&mut fx, 1);
+    assert!(
+        (1..=FAILING_TRIGGERS_PER_SECOND / 10).contains(&triggered),
+        "{triggered}"
+    );
+}
