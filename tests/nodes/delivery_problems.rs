@@ -53,3 +53,21 @@ fn credentials_errors_and_breakers_are_shown_by_all_nodes() {
     let healthy = cluster.node(1).get(&explain("healthy")).json().to_string();
     assert!(!healthy.contains("circuit breaker"), "{healthy}");
 }
+
+#[test]
+fn pacing_is_explained_by_all_nodes() {
+    let receiver = Receiver::start();
+    let mut cluster = Cluster::new(3).start();
+    let target = json!({ "http": { "url": receiver.on("/limited", |_| Reply::Status(429)) } });
+    // Enough tasks that every node gets a 429 for three different ones.
+    for n in 0..60 {
+        let retry = json!({ "attempts": 50, "backoff": { "fixed": "50ms" } });
+        let task = json!({ "app": "shop", "id": n.to_string(), "target": target, "retry": retry });
+        cluster.node(1).post("/v1/tasks", &task).expect(201);
+    }
+    wait_on_all_nodes(
+        &mut cluster,
+        "/v1/tasks/shop/59/explain",
+        "has slowed its deliveries",
+    );
+}
