@@ -69,8 +69,6 @@ pub(crate) struct DirtyState {
     tasks: AtomicU64,
     /// How many of `tasks` were created or purged.
     created_or_purged: AtomicU64,
-    /// The sum of `created_or_purged` over all checkpoints of this process.
-    total_created_or_purged: AtomicU64,
     /// Total bytes of events applied by this process.
     bytes: AtomicU64,
     /// The value of `bytes` when the latest checkpoint began.
@@ -108,7 +106,6 @@ impl DirtyState {
             bytes_fit: AtomicU64::new(u64::MAX),
             tasks: AtomicU64::new(0),
             created_or_purged: AtomicU64::new(0),
-            total_created_or_purged: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
             bytes_at_checkpoint: AtomicU64::new(0),
             bytes_at_previous_checkpoint: AtomicU64::new(0),
@@ -136,9 +133,8 @@ impl DirtyState {
     /// Records the total number of tasks created or purged since the last checkpoint began.
     pub(crate) fn record_created_or_purged(&self, tasks: usize) {
         let was_full = self.is_full();
-        let before = (self.created_or_purged).swap(tasks as u64, Ordering::Relaxed);
-        let added = (tasks as u64).saturating_sub(before);
-        (self.total_created_or_purged).fetch_add(added, Ordering::Relaxed);
+        self.created_or_purged
+            .store(tasks as u64, Ordering::Relaxed);
         if !was_full && self.is_full() {
             self.full.notify_one();
         }
@@ -227,17 +223,8 @@ impl DirtyState {
 
     /// Like [`DirtyState::exceeds`], counting only the created and purged tasks.
     fn created_exceed(&self, percent: u64) -> bool {
-        self.created_or_purged.load(Ordering::Relaxed) >= self.created_limit(percent)
-    }
-
-    /// Returns how many created or purged tasks make up `percent` of the limit.
-    pub(crate) fn created_limit(&self, percent: u64) -> u64 {
-        (self.tasks_max.saturating_mul(CREATED_PERCENT * percent)).div_ceil(100 * 100)
-    }
-
-    /// Returns the number of tasks that this process has created or purged.
-    pub(crate) fn total_created_or_purged(&self) -> u64 {
-        self.total_created_or_purged.load(Ordering::Relaxed)
+        let bound = (self.tasks_max.saturating_mul(CREATED_PERCENT * percent)).div_ceil(100 * 100);
+        self.created_or_purged.load(Ordering::Relaxed) >= bound
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -254,6 +241,12 @@ impl DirtyState {
             true if self.created_exceed(100) || self.exceeds(150) => Throttle::Bulk,
             _ => Throttle::None,
         }
+    }
+
+    /// Returns whether a follower asks the leader to hold bulk submits back. It asks before it
+    /// reaches the leader's own thresholds, because the request takes a heartbeat to arrive.
+    pub(crate) fn is_lagging(&self) -> bool {
+        self.is_checkpointing() && (self.created_exceed(80) || self.exceeds(130))
     }
 
     /// Returns whether a burst of triggers must wait for the running checkpoint to finish.
@@ -342,7 +335,10 @@ mod tests {
         let dirty = Arc::new(DirtyState::new(10, 1_000));
         let checkpoint = dirty.begin_checkpoint();
         dirty.record(12, 0);
+        dirty.record_created_or_purged(5);
+        assert!(!dirty.is_lagging());
         dirty.record_created_or_purged(7);
+        assert!(dirty.is_lagging());
         assert_eq!(dirty.submit_throttle(), Throttle::None);
         dirty.record_created_or_purged(8);
         assert_eq!(dirty.submit_throttle(), Throttle::Bulk);
@@ -350,6 +346,7 @@ mod tests {
         assert_eq!(dirty.submit_throttle(), Throttle::All);
         drop(checkpoint);
         assert_eq!(dirty.submit_throttle(), Throttle::None);
+        assert!(!dirty.is_lagging());
         let _next = dirty.begin_checkpoint();
         assert_eq!(dirty.submit_throttle(), Throttle::None);
     }

@@ -17,6 +17,8 @@ pub(crate) struct TimedHeartbeat {
     pub(super) lease: TimingProfile,
     /// From a leader: its term, and the slowest profile by which it grants leases.
     pub(super) promise: Option<(u64, TimingProfile)>,
+    /// Whether bulk submits should wait for the sender's running checkpoint.
+    pub(super) checkpoints_lag: bool,
 }
 
 impl Nodes {
@@ -49,6 +51,7 @@ impl Nodes {
             heartbeat: self.respond_to_heartbeat(from, ping, Some(lease)),
             lease,
             promise: self.replica.leader_term().map(|term| (term, bound)),
+            checkpoints_lag: self.replica.apply_ctx.dirty.is_lagging(),
         }
     }
 

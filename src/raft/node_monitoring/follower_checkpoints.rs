@@ -1,113 +1,79 @@
 //! Holds bulk submits back while a follower's checkpoints lag behind.
 //!
 //! A follower cannot slow its input down. Without this, it would accumulate changes up to its hard
-//! limit and then stop applying entries, which delays the tasks in its shards.
+//! limit and then stop applying entries, which delays the tasks in its shards. So it reports the lag
+//! in its heartbeat responses.
 //!
-//! The wait is bounded, so that a follower with a failing disk or a larger `store.checkpoint_tasks`
-//! costs a bulk load at most a tenth of its time.
+//! The wait is bounded, so that a follower with a failing disk costs a bulk load at most a tenth of
+//! its time.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use super::Nodes;
 use crate::model::NodeId;
 
-/// A follower lags if its last checkpoint lacks this many checkpoints' worth of tasks: one that is
-/// being written, and one that has accumulated since.
-const LAG_CHECKPOINTS: u64 = 2;
-/// The progress of the log is sampled this many times per checkpoint's worth of tasks.
-const SAMPLES_PER_CHECKPOINT: u64 = 32;
-/// The longest that submits wait for one checkpoint of a follower.
-const WAIT_MAX: Duration = Duration::from_secs(10);
+/// The longest that submits wait for a follower. Below the timeout of a forwarded submit.
+const WAIT_MAX: Duration = Duration::from_secs(8);
 /// How long a follower is ignored after it has exceeded [`WAIT_MAX`].
-const IGNORE_FOR: Duration = Duration::from_secs(90);
+const IGNORE_FOR: Duration = Duration::from_secs(72);
 
-/// A log index, and the number of tasks that were created or purged up to it.
-#[derive(Clone, Copy, Debug)]
-struct Progress {
-    index: u64,
-    tasks: u64,
+#[derive(Clone, Copy)]
+enum Lag {
+    WaitingSince(Duration),
+    IgnoredUntil(Duration),
 }
 
-/// A wait for the checkpoint that follows the one at `checkpoint`.
-struct Wait {
-    checkpoint: u64,
-    since: Duration,
-}
-
-/// Estimates how many tasks each follower has not checkpointed.
+/// The peers that have reported lagging checkpoints.
 #[derive(Default)]
-pub(super) struct FollowerCheckpoints {
-    /// Oldest first. Reaches back only as far as needed to detect a lag.
-    samples: VecDeque<Progress>,
-    waits: BTreeMap<NodeId, Wait>,
-}
+pub(super) struct LaggingPeers(Mutex<BTreeMap<NodeId, Lag>>);
 
-impl FollowerCheckpoints {
-    fn record(&mut self, progress: Progress, per_checkpoint: u64) {
-        let step = per_checkpoint.div_ceil(SAMPLES_PER_CHECKPOINT);
-        match self.samples.back_mut() {
-            // The count was the same at every index in between, and the latest is the most useful.
-            Some(last) if last.tasks == progress.tasks => *last = progress,
-            Some(last) if progress.tasks < last.tasks + step => {}
-            _ => self.samples.push_back(progress),
-        }
-        let limit = per_checkpoint.saturating_mul(LAG_CHECKPOINTS);
-        while (self.samples.get(1)).is_some_and(|next| progress.tasks - next.tasks >= limit) {
-            self.samples.pop_front();
+impl LaggingPeers {
+    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<NodeId, Lag>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records a peer's heartbeat response.
+    pub(super) fn record(&self, node: NodeId, is_lagging: bool, now: Duration) {
+        let mut peers = self.lock();
+        match (peers.get(&node), is_lagging) {
+            (None, true) => drop(peers.insert(node, Lag::WaitingSince(now))),
+            (Some(Lag::WaitingSince(_)), false) => drop(peers.remove(&node)),
+            _ => {}
         }
     }
 
-    /// Records this node's `progress`, and returns whether bulk submits must wait. `checkpoints`
-    /// has the index of each reachable follower's last checkpoint, and `per_checkpoint` is the
-    /// number of created or purged tasks that starts a checkpoint.
-    fn must_wait(
-        &mut self,
-        progress: Progress,
-        per_checkpoint: u64,
-        checkpoints: &[(NodeId, u64)],
-        now: Duration,
-    ) -> bool {
-        self.record(progress, per_checkpoint);
-        (self.waits).retain(|_, wait| now < wait.since + WAIT_MAX + IGNORE_FOR);
-        let mut must_wait = false;
-        for &(node, checkpoint) in checkpoints {
-            let wait = self.waits.get(&node);
-            if wait.is_some_and(|wait| now >= wait.since + WAIT_MAX) {
-                continue;
+    /// Returns whether bulk submits must wait for one of the peers for which `counts` is true.
+    fn must_wait(&self, counts: impl Fn(NodeId) -> bool, now: Duration) -> bool {
+        let mut peers = self.lock();
+        peers.retain(|&node, lag| match *lag {
+            Lag::IgnoredUntil(until) => now < until,
+            Lag::WaitingSince(_) if !counts(node) => false,
+            Lag::WaitingSince(since) => {
+                if now >= since + WAIT_MAX {
+                    tracing::warn!(
+                        "a checkpoint on node {node} has held bulk submits back for {WAIT_MAX:?}; \
+                         ignoring its checkpoints for {IGNORE_FOR:?}"
+                    );
+                    *lag = Lag::IgnoredUntil(now + IGNORE_FOR);
+                }
+                true
             }
-            // A lower bound: these tasks certainly came after the checkpoint.
-            let next = self.samples.iter().find(|at| at.index >= checkpoint);
-            let missing = next.map_or(0, |at| progress.tasks - at.tasks);
-            if missing < per_checkpoint.saturating_mul(LAG_CHECKPOINTS) {
-                self.waits.remove(&node);
-                continue;
-            }
-            must_wait = true;
-            if wait.is_none_or(|wait| wait.checkpoint != checkpoint) {
-                let since = now;
-                self.waits.insert(node, Wait { checkpoint, since });
-            }
-        }
-        must_wait
+        });
+        (peers.values()).any(|lag| matches!(lag, Lag::WaitingSince(_)))
     }
 }
 
 impl Nodes {
     /// Tells the proposer whether bulk submits must wait for a follower.
-    pub(super) fn check_follower_checkpoints(&self, followers: &mut FollowerCheckpoints) {
-        let dirty = &self.replica.apply_ctx.dirty;
-        let progress = Progress {
-            index: self.replica.applied(),
-            tasks: dirty.total_created_or_purged(),
+    pub(super) fn check_follower_checkpoints(&self) {
+        let counts = |node| {
+            self.proposer.is_open()
+                && self.is_reachable(node)
+                && self.replica.voters().contains(&node)
         };
-        let voters = self.replica.voters().into_iter();
-        let checkpoints: Vec<(NodeId, u64)> = voters
-            .filter(|id| self.proposer.is_open() && *id != self.ctx.node && self.is_reachable(*id))
-            .filter_map(|id| Some((id, self.registry.checkpoint(id)?)))
-            .collect();
-        let (per_checkpoint, now) = (dirty.created_limit(100), self.ctx.now());
-        let must_wait = followers.must_wait(progress, per_checkpoint, &checkpoints, now);
+        let must_wait = self.lagging_peers.must_wait(counts, self.ctx.now());
         self.proposer.hold_bulk_submits(must_wait);
     }
 }
@@ -116,59 +82,33 @@ impl Nodes {
 mod tests {
     use super::*;
 
-    const PER_CHECKPOINT: u64 = 1_000;
-
-    /// Each log entry creates 100 tasks.
-    fn must_wait(
-        followers: &mut FollowerCheckpoints,
-        index: u64,
-        checkpoints: [u64; 2],
-        seconds: u64,
-    ) -> bool {
-        let tasks = 100 * index;
-        followers.must_wait(
-            Progress { index, tasks },
-            PER_CHECKPOINT,
-            &[(2, checkpoints[0]), (3, checkpoints[1])],
-            Duration::from_secs(seconds),
-        )
+    const fn at(seconds: u64) -> Duration {
+        Duration::from_secs(seconds)
     }
 
     #[test]
-    fn submits_wait_for_the_slowest_follower() {
-        let mut followers = FollowerCheckpoints::default();
-        for index in 0..20 {
-            assert!(!must_wait(&mut followers, index, [index, 0], 0));
-        }
-        assert!(must_wait(&mut followers, 20, [20, 0], 1));
-        assert!(must_wait(&mut followers, 20, [20, 0], 9));
-        assert!(!must_wait(&mut followers, 20, [20, 10], 9));
-        for index in 21..30 {
-            assert!(!must_wait(&mut followers, index, [20, 10], 9));
-        }
-        assert!(must_wait(&mut followers, 30, [20, 10], 10));
-        assert!(must_wait(&mut followers, 30, [20, 10], 19), "a new wait");
+    fn submits_wait_for_every_lagging_follower() {
+        let peers = LaggingPeers::default();
+        peers.record(2, false, at(0));
+        assert!(!peers.must_wait(|_| true, at(0)));
+        peers.record(2, true, at(1));
+        peers.record(3, true, at(1));
+        peers.record(2, false, at(2));
+        assert!(peers.must_wait(|_| true, at(8)));
+        peers.record(3, false, at(8));
+        assert!(!peers.must_wait(|_| true, at(8)));
+        peers.record(3, true, at(9));
+        assert!(peers.must_wait(|_| true, at(16)), "a new wait");
+        assert!(!peers.must_wait(|_| false, at(16)), "it is unreachable");
     }
 
     #[test]
-    fn stuck_follower_is_ignored_for_a_while() {
-        let mut followers = FollowerCheckpoints::default();
-        let mut index = 0;
-        let waited = (0..1_000).filter(|second| {
-            let must_wait = must_wait(&mut followers, index, [index, 0], *second);
-            index += 5 * u64::from(!must_wait);
-            must_wait
+    fn stuck_follower_costs_a_tenth_of_the_time() {
+        let peers = LaggingPeers::default();
+        let waits = (0..810).filter(|second| {
+            peers.record(2, true, at(*second));
+            peers.must_wait(|_| true, at(*second))
         });
-        assert_eq!(waited.count(), 100);
-        assert!(followers.samples.len() <= 6, "old samples are dropped");
-    }
-
-    #[test]
-    fn entries_that_create_no_tasks_cause_no_lag() {
-        let mut followers = FollowerCheckpoints::default();
-        for index in 0..10_000 {
-            let progress = Progress { index, tasks: 500 };
-            assert!(!followers.must_wait(progress, PER_CHECKPOINT, &[(2, 0)], Duration::ZERO));
-        }
+        assert_eq!(waits.count(), 80);
     }
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use super::Nodes;
 use super::cluster_timing::TimedHeartbeat;
-use super::follower_checkpoints::FollowerCheckpoints;
+
 use super::status_report::NodeReport;
 use super::up_down_logging::LivenessLog;
 use crate::model::{Level, NodeId};
@@ -61,7 +61,7 @@ impl Nodes {
         let mut reported_timing = None;
         let mut electable = true;
         let mut liveness = LivenessLog::default();
-        let mut followers = FollowerCheckpoints::default();
+
         let (mut pings, mut in_flight) = (FuturesUnordered::new(), BTreeSet::new());
         loop {
             tokio::select! {
@@ -95,7 +95,7 @@ impl Nodes {
                 ticks = ticker(interval);
             }
             self.check_state_hashes();
-            self.check_follower_checkpoints(&mut followers);
+            self.check_follower_checkpoints();
             liveness.update(&self);
         }
     }
@@ -197,6 +197,7 @@ impl Nodes {
             match request.await {
                 Ok(response) => {
                     self.accept_promise(to.0, &response, sent);
+                    (self.lagging_peers).record(to.0, response.checkpoints_lag, self.ctx.now());
                     return Ok((response.heartbeat, Some(response.lease)));
                 }
                 // The peer was rolled back to an older release, or does not know this node as a

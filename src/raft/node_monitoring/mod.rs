@@ -50,6 +50,7 @@ use crate::raft::common::node_health::LocalStatus;
 use crate::raft::consensus::local_replica_handle::Replica;
 use crate::raft::proposal::proposer::Proposer;
 
+use follower_checkpoints::LaggingPeers;
 use leader_tracking::LeaderTracker;
 use peer_profile_exchange::PeerProfiles;
 use shard_owner_leases::Leases;
@@ -72,6 +73,7 @@ pub(crate) struct Nodes {
     handlers: HandlerNames,
     pub(crate) registry: PeerRegistry,
     pub(crate) leases: Leases,
+    lagging_peers: LaggingPeers,
     leader_tracker: LeaderTracker,
     stale_check: StaleCheck,
     profiles: PeerProfiles,
@@ -107,6 +109,7 @@ impl Nodes {
             handlers,
             registry: PeerRegistry::default(),
             leases: Leases::default(),
+            lagging_peers: LaggingPeers::default(),
             leader_tracker: LeaderTracker::default(),
             stale_check: StaleCheck::default(),
             profiles: PeerProfiles::default(),

@@ -82,11 +82,6 @@ impl PeerRegistry {
             .map(|received| (received.report.clone(), received.offset_us))
     }
 
-    /// Returns the index of the last checkpoint that a peer has reported.
-    pub(super) fn checkpoint(&self, node: NodeId) -> Option<u64> {
-        Some(self.lock().get(&node)?.report.checkpoint)
-    }
-
     /// Translates a local monotonic deadline to the clock of `node`, and returns it with that
     /// node's start counter (boot), because a restart invalidates it. The result is early by the
     /// transit time of the node's last report, and never late. Returns `None` if the deadline
