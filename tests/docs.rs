@@ -211,7 +211,7 @@ fn documented_limits_match_the_code() {
             TRIGGERED_BUDGET.to_string(),
         ),
         (
-            "attempts triggered per second, in all flows whose last attempt failed",
+            "attempts triggered per second, in all failing flows",
             FAILING_TRIGGERS_PER_SECOND.to_string(),
         ),
         (

@@ -93,8 +93,8 @@ pub const FLOW_WINDOW_MAX: usize = 8_192;
 /// The number of triggered attempts that all flows share. Bounds their memory, and the work after a
 /// node fails.
 pub const TRIGGERED_BUDGET: usize = 32_768;
-/// The rate at which the flows whose last attempt failed are triggered, all together. It takes about
-/// half a core if every attempt opens a connection.
+/// The rate at which failing flows are triggered, all together. It takes about half a core if every
+/// attempt opens a connection.
 pub const FAILING_TRIGGERS_PER_SECOND: u64 = 2_000;
 /// Maximum number of flows, apart from the first of each group. Each takes about 500 bytes.
 pub const FLOWS_MAX: usize = 131_072;

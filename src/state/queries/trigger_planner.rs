@@ -12,10 +12,9 @@ use crate::state::apply::State;
 use crate::state::records::flow_descriptors::{FlowDescriptor, GroupKind};
 use crate::state::records::flow_index::{FlowId, Position};
 use crate::state::store::StoreResult;
+use crate::state::task_table::flows::failing_flows::FAILING_BATCH;
 use crate::state::task_table::flows::policies::app_destination;
-use crate::state::task_table::flows::run_queue::{
-    FAILING_BATCH, Wakeup, trigger_horizon, trigger_time,
-};
+use crate::state::task_table::flows::run_queue::{Wakeup, trigger_horizon, trigger_time};
 
 /// Maximum number of flows per round. Each may need a read from the store, under the state lock.
 const FLOWS_PER_ROUND: usize = 512;
@@ -146,7 +145,9 @@ impl State {
     /// Returns the flows, and what each waits for next.
     fn plan_failing(&mut self, round: &mut Round) -> StoreResult<Vec<(FlowId, Wakeup)>> {
         let (now, start) = (round.limits.now, round.tasks.len());
-        let count = self.table.flows.run_queue.failing_ready(now);
+        let failing = &self.table.flows.run_queue.failing;
+        let is_ready = failing.next_turn().is_some_and(|at| at <= now);
+        let count = if is_ready { failing.len() } else { 0 };
         let batch = FAILING_BATCH.min(round.remaining().div_ceil(2));
         let share = (batch / count.max(1)).max(FAILING_SHARE_MIN);
         let mut served = Vec::new();
@@ -158,7 +159,7 @@ impl State {
             let max = share.min(start + batch - round.tasks.len());
             served.push((id, self.plan_flow(id, round, max)?));
         }
-        (self.table.flows.run_queue).charge_failing(round.tasks.len() - start, now);
+        (self.table.flows.run_queue.failing).charge(round.tasks.len() - start, now);
         Ok(served)
     }
 

@@ -23,6 +23,8 @@ const QUICK_DRAIN: Span = Span::seconds(2);
 const EARNED_LIFETIME: Span = Span::seconds(10);
 /// A rate-limited flow's window covers this much time at its rate.
 const RATE_COVER: Span = Span::seconds(2);
+/// The number of failures in a row that a flow may have after a success without counting as failing.
+const FAILURES_TOLERATED: u8 = 3;
 
 /// What the leader has observed about a flow's credit. Not replicated.
 #[derive(Debug, Default)]
@@ -33,8 +35,10 @@ pub(crate) struct CreditHistory {
     is_paused: bool,
     /// Whether the flow takes its next turn after the flows that are on time.
     pub is_behind: bool,
-    /// Whether the last attempt that ended has failed.
-    pub last_failed: bool,
+    /// Whether the last attempt has failed, and none has succeeded shortly before.
+    pub is_failing: bool,
+    /// How many more attempts may fail before the flow counts as failing.
+    failures_tolerated: u8,
     /// The tasks that were due by this time had to wait for credit or for their turn.
     pub limited_until: Time,
     /// The tasks that were due by this time had to wait for the end of a pause.
@@ -46,6 +50,14 @@ pub(crate) struct CreditHistory {
 impl CreditHistory {
     pub fn on_exhausted(&mut self, load: usize, now: Time) {
         self.exhausted = Some((load, now));
+    }
+
+    pub fn on_attempt_end(&mut self, failed: bool) {
+        self.is_failing = failed && self.failures_tolerated == 0;
+        self.failures_tolerated = match failed {
+            true => self.failures_tolerated.saturating_sub(1),
+            false => FAILURES_TOLERATED,
+        };
     }
 
     pub fn on_paused(&mut self) {

@@ -20,6 +20,7 @@ mod assignment;
 #[cfg(test)]
 mod audit;
 mod credit;
+pub mod failing_flows;
 mod index_scans;
 mod membership;
 pub mod policies;

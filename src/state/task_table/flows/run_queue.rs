@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::Flow;
-use crate::model::limits::{FAILING_TRIGGERS_PER_SECOND, TRIGGER_LEAD, TRIGGER_STEP};
+use super::failing_flows::FailingFlows;
+use crate::model::limits::{TRIGGER_LEAD, TRIGGER_STEP};
 use crate::model::{Span, Time};
 use crate::state::records::flow_index::FlowId;
 use crate::wheel::Wheel;
@@ -18,11 +19,6 @@ const GARBAGE_MAX: usize = 4_096;
 const STALLED_AFTER: Span = Span::millis(1_500);
 /// The flows that are behind get at least one in this many turns.
 const BEHIND_SHARE: u32 = 8;
-/// Failing flows may get this far ahead of [`FAILING_TRIGGERS_PER_SECOND`].
-const FAILING_BURST: Span = TRIGGER_STEP;
-/// The most tasks of failing flows that one event triggers.
-pub(crate) const FAILING_BATCH: usize =
-    (FAILING_TRIGGERS_PER_SECOND * FAILING_BURST.0 / 1_000) as usize;
 
 /// Returns when the leader triggers a task that is due at `at`. Rounding to steps lets the tasks of
 /// all flows share one log entry per step.
@@ -58,8 +54,9 @@ impl Flow {
         (self.triggered.first()).is_some_and(|(at, _)| now.since(*at) > STALLED_AFTER)
     }
 
+    /// Never true for a queue, whose attempts start only as fast as its workers ask for them.
     fn is_failing(&self) -> bool {
-        self.history.last_failed && self.takes_attempts()
+        self.history.is_failing && self.takes_attempts() && self.descriptor.group.queue.is_none()
     }
 }
 
@@ -69,11 +66,7 @@ pub(crate) struct RunQueue {
     punctual: VecDeque<FlowId>,
     /// The flows that work off a backlog, or whose attempts do not start.
     behind: VecDeque<FlowId>,
-    /// The flows whose last attempt failed. They share a rate limit, because a failure is often
-    /// instant and costs a new connection, so that they could otherwise use up the CPU.
-    failing: VecDeque<FlowId>,
-    /// The time up to which the rate limit of `failing` is used.
-    failing_until: Time,
+    pub failing: FailingFlows,
     turns: u32,
     /// An entry is valid only while it matches its flow's [`Wakeup`].
     timers: Wheel,
@@ -84,8 +77,7 @@ impl Default for RunQueue {
         RunQueue {
             punctual: VecDeque::new(),
             behind: VecDeque::new(),
-            failing: VecDeque::new(),
-            failing_until: Time(0),
+            failing: FailingFlows::default(),
             turns: 0,
             timers: Wheel::new(0),
         }
@@ -107,7 +99,7 @@ impl RunQueue {
             self.timers.cancelled(1);
         }
         match wakeup {
-            Wakeup::Turn if flow.is_failing() => self.failing.push_back(id),
+            Wakeup::Turn if flow.is_failing() => self.failing.push(&flow.descriptor.group.app, id),
             Wakeup::Turn if flow.history.is_behind => self.behind.push_back(id),
             Wakeup::Turn => self.punctual.push_back(id),
             Wakeup::Time(at) => self.timers.insert(at.0, id.0),
@@ -126,9 +118,6 @@ impl RunQueue {
 
     /// Gives a turn to the flows whose time has come.
     pub fn expire(&mut self, flows: &mut BTreeMap<FlowId, Flow>, now: Time) {
-        // Only has an effect if the clock was set back.
-        let latest = now.plus(FAILING_BURST).plus(FAILING_BURST);
-        self.failing_until = self.failing_until.min(latest);
         let mut slots = Vec::new();
         self.timers.expire(now.0, EXPIRE_MAX, &mut slots);
         for slot in slots {
@@ -157,7 +146,9 @@ impl RunQueue {
         while let Some(id) = first.pop_front().or_else(|| second.pop_front()) {
             match flows.get_mut(&id) {
                 // Its failure was recorded while it was in line.
-                Some(flow) if flow.is_failing() => self.failing.push_back(id),
+                Some(flow) if flow.is_failing() => {
+                    self.failing.push(&flow.descriptor.group.app, id)
+                }
                 Some(flow) => {
                     flow.wakeup = Wakeup::Task;
                     return Some(id);
@@ -168,17 +159,9 @@ impl RunQueue {
         None
     }
 
-    /// Returns the number of failing flows that may take a turn at `now`.
-    pub fn failing_ready(&self, now: Time) -> usize {
-        match self.failing_until < now.plus(FAILING_BURST) {
-            true => self.failing.len(),
-            false => 0,
-        }
-    }
-
     /// Like [`RunQueue::pop`], for the failing flows.
     pub fn pop_failing(&mut self, flows: &mut BTreeMap<FlowId, Flow>) -> Option<FlowId> {
-        while let Some(id) = self.failing.pop_front() {
+        while let Some(id) = self.failing.pop() {
             if let Some(flow) = flows.get_mut(&id) {
                 flow.wakeup = Wakeup::Task;
                 return Some(id);
@@ -187,33 +170,21 @@ impl RunQueue {
         None
     }
 
-    /// Charges up to [`FAILING_BATCH`] triggered tasks to the rate limit of the failing flows.
-    pub fn charge_failing(&mut self, tasks: usize, now: Time) {
-        let cost = (tasks as u64 * 1_000).div_ceil(FAILING_TRIGGERS_PER_SECOND);
-        self.failing_until = self.failing_until.max(now).plus(Span(cost));
-    }
-
     /// Returns a lower bound on when a flow will next have work.
     pub fn next_wakeup(&self) -> Option<Time> {
         if self.len() > 0 {
             return Some(Time(0));
         }
-        let failing = Time((self.failing_until.0 + 1).saturating_sub(FAILING_BURST.0));
-        let failing = (!self.failing.is_empty()).then_some(failing);
-        self.timers
-            .next_due()
-            .map(Time)
-            .into_iter()
-            .chain(failing)
-            .min()
+        let timer = self.timers.next_due().map(Time);
+        timer.into_iter().chain(self.failing.next_turn()).min()
     }
 
     /// Frees the entries of deleted flows if there are many. Followers never consume them.
     pub fn sweep(&mut self, flows: &BTreeMap<FlowId, Flow>) {
         if self.len() + self.failing.len() > 2 * flows.len() + GARBAGE_MAX {
-            for queue in [&mut self.punctual, &mut self.behind, &mut self.failing] {
-                queue.retain(|id| flows.contains_key(id));
-            }
+            self.punctual.retain(|id| flows.contains_key(id));
+            self.behind.retain(|id| flows.contains_key(id));
+            self.failing.retain(|id| flows.contains_key(id));
         }
         if self.timers.wants_sweep() {
             self.timers.sweep(|slot| {

@@ -49,7 +49,7 @@ impl FlowTable {
     /// Takes note of a finished attempt, for its flow's priority and its endpoint's drain rate.
     pub fn record_attempt_end(&mut self, id: FlowId, failed: bool, now: Time) {
         if let Some(flow) = self.flows.get_mut(&id) {
-            flow.history.last_failed = failed;
+            flow.history.on_attempt_end(failed);
         }
         if let Some(key) = self.flows.get(&id).map(|flow| &flow.descriptor.group)
             && let Some(name) = key.endpoint()

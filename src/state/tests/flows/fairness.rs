@@ -94,14 +94,18 @@ fn fail_attempt(fx: &mut Fixture, app: &str, id: &str) {
 
 /// Lets the leader run for `millis`, and returns how many attempts it triggered.
 fn count_triggers(fx: &mut Fixture, millis: u64) -> u64 {
-    let before = fx.state.table.open().len();
+    let load = |fx: &Fixture| -> usize {
+        let flows = fx.state.table.flows.flows.values();
+        flows.map(|flow| flow.load()).sum()
+    };
+    let before = load(fx);
     for now in fx.now..fx.now + millis {
         fx.now = now;
         while let Some(event) = next_leader_event(&mut fx.state, now, 1_024) {
             fx.apply_unaudited(vec![event]);
         }
     }
-    (fx.state.table.open().len() - before) as u64
+    (load(fx) - before) as u64
 }
 
 #[test]
@@ -159,4 +163,58 @@ fn flow_that_fails_while_in_line_is_limited() {
         (1..=FAILING_TRIGGERS_PER_SECOND / 10).contains(&triggered),
         "{triggered}"
     );
+}
+
+/// Regression test: one application's failing keys took all turns of the failing flows.
+#[test]
+fn applications_with_failing_flows_take_turns() {
+    let mut fx = Fixture::with_flows();
+    let start = fx.now;
+    // Each port is a flow with one task that fails now, and more that are due later.
+    for (app, flows, due) in [("noisy", 600, start + 10_000), ("shop", 1, start + 10_100)] {
+        fx.submit_many(app, flows, start, on_port);
+        fx.lead(start);
+        for (n, k) in (0..flows).flat_map(|n| (0..2).map(move |k| (n, k))) {
+            let id = format!("later-{n}-{k}");
+            let (key, due) = (Key::new(app, &id).unwrap(), When::At(Time(due)));
+            fx.apply_unaudited(vec![
+                Submit {
+                    key,
+                    ..submit(&id, due, &on_port(n))
+                }
+                .into(),
+            ]);
+        }
+        (0..flows).for_each(|n| fail_attempt(&mut fx, app, &format!("t{n}")));
+    }
+    fx.now = start + 9_800;
+    assert!(count_triggers(&mut fx, 160) < 600, "the limit holds");
+    assert!(fx.has_attempt("later-0-1"));
+}
+
+fn on_port(n: usize) -> Spec {
+    let http = Http {
+        url: format!("http://shop.example:{}/", 1_000 + n),
+        ..Http::default()
+    };
+    Spec {
+        target: Target::Http(http),
+        ..spec()
+    }
+}
+
+#[test]
+fn queues_and_occasional_failures_are_not_limited() {
+    for (spec, successes) in [(in_queue(None, 0), 0), (spec(), 1)] {
+        let mut fx = Fixture::with_flows();
+        let start = fx.now;
+        fx.submit_many("shop", 500, start + 10_000, |_| spec.clone());
+        fx.now = start + 10_000;
+        let event = next_leader_event(&mut fx.state, fx.now, 4).unwrap();
+        fx.apply_unaudited(vec![event]);
+        let flow = fx.state.table.flows.flows.values_mut().next().unwrap();
+        (0..successes).for_each(|_| flow.history.on_attempt_end(false));
+        (0..3).for_each(|_| flow.history.on_attempt_end(true));
+        assert_eq!(count_triggers(&mut fx, 1), 496);
+    }
 }
