@@ -50,6 +50,8 @@ pub(super) struct AttemptRef {
     pub at: Time,
     /// When the executor's timer found the attempt due and passed it on for delivery.
     pub released_at: Time,
+    /// Whether the attempt may have waited in a queue before `released_at`.
+    pub is_requeued: bool,
     /// Size of the task's encoded definition in bytes, or 0 until it has been read from the
     /// replicated state.
     pub bytes: usize,
@@ -71,6 +73,7 @@ impl AttemptRef {
             id,
             at,
             released_at,
+            is_requeued: false,
             bytes: 0,
             deadline: None,
             expires_at: None,

@@ -65,12 +65,11 @@ impl Inner {
             id: reference.id,
             node: self.settings.node,
             started,
-            queued: match waited_for {
-                // During a pause or a wait for an eligible node, the attempt passes through the
-                // timer again, which resets `released_at`. So measure the wait from the due time
-                // instead.
-                Wait::Paused | Wait::Node => started.since(reference.at),
-                _ => started.since(reference.at.max(reference.released_at)),
+            // An attempt that passes through the timer again gets a new `released_at`, so measure
+            // its wait from the due time instead.
+            queued: match reference.is_requeued || waited_for == Wait::Paused {
+                true => started.since(reference.at),
+                false => started.since(reference.at.max(reference.released_at)),
             },
             waited_for,
         }

@@ -204,12 +204,15 @@ impl Core {
                 .filter(|e| e.phase == AttemptPhase::Held);
             // Take the due time from the attempt's entry and not from the timer heap, where it may
             // have been postponed.
-            let Some(at) = held.map(|entry| entry.at) else {
+            let Some((at, is_requeued)) = held.map(|entry| (entry.at, entry.was_queued)) else {
                 continue;
             };
             if self.admit(id) {
                 self.attempts.set_phase(id, AttemptPhase::Queued);
-                due.push(AttemptRef::new(id, at, now));
+                due.push(AttemptRef {
+                    is_requeued,
+                    ..AttemptRef::new(id, at, now)
+                });
             }
         }
         due
@@ -478,7 +481,13 @@ impl Core {
         // assignment. They date from before the restart, and may already have been started then.
         let since = self.first_epoch;
         let own = |open: &&OpenAttempt| since.is_some_and(|since| open.fence.epoch >= since);
-        batch.iter().filter(own).for_each(|open| self.hold(*open));
+        for open in batch.iter().filter(own) {
+            let id = (open.seq, open.fence);
+            if self.attempts.get(id).is_none() {
+                self.hold(*open);
+                self.attempts.mark_reloaded(id);
+            }
+        }
         self.reloading_from = None;
     }
 

@@ -65,7 +65,7 @@ fn pause_holds_only_that_application() {
     );
     let explanation = node.subresource("held", "a", "explain").to_string();
     assert!(
-        explanation.contains("because its application was paused"),
+        explanation.contains("because its application or endpoint was paused"),
         "{explanation}"
     );
     node.post("/v1/apps/held/resume", &json!({})).expect(200);

@@ -71,3 +71,56 @@ fn pacing_is_explained_by_all_nodes() {
         "has slowed its deliveries",
     );
 }
+
+/// Regression test: these waits were attributed to a busy node.
+#[test]
+fn waits_for_credentials_and_rate_limits_are_explained_afterwards() {
+    let receiver = Receiver::start();
+    let mut cluster = Cluster::new(1).start();
+    let node = cluster.node(1);
+    let put = |name: &str, mut endpoint: serde_json::Value| {
+        endpoint["url"] = receiver.url(&format!("/{name}")).into();
+        let path = format!("/v1/apps/shop/endpoints/{name}");
+        wait_for("the feature level of endpoints", || {
+            (node.send("PUT", &path, &[], &endpoint).status == 200).then_some(())
+        });
+    };
+    let token_url = receiver.on("/token", |call| match call {
+        0 => Reply::Status(503),
+        _ => Reply::Body(
+            200,
+            br#"{"access_token":"token-1","token_type":"Bearer"}"#.to_vec(),
+        ),
+    });
+    let client = json!({ "token_url": token_url, "client_id": "a", "client_secret": "s3cret" });
+    put("oauth", json!({ "credentials": { "oauth2": client } }));
+    put("limited", json!({ "rate": "20/m" }));
+    for (id, path) in [
+        ("first", "/limited"),
+        ("second", "/limited"),
+        ("token", "/oauth"),
+    ] {
+        let target = json!({ "http": { "url": receiver.url(path) } });
+        node.post(
+            "/v1/tasks",
+            &json!({ "app": "shop", "id": id, "target": target }),
+        )
+        .expect(201);
+    }
+    let assert_queued = |id: &str| {
+        wait_for(id, || {
+            let task = node.get(&format!("/v1/tasks/shop/{id}")).json();
+            (task["stage"] == "done").then_some(())
+        });
+        let text = node
+            .get(&format!("/v1/tasks/shop/{id}/explain"))
+            .json()
+            .to_string();
+        assert!(text.contains("in the queue of its target"), "{text}");
+        assert!(!text.contains("on the node that executed it"), "{text}");
+    };
+    assert_queued("token");
+    // Any change of policy makes the executor reload the application's queued attempts.
+    put("other", json!({}));
+    assert_queued("second");
+}

@@ -35,6 +35,7 @@ fn reference(seq: u64) -> AttemptRef {
         id: (Seq(seq), Fence::default()),
         at: Time(seq),
         released_at: Time(seq),
+        is_requeued: false,
         bytes: 100,
         deadline: None,
         expires_at: None,

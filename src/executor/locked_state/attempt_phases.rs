@@ -48,6 +48,8 @@ pub struct TrackedAttempt {
     pub phase: AttemptPhase,
     /// Whether the attempt had to wait for an eligible node.
     pub waited_for_node: bool,
+    /// Whether the attempt may have been in a queue already.
+    pub was_queued: bool,
 }
 
 /// Records that an attempt is held back from starting because cancels or updates of its task are
@@ -85,6 +87,7 @@ impl AttemptTable {
                     hash: open.hash,
                     phase: AttemptPhase::Held,
                     waited_for_node: false,
+                    was_queued: false,
                 }
             });
         new
@@ -98,6 +101,7 @@ impl AttemptTable {
     pub fn set_phase(&mut self, id: AttemptId, phase: AttemptPhase) {
         if let Some(entry) = self.entries.get_mut(&id) {
             entry.phase = phase;
+            entry.was_queued |= phase == AttemptPhase::Queued;
         }
     }
 
@@ -105,6 +109,13 @@ impl AttemptTable {
     pub fn mark_waiting_for_node(&mut self, id: AttemptId) {
         if let Some(entry) = self.entries.get_mut(&id) {
             entry.waited_for_node = true;
+        }
+    }
+
+    /// Records that the attempt was reloaded, so that it may have been dropped from a queue.
+    pub fn mark_reloaded(&mut self, id: AttemptId) {
+        if let Some(entry) = self.entries.get_mut(&id) {
+            entry.was_queued = true;
         }
     }
 

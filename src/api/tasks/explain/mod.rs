@@ -97,7 +97,10 @@ mod tests {
                 Wait::Breaker,
                 "2s in the queue of its target, whose circuit breaker was open.",
             ),
-            (Wait::Paused, "2s because its application was paused."),
+            (
+                Wait::Paused,
+                "2s because its application or endpoint was paused.",
+            ),
             (Wait::Node, "2s until an eligible node was available"),
         ] {
             let mut done = ended(row(3, 12_100, RowKind::Done, 1, 0), 12_000, 2_000, 200);

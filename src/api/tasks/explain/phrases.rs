@@ -76,7 +76,7 @@ impl DelayCause {
             DelayCause::Queued(Wait::Breaker) => {
                 "in the queue of its target, whose circuit breaker was open"
             }
-            DelayCause::Queued(Wait::Paused) => "because its application was paused",
+            DelayCause::Queued(Wait::Paused) => "because its application or endpoint was paused",
             DelayCause::Queued(Wait::Node) => "until an eligible node was available",
             DelayCause::Node => "on the node that executed it",
         }
@@ -102,11 +102,13 @@ impl DelayCause {
                 "the delivery policy changed"
             }
             DelayCause::Backlog => "the target had a backlog of earlier tasks",
-            DelayCause::Queued(Wait::Turn) => "the target's concurrency limit was reached",
+            DelayCause::Queued(Wait::Turn) => {
+                "the target had reached a concurrency or rate limit, or lacked credentials"
+            }
             DelayCause::Queued(Wait::Breaker) => {
                 "deliveries to the target had failed too often, so its circuit breaker was open"
             }
-            DelayCause::Queued(Wait::Paused) => "the application was paused",
+            DelayCause::Queued(Wait::Paused) => "the application or endpoint was paused",
             DelayCause::Queued(Wait::Node) => "no eligible node was available",
             DelayCause::Node => "the executing node was busy",
         }
