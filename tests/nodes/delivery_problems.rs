@@ -94,7 +94,8 @@ fn waits_for_credentials_and_rate_limits_are_explained_afterwards() {
     });
     let client = json!({ "token_url": token_url, "client_id": "a", "client_secret": "s3cret" });
     put("oauth", json!({ "credentials": { "oauth2": client } }));
-    put("limited", json!({ "rate": "20/m" }));
+    // The second task must still wait when the policy changes below, also on a busy machine.
+    put("limited", json!({ "rate": "5/m" }));
     for (id, path) in [
         ("first", "/limited"),
         ("second", "/limited"),
