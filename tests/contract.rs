@@ -37,6 +37,8 @@ mod contract {
     mod endpoint_oauth2;
     mod endpoint_secrets;
     mod error_and_lateness_reports;
+    mod helm_helpers;
+    mod helm_upgrade_loop;
     mod input_formats;
     mod legacy_routes;
     mod list_tasks;

@@ -14,7 +14,8 @@ spec:
   ordinals: { start: 1 }
   # Readiness needs a quorum, so after a full outage the pods must start without waiting for each other.
   podManagementPolicy: Parallel
-  # A rolling update would not wait for each node to catch up. NOTES.txt shows how to replace pods one at a time.
+  # With parallel pods, a rolling update stops a healthy node even while one with a lower number is down, which can
+  # cost the quorum. NOTES.txt shows how to replace the pods safely.
   updateStrategy: { type: OnDelete }
   selector:
     matchLabels: {{- include "horolog.selector" . | nindent 6 }}
