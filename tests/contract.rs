@@ -39,6 +39,7 @@ mod contract {
     mod error_and_lateness_reports;
     mod helm_helpers;
     mod helm_upgrade_loop;
+    mod helm_values;
     mod input_formats;
     mod legacy_routes;
     mod list_tasks;

@@ -3,6 +3,10 @@
 replicas: 3
 removed: false
 
+# The name of the StatefulSet and the Service: at most 52 characters, starting with a letter. The default is derived
+# from the release name. Changing it starts a new, empty cluster.
+fullnameOverride: ""
+
 # Build the image with deploy/Dockerfile.
 image:
   repository: horolog

@@ -1,0 +1,69 @@
+//! Checks the objects that the Helm chart renders for different release names and values.
+
+use serde_json::json;
+
+use super::helm_helpers::{Release, has_helm};
+
+/// The limit on the names of Services and on label values.
+const MAX_NAME: usize = 63;
+/// What Kubernetes appends to a StatefulSet's name in the revision label of its pods.
+const REVISION_SUFFIX: &str = "-0123456789";
+
+fn stateful_set_name(release: &Release) -> String {
+    let name = &release.object("StatefulSet")["metadata"]["name"];
+    name.as_str().unwrap().to_owned()
+}
+
+#[test]
+fn valid_names_and_immutable_fields_are_stable() {
+    if !has_helm() {
+        return;
+    }
+    let longest = "a".repeat(44);
+    for (release_name, name) in [
+        ("jobs", "jobs-horolog"),
+        ("horolog-eu", "horolog-eu"),
+        // YAML reads this as a boolean unless it is quoted.
+        ("no", "no-horolog"),
+        (&longest, &format!("{longest}-horolog")),
+    ] {
+        let release = Release::render(release_name, "").unwrap();
+        assert_eq!(stateful_set_name(&release), name);
+        let spec = &release.object("StatefulSet")["spec"];
+        assert_eq!(spec["serviceName"], format!("{name}-nodes"));
+        assert_eq!(spec["podManagementPolicy"], "Parallel");
+        let labels = json!({
+            "app.kubernetes.io/name": "horolog",
+            "app.kubernetes.io/instance": release_name,
+        });
+        assert_eq!(spec["selector"], json!({ "matchLabels": labels }));
+        let claim = json!({
+            "accessModes": ["ReadWriteOnce"],
+            "resources": { "requests": { "storage": "10Gi" } },
+        });
+        let claims = json!([{ "metadata": { "name": "data" }, "spec": claim }]);
+        assert_eq!(spec["volumeClaimTemplates"], claims);
+    }
+    let renamed = Release::render("jobs", "fullnameOverride: timers").unwrap();
+    assert_eq!(stateful_set_name(&renamed), "timers");
+}
+
+#[test]
+fn long_and_dotted_release_names_give_distinct_valid_names() {
+    if !has_helm() {
+        return;
+    }
+    let mut seen = Vec::new();
+    let long = [45, 50, 53].map(|length| "a".repeat(length));
+    for release_name in long.iter().map(String::as_str).chain(["jobs.eu"]) {
+        let release = Release::render(release_name, "").unwrap();
+        let name = stateful_set_name(&release);
+        assert!(name.len() + REVISION_SUFFIX.len() <= MAX_NAME, "{name}");
+        for service in release.objects("Service") {
+            let name = service["metadata"]["name"].as_str().unwrap();
+            assert!(name.len() <= MAX_NAME && !name.contains('.'), "{name}");
+        }
+        assert!(!seen.contains(&name), "{name}");
+        seen.push(name);
+    }
+}
