@@ -12,6 +12,7 @@ image:
   repository: horolog
   tag: ""
   pullPolicy: IfNotPresent
+imagePullSecrets: []
 
 # Required. The name of an existing Secret with the keys cluster-secret (at least 32 characters, shared by the
 # nodes) and api-token (the bearer token for clients).
@@ -23,6 +24,20 @@ config: |
   [callbacks]
   allow = []
 
+# Set this if `config` enables api.tls, so that probes and scrapes use HTTPS.
+https: false
+
+# Additions to the node's container and pod, in Kubernetes syntax: for S3 credentials, TLS files or the master key.
+# In extraEnv, $(POD_INDEX) is the pod's number. deploy/README.md has examples.
+extraEnv: []
+extraEnvFrom: []
+extraVolumes: []
+extraVolumeMounts: []
+initContainers: []
+
+# An existing ServiceAccount for the pods. Its Kubernetes API token is not mounted.
+serviceAccountName: ""
+
 storage:
   size: 10Gi
   className: ""
@@ -33,6 +48,8 @@ resources:
 
 # Creates a PodMonitor and the alert rules for the Prometheus Operator.
 monitoring: false
+# The PodMonitor's tlsConfig, for use with `https`.
+monitoringTlsConfig: {}
 
 nodeSelector: {}
 tolerations: []

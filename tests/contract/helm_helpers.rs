@@ -84,6 +84,11 @@ impl Release {
         self.objects(kind).next().expect(kind)
     }
 
+    /// Returns the spec of the nodes' pods.
+    pub fn pod(&self) -> &Value {
+        &self.object("StatefulSet")["spec"]["template"]["spec"]
+    }
+
     pub fn notes(&self) -> &str {
         self.object("Notes")["text"].as_str().unwrap()
     }

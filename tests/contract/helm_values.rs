@@ -67,3 +67,55 @@ fn long_and_dotted_release_names_give_distinct_valid_names() {
         seen.push(name);
     }
 }
+
+#[test]
+fn additions_reach_the_pod() {
+    if !has_helm() {
+        return;
+    }
+    let values = json!({
+        "extraEnv": [{ "name": "AWS_REGION", "value": "eu-west-1" }],
+        "extraEnvFrom": [{ "secretRef": { "name": "s3" } }],
+        "extraVolumes": [{ "name": "tls", "secret": { "secretName": "tls" } }],
+        "extraVolumeMounts": [{ "name": "tls", "mountPath": "/etc/horolog-tls" }],
+        "initContainers": [{ "name": "restore", "image": "horolog" }],
+        "imagePullSecrets": [{ "name": "registry" }],
+        "serviceAccountName": "backups",
+    });
+    let plain = Release::render("jobs", "").unwrap();
+    let extended = Release::render("jobs", &values.to_string()).unwrap();
+    for (value, field) in [
+        ("extraEnv", "/containers/0/env"),
+        ("extraEnvFrom", "/containers/0/envFrom"),
+        ("extraVolumes", "/volumes"),
+        ("extraVolumeMounts", "/containers/0/volumeMounts"),
+        ("initContainers", "/initContainers"),
+        ("imagePullSecrets", "/imagePullSecrets"),
+    ] {
+        let defaults = plain.pod().pointer(field).and_then(|list| list.as_array());
+        let mut expected = defaults.cloned().unwrap_or_default();
+        expected.push(values[value][0].clone());
+        let actual = extended.pod().pointer(field);
+        assert_eq!(actual, Some(&json!(expected)), "{value}");
+    }
+    assert_eq!(extended.pod()["serviceAccountName"], "backups");
+}
+
+#[test]
+fn probes_and_scrapes_follow_https() {
+    if !has_helm() {
+        return;
+    }
+    let tls = json!({ "serverName": "jobs-horolog" });
+    for (https, scheme) in [(false, "http"), (true, "https")] {
+        let values = json!({ "https": https, "monitoring": true, "monitoringTlsConfig": tls });
+        let release = Release::render("jobs", &values.to_string()).unwrap();
+        for probe in ["readinessProbe", "livenessProbe"] {
+            let request = &release.pod()["containers"][0][probe]["httpGet"];
+            assert_eq!(request["scheme"], scheme.to_uppercase());
+        }
+        let scrape = &release.object("PodMonitor")["spec"]["podMetricsEndpoints"][0];
+        assert_eq!(scrape["scheme"], scheme);
+        assert_eq!(scrape["tlsConfig"], tls);
+    }
+}

@@ -15,6 +15,10 @@ that has pods under such a name, thanks to a short revision, keeps it: a new nam
 {{- $name -}}
 {{- end }}
 
+{{- define "horolog.scheme" -}}
+{{- if .Values.https }}https{{ else }}http{{ end }}
+{{- end }}
+
 {{- define "horolog.selector" -}}
 app.kubernetes.io/name: horolog
 app.kubernetes.io/instance: {{ .Release.Name | quote }}

@@ -1,4 +1,5 @@
 {{- $name := include "horolog.name" . }}
+{{- $scheme := include "horolog.scheme" . | upper }}
 {{- $old := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 {{- if and $old (lt (int .Values.replicas) (int $old.spec.replicas)) (not .Values.removed) }}
 {{- fail (printf "scaling down to %d nodes from %d may lose the quorum. First run `horolog cluster remove NUMBER` for each departing node, highest number first, then set removed=true" (int .Values.replicas) (int $old.spec.replicas)) }}
@@ -26,7 +27,13 @@ spec:
         checksum/config: {{ .Values.config | sha256sum }}
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       automountServiceAccountToken: false
+      {{- with .Values.imagePullSecrets }}
+      imagePullSecrets: {{- toYaml . | nindent 8 }}
+      {{- end }}
       # Time to transfer leadership and finish deliveries in flight.
       terminationGracePeriodSeconds: 30
       securityContext:
@@ -36,12 +43,17 @@ spec:
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
+      {{- with .Values.initContainers }}
+      initContainers: {{- toYaml . | nindent 8 }}
+      {{- end }}
       containers:
         - name: horolog
           image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: [serve, --config, /etc/horolog/horolog.toml]
           env:
+            - name: POD_INDEX
+              valueFrom: { fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" } }
             - name: HOROLOG_NODE_ID
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" } }
             - { name: HOROLOG_NODE_DIR, value: /data/node }
@@ -53,14 +65,18 @@ spec:
             # For CLI commands run inside the pod.
             - name: HOROLOG_TOKEN
               valueFrom: { secretKeyRef: { name: {{ .Values.existingSecret }}, key: api-token } }
+            {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
+          {{- with .Values.extraEnvFrom }}
+          envFrom: {{- toYaml . | nindent 12 }}
+          {{- end }}
           ports:
             - { name: http, containerPort: 7400 }
             - { name: peer, containerPort: 7500 }
           readinessProbe:
-            httpGet: { path: /readyz, port: http }
+            httpGet: { path: /readyz, port: http, scheme: {{ $scheme }} }
             periodSeconds: 2
           livenessProbe:
-            httpGet: { path: /livez, port: http }
+            httpGet: { path: /livez, port: http, scheme: {{ $scheme }} }
             periodSeconds: 10
             failureThreshold: 6
           securityContext:
@@ -72,6 +88,7 @@ spec:
             - { name: data, mountPath: /data }
             - { name: config, mountPath: /etc/horolog }
             - { name: secret, mountPath: /etc/horolog-secret }
+            {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - name: config
           configMap: { name: {{ $name }} }
@@ -79,6 +96,7 @@ spec:
           secret:
             secretName: {{ required "existingSecret: name a secret with the keys cluster-secret and api-token" .Values.existingSecret }}
             defaultMode: 0440
+        {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
       topologySpreadConstraints:
         {{- range $key := list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
         - maxSkew: 1

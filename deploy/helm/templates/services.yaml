@@ -35,6 +35,10 @@ spec:
   podMetricsEndpoints:
     - port: http
       path: /metrics
+      scheme: {{ include "horolog.scheme" . }}
+      {{- with .Values.monitoringTlsConfig }}
+      tlsConfig: {{- toYaml . | nindent 8 }}
+      {{- end }}
       authorization:
         credentials: { name: {{ .Values.existingSecret }}, key: api-token }
       relabelings:
