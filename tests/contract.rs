@@ -38,6 +38,7 @@ mod contract {
     mod endpoint_secrets;
     mod error_and_lateness_reports;
     mod helm_helpers;
+    mod helm_recovery;
     mod helm_upgrade_loop;
     mod helm_values;
     mod input_formats;

@@ -3,6 +3,10 @@
 replicas: 3
 removed: false
 
+# Node ids by pod number, such as { "2": 102 }. By default a node's id is its pod's number. A pod that lost its volume
+# needs a new id, and keeps it from then on: see deploy/README.md.
+nodeIds: {}
+
 # The name of the StatefulSet and the Service: at most 52 characters, starting with a letter. The default is derived
 # from the release name. Changing it starts a new, empty cluster.
 fullnameOverride: ""

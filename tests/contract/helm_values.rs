@@ -119,3 +119,18 @@ fn probes_and_scrapes_follow_https() {
         assert_eq!(scrape["tlsConfig"], tls);
     }
 }
+
+#[test]
+fn invalid_node_ids_are_rejected() {
+    if !has_helm() {
+        return;
+    }
+    for (values, message) in [
+        ("nodeIds: { 2: 3 }", "two pods have the id 3"),
+        ("nodeIds: { 2: 0 }", "must be a number"),
+        ("nodeIds: { 2: new }", "must be a number"),
+    ] {
+        let error = Release::render("jobs", values).err().unwrap();
+        assert!(error.contains(message), "{error}");
+    }
+}

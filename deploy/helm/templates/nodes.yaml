@@ -2,7 +2,7 @@
 {{- $scheme := include "horolog.scheme" . | upper }}
 {{- $old := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 {{- if and $old (lt (int .Values.replicas) (int $old.spec.replicas)) (not .Values.removed) }}
-{{- fail (printf "scaling down to %d nodes from %d may lose the quorum. First run `horolog cluster remove NUMBER` for each departing node, highest number first, then set removed=true" (int .Values.replicas) (int $old.spec.replicas)) }}
+{{- fail (printf "scaling down to %d nodes from %d may lose the quorum. First run `horolog cluster remove ID` for each departing node, highest pod number first, then set removed=true" (int .Values.replicas) (int $old.spec.replicas)) }}
 {{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -50,12 +50,15 @@ spec:
         - name: horolog
           image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
           imagePullPolicy: {{ .Values.image.pullPolicy }}
-          args: [serve, --config, /etc/horolog/horolog.toml]
+          {{- /* A variable cannot map a pod's number to another id, so with nodeIds each pod has its own file. */}}
+          args: [serve, --config, /etc/horolog/{{ if .Values.nodeIds }}pod-$(POD_INDEX){{ else }}horolog{{ end }}.toml]
           env:
             - name: POD_INDEX
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" } }
+            {{- if not .Values.nodeIds }}
             - name: HOROLOG_NODE_ID
               valueFrom: { fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" } }
+            {{- end }}
             - { name: HOROLOG_NODE_DIR, value: /data/node }
             - { name: HOROLOG_HTTP, value: "0.0.0.0:7400" }
             - { name: HOROLOG_PEER, value: "0.0.0.0:7500" }
@@ -129,6 +132,12 @@ metadata:
 data:
   horolog.toml: |
     {{- .Values.config | nindent 4 }}
+  {{- if .Values.nodeIds }}
+  {{- range $pod := untilStep 1 (int (add1 .Values.replicas)) 1 }}
+  pod-{{ $pod }}.toml: |
+    {{- include "horolog.podConfig" (list $ $pod) | nindent 4 }}
+  {{- end }}
+  {{- end }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
