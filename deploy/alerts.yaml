@@ -1,5 +1,6 @@
 # Prometheus alert rules. Each description says what to check; docs/operating.md has the procedures.
 # alerts.test.yaml tests that each alert fires and resolves: promtool test rules deploy/alerts.test.yaml
+# To monitor several clusters, give the scrape targets of each a different `raft_cluster` label.
 groups:
   - name: horolog
     rules:
@@ -18,7 +19,7 @@ groups:
           summary: "{{ $labels.instance }} has no leader and rejects writes"
           description: "If all nodes report this, a majority is down or unreachable. If only one does, it is partitioned or its peers reject it. Its `/readyz` gives the reason."
       - alert: HorologNodeSilent
-        expr: max(horolog_nodes_silent) > 0
+        expr: max by (raft_cluster) (horolog_nodes_silent) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -45,27 +46,27 @@ groups:
           summary: "{{ $labels.instance }} is using over 80% of its file descriptor limit"
           description: "Raise the limit (`LimitNOFILE` in the systemd unit, `ulimit -n`), or find the client that opens so many connections."
       - alert: HorologLate
-        expr: histogram_quantile(0.99, sum by (le) (rate(horolog_lateness_seconds_bucket[5m]))) > 1
+        expr: histogram_quantile(0.99, sum by (raft_cluster, le) (rate(horolog_lateness_seconds_bucket[5m]))) > 1
         for: 5m
         labels: { severity: critical }
         annotations:
           summary: "Deliveries start more than 1 s late (p99)"
           description: "`horolog task explain` on a late task shows what it waited for: a delivery slot for its target, the log, or the shard owner."
       - alert: HorologCallsFail
-        expr: sum(rate(horolog_attempts_total{result=~"failed_status|timeout|connect|denied|broken"}[10m])) > 0.1 * sum(rate(horolog_attempts_total{result=~"done|accepted|failed_status|timeout|connect|denied|broken"}[10m]))
+        expr: sum by (raft_cluster) (rate(horolog_attempts_total{result=~"failed_status|timeout|connect|denied|broken"}[10m])) > 0.1 * sum by (raft_cluster) (rate(horolog_attempts_total{result=~"done|accepted|failed_status|timeout|connect|denied|broken"}[10m]))
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "More than 10% of deliveries are failing"
           description: "`horolog task list --stage retrying` lists the affected tasks."
       - alert: HorologDeadLetters
-        expr: delta(max(horolog_tasks{stage="dead"})[1h:1m]) > 0
+        expr: delta(max by (raft_cluster) (horolog_tasks{stage="dead"})[1h:1m]) > 0
         labels: { severity: warning }
         annotations:
           summary: "Tasks have been dead-lettered"
           description: "`horolog task list --stage dead` lists them; `horolog task run APP ID` retries one."
       - alert: HorologSlowLog
-        expr: histogram_quantile(0.99, sum by (le, instance) (rate(horolog_commit_seconds_bucket[5m]))) > 0.25
+        expr: histogram_quantile(0.99, sum by (raft_cluster, le, instance) (rate(horolog_commit_seconds_bucket[5m]))) > 0.25
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -79,7 +80,7 @@ groups:
           summary: "{{ $labels.instance }} has not written a checkpoint for an hour"
           description: "The store cannot be written, so the Raft log keeps growing. The node logs the reason."
       - alert: HorologDiverges
-        expr: scalar(max(horolog_apply_index)) - horolog_apply_index > 100000
+        expr: max by (raft_cluster) (horolog_apply_index) - on (raft_cluster) group_right () horolog_apply_index > 100000
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -106,34 +107,34 @@ groups:
           summary: "{{ $labels.instance }} has not completed a scrub for three days"
           description: "Raise `scrub.bytes_per_second`."
       - alert: HorologBreakerOpen
-        expr: sum by (instance) (horolog_targets{breaker!="closed"}) > 0
+        expr: sum by (raft_cluster, instance) (horolog_targets{breaker!="closed"}) > 0
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "A circuit breaker on {{ $labels.instance }} has been open for 10 minutes"
           description: "Deliveries to a receiver keep failing, so its tasks are waiting. `GET /v1/targets` on that node shows which receiver. See `When work is blocked` in docs/operating.md."
       - alert: HorologPlannerBehind
-        expr: max(horolog_schedules_behind_seconds) > 10
+        expr: max by (raft_cluster) (horolog_schedules_behind_seconds) > 10
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "Schedule occurrences are not being planned"
           description: "There is no leader, or its planner is stuck. Check `horolog cluster status`, then the leader's log. Each schedule handles missed occurrences according to its catch-up policy."
       - alert: HorologOccurrencesMissed
-        expr: delta(max(horolog_schedule_occurrences{outcome="missed"})[15m:1m]) > 0
+        expr: delta(max by (raft_cluster) (horolog_schedule_occurrences{outcome="missed"})[15m:1m]) > 0
         labels: { severity: warning }
         annotations:
           summary: "A schedule occurrence could not create its task"
           description: "A task with the run's id already existed. `horolog schedule fires` shows the occurrence."
       - alert: HorologPaused
-        expr: max(horolog_paused_apps) > 0
+        expr: max by (raft_cluster) (horolog_paused_apps) > 0
         for: 24h
         labels: { severity: info }
         annotations:
           summary: "An application has been paused for a day"
           description: "`horolog app list` shows who paused it and why. Its tasks accumulate until it is resumed."
       - alert: HorologBridgeFails
-        expr: max(horolog_bridges{state="failing"}) > 0
+        expr: max by (raft_cluster) (horolog_bridges{state="failing"}) > 0
         for: 5m
         labels: { severity: warning }
         annotations:

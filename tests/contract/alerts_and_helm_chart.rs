@@ -1,10 +1,13 @@
 //! Checks the alert rules, dashboard and Helm chart in `deploy/`: they use only metrics, labels and
 //! settings that exist, and every alert is tested to fire and resolve.
 
+use serde_json::json;
 use std::collections::BTreeSet;
+use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use super::helm_helpers::{Release, has_helm};
 use crate::support::node_process::shared;
 use crate::support::skip;
 
@@ -14,7 +17,7 @@ const SETTINGS: &str = include_str!("../../docs/settings.md");
 const DASHBOARD: &str = include_str!("../../deploy/grafana/horolog.json");
 
 /// Labels that Prometheus adds when it scrapes a node.
-const SCRAPE_LABELS: [&str; 2] = ["job", "instance"];
+const SCRAPE_LABELS: [&str; 3] = ["job", "instance", "raft_cluster"];
 
 /// A metric name and one label pair, such as `("horolog_tasks", "stage=dead")`. The pair is empty
 /// for the metric itself.
@@ -83,7 +86,15 @@ fn every_alert_fires_and_resolves() {
             "alerts.test.yaml must test that {alert} fires and resolves"
         );
     }
-    let tests_file = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/alerts.test.yaml");
+    assert_rule_tests_pass(ALERTS, ALERT_TESTS);
+}
+
+/// Runs Prometheus rule tests, which refer to the rules as `alerts.yaml`.
+fn assert_rule_tests_pass(rules: &str, tests: &str) {
+    let dir = tempfile::tempdir().unwrap();
+    let tests_file = dir.path().join("alerts.test.yaml");
+    fs::write(&tests_file, tests).unwrap();
+    fs::write(dir.path().join("alerts.yaml"), rules).unwrap();
     let output = Command::new("promtool")
         .args(["test", "rules"])
         .arg(tests_file)
@@ -94,6 +105,72 @@ fn every_alert_fires_and_resolves() {
     };
     let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{text}");
+}
+
+/// Returns the alert tests with every input series and expected alert labelled as `cluster`'s.
+fn alert_tests_for(cluster: &str) -> String {
+    let label = |line: &str| match line.contains("series: '") {
+        true => line.replace("}'", &format!(r#",raft_cluster="{cluster}"}}'"#)),
+        false => line.replace(
+            "exp_labels: {",
+            &format!("exp_labels: {{ raft_cluster: {cluster},"),
+        ),
+    };
+    ALERT_TESTS.lines().map(|line| label(line) + "\n").collect()
+}
+
+/// Adds a second cluster with the same input series to each alert test, and no alerts for it.
+fn with_other_cluster(tests: &str) -> String {
+    let add_copy = |line: &str| match line.contains("series: '") {
+        true => {
+            let copy = line.replace(r#"raft_cluster=""#, r#"raft_cluster="other-"#);
+            format!("{line}\n{copy}\n")
+        }
+        false => format!("{line}\n"),
+    };
+    tests.lines().map(add_copy).collect()
+}
+
+#[test]
+fn alerts_keep_clusters_apart() {
+    // An alert that aggregates over clusters lacks the expected label.
+    assert_rule_tests_pass(ALERTS, &alert_tests_for("a"));
+    let two_logs = json!({
+        "rule_files": ["alerts.yaml"],
+        "tests": [{
+            "interval": "1m",
+            "input_series": [
+                { "series": r#"horolog_apply_index{raft_cluster="a"}"#, "values": "500000x20" },
+                { "series": r#"horolog_apply_index{raft_cluster="b"}"#, "values": "1000x20" },
+            ],
+            "alert_rule_test": [
+                { "eval_time": "10m", "alertname": "HorologDiverges", "exp_alerts": [] },
+            ],
+        }],
+    });
+    assert_rule_tests_pass(ALERTS, &two_logs.to_string());
+}
+
+#[test]
+fn chart_alerts_cover_only_their_release() {
+    if !has_helm() {
+        return;
+    }
+    let release = Release::render("jobs", "monitoring: true").unwrap();
+    let cluster = "default/jobs-horolog";
+    let scrape = &release.object("PodMonitor")["spec"]["podMetricsEndpoints"][0];
+    let label = json!({ "targetLabel": "raft_cluster", "replacement": cluster });
+    assert!(scrape["relabelings"].as_array().unwrap().contains(&label));
+    let rules = release.object("PrometheusRule")["spec"].to_string();
+    assert_rule_tests_pass(&rules, &with_other_cluster(&alert_tests_for(cluster)));
+}
+
+#[test]
+fn dashboard_shows_one_cluster() {
+    for query in DASHBOARD.lines().filter(|line| line.contains(r#""expr""#)) {
+        let metrics = query.matches("horolog_").count() + query.matches("process_").count();
+        assert_eq!(query.matches("$raft_cluster").count(), metrics, "{query}");
+    }
 }
 
 #[test]
@@ -108,7 +185,7 @@ fn every_dashboard_panel_has_query() {
 #[test]
 fn helm_chart_renders_with_known_settings() {
     let chart = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/helm");
-    let nodes = std::fs::read_to_string(chart.join("templates/nodes.yaml")).unwrap();
+    let nodes = fs::read_to_string(chart.join("templates/nodes.yaml")).unwrap();
     let set = nodes.split("HOROLOG_").skip(1);
     let set = set.map(|rest| {
         rest.split(|c: char| !c.is_ascii_uppercase() && c != '_')

@@ -23,6 +23,7 @@ spec:
   ports:
     - { name: peer, port: 7500, targetPort: peer }
 {{- if .Values.monitoring }}
+{{- $cluster := printf "%s/%s" .Release.Namespace $name }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
@@ -44,6 +45,7 @@ spec:
       relabelings:
         # The alert rules expect this job name.
         - { targetLabel: job, replacement: horolog }
+        - { targetLabel: raft_cluster, replacement: {{ quote $cluster }} }
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
@@ -51,5 +53,13 @@ metadata:
   name: {{ $name }}
   labels: {{- include "horolog.labels" . | nindent 4 }}
 spec:
-  {{- .Files.Get "alerts.yaml" | nindent 2 }}
+  {{- /* Every release installs the rules, so restrict each selector to this release's nodes. */}}
+  {{- $alerts := .Files.Get "alerts.yaml" | fromYaml }}
+  {{- $selector := `\b(up|(?:horolog|process)_\w+)\b(?:\{([^}]*)\})?` }}
+  {{- range $alerts.groups }}
+  {{- range .rules }}
+  {{- $_ := set . "expr" (regexReplaceAll $selector .expr (printf "${1}{raft_cluster=%q,${2}}" $cluster) | replace ",}" "}") }}
+  {{- end }}
+  {{- end }}
+  {{- toYaml $alerts | nindent 2 }}
 {{- end }}
