@@ -49,6 +49,7 @@ mod contract {
     mod metadata_limits;
     #[cfg(feature = "otlp")]
     mod otlp_spans;
+    mod package_scripts;
     mod queue_order;
     mod queues;
     mod resumable_task_import;

@@ -16,8 +16,8 @@ contents:
   - { src: target/package/horolog.zsh, dst: /usr/share/zsh/vendor-completions/_horolog }
   - { src: target/package/horolog.fish, dst: /usr/share/fish/vendor_completions.d/horolog.fish }
   - { src: target/package/man, dst: /usr/share/man/man1, type: tree }
-  - { src: deploy/package/node.env, dst: /etc/horolog/node.env, type: config|noreplace }
-  - { src: deploy/package/horolog.toml, dst: /etc/horolog/horolog.toml, type: config|noreplace }
+  - { src: deploy/package/node.env, dst: /etc/horolog/node.env, type: config|noreplace, file_info: { mode: 0644 } }
+  - { src: deploy/package/horolog.toml, dst: /etc/horolog/horolog.toml, type: config|noreplace, file_info: { mode: 0644 } }
   - { src: LICENSE-MIT, dst: /usr/share/doc/horolog/LICENSE-MIT }
   - { src: LICENSE-APACHE, dst: /usr/share/doc/horolog/LICENSE-APACHE }
 overrides:
