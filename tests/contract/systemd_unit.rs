@@ -225,3 +225,10 @@ fn unit_does_not_restart_removed_node() {
     assert!(set.contains(&status), "{set:?}");
     assert!(!["0", "1", "2"].contains(&value("RestartPreventExitStatus").as_str()));
 }
+
+#[test]
+fn unit_allows_documented_backup_directory() {
+    let optional = value("ReadWritePaths");
+    let dir = optional.strip_prefix('-').unwrap();
+    assert!(include_str!("../../deploy/README.md").contains(&format!("dir = {dir:?}")));
+}
