@@ -52,6 +52,7 @@ mod contract {
     mod package_scripts;
     mod queue_order;
     mod queues;
+    mod release_script;
     mod resumable_task_import;
     mod schedule_definitions;
     mod schedule_preview_and_placement;

@@ -10,21 +10,22 @@ description: |
 license: MIT OR Apache-2.0
 section: net
 contents:
-  - { src: target/package/root/usr/local/bin/horolog, dst: /usr/bin/horolog, file_info: { mode: 0755 } }
-  - { src: target/package/horolog.service, dst: /usr/lib/systemd/system/horolog.service }
-  - { src: target/package/horolog.bash, dst: /usr/share/bash-completion/completions/horolog }
-  - { src: target/package/horolog.zsh, dst: /usr/share/zsh/vendor-completions/_horolog }
-  - { src: target/package/horolog.fish, dst: /usr/share/fish/vendor_completions.d/horolog.fish }
-  - { src: target/package/man, dst: /usr/share/man/man1, type: tree }
+  - { src: "${PACKAGE_DIR}/root/usr/local/bin/horolog", dst: /usr/bin/horolog, file_info: { mode: 0755 }, expand: true }
+  - { src: "${PACKAGE_DIR}/horolog.service", dst: /usr/lib/systemd/system/horolog.service, expand: true }
+  - { src: "${PACKAGE_DIR}/horolog.bash", dst: /usr/share/bash-completion/completions/horolog, expand: true }
+  - { src: "${PACKAGE_DIR}/horolog.zsh", dst: /usr/share/zsh/vendor-completions/_horolog, expand: true }
+  - { src: "${PACKAGE_DIR}/horolog.fish", dst: /usr/share/fish/vendor_completions.d/horolog.fish, expand: true }
+  - { src: "${PACKAGE_DIR}/man", dst: /usr/share/man/man1, type: tree, expand: true }
   - { src: deploy/package/node.env, dst: /etc/horolog/node.env, type: config|noreplace, file_info: { mode: 0644 } }
   - { src: deploy/package/horolog.toml, dst: /etc/horolog/horolog.toml, type: config|noreplace, file_info: { mode: 0644 } }
   - { src: LICENSE-MIT, dst: /usr/share/doc/horolog/LICENSE-MIT }
   - { src: LICENSE-APACHE, dst: /usr/share/doc/horolog/LICENSE-APACHE }
+# The unit's reload command needs /bin/kill. Bridges verify TLS servers with the system's CA certificates.
 overrides:
   deb:
-    depends: [passwd]
+    depends: [ca-certificates, passwd, procps]
   rpm:
-    depends: [shadow-utils]
+    depends: [ca-certificates, shadow-utils, util-linux]
 scripts:
   postinstall: deploy/package/installed.sh
   preremove: deploy/package/remove.sh
