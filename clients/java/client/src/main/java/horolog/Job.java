@@ -3,6 +3,7 @@ package horolog;
 import com.fasterxml.jackson.databind.JsonNode;
 import java.io.IOException;
 import java.time.Instant;
+import java.util.concurrent.CompletableFuture;
 import java.util.function.Consumer;
 
 /** One attempt at a task. A task can be delivered more than once; each attempt has a higher fencing token. */
@@ -28,6 +29,7 @@ public final class Job {
     private final Metadata metadata;
     private final byte[] body;
     private final Consumer<JsonNode> progressListener;
+    private final CompletableFuture<Void> interruption = new CompletableFuture<>();
     private JsonNode call;
     private volatile Object result;
     private volatile boolean later;
@@ -145,7 +147,7 @@ public final class Job {
         return call;
     }
 
-    /** Sets the result that is stored with the task, truncated to 1 KiB. */
+    /** Sets the result that is stored with the task, truncated to 1 KiB. One that has no JSON form is stored as text. */
     public void result(Object result) {
         this.result = result;
     }
@@ -169,8 +171,33 @@ public final class Job {
         later = true;
     }
 
+    /**
+     * Whether the worker has interrupted this attempt, because it lost the lease or is stopping. Unlike the thread's
+     * interrupt status, this is never reset. Callbacks are not interrupted.
+     */
+    public boolean isInterrupted() {
+        return interruption.isDone();
+    }
+
+    /**
+     * Runs the action in a new thread once the attempt {@linkplain #isInterrupted is interrupted}. Use it to stop work
+     * that ignores thread interrupts.
+     */
+    public void onInterrupt(Runnable action) {
+        interruption.thenRun(() -> Worker.daemon("horolog-interrupt", action));
+    }
+
+    void interrupt() {
+        interruption.complete(null);
+    }
+
     JsonNode result() {
-        return Json.payload(result);
+        try {
+            return Json.payload(result);
+        } catch (IllegalArgumentException | StackOverflowError e) {
+            // The handler has succeeded, so its result must not fail the task. Cyclic objects overflow the stack.
+            return Json.payload(String.valueOf(result));
+        }
     }
 
     boolean isLater() {

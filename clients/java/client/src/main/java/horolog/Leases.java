@@ -206,6 +206,7 @@ final class Leases {
     private void interrupt(ActiveLease task) {
         task.interrupted = true;
         if (task.thread != null) {
+            task.job.interrupt();
             task.thread.interrupt();
         }
     }

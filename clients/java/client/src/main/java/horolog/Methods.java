@@ -19,6 +19,7 @@ public final class Methods implements Handler {
 
     private final Map<String, Handler> handlers = new HashMap<>();
     private final Map<String, List<Bound>> methods = new HashMap<>();
+    private Handler fallback;
 
     /**
      * Registers a handler under a name such as {@code demoTask.run}. It reads its arguments with {@link Job#argument}.
@@ -48,7 +49,14 @@ public final class Methods implements Handler {
         return this;
     }
 
+    /** Sets the handler for methods that are not registered. It reads the name with {@link Job#method}. */
+    public Methods fallback(Handler handler) {
+        fallback = handler;
+        return this;
+    }
+
     void addAll(Methods others) {
+        fallback = others.fallback == null ? fallback : others.fallback;
         handlers.putAll(others.handlers);
         methods.putAll(others.methods);
     }
@@ -63,6 +71,10 @@ public final class Methods implements Handler {
             return;
         }
         List<Bound> overloads = methods.getOrDefault(name, List.of());
+        if (overloads.isEmpty() && name != null && fallback != null) {
+            fallback.handle(job);
+            return;
+        }
         if (overloads.isEmpty()) {
             throw new IllegalStateException("there is no method " + name + " here");
         }

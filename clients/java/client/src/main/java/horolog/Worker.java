@@ -168,7 +168,7 @@ public final class Worker implements AutoCloseable {
         fetching.interrupt();
     }
 
-    private static Thread daemon(String name, Runnable task) {
+    static Thread daemon(String name, Runnable task) {
         Thread thread = new Thread(task, name);
         thread.setDaemon(true);
         thread.start();

@@ -20,6 +20,15 @@ class MethodDispatchTest {
             return text + flag + big + real + small + job.id();
         }
 
+        public Object opaque() {
+            return new Object() {
+                @Override
+                public String toString() {
+                    return "opaque";
+                }
+            };
+        }
+
         public String take(String what) {
             return "text " + what;
         }
@@ -53,6 +62,11 @@ class MethodDispatchTest {
         assertEquals("text a", call("demoTask.take", TEXT.replace(",{", "").replaceAll(",$", "")));
         assertEquals("long 4", call("demoTask.take", INT));
         assertEquals("8", call("stock.give", INT));
+    }
+
+    @Test
+    void resultWithoutJsonFormBecomesText() throws Exception {
+        assertEquals("opaque", call("demoTask.opaque", ""));
     }
 
     @Test
