@@ -31,7 +31,11 @@ final class HorologMethods implements BeanPostProcessor {
         if (!AnnotationUtils.isCandidateClass(type, List.of(HorologWorker.class, HorologSchedule.class))) {
             return bean;
         }
-        boolean all = AnnotatedElementUtils.hasAnnotation(type, HorologWorker.class);
+        HorologWorker onClass = AnnotatedElementUtils.findMergedAnnotation(type, HorologWorker.class);
+        boolean all = onClass != null;
+        if (all && !onClass.name().isEmpty()) {
+            throw new IllegalStateException("@HorologWorker(name = …) belongs on a method, not on " + type.getName());
+        }
         Set<Method> found = MethodIntrospector.selectMethods(
                 type,
                 (Method method) -> !method.isBridge()
@@ -48,8 +52,8 @@ final class HorologMethods implements BeanPostProcessor {
     private void add(Object bean, String beanName, Method method) {
         // Invoke through the proxy, if there is one, so that transactions and other advice still apply.
         Method invocable = AopUtils.selectInvocableMethod(method, bean.getClass());
-        String name = beanName + "." + method.getName();
         HorologWorker worker = AnnotatedElementUtils.findMergedAnnotation(method, HorologWorker.class);
+        String name = worker == null || worker.name().isEmpty() ? beanName + "." + method.getName() : worker.name();
         hasHandlers = true;
         if (worker != null && !worker.queue().isEmpty()) {
             if (queues.put(worker.queue(), Methods.payload(bean, invocable)) != null) {

@@ -15,4 +15,7 @@ import java.lang.annotation.Target;
 public @interface HorologWorker {
     /** The queue that the method handles. */
     String queue() default "";
+
+    /** The name by which tasks invoke the method, such as {@code xxl.closeOrders}. Not allowed on a class. */
+    String name() default "";
 }
