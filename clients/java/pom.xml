@@ -17,6 +17,8 @@
     <junit.version>6.1.3</junit.version>
     <!-- The starter also runs with 3.5; ./check tries both. -->
     <spring-boot.version>4.2.0</spring-boot.version>
+    <!-- The starter also runs with 2.3.2; ./check tries both. -->
+    <quartz.version>2.5.2</quartz.version>
   </properties>
 
   <build>

@@ -2,6 +2,7 @@ package horolog.spring;
 
 import horolog.Client;
 import org.springframework.beans.factory.config.ConfigurableBeanFactory;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
@@ -10,10 +11,11 @@ import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplicat
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
+import org.springframework.context.annotation.DependsOn;
 
-/** Configures a client, a worker for the annotated methods, and a callback filter. */
+/** Configures a client, a worker for annotated methods and imported jobs, and a callback filter. */
 @AutoConfiguration
-@EnableConfigurationProperties(HorologProperties.class)
+@EnableConfigurationProperties({HorologProperties.class, HorologJobsProperties.class})
 public class HorologAutoConfiguration {
     @Bean
     @ConditionalOnMissingBean
@@ -29,9 +31,21 @@ public class HorologAutoConfiguration {
     }
 
     @Bean
+    ImportedJobs horologImportedJobs(
+            HorologJobsProperties properties, HorologMethods methods, ConfigurableListableBeanFactory beans) {
+        ImportedJobs jobs = new ImportedJobs(new AllowedPackages(properties.packages()), beans);
+        methods.methods.fallback(jobs);
+        return jobs;
+    }
+
+    @Bean
     HorologLifecycle horologLifecycle(
-            Client client, HorologProperties properties, HorologMethods methods, ConfigurableBeanFactory beans) {
-        return new HorologLifecycle(client, properties, methods, beans::resolveEmbeddedValue);
+            Client client,
+            HorologProperties properties,
+            HorologMethods methods,
+            ImportedJobs jobs,
+            ConfigurableBeanFactory beans) {
+        return new HorologLifecycle(client, properties, methods, jobs.isEnabled(), beans::resolveEmbeddedValue);
     }
 
     @Configuration(proxyBeanMethods = false)
@@ -40,6 +54,7 @@ public class HorologAutoConfiguration {
     static class Callbacks {
         @Bean
         @ConditionalOnMissingBean
+        @DependsOn("horologImportedJobs")
         HorologFilter horologFilter(HorologProperties properties, HorologMethods methods) {
             return new HorologFilter(properties.callbacks(), methods.methods);
         }

@@ -19,14 +19,20 @@ final class HorologLifecycle implements SmartLifecycle {
     private final Client client;
     private final HorologProperties properties;
     private final HorologMethods methods;
+    private final boolean runsImportedJobs;
     private final StringValueResolver placeholders;
     private Worker worker;
 
     HorologLifecycle(
-            Client client, HorologProperties properties, HorologMethods methods, StringValueResolver placeholders) {
+            Client client,
+            HorologProperties properties,
+            HorologMethods methods,
+            boolean runsImportedJobs,
+            StringValueResolver placeholders) {
         this.client = client;
         this.properties = properties;
         this.methods = methods;
+        this.runsImportedJobs = runsImportedJobs;
         this.placeholders = placeholders;
     }
 
@@ -38,12 +44,19 @@ final class HorologLifecycle implements SmartLifecycle {
         return properties.queue().isEmpty() ? app() : properties.queue();
     }
 
+    /** An application that takes its imported jobs only as callbacks may have no access to the cluster's API. */
+    private boolean needsWorker() {
+        boolean callbacksOnly = properties.queue().isEmpty()
+                && !properties.callbacks().secrets().isEmpty();
+        return methods.hasHandlers || runsImportedJobs && !callbacksOnly;
+    }
+
     @Override
     public synchronized void start() {
-        if (!methods.hasHandlers) {
+        if (!needsWorker()) {
             return;
         }
-        if (properties.schedules() != HorologProperties.Schedules.IGNORE) {
+        if (methods.hasHandlers && properties.schedules() != HorologProperties.Schedules.IGNORE) {
             boolean dryRun = properties.schedules() == HorologProperties.Schedules.DRY_RUN;
             Map<String, Schedules.Change> changes = declared().apply(client, dryRun);
             LOG.info("schedules{}: {}", dryRun ? " would be changed" : "", changes);
