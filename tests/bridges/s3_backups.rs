@@ -9,7 +9,8 @@ use super::external_servers::{self, Server};
 use crate::support::child_process::SpawnGuarded;
 use crate::support::cluster::Cluster;
 use crate::support::http_client::Client;
-use crate::support::node_process::{Node, binary};
+use crate::support::mock_webhook_receiver::Receiver;
+use crate::support::node_process::{Node, binary, cli};
 use crate::support::task_helpers::{metric, read, submit_until_acked, task};
 use crate::support::{now_ms, wait_for};
 
@@ -210,4 +211,76 @@ fn retention_in_a_shared_bucket_deletes_only_its_own_backups() {
             legacy_left
         );
     }
+}
+
+/// Returns variables that point at `endpoint`, which is not a real object store.
+fn mock_env(endpoint: &str) -> [(&str, &str); 5] {
+    [
+        ("AWS_METADATA_ENDPOINT", endpoint),
+        ("AWS_ACCESS_KEY_ID", "test"),
+        ("AWS_SECRET_ACCESS_KEY", "test"),
+        ("AWS_ENDPOINT_URL", endpoint),
+        ("AWS_REGION", "us-east-1"),
+    ]
+}
+
+#[test]
+fn client_variables_take_effect() {
+    let (node, mock, proxy) = (Node::single(&[]), Receiver::start(), Receiver::start());
+    let endpoint = format!("http://{}", mock.address);
+    let save = |name: &str, extra: &[(&str, &str)]| {
+        let args = [
+            "backup",
+            "save",
+            &format!("s3://locked/{name}"),
+            "--server",
+            &node.url(),
+        ];
+        let output = cli(&args, &[&mock_env(&endpoint), extra].concat());
+        assert_eq!(output.code, Some(1), "{output:?}");
+        output.stderr
+    };
+    let error = save("plain", &[("AWS_ALLOW_HTTP", "false")]);
+    assert_eq!(error.matches("AWS_ALLOW_HTTP").count(), 1, "{error}");
+    let error = save(
+        "profile",
+        &[("AWS_PROFILE", "work"), ("AWS_ACCESS_KEY_ID", "")],
+    );
+    assert!(error.contains("AWS_PROFILE"), "{error}");
+    // Requests to a loopback address would bypass the proxy.
+    let proxy_url = format!("http://{}", proxy.address);
+    save(
+        "proxied",
+        &[
+            ("AWS_PROXY_URL", &proxy_url),
+            ("AWS_ENDPOINT_URL", "http://store.invalid"),
+        ],
+    );
+    assert!(mock.count() == 0 && proxy.count() > 0);
+
+    save("direct", &[("AWS_USER_AGENT", "nightly")]);
+    let request = &mock.arrivals()[0];
+    assert_eq!(request.header("user-agent"), "nightly");
+    // Object Lock rejects uploads without a checksum.
+    assert!(
+        request
+            .headers
+            .iter()
+            .any(|(name, _)| name.starts_with("x-amz-checksum-"))
+    );
+}
+
+#[test]
+fn node_stops_cleanly_during_a_stalled_request() {
+    let stalled = TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoint = format!("http://{}", stalled.local_addr().unwrap());
+    let own = [
+        ("HOROLOG_BACKUP_DIR", "s3://backups/nightly"),
+        ("AWS_TIMEOUT", "1s"),
+    ];
+    let mut node = Node::single(&[mock_env(&endpoint).as_slice(), &own].concat());
+    // The second connection is a retry after the timeout.
+    let _connections = [stalled.accept().unwrap(), stalled.accept().unwrap()];
+    assert!(node.terminate().success());
+    assert!(!node.logs().contains("panicked"), "{}", node.logs());
 }

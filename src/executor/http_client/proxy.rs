@@ -112,7 +112,7 @@ impl Proxy {
 
     /// Returns the `Proxy-Authorization` value for a plain `http://` request that goes through the
     /// proxy.
-    pub(super) fn authorization_for(&self, uri: &Uri) -> Option<HeaderValue> {
+    pub(crate) fn authorization_for(&self, uri: &Uri) -> Option<HeaderValue> {
         let plain = uri.scheme_str() == Some("http") && self.applies_to(uri.host()?);
         self.authorization.clone().filter(|_| plain)
     }

@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
 
 use super::atomic_file::{PART, remove_abandoned};
 use super::storage_location::Place;
@@ -26,6 +27,7 @@ const LEGACY_PART_AGE: Span = Span::days(1);
 pub(super) struct Catalog {
     location: Place,
     cluster: String,
+    stop: CancellationToken,
     /// Cache of the cluster id in each backup's header, by file name. `None` means that the last
     /// read failed.
     headers: BTreeMap<String, Option<String>>,
@@ -40,12 +42,28 @@ pub(super) struct ListedBackup {
 }
 
 impl Catalog {
-    pub(super) fn new(location: Place, cluster: u128) -> Catalog {
+    pub(super) fn new(location: Place, cluster: u128, stop: CancellationToken) -> Catalog {
         Catalog {
             location,
+            stop,
             cluster: format!("{cluster:032x}"),
             headers: BTreeMap::new(),
         }
+    }
+
+    /// Runs a storage operation unless the node stops first. One that outlived the runtime would panic
+    /// at its next timer.
+    pub(super) fn block_on<T>(
+        &self,
+        operation: impl Future<Output = io::Result<T>>,
+    ) -> io::Result<T> {
+        let result = Handle::current().block_on(self.stop.run_until_cancelled(operation));
+        result.unwrap_or_else(|| {
+            Err(io::Error::new(
+                io::ErrorKind::Interrupted,
+                "the node is stopping",
+            ))
+        })
     }
 
     /// Returns the file name of a backup created at `time`.
@@ -62,7 +80,7 @@ impl Catalog {
             });
         }
         let mut backups = Vec::new();
-        for name in Handle::current().block_on(self.location.names())? {
+        for name in self.block_on(self.location.names())? {
             let partial = name.strip_suffix(PART);
             let Some((created, cluster)) = parse(partial.unwrap_or(&name)) else {
                 continue;
@@ -85,7 +103,7 @@ impl Catalog {
     /// Deletes a file. A failure is only logged: it must not prevent further backups.
     pub(super) fn remove(&self, name: &str) {
         let file = self.location.join(name);
-        if let Err(error) = Handle::current().block_on(file.remove())
+        if let Err(error) = self.block_on(file.remove())
             && error.kind() != io::ErrorKind::NotFound
         {
             tracing::error!(%file, "cannot delete an old backup: {error}");
@@ -97,9 +115,7 @@ impl Catalog {
             return *cluster == self.cluster;
         }
         let file = self.location.join(name);
-        let backup = Handle::current()
-            .block_on(file.read())
-            .and_then(BackupReader::open);
+        let backup = self.block_on(file.read()).and_then(BackupReader::open);
         if let Err(error) = &backup
             && !self.headers.contains_key(name)
         {

@@ -10,6 +10,8 @@ mod storage_location;
 
 #[cfg(feature = "s3")]
 mod s3;
+#[cfg(feature = "s3")]
+mod s3_client;
 
 use bytes::Bytes;
 use futures::stream;
@@ -17,7 +19,7 @@ use std::io;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio::runtime::Handle;
+
 use tokio_util::sync::CancellationToken;
 
 use crate::model::{Clock, Span, Time};
@@ -67,9 +69,14 @@ impl Backups {
         clock: Arc<dyn Clock>,
         stop: CancellationToken,
     ) {
-        let catalog = Arc::new(Mutex::new(Catalog::new(self.to.clone(), cluster.id())));
+        let catalog = Arc::new(Mutex::new(Catalog::new(
+            self.to.clone(),
+            cluster.id(),
+            stop.clone(),
+        )));
         loop {
-            if let Err(error) = self.create_if_due(&cluster, &catalog, clock.wall()).await {
+            let created = self.create_if_due(&cluster, &catalog, clock.wall()).await;
+            if let Some(error) = created.err().filter(|_| !stop.is_cancelled()) {
                 tracing::error!("no backup was made: {}: {error}", self.to);
             }
             #[allow(clippy::disallowed_methods)]
@@ -98,7 +105,7 @@ impl Backups {
         let this = self.clone();
         blocking(catalog, move |catalog| {
             let file = this.to.join(&catalog.name(now));
-            Handle::current().block_on(file.write(stream::iter(backup_chunks(backup))))?;
+            catalog.block_on(file.write(stream::iter(backup_chunks(backup))))?;
             this.last.store(now.0, Relaxed);
             // Only backups listed before this one was started are deleted, so two nodes that write
             // at the same time never delete each other's new backup.

@@ -1,43 +1,26 @@
 //! Backup storage in an S3-compatible object store. Credentials, region and endpoint come from the
 //! standard `AWS_` environment variables.
 
-use async_trait::async_trait;
 use bytes::Bytes;
-use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
-use http_body_util::{BodyExt as _, StreamBody};
-use hyper::body::{Frame, Incoming};
-use hyper_util::client::legacy::{Client, Error};
-use hyper_util::rt::TokioExecutor;
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use futures::{Stream, StreamExt as _, TryStreamExt as _};
+use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::buffered::BufWriter;
-use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody,
-    HttpResponse, HttpResponseBody, HttpService,
-};
 use object_store::path::Path;
-use object_store::{ClientOptions, ObjectStore as _, ObjectStoreExt as _};
+use object_store::{ObjectStore as _, ObjectStoreExt as _};
 use std::fmt;
 use std::io;
 use std::pin::Pin;
 use std::str::FromStr;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
-use tokio::time::timeout;
 
-use crate::executor::{Connector, Guard, TrustStore};
+use super::s3_client::{HyperConnector, variable};
 
 /// Size of a multipart upload part. An upload has at most 10,000 parts, and some stores require
 /// equal sizes, so a backup is limited to 160 GB.
 const PART_BYTES: usize = 16 << 20;
 /// Number of parts uploaded concurrently.
 const CONCURRENT_PARTS: usize = 2;
-/// Timeout for sending one request, such as a part, and receiving the response headers.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
-/// Timeout for each read of a response body.
-const READ_TIMEOUT: Duration = Duration::from_secs(60);
-/// The standard environment variable that names a CA file.
-const CA_BUNDLE_VAR: &str = "AWS_CA_BUNDLE";
 
 /// An S3 object, or a key prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,8 +59,15 @@ impl Object {
     }
 
     fn store(&self) -> io::Result<AmazonS3> {
-        let store = AmazonS3Builder::from_env().with_bucket_name(&self.bucket);
-        Ok(store.with_http_connector(HyperConnector).build()?)
+        let mut store = AmazonS3Builder::from_env().with_bucket_name(&self.bucket);
+        // A bucket with object lock rejects uploads without a checksum.
+        if variable("AWS_CHECKSUM_ALGORITHM").is_none() {
+            store = store.with_checksum_algorithm(Checksum::SHA256);
+        }
+        store
+            .with_http_connector(HyperConnector::from_env()?)
+            .build()
+            .map_err(concise)
     }
 
     /// Uploads the object, which becomes visible only when complete. Aborts the upload on error.
@@ -95,7 +85,7 @@ impl Object {
         let mut out = out.with_max_concurrency(CONCURRENT_PARTS);
         let sent = async {
             while let Some(chunk) = chunks.next().await {
-                out.put(chunk?).await?;
+                out.put(chunk?).await.map_err(concise)?;
             }
             Ok(())
         };
@@ -106,75 +96,42 @@ impl Object {
             let _ = out.abort().await;
             return Err(error);
         }
-        out.shutdown().await
+        out.shutdown().await.map_err(concise)
     }
 
     pub(super) async fn read(
         &self,
     ) -> io::Result<impl Stream<Item = io::Result<Bytes>> + Send + use<>> {
-        let object = self.store()?.get(&self.key).await?;
-        Ok(object.into_stream().map_err(io::Error::from))
+        let object = self.store()?.get(&self.key).await.map_err(concise)?;
+        Ok(object.into_stream().map_err(concise))
     }
 
     pub(super) async fn names(&self) -> io::Result<Vec<String>> {
         let store = self.store()?;
-        let all = store.list_with_delimiter(Some(&self.key)).await?;
+        let all = store
+            .list_with_delimiter(Some(&self.key))
+            .await
+            .map_err(concise)?;
         let name =
             |object: &object_store::ObjectMeta| object.location.filename().map(str::to_owned);
         Ok(all.objects.iter().filter_map(name).collect())
     }
 
     pub(super) async fn remove(&self) -> io::Result<()> {
-        Ok(self.store()?.delete(&self.key).await?)
+        self.store()?.delete(&self.key).await.map_err(concise)
     }
 }
 
-/// Makes `object_store` use this crate's HTTP client.
-#[derive(Debug)]
-struct HyperConnector;
-
-impl HttpConnector for HyperConnector {
-    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        #[allow(clippy::disallowed_methods)]
-        // Read the CA file's path from the environment, like the other `AWS_` settings.
-        let trust = TrustStore::new(
-            CA_BUNDLE_VAR,
-            std::env::var(CA_BUNDLE_VAR).ok().map(Into::into),
-        );
-        let connector = Connector::new(Guard::none(), trust.into(), None);
-        let client = Client::builder(TokioExecutor::new()).build(connector);
-        Ok(HttpClient::new(HyperService(client)))
+/// Drops an error's chain of sources, because its message already contains theirs.
+fn concise(error: impl Into<io::Error>) -> io::Error {
+    let error = error.into();
+    let mut message = error.to_string();
+    let mut source = std::error::Error::source(&error);
+    while let Some(cause) = source {
+        if !message.contains(&cause.to_string()) {
+            message = format!("{message}: {cause}");
+        }
+        source = cause.source();
     }
-}
-
-#[derive(Debug)]
-struct HyperService(Client<Connector, HttpRequestBody>);
-
-#[async_trait]
-impl HttpService for HyperService {
-    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let to_http_error = |error: Error| {
-            let kind = match error.is_connect() {
-                true => HttpErrorKind::Connect,
-                false => HttpErrorKind::Request,
-            };
-            HttpError::new(kind, error)
-        };
-        let response = timeout(REQUEST_TIMEOUT, self.0.request(request)).await;
-        let response =
-            response.map_err(|elapsed| HttpError::new(HttpErrorKind::Timeout, elapsed))?;
-        Ok(response.map_err(to_http_error)?.map(with_read_timeout))
-    }
-}
-
-/// Wraps a response body with a read timeout.
-fn with_read_timeout(from: Incoming) -> HttpResponseBody {
-    let next = async |mut body: Incoming| {
-        let frame = timeout(READ_TIMEOUT, body.frame()).await;
-        let frame = frame.map_err(|elapsed| HttpError::new(HttpErrorKind::Timeout, elapsed))?;
-        let frame = frame.transpose();
-        let frame = frame.map_err(|error| HttpError::new(HttpErrorKind::Interrupted, error))?;
-        Ok(frame.map(|frame: Frame<Bytes>| (frame, body)))
-    };
-    HttpResponseBody::new(StreamBody::new(stream::try_unfold(from, next)))
+    io::Error::new(error.kind(), message)
 }
