@@ -158,6 +158,10 @@ bugs! {
     CatchUpAll = "catch-up-all",
     /// Seeded bug: a paused schedule fires.
     PauseIgnored = "pause-ignored",
+    /// Seeded bug: a schedule that is created with `catch_up_from` begins at its creation.
+    CatchUpFromIgnored = "catch-up-from-ignored",
+    /// Seeded bug: a manual run loses its parameters if it waits for an earlier run.
+    RunParamsLost = "run-params-lost",
     /// Seeded bug: a local time that DST repeats fires twice, although the policy is `once`.
     ClockTwice = "clock-twice",
 

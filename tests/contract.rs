@@ -55,6 +55,7 @@ mod contract {
     mod release_script;
     mod resumable_task_import;
     mod schedule_definitions;
+    mod schedule_import_fields;
     mod schedule_preview_and_placement;
     mod schedule_updates;
     mod secret_header_origin_binding;

@@ -202,6 +202,16 @@ fn documented_limits_match_the_code() {
             "`retry.attempts`",
             format!("{ATTEMPTS_NEW} | {ATTEMPTS_MAX}"),
         ),
+        ("schedule `description`", size(DESCRIPTION_BYTES_MAX)),
+        (
+            "`catch_up_from`, in the past",
+            CATCH_UP_FROM_MAX.to_string(),
+        ),
+        ("`params` of a manual run", size(MEMO_BYTES_MAX)),
+        (
+            "queued manual runs with `params`",
+            memos(RUN_INPUTS_MAX, RUN_INPUTS_BYTES_MAX),
+        ),
         ("error text stored", size(ERROR_BYTES_MAX)),
         ("history events per task", HISTORY_ROWS_MAX.to_string()),
         ("tasks started by a chain", TEMPLATES_MAX.to_string()),

@@ -51,9 +51,11 @@ type Schedule struct {
 	// OnSuccess and OnFailure are successors, started when each run finishes.
 	OnSuccess *Submission `json:"on_success"`
 	OnFailure *Submission `json:"on_failure"`
+	// Description says what the schedule is for.
+	Description string `json:"description"`
 }
 
-// DST is the policy for daylight saving transitions: Gap is "skip" or "after", Overlap "once" or "twice".
+// DST is the policy for daylight saving transitions: Gap is "skip" or "after", Overlap "once", "last" or "twice".
 type DST struct {
 	Gap     string `json:"gap"`
 	Overlap string `json:"overlap"`

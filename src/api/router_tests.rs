@@ -45,6 +45,7 @@ fn api(settings: ApiSettings) -> Api {
         keyring: Arc::default(),
         shutdown: Default::default(),
         access_log: None,
+        tracer: None,
     }
 }
 

@@ -1,8 +1,9 @@
-//! Checks a bridge's settings without running it: tests the connection, previews the last record,
-//! and creates SQL tables.
+//! Checks a bridge's settings without running it: tests permissions and objects, previews a record,
+//! and creates tables and topics.
 
 use super::error::{BridgeError, ConfigError};
-use super::record_to_task::{RecordAction, SourceRecord};
+use super::record_ids::{Record, SourceRecord};
+use super::record_to_task::RecordAction;
 use super::settings::{Destination, Origin, SinkSettings, SourceSettings, TargetSettings};
 use crate::api::Compat;
 
@@ -25,13 +26,16 @@ impl SourceSettings {
     /// # Errors
     /// The external system is unreachable, or the topic, key or table does not exist.
     pub async fn check(&self, compat: &Compat) -> Result<Option<RecordPreview>, String> {
-        let record = peek(&self.origin)
-            .await
-            .map_err(|error| error.to_string())?;
-        Ok(record.map(|record| RecordPreview {
-            action: self.records.read(&record, compat),
-            record,
+        let record = self.preview("").await?;
+        Ok(record.map(|Record { data, .. }| RecordPreview {
+            action: self.records.read(&data, compat),
+            record: data,
         }))
+    }
+
+    /// Tests the permissions and objects that the source `name` needs, and returns one of its records.
+    pub(crate) async fn preview(&self, name: &str) -> Result<Option<Record>, String> {
+        peek(self, name).await.map_err(|error| error.to_string())
     }
 
     /// Returns the SQL statements that create this source's tables, if it has any.
@@ -52,12 +56,16 @@ impl SourceSettings {
         }
     }
 
-    /// Creates this source's tables, if it has any.
+    /// Creates this source's tables or its dead-letter topic, if it has any.
     ///
     /// # Errors
     /// The database rejects a statement.
     pub async fn create(&self) -> Result<(), String> {
         match &self.origin {
+            #[cfg(feature = "kafka")]
+            Origin::Kafka(topics) => kafka::create_dead_letter_topic(topics)
+                .await
+                .map_err(|error| error.to_string()),
             #[cfg(feature = "sql")]
             Origin::SqlOutbox(outbox) => {
                 let created = sql::run_all(&outbox.database, &self.schema()?).await;
@@ -92,7 +100,7 @@ impl SinkSettings {
                     .database
                     .dialect()
                     .map_err(|error| error.to_string())?;
-                Ok(sql::TableMirror::schema(table, dialect))
+                Ok(table.schema(dialect))
             }
             _ => Ok(Vec::new()),
         }
@@ -124,16 +132,19 @@ impl TargetSettings {
     }
 }
 
-async fn peek(origin: &Origin) -> Result<Option<SourceRecord>, BridgeError> {
-    match origin {
+async fn peek(source: &SourceSettings, name: &str) -> Result<Option<Record>, BridgeError> {
+    match &source.origin {
         #[cfg(feature = "kafka")]
-        Origin::Kafka(topics) => Ok(kafka::peek(topics).await?),
+        Origin::Kafka(topics) => Ok(kafka::check_source(topics, name).await?),
         #[cfg(feature = "redis")]
-        Origin::RedisList(list) => Ok(redis::ListSource::open(list).await?.peek().await?),
+        Origin::RedisList(list) => Ok(redis::ListSource::open(list, source.records.format)
+            .await?
+            .check()
+            .await?),
         #[cfg(feature = "redis")]
-        Origin::RedisStream(stream) => Ok(redis::StreamSource::peek(stream).await?),
+        Origin::RedisStream(stream) => Ok(redis::StreamSource::check(stream, name).await?),
         #[cfg(feature = "sql")]
-        Origin::SqlOutbox(outbox) => Ok(sql::OutboxSource::open(outbox).await?.peek().await?),
+        Origin::SqlOutbox(outbox) => Ok(sql::OutboxSource::open(outbox).await?.check(name).await?),
         #[allow(unreachable_patterns)] // reason: unreachable if all bridge features are enabled
         _ => Err(ConfigError::UnsupportedBridge.into()),
     }
@@ -142,11 +153,11 @@ async fn peek(origin: &Origin) -> Result<Option<SourceRecord>, BridgeError> {
 async fn check_destination(destination: &Destination) -> Result<(), BridgeError> {
     match destination {
         #[cfg(feature = "kafka")]
-        Destination::Kafka(topic) => Ok(kafka::find_topic(topic).await?),
+        Destination::Kafka(topic) => Ok(kafka::check_destination(topic).await?),
         #[cfg(feature = "redis")]
-        Destination::RedisStages(stages) => Ok(redis::ping(&stages.redis).await?),
+        Destination::RedisStages(stages) => Ok(redis::StageMirror::check(stages).await?),
         #[cfg(feature = "redis")]
-        Destination::RedisStream(stream) => Ok(redis::ping(&stream.redis).await?),
+        Destination::RedisStream(stream) => Ok(redis::StreamSink::check(stream).await?),
         #[cfg(feature = "sql")]
         Destination::SqlTable(table) => Ok(sql::TableMirror::open(table).await?.check().await?),
         #[allow(unreachable_patterns)]
@@ -157,9 +168,9 @@ async fn check_destination(destination: &Destination) -> Result<(), BridgeError>
 async fn check_target(target: &TargetSettings) -> Result<(), BridgeError> {
     match target {
         #[cfg(feature = "kafka")]
-        TargetSettings::Kafka(topic) => Ok(kafka::find_topic(topic).await?),
+        TargetSettings::Kafka(topic) => Ok(kafka::check_destination(topic).await?),
         #[cfg(feature = "redis")]
-        TargetSettings::RedisList(list) => Ok(redis::ping(&list.redis).await?),
+        TargetSettings::RedisList(list) => Ok(redis::ListTarget::check(list).await?),
         #[allow(unreachable_patterns)]
         _ => Err(ConfigError::UnsupportedTarget.into()),
     }

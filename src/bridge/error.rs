@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use crate::api::Problem;
 use crate::executor::RegisterError;
 use crate::feed::FeedPosition;
+use crate::model::limits::{TASK_BYTES_MAX, TEMPLATES_MAX};
 use crate::raft::Busy;
 
 /// An error of a lower layer that a bridge only passes on.
@@ -62,6 +63,18 @@ pub enum ConfigError {
     UnsupportedBridge,
     #[error("this build does not support this target type")]
     UnsupportedTarget,
+    #[error(
+        "the source `{other}` consumes the same list or table, and each record can have only one reader"
+    )]
+    SharedOrigin { other: String },
+    #[cfg(feature = "redis")]
+    #[error(
+        "redis.servers: expected redis+sentinel://[USER:PASSWORD@]HOST:PORT/MASTER[/DATABASE] for every server"
+    )]
+    InvalidSentinelUrl,
+    #[cfg(feature = "redis")]
+    #[error("redis.servers: this server is a Sentinel; write redis+sentinel://HOST:PORT/MASTER")]
+    UnexpectedSentinel,
     #[error("sinks need the change feed: set feed.keep on every node")]
     FeedDisabled,
     #[error(transparent)]
@@ -122,7 +135,18 @@ pub enum RecordError {
     #[error(transparent)]
     InvalidLegacyTask(BoxError),
     #[error("`id` must be a string or a number, not {0}")]
-    InvalidId(serde_json::Value),
+    InvalidId(String),
+    #[error("`{field}`: {reason}")]
+    InvalidTime { field: String, reason: String },
+    #[error("the task has more than {TEMPLATES_MAX} follow-up tasks")]
+    ChainTooLong,
+    #[error("the task is larger than {TASK_BYTES_MAX} bytes")]
+    TooLarge,
+    /// The record is for another bridge, but reading it has removed it from its list or table.
+    #[error("{0}")]
+    Skipped(String),
+    #[error("{job:?} matches several schedules: {}", ids.join(", "))]
+    AmbiguousJob { job: String, ids: Vec<String> },
     #[error("`delay`: {0}")]
     InvalidDelay(#[source] serde_json::Error),
     #[error("the URL {url:?} is not permitted by `allow`")]
@@ -154,6 +178,13 @@ pub enum KafkaBridgeError {
         topic: String,
         source: rdkafka::error::KafkaError,
     },
+    #[error("dead_letters: topic {topic} does not exist and cannot be created: {reason}")]
+    NoDeadLetterTopic {
+        topic: String,
+        reason: rdkafka::error::RDKafkaErrorCode,
+    },
+    #[error("{topic}: the broker sent no records in time")]
+    ReadTimeout { topic: String },
     #[error("the producer has shut down")]
     ProducerClosed,
     /// A blocking broker request panicked or was cancelled.
@@ -169,6 +200,16 @@ pub enum RedisBridgeError {
     Config(#[from] ConfigError),
     #[error(transparent)]
     Client(#[from] redis::RedisError),
+    #[error("{command} {key}: {source}")]
+    Probe {
+        command: String,
+        key: String,
+        source: redis::RedisError,
+    },
+    #[error("no Sentinel responded in time")]
+    SentinelTimeout,
+    #[error("unexpected response to {0}")]
+    UnexpectedResponse(&'static str),
 }
 
 /// A failure of an SQL source, sink or query.
@@ -178,11 +219,21 @@ pub enum SqlError {
     #[error(transparent)]
     Config(#[from] ConfigError),
     #[error(transparent)]
-    Database(#[from] sqlx::Error),
+    Database(sqlx::Error),
     #[error("the database did not answer within {0:?}")]
     Timeout(std::time::Duration),
-    #[error("`{column}` is null")]
-    NullId { column: String },
+    #[error(
+        "MySQL wants the password encrypted: enable TLS on the server, and add `?ssl-mode=required` to the URL"
+    )]
+    MysqlNeedsTls,
+    #[error(
+        "{table}: {count} rows that were read could not be deleted; the table was emptied meanwhile, or a policy, a trigger or the type of its id column prevents the deletion"
+    )]
+    NotDeleted { table: String, count: usize },
+    #[error(
+        "{table} treats ids that differ only in case as equal; give its key columns a binary collation"
+    )]
+    CaseInsensitiveKey { table: String },
     #[error("dead_letters: {0}; create the table with `horolog bridge create`")]
     DeadLetter(#[source] Box<SqlError>),
     #[error("{0}; create the table with `horolog bridge create`")]
@@ -190,4 +241,15 @@ pub enum SqlError {
     /// The callback that receives a query's rows returned an error.
     #[error(transparent)]
     Output(io::Error),
+}
+
+#[cfg(feature = "sql")]
+impl From<sqlx::Error> for SqlError {
+    fn from(error: sqlx::Error) -> SqlError {
+        // The driver advises a Cargo feature that this crate leaves out on purpose.
+        match error.to_string().contains("mysql-rsa") {
+            true => SqlError::MysqlNeedsTls,
+            false => SqlError::Database(error),
+        }
+    }
 }

@@ -29,24 +29,39 @@
 
 mod check_and_create_tables;
 mod error;
+mod foreign_time;
+mod imported_jobs;
 #[cfg(feature = "kafka")]
 mod kafka;
 mod kafka_and_redis_targets;
+mod mirror_audit;
 mod node_services;
 mod ownership_and_offsets;
+mod record_ids;
+mod record_json;
+mod record_template;
 mod record_to_task;
 #[cfg(feature = "redis")]
 mod redis;
 pub mod settings;
+mod sink;
 mod sink_loop;
 mod source_loop;
+mod source_options;
+mod source_requests;
 #[cfg(feature = "sql")]
 pub mod sql;
 mod supervisor;
 
 pub use error::{ConfigError, TargetError};
+pub(crate) use foreign_time::{TimeFormat, TimeUnit};
+pub(crate) use imported_jobs::{NAME_LABEL, imported_schedule_id, name_label};
 pub use kafka_and_redis_targets::add_targets;
 pub use node_services::{BRIDGE_ACTOR, BridgeContext};
-pub use record_to_task::{RecordAction, Records, SourceRecord, to_id_within};
+pub use record_ids::SourceRecord;
+pub(crate) use record_to_task::Request;
+pub use record_to_task::{RecordAction, Records};
 pub use settings::{SinkSettings, SourceSettings, TargetSettings};
+pub use source_options::SourceOptions;
+pub(crate) use source_options::earlier_consumer;
 pub use supervisor::Bridges;

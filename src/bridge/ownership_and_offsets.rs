@@ -10,6 +10,7 @@ use super::error::{ApiError, BridgeError};
 use super::node_services::BridgeContext;
 use crate::api::Kind;
 use crate::api::bridges::{self, BridgeStatus};
+use crate::model::Level;
 
 /// How often a node checks whether it has become, or is no longer, the node that runs a bridge.
 pub const OWNERSHIP_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -39,6 +40,10 @@ pub struct BridgeClaim {
     pub name: String,
     version: u64,
     pub status: BridgeStatus,
+    /// Whether the cluster had reached [`Level::IMPORTS`] when the claim was made.
+    pub has_new_ids: bool,
+    /// Whether the bridge has made progress under this claim.
+    pub progressed: bool,
 }
 
 impl BridgeClaim {
@@ -51,7 +56,12 @@ impl BridgeClaim {
         system: &str,
     ) -> Result<BridgeClaim, StopReason> {
         context.cluster.barrier().await?;
-        let (version, status) = bridges::read_status(&context.cluster, name).unwrap_or_default();
+        let (version, mut status) =
+            bridges::read_status(&context.cluster, name).unwrap_or_default();
+        let has_new_ids = context.cluster.is_at(Level::IMPORTS);
+        if version == 0 && has_new_ids && kind == "source" {
+            status.reader.generation = Some(context.clock.wall().0);
+        }
         let mut claim = BridgeClaim {
             context: context.clone(),
             name: name.to_owned(),
@@ -63,6 +73,8 @@ impl BridgeClaim {
                 boot: context.cluster.starts(),
                 ..status
             },
+            has_new_ids,
+            progressed: false,
         };
         claim.save_status().await?;
         Ok(claim)
@@ -75,7 +87,69 @@ impl BridgeClaim {
             name: self.name.clone(),
             version: self.version,
             status: self.status.clone(),
+            has_new_ids: self.has_new_ids,
         }
+    }
+
+    /// Fails if the bridge has been paused or moved. Checking between reading and writing ensures that
+    /// nothing that happened after a pause gets through.
+    pub fn ensure_current(&self) -> Result<(), StopReason> {
+        self.watch()
+            .is_unchanged()
+            .then_some(())
+            .ok_or(StopReason::ClaimLost)
+    }
+
+    /// Records that the bridge has done work, or has none. Nothing else clears its error, so a
+    /// bridge that fails at the same record after every restart keeps showing why.
+    pub async fn report_progress(&mut self, lag: Option<u64>) -> Result<(), StopReason> {
+        self.progressed = true;
+        if self.status.error.is_none() && self.status.lag == lag {
+            return Ok(());
+        }
+        (self.status.error, self.status.lag) = (None, lag);
+        self.save_status().await
+    }
+
+    /// Shows why the bridge makes no progress.
+    pub async fn report_error(&mut self, error: String) -> Result<(), StopReason> {
+        if self.status.error.as_ref() == Some(&error) {
+            return Ok(());
+        }
+        self.status.error = Some(error);
+        self.save_status().await
+    }
+
+    /// Checks with a linearizable read that nobody else has written the status.
+    pub async fn confirm(&self) -> Result<(), StopReason> {
+        self.context.cluster.barrier().await?;
+        match bridges::read_status(&self.context.cluster, &self.name) {
+            Some((version, _)) if version == self.version => Ok(()),
+            _ => Err(StopReason::ClaimLost),
+        }
+    }
+
+    /// Starts a new generation of task ids, if the feature level allows it. The caller must save the
+    /// status before it uses them.
+    pub fn next_generation(&mut self) {
+        let generation = &mut self.status.reader.generation;
+        // The clock keeps generations distinct after the status was deleted or restored from a backup.
+        let next = generation
+            .map_or(0, |last| last + 1)
+            .max(self.context.clock.wall().0);
+        *generation = self.has_new_ids.then_some(next);
+    }
+
+    /// Returns whether another source mirrors its offset `place` to the consumer group `group`. The
+    /// group's position then says nothing about this source.
+    pub async fn shares_group(&self, group: &str, place: &str) -> Result<bool, StopReason> {
+        self.context.cluster.barrier().await?;
+        let mut all = bridges::all_statuses(&self.context.cluster).into_iter();
+        Ok(all.any(|(name, other)| {
+            name != self.name
+                && other.places.contains_key(place)
+                && other.reader.group.is_none_or(|other| other == group)
+        }))
     }
 
     /// Saves the bridge's status by compare-and-swap, retrying until the write is committed or this
@@ -118,13 +192,17 @@ pub struct ClaimWatcher {
     name: String,
     version: u64,
     status: BridgeStatus,
+    has_new_ids: bool,
 }
 
 impl ClaimWatcher {
     /// Waits until another node takes over the bridge, or an operator pauses it, resumes it or
-    /// moves it to another offset.
+    /// moves it to another offset, or the feature level changes how it derives task ids.
     pub async fn invalidated(&self) {
-        while self.context.owns(&self.name) && self.is_unchanged() {
+        while self.context.owns(&self.name)
+            && self.is_unchanged()
+            && self.context.cluster.is_at(Level::IMPORTS) == self.has_new_ids
+        {
             poll_delay(OWNERSHIP_POLL_INTERVAL).await;
         }
     }

@@ -1,27 +1,18 @@
-//! Converts a record from an external system into a request to submit a task, optionally through a
-//! template.
+//! Converts a record from an external system into a request: to submit a task, or to run a
+//! schedule.
+//!
+//! JSON is handled as raw text throughout, so that payloads pass byte for byte.
 
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 use super::error::RecordError;
-use crate::api::{Compat, to_v1_submission};
-use crate::model::limits::ID_BYTES_MAX;
-use crate::model::{Span, Time, schedule_id};
-
-/// A raw record from a source.
-#[derive(Clone, Debug, Default)]
-pub struct SourceRecord {
-    /// The record's partition and the offset to resume from. Empty if the source has no offsets.
-    pub offset: (String, String),
-    /// A stable name for the record, used as the task id if the record has none.
-    pub name: String,
-    pub key: Option<Vec<u8>>,
-    pub value: Option<Vec<u8>>,
-    pub headers: Vec<(String, Vec<u8>)>,
-    /// The time at which the record was written.
-    pub at: Option<Time>,
-}
+use super::record_ids::{Record, SourceRecord, task_id};
+use super::record_json::{field, raw, read_json, strip_java_header};
+use super::record_template::{fill_template, time_format};
+use crate::api::{Compat, RawFields, to_v1_submission};
+use crate::model::{Span, Time};
 
 /// Settings for how a source bridge converts the records that it reads into tasks.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -61,21 +52,40 @@ pub enum RecordAction {
     Skip,
 }
 
+/// Like [`RecordAction`], without the loss of precision that a `Value` brings.
+#[derive(Debug)]
+pub(crate) enum Request {
+    /// The fields of `POST /v1/tasks`.
+    Submit(RawFields),
+    Run(RunRequest),
+    /// The record is not for this bridge, for the given reason.
+    Skip(String),
+}
+
+/// A request to run a job now.
+#[derive(Debug)]
+pub(crate) struct RunRequest {
+    /// A schedule id, or an imported job's `group.name`.
+    pub job: String,
+    /// A JSON object.
+    pub params: Option<String>,
+}
+
 impl Records {
     /// Validates the settings.
     ///
     /// # Errors
-    /// `map` is combined with `format`, or lacks a required field.
+    /// `map` is invalid, or is combined with `format`.
     pub fn check(&self) -> Result<(), String> {
-        match &self.map {
-            Some(_) if self.format != Format::Horolog => {
-                Err("`map` and `format` cannot both be set".to_owned())
-            }
-            Some(map) if !map.contains_key("app") || !map.contains_key("target") => {
-                Err("`map` must contain `app` and `target`".to_owned())
-            }
-            _ => Ok(()),
+        let Some(map) = &self.map else { return Ok(()) };
+        if self.format != Format::Horolog {
+            return Err("`map` and `format` cannot both be set".to_owned());
         }
+        if !map.contains_key("app") || !map.contains_key("target") {
+            return Err("`map` must contain `app` and `target`".to_owned());
+        }
+        map.iter()
+            .try_for_each(|(name, value)| time_format(name, value).map(drop))
     }
 
     /// Parses a record into an action. `compat` supplies the legacy format's field names.
@@ -83,25 +93,15 @@ impl Records {
     /// # Errors
     /// The record is invalid.
     pub fn read(&self, record: &SourceRecord, compat: &Compat) -> Result<RecordAction, String> {
-        self.action(record, compat)
-            .map_err(|error| error.to_string())
-    }
-
-    pub(super) fn action(
-        &self,
-        record: &SourceRecord,
-        compat: &Compat,
-    ) -> Result<RecordAction, RecordError> {
-        if self.format == Format::Cron {
-            let value = record.value.as_deref().unwrap_or_default();
-            return parse_schedule_id(value).map(RecordAction::Run);
-        }
-        let submission = self.build_submission(record, compat)?;
-        let app = submission["app"].as_str().unwrap_or_default();
-        match self.apps.is_empty() || self.apps.iter().any(|own| own == app) {
-            true => Ok(RecordAction::Submit(submission)),
-            false => Ok(RecordAction::Skip),
-        }
+        let record = Record::named(record.clone());
+        let request = self
+            .request(&record, compat, None)
+            .map_err(|error| error.to_string())?;
+        Ok(match request {
+            Request::Submit(fields) => RecordAction::Submit(to_value(&fields)?),
+            Request::Run(run) => RecordAction::Run(run.job),
+            Request::Skip(_) => RecordAction::Skip,
+        })
     }
 
     /// Builds the body of the request that submits a record as a task.
@@ -109,74 +109,104 @@ impl Records {
     /// # Errors
     /// The record does not describe a valid task, or the task's target is not allowed.
     pub fn submission(&self, record: &SourceRecord, compat: &Compat) -> Result<Value, String> {
-        self.build_submission(record, compat)
-            .map_err(|error| error.to_string())
+        let fields = self.fields(&Record::named(record.clone()), compat);
+        let fields = fields.and_then(|fields| self.check_targets(&fields).map(|()| fields));
+        to_value(&fields.map_err(|error| error.to_string())?)
     }
 
-    fn build_submission(
+    /// Converts a record. Tasks that are due before `due_from` are skipped.
+    pub(crate) fn request(
         &self,
-        record: &SourceRecord,
+        record: &Record,
         compat: &Compat,
-    ) -> Result<Value, RecordError> {
-        let value = record.value.as_deref();
-        let value = value.ok_or(RecordError::Tombstone)?;
-        let value = read_json(value)?;
-        let submission = match (&self.map, self.format) {
-            (Some(map), _) => fill_template(&Value::Object(map.clone()), record, &value)?,
-            (None, Format::Horolog | Format::Cron) => Some(value),
-            (None, Format::Old) => {
-                let converted = to_v1_submission(compat, &value);
-                Some(
-                    converted
-                        .map_err(|problem| RecordError::InvalidLegacyTask(problem.detail.into()))?,
-                )
-            }
+        due_from: Option<Time>,
+    ) -> Result<Request, RecordError> {
+        let other_app = |app: &str| {
+            let is_listed = self.apps.is_empty() || self.apps.iter().any(|own| own == app);
+            (!is_listed)
+                .then(|| Request::Skip(format!("the application {app:?} is not listed in `apps`")))
         };
-        let Some(Value::Object(mut submission)) = submission else {
-            return Err(RecordError::NotAnObject);
+        if self.format == Format::Cron {
+            let run = parse_run_request(record.data.value.as_deref().unwrap_or_default())?;
+            let (group, _) = crate::model::split_schedule_id(&run.job);
+            return Ok(other_app(group).unwrap_or(Request::Run(run)));
+        }
+        let fields = self.fields(record, compat)?;
+        // A record without an application is invalid, not another bridge's.
+        if let Some(skip) = field::<String>(&fields, "app").and_then(|app| other_app(&app)) {
+            return Ok(skip);
+        }
+        let due = match fields.contains_key("due_at") {
+            true => field::<Time>(&fields, "due_at"),
+            false => record.data.at,
         };
-        let id = match submission.get("id") {
-            Some(Value::String(id)) => to_id(id.as_bytes()),
-            Some(Value::Number(id)) => id.to_string(),
-            Some(Value::Null) | None => to_id(record.name.as_bytes()),
-            Some(other) => return Err(RecordError::InvalidId(other.clone())),
-        };
-        submission.insert("id".to_owned(), id.into());
-        self.resolve_delay(&mut submission, record)?;
-        self.check_target(&submission)?;
-        Ok(submission.into())
+        if let Some((due, _)) = due.zip(due_from).filter(|(due, from)| due < from) {
+            return Ok(Request::Skip(format!(
+                "it is due at {due}, before `due_from`"
+            )));
+        }
+        self.check_targets(&fields)?;
+        Ok(Request::Submit(fields))
     }
 
-    /// Converts a delay into a due time relative to the record's timestamp, so that the result does
-    /// not depend on when the record is read.
-    fn resolve_delay(
-        &self,
-        submission: &mut Map<String, Value>,
-        record: &SourceRecord,
-    ) -> Result<(), RecordError> {
-        let (Some(at), Some(delay)) = (record.at, submission.get("delay")) else {
-            return Ok(());
+    fn fields(&self, record: &Record, compat: &Compat) -> Result<RawFields, RecordError> {
+        let value = read_json(record.data.value.as_deref().ok_or(RecordError::Tombstone)?)?;
+        let mut fields = match (&self.map, self.format) {
+            (Some(map), _) => fill_template(map, &record.data, &value)?,
+            (None, Format::Old) => to_v1_submission(compat, &value)
+                .map_err(|problem| RecordError::InvalidLegacyTask(problem.detail.into()))?,
+            (None, _) => serde_json::from_str(value.get()).map_err(|_| RecordError::NotAnObject)?,
         };
-        let delay: Span =
-            serde_json::from_value(delay.clone()).map_err(RecordError::InvalidDelay)?;
-        submission.remove("delay");
-        submission.insert("due_at".to_owned(), at.plus(delay).0.into());
-        Ok(())
+        fields.retain(|_, value| value.get() != "null");
+        let id = task_id(fields.get("id").map(AsRef::as_ref), record)?;
+        fields.insert("id".to_owned(), raw(&id));
+        // Count a delay from the record's timestamp, so that the result does not depend on when
+        // the record is read.
+        if let Some(at) = record.data.at
+            && let Some(delay) = fields.remove("delay")
+        {
+            let delay: Span =
+                serde_json::from_str(delay.get()).map_err(RecordError::InvalidDelay)?;
+            fields.insert("due_at".to_owned(), raw(&at.plus(delay).0));
+        }
+        Ok(fields)
     }
 
-    fn check_target(&self, submission: &Map<String, Value>) -> Result<(), RecordError> {
+    /// Checks the targets of a task and of all its follow-up tasks against `allow`.
+    fn check_targets(&self, task: &RawFields) -> Result<(), RecordError> {
         if self.allow.is_empty() {
             return Ok(());
         }
-        let url = &submission.get("target").unwrap_or(&Value::Null)["http"]["url"];
-        let url = url.as_str().unwrap_or_default();
-        match self.allow.iter().any(|prefix| is_under_prefix(url, prefix)) {
-            true => Ok(()),
-            false => Err(RecordError::UrlNotAllowed {
-                url: url.to_owned(),
-            }),
+        let mut unchecked = vec![task.clone()];
+        let mut checked = 0;
+        while let Some(task) = unchecked.pop() {
+            let http = field(&task, "target").and_then(|target| field(&target, "http"));
+            let url: String = http
+                .and_then(|http| field(&http, "url"))
+                .unwrap_or_default();
+            if !self
+                .allow
+                .iter()
+                .any(|prefix| is_under_prefix(&url, prefix))
+            {
+                return Err(RecordError::UrlNotAllowed { url });
+            }
+            checked += 1;
+            if checked > crate::model::limits::TEMPLATES_MAX + 1 {
+                return Err(RecordError::ChainTooLong);
+            }
+            unchecked.extend(
+                ["on_success", "on_failure"]
+                    .into_iter()
+                    .filter_map(|name| field::<RawFields>(&task, name)),
+            );
         }
+        Ok(())
     }
+}
+
+fn to_value(fields: &RawFields) -> Result<Value, String> {
+    serde_json::to_value(fields).map_err(|error| error.to_string())
 }
 
 /// Returns whether `url` is `prefix` or a location below it. A plain string prefix is not enough:
@@ -191,331 +221,33 @@ fn is_under_prefix(url: &str, prefix: &str) -> bool {
     })
 }
 
-/// Parses JSON, skipping a leading schema registry id or serialised Java string header.
-pub fn read_json(bytes: &[u8]) -> Result<Value, RecordError> {
-    let json = match bytes {
-        [0, _, _, _, _, json @ ..] => json,
-        _ => strip_java_header(bytes),
+/// Parses a message from the legacy cron platform: `{"taskId": "group.name", "taskData": …}`, or just
+/// the id, with or without quotes. If the message names a node to run on, that is ignored, because
+/// the schedule itself defines where it runs.
+fn parse_run_request(message: &[u8]) -> Result<RunRequest, RecordError> {
+    let json = read_json(message).ok();
+    let fields: Option<RawFields> = json
+        .as_ref()
+        .and_then(|json| serde_json::from_str(json.get()).ok());
+    let job = match (&fields, &json) {
+        (Some(fields), _) => field(fields, "taskId"),
+        (None, Some(json)) => serde_json::from_str(json.get()).ok(),
+        (None, None) => std::str::from_utf8(strip_java_header(message))
+            .ok()
+            .map(|text| text.trim().to_owned()),
     };
-    let plain = serde_json::from_slice(json);
-    // If parsing fails, retry without number suffixes: some Java serialisers write `12L` and
-    // `1.5D`.
-    plain
-        .or_else(|error| serde_json::from_slice(&strip_number_suffixes(json)).map_err(|_| error))
-        .map_err(RecordError::InvalidJson)
-}
-
-/// Removes Java's type suffixes from the numbers in JSON.
-fn strip_number_suffixes(json: &[u8]) -> Vec<u8> {
-    let (mut plain, mut in_string, mut before) = (Vec::with_capacity(json.len()), false, 0);
-    for byte in json {
-        in_string ^= *byte == b'"' && before != b'\\';
-        let is_suffix = before.is_ascii_digit() && b"LDFSB".contains(byte);
-        if in_string || !is_suffix {
-            plain.push(*byte);
-        }
-        before = if before == b'\\' && *byte == b'\\' {
-            0
-        } else {
-            *byte
-        };
-    }
-    plain
-}
-
-/// Returns the schedule id in a message from the legacy cron platform. The message is either
-/// `{"taskId": "group.name", …}` or just the id, with or without quotes. If the message names a
-/// node to run on, that is ignored, because the schedule itself defines where it runs.
-fn parse_schedule_id(message: &[u8]) -> Result<String, RecordError> {
-    let id = match read_json(message) {
-        Ok(Value::String(id)) => Some(id),
-        Ok(message) => message["taskId"].as_str().map(str::to_owned),
-        Err(_) => {
-            let text = strip_java_header(message).to_vec();
-            String::from_utf8(text)
-                .ok()
-                .map(|text| text.trim().to_owned())
-        }
+    let Some(job) = job.filter(|job: &String| job.contains('.')) else {
+        let excerpt = String::from_utf8_lossy(message).chars().take(60).collect();
+        return Err(RecordError::NoSchedule { excerpt });
     };
-    let is_valid = |id: &String| schedule_id(id).is_ok() && id.contains('.');
-    id.filter(is_valid).ok_or_else(|| {
-        let text = String::from_utf8_lossy(message);
-        let excerpt: String = text.chars().take(60).collect();
-        RecordError::NoSchedule { excerpt }
-    })
-}
-
-/// Strips the header of a serialised Java string, if present.
-fn strip_java_header(bytes: &[u8]) -> &[u8] {
-    const HEAD: &[u8] = &[0xac, 0xed, 0, 5, 0x74];
-    match bytes.starts_with(HEAD) {
-        true => bytes.get(HEAD.len() + 2..).unwrap_or_default(),
-        false => bytes,
-    }
-}
-
-/// Fills a template from a record. Returns `None` if the template is an optional placeholder
-/// without a value.
-fn fill_template(
-    template: &Value,
-    record: &SourceRecord,
-    value: &Value,
-) -> Result<Option<Value>, RecordError> {
-    Ok(match template {
-        Value::String(text) if text.starts_with('$') => {
-            let (path, optional) = match text.strip_suffix('?') {
-                Some(path) => (path, true),
-                None => (text.as_str(), false),
-            };
-            match resolve_placeholder(path, record, value) {
-                None if optional => None,
-                None => {
-                    return Err(RecordError::MissingValue {
-                        placeholder: path.to_owned(),
-                    });
-                }
-                found => found,
-            }
-        }
-        Value::Object(fields) => {
-            let mut filled = Map::new();
-            for (name, field) in fields {
-                if let Some(field) = fill_template(field, record, value)? {
-                    filled.insert(name.clone(), field);
-                }
-            }
-            Some(filled.into())
-        }
-        Value::Array(items) => {
-            let items = items.iter().map(|item| fill_template(item, record, value));
-            let items: Result<Vec<_>, _> = items.collect();
-            Some(items?.into_iter().flatten().collect())
-        }
-        other => Some(other.clone()),
-    })
-}
-
-/// Returns the part of a record that a template placeholder refers to: `$` is the whole JSON value,
-/// `$.a.b` a nested field, `$.list.0` an array element, `$key` the record's key and `$header.name`
-/// a header.
-fn resolve_placeholder(path: &str, record: &SourceRecord, value: &Value) -> Option<Value> {
-    let text = |bytes: &[u8]| Value::from(String::from_utf8_lossy(bytes));
-    if path == "$key" {
-        // If the record's key is not UTF-8, hex-escape it instead of converting it lossily, so that
-        // distinct keys stay distinct.
-        return record
-            .key
-            .as_deref()
-            .map(|key| match std::str::from_utf8(key) {
-                Ok(key) => key.into(),
-                Err(_) => to_id(key).into(),
-            });
-    }
-    if let Some(name) = path.strip_prefix("$header.") {
-        let header = record.headers.iter().find(|(header, _)| header == name);
-        return header.map(|(_, value)| text(value));
-    }
-    let steps = path.strip_prefix('$')?.split('.').skip(1);
-    let found = steps
-        .into_iter()
-        .try_fold(value, |value, step| match value {
-            Value::Array(items) => items.get(step.parse::<usize>().ok()?),
-            value => value.get(step),
-        });
-    found.filter(|found| !found.is_null()).cloned()
-}
-
-/// Converts an external name into a task id. Disallowed bytes and `~` are escaped as `~` plus two
-/// hex digits, so distinct names give distinct ids. An id that is too long is truncated and ends in
-/// a hash.
-pub fn to_id(name: &[u8]) -> String {
-    to_id_within(name, ID_BYTES_MAX)
-}
-
-/// Converts an external name into an id of at most `max_len` bytes, escaped as in `to_id`.
-pub fn to_id_within(name: &[u8], max_len: usize) -> String {
-    let mut id = String::new();
-    for byte in name {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'.' | b'_' | b':' | b'-' => {
-                id.push(char::from(*byte));
-            }
-            byte => id.push_str(&format!("~{byte:02x}")),
-        }
-    }
-    if id.len() > max_len {
-        let hash = blake3::hash(name).to_hex();
-        id.truncate(max_len - 33);
-        id = format!("{id}~{}", &hash[..32]);
-    }
-    id
+    let data = fields.as_ref().and_then(|fields| fields.get("taskData"));
+    let params = match data.map(|data| RawValue::get(data)) {
+        None | Some("null" | "{}" | "\"\"") => None,
+        Some(object) if object.starts_with('{') => Some(object.to_owned()),
+        Some(other) => Some(format!(r#"{{"taskData":{other}}}"#)),
+    };
+    Ok(RunRequest { job, params })
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::json;
-
-    fn record(key: &str, value: &str) -> SourceRecord {
-        SourceRecord {
-            name: "orders-0-17".into(),
-            key: Some(key.into()),
-            value: Some(value.into()),
-            headers: vec![("source".into(), b"till 3".to_vec())],
-            at: Some(Time(1_000)),
-            ..SourceRecord::default()
-        }
-    }
-
-    fn submission(records: &Records, record: &SourceRecord) -> Result<Value, String> {
-        records.submission(record, &Compat::default())
-    }
-
-    fn records(toml: &str) -> Records {
-        let records: Records = toml::from_str(toml).unwrap();
-        records.check().unwrap();
-        records
-    }
-
-    #[test]
-    fn fills_template_from_record() {
-        let records = records(
-            r#"
-            map.app = "shop"
-            map.id = "$key"
-            map.due_at = "$.due"
-            map.target.http = { url = "$.hook", body = "$", headers = { till = "$header.source" } }
-            map.labels = { first = "$.items.0", coupon = "$.coupon?" }
-            "#,
-        );
-        let value =
-            r#"{"due":"2030-01-01T00:00:00Z","hook":"http://a/","items":["pen"],"coupon":null}"#;
-        let submitted = submission(&records, &record("17/ö~", value)).unwrap();
-        assert_eq!(
-            submitted,
-            json!({
-                "app": "shop", "id": "17~2f~c3~b6~7e", "due_at": "2030-01-01T00:00:00Z",
-                "target": { "http": {
-                    "url": "http://a/", "headers": { "till": "till 3" },
-                    "body": serde_json::from_str::<Value>(value).unwrap(),
-                } },
-                "labels": { "first": "pen" },
-            })
-        );
-        for (value, expected) in [
-            ("{}", "the record has no $.due"),
-            ("[1", "the record is not valid JSON"),
-            ("7", "the record has no $.due"),
-        ] {
-            let error = submission(&records, &record("17", value)).unwrap_err();
-            assert!(error.starts_with(expected), "{error}");
-        }
-    }
-
-    #[test]
-    fn plain_submit_gets_due_time_and_default_id() {
-        let records = Records::default();
-        let value = r#"{"app":"shop","delay":"5s","target":{"http":{"url":"http://a/"}}}"#;
-        let submitted = submission(&records, &record("", value)).unwrap();
-        assert_eq!(
-            submitted["due_at"], 6_000,
-            "the delay counts from the record's timestamp"
-        );
-        assert_eq!(submitted["id"], "orders-0-17");
-        assert!(submitted.get("delay").is_none());
-        let deleted = SourceRecord {
-            value: None,
-            ..record("17", "")
-        };
-        assert!(
-            submission(&records, &deleted)
-                .unwrap_err()
-                .contains("no value")
-        );
-    }
-
-    #[test]
-    fn skips_serializer_headers() {
-        let schema = [&[0, 0, 0, 0, 9], &b"{\"a\":1}"[..]].concat();
-        let java = [&[0xac, 0xed, 0, 5, 0x74, 0, 7], &b"{\"a\":1}"[..]].concat();
-        for bytes in [&schema[..], &java, b" {\"a\":1}\n"] {
-            assert_eq!(read_json(bytes).unwrap(), json!({ "a": 1 }));
-        }
-        assert!(read_json(&[0, 1]).is_err() && read_json(&java[..5]).is_err());
-    }
-
-    #[test]
-    fn parses_legacy_cron_messages() {
-        let java = [&[0xac, 0xed, 0, 5, 0x74, 0, 11], &b"shop.report"[..]].concat();
-        for message in [
-            &br#"{"@type":"com.shop.TaskMessage","taskId":"shop.report","order":12L,"rate":1.5D}"#
-                [..],
-            b"\"shop.report\"",
-            b"shop.report",
-            &java,
-        ] {
-            assert_eq!(parse_schedule_id(message).unwrap(), "shop.report");
-        }
-        for bad in [&b"{}"[..], b"hello world", b"17", &[0xff, 0xfe]] {
-            assert!(
-                parse_schedule_id(bad)
-                    .unwrap_err()
-                    .to_string()
-                    .contains("names no schedule"),
-                "{bad:?}"
-            );
-        }
-        assert_eq!(
-            read_json(br#"{"a":"12L \" 3D"}"#).unwrap(),
-            json!({ "a": "12L \" 3D" })
-        );
-    }
-
-    #[test]
-    fn skips_records_of_other_applications() {
-        let records = records(r#"apps = ["shop"]"#);
-        let parse = |app: &str| {
-            let value = json!({ "app": app, "target": { "http": { "url": "http://a/" } } });
-            records.read(&record("1", &value.to_string()), &Compat::default())
-        };
-        assert!(matches!(parse("shop"), Ok(RecordAction::Submit(_))));
-        assert_eq!(parse("bank"), Ok(RecordAction::Skip));
-    }
-
-    #[test]
-    fn enforces_url_allow_list() {
-        let records = records(r#"allow = ["https://shop.example", "http://a/hooks/"]"#);
-        let parse = |url: &str| {
-            let value = json!({ "app": "a", "target": { "http": { "url": url } } });
-            submission(&records, &record("1", &value.to_string()))
-        };
-        for url in [
-            "https://shop.example/x",
-            "https://shop.example?a",
-            "http://a/hooks/1",
-        ] {
-            assert!(parse(url).is_ok(), "{url}");
-        }
-        for url in [
-            "https://shop.example.evil/",
-            "https://shop.example:1/",
-            "http://a/hooks/../admin",
-            "http://a/hooks/.%2E/admin",
-            "http://a/hooks/..\\admin",
-            "http://a/",
-            "",
-        ] {
-            assert!(parse(url).is_err(), "{url}");
-        }
-    }
-
-    #[test]
-    fn distinct_names_give_distinct_ids() {
-        let names = ["a/b", "a~2fb", "a b", "ab", "a\u{0}b"];
-        let ids: std::collections::BTreeSet<_> =
-            names.iter().map(|n| to_id(n.as_bytes())).collect();
-        assert_eq!(ids.len(), names.len());
-        let long = |end: &str| to_id(("x".repeat(300) + end).as_bytes());
-        assert!(long("a") != long("b") && long("a").len() == ID_BYTES_MAX);
-    }
-}
+mod tests;

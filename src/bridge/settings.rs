@@ -76,6 +76,33 @@ pub struct SourceSettings {
     pub records: Records,
 }
 
+/// Replaces the `partitioner` of a Kafka sink or target with the client setting that selects it.
+fn lower_partitioner(table: &mut toml::Table) -> Result<(), String> {
+    if table.get("type").and_then(toml::Value::as_str) != Some("kafka") {
+        return Ok(());
+    }
+    let Some(partitioner) = table.remove("partitioner") else {
+        return Ok(());
+    };
+    let name = match partitioner.as_str() {
+        Some("java") => "murmur2_random",
+        Some("crc32") => "consistent_random",
+        _ => {
+            return Err(format!(
+                "partitioner: expected \"java\" or \"crc32\", not {partitioner}"
+            ));
+        }
+    };
+    let client = table
+        .entry("client")
+        .or_insert(toml::Table::new().into())
+        .as_table_mut();
+    match client.and_then(|client| client.insert("partitioner".to_owned(), name.into())) {
+        Some(_) => Err("set either `partitioner` or `client.partitioner`, not both".to_owned()),
+        None => Ok(()),
+    }
+}
+
 /// The external system that a source reads from.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "kebab-case")]
@@ -172,7 +199,8 @@ enum RawTargetSettings {
 impl TryFrom<toml::Table> for TargetSettings {
     type Error = String;
 
-    fn try_from(table: toml::Table) -> Result<TargetSettings, String> {
+    fn try_from(mut table: toml::Table) -> Result<TargetSettings, String> {
+        lower_partitioner(&mut table)?;
         let (name, target) = match parse_table(table)? {
             RawTargetSettings::Kafka(topic) => ("kafka", TargetSettings::Kafka(topic)),
             RawTargetSettings::RedisList(list) => ("redis", TargetSettings::RedisList(list)),
@@ -233,7 +261,7 @@ pub struct KafkaTopic {
 }
 
 /// One Redis server, or several nodes of a cluster, as `redis://` or `rediss://` URLs that may
-/// contain a password.
+/// contain a password; or the Sentinels of a master, as `redis+sentinel://` URLs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RedisServers {
@@ -431,6 +459,7 @@ impl TryFrom<toml::Table> for SinkSettings {
             None => Events::default(),
         };
         events.filter()?;
+        lower_partitioner(&mut table)?;
         let target: Destination = parse_table(table)?;
         require_feature(target.name())?;
         match (target.mirrors_tasks(), &events) {

@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use super::error::{BridgeError, ConfigError};
+use super::mirror_audit::{AUDIT_INTERVAL, MirrorAudit};
 use super::ownership_and_offsets::{BridgeClaim, StopReason};
 use super::settings::{Begin, Events};
+use super::sink::{Sink, SinkEvent};
 use crate::api::FeedEvent;
 use crate::feed::{Feed, FeedPosition};
 use crate::model::limits::PAGE_MAX;
-use crate::model::{News, Task};
+
+use crate::raft::Cluster;
 use crate::state::TaskFilter;
 
 /// The name under which a sink saves its position in the change feed. Offsets are stored in a map,
@@ -22,48 +25,6 @@ const SAVE_INTERVAL: Duration = Duration::from_millis(500);
 /// feed retains.
 const IDLE_SAVE_ENTRIES: u64 = 10_000;
 
-/// A change-feed event, ready to publish.
-pub struct SinkEvent {
-    /// The event's id, which stays the same when the event is resent.
-    pub id: String,
-    /// The event as the change feed serialises it.
-    pub json: String,
-    /// The log index of the event.
-    pub index: u64,
-    pub news: News,
-}
-
-/// An external system that receives change-feed events.
-pub trait Sink: Send {
-    type Error: Into<BridgeError> + Send;
-
-    /// Whether the sink keeps the current state of every task, and so must copy all existing tasks
-    /// before it follows the change feed.
-    const MIRRORS_TASKS: bool = false;
-
-    /// Sends events in order, and returns once the external system has confirmed all of them.
-    fn send(
-        &mut self,
-        events: &[SinkEvent],
-    ) -> impl Future<Output = Result<(), Self::Error>> + Send;
-
-    /// Writes one page of the initial copy of all existing tasks to the sink. The tasks are at
-    /// least as recent as the given log index.
-    fn copy_page(
-        &mut self,
-        _: &[Task],
-        _: u64,
-    ) -> impl Future<Output = Result<(), Self::Error>> + Send {
-        std::future::ready(Ok(()))
-    }
-
-    /// Called after all existing tasks have been copied to the sink. The sink may now delete data
-    /// older than the given log index.
-    fn finish_copy(&mut self, _: u64) -> impl Future<Output = Result<(), Self::Error>> + Send {
-        std::future::ready(Ok(()))
-    }
-}
-
 /// Publishes events until another node takes over or an error occurs.
 pub async fn run<S: Sink>(
     claim: &mut BridgeClaim,
@@ -73,12 +34,19 @@ pub async fn run<S: Sink>(
     let cluster = claim.context.cluster.clone();
     let feed = cluster.feed().ok_or(ConfigError::FeedDisabled)?;
     let (filter, id) = (selection.feed_filter()?, format!("{:032x}", cluster.id()));
-    let mut after = match start_position(claim, feed, selection.begin)? {
+    let tasks = TaskFilter {
+        app: selection.app.clone(),
+        labels: selection.labels.clone().into_iter().collect(),
+        ..TaskFilter::default()
+    };
+    let mut audit = MirrorAudit::new(tasks.clone());
+    let is_rebuild = S::MIRRORS_TASKS && claim.status.from.as_deref() == Some("oldest");
+    let mut after = match start_position(claim, feed, selection.begin)?.filter(|_| !is_rebuild) {
         Some(after) if !S::MIRRORS_TASKS || cluster.follow(after).await.is_ok() => after,
-        _ => copy_all(claim, sink, selection).await?,
+        _ => copy_all(&cluster, sink, &tasks).await?,
     };
     save_offset(claim, feed, after).await?;
-    let (mut saved, mut saved_at, mut sent) = (after, claim.context.clock.steady(), 0);
+    let (mut saved, mut saved_at, mut has_unsaved) = (after, claim.context.clock.steady(), false);
     loop {
         let batch = cluster
             .follow(after)
@@ -104,24 +72,47 @@ pub async fn run<S: Sink>(
             })
             .collect();
         if !events.is_empty() {
-            sink.send(&events).await?;
-            sent += events.len() as u64;
+            claim.ensure_current()?;
+            let skipped = sink.send(&events).await?;
+            claim.status.rejected += skipped;
+            claim.status.passed += events.len() as u64 - skipped;
+            claim.status.error = None;
+            claim.progressed = true;
+            has_unsaved = true;
         }
         let caught_up = batch.upto == after;
         after = batch.upto;
+        if S::MIRRORS_TASKS && audit.finds_loss(&cluster, sink, after).await? {
+            tracing::warn!(
+                bridge = claim.name,
+                "the mirror has lost tasks and is being rebuilt"
+            );
+            // If the copy fails, the next start must repeat it.
+            claim.status.places.clear();
+            claim.save_status().await?;
+            let started = tokio::time::Instant::now();
+            after = copy_all(&cluster, sink, &tasks).await?;
+            audit.rest_after_copy(started.elapsed());
+            save_offset(claim, feed, after).await?;
+            continue;
+        }
         let save_is_due = claim.context.clock.steady().saturating_sub(saved_at) >= SAVE_INTERVAL;
-        if sent > 0 && save_is_due || after.index() > saved.index() + IDLE_SAVE_ENTRIES {
-            claim.status.passed += std::mem::take(&mut sent);
+        if has_unsaved && save_is_due || after.index() > saved.index() + IDLE_SAVE_ENTRIES {
+            has_unsaved = false;
             save_offset(claim, feed, after).await?;
             (saved, saved_at) = (after, claim.context.clock.steady());
         } else if caught_up {
             // Wait for more events. If some were sent since the offset was last saved, limit the
             // wait, so that the offset is saved soon even if no more arrive.
-            let more = feed.wait_beyond(after);
-            match sent {
-                0 => more.await,
-                _ => drop(tokio::time::timeout(SAVE_INTERVAL, more).await),
+            let timeout = if has_unsaved {
+                SAVE_INTERVAL
+            } else {
+                AUDIT_INTERVAL
+            };
+            if claim.status.error.is_some() && (!S::MIRRORS_TASKS || audit.has_run()) {
+                claim.report_progress(Some(0)).await?;
             }
+            let _ = tokio::time::timeout(timeout, feed.wait_beyond(after)).await;
         }
     }
 }
@@ -134,7 +125,7 @@ async fn save_offset(
     let status = &mut claim.status;
     status.places = [(OFFSET_KEY.to_owned(), after.to_string())].into();
     status.lag = Some(feed.end_position().index().saturating_sub(after.index()));
-    (status.from, status.error) = (None, None);
+    status.from = None;
     claim.save_status().await
 }
 
@@ -163,25 +154,20 @@ fn start_position(
 
 /// Copies all existing tasks to a mirror, and returns the feed position to continue from.
 async fn copy_all(
-    claim: &BridgeClaim,
+    cluster: &Cluster,
     sink: &mut impl Sink,
-    selection: &Events,
+    filter: &TaskFilter,
 ) -> Result<FeedPosition, StopReason> {
-    let cluster = &claim.context.cluster;
     cluster.barrier().await?;
     let index = cluster.state().read(|state| state.applied());
-    let filter = TaskFilter {
-        app: selection.app.clone(),
-        labels: selection.labels.clone().into_iter().collect(),
-        ..TaskFilter::default()
-    };
     let mut after = None;
     loop {
-        let page = cluster.list(&filter, after.as_ref(), PAGE_MAX)?;
+        let page = cluster.list(filter, after.as_ref(), PAGE_MAX)?;
         sink.copy_page(&page.tasks, index).await?;
         after = page.next;
         if after.is_none() {
-            sink.finish_copy(index).await?;
+            sink.finish_copy(cluster, filter.app.as_deref(), index)
+                .await?;
             return Ok(FeedPosition::after_entry(index));
         }
     }

@@ -4,196 +4,142 @@
 //! and only then is it acknowledged to the external system. Submits are idempotent, so repeating a
 //! batch after a crash creates no duplicate tasks.
 
-use axum::body::{Body, Bytes};
-use axum::http::{Request, header};
-use http_body_util::BodyExt as _;
-use serde_json::Value;
-use std::time::Duration;
-use tower::ServiceExt as _;
-
-use super::error::{ApiError, BridgeError, RecordError};
-use super::node_services::BridgeContext;
-use super::ownership_and_offsets::{BridgeClaim, StopReason, poll_delay};
-use super::record_to_task::{RecordAction, Records, SourceRecord};
+use super::error::RecordError;
+use super::ownership_and_offsets::{BridgeClaim, StopReason};
+use super::record_ids::{Record, SourceRecord};
+use super::record_to_task::{Records, Request};
+use super::source_options::SourceOptions;
+use super::source_requests::{REQUEST_BYTES, run_job, submit_tasks};
 
 /// Header with the id of the cluster that wrote a record. A source skips its own cluster's records.
 pub const CLUSTER_ID_HEADER: &str = "horolog-cluster";
-/// Delay before retrying requests that failed transiently.
-const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// A batch ends once its records have about this many bytes.
+pub const BATCH_BYTES: usize = REQUEST_BYTES;
+
+/// The size of a source's first batch, while the size of its records is unknown.
+pub const FIRST_BATCH: usize = 16;
+
+/// An invalid record, and the reason.
+pub type DeadLetter<'a> = (&'a SourceRecord, String);
 
 /// An external system whose records become tasks.
 pub trait Source: Send {
-    type Error: Into<BridgeError> + Send;
+    /// Whether committing deletes the records. Such a source has no offsets, and dead-letters the
+    /// records that it would skip, because no other reader could see them.
+    const DELETES_RECORDS: bool;
 
-    /// Waits for the next non-empty batch of records.
-    fn next(&mut self) -> impl Future<Output = Result<Vec<SourceRecord>, Self::Error>> + Send;
-    /// Dead-letters an invalid record, unchanged and with the reason.
+    /// Returns the next batch, which is empty if no record arrives within a few seconds.
+    fn next(
+        &mut self,
+        claim: &mut BridgeClaim,
+    ) -> impl Future<Output = Result<Vec<Record>, StopReason>> + Send;
+
+    /// Stores dead letters, no later than the next commit.
     fn reject(
         &mut self,
-        record: &SourceRecord,
-        reason: &str,
-    ) -> impl Future<Output = Result<(), Self::Error>> + Send;
-    /// Acknowledges records to the external system. Called after their tasks and offsets are in the
-    /// Raft log.
+        letters: &[DeadLetter<'_>],
+    ) -> impl Future<Output = Result<(), StopReason>> + Send;
+
+    /// Acknowledges the last batch, whose tasks are in the Raft log.
     fn commit(
         &mut self,
-        records: &[SourceRecord],
-    ) -> impl Future<Output = Result<(), Self::Error>> + Send;
+        claim: &mut BridgeClaim,
+    ) -> impl Future<Output = Result<(), StopReason>> + Send;
+
     /// Returns the number of unread records, if known.
     fn lag(&self) -> Option<u64>;
 }
 
+/// Returns how many records to request after `last`, for a system that cannot limit a read by size.
+pub fn next_batch_size(size: usize, last: &[Record], max: usize) -> usize {
+    let bytes = last
+        .iter()
+        .filter_map(|record| record.data.value.as_ref())
+        .map(Vec::len);
+    match bytes.sum::<usize>().checked_div(last.len()) {
+        Some(average) => (BATCH_BYTES / average.max(1)).clamp(1, (size * 4).min(max)),
+        None => size,
+    }
+}
+
 /// Consumes records until another node takes over or an error occurs.
-pub async fn run(
+pub async fn run<S: Source>(
     claim: &mut BridgeClaim,
-    source: &mut impl Source,
+    source: &mut S,
     mapping: &Records,
+    options: &SourceOptions,
 ) -> Result<(), StopReason> {
-    let cluster_id = format!("{:032x}", claim.context.cluster.id());
     loop {
-        let batch = source.next().await?;
-        let is_own = |record: &SourceRecord| {
-            let mut headers = record.headers.iter();
-            headers
-                .any(|(name, value)| name == CLUSTER_ID_HEADER && *value == cluster_id.as_bytes())
-        };
-        let read = |record| mapping.action(record, &claim.context.compat);
-        let read: Vec<(&SourceRecord, Result<RecordAction, RecordError>)> = batch
-            .iter()
-            .filter(|record| !is_own(record))
-            .map(|record| (record, read(record)))
-            .filter(|(_, read)| !matches!(read, Ok(RecordAction::Skip)))
-            .collect();
-        let mut results = submit(&claim.context, &read).await?.into_iter();
-        for (record, read) in read {
-            let rejection = match read {
-                Ok(RecordAction::Submit(_)) => results.next().flatten(),
-                Ok(RecordAction::Run(schedule)) => run_now(&claim.context, &schedule).await?,
-                Ok(RecordAction::Skip) => None,
-                Err(reason) => Some(reason),
-            };
-            match rejection {
-                None => claim.status.passed += 1,
-                Some(reason) => {
-                    tracing::warn!(
-                        bridge = claim.name,
-                        record = record.name,
-                        "record dead-lettered: {reason}"
-                    );
-                    source.reject(record, &reason.to_string()).await?;
-                    claim.status.rejected += 1;
-                }
+        let batch = source.next(claim).await?;
+        if batch.is_empty() {
+            if source.lag().unwrap_or(0) == 0 {
+                claim.report_progress(source.lag()).await?;
             }
+            continue;
         }
-        let offsets = batch.iter().map(|record| record.offset.clone());
-        let offsets = offsets.filter(|(name, _)| !name.is_empty());
-        claim.status.places.extend(offsets);
-        claim.status.lag = source.lag();
-        claim.status.error = None;
+        claim.ensure_current()?;
+        let (passed, letters) = process::<S>(claim, &batch, mapping, options).await?;
+        if !letters.is_empty() {
+            source.reject(&letters).await?;
+        }
+        if S::DELETES_RECORDS {
+            source.commit(claim).await?;
+        }
+        for (record, reason) in &letters {
+            tracing::warn!(
+                bridge = claim.name,
+                record = record.name,
+                "record dead-lettered: {reason}"
+            );
+        }
+        let offsets = batch.iter().map(|record| record.data.offset.clone());
+        let status = &mut claim.status;
+        status
+            .places
+            .extend(offsets.filter(|(name, _)| !name.is_empty()));
+        status.passed += passed;
+        status.rejected += letters.len() as u64;
+        (status.lag, status.error) = (source.lag(), None);
         claim.save_status().await?;
-        source.commit(&batch).await?;
+        if !S::DELETES_RECORDS {
+            source.commit(claim).await?;
+        }
+        claim.progressed = true;
     }
 }
 
-/// Submits the parsed records, retrying until each has a definite result: `None` for success, or
-/// the reason for its rejection.
-async fn submit(
-    context: &BridgeContext,
-    read: &[(&SourceRecord, Result<RecordAction, RecordError>)],
-) -> Result<Vec<Option<RecordError>>, ApiError> {
-    let submits = read.iter().filter_map(|(_, read)| match read {
-        Ok(RecordAction::Submit(submit)) => Some(submit),
-        _ => None,
-    });
-    let submits: Vec<&Value> = submits.collect();
-    let mut results: Vec<Option<Option<RecordError>>> = submits.iter().map(|_| None).collect();
-    loop {
-        let pending: Vec<usize> = (0..submits.len())
-            .filter(|n| results[*n].is_none())
-            .collect();
-        if pending.is_empty() {
-            return Ok(results.into_iter().flatten().collect());
+/// Makes the requests that a batch asks for. Returns how many succeeded, and the dead letters.
+async fn process<'a, S: Source>(
+    claim: &mut BridgeClaim,
+    batch: &'a [Record],
+    mapping: &Records,
+    options: &SourceOptions,
+) -> Result<(u64, Vec<DeadLetter<'a>>), StopReason> {
+    let cluster_id = format!("{:032x}", claim.context.cluster.id());
+    let (mut results, mut submits) = (Vec::new(), Vec::new());
+    for record in batch {
+        let mut headers = record.data.headers.iter();
+        if headers.any(|(name, value)| name == CLUSTER_ID_HEADER && *value == cluster_id.as_bytes())
+        {
+            continue;
         }
-        let lines: String = pending
-            .iter()
-            .map(|n| format!("{}\n", submits[*n]))
-            .collect();
-        let body = post(context, "/v1/tasks/batch", lines).await?;
-        let lines = body.split(|byte| *byte == b'\n');
-        for (n, line) in pending.into_iter().zip(lines) {
-            let response: Value = serde_json::from_slice(line).unwrap_or_default();
-            results[n] = match response["status"].as_u64() {
-                Some(200 | 201) => Some(None),
-                // The submit failed or its outcome is unknown. Retrying is safe, because submits
-                // are idempotent.
-                None | Some(429 | 500..) => None,
-                Some(_) => Some(Some(rejection(&response))),
-            };
-        }
-        if results.iter().any(Option::is_none) {
-            repeat_later_upserts(&submits, &mut results);
-            poll_delay(RETRY_DELAY).await;
+        match mapping.request(record, &claim.context.compat, options.due_from) {
+            Ok(Request::Submit(fields)) => submits.push((record, fields)),
+            Ok(Request::Run(run)) => results.push((record, run_job(claim, record, &run).await?)),
+            Ok(Request::Skip(reason)) if S::DELETES_RECORDS => {
+                results.push((record, Err(RecordError::Skipped(reason))))
+            }
+            Ok(Request::Skip(_)) => {}
+            Err(error) => results.push((record, Err(error))),
         }
     }
-}
-
-/// Discards the result of each `"replace": "always"` that follows an unresolved submit for the same
-/// task. Retrying only the earlier submit could overwrite the newer content.
-fn repeat_later_upserts<T>(submits: &[&Value], results: &mut [Option<T>]) {
-    let mut unresolved = std::collections::BTreeSet::new();
-    for (submit, result) in submits.iter().zip(results) {
-        let key = (submit["app"].as_str(), submit["id"].as_str());
-        if result.is_none() {
-            unresolved.insert(key);
-        } else if submit["replace"] == "always" && unresolved.contains(&key) {
-            *result = None;
-        }
-    }
-}
-
-/// Starts a manual run of a schedule. Returns the reason if it is rejected.
-async fn run_now(context: &BridgeContext, schedule: &str) -> Result<Option<RecordError>, ApiError> {
-    loop {
-        let path = format!("/v1/schedules/{schedule}/run");
-        let response = post(context, &path, String::new()).await?;
-        let response: Value = serde_json::from_slice(&response).unwrap_or_default();
-        match response["status"].as_u64() {
-            None => return Ok(None),
-            Some(429 | 500..) => poll_delay(RETRY_DELAY).await,
-            Some(_) => return Ok(Some(rejection(&response))),
-        }
-    }
-}
-
-fn rejection(problem: &Value) -> RecordError {
-    let field = |name: &str| problem[name].as_str().unwrap_or_default().to_owned();
-    RecordError::Rejected {
-        title: field("title"),
-        detail: field("detail"),
-    }
-}
-
-/// Sends a POST request to the in-process API and returns the response body.
-async fn post(context: &BridgeContext, path: &str, body: String) -> Result<Bytes, ApiError> {
-    let request = Request::post(path)
-        .header(header::CONTENT_TYPE, "application/x-ndjson")
-        .body(Body::from(body))?;
-    let Ok(response) = context.api.clone().oneshot(request).await;
-    Ok(response.into_body().collect().await?.to_bytes())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::json;
-
-    #[test]
-    fn upserts_after_an_unresolved_one_are_repeated() {
-        let submit = |id, replace| json!({ "app": "shop", "id": id, "replace": replace });
-        let (a, b) = (submit("a", "always"), submit("b", "always"));
-        let other = submit("a", "final");
-        let mut results = [Some(()), None, Some(()), Some(()), Some(())];
-        repeat_later_upserts(&[&a, &a, &b, &other, &a], &mut results);
-        assert_eq!(results, [Some(()), None, Some(()), Some(()), None]);
-    }
+    let submitted = submit_tasks(claim, &submits).await?;
+    results.extend(submits.iter().map(|(record, _)| *record).zip(submitted));
+    let total = results.len();
+    let letters = results
+        .into_iter()
+        .filter_map(|(record, result)| Some((&record.data, result.err()?.to_string())));
+    let letters: Vec<DeadLetter> = letters.collect();
+    Ok(((total - letters.len()) as u64, letters))
 }

@@ -1,5 +1,6 @@
 //! Runs each bridge on the node that owns it, and restarts it with back-off after a failure.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -12,6 +13,7 @@ use super::ownership_and_offsets::{BridgeClaim, OWNERSHIP_POLL_INTERVAL, StopRea
 #[cfg(feature = "redis")]
 use super::redis;
 use super::settings::{Destination, Origin, SinkSettings, SourceSettings};
+use super::source_options::{SourceOptions, earlier_consumer};
 #[cfg(feature = "sql")]
 use super::sql;
 #[allow(unused_imports)] // reason: unused if no bridge feature is enabled
@@ -26,7 +28,9 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 /// The settings of one source or sink.
 #[derive(Clone)]
 enum BridgeSettings {
-    Source(SourceSettings),
+    Source(SourceSettings, SourceOptions),
+    /// A source that does not run, because the named one deletes the same records.
+    Shared(SourceSettings, String),
     Sink(SinkSettings),
 }
 
@@ -40,13 +44,21 @@ impl Bridges {
     /// Spawns a supervisor task for every configured source and sink.
     pub fn start(
         context: BridgeContext,
-        sources: impl IntoIterator<Item = (String, SourceSettings)>,
+        sources: &BTreeMap<String, SourceSettings>,
+        options: &BTreeMap<String, SourceOptions>,
         sinks: impl IntoIterator<Item = (String, SinkSettings)>,
     ) -> Bridges {
         let tasks = TaskTracker::new();
-        let sources = sources
-            .into_iter()
-            .map(|(name, s)| (name, BridgeSettings::Source(s)));
+        let sources = sources.iter().map(|(name, source)| {
+            let settings = match earlier_consumer(sources, name) {
+                Some(other) => BridgeSettings::Shared(source.clone(), other.clone()),
+                None => BridgeSettings::Source(
+                    source.clone(),
+                    options.get(name).cloned().unwrap_or_default(),
+                ),
+            };
+            (name.clone(), settings)
+        });
         let sinks = sinks
             .into_iter()
             .map(|(name, s)| (name, BridgeSettings::Sink(s)));
@@ -88,7 +100,11 @@ async fn supervise(context: BridgeContext, name: String, settings: BridgeSetting
                 poll_delay(OWNERSHIP_POLL_INTERVAL).await;
                 continue;
             }
-            match run(&context, &name, &settings).await {
+            let (reason, progressed) = run(&context, &name, &settings).await;
+            if progressed {
+                backoff = RESTART_BACKOFF.0;
+            }
+            match reason {
                 StopReason::ClaimLost => backoff = RESTART_BACKOFF.0,
                 StopReason::Failed(error) => {
                     tracing::warn!(
@@ -108,38 +124,33 @@ async fn supervise(context: BridgeContext, name: String, settings: BridgeSetting
 }
 
 /// Runs a bridge until it fails or moves to another node, or until an operator pauses it, resumes
-/// it or changes its offset.
-async fn run(context: &BridgeContext, name: &str, settings: &BridgeSettings) -> StopReason {
+/// it or changes its offset. Also returns whether it made progress.
+async fn run(context: &BridgeContext, name: &str, settings: &BridgeSettings) -> (StopReason, bool) {
     let (kind, system) = match settings {
-        BridgeSettings::Source(source) => ("source", source.origin.name()),
+        BridgeSettings::Source(source, _) | BridgeSettings::Shared(source, _) => {
+            ("source", source.origin.name())
+        }
         BridgeSettings::Sink(sink) => ("sink", sink.target.name()),
     };
     let mut claim = match BridgeClaim::acquire(context, name, kind, system).await {
         Ok(claim) => claim,
-        Err(end) => return end,
+        Err(end) => return (end, false),
     };
     let watch = claim.watch();
     if claim.status.paused.is_some() {
         watch.invalidated().await;
-        return StopReason::ClaimLost;
+        return (StopReason::ClaimLost, false);
     }
     let result = tokio::select! {
         result = open_and_run(&mut claim, settings) => result,
         () = watch.invalidated() => Err(StopReason::ClaimLost),
     };
-    match result {
-        Err(StopReason::Failed(error)) => {
-            let message = Some(error.to_string());
-            if claim.status.error != message {
-                claim.status.error = message;
-                // Ignore the result: saving the status fails if another node has taken over the
-                // bridge, which is harmless.
-                let _ = claim.save_status().await;
-            }
-            StopReason::Failed(error)
-        }
-        Err(StopReason::ClaimLost) | Ok(()) => StopReason::ClaimLost,
+    let reason = result.err().unwrap_or(StopReason::ClaimLost);
+    if let StopReason::Failed(error) = &reason {
+        // Saving the status fails if another node has taken over the bridge, which is harmless.
+        let _ = claim.report_error(error.to_string()).await;
     }
+    (reason, claim.progressed)
 }
 
 async fn open_and_run(
@@ -147,67 +158,69 @@ async fn open_and_run(
     settings: &BridgeSettings,
 ) -> Result<(), StopReason> {
     match settings {
-        #[cfg(feature = "kafka")]
-        BridgeSettings::Source(SourceSettings {
-            origin: Origin::Kafka(topics),
-            records,
-        }) => {
-            let mut topics = kafka::KafkaSource::open(topics, claim).await?;
-            source_loop::run(claim, &mut topics, records).await
+        BridgeSettings::Source(source, options) => {
+            Box::pin(run_source(claim, source, options)).await
         }
+        BridgeSettings::Shared(_, other) => Err(ConfigError::SharedOrigin {
+            other: other.clone(),
+        }
+        .into()),
+        BridgeSettings::Sink(sink) => Box::pin(run_sink(claim, sink)).await,
+    }
+}
+
+async fn run_source(
+    claim: &mut BridgeClaim,
+    settings: &SourceSettings,
+    options: &SourceOptions,
+) -> Result<(), StopReason> {
+    let records = &settings.records;
+    match &settings.origin {
         #[cfg(feature = "kafka")]
-        BridgeSettings::Sink(SinkSettings {
-            target: Destination::Kafka(topic),
-            events,
-        }) => {
+        Origin::Kafka(topics) => {
+            let mut topics = kafka::KafkaSource::open(topics, claim).await?;
+            source_loop::run(claim, &mut topics, records, options).await
+        }
+        #[cfg(feature = "redis")]
+        Origin::RedisList(list) => {
+            let mut list = redis::ListSource::open(list, records.format).await?;
+            source_loop::run(claim, &mut list, records, options).await
+        }
+        #[cfg(feature = "redis")]
+        Origin::RedisStream(stream) => {
+            let mut stream = redis::StreamSource::open(stream, claim).await?;
+            source_loop::run(claim, &mut stream, records, options).await
+        }
+        #[cfg(feature = "sql")]
+        Origin::SqlOutbox(outbox) => {
+            let mut outbox = sql::OutboxSource::open(outbox).await?;
+            source_loop::run(claim, &mut outbox, records, options).await
+        }
+        #[allow(unreachable_patterns)] // reason: unreachable if all bridge features are enabled
+        _ => Err(ConfigError::UnsupportedBridge.into()),
+    }
+}
+
+async fn run_sink(claim: &mut BridgeClaim, settings: &SinkSettings) -> Result<(), StopReason> {
+    let events = &settings.events;
+    match &settings.target {
+        #[cfg(feature = "kafka")]
+        Destination::Kafka(topic) => {
             let mut topic = kafka::KafkaSink::open(topic, &claim.context.compat)?;
             sink_loop::run(claim, &mut topic, events).await
         }
         #[cfg(feature = "redis")]
-        BridgeSettings::Source(SourceSettings {
-            origin: Origin::RedisList(list),
-            records,
-        }) => {
-            let mut list = redis::ListSource::open(list).await?;
-            source_loop::run(claim, &mut list, records).await
-        }
-        #[cfg(feature = "redis")]
-        BridgeSettings::Source(SourceSettings {
-            origin: Origin::RedisStream(stream),
-            records,
-        }) => {
-            let mut stream = redis::StreamSource::open(stream, claim).await?;
-            source_loop::run(claim, &mut stream, records).await
-        }
-        #[cfg(feature = "redis")]
-        BridgeSettings::Sink(SinkSettings {
-            target: Destination::RedisStages(stages),
-            events,
-        }) => {
+        Destination::RedisStages(stages) => {
             let mut stages = redis::StageMirror::open(stages, claim).await?;
             sink_loop::run(claim, &mut stages, events).await
         }
         #[cfg(feature = "redis")]
-        BridgeSettings::Sink(SinkSettings {
-            target: Destination::RedisStream(stream),
-            events,
-        }) => {
+        Destination::RedisStream(stream) => {
             let mut stream = redis::StreamSink::open(stream).await?;
             sink_loop::run(claim, &mut stream, events).await
         }
         #[cfg(feature = "sql")]
-        BridgeSettings::Source(SourceSettings {
-            origin: Origin::SqlOutbox(outbox),
-            records,
-        }) => {
-            let mut outbox = sql::OutboxSource::open(outbox).await?;
-            source_loop::run(claim, &mut outbox, records).await
-        }
-        #[cfg(feature = "sql")]
-        BridgeSettings::Sink(SinkSettings {
-            target: Destination::SqlTable(table),
-            events,
-        }) => {
+        Destination::SqlTable(table) => {
             let mut table = sql::TableMirror::open(table).await?;
             sink_loop::run(claim, &mut table, events).await
         }

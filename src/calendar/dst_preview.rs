@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cron::{Cron, LocalSeconds, to_datetime};
 use super::occurrence_times::{Plan, PlanRule};
-use super::time_zone::{Gap, OffsetPeriod, Overlap};
+use super::time_zone::{Gap, OffsetPeriod, OverlapRule};
 use crate::model::limits::OCCURRENCES_LISTED_MAX;
 use crate::model::{Span, Time};
 
@@ -20,7 +20,7 @@ pub enum Effect {
     /// The times are skipped when clocks go forward, and the schedule fires once for all of them,
     /// right after the change.
     MovedToEnd,
-    /// The times occur twice when clocks go back, and the schedule fires only the first time.
+    /// The times occur twice when clocks go back, and the schedule fires once.
     FiresOnce,
     /// The times occur twice when clocks go back, and the schedule fires both times.
     FiresTwice,
@@ -92,7 +92,8 @@ fn transition_effect(
             Gap::After => (gap, Effect::MovedToEnd),
         },
         (_, Some(overlap)) => match plan.dst.overlap {
-            Overlap::Once if has_fixed_hours => (overlap, Effect::FiresOnce),
+            OverlapRule::Once if has_fixed_hours => (overlap, Effect::FiresOnce),
+            OverlapRule::Last => (overlap, Effect::FiresOnce),
             _ => (overlap, Effect::FiresTwice),
         },
         (None, None) => return None,

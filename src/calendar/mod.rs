@@ -50,6 +50,7 @@ mod error;
 mod excluded_days;
 mod fixed_interval;
 mod load_forecast;
+mod local_interval;
 mod named_calendar;
 mod named_calendar_storage;
 mod normalise_cron;
@@ -74,6 +75,8 @@ pub use named_calendar_storage::{
     CalendarVersion, calendar_memo, calendar_of, calendar_text, calendar_versions, current,
 };
 pub use occurrence_times::{Count, Occurrences, Plan};
+pub(crate) use stored_timing_rules::with_extensions;
 pub use stored_timing_rules::{from_text, to_text};
 pub use time_zone::{Dst, Gap, Overlap, tz_version, zone_names};
+pub(crate) use time_zone::{DstPolicy, OverlapRule, time_zone};
 pub use unparsed_timing_rules::PlanSpec;

@@ -10,10 +10,11 @@ use super::cron_field::YEAR_LAST;
 use super::error::PlanError;
 use super::excluded_days::Exclusions;
 use super::fixed_interval::FixedInterval;
+use super::local_interval::LocalInterval;
 use super::named_calendar::{AttachedCalendars, Calendar, CalendarsSpec, Ruling, Then};
 use super::normalise_cron::normalise_expression;
 use super::schedule_name_hash;
-use super::time_zone::{Dst, Gap, OffsetPeriod, Overlap, Zone};
+use super::time_zone::{DstPolicy, Gap, OffsetPeriod, OverlapRule, Zone};
 use super::unparsed_timing_rules::PlanSpec;
 use crate::bugs::{self, Bug};
 use crate::model::limits::{
@@ -31,8 +32,23 @@ const MAX_OFFSET_SECONDS: i64 = 26 * 3_600;
 pub(super) enum PlanRule {
     Cron(Cron),
     Every(FixedInterval),
+    Local(LocalInterval),
     /// A single occurrence, in epoch milliseconds.
     At(i64),
+}
+
+impl PlanRule {
+    fn interval(
+        json_path: &str,
+        text: &str,
+        name: &str,
+        start: i64,
+    ) -> Result<PlanRule, PlanError> {
+        match LocalInterval::parse(json_path, text, start) {
+            Some(local) => local.map(PlanRule::Local),
+            None => FixedInterval::parse(json_path, text, name, start).map(PlanRule::Every),
+        }
+    }
 }
 
 /// A parsed and validated [`PlanSpec`]. Has at least one occurrence.
@@ -42,7 +58,7 @@ pub struct Plan {
     /// Each rule with its JSON path, such as `crons[0]`.
     pub(super) rules: Vec<(String, PlanRule)>,
     pub(super) zone: Zone,
-    pub(super) dst: Dst,
+    pub(super) dst: DstPolicy,
     pub(super) exclusions: Exclusions,
     pub(super) calendars: Option<CalendarsSpec>,
     /// The named calendars (such as holidays) that apply to this schedule. An occurrence that they
@@ -88,16 +104,16 @@ impl Plan {
             let json_path = format!("crons[{n}]");
             let text = normalise_expression(text);
             let rule = match strip_every_prefix(&text) {
-                Some(period) => {
-                    PlanRule::Every(FixedInterval::parse(&json_path, period, name, start)?)
-                }
+                Some(period) => PlanRule::interval(&json_path, period, name, start)?,
                 None => PlanRule::Cron(Cron::parse(&json_path, &text, name, reading)?),
             };
             rules.push((json_path, rule));
         }
         if let Some(text) = &spec.every {
-            let every = FixedInterval::parse("every", text, name, start)?;
-            rules.push(("every".to_owned(), PlanRule::Every(every)));
+            rules.push((
+                "every".to_owned(),
+                PlanRule::interval("every", text, name, start)?,
+            ));
         }
         if let Some(at) = spec.at {
             rules.push(("at".to_owned(), PlanRule::At(at.0 as i64)));
@@ -118,7 +134,7 @@ impl Plan {
             name: name.to_owned(),
             rules,
             zone: Zone::from_name(&zone)?,
-            dst: spec.dst,
+            dst: spec.dst.into(),
             exclusions: Exclusions::parse("exclude.", &spec.exclude)?,
             calendars: None,
             attached: None,
@@ -149,6 +165,18 @@ impl Plan {
         Ok(())
     }
 
+    /// Replaces the DST policy with one that a [`PlanSpec`] may be unable to express.
+    pub(crate) fn with_dst(self, dst: DstPolicy) -> Plan {
+        Plan { dst, ..self }
+    }
+
+    /// Returns whether a rule is an interval that keeps its local time.
+    pub(crate) fn has_local_interval(&self) -> bool {
+        self.rules
+            .iter()
+            .any(|(_, rule)| matches!(rule, PlanRule::Local(_)))
+    }
+
     /// Returns the name of the time zone.
     pub fn zone(&self) -> &str {
         &self.zone.name
@@ -162,7 +190,7 @@ impl Plan {
             .iter()
             .filter_map(|(json_path, rule)| match rule {
                 PlanRule::Cron(cron) => Some(format!("{json_path}: {}", cron.note.as_ref()?)),
-                PlanRule::Every(_) | PlanRule::At(_) => None,
+                _ => None,
             });
         notes.collect()
     }
@@ -173,7 +201,7 @@ impl Plan {
         let days = |plan: &Plan| -> Vec<_> {
             let crons = plan.rules.iter().filter_map(|(_, rule)| match rule {
                 PlanRule::Cron(cron) => Some(cron.days.clone()),
-                PlanRule::Every(_) | PlanRule::At(_) => None,
+                _ => None,
             });
             crons.collect()
         };
@@ -184,7 +212,7 @@ impl Plan {
     pub fn dialects(&self) -> impl Iterator<Item = Dialect> {
         self.rules.iter().filter_map(|(_, rule)| match rule {
             PlanRule::Cron(cron) => Some(cron.dialect),
-            PlanRule::Every(_) | PlanRule::At(_) => None,
+            _ => None,
         })
     }
 
@@ -294,7 +322,12 @@ impl Plan {
                 let second = self.next_cron_time(cron, second, cached_period);
                 second.map(|second| second * 1_000)
             }
-            PlanRule::Every(every) => self.next_interval_time(every, from),
+            PlanRule::Every(every) => {
+                self.next_interval_time(from, |at| Some(every.at_or_after(at)))
+            }
+            PlanRule::Local(every) => {
+                self.next_interval_time(from, |at| every.at_or_after(at, &self.zone, self.dst))
+            }
             PlanRule::At(at) => {
                 Some(*at).filter(|at| *at >= from && self.is_day_allowed(at / 1_000))
             }
@@ -306,14 +339,18 @@ impl Plan {
         self.exclusions.is_empty() || self.exclusions.allows(self.zone.local_time(second))
     }
 
-    fn next_interval_time(&self, every: &FixedInterval, from: i64) -> Option<i64> {
-        let mut next = every.at_or_after(from);
+    fn next_interval_time(
+        &self,
+        from: i64,
+        at_or_after: impl Fn(i64) -> Option<i64>,
+    ) -> Option<i64> {
+        let mut next = at_or_after(from)?;
         while next < RANGE_END * 1_000 && next < self.active_range.1 {
             let second = next.div_euclid(1_000);
             if self.is_day_allowed(second) {
                 return Some(next);
             }
-            next = every.at_or_after(self.zone.start_of_next_day(second) * 1_000);
+            next = at_or_after(self.zone.start_of_next_day(second) * 1_000)?;
         }
         None
     }
@@ -347,7 +384,7 @@ impl Plan {
             }
             let mut low: LocalSeconds = from + period.offset;
             if has_fixed_hours
-                && self.dst.overlap == Overlap::Once
+                && self.dst.overlap == OverlapRule::Once
                 && !bugs::on(Bug::ClockTwice)
                 && let Some((_, range_end)) = period.overlap()
             {
@@ -356,7 +393,11 @@ impl Plan {
             let candidate = cron
                 .at_or_after(low, &self.exclusions)
                 .map(|local| local - period.offset);
-            if let Some(at) = candidate.filter(|at| *at < period.end) {
+            let end = match self.dst.overlap == OverlapRule::Last {
+                true => period.end - self.zone.repeated_after(&period),
+                false => period.end,
+            };
+            if let Some(at) = candidate.filter(|at| *at < end) {
                 return Some(at);
             }
             from = self.skip_ahead(cron, period.end, period.offset)?;

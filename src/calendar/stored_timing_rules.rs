@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 use super::cron_dialect::Reading;
 use super::named_calendar::CalendarsSpec;
 use super::occurrence_times::Plan;
+use super::time_zone::{DstPolicy, OverlapRule};
 use super::unparsed_timing_rules::PlanSpec;
 
 /// The stored JSON form of a plan.
@@ -37,17 +38,33 @@ pub fn to_text(
     })
 }
 
+/// Adds to the output of [`to_text`] what the public types have no fields for. Returns `None` if
+/// there is nothing to add; otherwise the result needs feature level 11.
+pub(crate) fn with_extensions(
+    text: &str,
+    dst: DstPolicy,
+    description: Option<&str>,
+) -> Result<Option<String>, serde_json::Error> {
+    if description.is_none() && dst.overlap != OverlapRule::Last {
+        return Ok(None);
+    }
+    let mut fields: Map<String, Value> = serde_json::from_str(text)?;
+    fields.insert("dst".into(), serde_json::to_value(dst)?);
+    fields.extend(description.map(|text| ("description".into(), text.into())));
+    serde_json::to_string(&fields).map(Some)
+}
+
 /// Parses the output of `to_text`.
 ///
 /// # Errors
 /// The text is not a valid stored plan.
 pub fn from_text(text: &str) -> Result<(PlanSpec, Reading), serde_json::Error> {
-    parse_stored(text).map(|(spec, reading, _)| (spec, reading))
+    parse_stored(text).map(|(spec, reading, ..)| (spec, reading))
 }
 
 fn parse_stored(
     text: &str,
-) -> Result<(PlanSpec, Reading, Option<CalendarsSpec>), serde_json::Error> {
+) -> Result<(PlanSpec, Reading, Option<CalendarsSpec>, DstPolicy), serde_json::Error> {
     let mut fields: Map<String, Value> = serde_json::from_str(text)?;
     let mut reading = Map::new();
     for name in ["dialect", "day_rule"] {
@@ -55,9 +72,17 @@ fn parse_stored(
     }
     let calendars = fields.remove("calendars");
     let calendars = calendars.map(serde_json::from_value).transpose()?;
-    let spec = serde_json::from_value(Value::Object(fields))?;
+    fields.remove("description");
+    let dst = fields
+        .remove("dst")
+        .map(serde_json::from_value::<DstPolicy>);
+    let dst = dst.transpose()?.unwrap_or_default();
+    let spec = PlanSpec {
+        dst: dst.to_public(),
+        ..serde_json::from_value(Value::Object(fields))?
+    };
     let reading = serde_json::from_value(Value::Object(reading))?;
-    Ok((spec, reading, calendars))
+    Ok((spec, reading, calendars, dst))
 }
 
 impl Plan {
@@ -66,9 +91,9 @@ impl Plan {
     /// # Errors
     /// Returns a message if the text is invalid or not supported by this version.
     pub fn from_text(name: &str, text: &str) -> Result<Plan, String> {
-        let (spec, reading, calendars) = parse_stored(text).map_err(|e| e.to_string())?;
+        let (spec, reading, calendars, dst) = parse_stored(text).map_err(|e| e.to_string())?;
         let mut plan = Plan::read(name, &spec, reading).map_err(|e| e.to_string())?;
         plan.calendars = calendars;
-        Ok(plan)
+        Ok(plan.with_dst(dst))
     }
 }

@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;
-use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
+use jiff::tz::{AmbiguousOffset, Offset, TimeZone, TimeZoneDatabase};
 use serde::{Deserialize, Serialize};
 use std::sync::OnceLock;
 
@@ -103,6 +103,54 @@ pub enum Overlap {
 pub struct Dst {
     pub gap: Gap,
     pub overlap: Overlap,
+}
+
+/// Like [`Overlap`], which is public and exhaustive, with the rules that were added later.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum OverlapRule {
+    #[default]
+    Once,
+    Twice,
+    /// An occurrence fires only the second time that the clock shows it, as in Quartz.
+    Last,
+}
+
+/// Like [`Dst`], with an [`OverlapRule`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct DstPolicy {
+    pub gap: Gap,
+    pub overlap: OverlapRule,
+}
+
+impl From<Dst> for DstPolicy {
+    fn from(Dst { gap, overlap }: Dst) -> DstPolicy {
+        let overlap = match overlap {
+            Overlap::Once => OverlapRule::Once,
+            Overlap::Twice => OverlapRule::Twice,
+        };
+        DstPolicy { gap, overlap }
+    }
+}
+
+impl DstPolicy {
+    /// Returns the closest policy that the public type can express.
+    pub fn to_public(self) -> Dst {
+        let overlap = match self.overlap {
+            OverlapRule::Once | OverlapRule::Last => Overlap::Once,
+            OverlapRule::Twice => Overlap::Twice,
+        };
+        Dst {
+            gap: self.gap,
+            overlap,
+        }
+    }
+}
+
+/// Looks up a zone by any name that a schedule accepts.
+pub(crate) fn time_zone(name: &str) -> Result<TimeZone, PlanError> {
+    Zone::from_name(name).map(|zone| zone.tz)
 }
 
 /// A period during which a zone's UTC offset is constant. All values are in seconds.
@@ -247,6 +295,30 @@ impl Zone {
             .to_ambiguous_timestamp(to_datetime(local)?)
             .compatible();
         at.ok().map(|at| at.as_second())
+    }
+
+    /// Returns the epoch seconds at which an occurrence at the local time `local` fires, in order.
+    pub fn resolve(&self, local: DateTime, dst: DstPolicy) -> [Option<i64>; 2] {
+        let candidates = self.tz.to_ambiguous_timestamp(local);
+        let [first, second] =
+            [candidates.earlier(), candidates.later()].map(|at| at.ok().map(|at| at.as_second()));
+        match (candidates.offset(), dst.gap, dst.overlap) {
+            (AmbiguousOffset::Gap { .. }, Gap::Skip, _) => [None, None],
+            (AmbiguousOffset::Gap { .. }, Gap::After, _) => {
+                [second.map(|at| self.period_at(at).start), None]
+            }
+            (AmbiguousOffset::Fold { .. }, _, OverlapRule::Twice) => [first, second],
+            (AmbiguousOffset::Fold { .. }, _, OverlapRule::Last) => [second, None],
+            _ => [first, None],
+        }
+    }
+
+    /// Returns how many seconds at the end of `period` have local times that occur again after it.
+    pub fn repeated_after(&self, period: &OffsetPeriod) -> i64 {
+        match period.end {
+            i64::MAX => 0,
+            end => (period.offset - self.offset_at(end)).max(0),
+        }
     }
 
     /// Formats `at` in RFC 9557: local time, offset and zone.

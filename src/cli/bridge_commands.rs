@@ -9,10 +9,14 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::api_client::{ApiClient, RemoteCommand, api_path};
+use super::problem_message::without_json_position;
 use super::terminal_output::{cell, print_line, print_rows};
-use crate::api::Compat;
 use crate::api::response_types::{Bridges, NamedBridge};
-use crate::bridge::{RecordAction, SinkSettings, SourceSettings, TargetSettings};
+use crate::api::{Compat, check_submission};
+use crate::bridge::{
+    ConfigError, Request, SinkSettings, SourceOptions, SourceSettings, TargetSettings,
+    earlier_consumer,
+};
 
 #[derive(Debug, Subcommand)]
 pub enum BridgeCommand {
@@ -37,6 +41,7 @@ pub enum BridgeCommand {
         /// Name of the bridge.
         name: String,
         /// `newest`, `oldest`, a time (for a source), or a change feed position (for a sink).
+        /// `oldest` rebuilds a mirror.
         #[arg(value_name = "POSITION")]
         place: String,
     },
@@ -46,14 +51,15 @@ pub enum BridgeCommand {
         /// Name of the bridge.
         name: String,
     },
-    /// Connects to the bridges in a settings file and shows how the latest record would be handled.
+    /// Tests the permissions, topics, keys and tables that the bridges of a settings file need, and
+    /// shows how a record would be handled.
     ///
     /// Consumes no records and changes nothing.
     Check {
         /// Settings file with `[sources]`, `[sinks]` or `[targets]`.
         file: PathBuf,
     },
-    /// Creates the database tables that the bridges of a settings file need.
+    /// Creates the database tables and dead-letter topics that the bridges of a settings file need.
     Create {
         /// Settings file with `[sources]`, `[sinks]` or `[targets]`.
         file: PathBuf,
@@ -71,6 +77,8 @@ struct BridgeSections {
     sinks: BTreeMap<String, SinkSettings>,
     targets: BTreeMap<String, TargetSettings>,
     compat: Compat,
+    #[serde(skip)]
+    options: BTreeMap<String, SourceOptions>,
 }
 
 /// Runs a `bridge` subcommand.
@@ -128,8 +136,15 @@ fn pause_reason(bridge: &NamedBridge) -> String {
 
 fn read_settings(file: &Path) -> Result<BridgeSections> {
     let text = std::fs::read_to_string(file).with_context(|| file.display().to_string())?;
-    let bridges: BridgeSections =
-        toml::from_str(&text).with_context(|| file.display().to_string())?;
+    let parse = || -> Result<BridgeSections> {
+        let mut table: toml::Table = text.parse()?;
+        let options = SourceOptions::take_all(&mut table).map_err(anyhow::Error::msg)?;
+        Ok(BridgeSections {
+            options,
+            ..table.try_into()?
+        })
+    };
+    let bridges = parse().with_context(|| file.display().to_string())?;
     if bridges.sources.is_empty() && bridges.sinks.is_empty() && bridges.targets.is_empty() {
         bail!(
             "{}: no [sources], [sinks] or [targets] section",
@@ -141,32 +156,13 @@ fn read_settings(file: &Path) -> Result<BridgeSections> {
 
 async fn check(bridges: &BridgeSections) -> Result<()> {
     let mut failures = 0;
+    let mut results = Vec::new();
     for (name, source) in &bridges.sources {
-        match source.check(&bridges.compat).await {
-            Ok(None) => print_line(&format!("{name}: connected; no records yet")),
-            Ok(Some(sample)) => {
-                let action = match sample.action {
-                    Ok(RecordAction::Submit(submission)) => {
-                        format!("be submitted as\n{submission:#}")
-                    }
-                    Ok(RecordAction::Run(schedule)) => format!("run the schedule {schedule}"),
-                    Ok(RecordAction::Skip) => {
-                        "be skipped: its application is not listed in `apps`".into()
-                    }
-                    Err(reason) => format!("be dead-lettered: {reason}"),
-                };
-                print_line(&format!(
-                    "{name}: record {} would {action}",
-                    sample.record.name
-                ));
-            }
-            Err(reason) => {
-                failures += 1;
-                print_line(&format!("{name}: {reason}"));
-            }
+        match check_source(bridges, name, source).await {
+            Ok(preview) => print_line(&format!("{name}: {preview}")),
+            Err(reason) => results.push((name, Err(reason))),
         }
     }
-    let mut results = Vec::new();
     for (name, sink) in &bridges.sinks {
         results.push((name, sink.check().await));
     }
@@ -182,6 +178,40 @@ async fn check(bridges: &BridgeSections) -> Result<()> {
         0 => Ok(()),
         failures => bail!("{failures} of the bridges failed the check"),
     }
+}
+
+/// Checks a source, and describes what it would do with one of its records.
+async fn check_source(
+    bridges: &BridgeSections,
+    name: &str,
+    source: &SourceSettings,
+) -> Result<String, String> {
+    if let Some(other) = earlier_consumer(&bridges.sources, name).cloned() {
+        return Err(ConfigError::SharedOrigin { other }.to_string());
+    }
+    let Some(record) = source.preview(name).await? else {
+        return Ok("connected; no records yet".to_owned());
+    };
+    let due_from = bridges
+        .options
+        .get(name)
+        .and_then(|options| options.due_from);
+    let action = match source.records.request(&record, &bridges.compat, due_from) {
+        Ok(Request::Submit(fields)) => {
+            let body = serde_json::to_string_pretty(&fields).map_err(|error| error.to_string())?;
+            match check_submission(body.as_bytes()) {
+                Ok(()) => format!("be submitted as\n{body}"),
+                Err(problem) => format!(
+                    "be dead-lettered: {}",
+                    without_json_position(&problem.detail)
+                ),
+            }
+        }
+        Ok(Request::Run(run)) => format!("run the schedule {}", run.job),
+        Ok(Request::Skip(reason)) => format!("be skipped: {reason}"),
+        Err(reason) => format!("be dead-lettered: {reason}"),
+    };
+    Ok(format!("record {} would {action}", record.data.name))
 }
 
 async fn create_tables(bridges: &BridgeSections, print: bool) -> Result<()> {

@@ -6,17 +6,12 @@
 //! rerun.
 
 #[cfg(feature = "sql")]
-mod create_schedules;
-#[cfg(feature = "sql")]
-mod database;
-#[cfg(feature = "sql")]
-mod legacy_invoke_strings;
+mod jobs;
+mod options;
 mod progress_file;
 #[cfg(feature = "sql")]
-mod quartz;
+mod sql_tasks;
 mod task_reader;
-#[cfg(feature = "sql")]
-mod xxl_job;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
@@ -27,6 +22,7 @@ use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use self::options::DatabaseArgs;
 use self::progress_file::ProgressFile;
 use self::task_reader::{NumberedTask, TaskReader};
 use super::api_client::{ApiClient, ClientArgs};
@@ -43,6 +39,8 @@ const BATCH_BYTES: usize = 8 << 20;
 const BATCH_TIMEOUT: Span = Span::minutes(2);
 /// Maximum number of times that a batch is sent to a busy server, one second apart.
 const ATTEMPTS_MAX: u32 = 30;
+/// Marks a task from a database row that must not be submitted, and holds the reason.
+const ERROR_FIELD: &str = "import_error";
 /// Maximum number of rejections that are printed.
 const PRINTED_REJECTIONS_MAX: u64 = 20;
 
@@ -85,59 +83,21 @@ struct Importer {
     counts: ImportCounts,
 }
 
-/// Options for importing from a database.
-#[derive(Debug, Args)]
-#[command(next_help_heading = "Database import (requires a build with the sql feature)")]
-pub struct DatabaseArgs {
-    /// Import one task per query result row from this database: `postgres://`, `mysql://` or
-    /// `sqlite:`.
-    ///
-    /// Name the columns after the fields of POST /v1/tasks. Objects are JSON, and `url` is short
-    /// for the target. Use ORDER BY so that --state can resume.
-    #[arg(long, value_name = "URL", group = "database", requires = "query")]
-    sql: Option<String>,
-    /// Query for --sql.
-    #[arg(long, value_name = "SELECT", requires = "sql")]
-    query: Option<String>,
-    /// Import Quartz triggers from this database as schedules.
-    #[arg(long, value_name = "URL", group = "database")]
-    quartz: Option<String>,
-    /// With --quartz: the table that defines what each job invokes, such as `sys_job`.
-    #[arg(long, value_name = "TABLE", requires = "quartz")]
-    jobs: Option<String>,
-    /// Prefix of the Quartz table names.
-    #[arg(
-        long,
-        value_name = "PREFIX",
-        default_value = "QRTZ_",
-        requires = "quartz"
-    )]
-    prefix: String,
-    /// Import XXL-JOB jobs from this database as schedules.
-    #[arg(long, value_name = "URL", group = "database")]
-    xxl_job: Option<String>,
-    /// Time zone for schedules that have none. Use the zone of the old scheduler's servers.
-    #[arg(long, value_name = "ZONE")]
-    zone: Option<String>,
-    /// URL to call to run the jobs. Without it, jobs run as handlers in programs that embed a node.
-    #[arg(long = "call", value_name = "URL", conflicts_with = "queue")]
-    call: Option<String>,
-    /// Queue whose workers run the jobs.
-    #[arg(long, value_name = "QUEUE", conflicts_with = "sql")]
-    queue: Option<String>,
-    /// Only show what would be imported, and what cannot be imported and why.
-    #[arg(long, requires = "database")]
-    dry_run: bool,
-}
-
 pub async fn run(args: ImportArgs) -> Result<()> {
-    let Some(file) = args.file else {
-        #[cfg(feature = "sql")]
-        return database::run(args).await;
-        #[cfg(not(feature = "sql"))]
-        bail!("this binary has no database support; build it with --features sql");
-    };
-    import(&file, args.state, args.rejects, &args.remote).await
+    args.tables.warn_of_unused(
+        args.file.is_some(),
+        args.state.is_some() || args.rejects.is_some(),
+    );
+    if let Some(file) = args.file {
+        return import(&file, args.state, args.rejects, &args.remote).await;
+    }
+    #[cfg(feature = "sql")]
+    match args.tables.sql.as_ref().zip(args.tables.query.as_ref()) {
+        Some((url, query)) => sql_tasks::run(&args, url, query).await,
+        None => jobs::run(&args.tables, &args.remote).await,
+    }
+    #[cfg(not(feature = "sql"))]
+    bail!("this binary has no database support; build it with --features sql")
 }
 
 /// Submits the tasks of a file.
@@ -191,6 +151,9 @@ fn precheck(text: &[u8]) -> Option<String> {
     }
     // Use `RawValue`, because a body may be valid JSON that `Value` cannot represent.
     match serde_json::from_slice::<BTreeMap<String, Box<RawValue>>>(text) {
+        Ok(task) if task.contains_key(ERROR_FIELD) => {
+            serde_json::from_str(task[ERROR_FIELD].get()).ok()
+        }
         Ok(task) if task.get("id").is_some_and(|id| id.get().starts_with('"')) => None,
         Ok(_) => Some("the task has no id, so a repeated import would create a duplicate".into()),
         Err(error) => Some(error.to_string()),

@@ -5,7 +5,8 @@ use super::endpoint::Endpoint;
 use super::primitives::limits::{
     BRIDGES_BYTES_MAX, BRIDGES_MAX, CALENDARS_BYTES_MAX, CALENDARS_MAX, ENDPOINTS_BYTES_MAX,
     ENDPOINTS_MAX, MEMOS_MAX, OTHER_MEMOS_BYTES_MAX, QUEUE_SETTINGS_BYTES_MAX, QUEUE_SETTINGS_MAX,
-    SIGNING_APPS_MAX, SIGNING_KEYS_BYTES_MAX, TOKENS_BYTES_MAX, TOKENS_MAX,
+    RUN_INPUTS_BYTES_MAX, RUN_INPUTS_MAX, SIGNING_APPS_MAX, SIGNING_KEYS_BYTES_MAX,
+    TOKENS_BYTES_MAX, TOKENS_MAX,
 };
 
 /// What a metadata entry stores, as given by the prefix of its name.
@@ -18,6 +19,8 @@ pub(crate) enum MemoKind {
     Endpoint,
     Calendar,
     Bridge,
+    /// The parameters of a manual run that waits for an earlier run.
+    RunInput,
     /// The cluster's own entries, such as the key for browser sessions.
     Other,
 }
@@ -31,13 +34,14 @@ pub(crate) struct MemoUsage {
 
 impl MemoKind {
     /// `Other` is last, because its empty prefix matches every name.
-    pub const ALL: [MemoKind; 7] = [
+    pub const ALL: [MemoKind; 8] = [
         MemoKind::Token,
         MemoKind::SigningKeys,
         MemoKind::Queue,
         MemoKind::Endpoint,
         MemoKind::Calendar,
         MemoKind::Bridge,
+        MemoKind::RunInput,
         MemoKind::Other,
     ];
 
@@ -55,6 +59,7 @@ impl MemoKind {
             MemoKind::Endpoint => Endpoint::MEMO_PREFIX,
             MemoKind::Calendar => "calendar.",
             MemoKind::Bridge => "bridge.",
+            MemoKind::RunInput => "run.",
             MemoKind::Other => "",
         }
     }
@@ -68,6 +73,7 @@ impl MemoKind {
             MemoKind::Endpoint => (ENDPOINTS_MAX, ENDPOINTS_BYTES_MAX),
             MemoKind::Calendar => (CALENDARS_MAX, CALENDARS_BYTES_MAX),
             MemoKind::Bridge => (BRIDGES_MAX, BRIDGES_BYTES_MAX),
+            MemoKind::RunInput => (RUN_INPUTS_MAX, RUN_INPUTS_BYTES_MAX),
             MemoKind::Other => (MEMOS_MAX, OTHER_MEMOS_BYTES_MAX),
         };
         MemoUsage { count, bytes }

@@ -37,6 +37,8 @@ pub use events::feature_level::Level;
 pub use events::flows::{FlowAction, Recall, RetryUncounted, TriggerFlows};
 #[cfg(test)]
 pub(crate) use events::format_tests;
+#[doc(hidden)]
+pub use events::schedule_options::{CreateSchedule, RunWithInput};
 pub(crate) use events::upsert::UpsertEffect;
 #[doc(hidden)]
 pub use events::upsert::{RequestId, Upsert, UpsertMode};

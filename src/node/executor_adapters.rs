@@ -5,8 +5,9 @@ use futures::future::BoxFuture;
 use std::sync::Arc;
 
 use crate::executor::signing::Keyring;
-use crate::executor::{RemoteNodes, StateReader};
+use crate::executor::{RemoteNodes, Settings, StateReader};
 use crate::model::{Fence, NodeId, Seq};
+use crate::queue::AttemptTracer;
 use crate::raft::{LiveNodes, RemoteAttempt, RemoteResult, WeakCluster};
 use crate::state::SharedState;
 
@@ -69,5 +70,62 @@ impl RemoteNodes for ClusterRemoteNodes {
             }
         }
         .boxed()
+    }
+}
+
+/// Returns the hook that exports workers' attempts as spans, if a collector is configured.
+pub(super) fn attempt_tracer(settings: &Settings) -> Option<Arc<dyn AttemptTracer>> {
+    #[cfg(feature = "otlp")]
+    return Some(settings.spans.clone()?);
+    #[cfg(not(feature = "otlp"))]
+    {
+        let _ = settings;
+        None
+    }
+}
+
+#[cfg(feature = "otlp")]
+mod queue_spans {
+    use crate::executor::spans::{QueueAttempt, Spans};
+    use crate::model::{AttemptEnd, Fence, Spec, Task, Work};
+    use crate::queue::{AttemptTracer, GrantedTask};
+
+    impl AttemptTracer for Spans {
+        fn traceparent(&self, granted: &GrantedTask, work: &Work) -> Option<String> {
+            let GrantedTask {
+                ref key,
+                seq,
+                due,
+                fence,
+                ..
+            } = *granted;
+            self.worker_traceparent(QueueAttempt {
+                key,
+                seq,
+                due,
+                fence,
+                work,
+            })
+        }
+
+        fn attempt_ended(&self, task: &Task, fence: Fence, end: &AttemptEnd, error_type: &str) {
+            let spec = Spec::decode(&task.spec).ok();
+            if let Some(work) = spec.as_ref().and_then(|spec| spec.target.work()) {
+                let Task {
+                    ref key, seq, due, ..
+                } = *task;
+                self.export_queue_attempt(
+                    QueueAttempt {
+                        key,
+                        seq,
+                        due,
+                        fence,
+                        work,
+                    },
+                    end,
+                    error_type,
+                );
+            }
+        }
     }
 }

@@ -29,6 +29,7 @@
 //! # }
 //! ```
 
+mod advertised_address;
 pub(crate) mod backups;
 pub mod descriptors;
 mod endpoint_metrics;
@@ -58,6 +59,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use self::advertised_address::reachable_address;
 use crate::api::{self, AccessLog, AccessRotation, Api, ApiSettings, ServerTls, ServerTlsFiles};
 use crate::bridge::{self, Bridges, SinkSettings, SourceSettings, TargetSettings};
 use crate::console;
@@ -194,7 +196,15 @@ impl Node {
         fault: Arc<dyn Fn(String) + Send + Sync>,
     ) -> anyhow::Result<Node> {
         let timing = Some(config.timing.profile());
-        Node::start_with(config, Options { timing }, fault).await
+        Node::start_with(
+            config,
+            Options {
+                timing,
+                ..Options::default()
+            },
+            fault,
+        )
+        .await
     }
 
     /// Like [`Node::start`], with the options that [`Settings::read_with_options`] returns.
@@ -253,7 +263,13 @@ impl Node {
         let stop_server = CancellationToken::new();
         let certificate_expiry = peer_network.certificate_expiry();
         let shared = (&cluster, &executor);
-        let shared_api = api_state(&config, &clock, shared, certificate_expiry, &stop_server)?;
+        let shared_api = api_state(
+            (&config, &settings),
+            &clock,
+            shared,
+            certificate_expiry,
+            &stop_server,
+        )?;
         let names = config.api.hosts.clone();
         let router = api::router(shared_api.clone());
         let router = console::with_console(router, clock.clone(), names, api_tls.is_some());
@@ -264,12 +280,15 @@ impl Node {
 
         // `Steady` is also what `Config` holds if the setting is absent.
         let fast = (config.timing == Timing::Fast).then(|| config.timing.profile());
+        let source_options = options.sources;
+        let http_address = config.http_advertised.clone().unwrap_or(http.to_string());
+        let http_address = reachable_address(http_address, &peer_address);
         let options = raft::RaftOptions {
             dir: config.dir.clone(),
             identity,
             log,
             peer_address,
-            http_address: config.http_advertised.clone().unwrap_or(http.to_string()),
+            http_address,
             listener: peer_network.listen(peers),
             network: peer_network.network(),
             store_dir: Arc::new(raft::FsStoreDir::open(config.dir.join("state"))?),
@@ -311,7 +330,7 @@ impl Node {
         };
         Ok(Node {
             running,
-            bridges: Bridges::start(context, config.sources, config.sinks),
+            bridges: Bridges::start(context, &config.sources, &source_options, config.sinks),
             member,
             peer_network,
             clock,
@@ -447,7 +466,7 @@ fn executor_settings(config: &Config) -> Result<ExecutorSettings, String> {
 /// Builds the API's shared state. Until the node has joined its cluster, the API serves `/livez`
 /// and reports that it is starting.
 fn api_state(
-    config: &Config,
+    (config, executor_settings): (&Config, &ExecutorSettings),
     clock: &Arc<dyn Clock>,
     (cluster, executor): (&Arc<OnceLock<Cluster>>, &Arc<OnceLock<Executor>>),
     certificate_expiry: impl Fn() -> Option<Time> + Send + Sync + 'static,
@@ -491,6 +510,7 @@ fn api_state(
         metrics: Arc::new(metrics),
         check_target: Arc::new(move |url| guard.check_url(url)),
         new_id: Arc::new(new_id),
+        tracer: executor_adapters::attempt_tracer(executor_settings),
         targets: Arc::new(move || {
             targets_executor
                 .get()

@@ -46,7 +46,7 @@ impl Part {
     ) -> anyhow::Result<Part> {
         let (outcomes, inbox) = tokio::sync::mpsc::channel(outcome_proposer::CHANNEL_CAPACITY);
         let (clock, fault) = (options.clock.clone(), options.fault.clone());
-        let queue_clock = clock.clone();
+        let (queue_clock, tracer) = (clock.clone(), executor_adapters::attempt_tracer(&settings));
         let running = raft::start(options, |state| {
             let source = executor_adapters::state_reader(
                 state,
@@ -68,7 +68,8 @@ impl Part {
             cluster.downgrade(),
         )));
         let stop_queue_owner = CancellationToken::new();
-        let queue_owner = queue::start_owner(&cluster, queue_clock, stop_queue_owner.clone());
+        let queue_owner =
+            queue::start_owner(&cluster, queue_clock, tracer, stop_queue_owner.clone());
         let queue_owner = tokio::spawn(essential("the queue loop", queue_owner));
         Ok(Part {
             cluster,

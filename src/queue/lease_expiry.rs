@@ -8,7 +8,8 @@ use super::lease_deadlines::Lease;
 use super::per_queue_settings::settings_of;
 use super::{AttemptId, Inner, OwnerState, sleep};
 use crate::model::{
-    AttemptEnd, Failed, LogEvent, NodeId, Progress, Span, Spec, Task, Time, Verdict, Wait,
+    AttemptEnd, Failed, LogEvent, NodeId, Outcome, Progress, Span, Spec, Stage, Task, Time,
+    Verdict, Wait,
 };
 use crate::raft::{Cluster, ProposalClass};
 use crate::state::{State, UNFETCHED_ERROR};
@@ -52,13 +53,33 @@ impl Inner {
             })
         };
         let count = events.len();
-        count > 0
-            && cluster
-                .decide(ProposalClass::Cancel, events)
-                .await
-                .iter()
-                .all(Result::is_ok)
-            && count >= BATCH_MAX
+        if count == 0 {
+            return false;
+        }
+        let traced: Vec<_> = events
+            .iter()
+            .map(|event| self.traced_expiry(cluster, event))
+            .collect();
+        let results = cluster.decide(ProposalClass::Cancel, events).await;
+        for (result, traced) in results.iter().zip(traced) {
+            if let Some((tracer, (task, failed))) = self.tracer.as_ref().zip(traced)
+                && result
+                    .as_ref()
+                    .is_ok_and(|committed| committed.outcome == Outcome::Folded)
+            {
+                tracer.attempt_ended(&task, failed.fence, &failed.end, "lease_expired");
+            }
+        }
+        results.iter().all(Result::is_ok) && count >= BATCH_MAX
+    }
+
+    /// If attempts are traced and `event` ends one that a worker held, returns it with its task.
+    fn traced_expiry(&self, cluster: &Cluster, event: &LogEvent) -> Option<(Task, Failed)> {
+        let (Some(_), LogEvent::Failed(failed)) = (&self.tracer, event) else {
+            return None;
+        };
+        let task = cluster.read(|state| state.task_by_seq(failed.seq)).ok()??;
+        (task.stage == Stage::Running).then(|| (task, failed.clone()))
     }
 
     fn expired(

@@ -22,6 +22,7 @@
 //!   worker was promised.
 //! * `worker_registry.rs`: recently seen and deregistered workers.
 
+mod attempt_tracer;
 mod grant_leases;
 mod lease_deadlines;
 mod lease_expiry;
@@ -50,6 +51,7 @@ use task_selection::PendingLeases;
 use worker_registry::Workers;
 
 pub use crate::model::Rate;
+pub use attempt_tracer::AttemptTracer;
 pub use grant_leases::release_event;
 pub use long_poll::{ClaimedTasks, WorkerDeregistered, fetch};
 pub use owner_client::{OwnerUnavailable, deregister, extend, owner_status, save_progress};
@@ -86,6 +88,7 @@ struct Inner {
     node: NodeId,
     clock: Arc<dyn Clock>,
     cluster: WeakCluster,
+    tracer: Option<Arc<dyn AttemptTracer>>,
     owner_state: Mutex<OwnerState>,
     /// Wakes the loop that matches polls with ready tasks.
     wake: Notify,
@@ -130,12 +133,14 @@ impl Inner {
 pub fn start_owner(
     cluster: &Cluster,
     clock: Arc<dyn Clock>,
+    tracer: Option<Arc<dyn AttemptTracer>>,
     stop: CancellationToken,
 ) -> impl Future<Output = ()> + use<> {
     let inner = Arc::new(Inner {
         node: cluster.node(),
         clock,
         cluster: cluster.downgrade(),
+        tracer,
         owner_state: Mutex::default(),
         wake: Notify::new(),
         grants: TaskTracker::new(),

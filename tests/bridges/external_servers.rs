@@ -116,6 +116,7 @@ pub fn kafka() -> Option<Server> {
          listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT\n\
          log.dirs={}\noffsets.topic.replication.factor=1\n\
          transaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n\
+         auto.create.topics.enable=false\ntransaction.state.log.num.partitions=1\n\
          group.initial.rebalance.delay.ms=0\nnum.partitions=3\noffsets.topic.num.partitions=1\n",
         data.display()
     );
@@ -162,6 +163,24 @@ pub fn start_redis(extra_args: Vec<String>) -> Server {
             .args(["--appendonly", "yes", "--appendfsync", "always", "--dir"])
             .arg(dir)
             .args(&extra_args);
+        command
+    })
+}
+
+/// Starts a Sentinel that watches `master` under the name `main`.
+pub fn redis_sentinel(master: &Server) -> Server {
+    let (port, dir) = (
+        free_port(),
+        TempDir::with_prefix("horolog-sentinel-").unwrap(),
+    );
+    let settings = format!(
+        "port {port}\nbind 127.0.0.1\nsentinel monitor main 127.0.0.1 {} 1\nsentinel down-after-milliseconds main 1000\nsentinel failover-timeout main 3000\n",
+        master.port
+    );
+    fs::write(dir.path().join("sentinel.conf"), settings).unwrap();
+    Server::new(port, dir, |dir| {
+        let mut command = Command::new("redis-server");
+        command.arg(dir.join("sentinel.conf")).arg("--sentinel");
         command
     })
 }

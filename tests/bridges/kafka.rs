@@ -4,7 +4,10 @@ use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::message::{Headers as _, Message as _, OwnedMessage};
-use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer as _, ThreadedProducer};
+use rdkafka::producer::{
+    BaseRecord, DefaultProducerContext, FutureProducer, FutureRecord, Producer as _,
+    ThreadedProducer,
+};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +29,7 @@ pub fn config(broker: &Server) -> ClientConfig {
     config
 }
 
-fn block_on<T>(work: impl Future<Output = T>) -> T {
+pub fn block_on<T>(work: impl Future<Output = T>) -> T {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     runtime.enable_all().build().unwrap().block_on(work)
 }
@@ -53,6 +56,45 @@ pub fn create_topics(broker: &Server, topics: &[&str]) {
             .filter(|partition| partition.leader() >= 0);
         (led.count() == topics.len() * PARTITIONS as usize).then_some(())
     });
+}
+
+/// Deletes a topic and creates it again.
+pub fn recreate_topic(broker: &Server, topic: &str) {
+    let admin: AdminClient<DefaultClientContext> = config(broker).create().unwrap();
+    block_on(admin.delete_topics(&[topic], &AdminOptions::new()))
+        .unwrap()
+        .remove(0)
+        .unwrap();
+    wait_for("the topic to be gone", || {
+        let metadata = admin.inner().fetch_metadata(None, deadline()).ok()?;
+        metadata
+            .topics()
+            .iter()
+            .all(|found| found.name() != topic)
+            .then_some(())
+    });
+    create_topics(broker, &[topic]);
+}
+
+/// Writes records to one partition with a producer of their own.
+pub fn write(config: &ClientConfig, topic: &str, partition: i32, values: &[Vec<u8>]) {
+    let producer: FutureProducer = config
+        .clone()
+        .set("enable.idempotence", "true")
+        .create()
+        .unwrap();
+    let sent = values.iter().map(|value| {
+        let record = FutureRecord::<(), _>::to(topic)
+            .partition(partition)
+            .payload(value);
+        producer
+            .send_result(record)
+            .map_err(|(error, _)| error)
+            .unwrap()
+    });
+    for result in block_on(futures::future::join_all(sent)) {
+        result.unwrap().map_err(|(error, _)| error).unwrap();
+    }
 }
 
 pub type Producer = ThreadedProducer<DefaultProducerContext>;
@@ -158,7 +200,11 @@ fn records_become_tasks_and_outcomes_are_published() {
             .iter()
             .find(|(key, _)| letter.key() == Some(key.as_bytes()));
         let (key, value) = sent.unwrap();
-        assert_eq!(letter.payload(), *value, "{key}: payload is unchanged");
+        assert_eq!(
+            letter.payload(),
+            Some(value.unwrap_or_default()),
+            "{key}: payload is unchanged, and never a tombstone"
+        );
         let headers = letter.headers().unwrap();
         let reason = headers.iter().find(|header| header.key == "horolog-reason");
         assert!(!reason.unwrap().value.unwrap().is_empty(), "{key}");

@@ -15,11 +15,13 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
 
 use super::external_servers::{self, Server};
 use super::kafka::{Producer, config, consume, create_topics, produce};
+use super::migration_guide::{blocks, run};
 use super::redis::connect;
-use super::status_helpers::bridge;
+use super::status_helpers::{bridge, with_settings};
 use crate::support::cluster::Cluster;
 use crate::support::mock_webhook_receiver::Receiver;
 use crate::support::{now_ms, sleep_for, wait_for};
@@ -37,6 +39,8 @@ struct LegacyPlatform {
     kafka: rdkafka::ClientConfig,
     redis: String,
     stop: AtomicBool,
+    /// Whether the consumer waits for a task's stage to appear, instead of delivering a task that has none.
+    waits_for_stage: bool,
     /// The tasks that have reached the consumer.
     consumed: Mutex<BTreeSet<String>>,
 }
@@ -109,7 +113,12 @@ impl LegacyPlatform {
             // horolog writes each task's stage to Redis as a number, possibly with a delay, so wait
             // for it. A positive number means that horolog has claimed the task and this legacy
             // consumer must not deliver it.
-            let known = wait_for(&stage, || redis.get::<_, Option<i64>>(&stage).unwrap());
+            let known = wait_for(&stage, || {
+                redis
+                    .get::<_, Option<i64>>(&stage)
+                    .unwrap()
+                    .or((!self.waits_for_stage).then_some(0))
+            });
             self.consumed.lock().unwrap().insert(key.clone());
             if known > 0 {
                 return;
@@ -135,18 +144,20 @@ fn soak_legacy_coexistence() {
     run_side_by_side(30_000);
 }
 
-fn run_side_by_side(tasks: u64) {
-    let Some((kafka, redis)) = external_servers::kafka().zip(external_servers::redis()) else {
-        return;
-    };
+fn start_legacy_platform(
+    kafka: &Server,
+    redis: &Server,
+    waits_for_stage: bool,
+) -> (Arc<LegacyPlatform>, [JoinHandle<()>; 3]) {
     create_topics(
-        &kafka,
+        kafka,
         &[TRIGGER, PERSISTENT, TRIGGERED, EXECUTOR, "old.rejected"],
     );
     let legacy = Arc::new(LegacyPlatform {
-        kafka: config(&kafka),
+        kafka: config(kafka),
         redis: format!("redis://127.0.0.1:{}", redis.port),
         stop: AtomicBool::new(false),
+        waits_for_stage,
         consumed: Mutex::default(),
     });
     let services: [fn(&LegacyPlatform); 3] = [
@@ -166,6 +177,14 @@ fn run_side_by_side(tasks: u64) {
         let legacy = legacy.clone();
         std::thread::spawn(move || service(&legacy))
     });
+    (legacy, services)
+}
+
+fn run_side_by_side(tasks: u64) {
+    let Some((kafka, redis)) = external_servers::kafka().zip(external_servers::redis()) else {
+        return;
+    };
+    let (legacy, services) = start_legacy_platform(&kafka, &redis, true);
     let cluster = bridged_cluster(&kafka, &redis);
     let mut client = cluster.client(1);
     let receiver = Receiver::start();
@@ -262,4 +281,114 @@ fn bridged_cluster(kafka: &Server, redis: &Server) -> Cluster {
         .set("HOROLOG_SOURCES", source.replace('\n', " "))
         .set("HOROLOG_SINKS", sinks.replace(",\n", ", "))
         .start()
+}
+
+#[test]
+fn application_moves_and_rolls_back_by_the_guide() {
+    let Some((kafka, redis)) = external_servers::kafka().zip(external_servers::redis()) else {
+        return;
+    };
+    let (legacy, services) = start_legacy_platform(&kafka, &redis, false);
+    let (producer, receiver, mut stages) = (legacy.producer(), Receiver::start(), connect(&redis));
+    let record = |id: &str, due: u64| json!({ "appId": "shop", "uuid": id, "expireTime": due, "url": receiver.url });
+    let by_old = |id: &str| receiver.seen(&format!("/by-the-old-one/{id}")).len();
+    let by_new = |id: &str| receiver.delivery_counts().get(id).copied().unwrap_or(0);
+
+    // The topics hold a task that is long done, and tasks that still wait.
+    LegacyPlatform::gateway(
+        &producer,
+        "done",
+        &record("done", now_ms() - 5 * 86_400_000),
+    );
+    wait_for("the old platform to work", || {
+        (by_old("done") == 1).then_some(())
+    });
+    let cut_over = now_ms();
+    for id in ["waiting", "rolled-back"] {
+        LegacyPlatform::gateway(&producer, id, &record(id, cut_over + 86_400_000));
+    }
+
+    let settings = blocks("Cut-over from the Kafka platform", "toml")
+        .concat()
+        .replace("127.0.0.1:9092", &format!("127.0.0.1:{}", kafka.port))
+        .replace("127.0.0.1:6379", &format!("127.0.0.1:{}", redis.port))
+        .replace(
+            "2027-03-01T02:00:00Z",
+            &horolog::model::Time(cut_over).to_string(),
+        );
+    let cluster = with_settings(&settings).start();
+    let (node, mut client, port) = (&cluster.nodes[0], cluster.client(1), redis.port.to_string());
+    let step = |block: &String| {
+        run(
+            &block.replace("redis-cli", &format!("redis-cli -p {port}")),
+            node,
+            &[],
+        )
+        .unwrap()
+    };
+    let steps = blocks("Cut-over from the Kafka platform", "sh");
+    step(&steps[0]);
+    let mut wait_claimed = |id: &str| {
+        wait_for("a claim", || {
+            (stages.get(format!("task:shop:{id}")) == Ok(1)).then_some(())
+        })
+    };
+    wait_claimed("waiting");
+    wait_claimed("rolled-back");
+    assert!(step(steps.last().unwrap()).contains("old-stages"));
+    client
+        .post("/submit", &record("submitted", cut_over + 86_400_000))
+        .unwrap()
+        .expect(200);
+    wait_claimed("submitted");
+
+    // Both systems find that the first task is due.
+    let is_due_in_old = |id: &str| {
+        legacy.consumed.lock().unwrap().remove(id);
+        produce(
+            &producer,
+            EXECUTOR,
+            id,
+            Some(record(id, cut_over + 86_400_000).to_string().as_bytes()),
+        );
+        wait_for("the old consumer", || {
+            legacy.consumed.lock().unwrap().contains(id).then_some(())
+        });
+    };
+    is_due_in_old("waiting");
+    client
+        .post("/v1/tasks/shop/waiting/run?wait=20s", &json!({}))
+        .unwrap()
+        .expect(200);
+    let has_submitted = || {
+        consume(&kafka, PERSISTENT)
+            .iter()
+            .any(|record| record.key() == Some(b"submitted"))
+    };
+    wait_for("the old platform to know the new task", || {
+        has_submitted().then_some(())
+    });
+    wait_for("its stage", || {
+        (stages.get("task:shop:waiting") == Ok(2)).then_some(())
+    });
+
+    blocks("Rollback to the Kafka platform", "sh")
+        .iter()
+        .for_each(|block| drop(step(block)));
+    for id in ["waiting", "rolled-back", "submitted"] {
+        is_due_in_old(id);
+    }
+    wait_for("the deliveries", || {
+        (by_old("submitted") == 1).then_some(())
+    });
+    let calls = ["done", "waiting", "rolled-back", "submitted"].map(|id| (by_old(id), by_new(id)));
+    assert_eq!(calls, [(1, 0), (0, 1), (1, 0), (1, 0)]);
+    assert_eq!(
+        super::status_helpers::count(&mut client, "scheduled"),
+        Some(0)
+    );
+    legacy.stop.store(true, Ordering::Relaxed);
+    services
+        .into_iter()
+        .for_each(|service| service.join().unwrap());
 }

@@ -4,20 +4,33 @@
 #![allow(dead_code)] // reason: each feature uses only part of the shared test support
 
 #[cfg(all(feature = "kafka", feature = "redis", feature = "sql"))]
+mod conformance;
+#[cfg(all(feature = "kafka", feature = "redis", feature = "sql"))]
 mod doc_examples;
 mod external_servers;
 #[cfg(all(feature = "kafka", feature = "redis", feature = "sql"))]
 mod feed_sink_outages;
+#[cfg(feature = "sql")]
+mod job_imports;
 #[cfg(feature = "kafka")]
 mod kafka;
+#[cfg(feature = "kafka")]
+mod kafka_faults;
 #[cfg(all(feature = "kafka", feature = "redis"))]
 mod legacy_coexistence;
+mod migration_guide;
+#[cfg(feature = "sql")]
+mod real_quartz;
 #[cfg(feature = "redis")]
 mod redis;
+#[cfg(feature = "redis")]
+mod redis_faults;
 #[cfg(feature = "s3")]
 mod s3_backups;
 #[cfg(feature = "sql")]
 mod sql;
+#[cfg(feature = "sql")]
+mod sql_faults;
 mod status_helpers;
 #[path = "../support/mod.rs"]
 mod support;

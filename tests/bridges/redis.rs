@@ -20,13 +20,7 @@ pub fn connect(server: &Server) -> Connection {
 }
 
 fn cluster(server: &Server) -> Cluster {
-    cluster_at(&[server])
-}
-
-fn cluster_at(servers: &[&Server]) -> Cluster {
-    let servers = servers.iter();
-    let servers = servers.map(|server| format!("redis://127.0.0.1:{}", server.port));
-    let redis = format!("redis.servers = {:?}", servers.collect::<Vec<_>>());
+    let redis = format!("redis.servers = ['redis://127.0.0.1:{}']", server.port);
     Cluster::new(1)
         .set("HOROLOG_FEED_KEEP", "1d")
         .set(
@@ -256,8 +250,8 @@ fn works_with_redis_cluster() {
             .xadd("more", "*", &[("value", order("stream"))])
             .unwrap();
     }
-    let servers: Vec<&Server> = servers.iter().collect();
-    let cluster = cluster_at(&servers).start();
+    // The bridges must discover the other servers.
+    let cluster = cluster(&servers[0]).start();
     let mut client = cluster.client(1);
     wait_for("all tasks to be done", || {
         (count(&mut client, "done")? == 2 * EACH).then_some(())

@@ -1,4 +1,4 @@
-//! Tests of the SQL outbox source, the table sink and the importers, on SQLite, PostgreSQL and
+//! Tests of the SQL outbox source and the table sink, on SQLite, PostgreSQL and
 //! MariaDB.
 
 use serde_json::{Value, json};
@@ -10,7 +10,7 @@ use super::status_helpers::{count, wait_healthy};
 use crate::support::cluster::Cluster;
 use crate::support::mock_webhook_receiver::Receiver;
 use crate::support::node_process::binary;
-use crate::support::ports::closed_url;
+
 use crate::support::task_helpers::{APP, list, task};
 use crate::support::{now_ms, wait_for};
 
@@ -37,6 +37,36 @@ impl Database {
         }
     }
 
+    /// Runs statements that return no rows.
+    pub fn run(&mut self, sql: &str) {
+        let done = sqlx::raw_sql(AssertSqlSafe(sql.to_owned())).execute(&mut self.connection);
+        self.runtime
+            .block_on(done)
+            .unwrap_or_else(|error| panic!("{error}: {sql:.200}"));
+    }
+
+    /// Runs a statement once for each binary value, in one transaction.
+    pub fn insert(&mut self, sql: &str, values: &[Vec<u8>]) {
+        self.run("BEGIN");
+        for value in values {
+            let done = sqlx::query(AssertSqlSafe(sql.to_owned()))
+                .bind(value.clone())
+                .execute(&mut self.connection);
+            self.runtime.block_on(done).unwrap();
+        }
+        self.run("COMMIT");
+    }
+
+    /// Returns the first column of a query as text, or `None` if the query fails.
+    pub fn column(&mut self, sql: &str) -> Option<Vec<String>> {
+        let rows = sqlx::query(AssertSqlSafe(sql.to_owned())).fetch_all(&mut self.connection);
+        let text = |row: &sqlx::any::AnyRow| {
+            row.try_get(0)
+                .unwrap_or_else(|_| String::from_utf8(row.get(0)).unwrap())
+        };
+        Some(self.runtime.block_on(rows).ok()?.iter().map(text).collect())
+    }
+
     /// Runs a query and returns all rows as text.
     pub fn query(&mut self, sql: String) -> Vec<Vec<Option<String>>> {
         let rows = sqlx::query(AssertSqlSafe(sql)).fetch_all(&mut self.connection);
@@ -59,6 +89,51 @@ fn cast_to_text(url: &str, column: &str) -> String {
         "TEXT"
     };
     format!("CAST({column} AS {kind})")
+}
+
+/// A database server or file, with the URL of an empty database.
+pub struct TestDatabase {
+    pub url: String,
+    pub server: Option<external_servers::Server>,
+    _dir: Option<tempfile::TempDir>,
+}
+
+impl TestDatabase {
+    pub fn sqlite() -> Option<TestDatabase> {
+        let dir = tempfile::tempdir().unwrap();
+        let url = format!("sqlite:{}/test.db?mode=rwc", dir.path().display());
+        Some(TestDatabase {
+            url,
+            server: None,
+            _dir: Some(dir),
+        })
+    }
+
+    pub fn postgres() -> Option<TestDatabase> {
+        let server = external_servers::postgres()?;
+        let url = format!("postgres://postgres@127.0.0.1:{}/postgres", server.port);
+        drop(Database::connect(&url));
+        Some(TestDatabase {
+            url,
+            server: Some(server),
+            _dir: None,
+        })
+    }
+
+    pub fn mariadb() -> Option<TestDatabase> {
+        let server = external_servers::mariadb()?;
+        let url = format!("mysql://root@127.0.0.1:{}/test", server.port);
+        Database::connect(&url).run("ALTER DATABASE test CHARACTER SET utf8mb4");
+        Some(TestDatabase {
+            url,
+            server: Some(server),
+            _dir: None,
+        })
+    }
+
+    pub fn connect(&self) -> Database {
+        Database::connect(&self.url)
+    }
 }
 
 fn check_outbox_and_table(url: &str) {
@@ -194,140 +269,4 @@ fn outbox_and_table_on_mariadb() {
         return;
     };
     check_outbox_and_table(&format!("mysql://root@127.0.0.1:{}/test", server.port));
-}
-
-/// SQL that creates sample tables of other schedulers for the import tests: Quartz with its job
-/// table, XXL-JOB, and a plain task table.
-const LEGACY_TABLES: &[&str] = &[
-    "CREATE TABLE QRTZ_JOB_DETAILS (sched_name VARCHAR(120), job_name VARCHAR(200), \
-     job_group VARCHAR(200), job_class_name VARCHAR(250), is_nonconcurrent BOOLEAN)",
-    "CREATE TABLE QRTZ_TRIGGERS (sched_name VARCHAR(120), trigger_name VARCHAR(200), \
-     trigger_group VARCHAR(200), job_name VARCHAR(200), job_group VARCHAR(200), \
-     trigger_state VARCHAR(16), trigger_type VARCHAR(8), start_time BIGINT, end_time BIGINT, \
-     next_fire_time BIGINT, misfire_instr SMALLINT, calendar_name VARCHAR(200))",
-    "CREATE TABLE QRTZ_CRON_TRIGGERS (sched_name VARCHAR(120), trigger_name VARCHAR(200), \
-     trigger_group VARCHAR(200), cron_expression VARCHAR(120), time_zone_id VARCHAR(80))",
-    "CREATE TABLE QRTZ_SIMPLE_TRIGGERS (sched_name VARCHAR(120), trigger_name VARCHAR(200), \
-     trigger_group VARCHAR(200), repeat_count BIGINT, repeat_interval BIGINT, times_triggered BIGINT)",
-    "CREATE TABLE QRTZ_SIMPROP_TRIGGERS (sched_name VARCHAR(120), trigger_name VARCHAR(200), \
-     trigger_group VARCHAR(200), str_prop_1 VARCHAR(512), str_prop_2 VARCHAR(512), \
-     str_prop_3 VARCHAR(512), int_prop_1 INT, int_prop_2 INT, long_prop_1 BIGINT, bool_prop_1 BOOLEAN)",
-    "INSERT INTO QRTZ_JOB_DETAILS VALUES ('main', 'report', 'shop', 'com.shop.Report', TRUE)",
-    "INSERT INTO QRTZ_TRIGGERS VALUES ('main', 'nightly', 'shop', 'report', 'shop', 'PAUSED', 'CRON', \
-     1, 0, 1999999999000, 2, NULL)",
-    "INSERT INTO QRTZ_TRIGGERS VALUES ('main', 'over', 'shop', 'report', 'shop', 'COMPLETE', 'SIMPLE', \
-     1, 0, -1, 0, NULL)",
-    "INSERT INTO QRTZ_CRON_TRIGGERS VALUES ('main', 'nightly', 'shop', '0 0 2 ? * 2-6', 'Europe/Berlin')",
-    "CREATE TABLE sys_job (job_id BIGINT, job_name VARCHAR(64), job_group VARCHAR(64), \
-     invoke_target VARCHAR(500), cron_expression VARCHAR(255), misfire_policy VARCHAR(20), \
-     concurrent CHAR(1), status CHAR(1))",
-    "INSERT INTO sys_job VALUES (7, '系统（默认）', 'DEFAULT', 'demoTask.run(500l)', '0/10 * * * * ?', '3', '1', '1')",
-    "CREATE TABLE xxl_job_group (id INT, app_name VARCHAR(64))",
-    "CREATE TABLE xxl_job_info (id INT, job_group INT, job_desc VARCHAR(255), schedule_type VARCHAR(50), \
-     schedule_conf VARCHAR(128), misfire_strategy VARCHAR(50), executor_handler VARCHAR(255), \
-     executor_param VARCHAR(512), executor_block_strategy VARCHAR(50), executor_timeout INT, \
-     executor_fail_retry_count INT, glue_type VARCHAR(50), trigger_status INT, trigger_next_time BIGINT)",
-    "INSERT INTO xxl_job_group VALUES (1, 'shop-executor')",
-    "INSERT INTO xxl_job_info VALUES (3, 1, 'daily', 'FIX_RATE', '86400', 'DO_NOTHING', 'daily', '', \
-     'DISCARD_LATER', 0, 1, 'BEAN', 1, 1999999999000)",
-    "CREATE TABLE old_tasks (id BIGINT, due_at VARCHAR(40), url VARCHAR(200), labels VARCHAR(200))",
-    "INSERT INTO old_tasks VALUES (1, '2030-01-01 09:00:00+01', '$URL/a', '{\"order\":\"1\"}')",
-    "INSERT INTO old_tasks VALUES (2, '2030-01-02 09:00:00+01', '$URL/b', NULL)",
-];
-
-fn check_imports(url: &str) {
-    let mut database = Database::connect(url);
-    if url.starts_with("mysql") {
-        database.query("ALTER DATABASE test CHARACTER SET utf8mb4".into());
-    }
-    for statement in LEGACY_TABLES {
-        database.query(statement.replace("$URL", closed_url()));
-    }
-    let cluster = Cluster::new(1).start();
-    let mut client = cluster.client(1);
-    let import = |args: &[&str]| {
-        let server = format!("http://{}", cluster.nodes[0].http);
-        let mut command = binary();
-        let command = command.args(["import", "--server", &server]).args(args);
-        let output = command.output().unwrap();
-        let printed = [output.stdout, output.stderr].concat();
-        (output.status.success(), String::from_utf8(printed).unwrap())
-    };
-    let quartz = [
-        "--quartz",
-        url,
-        "--jobs",
-        "sys_job",
-        "--zone",
-        "Asia/Shanghai",
-        "--queue",
-        "jobs",
-    ];
-    let (ok, printed) = import(&[&quartz[..], &["--dry-run"]].concat());
-    assert!(
-        ok && printed.contains("next: ") && printed.contains("day 20"),
-        "{printed}"
-    );
-    assert!(
-        printed.contains("not imported: shop.over: the trigger is exhausted"),
-        "{printed}"
-    );
-    assert!(
-        client.get("/v1/schedules").unwrap().json()["schedules"]
-            .as_array()
-            .unwrap()
-            .is_empty()
-    );
-    for _ in 0..2 {
-        // Importing a second time changes nothing, and again reports what could not be imported.
-        let (ok, printed) = import(&quartz);
-        assert!(
-            !ok && printed.contains("2 schedules imported, 1 rejected"),
-            "{printed}"
-        );
-    }
-    let schedule = client.get("/v1/schedules/shop.nightly").unwrap().json();
-    assert_eq!(schedule["crons"], json!(["0 0 2 ? * 2-6"]), "{schedule}");
-    assert_eq!(schedule["overlap"], "queue_one");
-    assert_eq!(schedule["target"]["queue"], "jobs", "{schedule}");
-    assert!(schedule["paused"].is_object(), "{schedule}");
-    let (ok, printed) = import(&["--xxl-job", url, "--call", closed_url()]);
-    assert!(ok, "{printed}");
-    let schedule = client
-        .get("/v1/schedules/shop-executor.job-3")
-        .unwrap()
-        .json();
-    assert_eq!(schedule["target"]["url"], closed_url(), "{schedule}");
-
-    let query = "SELECT 'shop' AS app, id, due_at, url, labels FROM old_tasks ORDER BY id";
-    let (ok, printed) = import(&["--sql", url, "--query", query]);
-    assert!(ok && printed.contains("2 created"), "{printed}");
-    let task = client.get("/v1/tasks/shop/1").unwrap().json();
-    assert_eq!(task["due_at"], "2030-01-01T08:00:00.000Z");
-    assert_eq!(task["labels"]["order"], "1");
-}
-
-#[test]
-fn imports_legacy_tables_from_sqlite() {
-    let dir = tempfile::tempdir().unwrap();
-    check_imports(&format!("sqlite:{}/old.db?mode=rwc", dir.path().display()));
-}
-
-#[test]
-fn imports_legacy_tables_from_postgres() {
-    let Some(server) = external_servers::postgres() else {
-        return;
-    };
-    check_imports(&format!(
-        "postgres://postgres@127.0.0.1:{}/postgres",
-        server.port
-    ));
-}
-
-#[test]
-fn imports_legacy_tables_from_mariadb() {
-    let Some(server) = external_servers::mariadb() else {
-        return;
-    };
-    check_imports(&format!("mysql://root@127.0.0.1:{}/test", server.port));
 }

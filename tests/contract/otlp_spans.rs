@@ -81,6 +81,11 @@ fn attempt_span_links_submitter_and_receiver() {
         let (status, code) = [("500", json!(2)), ("200", Value::Null)][n].clone();
         assert_eq!(attrs["http.response.status_code"], status);
         assert_eq!(span["status"]["code"], code);
+        assert_eq!(span["traceState"], "congo=1");
+        assert_eq!(
+            attrs.get("error.type").map(String::as_str),
+            [Some("500"), None][n]
+        );
     }
 }
 
@@ -152,5 +157,56 @@ fn counts_rejected_spans() {
     wait_for("the dropped spans to be counted", || {
         let metrics = node.get("/metrics").expect(200);
         metrics.text().contains(&dropped).then_some(())
+    });
+}
+
+#[test]
+fn queue_attempts_have_spans() {
+    let collector = Receiver::start();
+    let url = collector.url(TRACES);
+    let node = node(&collector, &[("HOROLOG_TELEMETRY_OTLP_URL", &url)]);
+    let sent = json!({
+        "app": "shop", "id": "a", "target": { "queue": "mail" },
+        "retry": { "backoff": { "fixed": "10ms" }, "jitter": 0 },
+    });
+    node.send("POST", "/v1/tasks", &[("traceparent", PARENT)], &sent)
+        .expect(201);
+    let contexts = [json!({ "ok": false, "error": "mailbox full" }), json!({})].map(|outcome| {
+        let poll = json!({ "worker": "w", "queues": ["mail"], "wait": "30s" });
+        let leased = node.post("/v1/leases", &poll).expect(200).json()["tasks"][0].clone();
+        let outcome = with(outcome, json!({ "lease": leased["lease"] }));
+        node.post("/v1/leases/settle", &json!({ "leases": [outcome] }))
+            .expect(200);
+        leased["traceparent"].clone()
+    });
+    for (n, (span, context)) in spans(&collector, 2).iter().zip(contexts).enumerate() {
+        let own = span["spanId"].as_str().unwrap();
+        assert_eq!(
+            context,
+            format!("00-0af7651916cd43dd8448eb211c80319c-{own}-01")
+        );
+        assert_eq!(span["parentSpanId"], "b7ad6b7169203331");
+        let attrs = attributes(span);
+        assert_eq!(attrs["messaging.destination.name"], "mail");
+        assert_eq!(attrs.contains_key("error.type"), n == 0);
+        assert_eq!(
+            span["status"]["message"],
+            [json!("mailbox full"), Value::Null][n]
+        );
+    }
+}
+
+#[test]
+fn logs_the_reason_for_a_partial_rejection() {
+    let collector = Receiver::start();
+    let partial =
+        json!({ "partialSuccess": { "rejectedSpans": "1", "errorMessage": "span too old" } });
+    collector.on(TRACES, move |_| {
+        Reply::Body(200, partial.to_string().into())
+    });
+    let node = node(&collector, &[]);
+    node.submit(&task("shop", "a", &receiver().url("/p-partial")));
+    wait_for("the reason", || {
+        node.logs().contains("span too old").then_some(())
     });
 }

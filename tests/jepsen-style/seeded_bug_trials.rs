@@ -94,7 +94,9 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::VersionNotTold
         | Bug::OverlapIgnored
         | Bug::CatchUpAll
+        | Bug::CatchUpFromIgnored
         | Bug::PauseIgnored => &[Tests("state::tests::schedules"), SIMULATED],
+        Bug::RunParamsLost => &[Tests("state::tests::schedules")],
         Bug::ClockTwice => &[Tests("calendar::tests::dst")],
         Bug::DeniedWithLease => &[
             Tests("raft::node_monitoring::shard_owner_leases"),

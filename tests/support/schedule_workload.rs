@@ -60,7 +60,13 @@ pub fn create(
     url: &dyn Fn(&str) -> String,
     now_ms: u64,
 ) -> ScheduleRequest {
-    request("create", id, Some(definition(below, id, url, now_ms)))
+    let mut body = definition(below, id, url, now_ms);
+    match below(6) {
+        0 => body["paused"] = json!(true),
+        1 | 2 => body["catch_up_from"] = json!(now_ms - 500 - below(2_000)),
+        _ => {}
+    }
+    request("create", id, Some(body))
 }
 
 /// Builds a request that updates the test calendar, so that the schedules that use it skip a period
@@ -82,7 +88,11 @@ pub fn random_request(
         0..3 => request("change", &id, Some(definition(below, &id, url, now_ms))),
         3..5 => request("pause", &id, None),
         5..8 => request("resume", &id, None),
-        8 => request("run", &id, None),
+        8 => request(
+            "run",
+            &id,
+            (below(2) == 0).then(|| json!({ "params": { "at": now_ms } })),
+        ),
         9 => request("delete", &id, None),
         10 | 11 => freeze(below, now_ms),
         _ => create(below, &id, url, now_ms),

@@ -121,6 +121,8 @@ class ScheduleDefinition(TaskOptions, total=False):
 
     #: `group.name`
     id: Required[str]
+    #: What the schedule is for.
+    description: str
     #: Same as a task's target. If both `url` and `invoke` are set, the invocation is sent to that URL.
     target: dict[str, Any]
     #: Passed to the target of each run.

@@ -151,6 +151,8 @@ export interface Group {
 export interface ScheduleDefinition extends TaskOptions {
   /** `group.name` */
   id: string;
+  /** What the schedule is for. */
+  description?: string;
   target?: ScheduleTarget;
   /** Passed to the target of each run. */
   params?: object;
@@ -162,7 +164,7 @@ export interface ScheduleDefinition extends TaskOptions {
   zone?: string;
   dialect?: "quartz" | "spring" | "unix";
   day_rule?: "cron" | "either";
-  dst?: { gap?: "skip" | "after"; overlap?: "once" | "twice" };
+  dst?: { gap?: "skip" | "after"; overlap?: "once" | "last" | "twice" };
   exclude?: { dates?: string[]; weekdays?: string[] };
   /** Calendars whose days and hours are excluded. */
   calendars?: { except: string[]; then?: "skip" | "next_day" };

@@ -53,7 +53,7 @@ pub struct BridgeStatus {
     /// The number of records processed: submitted as tasks by a source, or sent by a sink.
     pub passed: u64,
     /// The number of records that the bridge could not process, and that it dead-lettered with a
-    /// reason.
+    /// reason. For a sink, the number of events that the other system would not accept.
     pub rejected: u64,
     /// The number of records that the bridge had yet to process when this status was written.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -64,6 +64,43 @@ pub struct BridgeStatus {
     /// When this status was written.
     #[schema(value_type = Option<String>)]
     pub at: Option<Time>,
+    #[schema(ignore)]
+    #[serde(skip_serializing_if = "ReaderState::is_empty")]
+    pub reader: ReaderState,
+}
+
+/// What a source remembers besides its offsets. Versions below feature level 11 drop it when they
+/// write the status.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReaderState {
+    /// The consumer group to which the offsets are mirrored.
+    pub group: Option<String>,
+    /// Distinguishes records that reuse a position. `None` while the source still derives task ids
+    /// as below feature level 11.
+    pub generation: Option<u64>,
+    /// By topic, each partition's end when the id scheme changed. Earlier records keep their ids.
+    pub old_ids_below: BTreeMap<String, Vec<i64>>,
+    /// The last stream entry when the id scheme changed.
+    pub old_ids_until: Option<String>,
+    /// By topic, the evidence from which its recreation is detected.
+    pub anchors: BTreeMap<String, TopicAnchor>,
+}
+
+impl ReaderState {
+    fn is_empty(&self) -> bool {
+        *self == ReaderState::default()
+    }
+}
+
+/// The beginning of one partition of a Kafka topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicAnchor {
+    pub partition: i32,
+    /// The offset of the first record.
+    pub offset: i64,
+    /// A hash of that record, or `None` once retention has deleted earlier ones.
+    pub fingerprint: Option<u32>,
 }
 
 /// When, by whom and why a bridge was paused.

@@ -1,13 +1,14 @@
 //! The legacy task format, and conversions between it and the current model.
 
-use serde::Deserialize;
-use serde_json::value::RawValue;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use serde_json::value::{RawValue, to_raw_value};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 use crate::api::request::legacy_route_config::Compat;
 use crate::api::wire_format::error_response::Problem;
+use crate::api::wire_format::forward_compatible_parsing::RawFields;
 use crate::api::wire_format::openapi_schemas::AnyJson;
 use crate::api::wire_format::task_request::parse_due_time;
 use crate::api::wire_format::task_target::parse_body;
@@ -57,47 +58,44 @@ pub struct LegacyTaskKey {
 ///
 /// # Errors
 /// Fails if a field is invalid, naming that field.
-pub fn to_v1_submission(compat: &Compat, legacy: &Value) -> Result<Value, Problem> {
-    let bytes = legacy.to_string().into_bytes();
-    let legacy_task: LegacyTask = compat.parse(&bytes)?;
-    if let Some(target) = compat.calls.get(&legacy_task.app_id) {
-        let mut new = json!({
-            "app": legacy_task.app_id,
-            "target": { "invoke": format!("{target}.{SEND_METHOD}"), "params": legacy },
-        });
-        for (name, value) in [
-            ("id", json!(legacy_task.uuid)),
-            ("due_at", json!(legacy_task.expire_time)),
-            ("delay", json!(legacy_task.delay)),
-        ] {
-            if !value.is_null() {
-                new[name] = value;
-            }
+pub fn to_v1_submission(compat: &Compat, record: &RawValue) -> Result<RawFields, Problem> {
+    let legacy: LegacyTask = compat.parse(record.get().as_bytes())?;
+    let target = match compat.calls.get(&legacy.app_id) {
+        Some(target) => object([
+            ("invoke", raw(format!("{target}.{SEND_METHOD}"))),
+            ("params", raw(record)),
+        ]),
+        None => {
+            let http = object([
+                ("method", raw(&legacy.method)),
+                ("url", raw(&legacy.url)),
+                ("headers", raw(legacy.headers.unwrap_or_default())),
+                ("body", raw(&legacy.body)),
+                ("timeout", raw(legacy.timeout)),
+            ]);
+            object([("http", raw(http))])
         }
-        return Ok(new);
-    }
-    let legacy = legacy_task;
-    let http = json!({
-        "method": legacy.method, "url": legacy.url, "headers": legacy.headers.unwrap_or_default(),
-        "body": legacy.body, "timeout": legacy.timeout,
-    });
-    let backoff = legacy.retry_interval.map(|span| json!({ "fixed": span }));
-    let attempts = legacy.retry_count.map(|count| count.saturating_add(1));
-    let mut new = json!({ "app": legacy.app_id, "target": { "http": without_null(http) } });
-    for (name, value) in [
-        ("id", json!(legacy.uuid)),
-        ("due_at", json!(legacy.expire_time)),
-        ("delay", json!(legacy.delay)),
+    };
+    let retry = object([
         (
-            "retry",
-            without_null(json!({ "attempts": attempts, "backoff": backoff })),
+            "attempts",
+            raw(legacy.retry_count.map(|count| count.saturating_add(1))),
         ),
-    ] {
-        if !value.is_null() && value != json!({}) {
-            new[name] = value;
-        }
-    }
-    Ok(new)
+        (
+            "backoff",
+            raw(legacy.retry_interval.map(|span| json!({ "fixed": span }))),
+        ),
+    ]);
+    // The legacy platform retries the tasks that it delivers.
+    let has_retry = !retry.is_empty() && !compat.calls.contains_key(&legacy.app_id);
+    Ok(object([
+        ("app", raw(&legacy.app_id)),
+        ("id", raw(&legacy.uuid)),
+        ("due_at", raw(legacy.expire_time)),
+        ("delay", raw(legacy.delay)),
+        ("target", raw(target)),
+        ("retry", raw(has_retry.then_some(retry))),
+    ]))
 }
 
 /// Converts a task into the JSON format of the legacy platform, so that the platform can execute
@@ -108,15 +106,15 @@ pub fn to_legacy_record(
     key: &Key,
     due: Option<Time>,
     spec: &Spec,
-) -> Option<Value> {
+) -> Option<String> {
     let http = match &spec.target {
         Target::Http(http) => http,
-        Target::Handler(handled) => return serde_json::from_str(handled.params.as_ref()?).ok(),
+        Target::Handler(handled) => return handled.params.clone(),
         Target::Queue(_) => return None,
     };
     let body = match &http.body {
-        Body::Json(text) => serde_json::from_str::<Value>(text).ok(),
-        Body::Text(text) => Some(text.clone().into()),
+        Body::Json(text) => RawValue::from_string(text.clone()).ok(),
+        Body::Text(text) => raw(text),
         Body::Empty | Body::Bytes(_) => None,
     };
     let retry = spec.retry.as_ref();
@@ -125,20 +123,19 @@ pub fn to_legacy_record(
         _ => None,
     };
     let fields = [
-        ("appId", json!(key.app)),
-        ("uuid", json!(key.id)),
-        ("expireTime", json!(due.map(|due| due.0))),
-        ("url", json!(http.called_url())),
-        ("method", json!(http.method)),
-        ("headers", json!(http.headers)),
-        ("body", json!(body)),
-        ("timeout", json!(http.timeout.map(|timeout| timeout.0))),
-        ("retryCount", json!(retry.map(|retry| retry.attempts() - 1))),
-        ("retryInterval", json!(interval)),
+        ("appId", raw(&key.app)),
+        ("uuid", raw(&key.id)),
+        ("expireTime", raw(due.map(|due| due.0))),
+        ("url", raw(http.called_url())),
+        ("method", raw(&http.method)),
+        ("headers", raw(&http.headers)),
+        ("body", body),
+        ("timeout", raw(http.timeout.map(|timeout| timeout.0))),
+        ("retryCount", raw(retry.map(|retry| retry.attempts() - 1))),
+        ("retryInterval", raw(interval)),
     ];
-    let present = fields.into_iter().filter(|(_, value)| !value.is_null());
-    let named = present.map(|(name, value)| (compat.name(name).to_owned(), value));
-    Some(Value::Object(named.collect()))
+    let fields = object(fields.map(|(name, value)| (compat.name(name), value)));
+    serde_json::to_string(&fields).ok()
 }
 
 /// If the settings say that the legacy platform still delivers this application's tasks, changes
@@ -153,21 +150,23 @@ pub fn delegate_to_legacy_service(compat: &Compat, key: &Key, when: When, spec: 
     };
     let handled = to_legacy_record(compat, key, due, spec).map(|record| Handled {
         invoke: format!("{target}.{SEND_METHOD}"),
-        params: Some(record.to_string()),
+        params: Some(record),
         ..Handled::default()
     });
     spec.target = handled.map_or_else(|| spec.target.clone(), Target::Handler);
 }
 
-/// Removes the null fields of an object.
-fn without_null(value: Value) -> Value {
-    match value {
-        Value::Object(fields) => {
-            let present = fields.into_iter().filter(|(_, value)| !value.is_null());
-            Value::Object(present.collect())
-        }
-        value => value,
-    }
+/// Serialises a field's value, keeping raw JSON byte for byte. Returns `None` for null.
+fn raw(value: impl Serialize) -> Option<Box<RawValue>> {
+    to_raw_value(&value).ok().filter(|raw| raw.get() != "null")
+}
+
+/// Builds an object from the fields that have a value.
+fn object<const N: usize>(fields: [(&str, Option<Box<RawValue>>); N]) -> RawFields {
+    let fields = fields.into_iter();
+    fields
+        .filter_map(|(name, value)| Some((name.to_owned(), value?)))
+        .collect()
 }
 
 impl LegacyTask {
@@ -215,6 +214,31 @@ impl LegacyTask {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::Value;
+
+    fn to_v1(compat: &Compat, legacy: &Value) -> Result<Value, Problem> {
+        to_v1_submission(compat, &to_raw_value(legacy).unwrap()).map(|fields| json!(fields))
+    }
+
+    fn to_legacy(compat: &Compat, key: &Key, due: Option<Time>, spec: &Spec) -> Option<Value> {
+        to_legacy_record(compat, key, due, spec).map(|text| text.parse().unwrap())
+    }
+
+    #[test]
+    fn body_passes_byte_for_byte_in_both_directions() {
+        let body = r#"{"z": 10.10, "a":123456789012345678901}"#;
+        let text = format!(r#"{{"appId":"shop","url":"http://a","body":{body}}}"#);
+        let compat = Compat::default();
+        let submission = to_v1_submission(&compat, serde_json::from_str(&text).unwrap()).unwrap();
+        assert!(submission["target"].get().contains(body));
+        let (_, spec) = compat
+            .parse::<LegacyTask>(text.as_bytes())
+            .unwrap()
+            .split()
+            .unwrap();
+        let record = to_legacy_record(&compat, &Key::new("shop", "1").unwrap(), None, &spec);
+        assert!(record.unwrap().contains(body));
+    }
 
     #[test]
     fn converts_legacy_task_to_spec() {
@@ -242,17 +266,17 @@ mod tests {
         let task: LegacyTask = Compat::default()
             .parse(legacy.to_string().as_bytes())
             .unwrap();
-        let new = to_v1_submission(&Compat::default(), &legacy).unwrap();
+        let new = to_v1(&Compat::default(), &legacy).unwrap();
         let new: crate::api::wire_format::task_request::Submission =
             serde_json::from_value(new).unwrap();
         assert_eq!(new.split().unwrap(), task.split().unwrap());
         let minimal = json!({ "appId": "shop", "url": "http://a" });
-        let new = to_v1_submission(&Compat::default(), &minimal).unwrap();
+        let new = to_v1(&Compat::default(), &minimal).unwrap();
         assert_eq!(
             new,
             json!({ "app": "shop", "target": { "http": { "url": "http://a", "headers": {} } } })
         );
-        assert!(to_v1_submission(&Compat::default(), &json!({ "url": 7 })).is_err());
+        assert!(to_v1(&Compat::default(), &json!({ "url": 7 })).is_err());
     }
 
     #[test]
@@ -270,17 +294,14 @@ mod tests {
             panic!("{when:?}")
         };
         assert_eq!(
-            to_legacy_record(&compat, &key, Some(due), &spec),
+            to_legacy(&compat, &key, Some(due), &spec),
             Some(legacy.clone())
         );
         compat.calls = [("shop".to_owned(), "executor".to_owned())].into();
         delegate_to_legacy_service(&compat, &key, when, &mut spec);
         assert_eq!(spec.target.handler(), Some("executor.send"));
-        assert_eq!(
-            to_legacy_record(&compat, &key, None, &spec),
-            Some(legacy.clone())
-        );
-        let new = to_v1_submission(&compat, &legacy).unwrap();
+        assert_eq!(to_legacy(&compat, &key, None, &spec), Some(legacy.clone()));
+        let new = to_v1(&compat, &legacy).unwrap();
         assert_eq!(
             new["target"],
             json!({ "invoke": "executor.send", "params": legacy })

@@ -280,6 +280,10 @@ impl Api {
         let spec = Spec::decode(&granted.spec).map_err(unreadable)?;
         let timeout = spec.timeout();
         let work = spec.target.work().cloned().unwrap_or_default();
+        let traceparent = match &self.tracer {
+            Some(tracer) => tracer.traceparent(&granted, &work),
+            None => work.trace.clone(),
+        };
         let progress = match granted.fence.attempt {
             0 | 1 => None,
             _ => self
@@ -310,7 +314,7 @@ impl Api {
             timeout,
             run_of: work.run_of.map(RunOfView::from),
             group: granted.group.map(GroupView::from),
-            traceparent: work.trace,
+            traceparent,
         })
     }
 }

@@ -239,7 +239,16 @@ impl Api {
                     if !has_progress && !matches!(event, LogEvent::Done(_)) {
                         unfinished.push((queue, (lease.seq, lease.fence)));
                     }
-                    positions.push((settled.len(), events.len(), *lease));
+                    let end = match &event {
+                        LogEvent::Done(Done { end, .. }) | LogEvent::Failed(Failed { end, .. }) => {
+                            Some(end)
+                        }
+                        _ => None,
+                    };
+                    let traced = end
+                        .filter(|_| self.tracer.is_some())
+                        .map(|end| (task, end.clone()));
+                    positions.push((settled.len(), events.len(), *lease, traced));
                     events.push(event);
                 }
             }
@@ -263,13 +272,18 @@ impl Api {
         // class delays events briefly to batch them, and here a worker is waiting for the response.
         let mut decided = cluster.decide(ProposalClass::Cancel, events).await;
         let (mut unsure, mut last_index) = (Vec::new(), 0);
-        for (position, event, lease) in positions {
+        for (position, event, lease, traced) in positions {
             let result = std::mem::replace(&mut decided[event], Err(Busy::Unknown));
             let (index, outcome) = into_outcome(result)?;
             let took_effect = matches!(
                 outcome,
                 Outcome::Folded | Outcome::Counted { count: 1.., .. }
             );
+            if let Some((tracer, (task, end))) =
+                self.tracer.as_ref().zip(traced).filter(|_| took_effect)
+            {
+                tracer.attempt_ended(task, lease.fence, &end, "worker");
+            }
             match took_effect && is_done[event] {
                 true => settled[position].stage = Some(Stage::Done.name().into()),
                 false => unsure.push((position, took_effect, is_failure[event], lease)),

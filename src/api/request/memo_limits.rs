@@ -50,6 +50,10 @@ fn wording(kind: MemoKind) -> (&'static str, &'static str) {
         MemoKind::Endpoint => ("endpoints", "delete an unused endpoint"),
         MemoKind::Calendar => ("calendars", "delete an unused calendar"),
         MemoKind::Bridge => ("bridges", "delete the offset of an unused bridge"),
+        MemoKind::RunInput => (
+            "queued runs with parameters",
+            "wait for earlier runs to finish",
+        ),
         MemoKind::Other => ("internal metadata entries", "this is a bug in horolog"),
     }
 }

@@ -54,6 +54,8 @@ pub struct Api {
     pub shutdown: CancellationToken,
     /// `None` if the access log is disabled.
     pub access_log: Option<AccessLog>,
+    /// `None` unless spans are exported.
+    pub tracer: Option<Arc<dyn crate::queue::AttemptTracer>>,
 }
 
 impl Api {

@@ -12,7 +12,10 @@ use utoipa::ToSchema;
 
 use super::Api;
 use crate::api::wire_format::error_response::{Kind, Problem};
-use crate::model::{By, LogEvent, MemoKind, Replace, Spec, Time, Upsert, split_schedule_id};
+use crate::model::{
+    By, CreateSchedule, LogEvent, MemoKind, Replace, RunWithInput, Spec, Time, Upsert,
+    split_schedule_id,
+};
 use crate::state::Memo;
 
 /// API tokens are stored in the replicated state under names that start with this prefix.
@@ -227,10 +230,10 @@ fn event_principal(event: &LogEvent) -> Option<&By> {
         LogEvent::Complete(e) => &e.by,
         LogEvent::Pause(e) => &e.by,
         LogEvent::Resume(e) => &e.by,
-        LogEvent::PutSchedule(e) => &e.by,
+        LogEvent::PutSchedule(e) | LogEvent::CreateSchedule(CreateSchedule { put: e, .. }) => &e.by,
         LogEvent::PauseSchedule(e) => &e.by,
         LogEvent::DeleteSchedule(e) => &e.by,
-        LogEvent::RunSchedule(e) => &e.by,
+        LogEvent::RunSchedule(e) | LogEvent::RunWithInput(RunWithInput { run: e, .. }) => &e.by,
         LogEvent::MakeSet(e) => &e.by,
         LogEvent::FillSets(e) => &e.by,
         LogEvent::PopShard(e) => &e.by,
@@ -251,10 +254,14 @@ fn affected_apps(event: &LogEvent) -> Vec<Arc<str>> {
         LogEvent::Complete(e) => (e.key.app.clone(), &[]),
         LogEvent::Pause(e) => (e.app.clone(), &[]),
         LogEvent::Resume(e) => (e.app.clone(), &[]),
-        LogEvent::PutSchedule(e) => (group(&e.id), &e.definition.task),
+        LogEvent::PutSchedule(e) | LogEvent::CreateSchedule(CreateSchedule { put: e, .. }) => {
+            (group(&e.id), &e.definition.task)
+        }
         LogEvent::PauseSchedule(e) => (group(&e.id), &[]),
         LogEvent::DeleteSchedule(e) => (group(&e.id), &[]),
-        LogEvent::RunSchedule(e) => (group(&e.id), &[]),
+        LogEvent::RunSchedule(e) | LogEvent::RunWithInput(RunWithInput { run: e, .. }) => {
+            (group(&e.id), &[])
+        }
         _ => return Vec::new(),
     };
     let mut apps = vec![app];

@@ -7,14 +7,17 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 
 use super::schedule_target::ScheduleTarget;
-use super::timing_rules_conversion::{PlanContext, build_plan};
+use super::timing_rules_conversion::{PlanContext, build_plan, extend_plan};
 use crate::api::wire_format::bounded_body_reader::{object, optional_object};
 use crate::api::wire_format::error_response::{Kind, Problem};
 use crate::api::wire_format::task_request::{RetryDto, TemplateDto, parse_follow_ups};
 use crate::api::wire_format::task_target::parse_params;
-use crate::calendar::{CalendarsSpec, DayRule, Dst, ExclusionSpec, Plan, PlanSpec, SixFields};
+use crate::calendar::{
+    CalendarsSpec, DayRule, DstPolicy, ExclusionSpec, Plan, PlanSpec, SixFields,
+};
 use crate::model::limits::{
-    CATCH_UP_MAX_DEFAULT, LABELS_MAX, MISFIRE_DEFAULT, PACE_DEFAULT, QUEUE_MAX, SCHEDULE_BYTES_MAX,
+    CATCH_UP_MAX_DEFAULT, DESCRIPTION_BYTES_MAX, LABELS_MAX, MISFIRE_DEFAULT, PACE_DEFAULT,
+    QUEUE_MAX, SCHEDULE_BYTES_MAX,
 };
 use crate::model::{CatchUp, Definition, OverlapPolicy, Placement, Span, Spec, Time};
 
@@ -27,13 +30,20 @@ pub struct ScheduleDto {
     /// dot.
     #[schema(example = "shop.report")]
     pub id: Option<String>,
+    /// What the schedule is for, in any script. At most 1 KiB.
+    description: Option<String>,
+    /// Only when creating: whether the schedule starts paused.
+    pub paused: Option<bool>,
+    /// Only when creating: treats the occurrences from this time on as missed, so that `misfire` and
+    /// `catch_up` apply to them. At most 31 days ago.
+    pub catch_up_from: Option<Time>,
     /// Cron expressions: Unix (5 fields), Quartz (6 or 7 fields), macros such as `@daily`, or
     /// `@every 90s`.
     #[serde(default)]
     #[schema(example = json!(["0 30 9 ? * MON-FRI"]))]
     crons: Vec<String>,
     /// Run at a fixed interval, such as `90s`. Adding a phase, as in `90s phase 10s`, shifts every
-    /// run by that offset.
+    /// run by that offset. `3d local`, `2w local` and `6mo local` keep the local time of `start`.
     every: Option<String>,
     /// A single time at which to run.
     at: Option<Time>,
@@ -49,12 +59,13 @@ pub struct ScheduleDto {
     /// if one of the fields starts with `*`.
     #[schema(value_type = Option<String>)]
     day_rule: Option<DayRule>,
-    /// Daylight saving time handling: `{"gap": "skip" | "after", "overlap": "once" | "twice"}`. A
-    /// run at a local time that the clocks skip (`gap`) is dropped, or starts right after the jump.
-    /// A run at a local time that occurs twice (`overlap`) starts once or twice.
+    /// Daylight saving time handling: `{"gap": "skip" | "after", "overlap": "once" | "last" |
+    /// "twice"}`. A run at a local time that the clocks skip (`gap`) is dropped, or starts right after
+    /// the jump. A run at a local time that occurs twice (`overlap`) starts the first time, the second
+    /// time or both times.
     #[serde(default)]
     #[schema(value_type = Object)]
-    dst: Dst,
+    dst: DstPolicy,
     /// Excluded days: `{"dates": ["12-25"], "weekdays": ["SUN"]}`
     #[serde(default)]
     #[schema(value_type = Object)]
@@ -168,7 +179,7 @@ impl ScheduleDto {
             every: self.every,
             at: self.at,
             zone: self.zone.unwrap_or_else(|| "UTC".to_owned()),
-            dst: self.dst,
+            dst: self.dst.to_public(),
             exclude: self.exclude,
             start: self.start,
             end: self.end,
@@ -184,6 +195,14 @@ impl ScheduleDto {
             self.calendars,
             context,
         )?;
+        let description = self.description.as_deref().filter(|text| !text.is_empty());
+        if description.is_some_and(|text| text.len() > DESCRIPTION_BYTES_MAX) {
+            return Err(invalid_field(
+                "description",
+                format!("is longer than {DESCRIPTION_BYTES_MAX} bytes"),
+            ));
+        }
+        let (text, plan) = extend_plan(text, plan, self.dst, description, context.level)?;
         let params = self.params.as_deref().map(parse_params).transpose()?;
         let current = context.current.map(|version| &version.definition);
         let (invoke, target) = self.target.into_target(params.as_deref(), current)?;

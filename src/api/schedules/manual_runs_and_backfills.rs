@@ -2,18 +2,33 @@
 
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
 use super::resolve_id::ScheduleId;
 use super::run_history::OccurrenceView;
+use super::schedule_target::run_input;
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
+use crate::api::request::principal_and_trace_context::Submitter;
 use crate::api::request::propose_events::{json, unexpected_outcome, with_index_header};
-use crate::api::wire_format::bounded_body_reader::Json;
-use crate::api::wire_format::error_response::{ApiResult, Problem};
-use crate::model::limits::{PACE_DEFAULT, QUEUE_MAX};
-use crate::model::{By, RunSchedule, Span, Time};
+use crate::api::request::replace_options::IdempotencyKey;
+use crate::api::wire_format::bounded_body_reader::{Json, JsonOrDefault};
+use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
+use crate::api::wire_format::merge_patch::{MergeScope, merge};
+use crate::api::wire_format::task_target::parse_params;
+use crate::model::limits::{MEMO_BYTES_MAX, PACE_DEFAULT, QUEUE_MAX};
+use crate::model::{By, LogEvent, RunSchedule, RunWithInput, Span, Time};
+
+/// Options for a manual run.
+#[derive(Debug, Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct RunScheduleRequest {
+    /// Merged into the schedule's `params` for this run, as by `PATCH`.
+    #[schema(value_type = Option<Object>)]
+    params: Option<Box<RawValue>>,
+}
 
 /// A range of past occurrences to run.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -35,16 +50,43 @@ pub struct CreatedRuns {
 }
 
 /// Runs a schedule now, subject to its overlap policy.
-#[utoipa::path(post, path = "/v1/schedules/{id}/run", operation_id = "run_schedule", tag = "schedules", responses(
+#[utoipa::path(post, path = "/v1/schedules/{id}/run", operation_id = "run_schedule", tag = "schedules",
+    params(("idempotency-key" = Option<String>, Header, description = "A repeated request with this key starts no second run")),
+    request_body = Option<RunScheduleRequest>, responses(
     (status = 200, description = "The new run history entry", body = CreatedRuns),
     (status = 409, description = "A run is in progress and the schedule does not allow overlap"),
 ))]
 pub async fn run(
     State(api): State<Arc<Api>>,
-    Principal(by): Principal,
+    submitter: Submitter,
     ScheduleId(id): ScheduleId,
+    JsonOrDefault(request): JsonOrDefault<RunScheduleRequest>,
 ) -> ApiResult {
-    api.run_schedule(id, Vec::new(), Span::ZERO, by).await
+    let mut run = api.run_event(id, Vec::new(), Span::ZERO, submitter.by);
+    if let IdempotencyKey::Hash(key) = submitter.idempotency_key {
+        run.tag = format!("{key:016x}").into();
+    }
+    let Some(params) = request.params else {
+        return api.start_runs(run).await;
+    };
+    let schedule = api.schedule(&run.id, false).await?;
+    let version = schedule.version().ok_or_else(unexpected_outcome)?;
+    let stored = version.definition.params.as_deref().unwrap_or("{}");
+    let params = merge(stored, &parse_params(&params)?, MergeScope::Any)?;
+    let input = run_input(&version.definition, &params)?;
+    if input.len() > MEMO_BYTES_MAX {
+        let detail = format!(
+            "`params`: the run's parameters are {} bytes long; the limit is {MEMO_BYTES_MAX}",
+            input.len()
+        );
+        return Err(Problem::new(Kind::TooLarge, detail));
+    }
+    api.start_runs(RunWithInput {
+        run,
+        version: version.number,
+        input: input.into(),
+    })
+    .await
 }
 
 /// Backfills a schedule: runs its occurrences in a past time range, using the current definition.
@@ -77,20 +119,13 @@ pub async fn backfill(
         ))),
         _ => {
             let pace = dto.pace.unwrap_or(PACE_DEFAULT);
-            api.run_schedule(id, planned, pace, by).await
+            api.start_runs(api.run_event(id, planned, pace, by)).await
         }
     }
 }
 
 impl Api {
-    async fn run_schedule(
-        &self,
-        id: Arc<str>,
-        planned: Vec<Time>,
-        pace: Span,
-        by: By,
-    ) -> ApiResult {
-        let event = self.run_event(id, planned, pace, by);
+    async fn start_runs(&self, event: impl Into<LogEvent>) -> ApiResult {
         let (_, schedule, index) = self.propose_for_schedule(event).await?;
         let fires = schedule.fires.iter();
         let fires = fires

@@ -22,7 +22,10 @@ use crate::api::wire_format::error_response::{ApiResult, Problem};
 use crate::api::wire_format::forward_compatible_parsing::deserialize_fields;
 use crate::api::wire_format::task_request::PauseRequest;
 use crate::api::wire_format::url_params::Params;
-use crate::model::{DeleteSchedule, LogEvent, Outcome, PauseSchedule, PutSchedule, Schedule};
+use crate::model::{
+    CreateSchedule, DeleteSchedule, LogEvent, Outcome, PauseSchedule, PutSchedule, Refusal,
+    Schedule,
+};
 use crate::raft::ProposalClass;
 
 /// The version to revert to.
@@ -61,7 +64,9 @@ pub struct SchedulePage {
 }
 
 /// Creates a schedule.
-#[utoipa::path(post, path = "/v1/schedules", operation_id = "create_schedule", tag = "schedules", responses(
+#[utoipa::path(post, path = "/v1/schedules", operation_id = "create_schedule", tag = "schedules", params(
+    ("dry_run" = Option<bool>, Query, description = "Create nothing. Fails as the request would, or responds with `{\"exists\": …}`"),
+), responses(
     (status = 201, description = "The new schedule", body = ScheduleView),
     (status = 200, description = "The schedule already exists with the same definition", body = ScheduleView),
     (status = 409, description = "The schedule already exists with a different definition"),
@@ -69,21 +74,43 @@ pub struct SchedulePage {
 pub async fn create(
     State(api): State<Arc<Api>>,
     Principal(by): Principal,
+    params: Params,
     Json(dto): Json<ScheduleDto>,
 ) -> ApiResult {
     let missing = || Problem::invalid("`id` is required, in the form group.name");
     let id = dto.id.as_deref().ok_or_else(missing)?;
     let id = api.new_schedule_id(id, &by).await?;
-    let definition = api.validate_create(dto, &id)?;
+    let paused = dto.paused == Some(true);
+    let (definition, after) = api.validate_create(dto, &id)?;
     let location = [(header::LOCATION, format!("/v1/schedules/{id}"))];
-    let event = PutSchedule {
-        id,
+    let digest = definition.digest();
+    let put = PutSchedule {
+        id: id.clone(),
         create: true,
         if_version: None,
         definition,
         why: "created".into(),
         by,
     };
+    let event = match paused || after.is_some() {
+        true => LogEvent::from(CreateSchedule { put, paused, after }),
+        false => put.into(),
+    };
+    if params.flag("dry_run")? {
+        api.authorize(&event)?;
+        api.require_level(event.level())?;
+        let state = api.read_barrier(false).await?.state();
+        let existing = state
+            .read(|state| state.schedule(&id))
+            .filter(|s| s.deleted.is_none());
+        return match existing.as_ref().and_then(|s| s.version()) {
+            Some(version) if version.digest != digest => Err(Problem::from_refusal(
+                &Refusal::ScheduleExists,
+                version.index,
+            )),
+            version => Ok(json(&serde_json::json!({ "exists": version.is_some() }))),
+        };
+    }
     let (new, schedule, index) = api.propose_for_schedule(event).await?;
     let response = api.schedule_response(&schedule, index)?;
     Ok(match new {

@@ -29,7 +29,7 @@ use crate::model::{
 /// values of secret headers are masked.
 #[derive(Clone, Debug, Serialize)]
 pub struct DefinitionView {
-    /// The timing fields, such as `crons` and `zone`.
+    /// The timing fields, such as `crons` and `zone`, and the description, which is stored with them.
     #[serde(flatten)]
     pub plan: RawFields,
     pub id: Arc<str>,
@@ -74,6 +74,10 @@ impl DefinitionView {
         spec.unwrap_or_default()
     }
 
+    pub fn description(&self) -> Option<String> {
+        serde_json::from_str(self.plan.get("description")?.get()).ok()
+    }
+
     /// Returns the named calendars (such as holidays) that the schedule uses.
     pub fn calendars(&self) -> Option<CalendarsSpec> {
         parse_lenient(self.plan.get("calendars")?.clone()).ok()
@@ -87,6 +91,9 @@ impl PartialSchema for DefinitionView {
         let mut schema = ScheduleDto::schema();
         if let RefOr::T(Schema::Object(fields)) = &mut schema {
             fields.additional_properties = None;
+            fields
+                .properties
+                .retain(|name, _| name != "paused" && name != "catch_up_from");
         }
         schema
     }

@@ -133,6 +133,36 @@ impl ScheduleTarget {
     }
 }
 
+/// Returns what a run of `definition` sends if its parameters are `params`: the HTTP body, handler
+/// parameters or queue payload.
+pub(super) fn run_input(definition: &Definition, params: &str) -> Result<String, SpecError> {
+    let spec =
+        Spec::decode(&definition.task).map_err(|e| SpecError::new("target", e.to_string()))?;
+    let stored = definition.params.as_deref();
+    let carries_params = match (&spec.target, &definition.invoke) {
+        (Target::Http(_), Some(invoke)) => {
+            let invoke = invoke
+                .parse::<Invoke>()
+                .map_err(|e| SpecError::new("target.invoke", e.to_string()))?;
+            return invocation_body(&invoke, Some(params), None);
+        }
+        (Target::Http(http), None) => match &http.body {
+            Body::Empty => true,
+            Body::Json(body) => Some(&**body) == stored,
+            Body::Text(_) | Body::Bytes(_) => false,
+        },
+        (Target::Queue(work), _) => work.payload.is_none() || work.payload.as_deref() == stored,
+        (Target::Handler(_), _) => true,
+    };
+    match carries_params {
+        true => Ok(params.to_owned()),
+        false => Err(SpecError::new(
+            "params",
+            "the schedule's target has its own body or payload, so it takes no parameters",
+        )),
+    }
+}
+
 /// The request body sent to a remote handler.
 #[derive(Serialize)]
 struct InvocationBody<'a> {

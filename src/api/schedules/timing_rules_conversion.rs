@@ -8,7 +8,8 @@
 
 use crate::api::wire_format::error_response::{Kind, Problem};
 use crate::calendar::{
-    CalendarsSpec, DayRule, Plan, PlanError, PlanSpec, Reading, SixFields, from_text, to_text,
+    CalendarsSpec, DayRule, DstPolicy, Plan, PlanError, PlanSpec, Reading, SixFields, from_text,
+    to_text, with_extensions,
 };
 use crate::model::{Definition, Level, Version};
 use crate::raft::Busy;
@@ -81,6 +82,24 @@ pub fn build_plan(
     let text =
         to_text(&spec, reading, plan.calendars()).map_err(|e| Problem::invalid(e.to_string()))?;
     Ok((text, plan))
+}
+
+/// Adds the description and the full DST policy to the results of [`build_plan`], if the cluster's
+/// feature level allows it.
+pub fn extend_plan(
+    text: String,
+    plan: Plan,
+    dst: DstPolicy,
+    description: Option<&str>,
+    reached: Level,
+) -> Result<(String, Plan), Problem> {
+    let extended = with_extensions(&text, dst, description);
+    let extended = extended.map_err(|e| Problem::invalid(e.to_string()))?;
+    let needs = Level::IMPORTS;
+    if (extended.is_some() || plan.has_local_interval()) && reached < needs {
+        return Err(Busy::Level { needs, reached }.into());
+    }
+    Ok((extended.unwrap_or(text), plan.with_dst(dst)))
 }
 
 /// Returns the `day_rule` that responses must spell out, so that a client can send the definition

@@ -11,6 +11,7 @@ use crate::api::wire_format::error_response::{ApiResult, Problem};
 use crate::api::wire_format::secret_headers_on_update::unmask;
 use crate::api::wire_format::url_params::Params;
 use crate::calendar::{Difference, Plan, compare};
+use crate::model::limits::CATCH_UP_FROM_MAX;
 use crate::model::{Definition, Schedule, Span, Spec, Time, Version};
 
 /// By default, a dry run of a schedule change compares the old and new occurrences this far into
@@ -63,26 +64,36 @@ impl Api {
         id: &str,
         current: Option<&Schedule>,
     ) -> Result<(Definition, Plan), Problem> {
+        if dto.paused.is_some() || dto.catch_up_from.is_some() {
+            return Err(Problem::invalid(
+                "`paused` and `catch_up_from` apply only to a new schedule; use pause, resume or backfill",
+            ));
+        }
         let current = current.and_then(|current| current.version());
         let (mut definition, plan, mut spec) = self.read_definition(dto, id, current)?;
         if let Some(current) = current.and_then(|v| Spec::decode(&v.definition.task).ok()) {
             unmask(&mut spec, &current);
             definition.task = spec.encode();
         }
-        self.validate_definition(id, definition, plan, spec)
+        self.validate_definition(id, definition, plan, spec, self.clock.wall())
     }
 
-    /// Validates the definition of a new schedule, or of a repeated create request.
+    /// Validates the definition of a new schedule, or of a repeated create request. Also returns the
+    /// time after which its occurrences begin, if that is in the past.
     pub(super) fn validate_create(
         &self,
         dto: ScheduleDto,
         id: &str,
-    ) -> Result<Definition, Problem> {
+    ) -> Result<(Definition, Option<Time>), Problem> {
+        let now = self.clock.wall();
+        let after = backdated_start(&dto, now)?;
         let current = self.cluster()?.state().read(|state| state.schedule(id));
         let current = current.filter(|s| s.deleted.is_none());
         let current = current.as_ref().and_then(|current| current.version());
         let (definition, plan, spec) = self.read_definition(dto, id, current)?;
-        Ok(self.validate_definition(id, definition, plan, spec)?.0)
+        let (definition, _) =
+            self.validate_definition(id, definition, plan, spec, after.unwrap_or(now))?;
+        Ok((definition, after))
     }
 
     fn read_definition(
@@ -109,20 +120,12 @@ impl Api {
         mut definition: Definition,
         plan: Plan,
         spec: Spec,
+        after: Time,
     ) -> Result<(Definition, Plan), Problem> {
         self.validate_spec(&spec)?;
         self.set_definition_task(id, &mut definition, spec);
-        let now = self.clock.wall();
-        let plan = self.validate_calendars(plan, now)?;
-        if plan.next_after(now).is_none() {
-            let reason = match plan.calendars() {
-                None => "it has no future occurrences",
-                Some(_) => "its calendars exclude all future occurrences",
-            };
-            return Err(Problem::invalid(format!(
-                "the schedule would never run: {reason}"
-            )));
-        }
+        let plan = self.validate_calendars(plan, self.clock.wall())?;
+        check_runs_after(&plan, after)?;
         Ok((definition, plan))
     }
 
@@ -147,4 +150,48 @@ impl Api {
             notes: plan.notes(),
         }))
     }
+}
+
+/// Validates the body of `POST /v1/schedules` as far as that is possible without a cluster, and
+/// returns its timing rules.
+#[cfg(feature = "sql")]
+pub(crate) fn check_new_schedule(body: &[u8], now: Time) -> Result<Plan, Problem> {
+    let dto: ScheduleDto = crate::api::wire_format::bounded_body_reader::parse(body)?;
+    let id = crate::model::schedule_id(dto.id.as_deref().unwrap_or_default())?;
+    let after = backdated_start(&dto, now)?.unwrap_or(now);
+    let context = PlanContext {
+        current: None,
+        level: crate::model::Level::NEWEST,
+    };
+    let (_, plan, spec) = dto.into_definition(&id, context)?;
+    spec.check()?;
+    check_runs_after(&plan, after)?;
+    Ok(plan)
+}
+
+/// Converts the inclusive `catch_up_from` into the exclusive start of the first version.
+fn backdated_start(dto: &ScheduleDto, now: Time) -> Result<Option<Time>, Problem> {
+    match dto.catch_up_from {
+        Some(_) if dto.paused == Some(true) => Err(Problem::invalid(
+            "`catch_up_from` has no effect on a paused schedule; set only one of them",
+        )),
+
+        Some(from) if now.since(from) > CATCH_UP_FROM_MAX => Err(Problem::invalid(format!(
+            "`catch_up_from` is more than {CATCH_UP_FROM_MAX} ago; use a backfill instead"
+        ))),
+        from => Ok(from.map(|from| Time(from.0.saturating_sub(1)).min(now))),
+    }
+}
+
+fn check_runs_after(plan: &Plan, after: Time) -> Result<(), Problem> {
+    if plan.next_after(after).is_some() {
+        return Ok(());
+    }
+    let reason = match plan.calendars() {
+        None => "it has no future occurrences",
+        Some(_) => "its calendars exclude all future occurrences",
+    };
+    Err(Problem::invalid(format!(
+        "the schedule would never run: {reason}"
+    )))
 }

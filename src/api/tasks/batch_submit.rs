@@ -67,6 +67,11 @@ pub enum BatchResult {
     Accepted(BatchLine),
 }
 
+/// A request extension with which an in-process caller replaces the newline between tasks, so that
+/// payloads can contain newlines.
+#[derive(Clone, Copy, Debug)]
+pub struct BatchDelimiter(pub u8);
+
 /// A parsed and validated line, or its error.
 type ParsedLine = Result<PreparedSubmit, Problem>;
 
@@ -81,6 +86,7 @@ pub async fn batch(
     State(api): State<Arc<Api>>,
     submitter: Submitter,
     grant: Option<Extension<Arc<Grant>>>,
+    delimiter: Option<Extension<BatchDelimiter>>,
     headers: HeaderMap,
     mut body: Body,
 ) -> ApiResult {
@@ -96,8 +102,10 @@ pub async fn batch(
     }
     let (sender, receiver) = mpsc::channel(MAX_BUFFERED_CHUNKS);
     let grant = grant.map(|Extension(grant)| grant);
+    let lines = LineReader::new(body)
+        .delimited_by(delimiter.map_or(b'\n', |Extension(BatchDelimiter(byte))| byte));
     let processing =
-        AbortOnDropHandle::new(tokio::spawn(process(api, submitter, grant, body, sender)));
+        AbortOnDropHandle::new(tokio::spawn(process(api, submitter, grant, lines, sender)));
     let results = futures::stream::unfold(
         (receiver, processing),
         |(mut receiver, processing)| async move {
@@ -119,10 +127,10 @@ async fn process(
     api: Arc<Api>,
     submitter: Submitter,
     grant: Option<Arc<Grant>>,
-    body: Body,
+    lines: LineReader,
     sender: mpsc::Sender<Bytes>,
 ) {
-    let chunks = chunks(&api, submitter, body).then(move |chunk| authorize(grant.clone(), chunk));
+    let chunks = chunks(&api, submitter, lines).then(move |chunk| authorize(grant.clone(), chunk));
     let upsert_turn = Semaphore::new(1);
     let mut results = pin!(
         chunks
@@ -150,27 +158,28 @@ async fn authorize(grant: Option<Arc<Grant>>, chunk: Vec<ParsedLine>) -> Vec<Par
 }
 
 /// Groups lines into chunks: full ones under load, and smaller ones when the client pauses.
-fn chunks(api: &Arc<Api>, submitter: Submitter, body: Body) -> impl Stream<Item = Vec<ParsedLine>> {
+fn chunks(
+    api: &Arc<Api>,
+    submitter: Submitter,
+    lines: LineReader,
+) -> impl Stream<Item = Vec<ParsedLine>> {
     let (api, submitter) = (Arc::clone(api), Arc::new(submitter));
-    futures::stream::unfold(
-        (LineReader::new(body), 0),
-        move |(mut lines, mut number)| {
-            let (api, submitter) = (Arc::clone(&api), Arc::clone(&submitter));
-            async move {
-                let mut chunk = Vec::new();
-                while chunk.len() < CHUNK_LINES {
-                    let parsed = match lines.next(chunk.is_empty()).await {
-                        LineItem::Line(line) => parse_line(&api, &submitter, &line, number),
-                        LineItem::Invalid(problem) => Err(problem),
-                        LineItem::Pending | LineItem::End => break,
-                    };
-                    chunk.push(parsed);
-                    number += 1;
-                }
-                (!chunk.is_empty()).then_some((chunk, (lines, number)))
+    futures::stream::unfold((lines, 0), move |(mut lines, mut number)| {
+        let (api, submitter) = (Arc::clone(&api), Arc::clone(&submitter));
+        async move {
+            let mut chunk = Vec::new();
+            while chunk.len() < CHUNK_LINES {
+                let parsed = match lines.next(chunk.is_empty()).await {
+                    LineItem::Line(line) => parse_line(&api, &submitter, &line, number),
+                    LineItem::Invalid(problem) => Err(problem),
+                    LineItem::Pending | LineItem::End => break,
+                };
+                chunk.push(parsed);
+                number += 1;
             }
-        },
-    )
+            (!chunk.is_empty()).then_some((chunk, (lines, number)))
+        }
+    })
 }
 
 fn parse_line(api: &Api, submitter: &Submitter, line: &[u8], number: u64) -> ParsedLine {

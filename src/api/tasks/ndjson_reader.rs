@@ -28,6 +28,7 @@ pub enum LineItem {
 pub struct LineReader {
     body: Body,
     buffer: BytesMut,
+    delimiter: u8,
     /// Length of the buffer prefix that is known to contain no newline.
     searched: usize,
     bytes_read: usize,
@@ -43,12 +44,18 @@ impl LineReader {
         LineReader {
             body,
             buffer: BytesMut::new(),
+            delimiter: b'\n',
             searched: 0,
             bytes_read: 0,
             has_started: false,
             skipping: false,
             ended: false,
         }
+    }
+
+    /// Makes lines end at `delimiter` instead of at a newline.
+    pub fn delimited_by(self, delimiter: u8) -> LineReader {
+        LineReader { delimiter, ..self }
     }
 
     /// Returns the next line. Only waits for more data if `wait` is true.
@@ -102,7 +109,7 @@ impl LineReader {
     /// Removes the next complete line from the buffer, if there is one.
     fn take_line(&mut self) -> Option<LineItem> {
         loop {
-            let end = memchr::memchr(b'\n', &self.buffer[self.searched..]);
+            let end = memchr::memchr(self.delimiter, &self.buffer[self.searched..]);
             let line = match end {
                 Some(end) => {
                     let line = self.buffer.split_to(self.searched + end).freeze();

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use super::bounded_body_reader::{object, optional_object};
+use super::bounded_body_reader::{object, optional_object, parse};
 use super::error_response::Problem;
 use super::task_target::TargetDto;
 use crate::model::limits::REASON_BYTES_MAX;
 use crate::model::{
-    Backoff, NEEDS_DELAY, Next, Placement, Retry, Span, Spec, SpecError, Template, Time, When,
+    Backoff, Key, NEEDS_DELAY, Next, Placement, Retry, Span, Spec, SpecError, Template, Time, When,
 };
 
 /// A task to submit. Set at most one of `due_at` and `delay`; with neither, the task is due
@@ -178,6 +178,16 @@ impl Submission {
         }
         Ok((when, spec))
     }
+}
+
+/// Validates the body of `POST /v1/tasks` as far as that is possible without a cluster.
+pub(crate) fn check_submission(body: &[u8]) -> Result<(), Problem> {
+    let submission: Submission = parse(body)?;
+    Key::new(
+        &submission.app,
+        submission.id.as_deref().unwrap_or("generated"),
+    )?;
+    Ok(submission.split()?.1.check()?)
 }
 
 /// Converts the follow-up tasks, prefixing the field path of any error with `on_success` or

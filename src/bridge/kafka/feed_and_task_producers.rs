@@ -1,18 +1,17 @@
 //! Two Kafka producers: a sink that publishes change-feed events, keyed by task, and a target that
 //! publishes a task to a topic when it is due.
 
-use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use rdkafka::util::Timeout;
 
-use super::client_config_and_metadata::{PRODUCER_DEFAULTS, config};
+use super::client_config_and_metadata::{PRODUCER_DEFAULTS, config, is_unacceptable};
 use crate::api::{Compat, to_legacy_record};
 use crate::bridge::error::KafkaBridgeError;
 use crate::bridge::node_services::BRIDGE_ACTOR;
 use crate::bridge::record_to_task::Format;
 use crate::bridge::settings::KafkaTopic;
-use crate::bridge::sink_loop::{self, SinkEvent};
+use crate::bridge::sink::{Sink, SinkEvent};
 use crate::bridge::source_loop::CLUSTER_ID_HEADER;
 use crate::model::{News, RowKind, Spec};
 
@@ -36,8 +35,7 @@ fn legacy_record(compat: &Compat, news: &News) -> Option<String> {
         return None;
     }
     let spec = Spec::decode(&task.spec).ok()?;
-    let record = to_legacy_record(compat, &task.key, Some(task.due), &spec)?;
-    Some(record.to_string())
+    to_legacy_record(compat, &task.key, Some(task.due), &spec)
 }
 
 impl KafkaSink {
@@ -51,10 +49,10 @@ impl KafkaSink {
     }
 }
 
-impl sink_loop::Sink for KafkaSink {
+impl Sink for KafkaSink {
     type Error = KafkaBridgeError;
 
-    async fn send(&mut self, events: &[SinkEvent]) -> Result<(), KafkaBridgeError> {
+    async fn send(&mut self, events: &[SinkEvent]) -> Result<u64, KafkaBridgeError> {
         let mut sent = Vec::with_capacity(events.len());
         for event in events {
             let task = event.news.task();
@@ -89,29 +87,36 @@ impl sink_loop::Sink for KafkaSink {
                 .payload(&value)
                 .headers(headers);
             let queued = self.producer.send_result(record);
-            sent.push((event, queued.map_err(|(error, _)| error)?));
+            sent.push((event, queued.map_err(|(error, _)| error)));
         }
-        for (event, delivery) in sent {
-            match delivery.await {
-                Ok(Ok(_)) => {}
-                Ok(Err((
-                    KafkaError::MessageProduction(RDKafkaErrorCode::MessageSizeTooLarge),
-                    _,
-                ))) => {
+        let mut skipped = 0;
+        for (event, queued) in sent {
+            let result = match queued {
+                Ok(delivery) => delivery
+                    .await
+                    .map_err(|_| KafkaBridgeError::ProducerClosed)?
+                    .map_err(|(error, _)| error),
+                Err(error) => Err(error),
+            };
+            match result {
+                Ok(_) => {}
+                Err(error) if is_unacceptable(&error) => {
                     tracing::error!(
                         event = event.id,
-                        "skipping an event that is too large for topic {}",
+                        "skipping an event that topic {} rejects: {error}",
                         self.topic
                     );
+                    skipped += 1;
                 }
-                Ok(Err((source, _))) => {
-                    let topic = self.topic.clone();
-                    return Err(KafkaBridgeError::Topic { topic, source });
+                Err(source) => {
+                    return Err(KafkaBridgeError::Topic {
+                        topic: self.topic.clone(),
+                        source,
+                    });
                 }
-                Err(_) => return Err(KafkaBridgeError::ProducerClosed),
             }
         }
-        Ok(())
+        Ok(skipped)
     }
 }
 

@@ -5,10 +5,14 @@
 //! cannot revoke partitions while the cluster is busy. Offsets are committed to the group only for
 //! tools that monitor lag.
 
+mod check;
 mod client_config_and_metadata;
+mod dead_letters;
 mod feed_and_task_producers;
+mod probe;
 mod source;
+mod start_offsets;
 
-pub use client_config_and_metadata::find_topic;
+pub use check::{check_destination, check_source, create_dead_letter_topic};
 pub use feed_and_task_producers::{KafkaSink, KafkaTarget};
-pub use source::{KafkaSource, peek};
+pub use source::KafkaSource;

@@ -7,29 +7,23 @@ use redis::{
     AsyncConnectionConfig, Client, Cmd, ConnectionInfo, FromRedisValue, IntoConnectionInfo as _,
     Pipeline, RedisError,
 };
+use std::collections::HashMap;
 use std::time::Duration;
 
+use super::sentinel;
 use crate::bridge::error::{ConfigError, RedisBridgeError};
 use crate::bridge::settings::{RedisServers, Value};
 
 /// Timeout of a blocking read.
 pub const BLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Connect and response timeout. Must be longer than a blocking read.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A multiplexed connection to a Redis server or cluster.
 #[derive(Clone)]
 pub enum RedisConnection {
     Single(MultiplexedConnection),
     Cluster(ClusterConnection),
-}
-
-/// Checks that Redis is reachable.
-pub async fn ping(settings: &RedisServers) -> Result<(), RedisBridgeError> {
-    RedisConnection::connect(settings)
-        .await?
-        .query(&redis::cmd("PING"))
-        .await
 }
 
 impl RedisConnection {
@@ -46,6 +40,9 @@ impl RedisConnection {
             }
             None => None,
         };
+        if let Some(master) = sentinel::find_master(&settings.servers, password.as_deref()).await? {
+            return RedisConnection::single(&master).await;
+        }
         let info = |server: &Value| -> Result<ConnectionInfo, RedisError> {
             let info = server.to_string().into_connection_info()?;
             let Some(password) = &password else {
@@ -60,12 +57,15 @@ impl RedisConnection {
             .map(info)
             .collect::<Result<_, _>>()?;
         if let [one] = &servers[..] {
-            let config = AsyncConnectionConfig::new()
-                .set_connection_timeout(Some(RESPONSE_TIMEOUT))
-                .set_response_timeout(Some(RESPONSE_TIMEOUT));
             let client = Client::open(one.clone())?;
-            let connection = client.get_multiplexed_async_connection_with_config(&config);
-            return Ok(RedisConnection::Single(connection.await?));
+            let connection = RedisConnection::single(&client).await?;
+            match connection.mode().await.as_deref() {
+                Some("cluster") => {}
+                Some("sentinel") => return Err(ConfigError::UnexpectedSentinel.into()),
+                Some(_) => return Ok(connection),
+                // A proxy may close the connection on a command that it does not know.
+                None => return RedisConnection::single(&client).await,
+            }
         }
         let client = ClusterClientBuilder::new(servers)
             .connection_timeout(RESPONSE_TIMEOUT)
@@ -74,6 +74,48 @@ impl RedisConnection {
         Ok(RedisConnection::Cluster(
             client.get_async_connection().await?,
         ))
+    }
+
+    async fn single(client: &Client) -> Result<RedisConnection, RedisBridgeError> {
+        let config = AsyncConnectionConfig::new()
+            .set_connection_timeout(Some(RESPONSE_TIMEOUT))
+            .set_response_timeout(Some(RESPONSE_TIMEOUT));
+        let connection = client.get_multiplexed_async_connection_with_config(&config);
+        Ok(RedisConnection::Single(connection.await?))
+    }
+
+    /// Returns `standalone`, `cluster` or `sentinel`. Unlike `INFO`, `HELLO` needs no permission.
+    async fn mode(&self) -> Option<String> {
+        let hello: HashMap<String, redis::Value> = self.query(&redis::cmd("HELLO")).await.ok()?;
+        String::from_redis_value_ref(hello.get("mode")?).ok()
+    }
+
+    /// Tests commands, each given as words, for which `key` stands wherever a word is `KEY`.
+    ///
+    /// A command that would change something must have an invalid argument. Redis reports that only
+    /// after it has checked the permissions, the key's slot, and that it is not a replica.
+    pub async fn probe(&self, key: &str, commands: &[&[&str]]) -> Result<(), RedisBridgeError> {
+        for words in commands {
+            let mut command = Cmd::new();
+            for word in *words {
+                command.arg(if *word == "KEY" { key } else { word });
+            }
+            let Err(RedisBridgeError::Client(source)) = self.query::<redis::Value>(&command).await
+            else {
+                continue;
+            };
+            let is_unknown = source
+                .detail()
+                .is_some_and(|detail| detail.starts_with("unknown command"));
+            if !matches!(source.code(), Some("ERR" | "NOGROUP")) || is_unknown {
+                return Err(RedisBridgeError::Probe {
+                    command: words[0].to_owned(),
+                    key: key.to_owned(),
+                    source,
+                });
+            }
+        }
+        Ok(())
     }
 
     pub async fn query<T: FromRedisValue>(&self, command: &Cmd) -> Result<T, RedisBridgeError> {

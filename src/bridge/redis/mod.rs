@@ -1,4 +1,4 @@
-//! Redis bridges, for one server or a cluster:
+//! Redis bridges, for one server, a cluster, or the master that Sentinels name:
 //!
 //! * sources that read tasks from a list or a stream;
 //! * sinks that mirror each task's stage to a key, or append events to a stream;
@@ -6,10 +6,11 @@
 
 mod connection;
 mod list_source_and_target;
+mod sentinel;
 mod sinks;
+mod stream_commands;
 mod stream_source;
 
-pub use connection::ping;
 pub use list_source_and_target::{ListSource, ListTarget};
 pub use sinks::{StageMirror, StreamSink};
 pub use stream_source::StreamSource;

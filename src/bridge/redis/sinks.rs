@@ -6,12 +6,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::connection::RedisConnection;
+use super::stream_source::ADD_PROBES;
 use crate::api::Compat;
 use crate::bridge::error::RedisBridgeError;
 use crate::bridge::ownership_and_offsets::BridgeClaim;
 use crate::bridge::settings::{RedisEvents, RedisStages};
-use crate::bridge::sink_loop::{self, SinkEvent};
+use crate::bridge::sink::{Sink, SinkEvent};
 use crate::model::{Clock, News, Span, Stage, Task};
+
+/// A key that expires within this time may already be gone, given the skew between clocks.
+const EXPIRY_MARGIN: Span = Span::minutes(1);
 
 /// A sink that stores each task's current state under its own Redis key. The key expires after its
 /// TTL, or is deleted when the task is purged.
@@ -39,6 +43,22 @@ impl StageMirror {
         })
     }
 
+    pub async fn check(settings: &RedisStages) -> Result<(), RedisBridgeError> {
+        let connection = RedisConnection::connect(&settings.redis).await?;
+        // No task has this key, because an id cannot be empty.
+        let key = format!("{}::", settings.prefix);
+        connection
+            .probe(
+                &key,
+                &[
+                    &["SET", "KEY", "", "PX", "0"],
+                    &["EXISTS", "KEY"],
+                    &["DEL", "KEY"],
+                ],
+            )
+            .await
+    }
+
     fn key(&self, task: &Task) -> String {
         format!("{}:{}:{}", self.prefix, task.key.app, task.key.id)
     }
@@ -60,12 +80,12 @@ impl StageMirror {
     }
 }
 
-impl sink_loop::Sink for StageMirror {
+impl Sink for StageMirror {
     type Error = RedisBridgeError;
 
     const MIRRORS_TASKS: bool = true;
 
-    async fn send(&mut self, events: &[SinkEvent]) -> Result<(), RedisBridgeError> {
+    async fn send(&mut self, events: &[SinkEvent]) -> Result<u64, RedisBridgeError> {
         // Keep only the last event of each task, because it would overwrite the earlier ones.
         let mut last = BTreeMap::new();
         for event in events {
@@ -79,7 +99,34 @@ impl sink_loop::Sink for StageMirror {
             }
         }
         let last: Vec<Cmd> = last.into_values().collect();
-        self.connection.run_concurrently(&last).await
+        self.connection.run_concurrently(&last).await.map(|()| 0)
+    }
+
+    async fn missing<'a>(&mut self, tasks: &'a [Task]) -> Result<Vec<&'a Task>, RedisBridgeError> {
+        // A key lives at least for the TTL after the later of these times.
+        let expires = |task: &Task| {
+            task.due
+                .max(task.finished.unwrap_or(task.created))
+                .plus(self.ttl)
+        };
+        let horizon = self.clock.wall().plus(EXPIRY_MARGIN);
+        let expected: Vec<&Task> = tasks
+            .iter()
+            .filter(|task| expires(task) > horizon)
+            .collect();
+        let exists: Vec<Cmd> = expected
+            .iter()
+            .map(|task| cmd("EXISTS").arg(self.key(task)).clone())
+            .collect();
+        let exists = exists
+            .iter()
+            .map(|exists| self.connection.query::<bool>(exists));
+        let exists = futures::future::try_join_all(exists).await?;
+        Ok(expected
+            .into_iter()
+            .zip(exists)
+            .filter_map(|(task, exists)| (!exists).then_some(task))
+            .collect())
     }
 
     async fn copy_page(&mut self, tasks: &[Task], _: u64) -> Result<(), RedisBridgeError> {
@@ -96,6 +143,11 @@ pub struct StreamSink {
 }
 
 impl StreamSink {
+    pub async fn check(settings: &RedisEvents) -> Result<(), RedisBridgeError> {
+        let connection = RedisConnection::connect(&settings.redis).await?;
+        connection.probe(&settings.stream, ADD_PROBES).await
+    }
+
     pub async fn open(settings: &RedisEvents) -> Result<StreamSink, RedisBridgeError> {
         Ok(StreamSink {
             connection: RedisConnection::connect(&settings.redis).await?,
@@ -105,10 +157,10 @@ impl StreamSink {
     }
 }
 
-impl sink_loop::Sink for StreamSink {
+impl Sink for StreamSink {
     type Error = RedisBridgeError;
 
-    async fn send(&mut self, events: &[SinkEvent]) -> Result<(), RedisBridgeError> {
+    async fn send(&mut self, events: &[SinkEvent]) -> Result<u64, RedisBridgeError> {
         let add = |event: &SinkEvent| {
             let mut add = cmd("XADD");
             add.arg(&self.stream)
@@ -123,6 +175,6 @@ impl sink_loop::Sink for StreamSink {
         for event in events {
             all.add_command(add(event)).ignore();
         }
-        self.connection.run_pipeline(&all).await
+        self.connection.run_pipeline(&all).await.map(|()| 0)
     }
 }

@@ -1,200 +1,338 @@
-//! Consumes a Redis stream and turns its entries into tasks. The whole cluster acts as one member
-//! of a consumer group.
+//! Consumes a Redis stream and turns its entries into tasks.
+//!
+//! The position is the one in the Raft log, so any number of sources can read a stream. It is
+//! mirrored to a consumer group for monitoring. The group also reveals that the stream was
+//! recreated, because it disappears with the stream.
 
 use redis::cmd;
-use redis::streams::{StreamId, StreamInfoGroupsReply, StreamRangeReply, StreamReadReply};
+use std::collections::BTreeMap;
 
-use super::connection::{BLOCK_TIMEOUT, RedisConnection};
+use super::connection::RedisConnection;
+use super::stream_commands::{Entry, EntryId, Stream, StreamInfo};
+use crate::api::bridges::ReaderState;
 use crate::bridge::error::RedisBridgeError;
 use crate::bridge::ownership_and_offsets::{BridgeClaim, StopReason};
-use crate::bridge::record_to_task::SourceRecord;
+use crate::bridge::record_ids::{Record, SourceRecord};
 use crate::bridge::settings::{Begin, RedisStream};
-use crate::bridge::source_loop;
+use crate::bridge::source_loop::{self, DeadLetter, FIRST_BATCH, next_batch_size};
 use crate::model::Time;
 
 /// Maximum number of entries per batch.
 const BATCH_MAX: usize = 1_000;
-/// The name under which every node reads from the Redis consumer group. Because it is shared, a
-/// node that takes over inherits the unacknowledged stream entries.
-const CONSUMER: &str = "horolog";
+/// The consumer under which versions below feature level 11 read through the group.
+const OLD_CONSUMER: &str = "horolog";
 /// The field of a stream entry that holds the record. If an entry has no such field, all its fields
 /// together form the record.
 const VALUE_FIELD: &str = "value";
 
 /// A source that consumes a Redis stream.
 pub struct StreamSource {
-    connection: RedisConnection,
-    stream: String,
+    stream: Stream,
     group: String,
     dead_letters: String,
-    /// Whether this source has finished recovery: handling the stream entries that its previous
-    /// node read but did not acknowledge.
-    recovered: bool,
-    /// Number of unread entries, if the server is new enough to report it.
+    /// The last entry that was read.
+    cursor: EntryId,
+    /// The number of entries up to `cursor`, if known.
+    read: Option<u64>,
+    /// Entries that an older version read but did not acknowledge.
+    pending: Vec<EntryId>,
+    batch_size: usize,
     lag: Option<u64>,
 }
 
-/// Converts a requested position (`oldest`, `newest` or a time) into the stream id to read after.
-fn id_before(from: &str) -> String {
-    match (from, Time::parse(from)) {
-        ("oldest", _) => "0".to_owned(),
-        (_, Ok(at)) => at.0.saturating_sub(1).to_string(),
-        _ => "$".to_owned(),
-    }
-}
-
 impl StreamSource {
-    /// Connects and resumes reading from the Redis consumer group's position, or from the position
-    /// that an operator requested.
-    pub async fn open(
-        settings: &RedisStream,
-        claim: &mut BridgeClaim,
-    ) -> Result<StreamSource, StopReason> {
-        let (stream, group) = (settings.stream.clone(), settings.group.clone());
-        let connection = RedisConnection::connect(&settings.redis).await?;
-        let begin = match settings.begin {
-            Begin::Oldest => "0",
-            Begin::Newest => "$",
-        };
-        let mut create_group = cmd("XGROUP");
-        create_group
-            .arg("CREATE")
-            .arg(&stream)
-            .arg(&group)
-            .arg(begin)
-            .arg("MKSTREAM");
-        match connection.query::<()>(&create_group).await {
-            // BUSYGROUP means that the group already exists.
-            Err(error) if !error.to_string().contains("BUSYGROUP") => return Err(error.into()),
-            _ => {}
-        }
-        if let Some(from) = claim.status.from.take() {
-            let mut set_id = cmd("XGROUP");
-            set_id.arg("SETID").arg(&stream).arg(&group);
-            connection.query::<()>(set_id.arg(id_before(&from))).await?;
-            claim.save_status().await?;
-        }
-        let dead_letters = settings.dead_letters.clone();
+    async fn connect(settings: &RedisStream) -> Result<StreamSource, RedisBridgeError> {
+        let key = settings.stream.clone();
         Ok(StreamSource {
-            connection,
-            dead_letters: dead_letters.unwrap_or_else(|| format!("{stream}:rejected")),
-            stream,
-            group,
-            recovered: false,
+            dead_letters: settings
+                .dead_letters
+                .clone()
+                .unwrap_or_else(|| format!("{key}:rejected")),
+            stream: Stream {
+                connection: RedisConnection::connect(&settings.redis).await?,
+                key,
+            },
+            group: settings.group.clone(),
+            cursor: EntryId::default(),
+            read: None,
+            pending: Vec::new(),
+            batch_size: FIRST_BATCH,
             lag: None,
         })
     }
 
-    async fn fetch_lag(&self) -> Option<u64> {
-        let groups = cmd("XINFO").arg("GROUPS").arg(&self.stream).clone();
-        let groups: StreamInfoGroupsReply = self.connection.query(&groups).await.ok()?;
-        let mut groups = groups.groups.into_iter();
-        let lag = groups.find(|group| group.name == self.group)?.lag?;
-        u64::try_from(lag).ok()
+    /// Connects and resumes from the saved position, or from one that an operator requested.
+    pub async fn open(
+        settings: &RedisStream,
+        claim: &mut BridgeClaim,
+    ) -> Result<StreamSource, StopReason> {
+        let mut source = StreamSource::connect(settings).await?;
+        let info = source.stream.info(&source.group).await?;
+        if info.group.is_some() {
+            source.pending = source
+                .stream
+                .pending(&source.group, OLD_CONSUMER, BATCH_MAX)
+                .await?;
+        }
+        let saved = claim
+            .status
+            .places
+            .get(&settings.stream)
+            .and_then(|id| EntryId::parse(id));
+        let inherits = match saved {
+            // An older version kept its position in the group.
+            Some(_) => claim.status.reader.group.is_none(),
+            None => !claim.shares_group(&source.group, &settings.stream).await?,
+        };
+        let inherited = info.group.filter(|_| inherits).map(|group| {
+            source
+                .pending
+                .first()
+                .map_or(group.delivered, |first| first.previous())
+        });
+        source.cursor = match (
+            claim.status.from.as_deref(),
+            inherited,
+            saved,
+            settings.begin,
+        ) {
+            (Some("oldest"), ..) | (None, None, None, Begin::Oldest) => EntryId::default(),
+            (Some(from), ..) => {
+                Time::parse(from).map_or(info.last, |time| EntryId(time.0, 0).previous())
+            }
+            (None, Some(inherited), ..) => inherited,
+            (None, None, Some(saved), _) => source.resume_from(saved, &info, claim).await?,
+            (None, None, None, Begin::Newest) => info.last,
+        };
+        source.read = info
+            .group
+            .filter(|group| group.delivered == source.cursor)
+            .and_then(|group| group.read);
+        if claim.status.reader.generation.is_none() && claim.has_new_ids {
+            claim.status.reader.old_ids_until = Some(info.last.to_string());
+            claim.next_generation();
+        }
+        claim.status.from = None;
+        source.save_cursor(claim, &info).await?;
+        Ok(source)
     }
 
-    /// Returns the last entry without consuming it.
-    pub async fn peek(settings: &RedisStream) -> Result<Option<SourceRecord>, RedisBridgeError> {
-        let connection = RedisConnection::connect(&settings.redis).await?;
-        let mut last = cmd("XREVRANGE");
-        last.arg(&settings.stream)
-            .arg("+")
-            .arg("-")
-            .arg("COUNT")
-            .arg(1);
-        let last: StreamRangeReply = connection.query(&last).await?;
-        let entry = last.ids.into_iter().next();
-        Ok(entry.map(|entry| record(&settings.stream, entry)))
+    /// Returns where to continue, given that `cursor` was read last and the stream is now as `info`
+    /// describes it.
+    async fn resume_from(
+        &self,
+        cursor: EntryId,
+        info: &StreamInfo,
+        claim: &mut BridgeClaim,
+    ) -> Result<EntryId, StopReason> {
+        // A position from `bridge seek` may lie in the future.
+        let has_shrunk = info.last < cursor && cursor.1 != u64::MAX;
+        match (info.group.is_some(), cursor.is_timestamp()) {
+            (true, _) if !has_shrunk => return Ok(cursor),
+            // A failover or a restart has lost the newest entries.
+            (true, true) => return Ok(info.last),
+            // If the entry that was read last still exists, only the group is gone.
+            (false, true)
+                if self
+                    .stream
+                    .at_or_before(cursor)
+                    .await?
+                    .is_some_and(|entry| entry.id == cursor) =>
+            {
+                return Ok(cursor);
+            }
+            (false, true) => {}
+            (_, false) if claim.status.reader.generation.is_some() => {
+                claim.status.reader.old_ids_until = None;
+                claim.next_generation();
+            }
+            (_, false) => {}
+        }
+        tracing::warn!(
+            bridge = claim.name,
+            "stream {} was recreated",
+            self.stream.key
+        );
+        Ok(EntryId::default())
     }
 
-    /// Reads stream entries: those delivered earlier but not acknowledged if `after` is `0`, or new
-    /// ones if it is `>`.
-    async fn read(&self, after: &str) -> Result<Vec<StreamId>, RedisBridgeError> {
-        let mut read = cmd("XREADGROUP");
-        read.arg("GROUP").arg(&self.group).arg(CONSUMER);
-        read.arg("COUNT")
-            .arg(BATCH_MAX)
-            .arg("BLOCK")
-            .arg(BLOCK_TIMEOUT.as_millis() as u64);
-        read.arg("STREAMS").arg(&self.stream).arg(after);
-        let read: Option<StreamReadReply> = self.connection.query(&read).await?;
-        let streams = read.into_iter().flat_map(|read| read.keys);
-        Ok(streams.flat_map(|stream| stream.ids).collect())
+    /// Saves the cursor, and then creates the group if it is missing.
+    async fn save_cursor(
+        &mut self,
+        claim: &mut BridgeClaim,
+        info: &StreamInfo,
+    ) -> Result<(), StopReason> {
+        claim.status.places = [(self.stream.key.clone(), self.cursor.to_string())].into();
+        claim.status.reader.group = Some(self.group.clone());
+        claim.save_status().await?;
+        self.update_lag(info);
+        if info.group.is_none() {
+            let mut create = cmd("XGROUP");
+            create
+                .arg("CREATE")
+                .arg(&self.stream.key)
+                .arg(&self.group)
+                .arg(self.cursor.to_string())
+                .arg("MKSTREAM");
+            match self.stream.connection.query::<()>(&create).await {
+                Err(RedisBridgeError::Client(error)) if error.code() == Some("BUSYGROUP") => {}
+                created => created?,
+            }
+        }
+        self.mirror_cursor().await
+    }
+
+    async fn mirror_cursor(&self) -> Result<(), StopReason> {
+        let mut set = cmd("XGROUP");
+        set.arg("SETID")
+            .arg(&self.stream.key)
+            .arg(&self.group)
+            .arg(self.cursor.to_string());
+        set.arg(self.read.map(|read| ("ENTRIESREAD", read)));
+        Ok(self.stream.connection.query(&set).await?)
+    }
+
+    fn update_lag(&mut self, info: &StreamInfo) {
+        let unread = match info.first {
+            _ if self.cursor >= info.last => Some(0),
+            Some(first) if self.cursor < first => Some(info.length),
+            None => Some(0),
+            Some(_) => info
+                .added
+                .zip(self.read)
+                .map(|(added, read)| added.saturating_sub(read)),
+        };
+        self.read = info
+            .added
+            .zip(unread)
+            .map(|(added, unread)| added.saturating_sub(unread));
+        self.lag = unread;
+    }
+
+    /// Tests the commands that the source uses, and returns the last entry.
+    pub async fn check(
+        settings: &RedisStream,
+        bridge: &str,
+    ) -> Result<Option<Record>, RedisBridgeError> {
+        let source = StreamSource::connect(settings).await?;
+        let (redis, group) = (&source.stream.connection, settings.group.as_str());
+        let commands: &[&[&str]] = &[
+            &["XREAD", "STREAMS", "KEY", "invalid"],
+            &["XGROUP", "CREATE", "KEY", group, "invalid"],
+            &["XGROUP", "SETID", "KEY", group, "invalid"],
+            &["XPENDING", "KEY", group],
+        ];
+        redis.probe(&settings.stream, commands).await?;
+        redis.probe(&source.dead_letters, ADD_PROBES).await?;
+        source.stream.info(group).await?;
+        let last = source
+            .stream
+            .at_or_before(EntryId(u64::MAX, u64::MAX))
+            .await?;
+        let reader = ReaderState {
+            generation: Some(0),
+            ..ReaderState::default()
+        };
+        Ok(last.map(|entry| source.record(entry, bridge, &reader)))
+    }
+
+    fn record(&self, entry: Entry, bridge: &str, reader: &ReaderState) -> Record {
+        let old_until = reader.old_ids_until.as_deref().and_then(EntryId::parse);
+        let generation = reader
+            .generation
+            .filter(|_| old_until.is_none_or(|until| entry.id > until));
+        let generation = generation.map(|generation| {
+            if entry.id.is_timestamp() {
+                0
+            } else {
+                generation
+            }
+        });
+        let fields = entry
+            .fields
+            .into_iter()
+            .map(|(name, value)| (String::from_utf8_lossy(&name).into_owned(), value));
+        let fields: Vec<(String, Vec<u8>)> = fields.collect();
+        let data = SourceRecord {
+            offset: (self.stream.key.clone(), entry.id.to_string()),
+            name: format!("{}-{}", self.stream.key, entry.id),
+            value: Some(value_of(&fields)),
+            headers: fields,
+            at: Some(Time(entry.id.0)).filter(|_| entry.id.is_timestamp() || generation.is_none()),
+            key: None,
+        };
+        Record::at(data, bridge, &entry.id.to_string(), generation)
     }
 }
 
-fn record(stream: &str, entry: StreamId) -> SourceRecord {
-    let text = |value: &redis::Value| match value {
-        redis::Value::BulkString(bytes) => bytes.clone(),
-        other => format!("{other:?}").into_bytes(),
-    };
-    let mut fields: Vec<(String, Vec<u8>)> = entry
-        .map
+/// Tests that a key is a stream, or absent, and that entries may be added to it.
+pub const ADD_PROBES: &[&[&str]] = &[&["XADD", "KEY", "0-0", "field", "value"], &["XLEN", "KEY"]];
+
+/// Returns an entry's `value` field, or else all its fields as a JSON object of strings.
+fn value_of(fields: &[(String, Vec<u8>)]) -> Vec<u8> {
+    if let Some((_, value)) = fields.iter().rfind(|(name, _)| name == VALUE_FIELD) {
+        return value.clone();
+    }
+    let texts = fields
         .iter()
-        .map(|(name, value)| (name.clone(), text(value)))
-        .collect();
-    fields.sort();
-    let value = fields.iter().find(|(name, _)| name == VALUE_FIELD);
-    let value = value.map(|(_, value)| value.clone()).unwrap_or_else(|| {
-        let fields = fields.iter().map(|(name, value)| {
-            let value = String::from_utf8_lossy(value).into_owned();
-            (name.clone(), serde_json::Value::from(value))
-        });
-        let fields: serde_json::Map<_, _> = fields.collect();
-        serde_json::Value::from(fields).to_string().into_bytes()
-    });
-    let ms = entry.id.split('-').next().and_then(|ms| ms.parse().ok());
-    SourceRecord {
-        offset: (stream.to_owned(), entry.id.clone()),
-        name: format!("{}-{}", stream, entry.id),
-        value: Some(value),
-        headers: fields,
-        at: ms.map(Time),
-        ..SourceRecord::default()
+        .map(|(name, value)| Ok((name, std::str::from_utf8(value).map_err(|_| value)?)));
+    match texts.collect::<Result<BTreeMap<_, _>, &Vec<u8>>>() {
+        Ok(texts) => serde_json::to_vec(&texts).unwrap_or_default(),
+        // No JSON string can hold these bytes. Returning them gets the entry dead-lettered.
+        Err(binary) => binary.clone(),
     }
 }
 
 impl source_loop::Source for StreamSource {
-    type Error = RedisBridgeError;
+    const DELETES_RECORDS: bool = false;
 
-    async fn next(&mut self) -> Result<Vec<SourceRecord>, RedisBridgeError> {
-        loop {
-            let entries = self.read(if self.recovered { ">" } else { "0" }).await?;
-            self.recovered |= entries.is_empty();
-            if !entries.is_empty() {
-                self.lag = self.fetch_lag().await;
-                return Ok(entries
-                    .into_iter()
-                    .map(|entry| record(&self.stream, entry))
-                    .collect());
+    async fn next(&mut self, claim: &mut BridgeClaim) -> Result<Vec<Record>, StopReason> {
+        let entries = self.stream.read(self.cursor, self.batch_size).await?;
+        // Check afterwards that the entries came from the stream that the cursor belongs to.
+        let info = self.stream.info(&self.group).await?;
+        let cursor = self.resume_from(self.cursor, &info, claim).await?;
+        if cursor != self.cursor || info.group.is_none() {
+            (self.cursor, self.read) = (cursor, None);
+            self.save_cursor(claim, &info).await?;
+            return Ok(Vec::new());
+        }
+        self.cursor = entries.last().map_or(cursor, |last| last.id);
+        self.read = self.read.map(|read| read + entries.len() as u64);
+        self.update_lag(&info);
+        let batch = entries
+            .into_iter()
+            .map(|entry| self.record(entry, &claim.name, &claim.status.reader));
+        let batch: Vec<Record> = batch.collect();
+        self.batch_size = next_batch_size(self.batch_size, &batch, BATCH_MAX);
+        Ok(batch)
+    }
+
+    async fn reject(&mut self, letters: &[DeadLetter<'_>]) -> Result<(), StopReason> {
+        let mut add = redis::pipe();
+        for (record, reason) in letters {
+            add.cmd("XADD").arg(&self.dead_letters).arg("*");
+            for (name, value) in &record.headers {
+                add.arg(name).arg(value);
             }
+            add.arg("horolog-reason")
+                .arg(reason)
+                .arg("horolog-record")
+                .arg(&record.name)
+                .ignore();
         }
+        Ok(self.stream.connection.run_pipeline(&add).await?)
     }
 
-    async fn reject(
-        &mut self,
-        record: &SourceRecord,
-        reason: &str,
-    ) -> Result<(), RedisBridgeError> {
-        let mut add = cmd("XADD");
-        add.arg(&self.dead_letters).arg("*");
-        for (name, value) in &record.headers {
-            add.arg(name).arg(value);
+    async fn commit(&mut self, _: &mut BridgeClaim) -> Result<(), StopReason> {
+        let done = self.pending.extract_if(.., |id| *id <= self.cursor);
+        let done: Vec<String> = done.map(|id| id.to_string()).collect();
+        if !done.is_empty() {
+            self.stream
+                .connection
+                .query::<()>(cmd("XACK").arg(&self.stream.key).arg(&self.group).arg(done))
+                .await?;
         }
-        add.arg("horolog-reason")
-            .arg(reason)
-            .arg("horolog-record")
-            .arg(&record.name);
-        self.connection.query(&add).await
-    }
-
-    async fn commit(&mut self, records: &[SourceRecord]) -> Result<(), RedisBridgeError> {
-        let mut ack = cmd("XACK");
-        ack.arg(&self.stream).arg(&self.group);
-        for record in records {
-            ack.arg(&record.offset.1);
-        }
-        self.connection.query(&ack).await
+        self.mirror_cursor().await
     }
 
     fn lag(&self) -> Option<u64> {

@@ -1,8 +1,8 @@
 //! A database connection that runs generated statements with a timeout.
 
-use sqlx::any::{AnyArguments, install_default_drivers};
-use sqlx::query::Query;
-use sqlx::{Any, AnyConnection, AssertSqlSafe, Connection as _};
+use sqlx::{
+    AssertSqlSafe, Connection as _, MySqlConnection, PgConnection, Row as _, SqliteConnection,
+};
 use std::time::Duration;
 
 use super::dialect::Dialect;
@@ -12,10 +12,34 @@ use crate::bridge::settings::Database;
 /// Timeout for connecting and for each statement.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A database connection and its dialect.
-pub struct SqlConnection {
-    pub connection: AnyConnection,
-    pub dialect: Dialect,
+/// A connection to any supported database.
+pub enum SqlConnection {
+    Postgres(PgConnection),
+    Mysql(MySqlConnection),
+    Sqlite(SqliteConnection),
+}
+
+/// The value of a bind parameter.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Param {
+    Text(Option<String>),
+    Int(i64),
+    Bytes(Vec<u8>),
+}
+
+impl Param {
+    pub fn text(text: impl ToString) -> Param {
+        Param::Text(Some(text.to_string()))
+    }
+}
+
+/// The values of a row whose columns are all text or binary.
+pub type Row = Vec<Option<Vec<u8>>>;
+
+/// Returns a row's value as text, which is empty for null.
+pub fn text_at(row: &Row, column: usize) -> String {
+    let bytes = row.get(column).and_then(Option::as_deref);
+    String::from_utf8_lossy(bytes.unwrap_or_default()).into_owned()
 }
 
 impl Database {
@@ -47,16 +71,7 @@ impl Database {
     }
 }
 
-type Statement<'a> = Query<'a, Any, AnyArguments>;
-
-/// Wraps generated SQL. The text must not contain untrusted values.
-pub fn statement(text: String) -> Statement<'static> {
-    sqlx::query(AssertSqlSafe(text))
-}
-
-pub async fn with_timeout<T>(
-    operation: impl Future<Output = sqlx::Result<T>>,
-) -> Result<T, SqlError> {
+async fn with_timeout<T>(operation: impl Future<Output = sqlx::Result<T>>) -> Result<T, SqlError> {
     match tokio::time::timeout(STATEMENT_TIMEOUT, operation).await {
         Ok(result) => Ok(result?),
         Err(_) => Err(SqlError::Timeout(STATEMENT_TIMEOUT)),
@@ -70,25 +85,151 @@ pub async fn with_timeout<T>(
 pub async fn run_all(settings: &Database, statements: &[String]) -> Result<(), SqlError> {
     let mut database = SqlConnection::connect(settings).await?;
     for text in statements {
-        database.execute(statement(text.clone())).await?;
+        database.run(text).await?;
     }
     Ok(())
 }
 
+/// Evaluates `$body` with the connection of whichever driver is in use.
+macro_rules! with_driver {
+    ($database:expr, |$connection:ident| $body:expr) => {
+        match $database {
+            SqlConnection::Postgres($connection) => $body,
+            SqlConnection::Mysql($connection) => $body,
+            SqlConnection::Sqlite($connection) => $body,
+        }
+    };
+}
+
+/// Builds a statement. Its text must not contain untrusted values.
+macro_rules! statement {
+    ($text:expr, $params:expr) => {
+        $params.iter().fold(
+            sqlx::query(AssertSqlSafe($text.to_owned())),
+            |query, param| match param {
+                Param::Text(text) => query.bind(text.clone()),
+                Param::Int(number) => query.bind(*number),
+                Param::Bytes(bytes) => query.bind(bytes.clone()),
+            },
+        )
+    };
+}
+
 impl SqlConnection {
+    /// Connects with a session in UTC.
     pub async fn connect(settings: &Database) -> Result<SqlConnection, SqlError> {
-        install_default_drivers();
-        let url = settings.resolve_url()?;
-        let connection = with_timeout(AnyConnection::connect(&url)).await?;
-        Ok(SqlConnection {
-            connection,
-            dialect: Dialect::of(&url)?,
+        SqlConnection::open(&settings.resolve_url()?).await
+    }
+
+    pub(super) async fn open(url: &str) -> Result<SqlConnection, SqlError> {
+        Ok(match Dialect::of(url)? {
+            Dialect::Postgres => {
+                SqlConnection::Postgres(with_timeout(PgConnection::connect(url)).await?)
+            }
+            Dialect::Mysql => {
+                SqlConnection::Mysql(with_timeout(MySqlConnection::connect(url)).await?)
+            }
+            Dialect::Sqlite => {
+                SqlConnection::Sqlite(with_timeout(SqliteConnection::connect(url)).await?)
+            }
         })
     }
 
+    pub fn dialect(&self) -> Dialect {
+        match self {
+            SqlConnection::Postgres(_) => Dialect::Postgres,
+            SqlConnection::Mysql(_) => Dialect::Mysql,
+            SqlConnection::Sqlite(_) => Dialect::Sqlite,
+        }
+    }
+
+    /// Executes a statement without preparing it.
+    pub async fn run(&mut self, text: &str) -> Result<(), SqlError> {
+        with_driver!(self, |connection| {
+            let executed =
+                sqlx::Executor::execute(connection, sqlx::raw_sql(AssertSqlSafe(text.to_owned())));
+            with_timeout(executed).await.map(drop)
+        })
+    }
+
+    /// Begins a transaction that writes. Dropping the connection rolls it back.
+    pub async fn begin(&mut self) -> Result<(), SqlError> {
+        match self.dialect() {
+            Dialect::Sqlite => self.run("BEGIN IMMEDIATE").await,
+            _ => self.run("BEGIN").await,
+        }
+    }
+
     /// Executes a statement and returns the number of affected rows.
-    pub async fn execute(&mut self, statement: Statement<'_>) -> Result<u64, SqlError> {
-        let result = with_timeout(statement.execute(&mut self.connection)).await?;
-        Ok(result.rows_affected())
+    pub async fn execute(&mut self, text: &str, params: &[Param]) -> Result<u64, SqlError> {
+        with_driver!(self, |connection| {
+            let result = with_timeout(statement!(text, params).execute(connection)).await?;
+            Ok(result.rows_affected())
+        })
+    }
+
+    pub async fn query(&mut self, text: &str, params: &[Param]) -> Result<Vec<Row>, SqlError> {
+        with_driver!(self, |connection| {
+            let rows = with_timeout(statement!(text, params).fetch_all(connection)).await?;
+            let rows = rows.iter().map(|row| {
+                (0..row.len())
+                    .map(|column| row.try_get_unchecked(column))
+                    .collect()
+            });
+            Ok(rows.collect::<sqlx::Result<_>>()?)
+        })
+    }
+
+    /// Returns a column's type, and for MySQL its maximum length. `None` if the column does not
+    /// exist, and always for SQLite, where each value has a type of its own.
+    pub async fn column_type(
+        &mut self,
+        table: &str,
+        column: &str,
+    ) -> Result<Option<(String, Option<usize>)>, SqlError> {
+        let dialect = self.dialect();
+        let rows = match dialect {
+            Dialect::Postgres => {
+                let query = "SELECT format_type(atttypid, -1) FROM pg_attribute WHERE attrelid = to_regclass($1) AND attname = $2";
+                self.query(
+                    query,
+                    &[Param::text(dialect.quote_name(table)), Param::text(column)],
+                )
+                .await?
+            }
+            Dialect::Mysql => {
+                let query = "SELECT CAST(data_type AS CHAR), CAST(character_maximum_length AS CHAR) FROM information_schema.columns \
+                     WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ? AND column_name = ?";
+                let (schema, table) = table
+                    .split_once('.')
+                    .map_or((None, table), |(schema, table)| {
+                        (Some(schema.to_owned()), table)
+                    });
+                self.query(
+                    query,
+                    &[Param::Text(schema), Param::text(table), Param::text(column)],
+                )
+                .await?
+            }
+            Dialect::Sqlite => Vec::new(),
+        };
+        Ok(rows
+            .first()
+            .map(|row| (text_at(row, 0), text_at(row, 1).parse().ok())))
+    }
+}
+
+impl SqlError {
+    /// Returns whether the database rejected a value, so that other rows may succeed.
+    pub(super) fn is_about_data(&self) -> bool {
+        let SqlError::Database(sqlx::Error::Database(error)) = self else {
+            return false;
+        };
+        // SQLSTATE class 22 is "data exception". MySQL reports an unsupported character as a general error.
+        error
+            .code()
+            .is_some_and(|code| code.len() == 5 && code.starts_with("22"))
+            || error.is_check_violation()
+            || error.message().starts_with("Incorrect string value")
     }
 }

@@ -38,6 +38,22 @@ impl Dialect {
         }
     }
 
+    /// Returns `count` placeholders from number `first` on, separated by commas.
+    pub(super) fn placeholders(self, first: usize, count: usize) -> String {
+        let all: Vec<String> = (first..first + count)
+            .map(|number| self.placeholder(number))
+            .collect();
+        all.join(", ")
+    }
+
+    /// Returns the type for text of any length. MySQL's `TEXT` holds only 64 KiB.
+    pub(super) fn long_text(self) -> &'static str {
+        match self {
+            Dialect::Mysql => "LONGTEXT",
+            _ => "TEXT",
+        }
+    }
+
     /// Returns the table options that make ids case-sensitive and allow any character, whatever the
     /// server's defaults are.
     pub(super) fn charset_clause(self) -> &'static str {

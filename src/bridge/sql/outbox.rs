@@ -3,18 +3,22 @@
 //!
 //! A row is deleted once its task is in the Raft log. Remembering the highest id read would not
 //! work: ids are assigned before commit, so a row with a lower id may become visible later.
+//!
+//! A table may reuse the ids of deleted rows, so task ids include a generation. It advances only when
+//! every row that was visible has been deleted, because a row that is read again needs its old id.
 
-use sqlx::Row as _;
 use std::time::Duration;
 use tokio::time::Instant;
 
-use super::connection::{SqlConnection, statement, with_timeout};
+use super::connection::{SqlConnection, text_at};
 use super::dialect::Dialect;
+use super::outbox_dead_letters::{DeadLetterTable, Letter};
+use super::outbox_table::{OutboxRow, OutboxTable};
 use crate::bridge::error::SqlError;
-use crate::bridge::ownership_and_offsets::poll_delay;
-use crate::bridge::record_to_task::SourceRecord;
+use crate::bridge::ownership_and_offsets::{BridgeClaim, StopReason, poll_delay};
+use crate::bridge::record_ids::{Record, SourceRecord};
 use crate::bridge::settings::SqlOutbox;
-use crate::bridge::source_loop;
+use crate::bridge::source_loop::{self, DeadLetter, FIRST_BATCH, next_batch_size};
 
 /// Maximum number of rows per batch.
 const BATCH_MAX: usize = 500;
@@ -25,9 +29,14 @@ const COUNT_INTERVAL: Duration = Duration::from_secs(5);
 pub struct OutboxSource {
     database: SqlConnection,
     settings: SqlOutbox,
-    dead_letters: String,
-    /// The SQL type of the id column, which PostgreSQL needs for casts.
-    id_type: Option<String>,
+    table: OutboxTable,
+    dead_letters: DeadLetterTable,
+    batch_size: usize,
+    /// The rows of the current batch, and its dead letters.
+    rows: Vec<OutboxRow>,
+    letters: Vec<Letter>,
+    /// Whether the last read returned every visible row. `None` before the first.
+    is_drained: Option<bool>,
     /// The number of rows that were waiting in the outbox table when they were last counted.
     lag: u64,
     counted_at: Option<Instant>,
@@ -35,12 +44,16 @@ pub struct OutboxSource {
 
 impl OutboxSource {
     pub async fn open(settings: &SqlOutbox) -> Result<OutboxSource, SqlError> {
-        let dead_letters = settings.dead_letters.clone();
+        let mut database = SqlConnection::connect(&settings.database).await?;
         Ok(OutboxSource {
-            database: SqlConnection::connect(&settings.database).await?,
-            dead_letters: dead_letters.unwrap_or_else(|| format!("{}_rejected", settings.table)),
+            table: OutboxTable::describe(&mut database, settings).await?,
+            database,
+            dead_letters: DeadLetterTable::new(settings),
             settings: settings.clone(),
-            id_type: None,
+            batch_size: FIRST_BATCH,
+            rows: Vec::new(),
+            letters: Vec::new(),
+            is_drained: None,
             lag: 0,
             counted_at: None,
         })
@@ -49,140 +62,154 @@ impl OutboxSource {
     /// Returns the statements that create the outbox and its dead-letter table.
     pub fn schema(settings: &SqlOutbox, dialect: Dialect) -> Vec<String> {
         let name = |name: &str| dialect.quote_name(name);
+        // PostgreSQL's `JSONB` and MySQL's `JSON` would rewrite the payload.
         let (number, text) = match dialect {
-            Dialect::Postgres => ("BIGSERIAL PRIMARY KEY", "JSONB"),
-            Dialect::Mysql => ("BIGINT AUTO_INCREMENT PRIMARY KEY", "JSON"),
+            Dialect::Postgres => ("BIGSERIAL PRIMARY KEY", "JSON"),
+            Dialect::Mysql => ("BIGINT AUTO_INCREMENT PRIMARY KEY", dialect.long_text()),
             Dialect::Sqlite => ("INTEGER PRIMARY KEY AUTOINCREMENT", "TEXT"),
         };
-        let table = &settings.table;
-        let rejected = settings.dead_letters.clone();
-        let rejected = rejected.unwrap_or_else(|| format!("{table}_rejected"));
-        vec![
-            format!(
-                "CREATE TABLE IF NOT EXISTS {} ({} {number}, {} {text} NOT NULL){}",
-                name(table),
-                name(&settings.id),
-                name(&settings.payload),
-                dialect.charset_clause()
-            ),
-            format!(
-                "CREATE TABLE IF NOT EXISTS {} (record TEXT NOT NULL, payload TEXT, reason TEXT NOT NULL){}",
-                name(&rejected),
-                dialect.charset_clause()
-            ),
-        ]
+        let key = settings
+            .key
+            .as_deref()
+            .filter(|key| ![&*settings.id, &settings.payload].contains(key));
+        let key = key
+            .map(|key| format!(", {} TEXT", name(key)))
+            .unwrap_or_default();
+        let outbox = format!(
+            "CREATE TABLE IF NOT EXISTS {} ({} {number}, {} {text} NOT NULL{key}){}",
+            name(&settings.table),
+            name(&settings.id),
+            name(&settings.payload),
+            dialect.charset_clause()
+        );
+        vec![outbox, DeadLetterTable::new(settings).schema(dialect)]
     }
 
-    /// Returns the next row without deleting it.
-    pub async fn peek(&mut self) -> Result<Option<SourceRecord>, SqlError> {
-        Ok(self.read().await?.into_iter().next())
+    /// Tests the statements that the source uses, and returns the next row without deleting it.
+    pub(crate) async fn check(&mut self, bridge: &str) -> Result<Option<Record>, SqlError> {
+        let next = self.table.read(&mut self.database, 1).await?.pop();
+        self.database
+            .run(&format!("DELETE FROM {} WHERE 1 = 0", self.table.quoted))
+            .await?;
+        self.dead_letters
+            .check(&mut self.database, &self.table.quoted)
+            .await?;
+        Ok(next.map(|(row, key)| self.record(&row, key, bridge, Some(0))))
     }
 
-    /// Updates the number of rows waiting in the outbox table, after a read that returned `batch`
-    /// rows.
-    async fn update_lag(&mut self, batch: usize) -> Result<(), SqlError> {
-        if batch < BATCH_MAX {
+    fn name_of(&self, row: &OutboxRow) -> String {
+        format!("{}-{}", self.settings.table, row.id_text())
+    }
+
+    fn record(
+        &self,
+        row: &OutboxRow,
+        key: Option<Vec<u8>>,
+        bridge: &str,
+        generation: Option<u64>,
+    ) -> Record {
+        let data = SourceRecord {
+            offset: (self.settings.table.clone(), row.id_text()),
+            name: self.name_of(row),
+            key,
+            value: row.payload.clone(),
+            ..SourceRecord::default()
+        };
+        Record::at(data, bridge, &row.id_text(), generation)
+    }
+
+    async fn update_lag(&mut self) -> Result<(), SqlError> {
+        if self.is_drained == Some(true) {
             self.lag = 0;
         } else if self
             .counted_at
             .is_none_or(|at| at.elapsed() >= COUNT_INTERVAL)
         {
-            let table = self.database.dialect.quote_name(&self.settings.table);
-            let count = statement(format!("SELECT COUNT(*) FROM {table}"));
-            let count = with_timeout(count.fetch_one(&mut self.database.connection)).await?;
-            let all: i64 = count.try_get(0)?;
-            self.lag = u64::try_from(all).unwrap_or(0).saturating_sub(batch as u64);
+            let count = self.database.dialect().cast_to_text("COUNT(*)");
+            let rows = self
+                .database
+                .query(&format!("SELECT {count} FROM {}", self.table.quoted), &[])
+                .await?;
+            let all: u64 = rows
+                .first()
+                .and_then(|row| text_at(row, 0).parse().ok())
+                .unwrap_or_default();
+            self.lag = all.saturating_sub(self.rows.len() as u64);
             self.counted_at = Some(Instant::now());
         }
         Ok(())
     }
-
-    async fn read(&mut self) -> Result<Vec<SourceRecord>, SqlError> {
-        let (settings, dialect) = (&self.settings, self.database.dialect);
-        let id = dialect.quote_name(&settings.id);
-        let text = |column: &str| dialect.cast_to_text(&dialect.quote_name(column));
-        let id_type = match dialect {
-            Dialect::Postgres => format!("CAST(pg_typeof({id}) AS TEXT)"),
-            _ => "NULL".to_owned(),
-        };
-        let key = settings.key.as_deref().map_or("NULL".to_owned(), text);
-        let select = format!(
-            "SELECT {}, {}, {key}, {id_type} FROM {} ORDER BY {id} LIMIT {BATCH_MAX}",
-            text(&settings.id),
-            text(&settings.payload),
-            dialect.quote_name(&settings.table)
-        );
-        let select = statement(select).fetch_all(&mut self.database.connection);
-        let rows = with_timeout(select).await?;
-        let mut records = Vec::with_capacity(rows.len());
-        for row in rows {
-            let text = |column: usize| row.try_get::<Option<String>, _>(column);
-            let (id, payload, key, id_type) = (text(0)?, text(1)?, text(2)?, text(3)?);
-            let id = id.ok_or_else(|| SqlError::NullId {
-                column: settings.id.clone(),
-            })?;
-            self.id_type = id_type;
-            records.push(SourceRecord {
-                offset: (settings.table.clone(), id.clone()),
-                name: format!("{}-{id}", settings.table),
-                key: key.map(String::into_bytes),
-                value: payload.map(String::into_bytes),
-                ..SourceRecord::default()
-            });
-        }
-        Ok(records)
-    }
 }
 
 impl source_loop::Source for OutboxSource {
-    type Error = SqlError;
+    const DELETES_RECORDS: bool = true;
 
-    async fn next(&mut self) -> Result<Vec<SourceRecord>, SqlError> {
-        loop {
-            let records = self.read().await?;
-            if !records.is_empty() {
-                self.update_lag(records.len()).await?;
-                return Ok(records);
-            }
+    async fn next(&mut self, claim: &mut BridgeClaim) -> Result<Vec<Record>, StopReason> {
+        if self.rows.is_empty() && self.is_drained.is_some() {
             poll_delay(self.settings.every.std()).await;
         }
+        let rows = self.table.read(&mut self.database, self.batch_size).await?;
+        // A crash may have come between the last deletion and the end of its generation.
+        if rows.is_empty() && self.is_drained != Some(true) {
+            claim.next_generation();
+            claim.save_status().await?;
+        } else if !rows.is_empty() {
+            // A node that has lost the bridge must not submit new rows under an old generation.
+            claim.confirm().await?;
+        }
+        self.is_drained = Some(rows.len() < self.batch_size);
+        let generation = claim.status.reader.generation;
+        let (batch, rows): (Vec<_>, Vec<_>) = rows
+            .into_iter()
+            .map(|(row, key)| (self.record(&row, key, &claim.name, generation), row))
+            .unzip();
+        self.rows = rows;
+        self.batch_size = next_batch_size(self.batch_size, &batch, BATCH_MAX);
+        self.update_lag().await?;
+        Ok(batch)
     }
 
-    async fn reject(&mut self, record: &SourceRecord, reason: &str) -> Result<(), SqlError> {
-        let dialect = self.database.dialect;
-        let values = [1, 2, 3]
-            .map(|number| dialect.placeholder(number))
-            .join(", ");
-        let table = dialect.quote_name(&self.dead_letters);
-        let payload = record.value.as_deref().map(String::from_utf8_lossy);
-        let insert = format!("INSERT INTO {table} (record, payload, reason) VALUES ({values})");
-        let insert = statement(insert)
-            .bind(record.name.clone())
-            .bind(payload.map(|payload| payload.into_owned()))
-            .bind(reason.to_owned());
-        let result = self.database.execute(insert).await;
-        result
-            .map(drop)
-            .map_err(|error| SqlError::DeadLetter(Box::new(error)))
-    }
-
-    async fn commit(&mut self, records: &[SourceRecord]) -> Result<(), SqlError> {
-        let dialect = self.database.dialect;
-        let value = |number: usize| match &self.id_type {
-            Some(id_type) => format!("CAST({} AS {id_type})", dialect.placeholder(number)),
-            None => dialect.placeholder(number),
-        };
-        let values: Vec<String> = (1..=records.len()).map(value).collect();
-        let delete = format!(
-            "DELETE FROM {} WHERE {} IN ({})",
-            dialect.quote_name(&self.settings.table),
-            dialect.quote_name(&self.settings.id),
-            values.join(", ")
-        );
-        let delete = records.iter().fold(statement(delete), |delete, record| {
-            delete.bind(record.offset.1.clone())
+    async fn reject(&mut self, letters: &[DeadLetter<'_>]) -> Result<(), StopReason> {
+        self.dead_letters
+            .prepare(&mut self.database, &self.table.quoted)
+            .await?;
+        let letters = letters.iter().map(|(record, reason)| Letter {
+            record: record.name.clone(),
+            payload: record.value.clone(),
+            reason: reason.clone(),
         });
-        self.database.execute(delete).await.map(drop)
+        self.letters = letters.collect();
+        Ok(())
+    }
+
+    /// Deletes the batch and inserts its dead letters in one transaction.
+    async fn commit(&mut self, claim: &mut BridgeClaim) -> Result<(), StopReason> {
+        self.database.begin().await?;
+        let deleted = self.table.delete(&mut self.database, &self.rows).await?;
+        for letter in std::mem::take(&mut self.letters) {
+            if deleted
+                .iter()
+                .any(|row| row.payload == letter.payload && self.name_of(row) == letter.record)
+            {
+                self.dead_letters
+                    .insert(&mut self.database, &letter)
+                    .await?;
+            }
+        }
+        self.database.run("COMMIT").await?;
+        // If these rows are still there, reading on would submit them forever without an error.
+        let missed = self
+            .rows
+            .iter()
+            .filter(|row| !deleted.contains(row))
+            .count();
+        if missed > 0 {
+            return Err(self.table.not_deleted(missed).into());
+        }
+        if self.is_drained == Some(true) {
+            claim.next_generation();
+        }
+        Ok(())
     }
 
     fn lag(&self) -> Option<u64> {

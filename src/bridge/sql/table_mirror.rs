@@ -4,71 +4,33 @@
 //! Writes are idempotent: each row carries a log index, and an older change never overwrites a
 //! newer row.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::connection::{SqlConnection, statement};
+use super::connection::{Param, SqlConnection, text_at};
 use super::dialect::Dialect;
-use crate::bridge::error::{ConfigError, SqlError};
+use crate::bridge::error::SqlError;
+use crate::bridge::ownership_and_offsets::StopReason;
 use crate::bridge::settings::SqlTable;
-use crate::bridge::sink_loop::{self, SinkEvent};
+use crate::bridge::sink::{Sink, SinkEvent};
 use crate::model::{Key, News, Spec, Task, Time};
+use crate::raft::Cluster;
 
-/// Maximum rows per statement. PostgreSQL allows 65,535 bind parameters, and SQLite 32,766.
+/// Maximum rows per statement. PostgreSQL allows 65,535 bind parameters, and SQLite 32,766 and an
+/// expression depth of 1,000.
 const ROWS_MAX: usize = 500;
-
-/// A column's name, type and nullability.
-struct Column(&'static str, ColumnType, bool);
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum ColumnType {
-    /// A string of at most this many characters.
-    Text(u16),
-    LongText,
-    Number,
-    Timestamp,
-}
-
-/// The table's columns. The primary key comes first. The last column is the Raft log index of the
-/// row's latest change, which keeps older changes from overwriting it.
-const COLUMNS: [Column; 11] = [
-    Column("app_id", ColumnType::Text(64), false),
-    Column("task_id", ColumnType::Text(128), false),
-    Column("stage", ColumnType::Text(16), false),
-    Column("due_at", ColumnType::Timestamp, false),
-    Column("created_at", ColumnType::Timestamp, false),
-    Column("finished_at", ColumnType::Timestamp, true),
-    Column("attempt", ColumnType::Number, false),
-    Column("outcome", ColumnType::LongText, true),
-    Column("error", ColumnType::LongText, true),
-    Column("labels", ColumnType::LongText, false),
-    Column("log_index", ColumnType::Number, false),
-];
-const KEY_COLUMNS: usize = 2;
+/// Maximum number of tasks that are remembered as unwritable.
+const SKIPPED_MAX: usize = 10_000;
+/// The application of the rows that `check` writes and removes.
+const CHECK_APP: &str = "horolog-check";
 
 /// A sink that upserts one row per task.
 pub struct TableMirror {
     database: SqlConnection,
     settings: SqlTable,
-}
-
-/// A change that has yet to be written to a task's row, with the Raft log index at which it
-/// happened.
-enum RowChange<'a> {
-    Put(&'a Task, u64),
-    Remove(u64),
-}
-
-impl ColumnType {
-    fn sql(self, dialect: Dialect) -> String {
-        match (self, dialect) {
-            (ColumnType::Text(length), _) => format!("VARCHAR({length})"),
-            (ColumnType::LongText, _) => "TEXT".to_owned(),
-            (ColumnType::Number, _) => "BIGINT".to_owned(),
-            (ColumnType::Timestamp, Dialect::Postgres) => "TIMESTAMPTZ".to_owned(),
-            (ColumnType::Timestamp, Dialect::Mysql) => "DATETIME(3)".to_owned(),
-            (ColumnType::Timestamp, Dialect::Sqlite) => "TEXT".to_owned(),
-        }
-    }
+    /// The quoted names of the table, its two key columns and its log index column.
+    names: [String; 4],
+    /// Tasks that the table cannot hold. Their absence is no reason to rebuild it.
+    skipped: BTreeSet<Key>,
 }
 
 /// Formats a time for the database. MySQL gets UTC without a zone.
@@ -80,226 +42,300 @@ fn format_time(at: Time, dialect: Dialect) -> String {
     }
 }
 
-impl SqlTable {
-    fn column(&self, column: &Column, dialect: Dialect) -> String {
-        let name = self.columns.get(column.0);
-        dialect.quote_name(name.map_or(column.0, String::as_str))
-    }
+fn log_index(index: u64) -> Param {
+    Param::Int(i64::try_from(index).unwrap_or(i64::MAX))
+}
 
-    fn names(&self, dialect: Dialect) -> Vec<String> {
-        COLUMNS
-            .iter()
-            .map(|column| self.column(column, dialect))
-            .collect()
-    }
+/// Returns the values of a task's row. `encode` is applied to text that comes from users.
+fn row_values(
+    (task, index): (&Task, u64),
+    dialect: Dialect,
+    encode: fn(&str) -> String,
+) -> [Param; 11] {
+    let labels: BTreeMap<&str, &str> = Spec::labels_of(&task.spec).into_iter().collect();
+    [
+        Param::text(&task.key.app),
+        Param::text(&task.key.id),
+        Param::text(task.stage.name()),
+        Param::text(format_time(task.due, dialect)),
+        Param::text(format_time(task.created, dialect)),
+        Param::Text(task.finished.map(|at| format_time(at, dialect))),
+        Param::Int(task.fence.attempt.into()),
+        Param::Text(task.outcome.as_deref().map(encode)),
+        Param::Text(task.error.as_deref().map(encode)),
+        Param::text(encode(&serde_json::to_string(&labels).unwrap_or_default())),
+        log_index(index),
+    ]
+}
+
+/// Replaces NUL, which PostgreSQL's text cannot hold.
+fn without_nul(text: &str) -> String {
+    text.replace('\0', "\u{fffd}")
+}
+
+/// Writes everything but ASCII as JSON escapes, which any character set can hold.
+fn to_ascii(text: &str) -> String {
+    let escape = |unit: u16| match u8::try_from(unit) {
+        Ok(byte @ 1..=127) => char::from(byte).to_string(),
+        _ => format!("\\u{unit:04x}"),
+    };
+    text.encode_utf16().map(escape).collect()
 }
 
 impl TableMirror {
     pub async fn open(settings: &SqlTable) -> Result<TableMirror, SqlError> {
-        let known = |name: &&String| COLUMNS.iter().any(|column| column.0 == **name);
-        if let Some(name) = settings.columns.keys().find(|name| !known(name)) {
-            let name = name.clone();
-            let expected = COLUMNS.iter().map(|column| column.0).collect();
-            return Err(ConfigError::UnknownColumn { name, expected }.into());
-        }
+        settings.check_columns()?;
+        let database = SqlConnection::connect(&settings.database).await?;
+        let (table, columns) = (
+            database.dialect().quote_name(&settings.table),
+            settings.names(database.dialect()),
+        );
+        let names = [
+            table,
+            columns[0].clone(),
+            columns[1].clone(),
+            columns[columns.len() - 1].clone(),
+        ];
         Ok(TableMirror {
-            database: SqlConnection::connect(&settings.database).await?,
+            database,
             settings: settings.clone(),
+            names,
+            skipped: BTreeSet::new(),
         })
     }
 
-    /// Checks that the table and its columns exist.
+    /// Writes, reads and deletes two rows in a transaction that is rolled back.
     pub async fn check(&mut self) -> Result<(), SqlError> {
-        let dialect = self.database.dialect;
-        let (table, names) = (
-            dialect.quote_name(&self.settings.table),
-            self.settings.names(dialect),
-        );
-        let names: Vec<String> = names
+        let keys = ["Ab", "aB"].map(|id| Key {
+            app: CHECK_APP.into(),
+            id: id.into(),
+        });
+        let (dialect, text) = (self.database.dialect(), Param::text);
+        self.database.begin().await?;
+        for key in &keys {
+            let time = || Param::text(format_time(Time(1_000_000_000_000), dialect));
+            let row = [
+                text(&*key.app),
+                text(&*key.id),
+                text("done"),
+                time(),
+                time(),
+                time(),
+                Param::Int(0),
+                Param::Text(None),
+                Param::Text(None),
+                text("{}"),
+                Param::Int(0),
+            ];
+            let written = self
+                .database
+                .execute(&self.settings.upsert(dialect, 1), &row)
+                .await;
+            written.map_err(|error| SqlError::TableCheck(Box::new(error)))?;
+        }
+        let found = self.present(&keys.each_ref()).await?;
+        self.remove(&keys.each_ref().map(|key| (key, 0))).await?;
+        self.database.run("ROLLBACK").await?;
+        match found.len() == keys.len() {
+            true => Ok(()),
+            false => Err(SqlError::CaseInsensitiveKey {
+                table: self.settings.table.clone(),
+            }),
+        }
+    }
+
+    async fn upsert(
+        &mut self,
+        tasks: &[(&Task, u64)],
+        encode: fn(&str) -> String,
+    ) -> Result<(), SqlError> {
+        let dialect = self.database.dialect();
+        let values: Vec<Param> = tasks
             .iter()
-            .map(|name| dialect.cast_to_text(name))
+            .flat_map(|task| row_values(*task, dialect, encode))
             .collect();
-        let select = format!("SELECT {} FROM {table} LIMIT 1", names.join(", "));
-        let found = self.database.execute(statement(select)).await;
-        found
+        self.database
+            .execute(&self.settings.upsert(dialect, tasks.len()), &values)
+            .await
             .map(drop)
-            .map_err(|error| SqlError::TableCheck(Box::new(error)))
     }
 
-    /// Returns the statements that create the table and its index.
-    pub fn schema(settings: &SqlTable, dialect: Dialect) -> Vec<String> {
-        let columns = COLUMNS.iter().map(|column| {
-            let (name, kind) = (settings.column(column, dialect), column.1.sql(dialect));
-            format!("{name} {kind}{}", if column.2 { "" } else { " NOT NULL" })
-        });
-        let (mut columns, names) = (columns.collect::<Vec<_>>(), settings.names(dialect));
-        let table = dialect.quote_name(&settings.table);
-        let index = dialect.quote_name(&format!("{}_due", settings.table.replace('.', "_")));
-        let (key, due) = (names[..KEY_COLUMNS].join(", "), names[2..4].join(", "));
-        columns.push(format!("PRIMARY KEY ({key})"));
-        let mut more = None;
-        match dialect {
-            Dialect::Mysql => columns.push(format!("INDEX {index} ({due})")),
-            _ => {
-                more = Some(format!(
-                    "CREATE INDEX IF NOT EXISTS {index} ON {table} ({due})"
-                ))
-            }
-        }
-        let columns = columns.join(", ");
-        let text = dialect.charset_clause();
-        let create = format!("CREATE TABLE IF NOT EXISTS {table} ({columns}){text}");
-        [create].into_iter().chain(more).collect()
-    }
-
-    /// Builds an upsert of `rows` rows that does not overwrite newer data.
-    fn upsert(&self, rows: usize) -> String {
-        let (dialect, names) = (
-            self.database.dialect,
-            self.settings.names(self.database.dialect),
-        );
-        let value = |number: usize| {
-            let value = dialect.placeholder(number + 1);
-            match (COLUMNS[number % COLUMNS.len()].1, dialect) {
-                (ColumnType::Timestamp, Dialect::Postgres) => {
-                    format!("CAST({value} AS TIMESTAMPTZ)")
-                }
-                _ => value,
-            }
-        };
-        let row = |row: usize| {
-            let values = (0..COLUMNS.len()).map(|column| value(row * COLUMNS.len() + column));
-            format!("({})", values.collect::<Vec<_>>().join(", "))
-        };
-        let rows: Vec<String> = (0..rows).map(row).collect();
-        let (table, index) = (
-            dialect.quote_name(&self.settings.table),
-            &names[COLUMNS.len() - 1],
-        );
-        let set = names[KEY_COLUMNS..].iter().map(|name| match dialect {
-            // MySQL evaluates assignments in order, so the log index column must be assigned last:
-            // the other assignments compare against its old value.
-            Dialect::Mysql => {
-                format!("{name} = IF(VALUES({index}) >= {index}, VALUES({name}), {name})")
-            }
-            _ => format!("{name} = excluded.{name}"),
-        });
-        let set = set.collect::<Vec<_>>().join(", ");
-        let on_conflict = match dialect {
-            Dialect::Mysql => format!("ON DUPLICATE KEY UPDATE {set}"),
-            _ => format!(
-                "ON CONFLICT ({}) DO UPDATE SET {set} WHERE {table}.{index} <= excluded.{index}",
-                names[..KEY_COLUMNS].join(", ")
-            ),
-        };
-        format!(
-            "INSERT INTO {table} ({}) VALUES {} {on_conflict}",
-            names.join(", "),
-            rows.join(", ")
-        )
-    }
-
-    async fn put(&mut self, tasks: &[(&Task, u64)]) -> Result<(), SqlError> {
-        let dialect = self.database.dialect;
+    /// Writes the tasks' rows, and returns how many were skipped because the table cannot hold them.
+    async fn put(&mut self, tasks: &[(&Task, u64)]) -> Result<u64, SqlError> {
+        let mut skipped = 0;
         for tasks in tasks.chunks(ROWS_MAX) {
-            let mut upsert = statement(self.upsert(tasks.len()));
-            for (task, index) in tasks {
-                let labels: BTreeMap<&str, &str> =
-                    Spec::labels_of(&task.spec).into_iter().collect();
-                let text =
-                    |text: &Option<std::sync::Arc<str>>| text.as_ref().map(|t| t.to_string());
-                upsert = upsert
-                    .bind(task.key.app.to_string())
-                    .bind(task.key.id.to_string())
-                    .bind(task.stage.name())
-                    .bind(format_time(task.due, dialect))
-                    .bind(format_time(task.created, dialect))
-                    .bind(task.finished.map(|at| format_time(at, dialect)))
-                    .bind(i64::from(task.fence.attempt))
-                    .bind(text(&task.outcome))
-                    .bind(text(&task.error))
-                    .bind(serde_json::to_string(&labels).unwrap_or_default())
-                    .bind(i64::try_from(*index).unwrap_or(i64::MAX));
+            match self.upsert(tasks, without_nul).await {
+                Err(error) if error.is_about_data() => {}
+                result => {
+                    result?;
+                    continue;
+                }
             }
-            self.database.execute(upsert).await?;
+            for task in tasks {
+                skipped += u64::from(!self.put_one(*task).await?);
+            }
         }
-        Ok(())
+        Ok(skipped)
     }
 
+    async fn put_one(&mut self, task: (&Task, u64)) -> Result<bool, SqlError> {
+        let result = match self.upsert(&[task], without_nul).await {
+            Err(error) if error.is_about_data() => self.upsert(&[task], to_ascii).await,
+            result => result,
+        };
+        match result {
+            Err(error) if error.is_about_data() => {
+                tracing::error!(task = %task.0.key, "skipping a task that {} cannot hold: {error}", self.settings.table);
+                if self.skipped.len() < SKIPPED_MAX {
+                    self.skipped.insert(task.0.key.clone());
+                }
+                Ok(false)
+            }
+            result => result.map(|()| true),
+        }
+    }
+
+    /// Deletes the rows of tasks, unless they changed after the given log index.
     async fn remove(&mut self, keys: &[(&Key, u64)]) -> Result<(), SqlError> {
-        let (dialect, names) = (
-            self.database.dialect,
-            self.settings.names(self.database.dialect),
-        );
-        let index = &names[COLUMNS.len() - 1];
+        let (dialect, [table, app, id, index]) = (self.database.dialect(), &self.names);
         for keys in keys.chunks(ROWS_MAX) {
             let row = |row: usize| {
-                let [app, id, at] = [1, 2, 3].map(|n| dialect.placeholder(row * 3 + n));
-                format!(
-                    "({} = {app} AND {} = {id} AND {index} <= {at})",
-                    names[0], names[1]
-                )
+                let [a, b, c] = [1, 2, 3].map(|n| dialect.placeholder(row * 3 + n));
+                format!("({app} = {a} AND {id} = {b} AND {index} <= {c})")
             };
             let rows: Vec<String> = (0..keys.len()).map(row).collect();
-            let table = dialect.quote_name(&self.settings.table);
-            let mut delete = statement(format!("DELETE FROM {table} WHERE {}", rows.join(" OR ")));
-            for (key, index) in keys {
-                delete = delete
-                    .bind(key.app.to_string())
-                    .bind(key.id.to_string())
-                    .bind(i64::try_from(*index).unwrap_or(i64::MAX));
-            }
-            self.database.execute(delete).await?;
+            let params = keys.iter().flat_map(|(key, at)| {
+                [Param::text(&key.app), Param::text(&key.id), log_index(*at)]
+            });
+            let params: Vec<Param> = params.collect();
+            self.database
+                .execute(
+                    &format!("DELETE FROM {table} WHERE {}", rows.join(" OR ")),
+                    &params,
+                )
+                .await?;
         }
         Ok(())
+    }
+
+    /// Returns the keys of the rows that match `condition`, in order.
+    async fn keys_where(
+        &mut self,
+        condition: &str,
+        params: &[Param],
+    ) -> Result<Vec<Key>, SqlError> {
+        let (dialect, [table, app, id, _]) = (self.database.dialect(), &self.names);
+        let columns = [app, id]
+            .map(|column| dialect.cast_to_text(column))
+            .join(", ");
+        let query = format!(
+            "SELECT {columns} FROM {table} WHERE {condition} ORDER BY {table}.{app}, {table}.{id} LIMIT {ROWS_MAX}"
+        );
+        let rows = self.database.query(&query, params).await?;
+        Ok(rows
+            .iter()
+            .map(|row| Key {
+                app: text_at(row, 0).into(),
+                id: text_at(row, 1).into(),
+            })
+            .collect())
+    }
+
+    async fn present(&mut self, keys: &[&Key]) -> Result<Vec<Key>, SqlError> {
+        let (dialect, [_, app, id, _]) = (self.database.dialect(), &self.names);
+        let row = |row: usize| {
+            format!(
+                " OR ({app} = {} AND {id} = {})",
+                dialect.placeholder(row * 2 + 1),
+                dialect.placeholder(row * 2 + 2)
+            )
+        };
+        let condition = format!("1 = 0{}", (0..keys.len()).map(row).collect::<String>());
+        let params: Vec<Param> = keys
+            .iter()
+            .flat_map(|key| [Param::text(&key.app), Param::text(&key.id)])
+            .collect();
+        self.keys_where(&condition, &params).await
     }
 }
 
-impl sink_loop::Sink for TableMirror {
+impl Sink for TableMirror {
     type Error = SqlError;
-
     const MIRRORS_TASKS: bool = true;
 
-    async fn send(&mut self, events: &[SinkEvent]) -> Result<(), SqlError> {
+    async fn send(&mut self, events: &[SinkEvent]) -> Result<u64, SqlError> {
         // Keep only the last event of each task: it supersedes the earlier ones, and one upsert
         // statement may not change a row twice.
         let mut last = BTreeMap::new();
         for event in events {
             match &event.news {
-                News::Task(payload) => {
-                    last.insert(&payload.0.key, RowChange::Put(&payload.0, event.index))
-                }
-                News::Retired(payload) => {
-                    last.insert(&payload.0.key, RowChange::Remove(event.index))
-                }
+                News::Task(change) => last.insert(&change.0.key, (Some(&change.0), event.index)),
+                News::Retired(change) => last.insert(&change.0.key, (None, event.index)),
                 News::Notice(_) => None,
             };
         }
         let (mut put, mut removed) = (Vec::new(), Vec::new());
-        for (key, change) in last {
-            match change {
-                RowChange::Put(task, index) => put.push((task, index)),
-                RowChange::Remove(index) => removed.push((key, index)),
+        for (key, (task, index)) in last {
+            match task {
+                Some(task) => put.push((task, index)),
+                None => removed.push((key, index)),
             }
         }
-        self.put(&put).await?;
-        self.remove(&removed).await
+        let skipped = self.put(&put).await?;
+        self.remove(&removed).await?;
+        Ok(skipped)
     }
 
     async fn copy_page(&mut self, tasks: &[Task], index: u64) -> Result<(), SqlError> {
         let tasks: Vec<_> = tasks.iter().map(|task| (task, index)).collect();
-        self.put(&tasks).await
+        self.put(&tasks).await.map(drop)
     }
 
-    async fn finish_copy(&mut self, index: u64) -> Result<(), SqlError> {
-        let dialect = self.database.dialect;
-        let table = dialect.quote_name(&self.settings.table);
-        let column = &self.settings.names(dialect)[COLUMNS.len() - 1];
-        let delete = format!(
-            "DELETE FROM {table} WHERE {column} < {}",
-            dialect.placeholder(1)
+    /// Deletes only the rows of purged tasks, because other sinks may share the table.
+    async fn finish_copy(
+        &mut self,
+        cluster: &Cluster,
+        own_app: Option<&str>,
+        copied: u64,
+    ) -> Result<(), StopReason> {
+        let (dialect, [_, app, id, index]) = (self.database.dialect(), &self.names);
+        let [a, b, c, d] = [1, 2, 3, 4].map(|number| dialect.placeholder(number));
+        let condition = format!(
+            "{index} < {a} AND ({app}, {id}) > ({b}, {c}) AND {app} = COALESCE({d}, {app})"
         );
-        let delete = statement(delete).bind(i64::try_from(index).unwrap_or(i64::MAX));
-        self.database.execute(delete).await.map(drop)
+        let mut after = Key {
+            app: "".into(),
+            id: "".into(),
+        };
+        loop {
+            let params = [
+                log_index(copied),
+                Param::text(&after.app),
+                Param::text(&after.id),
+                Param::Text(own_app.map(str::to_owned)),
+            ];
+            let stale = self.keys_where(&condition, &params).await?;
+            let mut purged = Vec::new();
+            for key in &stale {
+                if cluster.read(|state| state.task(key))?.is_none() {
+                    purged.push((key, copied));
+                }
+            }
+            self.remove(&purged).await?;
+            match stale.last() {
+                Some(last) => after = last.clone(),
+                None => return Ok(()),
+            }
+        }
+    }
+
+    async fn missing<'a>(&mut self, tasks: &'a [Task]) -> Result<Vec<&'a Task>, SqlError> {
+        let keys: Vec<&Key> = tasks.iter().map(|task| &task.key).collect();
+        // A table that ignores case returns another spelling.
+        let fold = |key: &Key| key.to_string().to_lowercase();
+        let present: BTreeSet<String> = self.present(&keys).await?.iter().map(fold).collect();
+        let is_missing =
+            |task: &&Task| !present.contains(&fold(&task.key)) && !self.skipped.contains(&task.key);
+        Ok(tasks.iter().filter(is_missing).collect())
     }
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use super::next_occurrences::parse_dst;
 use crate::api::{MergeScope, RawObject, merge};
-use crate::calendar::Dst;
+use crate::calendar::DstPolicy;
 use crate::cli::UsageError;
 use crate::cli::flag_and_file_input::{parse_pairs, read_input};
 use crate::model::{Span, Time};
@@ -19,25 +19,32 @@ pub struct DefinitionArgs {
     /// JSON file with the definition, or - for standard input. Other flags override its fields.
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
+    /// What the schedule is for.
+    #[arg(long, value_name = "TEXT")]
+    description: Option<String>,
     /// Cron expression, such as '0 9 * * MON-FRI'; may be repeated.
     #[arg(long, value_name = "EXPR")]
     cron: Vec<String>,
     /// Fire at this interval, such as 90s. '90s phase 10s' shifts every occurrence by 10 seconds.
+    /// '3d local', '2w local' and '6mo local' keep the local time of --start.
     #[arg(long, value_name = "DURATION")]
     every: Option<String>,
     /// Fire once, at this time.
     #[arg(long, value_name = "TIME", value_parser = Time::parse)]
     at: Option<Time>,
+    /// Fire from this time on. Intervals count from it.
+    #[arg(long, value_name = "TIME", value_parser = Time::parse)]
+    start: Option<Time>,
     /// Time zone, such as Europe/Berlin. Default: UTC.
     #[arg(long)]
     zone: Option<String>,
     /// Dialect of expressions with six or seven fields: quartz, spring or unix.
     #[arg(long)]
     dialect: Option<String>,
-    /// Daylight saving time policy: gap=skip or gap=after for skipped local times, overlap=once or
-    /// overlap=twice for repeated ones.
+    /// Daylight saving time policy: gap=skip or gap=after for skipped local times, overlap=once,
+    /// overlap=last or overlap=twice for repeated ones.
     #[arg(long, value_name = "gap=…,overlap=…", value_parser = parse_dst)]
-    dst: Option<Dst>,
+    dst: Option<DstPolicy>,
     /// URL to call. With --invoke, the URL that runs the handler.
     #[arg(long)]
     url: Option<String>,
@@ -83,6 +90,11 @@ impl DefinitionArgs {
         };
         let crons = (!self.cron.is_empty()).then(|| json!(self.cron));
         set("crons", crons);
+        set(
+            "description",
+            self.description.as_ref().map(|text| json!(text)),
+        );
+        set("start", self.start.map(|start| json!(start)));
         set("every", self.every.as_ref().map(|text| json!(text)));
         set("at", self.at.map(|at| json!(at)));
         set("zone", self.zone.as_ref().map(|text| json!(text)));
@@ -151,6 +163,7 @@ fn read_object(path: &Path) -> Result<String> {
 /// Extracts the writable definition fields from a schedule returned by the server.
 pub fn writable_fields(schedule: &str) -> Result<String> {
     let fields = [
+        "description",
         "crons",
         "every",
         "at",

@@ -80,6 +80,9 @@ fn print_page(page: &SchedulePage) {
             ("next", |row| cell(&row.schedule.next)),
             ("overlap", |row| cell(&row.schedule.definition.overlap)),
             ("running", |row| cell(&row.schedule.running)),
+            ("description", |row| {
+                cell(&row.schedule.definition.description())
+            }),
         ],
     );
 }

@@ -12,6 +12,7 @@ use anyhow::Result;
 use clap::Subcommand;
 use http::Method;
 use serde_json::json;
+use serde_json::value::RawValue;
 
 use super::api_client::{ApiClient, RemoteCommand, api_path};
 use crate::api::response_types::ScheduleView;
@@ -37,6 +38,9 @@ pub enum ScheduleCommand {
         id: String,
         #[command(flatten)]
         definition: DefinitionArgs,
+        /// Create the schedule in the paused state.
+        #[arg(long)]
+        paused: bool,
     },
     /// Shows a schedule.
     Get {
@@ -82,6 +86,9 @@ pub enum ScheduleCommand {
     Run {
         /// Id of the schedule.
         id: String,
+        /// Parameters for this run, a JSON object that is merged into those of the schedule.
+        #[arg(long, value_name = "JSON", value_parser = parse_json)]
+        params: Option<Box<RawValue>>,
     },
     /// Runs a schedule once for each of its occurrences in a past time range.
     Backfill {
@@ -160,10 +167,17 @@ pub async fn run(args: RemoteCommand<ScheduleCommand>) -> Result<()> {
     let part = |id: &str, part: &str| api_path(["schedules", &qualified_id(id), part]);
     let request = match args.verb {
         ScheduleCommand::Next(_) => return Ok(()),
-        ScheduleCommand::Create { id, definition } => {
+        ScheduleCommand::Create {
+            id,
+            definition,
+            paused,
+        } => {
             let file = definition.read_file()?;
             let mut body = definition.apply_to(file.as_deref().unwrap_or("{}"))?;
             body.put("id", json!(id).to_string());
+            if paused {
+                body.put("paused", "true".into());
+            }
             server.post("/v1/schedules").raw_json(body.to_string())
         }
         ScheduleCommand::Get { id } => server.get(schedule_path(&id)),
@@ -203,9 +217,12 @@ pub async fn run(args: RemoteCommand<ScheduleCommand>) -> Result<()> {
             let version = json!({ "version": version });
             server.post(part(&id, "revert")).json(&version)
         }
-        ScheduleCommand::Run { id } => {
-            let response = server.post(part(&id, "run")).await?;
-            return response.print(print_created_runs);
+        ScheduleCommand::Run { id, params } => {
+            let mut request = server.post(part(&id, "run"));
+            if let Some(params) = params {
+                request = request.raw_json(format!(r#"{{"params":{params}}}"#));
+            }
+            return request.await?.print(print_created_runs);
         }
         ScheduleCommand::Backfill { id, from, to, pace } => {
             let mut body = json!({ "from": from, "to": to });
@@ -236,6 +253,10 @@ pub async fn run(args: RemoteCommand<ScheduleCommand>) -> Result<()> {
         }
     };
     request.await?.print(print_schedule)
+}
+
+fn parse_json(text: &str) -> serde_json::Result<Box<RawValue>> {
+    serde_json::from_str(text)
 }
 
 /// Prefixes an id with its group, so that a schedule named `bulk` is not mistaken for the route

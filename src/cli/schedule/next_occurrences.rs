@@ -5,8 +5,8 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use crate::calendar::{
-    DayRule, Dst, Effect, Gap, Jump, Overlap, Plan, PlanError, PlanSpec, Reading, SixFields,
-    preview, tz_version,
+    DayRule, DstPolicy, Effect, Gap, Jump, OverlapRule, Plan, PlanError, PlanSpec, Reading,
+    SixFields, preview, tz_version,
 };
 use crate::cli::UsageError;
 use crate::cli::terminal_output::{print_data, print_note, print_table};
@@ -33,10 +33,10 @@ pub struct NextArgs {
     /// Print the occurrences after this time. Default: now.
     #[arg(long, value_name = "TIME", value_parser = Time::parse)]
     from: Option<Time>,
-    /// Daylight saving time policy: gap=skip or gap=after for skipped local times, overlap=once or
-    /// overlap=twice for repeated ones.
+    /// Daylight saving time policy: gap=skip or gap=after for skipped local times, overlap=once,
+    /// overlap=last or overlap=twice for repeated ones.
     #[arg(long, value_name = "gap=…,overlap=…", value_parser = parse_dst, default_value = "gap=skip,overlap=once")]
-    dst: Dst,
+    dst: DstPolicy,
     /// Schedule name. It is hashed to choose the value of H in a cron expression.
     #[arg(long, default_value = "")]
     name: String,
@@ -47,18 +47,19 @@ fn parse_dialect(text: &str) -> Result<SixFields, String> {
 }
 
 /// Parses a DST policy such as `gap=after,overlap=twice`.
-pub fn parse_dst(text: &str) -> Result<Dst, String> {
-    let mut dst = Dst::default();
+pub fn parse_dst(text: &str) -> Result<DstPolicy, String> {
+    let mut dst = DstPolicy::default();
     for part in text.split(',') {
         match part.trim() {
             "gap=skip" => dst.gap = Gap::Skip,
             "gap=after" => dst.gap = Gap::After,
-            "overlap=once" => dst.overlap = Overlap::Once,
-            "overlap=twice" => dst.overlap = Overlap::Twice,
+            "overlap=once" => dst.overlap = OverlapRule::Once,
+            "overlap=last" => dst.overlap = OverlapRule::Last,
+            "overlap=twice" => dst.overlap = OverlapRule::Twice,
             other => {
                 return Err(format!(
-                    "invalid policy {other:?}: expected gap=skip, gap=after, overlap=once or \
-                     overlap=twice"
+                    "invalid policy {other:?}: expected gap=skip, gap=after, overlap=once, \
+                     overlap=last or overlap=twice"
                 ));
             }
         }
@@ -74,7 +75,7 @@ pub fn print_next_occurrences(args: &NextArgs, json: bool) -> Result<()> {
     let usage_error = |e: PlanError| UsageError(e.to_string());
     let spec = PlanSpec {
         crons: args.expressions.clone(),
-        dst: args.dst,
+        dst: args.dst.to_public(),
         ..PlanSpec::default()
     };
     // Interpret the expression with the cron dialect options that a newly created schedule would
@@ -85,12 +86,16 @@ pub fn print_next_occurrences(args: &NextArgs, json: bool) -> Result<()> {
     };
     let zone = spec.kept(args.zone.as_deref()).map_err(usage_error)?.zone;
     let spec = PlanSpec { zone, ..spec };
-    let plan = Plan::read(&args.name, &spec, reading).map_err(usage_error)?;
+    let plan = Plan::read(&args.name, &spec, reading)
+        .map_err(usage_error)?
+        .with_dst(args.dst);
     let from = args.from.unwrap_or_else(|| SystemClock::default().wall());
     let fires: Vec<Time> = plan.after(from).take(usize::from(args.count)).collect();
     let transitions = preview(&plan, from, DST_HORIZON);
     match json {
-        true => print_data(&to_json(&plan, &spec, from, &fires, &transitions).to_string()),
+        true => {
+            print_data(&to_json(&plan, &spec, args.dst, from, &fires, &transitions).to_string())
+        }
         false => print_text(&plan, args.count, &fires, &transitions),
     }
     Ok(())
@@ -99,6 +104,7 @@ pub fn print_next_occurrences(args: &NextArgs, json: bool) -> Result<()> {
 fn to_json(
     plan: &Plan,
     spec: &PlanSpec,
+    dst: DstPolicy,
     from: Time,
     fires: &[Time],
     transitions: &[Jump],
@@ -111,7 +117,7 @@ fn to_json(
         "dialects": plan.dialects().collect::<Vec<_>>(),
         "zone": plan.zone(),
         "tz_version": tz_version(),
-        "dst": spec.dst,
+        "dst": dst,
         "from": from,
         "fires": fires.collect::<Vec<_>>(),
         "notes": plan.notes(),
@@ -166,14 +172,14 @@ mod tests {
 
     #[test]
     fn parses_dst_policies() {
-        let after = Dst {
+        let after = DstPolicy {
             gap: Gap::After,
-            overlap: Overlap::Once,
+            overlap: OverlapRule::Once,
         };
         assert_eq!(parse_dst("gap=after"), Ok(after));
-        let both = Dst {
+        let both = DstPolicy {
             gap: Gap::After,
-            overlap: Overlap::Twice,
+            overlap: OverlapRule::Twice,
         };
         assert_eq!(parse_dst("overlap=twice, gap=after"), Ok(both));
         for bad in ["", "gap", "gap=twice", "gap=skip,", "overlap=never"] {

@@ -9,6 +9,7 @@ pub fn print_schedule(schedule: &ScheduleView) {
     let plan = definition.plan_spec();
     let mut fields = vec![
         ("id", cell(&definition.id)),
+        ("description", cell(&definition.description())),
         ("version", cell(&definition.version)),
         ("state", cell(&schedule.state)),
         ("paused", cell(&schedule.paused)),

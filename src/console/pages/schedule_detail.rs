@@ -74,6 +74,7 @@ async fn body(visitor: &Visitor, id: &str, params: &FormFields) -> PageResult<Ma
         ahead: false,
     };
     Ok(html! {
+        @if let Some(description) = schedule.definition.description() { p { (description) } }
         (buttons(visitor, id, &path, &schedule.state))
         (summary(&schedule, zone))
         @if let Some(problem) = &schedule.problem { p.problem { "This schedule cannot fire: " (problem) } }

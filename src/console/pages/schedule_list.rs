@@ -70,7 +70,10 @@ async fn body(visitor: &Visitor, params: &FormFields) -> PageResult<Markup> {
         .map(|ListedSchedule { schedule, fires }| {
             let id = &*schedule.definition.id;
             vec![
-                html! { a.name href={ "/ui/schedules/" (url_encode(id)) } { (id) } },
+                html! {
+                    a.name href={ "/ui/schedules/" (url_encode(id)) } { (id) }
+                    @if let Some(description) = schedule.definition.description() { div.soft { (description) } }
+                },
                 html! { code { (format_timing(schedule)) } },
                 status_badge(&schedule.state),
                 outcome_strip(fires),
@@ -152,10 +155,16 @@ fn bulk_buttons(visitor: &Visitor, params: &FormFields) -> Markup {
     }
 }
 
-/// Formats a schedule's timing rules. Only cron expressions are shown with the time zone.
+/// Formats a schedule's timing rules. Those that depend on the time zone are shown with it.
 pub fn format_timing(schedule: &ScheduleView) -> String {
     let plan = schedule.definition.plan_spec();
-    let every = plan.every.map(|every| format!("every {every}"));
+    let every = plan
+        .every
+        .as_ref()
+        .map(|every| match every.trim_end().ends_with("local") {
+            true => format!("every {every} {}", plan.zone),
+            false => format!("every {every}"),
+        });
     let at = plan.at.map(|at| format!("at {at}"));
     let crons =
         (!plan.crons.is_empty()).then(|| format!("{} {}", plan.crons.join(" | "), plan.zone));

@@ -6,6 +6,7 @@
 //! dropped and counted.
 
 mod otlp_exporter;
+mod queue_attempts;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -15,14 +16,17 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::delivery_trait::DeliveryResult;
+use super::delivery_trait::{DeliveryResult, FailureKind};
 use super::prepare_attempt::target_of;
 use super::take_handle;
-use crate::model::{Key, NodeId, Spec, TRACEPARENT, Target, TraceParent};
+use crate::model::{
+    Fence, Key, NodeId, Seq, Spec, TRACEPARENT, TRACESTATE, Target, Time, TraceParent,
+};
 use crate::state::Dispatch;
 use crate::supervisor::guarded;
 
 pub use otlp_exporter::{Collector, InvalidCollector};
+pub use queue_attempts::QueueAttempt;
 
 /// Capacity of the export queue: a few MiB at about 500 bytes per span.
 const QUEUE_CAPACITY: usize = 8_192;
@@ -51,6 +55,9 @@ pub struct AttemptSpan {
     context: TraceParent,
     /// The span in which the task was submitted.
     parent: Option<u64>,
+    /// The `tracestate` of the submit.
+    state: Option<String>,
+    queue: Option<String>,
     key: Key,
     attempt: u32,
     /// The HTTP method, or `None` for a handler.
@@ -61,7 +68,8 @@ pub struct AttemptSpan {
     start_us: u64,
     end_us: u64,
     status: u16,
-    error: Option<String>,
+    /// The class of the error, and its message.
+    error: Option<(String, String)>,
 }
 
 impl Spans {
@@ -124,13 +132,26 @@ impl Spans {
             Some((_, None)) => return (spec, None),
             Some(given) => given,
         };
-        let context = self.trace_context(parent, attempt, at);
+        let state = headers
+            .iter()
+            .flat_map(|headers| headers.iter())
+            .find(|(name, _)| name.eq_ignore_ascii_case(TRACESTATE));
+        let state = state
+            .map(|(_, state)| state.clone())
+            .filter(|_| parent.is_some());
+        let context = self.trace_context(
+            parent,
+            (&attempt.key, attempt.seq, attempt.due, attempt.fence),
+            at,
+        );
         if let Some(headers) = headers {
             headers.insert(name, context.to_string());
         }
         let span = context.sampled.then(|| AttemptSpan {
             context,
             parent: parent.map(|parent| parent.span),
+            state,
+            queue: None,
             key: attempt.key.clone(),
             attempt: attempt.fence.attempt,
             method: spec.target.http().map(|http| http.method().to_owned()),
@@ -148,18 +169,18 @@ impl Spans {
     fn trace_context(
         &self,
         parent: Option<TraceParent>,
-        attempt: &Dispatch,
+        (key, seq, due, fence): (&Key, Seq, Time, Fence),
         (node, start_us): (NodeId, u64),
     ) -> TraceParent {
-        let (key, seq) = (&attempt.key, attempt.seq.0.to_be_bytes());
+        let seq = seq.0.to_be_bytes();
         let trace = parent.map_or_else(
             || {
-                let due = attempt.due.0.to_be_bytes();
+                let due = due.0.to_be_bytes();
                 derive_id(&[key.app.as_bytes(), key.id.as_bytes(), &seq, &due])
             },
             |parent| parent.trace,
         );
-        let fence = attempt.fence.number().to_be_bytes();
+        let fence = fence.number().to_be_bytes();
         let (node, start) = (node.to_be_bytes(), start_us.to_be_bytes());
         let span = derive_id(&[&trace.to_be_bytes(), &seq, &fence, &node, &start]) as u64;
         TraceParent {
@@ -173,15 +194,28 @@ impl Spans {
     pub(super) fn end_span(&self, span: AttemptSpan, delivered: &DeliveryResult, end_us: u64) {
         let failure = delivered.failure.as_ref();
         let is_error = !(200..300).contains(&delivered.status);
-        let status = || is_error.then(|| format!("HTTP {}", delivered.status));
+        let status = || {
+            is_error.then(|| {
+                (
+                    delivered.status.to_string(),
+                    format!("HTTP {}", delivered.status),
+                )
+            })
+        };
         let span = AttemptSpan {
             // The wall clock may have gone backwards, so make sure that the span does not end
             // before it starts.
             end_us: end_us.max(span.start_us),
             status: delivered.status,
-            error: failure.map(|failure| failure.text.clone()).or_else(status),
+            error: failure
+                .map(|failure| (error_type(failure.kind).to_owned(), failure.text.clone()))
+                .or_else(status),
             ..span
         };
+        self.export(span);
+    }
+
+    fn export(&self, span: AttemptSpan) {
         if self.queue.try_send(span).is_err() {
             self.counts.dropped.fetch_add(1, Relaxed);
         }
@@ -211,4 +245,17 @@ fn target_name(target: &Target) -> String {
         Some(uri.path().to_owned())
     });
     target_of(target).unwrap_or_default() + &path.unwrap_or_default()
+}
+
+/// Returns the `error.type` attribute for an attempt that got no complete response.
+fn error_type(kind: FailureKind) -> &'static str {
+    match kind {
+        FailureKind::Timeout => "timeout",
+        FailureKind::Connect => "connect",
+        FailureKind::Denied | FailureKind::AmbiguousPath => "denied",
+        FailureKind::ResourceExhausted => "resource_exhausted",
+        FailureKind::AwaitingCredentials { .. } => "credentials",
+        FailureKind::Broken => "connection_lost",
+        FailureKind::Handler => "handler",
+    }
 }

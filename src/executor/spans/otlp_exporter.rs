@@ -22,6 +22,7 @@ use super::{AttemptSpan, Counts};
 use crate::executor::http_client::{Connector, Guard, TrustStore};
 use crate::model::NodeId;
 
+const TRACES_PATH: &str = "/v1/traces";
 /// Maximum number of spans per request, which stays far below a collector's 20 MiB limit.
 const BATCH_MAX: usize = 1_024;
 /// How long to wait for a batch to fill.
@@ -36,9 +37,10 @@ const RETRY_DELAYS: [u64; 3] = [1, 4, 16];
 /// Cap on `Retry-After`, in seconds.
 const RETRY_AFTER_MAX: u64 = 60;
 
-// OTLP's numeric codes for the span kinds `INTERNAL` and `CLIENT`, and for the status `ERROR`.
+// OTLP's numeric codes for span kinds, and for the status `ERROR`.
 const INTERNAL: u8 = 1;
 const CLIENT: u8 = 3;
+const CONSUMER: u8 = 5;
 const ERROR: u8 = 2;
 
 /// A client for an OTLP/HTTP collector.
@@ -67,7 +69,7 @@ struct ExportError {
 }
 
 impl Collector {
-    /// Creates a client that posts to `{url}/v1/traces` with the given headers.
+    /// Creates a client that posts to `{url}/v1/traces`, or to `url` if it has that path already.
     ///
     /// # Errors
     /// Fails if the URL or a header is invalid.
@@ -76,7 +78,11 @@ impl Collector {
         headers: &BTreeMap<String, String>,
         ca_file: Option<PathBuf>,
     ) -> Result<Collector, InvalidCollector> {
-        let traces = format!("{}/v1/traces", url.trim_end_matches('/'));
+        let base = url.trim_end_matches('/');
+        let traces = format!(
+            "{}{TRACES_PATH}",
+            base.strip_suffix(TRACES_PATH).unwrap_or(base)
+        );
         let traces: Uri = traces.parse().map_err(|source| InvalidCollector::Url {
             url: url.to_owned(),
             source,
@@ -213,6 +219,12 @@ impl Collector {
             .map(|response| response.to_bytes())
             .unwrap_or_default();
         let response: Value = serde_json::from_slice(&response).unwrap_or_default();
+        if let Some(reason) = response["partialSuccess"]["errorMessage"]
+            .as_str()
+            .filter(|reason| !reason.is_empty())
+        {
+            tracing::warn!("{} rejected spans: {reason:?}", self.traces);
+        }
         // OTLP/JSON may encode a 64-bit integer as a string or as a number.
         let rejected = &response["partialSuccess"]["rejectedSpans"];
         let number = rejected.as_str().and_then(|text| text.parse().ok());
@@ -256,14 +268,29 @@ impl AttemptSpan {
             let port = uri.port_u16();
             attributes.extend(port.map(|port| number("server.port", port.into())));
         }
+        if let Some(queue) = &self.queue {
+            attributes.push(text("messaging.system", "horolog"));
+            attributes.push(text("messaging.operation.name", "process"));
+            attributes.push(text("messaging.destination.name", queue));
+        }
+        attributes.extend(
+            self.error
+                .as_ref()
+                .map(|(kind, _)| text("error.type", kind)),
+        );
         if self.status != 0 {
             attributes.push(number("http.response.status_code", self.status.into()));
         }
+        let kind = match (&self.method, &self.queue) {
+            (Some(_), _) => CLIENT,
+            (_, Some(_)) => CONSUMER,
+            _ => INTERNAL,
+        };
         let mut span = json!({
             "traceId": format!("{:032x}", self.context.trace),
             "spanId": format!("{:016x}", self.context.span),
             "name": self.method.as_ref().unwrap_or(&self.target),
-            "kind": if self.method.is_some() { CLIENT } else { INTERNAL },
+            "kind": kind,
             "startTimeUnixNano": format!("{}000", self.start_us),
             "endTimeUnixNano": format!("{}000", self.end_us),
             "attributes": attributes,
@@ -271,7 +298,10 @@ impl AttemptSpan {
         if let Some(parent) = self.parent {
             span["parentSpanId"] = json!(format!("{parent:016x}"));
         }
-        if let Some(error) = &self.error {
+        if let Some(state) = &self.state {
+            span["traceState"] = json!(state);
+        }
+        if let Some((_, error)) = &self.error {
             span["status"] = json!({ "code": ERROR, "message": error });
         }
         span

@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use super::feature_level::Level;
 use super::flows::{Recall, RetryUncounted, TriggerFlows};
+use super::schedule_options::{CreateSchedule, RunWithInput};
 use super::upsert::Upsert;
 use crate::model::primitives::codec::{self, CodecError};
 
@@ -187,5 +188,7 @@ events! {
         71 Recall(Recall) FLOWS,
         72 RetryUncounted(RetryUncounted) FLOWS,
         73 Upsert(Upsert) FLOWS,
+        74 CreateSchedule(CreateSchedule) IMPORTS,
+        75 RunWithInput(RunWithInput) IMPORTS,
     }
 }

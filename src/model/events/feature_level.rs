@@ -41,8 +41,11 @@ impl Level {
     /// Indexes waiting tasks by flow and triggers each flow only as far as it has credit. Adds
     /// endpoints, upserts, and a separate limit for each kind of metadata entry.
     pub const FLOWS: Level = Level(10);
+    /// Adds what imported jobs need: schedule descriptions, intervals in local time, creation in the
+    /// paused state and manual runs with parameters. Bridges derive task ids that cannot collide.
+    pub const IMPORTS: Level = Level(11);
     /// The highest level that this version supports.
-    pub const NEWEST: Level = Level::FLOWS;
+    pub const NEWEST: Level = Level::IMPORTS;
 }
 
 impl std::fmt::Display for Level {

@@ -58,7 +58,7 @@ fn batch(events: Vec<LogEvent>) -> LogBatch {
 }
 
 /// Fixture files and the number of samples in each. New samples go in a new file.
-const FIXTURE_FILES: [(&str, usize); 7] = [
+const FIXTURE_FILES: [(&str, usize); 8] = [
     ("batch-1", 31),
     ("batch-2", 1),
     ("batch-3", 1),
@@ -66,6 +66,7 @@ const FIXTURE_FILES: [(&str, usize); 7] = [
     ("batch-5", 1),
     ("batch-6", 3),
     ("batch-7", 2),
+    ("batch-8", 2),
 ];
 
 #[test]

@@ -8,6 +8,7 @@ pub(crate) mod feature_level;
 pub(crate) mod flows;
 #[cfg(test)]
 pub(crate) mod format_tests;
+pub(crate) mod schedule_options;
 mod schedules;
 mod tasks;
 pub(crate) mod upsert;

@@ -170,7 +170,7 @@ pub const PROGRESS_BUCKETS_MAX: usize = 64;
 pub const MEMOS_MAX: usize = 1_000;
 /// Maximum total size of the metadata entries, as the sum of the limits for each kind. They travel
 /// in the header frame of a snapshot, which holds 64 MiB and also lists flows and applications.
-pub const ALL_MEMOS_BYTES_MAX: usize = 40 << 20;
+pub const ALL_MEMOS_BYTES_MAX: usize = 41 << 20;
 /// Maximum number of API tokens.
 pub const TOKENS_MAX: usize = 10_000;
 /// Maximum total size of all API tokens. A token for one application takes about 200 bytes.
@@ -267,6 +267,14 @@ pub const SCHEDULES_MAX: usize = 10_000;
 pub const SCHEDULES_DELETED_KEPT: usize = 1_000;
 /// Maximum size of a schedule definition, in bytes.
 pub const SCHEDULE_BYTES_MAX: usize = 64 << 10;
+/// Maximum length of a schedule's description: Quartz's 250 characters in any script.
+pub const DESCRIPTION_BYTES_MAX: usize = 1 << 10;
+/// How far in the past a new schedule may begin. Bounds the occurrences that the planner replays.
+pub const CATCH_UP_FROM_MAX: Span = Span::days(31);
+/// Maximum number of queued manual runs that have parameters of their own, across all schedules.
+pub const RUN_INPUTS_MAX: usize = 10_000;
+/// Maximum total size of those parameters.
+pub const RUN_INPUTS_BYTES_MAX: usize = 1 << 20;
 /// Approximate maximum total size of all schedule definitions, including earlier versions, in
 /// bytes. All are held in memory.
 pub const SCHEDULES_BYTES_MAX: usize = 128 << 20;

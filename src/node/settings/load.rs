@@ -10,6 +10,7 @@ use super::warnings::{
     ignored_proxy_warning, is_proxy_variable, is_service_variable, unitless_duration_warnings,
 };
 use super::{Hidden, Settings, Timing, TimingProfile};
+use crate::bridge::SourceOptions;
 use crate::model::utf8;
 use crate::node::{Options, secret_files};
 
@@ -109,12 +110,18 @@ impl Settings {
             merged.set(key, key.flag, &value)?;
         }
         let timing = merged.take_timing()?;
-        Ok((merged.settings()?, Options { timing }))
+        let sources = SourceOptions::take_all(&mut merged.table).map_err(SettingsError)?;
+        Ok((merged.settings()?, Options { timing, sources }))
     }
 }
 
 /// Drops the options, unless they hold a value that would then be ignored.
 fn without_options((settings, options): (Settings, Options)) -> Result<Settings, SettingsError> {
+    if let Some(name) = options.sources.keys().next() {
+        return Err(SettingsError(format!(
+            "sources.{name}.due_from: this program does not support it; use Settings::read_with_options"
+        )));
+    }
     match options.timing {
         Some(timing) if timing != settings.raft.timing.profile() => Err(SettingsError(format!(
             "{TIMING_KEY}: this program accepts only steady and fast; run `horolog cluster timing \

@@ -38,7 +38,7 @@ impl State {
 
     /// Returns whether writing `text` keeps the metadata entries within their limits. An entry that
     /// does not grow always fits, even if its kind was over the limit when the feature level rose.
-    fn memo_fits(&self, name: &str, text: &str) -> bool {
+    pub(super) fn memo_fits(&self, name: &str, text: &str) -> bool {
         if text.len() > MEMO_BYTES_MAX {
             return false;
         }

@@ -198,6 +198,7 @@ impl State {
                     stretches.try_for_each(|stretch| self.prefetch_stretch(stretch))?;
                 }
                 LogEvent::RunSchedule(e) => self.prefetch_manual_run(e)?,
+                LogEvent::RunWithInput(e) => self.prefetch_manual_run(&e.run)?,
                 LogEvent::Mend(e) => {
                     let mut tasks = e.repairs.iter().filter_map(Repair::task);
                     tasks.try_for_each(|seq| self.table.prefetch_seq(seq))?;
@@ -206,6 +207,7 @@ impl State {
                 // These events need nothing loaded, because schedules and metadata entries are
                 // always in memory.
                 LogEvent::PutSchedule(_)
+                | LogEvent::CreateSchedule(_)
                 | LogEvent::PauseSchedule(_)
                 | LogEvent::Rewind(_)
                 | LogEvent::KeepMemo(_) => {}
@@ -324,7 +326,9 @@ impl State {
                 self.raise_level(e.level);
                 Outcome::Folded
             }
-            LogEvent::PutSchedule(e) => self.put_schedule(entry, e),
+            LogEvent::PutSchedule(e) => self.put_schedule(entry, e, entry.now),
+            LogEvent::CreateSchedule(e) => self.create_schedule(entry, e),
+            LogEvent::RunWithInput(e) => self.run_with_input(entry, e),
             LogEvent::PauseSchedule(e) => self.pause_schedule(entry, e),
             LogEvent::DeleteSchedule(e) => self.delete_schedule(entry, &e),
             LogEvent::RunSchedule(e) => self.run_schedule(entry, &e),

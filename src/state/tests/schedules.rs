@@ -477,3 +477,88 @@ fn end_of_version_requests_replanning() {
     fx.apply(fire(fx.now, vec![planned_range(&input, Time(fx.now), 4)]));
     assert!(fx.state.take_replan_ids().is_empty());
 }
+
+#[test]
+fn schedule_created_paused_skips_its_first_occurrence() {
+    let mut fx = Fixture::new();
+    let create = || CreateSchedule {
+        put: put("shop.report", true, every(500)),
+        paused: true,
+        after: None,
+    };
+    fx.apply(create());
+    fx.at(1_600);
+    fx.plan("shop.report");
+    assert_eq!(fx.run_history("shop.report"), ["1500 SkippedPaused"]);
+    fx.apply(pause("shop.report", false));
+    fx.apply(create());
+    assert!(
+        fx.schedule("shop.report").paused.is_none(),
+        "a repeated create does not pause again"
+    );
+}
+
+#[test]
+fn backdated_schedule_runs_earlier_occurrences_once() {
+    let mut fx = Fixture::new();
+    fx.at(3_200);
+    let create = || CreateSchedule {
+        put: put("shop.report", true, every(500)),
+        paused: false,
+        after: Some(Time(2_499)),
+    };
+    let delete = DeleteSchedule {
+        id: "shop.report".into(),
+        if_version: None,
+        by: by(),
+    };
+    for event in [
+        LogEvent::from(create()),
+        create().into(),
+        delete.into(),
+        create().into(),
+    ] {
+        fx.apply(event);
+        fx.plan("shop.report");
+        assert_eq!(fx.run_history("shop.report"), ["2500 Fired", "3000 Fired"]);
+    }
+}
+
+#[test]
+fn queued_manual_run_keeps_its_input() {
+    let mut fx = Fixture::new();
+    let definition = Definition {
+        overlap: OverlapPolicy::QueueAll,
+        ..every(100_000)
+    };
+    fx.apply(put("shop.report", true, definition));
+    let run = |tag: &str, version| RunWithInput {
+        run: run_now("shop.report", tag, &[]),
+        version,
+        input: format!(r#"{{"day":"{tag}"}}"#).into(),
+    };
+    for tag in ["mon", "tue", "tue", "wed"] {
+        fx.apply(run(tag, 1));
+    }
+    let stale = Outcome::Refused(Refusal::ScheduleChanged { version: 1 });
+    assert_eq!(fx.apply(run("thu", 7)), stale);
+    for day in ["mon", "tue"] {
+        fx.plan("shop.report");
+        let [task] = &fx.open_runs("shop.report")[..] else {
+            panic!("expected one run")
+        };
+        let spec = Spec::decode(&task.spec).unwrap();
+        assert_eq!(
+            spec.target.http().unwrap().body,
+            Body::Json(format!(r#"{{"day":"{day}"}}"#))
+        );
+        fx.deliver("shop.report");
+    }
+    assert_eq!(fx.state.memo_count(MemoKind::RunInput), 1);
+    fx.apply(DeleteSchedule {
+        id: "shop.report".into(),
+        if_version: None,
+        by: by(),
+    });
+    assert_eq!(fx.state.memo_count(MemoKind::RunInput), 0);
+}

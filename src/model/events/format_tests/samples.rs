@@ -7,6 +7,7 @@ use crate::model::events::consistency_repair::Repair;
 use crate::model::events::event::LogEvent;
 use crate::model::events::feature_level::Level;
 use crate::model::events::flows::{FlowAction, Recall, RetryUncounted, TriggerFlows};
+use crate::model::events::schedule_options::{CreateSchedule, RunWithInput};
 use crate::model::events::schedules::{
     Ahead, DeleteScheduleV1, Excluded, FireV1, FireV2, Instead, Observed, PauseScheduleV1,
     PutScheduleV1, RewindV1, RunScheduleV1, Stretch,
@@ -89,7 +90,43 @@ pub(super) fn full_spec() -> Spec {
 
 /// Returns at least one event of every kind, covering every variant of their fields.
 pub(super) fn events() -> Vec<(&'static str, LogEvent)> {
-    [public_events(), flow_events(), upsert_events()].concat()
+    [
+        public_events(),
+        flow_events(),
+        upsert_events(),
+        schedule_option_events(),
+    ]
+    .concat()
+}
+
+fn schedule_option_events() -> Vec<(&'static str, LogEvent)> {
+    let create = CreateSchedule {
+        put: PutScheduleV1 {
+            id: "shop.report".into(),
+            create: true,
+            if_version: None,
+            definition: definition(),
+            why: "created".into(),
+            by: "token".into(),
+        },
+        paused: true,
+        after: Some(Time(1_790_000_000_000)),
+    };
+    let run = RunWithInput {
+        run: RunScheduleV1 {
+            id: "shop.report".into(),
+            tag: "4f2a".into(),
+            planned: Vec::new(),
+            pace: Span::ZERO,
+            by: "token".into(),
+        },
+        version: 3,
+        input: r#"{"day":"monday"}"#.into(),
+    };
+    vec![
+        ("create-schedule", create.into()),
+        ("run-with-input", run.into()),
+    ]
 }
 
 fn upsert_events() -> Vec<(&'static str, LogEvent)> {

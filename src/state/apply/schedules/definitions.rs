@@ -4,19 +4,44 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::{fire_occurrences::Occurrence, prune_pauses, prune_versions, resolve_queued};
+use crate::bugs::{self, Bug};
 use crate::model::limits::*;
 use crate::model::{
-    By, DeleteSchedule, Fate, Level, News, Notice, NoticeKind, Outcome, PauseSchedule, PutSchedule,
-    Refusal, Schedule, ScheduleBound, SchedulePause, Time, Version,
+    By, CreateSchedule, DeleteSchedule, Fate, Level, News, Notice, NoticeKind, Outcome,
+    PauseSchedule, PutSchedule, Refusal, Schedule, ScheduleBound, SchedulePause, Time, Version,
 };
 use crate::state::apply::State;
 use crate::state::records::EntryContext;
 
 impl State {
+    pub(in crate::state) fn create_schedule(
+        &mut self,
+        entry: EntryContext,
+        event: CreateSchedule,
+    ) -> Outcome {
+        let pause = PauseSchedule {
+            id: event.put.id.clone(),
+            paused: true,
+            reason: None,
+            by: event.put.by.clone(),
+        };
+        let after = event.after.filter(|_| !bugs::on(Bug::CatchUpFromIgnored));
+        let after = after.map_or(entry.now, |after| after.min(entry.now));
+        match self.put_schedule(entry, event.put, after) {
+            Outcome::Schedule { new: true, .. } if event.paused => {
+                self.pause_schedule(entry, pause)
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Adds a version that applies to the occurrences after `after`, or after the last processed one
+    /// if that is later.
     pub(in crate::state) fn put_schedule(
         &mut self,
         entry: EntryContext,
         event: PutSchedule,
+        after: Time,
     ) -> Outcome {
         let digest = event.definition.digest();
         let found = self.table.schedule(&event.id);
@@ -58,7 +83,7 @@ impl State {
                 born: entry.index,
                 index: entry.index,
                 versions: VecDeque::new(),
-                watermark: entry.now,
+                watermark: after,
                 paused: None,
                 pauses: Vec::new(),
                 deleted: None,
@@ -75,12 +100,12 @@ impl State {
             }));
         }
         self.edit_schedule(&event.id, |_, s| {
-            // End the previous version where the new one begins: now at the earliest. Past
+            // End the previous version where the new one begins: `after` at the earliest. Past
             // occurrences that are still unprocessed therefore use the previous version. If the
             // schedule had been deleted, that version already has an end, which is kept.
             let last = s.versions.back_mut();
-            let from = last.as_ref().map_or(entry.now, |last| last.from);
-            let from = from.max(entry.now).max(s.watermark);
+            let from = last.as_ref().map_or(after, |last| last.from);
+            let from = from.max(after).max(s.watermark);
             if let Some(last) = last {
                 last.until = Some(last.until.unwrap_or(from));
             }
@@ -217,6 +242,7 @@ impl State {
             }
             state.withdraw_pending_runs(entry, s);
             for queued in std::mem::take(&mut s.queue) {
+                state.take_run_input(&s.id, queued.cause, queued.tag.as_deref());
                 resolve_queued(s, entry, queued.line, queued.cause, Fate::Cancelled, None);
             }
             for (version, planned) in std::mem::take(&mut s.held) {

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use super::run_inputs::set_input;
 use super::{
     has_startable_occurrence, is_next_range, prune_pauses, prune_versions, reached_max_runs,
     resolve_queued, version_mut,
@@ -286,7 +287,8 @@ impl State {
         let late = late || entry.now.since(o.planned) > LATE_AFTER;
         let mut fate = if late { Fate::Late } else { Fate::Fired };
         let key = s.key(o.version, o.planned, o.cause, o.tag.as_deref());
-        let seq = self.submit_run(entry, s, o, key);
+        let input = self.take_run_input(&s.id, o.cause, o.tag.as_deref());
+        let seq = self.submit_run(entry, s, o, key, input);
         if seq.is_none() {
             fate = Fate::Missed;
         }
@@ -321,12 +323,16 @@ impl State {
         s: &Schedule,
         o: &Occurrence,
         key: Key,
+        input: Option<Arc<str>>,
     ) -> Option<Seq> {
         if self.table.find(&key).is_some() {
             return None;
         }
         let version = s.version_of(o.version).or(s.version())?;
         let mut spec = Spec::decode(&version.definition.task).ok()?;
+        if let Some(input) = input {
+            set_input(&mut spec.target, &input);
+        }
         let run_of = || RunOf {
             schedule: s.id.to_string(),
             version: o.version,

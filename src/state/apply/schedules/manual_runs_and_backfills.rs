@@ -57,7 +57,7 @@ impl State {
 
     /// Builds the response to a request to run schedule `id` manually. It lists the runs that were
     /// recorded under the request's idempotency key, `tag`.
-    fn manual_run_outcome(&self, id: &str, tag: &str, new: bool) -> Outcome {
+    pub(super) fn manual_run_outcome(&self, id: &str, tag: &str, new: bool) -> Outcome {
         let Some(schedule) = self.table.schedule(id) else {
             return Outcome::Refused(Refusal::NoSchedule);
         };

@@ -22,6 +22,7 @@ mod fire_occurrences;
 mod manual_runs_and_backfills;
 mod preload_affected_tasks;
 mod run_completion;
+mod run_inputs;
 mod withdraw_pending_runs;
 
 use std::collections::BTreeSet;

@@ -315,7 +315,7 @@ impl Model {
                 app_pauses.insert(at.index, kind == "pause");
             }
             "putschedule" | "pauseschedule" | "deleteschedule" | "runschedule" | "fire"
-            | "fireobserved" => {
+            | "fireobserved" | "createschedule" | "runwithinput" => {
                 self.apply_schedule_event(kind, at, event);
             }
             "keepmemo" => self.write_metadata(at, event),

@@ -183,6 +183,12 @@ impl Model {
             return self.apply_fire_observed(at, event);
         }
         let id = event["id"].as_str().unwrap_or_default();
+        // These kinds extend an older one with optional fields.
+        let kind = match kind {
+            "createschedule" => "putschedule",
+            "runwithinput" => "runschedule",
+            kind => kind,
+        };
         let decided = (at.index, id.to_owned(), kind.to_owned());
         self.schedule_events.insert(decided);
         if kind == "putschedule" {
@@ -219,18 +225,22 @@ impl Model {
         if same || create == is_live || !create && stale {
             return;
         }
+        let after = timestamp_ms(&event["after"]).map_or(at.now, |after| after.min(at.now));
         let schedule = self.schedules.entry(id.to_owned()).or_insert(Schedule {
             id: id.to_owned(),
             created_index: at.index,
-            planned_until: at.now,
+            planned_until: after,
             ..Schedule::default()
         });
-        let from = schedule.versions.last().map_or(at.now, |v| v.from);
-        let from = from.max(at.now).max(schedule.planned_until);
+        let from = schedule.versions.last().map_or(after, |v| v.from);
+        let from = from.max(after).max(schedule.planned_until);
         if let Some(last) = schedule.versions.last_mut() {
             last.until.get_or_insert(from);
         }
         schedule.deleted = false;
+        if event["paused"] == true {
+            pause(at, schedule, true);
+        }
         schedule.versions.push(ScheduleVersion {
             number: number + 1,
             from,
@@ -478,6 +488,12 @@ impl Model {
         let Some(last) = schedule.versions.last() else {
             return;
         };
+        if event["version"]
+            .as_u64()
+            .is_some_and(|seen| seen != last.number)
+        {
+            return;
+        }
         let (version, skips) = (last.number, last.definition["overlap"] == "skip");
         let busy = !schedule.running.is_empty() || !schedule.queue.is_empty();
         let requested = |planned, at, cause| Occurrence {

@@ -35,6 +35,7 @@ public final class Schedule {
     Map<String, Object> calendars;
     Submission onSuccess;
     Submission onFailure;
+    String description;
 
     private Schedule(String id) {
         this.id = id;
@@ -50,6 +51,12 @@ public final class Schedule {
     /** Adds an expression: {@code 0 9 * * 1-5}, {@code @every 90s}. */
     public Schedule cron(String expression) {
         crons.add(expression);
+        return this;
+    }
+
+    /** Says what the schedule is for. */
+    public Schedule description(String text) {
+        description = text;
         return this;
     }
 

@@ -16,7 +16,11 @@ use crate::model::{Argument, Invoke};
 pub fn convert_invoke(legacy: &str) -> Result<String> {
     let legacy = legacy.trim();
     let (name, rest) = match legacy.split_once('(') {
-        Some((name, rest)) => (name, rest.trim_end().strip_suffix(')').unwrap_or(rest)),
+        Some((name, rest)) => (
+            name,
+            rest.rsplit_once(')')
+                .map_or(rest, |(arguments, _)| arguments),
+        ),
         None => (legacy, ""),
     };
     let arguments = split_arguments(rest).into_iter().map(parse_argument);
@@ -88,6 +92,7 @@ mod tests {
                 r#"exportTask.run("C:\\new\\table")"#,
             ),
             ("syncTask.pull(500l, 2d)", "syncTask.pull(500L, 2.0D)"),
+            ("syncTask.pull('a)');", r#"syncTask.pull("a)")"#),
             (
                 "demoTask.all('a, \"b\"', true, 2000L, 316.50D, 100)",
                 r#"demoTask.all("a, \"b\"", true, 2000L, 316.5D, 100)"#,

@@ -1,0 +1,94 @@
+//! How the group and name of another scheduler's job map to a schedule.
+
+use super::error::RecordError;
+use super::record_ids::to_id_within;
+use crate::model::limits::{APP_BYTES_MAX, LABEL_BYTES_MAX, SCHEDULE_NAME_BYTES_MAX};
+use crate::model::{Spec, schedule_id, split_schedule_id};
+use crate::state::State;
+
+/// The label that holds an imported job's original name.
+pub const NAME_LABEL: &str = "name";
+
+/// Builds a schedule id from a job's group and name, keeping both recognisable.
+pub fn imported_schedule_id(group: &str, name: &str) -> String {
+    let name = to_id_within(name.as_bytes(), SCHEDULE_NAME_BYTES_MAX);
+    format!("{}.{name}", imported_group(group))
+}
+
+fn imported_group(group: &str) -> String {
+    // A schedule id is split at its first dot, so dots within the group are escaped too.
+    let escaped = to_id_within(group.as_bytes(), usize::MAX).replace('.', "~2e");
+    match escaped.len() <= APP_BYTES_MAX {
+        true => escaped,
+        false => {
+            to_id_within(group.replace('.', "\0").as_bytes(), APP_BYTES_MAX).replace("~00", "~2e")
+        }
+    }
+}
+
+/// Returns the value of the [`NAME_LABEL`] for a job, which is truncated if necessary.
+pub fn name_label(name: &str) -> &str {
+    let mut ends = (0..=name.len().min(LABEL_BYTES_MAX)).rev();
+    ends.find_map(|end| name.get(..end)).unwrap_or_default()
+}
+
+/// Returns the id of the schedule that `job` refers to: by that id, or else as `group.name` of an
+/// imported job.
+pub(super) fn find_schedule(state: &State, job: &str) -> Result<String, RecordError> {
+    let id = schedule_id(job).ok();
+    let by_id = id.as_ref().and_then(|id| state.schedule(id));
+    if by_id.is_some_and(|schedule| schedule.deleted.is_none()) {
+        return Ok(job.to_owned());
+    }
+    let (group, name) = job.split_once('.').unwrap_or_default();
+    let (group, label) = (imported_group(group), (NAME_LABEL, name_label(name)));
+    let imported = state.schedules().filter(|schedule| {
+        let has_name = |task: &[u8]| Spec::labels_of(task).into_iter().any(|pair| pair == label);
+        schedule.deleted.is_none()
+            && split_schedule_id(&schedule.id).0 == group
+            && schedule
+                .version()
+                .is_some_and(|version| has_name(&version.definition.task))
+    });
+    let mut ids: Vec<String> = imported.map(|schedule| schedule.id.to_string()).collect();
+    match ids.len() {
+        // The API knows further ways to read an id, and explains it if there is no such schedule.
+        0 if id.is_some() => Ok(job.to_owned()),
+        0 => Err(RecordError::NoSchedule {
+            excerpt: job.chars().take(60).collect(),
+        }),
+        1 => Ok(ids.remove(0)),
+        _ => Err(RecordError::AmbiguousJob {
+            job: job.to_owned(),
+            ids,
+        }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_group_gives_a_valid_and_distinct_id() {
+        let long = |end: &str| "com.example.".repeat(9) + end;
+        let groups = [
+            "订单系统".into(),
+            "订单系统管理平台甲".into(),
+            "订单系统管理平台乙".into(),
+            "a".repeat(33),
+            "a.b".into(),
+            long("a"),
+            long("b"),
+        ];
+        let ids = groups
+            .each_ref()
+            .map(|group| imported_schedule_id(group, "job-1"));
+        for id in &ids {
+            assert_eq!(*schedule_id(id).unwrap(), **id);
+            assert_eq!(split_schedule_id(id).1, "job-1");
+            assert_eq!(ids.iter().filter(|other| *other == id).count(), 1);
+        }
+        assert_eq!(ids[4], "a~2eb.job-1");
+    }
+}

@@ -1,0 +1,244 @@
+//! Every record becomes exactly one task, or a dead letter with a reason, whatever happens to the
+//! server, its topic, key or table, or the node.
+
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+use super::systems::Origin;
+use crate::status_helpers::{
+    bridge, bridge_command, wait_error, wait_healthy, wait_tasks, with_settings,
+};
+use crate::support::cluster::Cluster;
+use crate::support::mock_webhook_receiver::Receiver;
+use crate::support::wait_for;
+
+const LEVEL: &str = "HOROLOG_CLUSTER_FEATURE_LEVEL";
+
+/// A source under test, and the number of tasks that it must have created.
+struct Run<'a> {
+    origin: &'a mut dyn Origin,
+    cluster: Cluster,
+    receiver: Receiver,
+    tasks: u64,
+}
+
+pub fn check(origin: &mut dyn Origin) {
+    let receiver = Receiver::start();
+    let settings = format!(
+        "[sources.in]\n{}\nallow = ['{}']",
+        origin.source_settings(),
+        receiver.url("/ok/")
+    );
+    let cluster = with_settings(&settings).set(LEVEL, 7).start();
+    let mut run = Run {
+        origin,
+        cluster,
+        receiver,
+        tasks: 0,
+    };
+    run.wait_settled();
+    run.upgrade_creates_no_second_tasks();
+    run.payloads_and_order_are_kept();
+    run.invalid_records_block_nothing();
+    let checked = bridge_command("check", &settings);
+    assert_eq!(checked.code, Some(0), "{}", checked.stdout);
+    run.recreation_loses_nothing();
+    run.crashes_lose_nothing();
+}
+
+impl Run<'_> {
+    fn task(&self, body: Value) -> Value {
+        json!({ "app": "shop", "due_at": "2040-01-01T00:00:00Z", "target": { "http": { "url": self.receiver.url("/ok/later"), "body": body } } })
+    }
+
+    /// Writes tasks without ids, numbered from `from`.
+    fn write_numbered(&mut self, from: u64, count: u64) {
+        let values =
+            (from..from + count).map(|n| self.task(json!({ "n": n })).to_string().into_bytes());
+        self.origin.write(&values.collect::<Vec<_>>());
+        self.tasks += count;
+    }
+
+    /// Waits until the source has read everything, and checks the number of tasks.
+    #[track_caller]
+    fn wait_settled(&mut self) {
+        let mut client = self.cluster.client(1);
+        wait_tasks(&mut client, self.tasks);
+        wait_for("the source to be idle", || {
+            let status = bridge(&mut client, "in")?;
+            (status["lag"] == 0 && status["error"].is_null() && status["from"].is_null())
+                .then_some(())
+        });
+        wait_tasks(&mut client, self.tasks);
+    }
+
+    /// Waits until a record that is written now has been processed and committed.
+    fn flush(&mut self) {
+        let passed = |run: &Run| {
+            bridge(&mut run.cluster.client(1), "in").unwrap()["passed"]
+                .as_u64()
+                .unwrap()
+        };
+        let before = passed(self);
+        self.write_numbered(1_000_000 + self.tasks, 1);
+        self.wait_settled();
+        wait_for("the record to be counted", || {
+            (passed(self) > before).then_some(())
+        });
+    }
+
+    fn upgrade_creates_no_second_tasks(&mut self) {
+        let url = self.receiver.url("/ok/later");
+        let old = format!(
+            r#"{{"app":"shop","id":"old~1","due_at":"2040-01-01T00:00:00Z","target":{{"http":{{"url":"{url}","body":[10.10]}}}}}}"#
+        );
+        // An older version would have submitted this record with its id escaped and its numbers rewritten.
+        let mut rewritten: Value = serde_json::from_str(&old).unwrap();
+        rewritten["id"] = "old~7e1".into();
+        self.cluster
+            .client(1)
+            .post("/v1/tasks", &rewritten)
+            .unwrap()
+            .expect(201);
+        self.origin.write(&[old.into_bytes()]);
+        self.tasks += 1;
+        self.write_numbered(0, 20);
+        self.flush();
+        self.cluster.node(1).terminate();
+        self.cluster.node(1).env.retain(|(name, _)| name != LEVEL);
+        self.cluster.node(1).start();
+        let mut client = self.cluster.client(1);
+        wait_for("the new id scheme", || {
+            bridge(&mut client, "in")?["reader"]["generation"].as_u64()
+        });
+        self.write_numbered(20, 5);
+        self.flush();
+        if self.origin.is_log() {
+            let before = bridge(&mut client, "in").unwrap()["passed"]
+                .as_u64()
+                .unwrap();
+            client
+                .post("/v1/bridges/in/from", &json!({ "from": "oldest" }))
+                .unwrap()
+                .expect(200);
+            wait_for("all records to be read again", || {
+                (bridge(&mut client, "in")?["passed"].as_u64()? >= before + self.tasks)
+                    .then_some(())
+            });
+            self.wait_settled();
+        }
+        assert_eq!(bridge(&mut client, "in").unwrap()["rejected"], 0);
+    }
+
+    fn payloads_and_order_are_kept(&mut self) {
+        let body = "{\"z\": 10.10,\n  \"a\": 123456789012345678901, \"text\": \"\\u4e2d文\"}";
+        let url = self.receiver.url("/ok/exact");
+        let mut values = vec![
+            format!(
+                r#"{{"app":"shop","id":"x~1","target":{{"http":{{"url":"{url}","body":{body}}}}}}}"#
+            )
+            .into_bytes(),
+        ];
+        // A member is rejected if it arrives before its group.
+        for n in 0..60 {
+            let (mut group, mut member) = (self.task(n.into()), self.task(n.into()));
+            (group["id"], group["waits_for"], member["part_of"]) =
+                (format!("g{n}").into(), 1.into(), format!("g{n}").into());
+            values.extend([group, member].map(|task| task.to_string().into_bytes()));
+        }
+        self.origin.write(&values);
+        self.tasks += values.len() as u64;
+        let call = self.receiver.wait("/ok/exact", 1).remove(0);
+        assert_eq!(
+            (call.id.as_str(), String::from_utf8(call.body).unwrap()),
+            ("x~1", body.to_owned())
+        );
+        self.wait_settled();
+    }
+
+    fn invalid_records_block_nothing(&mut self) {
+        let mut chained = self.task(Value::Null);
+        chained["on_failure"] =
+            json!({ "target": { "http": { "url": self.receiver.url("/forbidden") } } });
+        let mut unknown_field = self.task(Value::Null);
+        unknown_field["dleay"] = "5s".into();
+        let invalid: Vec<Vec<u8>> = vec![
+            b"hello".to_vec(),
+            b"\xff\xfe\x00".to_vec(),
+            b"nul\x00".to_vec(),
+            "坏".repeat(25_000).into_bytes(),
+            b"[1]".to_vec(),
+            chained.to_string().into_bytes(),
+            unknown_field.to_string().into_bytes(),
+        ];
+        for (n, value) in (0..).zip(&invalid) {
+            self.origin.write(std::slice::from_ref(value));
+            self.write_numbered(100 + n, 1);
+        }
+        self.flush();
+        let letters = self.origin.dead_letters();
+        assert!(letters.iter().all(|(_, reason)| !reason.is_empty()));
+        assert_eq!(letters.len(), invalid.len());
+        let values: BTreeSet<Vec<u8>> = letters.into_iter().map(|(value, _)| value).collect();
+        assert!(
+            values == BTreeSet::from_iter(invalid),
+            "dead letters keep their bytes"
+        );
+    }
+
+    /// Writes records that equal earlier ones and take their positions, if the origin allows that.
+    fn refill(&mut self, count: u64) {
+        self.origin.recreate();
+        let from = if self.origin.tells_equal_records_apart() {
+            0
+        } else {
+            self.tasks * 1_000
+        };
+        self.write_numbered(from, count);
+    }
+
+    fn recreation_loses_nothing(&mut self) {
+        // First fewer records than were read, and then more, so that the position proves nothing.
+        for (count, is_down) in [(5, false), (8, true), (12, false)] {
+            if is_down {
+                self.cluster.node(1).kill();
+            }
+            self.refill(count);
+            if is_down {
+                self.cluster.node(1).start();
+            }
+            self.wait_settled();
+            self.flush();
+        }
+    }
+
+    fn crashes_lose_nothing(&mut self) {
+        let mut client = self.cluster.client(1);
+        if let Some(server) = self.origin.server() {
+            server.kill();
+            wait_error(&mut client, "in");
+            server.start();
+            wait_healthy(&mut client, "in");
+        }
+        let before = self.tasks;
+        client
+            .post("/v1/bridges/in/pause", &json!({}))
+            .unwrap()
+            .expect(200);
+        self.write_numbered(5_000, 2_000);
+        client
+            .post("/v1/bridges/in/resume", &json!({}))
+            .unwrap()
+            .expect(200);
+        wait_for("the first tasks", || {
+            (crate::status_helpers::count(&mut client, "scheduled")? > before + 100).then_some(())
+        });
+        self.cluster.node(1).crash_and_restart();
+        self.flush();
+        assert_eq!(
+            self.origin.dead_letters().len(),
+            7,
+            "no valid record was dead-lettered"
+        );
+    }
+}
