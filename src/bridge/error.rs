@@ -218,7 +218,8 @@ pub enum RedisBridgeError {
 pub enum SqlError {
     #[error(transparent)]
     Config(#[from] ConfigError),
-    #[error(transparent)]
+    // The driver's own text ends with a line number in PostgreSQL's source code.
+    #[error("{}", .0.as_database_error().map_or_else(|| .0.to_string(), |error| error.message().to_owned()))]
     Database(sqlx::Error),
     #[error("the database did not answer within {0:?}")]
     Timeout(std::time::Duration),
@@ -234,9 +235,9 @@ pub enum SqlError {
         "{table} treats ids that differ only in case as equal; give its key columns a binary collation"
     )]
     CaseInsensitiveKey { table: String },
-    #[error("dead_letters: {0}; create the table with `horolog bridge create`")]
+    #[error("dead_letters: {0}; if the table is missing, run `horolog bridge create`")]
     DeadLetter(#[source] Box<SqlError>),
-    #[error("{0}; create the table with `horolog bridge create`")]
+    #[error("{0}; if the table is missing, run `horolog bridge create`")]
     TableCheck(#[source] Box<SqlError>),
     /// The callback that receives a query's rows returned an error.
     #[error(transparent)]

@@ -46,6 +46,9 @@ pub async fn run<S: Sink>(
         _ => copy_all(&cluster, sink, &tasks).await?,
     };
     save_offset(claim, feed, after).await?;
+    if claim.status.paused.is_some() {
+        return Ok(());
+    }
     let (mut saved, mut saved_at, mut has_unsaved) = (after, claim.context.clock.steady(), false);
     loop {
         let batch = cluster

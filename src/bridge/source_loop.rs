@@ -70,7 +70,7 @@ pub async fn run<S: Source>(
     mapping: &Records,
     options: &SourceOptions,
 ) -> Result<(), StopReason> {
-    loop {
+    while claim.status.paused.is_none() {
         let batch = source.next(claim).await?;
         if batch.is_empty() {
             if source.lag().unwrap_or(0) == 0 {
@@ -107,6 +107,7 @@ pub async fn run<S: Source>(
         }
         claim.progressed = true;
     }
+    Ok(())
 }
 
 /// Makes the requests that a batch asks for. Returns how many succeeded, and the dead letters.

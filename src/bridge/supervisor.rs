@@ -137,7 +137,8 @@ async fn run(context: &BridgeContext, name: &str, settings: &BridgeSettings) -> 
         Err(end) => return (end, false),
     };
     let watch = claim.watch();
-    if claim.status.paused.is_some() {
+    // A paused bridge still opens to find its newest position, which would be later on resume.
+    if claim.status.paused.is_some() && claim.status.from.as_deref() != Some("newest") {
         watch.invalidated().await;
         return (StopReason::ClaimLost, false);
     }
@@ -221,6 +222,13 @@ async fn run_sink(claim: &mut BridgeClaim, settings: &SinkSettings) -> Result<()
         }
         #[cfg(feature = "sql")]
         Destination::SqlTable(table) => {
+            // Older versions ran on such a table, so this is no error. A failed check may leave its
+            // transaction open, so it has its own connection.
+            if let Err(error @ super::error::SqlError::CaseInsensitiveKey { .. }) =
+                sql::TableMirror::open(table).await?.check().await
+            {
+                tracing::warn!(bridge = claim.name, "{error}");
+            }
             let mut table = sql::TableMirror::open(table).await?;
             sink_loop::run(claim, &mut table, events).await
         }

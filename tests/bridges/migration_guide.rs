@@ -21,7 +21,7 @@ pub fn run(block: &str, node: &Node, variables: &[(&str, &str)]) -> Result<Strin
     let path = format!(
         "{}:{}",
         program().parent().unwrap().display(),
-        std::env::var("PATH").unwrap()
+        std::env::var_os("PATH").unwrap().display()
     );
     let mut shell = without_settings(Command::new("bash"));
     shell

@@ -8,6 +8,7 @@ use super::redis::connect;
 use super::status_helpers::{
     bridge, bridge_command, future_task, wait_error, wait_healthy, wait_tasks, with_settings,
 };
+use crate::support::http_client::Client;
 use crate::support::mock_webhook_receiver::Receiver;
 use crate::support::wait_for;
 
@@ -239,4 +240,67 @@ fn nothing_passes_once_a_pause_has_returned() {
     wait_for("the event", || (redis.xlen("open") == Ok(1)).then_some(()));
     wait_tasks(&mut client, 1);
     assert_eq!(redis.xlen("closed"), Ok(0));
+
+    // `newest` means the time of the seek, not of the resume.
+    let operate = |client: &mut Client, verb: &str, body| {
+        client
+            .post(&format!("/v1/bridges/paused/{verb}"), &body)
+            .unwrap()
+            .expect(200)
+    };
+    operate(&mut client, "from", json!({ "from": "newest" }));
+    wait_for("the seek", || {
+        bridge(&mut client, "paused")?["from"]
+            .is_null()
+            .then_some(())
+    });
+    let _: () = redis
+        .xadd("tasks", "*", &[("value", task_of("paused", 2))])
+        .unwrap();
+    operate(&mut client, "resume", json!({}));
+    wait_tasks(&mut client, 2);
+}
+
+#[test]
+fn entries_trimmed_before_they_are_read_are_reported() {
+    let Some(server) = external_servers::redis() else {
+        return;
+    };
+    let mut redis = connect(&server);
+    let mut cluster = with_settings(&source(
+        "in",
+        "stream",
+        &url(&server),
+        "tasks",
+        "begin = 'oldest'",
+    ))
+    .start();
+    let mut client = cluster.client(1);
+    let _: () = redis
+        .xadd("tasks", "*", &[("value", task_of("shop", 0))])
+        .unwrap();
+    wait_for("the group to be updated", || {
+        let groups: redis::streams::StreamInfoGroupsReply = redis.xinfo_groups("tasks").ok()?;
+        (groups.groups.first()?.entries_read == Some(1)).then_some(())
+    });
+    wait_tasks(&mut client, 1);
+    cluster.node(1).kill();
+    for n in 1..=20 {
+        let _: () = redis
+            .xadd_maxlen(
+                "tasks",
+                redis::streams::StreamMaxlen::Equals(5),
+                "*",
+                &[("value", task_of("shop", n))],
+            )
+            .unwrap();
+    }
+    cluster.node(1).start();
+    wait_tasks(&mut client, 6);
+    assert!(
+        cluster
+            .node(1)
+            .logs()
+            .contains("15 entries were deleted before they were read")
+    );
 }

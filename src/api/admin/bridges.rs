@@ -169,6 +169,8 @@ pub async fn pause(
     };
     let change = |status: &mut BridgeStatus| {
         status.paused.get_or_insert(pause.clone());
+        // Nothing measures the lag during a pause.
+        status.lag = None;
     };
     api.update_bridge(&name, change).await
 }

@@ -108,6 +108,7 @@ impl StreamSource {
             .group
             .filter(|group| group.delivered == source.cursor)
             .and_then(|group| group.read);
+        source.report_deleted(&info, &[]);
         if claim.status.reader.generation.is_none() && claim.has_new_ids {
             claim.status.reader.old_ids_until = Some(info.last.to_string());
             claim.next_generation();
@@ -190,6 +191,23 @@ impl StreamSource {
             .arg(self.cursor.to_string());
         set.arg(self.read.map(|read| ("ENTRIESREAD", read)));
         Ok(self.stream.connection.query(&set).await?)
+    }
+
+    /// Logs how many entries after the cursor were trimmed unread. `batch` was read before `info`.
+    fn report_deleted(&mut self, info: &StreamInfo, batch: &[Entry]) {
+        let is_gone = |id: EntryId| info.first.is_none_or(|first| id < first);
+        let Some((added, read)) = info.added.zip(self.read).filter(|_| is_gone(self.cursor)) else {
+            return;
+        };
+        let just_read = batch.iter().filter(|entry| is_gone(entry.id)).count() as u64;
+        let lost = added.saturating_sub(info.length + read + just_read);
+        if lost > 0 {
+            tracing::error!(
+                "{}: {lost} entries were deleted before they were read",
+                self.stream.key
+            );
+            self.read = Some(read + lost);
+        }
     }
 
     fn update_lag(&mut self, info: &StreamInfo) {
@@ -296,6 +314,7 @@ impl source_loop::Source for StreamSource {
             self.save_cursor(claim, &info).await?;
             return Ok(Vec::new());
         }
+        self.report_deleted(&info, &entries);
         self.cursor = entries.last().map_or(cursor, |last| last.id);
         self.read = self.read.map(|read| read + entries.len() as u64);
         self.update_lag(&info);

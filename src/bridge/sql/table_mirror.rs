@@ -110,13 +110,13 @@ impl TableMirror {
             app: CHECK_APP.into(),
             id: id.into(),
         });
-        let (dialect, text) = (self.database.dialect(), Param::text);
+        let (dialect, text) = (self.database.dialect(), |text: &str| Param::text(text));
         self.database.begin().await?;
         for key in &keys {
             let time = || Param::text(format_time(Time(1_000_000_000_000), dialect));
             let row = [
-                text(&*key.app),
-                text(&*key.id),
+                text(&key.app),
+                text(&key.id),
                 text("done"),
                 time(),
                 time(),
