@@ -171,7 +171,7 @@ fn queued_manual_runs_keep_their_params_across_a_restart() {
     let mut node = Node::single(&[]);
     let create = yearly(
         "fields.params",
-        json!({ "params": { "a": 1, "b": 1 }, "overlap": "queue_all" }),
+        json!({ "params": { "a": 1, "b": 1 }, "overlap": "queue_one" }),
     );
     node.post("/v1/schedules", &create).expect(201);
     node.post("/v1/apps/fields/pause", &json!({})).expect(200);
@@ -188,7 +188,7 @@ fn queued_manual_runs_keep_their_params_across_a_restart() {
         run(&node, "first", json!({ "params": { "b": 2 } }));
         run(&node, "second", json!({ "params": { "a": null, "b": 3 } }));
     }
-    run(&node, "third", json!({}));
+    run(&node, "third", json!({ "params": {} }));
     node.crash_and_restart();
     node.post("/v1/apps/fields/resume", &json!({})).expect(200);
     let expected = [

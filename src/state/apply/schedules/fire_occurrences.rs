@@ -234,14 +234,18 @@ impl State {
             version.runs += 1;
         }
         let busy = !s.running.is_empty() || !s.queue.is_empty();
+        // No other run can stand in for one that has its own parameters.
+        let is_distinct = overlap == OverlapPolicy::QueueOne
+            && self.has_run_input(&s.id, o.cause, o.tag.as_deref());
         let overlap = match (o.cause, overlap) {
             (_, OverlapPolicy::Allow) => OverlapPolicy::Allow,
+            _ if is_distinct => OverlapPolicy::QueueAll,
             // A backfill must run every requested occurrence, so queue overlapping ones instead of
             // skipping them.
             (Cause::Backfill, _) => OverlapPolicy::QueueAll,
             (_, overlap) => overlap,
         };
-        let queue_max = if o.cause == Cause::Backfill {
+        let queue_max = if o.cause == Cause::Backfill || is_distinct {
             QUEUE_MAX
         } else {
             queue_max

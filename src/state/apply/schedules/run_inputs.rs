@@ -56,6 +56,10 @@ impl State {
         outcome
     }
 
+    pub(super) fn has_run_input(&self, id: &str, cause: Cause, tag: Option<&str>) -> bool {
+        cause == Cause::Manual && tag.is_some_and(|tag| self.memo(&memo_name(id, tag)).is_some())
+    }
+
     /// Removes and returns the input of a run, if it has one.
     pub(super) fn take_run_input(
         &mut self,
