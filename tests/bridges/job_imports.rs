@@ -450,7 +450,10 @@ fn xxl_jobs_keep_their_meaning_or_name_the_difference() {
            (2, 1, 'child', 'NONE', '', 'notify', '', 'FIRST', 0, 0, 'BEAN', '', 0, 0), \
            (3, 1, 'sharded', 'CRON', '0 0 1 * * ?', 'scan', '', 'SHARDING_BROADCAST', 0, 0, 'BEAN', '', 1, 0), \
            (4, 1, 'script', 'CRON', '0 0 1 * * ?', '', '', 'FIRST', 0, 0, 'GLUE_SHELL', '', 1, 0), \
-           (5, 1, 'cycle', 'CRON', '0 0 1 * * ?', 'again', '', 'FIRST', 0, 0, 'BEAN', '5', 1, 0)",
+           (5, 1, 'cycle', 'CRON', '0 0 1 * * ?', 'again', '', 'FIRST', 0, 0, 'BEAN', '5', 1, 0), \
+           (6, 1, 'parent', 'CRON', '0 0 1 ? * MON/2', 'first', '', 'FIRST', 0, 0, 'BEAN', '3', 1, 0), \
+           (7, 1, 'twin', 'CRON', '0 0 1 * * ?', 'a-b', '', 'FIRST', 0, 0, 'BEAN', '', 1, 0), \
+           (8, 1, 'twin', 'CRON', '0 0 1 * * ?', 'a_b', '', 'FIRST', 0, 0, 'BEAN', '', 1, 0)",
     );
     let (receiver, base) = (
         Receiver::start(),
@@ -474,9 +477,20 @@ fn xxl_jobs_keep_their_meaning_or_name_the_difference() {
             "created",
             "created",
             "not_imported",
-            "not_imported"
+            "not_imported",
+            "created",
+            "created",
+            "created"
         ]
     );
+    assert_eq!(
+        schedule(&node, &reports[5])["crons"],
+        json!(["0 0 1 ? * MON"])
+    );
+    for (report, reason) in reports[5..].iter().zip(["child job 3", "a_b", "a-b"]) {
+        assert!(differences(report, "target").contains(reason), "{report}");
+        assert_eq!(schedule(&node, report)["state"], "paused");
+    }
     assert!(differences(&reports[0], "timeout").contains("1h becomes 15m"));
     assert!(differences(&reports[2], "target").contains("all shards"));
     let parent = schedule(&node, &reports[0]);
@@ -510,4 +524,17 @@ fn xxl_jobs_keep_their_meaning_or_name_the_difference() {
         "UPDATE xxl_job_info SET trigger_next_time = trigger_next_time + 86400000 WHERE id = 1",
     );
     assert_eq!(import(&node, &args)[0]["outcome"], "exists");
+    let repeated = node.cli(&[&["import", "--paused"], &args[..]].concat());
+    assert!(
+        repeated
+            .stderr
+            .contains("shop.job-1 exists and stays active"),
+        "{repeated:?}"
+    );
+    node.delete("/v1/schedules/shop.job-1").expect(200);
+    let rollback = node.cli(&[&["import", "--rollback-sql"], &args[..4]].concat());
+    assert!(
+        rollback.stderr.contains("shop.job-1 was deleted"),
+        "{rollback:?}"
+    );
 }

@@ -30,7 +30,7 @@ fn next_shows_dst_effects() {
     for expected in [
         "at 2027-03-28T01:00:00.000Z the clock skips 2027-03-28T02:00:00 to 2027-03-28T03:00:00, \
          so 2027-03-28T02:30:00 (crons[0]) will be skipped",
-        "will fire only the first time",
+        "will fire only once",
         "time zone data 20",
     ] {
         assert!(output.stderr.contains(expected), "{expected}: {output:?}");

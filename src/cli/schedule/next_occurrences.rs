@@ -149,7 +149,7 @@ fn describe_transition(transition: &Jump) -> String {
     let (change, effect) = match transition.effect {
         Effect::Skipped => ("skips", "will be skipped"),
         Effect::MovedToEnd => ("skips", "will fire once, at the end of the gap"),
-        Effect::FiresOnce => ("repeats", "will fire only the first time"),
+        Effect::FiresOnce => ("repeats", "will fire only once"),
         Effect::FiresTwice => ("repeats", "will fire both times"),
     };
     let more = match transition.count - transition.times.len() {

@@ -68,7 +68,7 @@ fn render_preview(cron: &str, zone: &str, now: Time) -> Result<Markup, String> {
             let effect = match transition.effect {
                 Effect::Skipped => "does not fire",
                 Effect::MovedToEnd => "fires once, when the gap ends",
-                Effect::FiresOnce => "fires once, the first time",
+                Effect::FiresOnce => "fires only once",
                 Effect::FiresTwice => "fires both times",
             };
             vec![

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use super::job::{ImportOptions, ImportedSchedule, SourceJob};
 use super::report::{JobReport, Outcome};
 use crate::api::check_new_schedule;
+use crate::api::response_types::ScheduleView;
 use crate::cli::api_client::{ApiClient, RequestRejected, api_path};
 use crate::cli::terminal_output::{plural, print_line, print_note};
 
@@ -112,6 +113,25 @@ impl<'a> Importer<'a> {
             }
             checked => checked?,
         };
+        if checked == Outcome::Exists {
+            let existing: ScheduleView = self
+                .server
+                .get(api_path(["schedules", schedule.id()]))
+                .await?
+                .parse()?;
+            let wanted = if request["paused"] == true {
+                "paused"
+            } else {
+                "active"
+            };
+            if existing.paused.is_some() != (wanted == "paused") {
+                print_note(&format!(
+                    "{} exists and stays {}; a new import would make it {wanted}",
+                    schedule.id(),
+                    existing.state
+                ));
+            }
+        }
         if checked == Outcome::Created && !self.is_dry_run {
             self.server.post("/v1/schedules").json(&request).await?;
         }

@@ -45,6 +45,9 @@ async fn handled_until(server: &ApiClient, id: &str) -> Result<Option<Time>> {
         }
         response => response?.parse()?,
     };
+    if view.state == "deleted" {
+        bail!("{id} was deleted, so it is unknown which occurrences it ran");
+    }
     if view.state == "active" {
         bail!("{id} is active: pause it first");
     }

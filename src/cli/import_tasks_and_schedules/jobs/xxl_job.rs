@@ -49,6 +49,10 @@ fn name_of(row: &SqlRow) -> &str {
     row.get("job_desc").unwrap_or(row.text("name"))
 }
 
+fn is_sharded(row: &SqlRow) -> bool {
+    row.text("executor_route_strategy") == "SHARDING_BROADCAST"
+}
+
 fn timeout_of(row: &SqlRow) -> Option<Span> {
     let seconds = u32::try_from(row.number("executor_timeout")?).ok()?;
     (seconds > 0).then(|| Span::seconds(seconds.into()))
@@ -88,6 +92,16 @@ fn convert(
         );
     }
     schedule.paused = row.text("trigger_status") == "0";
+    let peers = table
+        .rows
+        .iter()
+        .filter(|other| other.get("job_group") == row.get("job_group"));
+    let mut handlers = peers.map(|other| other.text("executor_handler").trim());
+    if let Some(other) = handlers
+        .find(|other| *other != row.text("executor_handler").trim() && method_name(other) == method)
+    {
+        schedule.hold("target", &format!("the handler {other:?} is also invoked as {BEAN}.{method}, so one needs another name"));
+    }
     schedule.next_fire = row
         .number("trigger_next_time")
         .filter(|next| *next > 0)
@@ -142,7 +156,7 @@ fn convert(
         }
         other => bail!("schedule type {other} is not supported"),
     }
-    if row.text("executor_route_strategy") == "SHARDING_BROADCAST" {
+    if is_sharded(row) {
         schedule.hold(
             "target",
             "it ran on every executor, and now runs once, so its handler must process all shards",
@@ -181,6 +195,12 @@ fn chain_children(
             };
             if chain.len() == TEMPLATES_MAX {
                 bail!("its child jobs form a cycle, or are more than {TEMPLATES_MAX}");
+            }
+            if is_sharded(child) {
+                schedule.hold(
+                    "target",
+                    &format!("its child job {id} ran on every executor, and now runs once"),
+                );
             }
             chain.push(child);
             parents.push(child);
@@ -226,19 +246,19 @@ fn invoke_target(row: &SqlRow) -> Result<String> {
         bail!("script jobs ({}) are not supported", row.text("glue_type"));
     }
     let handler = row.get("executor_handler").context("it names no handler")?;
+    let method = method_name(handler);
+    Ok(match row.get("executor_param") {
+        Some(param) => format!("{BEAN}.{method}({})", Argument::Text(param.to_owned())),
+        None => format!("{BEAN}.{method}"),
+    })
+}
+
+fn method_name(handler: &str) -> String {
     let method = handler
         .trim()
         .replace(|c: char| !c.is_alphanumeric() && c != '$', "_");
-    let prefix = if method.starts_with(char::is_numeric) {
-        "_"
-    } else {
-        ""
-    };
-    Ok(match row.get("executor_param") {
-        Some(param) => format!(
-            "{BEAN}.{prefix}{method}({})",
-            Argument::Text(param.to_owned())
-        ),
-        None => format!("{BEAN}.{prefix}{method}"),
-    })
+    match method.starts_with(char::is_numeric) {
+        true => format!("_{method}"),
+        false => method,
+    }
 }

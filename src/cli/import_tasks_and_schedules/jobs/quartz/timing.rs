@@ -125,6 +125,11 @@ pub fn cron_timing(
     schedule: &mut ImportedSchedule,
     now: Time,
 ) -> Result<()> {
+    let effective = without_ignored_text(expression);
+    if let Some(effective) = &effective {
+        schedule.differs("other", format!("its expression becomes `{effective}`, because Quartz ignores the rest after a month's or weekday's name"));
+    }
+    let expression = effective.as_deref().unwrap_or(expression);
     let definition = &mut schedule.definition;
     (definition["crons"], definition["zone"]) = (json!([expression]), zone.into());
     definition["dst"] = json!({ "overlap": "last" });
@@ -143,6 +148,34 @@ pub fn cron_timing(
         schedule.differs("times", "when `W` moves it to a later day, it fires at all its times; Quartz fires only at the first".to_owned());
     }
     Ok(())
+}
+
+/// Quartz reads three letters of a name, and of a second name after `-`. It ignores what follows, such
+/// as a step, except for `#` and `L` after a weekday. Returns `None` if there is nothing to remove.
+fn without_ignored_text(expression: &str) -> Option<String> {
+    let (month, weekday) = (4, 5);
+    let effective = |field: usize, term: &str| {
+        let is_name = term
+            .get(..3)
+            .is_some_and(|name| name.bytes().all(|byte| byte.is_ascii_alphabetic()));
+        let end = match term.as_bytes().get(3) {
+            _ if !is_name || field != month && field != weekday => term.len(),
+            Some(b'-') => 7,
+            Some(b'#') if field == weekday => term.len(),
+            Some(b'L' | b'l') if field == weekday => 4,
+            _ => 3,
+        };
+        term.get(..end).unwrap_or(term).to_owned()
+    };
+    let fields: Vec<&str> = expression.split_whitespace().collect();
+    let kept = fields.iter().enumerate().map(|(field, text)| {
+        text.split(',')
+            .map(|term| effective(field, term))
+            .collect::<Vec<_>>()
+            .join(",")
+    });
+    let kept: Vec<String> = kept.collect();
+    (kept != fields).then(|| kept.join(" "))
 }
 
 fn interval_timing(every: &str, first: Time, schedule: &mut ImportedSchedule) {
@@ -242,4 +275,24 @@ fn calendar_interval_timing(
         );
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_that_quartz_ignores_is_removed() {
+        for (written, effective) in [
+            ("* MON/2", Some("* MON")),
+            ("* mon-fri/2,SUN", Some("* mon-fri,SUN")),
+            ("JAN/3,JUNE MONDAY-FRIDAY", Some("JAN,JUN MON")),
+            ("JAN-DEC/3 FRI#2 2027/2", Some("JAN-DEC FRI#2 2027/2")),
+            ("1/3  FRIL", None),
+            ("* 2/2", None),
+        ] {
+            let found = without_ignored_text(&format!("0 0 0 ? {written}"));
+            assert_eq!(found, effective.map(|fields| format!("0 0 0 ? {fields}")));
+        }
+    }
 }
