@@ -49,8 +49,9 @@ SCHEMAS = {
     "ScheduleDto": ScheduleDefinition,
     "Task": Task,
 }
-#: Passed separately: as headers, or as the first argument of `every`.
-OMITTED = {"Task": {"etag"}, "ScheduleDto": {"version", "crons"}}
+#: Passed separately: as headers, or as the first argument of `every`. `paused` and `catch_up_from` apply only to
+#: creation, so a declaration that is reapplied has neither.
+OMITTED = {"Task": {"etag"}, "ScheduleDto": {"version", "crons", "paused", "catch_up_from"}}
 
 
 def test_models_match_openapi_schemas(horolog: Server) -> None:

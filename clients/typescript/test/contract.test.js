@@ -20,8 +20,8 @@ const SCHEMAS = {
   ScheduleDefinition: "ScheduleDto",
   ScheduleTarget: "ScheduleTarget",
 };
-/** Sent as the `If-Match` header instead. */
-const OMITTED = new Set(["ScheduleDto.version"]);
+/** `version` is sent as `If-Match`. The others apply only to creation, so a declaration that is reapplied has neither. */
+const OMITTED = new Set(["ScheduleDto.version", "ScheduleDto.paused", "ScheduleDto.catch_up_from"]);
 
 const { client, receiver } = await horolog();
 
