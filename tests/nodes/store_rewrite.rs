@@ -6,7 +6,7 @@ use crate::support::node_process::Node;
 use crate::support::ports::closed_url;
 use crate::support::replica_consistency::assert_same_state;
 use crate::support::task_helpers::{list, metric, read, submit_all, task};
-use crate::support::{now_ms, wait_for};
+use crate::support::{now_ms, wait_for, wait_for_count};
 use serde_json::{Value, json};
 use std::ops::Range;
 
@@ -37,8 +37,12 @@ pub fn store_format(node: &Node) -> u64 {
     metric(&mut node.client(), "horolog_store_format")
 }
 
+/// Waits for store format 3, for as long as the migration makes progress.
 pub fn wait_migrated(node: &Node) {
-    wait_for("store format 3", || (store_format(node) == 3).then_some(()));
+    wait_for_count("the store migration", 100, || match store_format(node) {
+        3 => 100,
+        _ => metric(&mut node.client(), "horolog_store_rewrite_percent").min(99),
+    });
 }
 
 /// Restarts the node without a pinned feature level.
