@@ -6,6 +6,6 @@ package horolog;
  */
 @FunctionalInterface
 public interface Handler {
-    /** Runs one attempt. The thread is interrupted if the worker loses the task. */
+    /** Runs one attempt. The thread is interrupted if the attempt times out or the worker loses the task. */
     void handle(Job job) throws Exception;
 }

@@ -172,7 +172,7 @@ public final class Job {
     }
 
     /**
-     * Whether the worker has interrupted this attempt, because it lost the lease or is stopping. Unlike the thread's
+     * Whether the worker has interrupted this attempt, because it timed out, or the worker lost the lease or is stopping. Unlike the thread's
      * interrupt status, this is never reset. Callbacks are not interrupted.
      */
     public boolean isInterrupted() {

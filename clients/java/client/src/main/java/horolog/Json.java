@@ -21,6 +21,10 @@ import com.fasterxml.jackson.databind.ser.std.StdSerializer;
 import java.io.IOException;
 import java.time.Duration;
 import java.time.Instant;
+import java.time.temporal.ChronoUnit;
+import java.util.Map;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
 
 /** JSON mappers for API objects and for application payloads. */
 final class Json {
@@ -47,6 +51,19 @@ final class Json {
             .findAndRegisterModules()
             .disable(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES)
             .disable(SerializationFeature.WRITE_DATES_AS_TIMESTAMPS);
+
+    private static final Pattern DURATION_PART = Pattern.compile("(\\d+)(ms|[dhms])");
+    private static final Map<String, ChronoUnit> DURATION_UNITS = Map.of(
+            "d",
+            ChronoUnit.DAYS,
+            "h",
+            ChronoUnit.HOURS,
+            "m",
+            ChronoUnit.MINUTES,
+            "s",
+            ChronoUnit.SECONDS,
+            "ms",
+            ChronoUnit.MILLIS);
 
     private Json() {}
 
@@ -93,6 +110,15 @@ final class Json {
     /** Formats a duration in milliseconds. Rounds up, because zero has a different meaning. */
     static String text(Duration value) {
         return value.plusNanos(999_999).toMillis() + "ms";
+    }
+
+    /** Parses a duration as the server formats it, such as {@code 250ms} or {@code 1d12h}. */
+    static Duration duration(String text) {
+        Duration sum = Duration.ZERO;
+        for (Matcher part = DURATION_PART.matcher(text); part.find(); ) {
+            sum = sum.plus(Long.parseLong(part.group(1)), DURATION_UNITS.get(part.group(2)));
+        }
+        return sum;
     }
 
     private static final class Rfc3339 extends StdSerializer<Instant> {

@@ -22,6 +22,11 @@ final class Leases {
     /** Maximum number of leases in one request. */
     private static final int LEASES_MAX = 1_000;
 
+    /** These keep a request below the server's limit of 1 MiB. An extension carries up to 4 KiB of progress. */
+    private static final int OUTCOME_BYTES_MAX = 512 << 10;
+
+    private static final int EXTENSIONS_MAX = 200;
+
     private static final long SECOND = Duration.ofSeconds(1).toNanos();
 
     private final Client client;
@@ -43,10 +48,22 @@ final class Leases {
         this.worker = worker;
     }
 
+    /** Why a handler was interrupted, which decides how its failure is reported. */
+    enum Interruption {
+        /** The attempt exceeded the task's timeout, and counts as failed. */
+        TIMEOUT,
+        /** The worker is stopping or has lost the lease, and the attempt does not count. */
+        RELEASE
+    }
+
     /** The lease of a running task. Times are from {@link System#nanoTime}. */
     static final class ActiveLease {
         final String lease;
+        /** The task's timeout, such as {@code 1h30m}; null if it has none. */
+        final String timeout;
+
         Job job;
+        private final long timeoutAt;
         private long until;
         private long extendAt;
         private long reportedAt = System.nanoTime() - SECOND;
@@ -55,10 +72,13 @@ final class Leases {
 
         private boolean progressSent;
         private Thread thread;
-        private boolean interrupted;
+        private Interruption interruption;
 
-        private ActiveLease(String lease) {
-            this.lease = lease;
+        private ActiveLease(JsonNode task) {
+            lease = task.path("lease").asText();
+            timeout = task.path("timeout").textValue();
+            timeoutAt = System.nanoTime()
+                    + (timeout == null ? 0 : Json.duration(timeout).toNanos());
         }
 
         /** Converts the server's expiry time to local expiry and renewal times. */
@@ -147,7 +167,10 @@ final class Leases {
 
     private List<Map<String, Object>> takeOutcomes() {
         List<Map<String, Object>> all = outcomes;
-        int n = Math.min(all.size(), LEASES_MAX);
+        int n = 0;
+        for (int bytes = 0; n < all.size() && n < LEASES_MAX && bytes < OUTCOME_BYTES_MAX; n++) {
+            bytes += Json.bytes(all.get(n)).length;
+        }
         outcomes = new ArrayList<>(all.subList(n, all.size()));
         sending += n;
         return List.copyOf(all.subList(0, n));
@@ -177,9 +200,9 @@ final class Leases {
 
     /** Starts tracking a lease. If the worker is stopping, releases the task and returns null. */
     synchronized ActiveLease track(JsonNode task, Instant now) {
-        ActiveLease tracked = new ActiveLease(task.path("lease").asText());
+        ActiveLease tracked = new ActiveLease(task);
         if (stopping) {
-            outcomes.add(Map.of("lease", tracked.lease, "release", true));
+            outcomes.add(Settlements.release(tracked.lease));
             notifyAll();
             return null;
         }
@@ -191,7 +214,7 @@ final class Leases {
 
     /** Registers the current thread, to be interrupted if the lease is lost. */
     synchronized void attachThread(ActiveLease task) throws InterruptedException {
-        if (task.interrupted) {
+        if (task.interruption != null) {
             throw new InterruptedException();
         }
         task.thread = Thread.currentThread();
@@ -203,8 +226,10 @@ final class Leases {
         Thread.interrupted();
     }
 
-    private void interrupt(ActiveLease task) {
-        task.interrupted = true;
+    private void interrupt(ActiveLease task, Interruption reason) {
+        if (task.interruption == null) {
+            task.interruption = reason;
+        }
         if (task.thread != null) {
             task.job.interrupt();
             task.thread.interrupt();
@@ -212,11 +237,31 @@ final class Leases {
     }
 
     synchronized void interruptAll() {
-        active.values().forEach(this::interrupt);
+        active.values().forEach(task -> interrupt(task, Interruption.RELEASE));
     }
 
-    synchronized boolean interrupted(ActiveLease task) {
-        return task.interrupted;
+    /** Returns why the handler was interrupted, or null. */
+    synchronized Interruption interruption(ActiveLease task) {
+        return task.interruption;
+    }
+
+    /** Interrupts each handler at its task's timeout. The lease and the slot are held until the handler returns. */
+    synchronized void enforceTimeouts() {
+        while (!terminated) {
+            long now = System.nanoTime();
+            long wait = 20 * SECOND;
+            for (ActiveLease task : active.values()) {
+                if (task.timeout == null || task.interruption != null) {
+                    continue;
+                }
+                if (task.timeoutAt - now <= 0) {
+                    interrupt(task, Interruption.TIMEOUT);
+                } else {
+                    wait = Math.min(wait, task.timeoutAt - now);
+                }
+            }
+            pause(wait / 1_000_000 + 1);
+        }
     }
 
     /** Frees the slot and queues the outcome, unless the lease was lost in the meantime. */
@@ -235,7 +280,7 @@ final class Leases {
         ActiveLease lost = active.remove(lease);
         if (lost != null) {
             LOG.log(Level.WARNING, "lost the lease of task {0}/{1}: {2}", lost.job.app(), lost.job.id(), reason);
-            interrupt(lost);
+            interrupt(lost, Interruption.RELEASE);
             notifyAll();
         }
     }
@@ -283,7 +328,7 @@ final class Leases {
                 long next = now + 20 * SECOND;
                 for (ActiveLease task : active.values()) {
                     long at = task.nextAt();
-                    if (at - now <= 0 && due.size() < LEASES_MAX) {
+                    if (at - now <= 0 && due.size() < EXTENSIONS_MAX) {
                         due.add(task);
                     } else if (at - next < 0) {
                         next = at;

@@ -1,5 +1,6 @@
 package horolog;
 
+import java.lang.reflect.InvocationTargetException;
 import java.nio.charset.StandardCharsets;
 import java.util.HashMap;
 import java.util.Map;
@@ -38,6 +39,9 @@ public record Reply(int status, Map<String, String> headers, byte[] body) {
 
     /** Summarizes an exception for the task's error field. */
     static String describe(Throwable e) {
+        if (e instanceof InvocationTargetException && e.getCause() != null) {
+            return describe(e.getCause());
+        }
         String name = e.getClass().getSimpleName();
         boolean ours = e instanceof FinalException || e instanceof RetryAfterException;
         return e.getMessage() == null ? name : ours ? e.getMessage() : name + ": " + e.getMessage();

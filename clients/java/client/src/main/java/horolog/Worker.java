@@ -10,7 +10,6 @@ import java.time.Duration;
 import java.time.Instant;
 import java.util.Collection;
 import java.util.HashMap;
-import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.Set;
 import java.util.TreeSet;
@@ -150,6 +149,7 @@ public final class Worker implements AutoCloseable {
         Thread fetching = daemon("horolog-fetch", this::fetch);
         daemon("horolog-settle", leases::settle);
         daemon("horolog-extend", leases::extend);
+        daemon("horolog-timeout", leases::enforceTimeouts);
         leases.await(null, () -> leases.stopping);
         leases.await(grace, leases::isIdle);
         leases.interruptAll();
@@ -248,37 +248,24 @@ public final class Worker implements AutoCloseable {
 
     /** Runs the handler and returns the outcome to report. */
     private Map<String, Object> outcome(Handler handler, Leases.ActiveLease active) {
-        Map<String, Object> outcome = new LinkedHashMap<>();
-        outcome.put("lease", active.lease);
-        Throwable failure = null;
+        Throwable failure;
         try {
             leases.attachThread(active);
             handler.handle(active.job);
-        } catch (Exception | LinkageError | StackOverflowError | AssertionError e) {
+            return Settlements.success(active.lease, active.job.result());
+        } catch (Throwable e) {
+            // An Error fails the attempt too; otherwise the slot would never be freed.
             failure = e;
         } finally {
             leases.detachThread(active);
         }
-        if (failure == null) {
-            JsonNode result = active.job.result();
-            if (result != null) {
-                outcome.put("result", result);
-            }
-            return outcome;
-        }
-        if (leases.interrupted(active)) {
-            outcome.put("release", true);
-            return outcome;
+        Leases.Interruption interruption = leases.interruption(active);
+        if (interruption == Leases.Interruption.RELEASE) {
+            return Settlements.release(active.lease);
         }
         LOG.log(Level.WARNING, () -> "the task " + active.job.app() + "/" + active.job.id() + " failed", failure);
-        outcome.put("ok", false);
-        outcome.put("error", Reply.describe(failure));
-        if (failure instanceof FinalException) {
-            outcome.put("final", true);
-        }
-        if (failure instanceof RetryAfterException retry) {
-            outcome.put("retry_after", retry.after());
-        }
-        return outcome;
+        return interruption == Leases.Interruption.TIMEOUT
+                ? Settlements.failure(active.lease, "timed out after " + active.timeout)
+                : Settlements.failure(active.lease, failure);
     }
 }

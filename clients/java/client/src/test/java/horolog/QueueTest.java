@@ -125,6 +125,101 @@ class QueueTest {
         }
     }
 
+    private Task submitOnce(Target target) {
+        return client.submit(Submission.of("queue", target).retry(Retry.attempts(1)));
+    }
+
+    /** Jobs whose outcomes the server would reject as they are. */
+    public static class Unsendable {
+        public String hugeText() {
+            return "x".repeat(2_000_000);
+        }
+
+        public List<String> hugeList() {
+            return List.of(hugeText());
+        }
+
+        public void hugeError() {
+            throw new IllegalStateException(hugeText());
+        }
+
+        public void halfACharacter() {
+            throw new IllegalStateException("a" + (char) 0xd83c);
+        }
+
+        public void retryInThePast() {
+            throw new RetryAfterException(Duration.ofSeconds(-1), "past");
+        }
+
+        public void retryNever() {
+            throw new RetryAfterException(Duration.ofSeconds(Long.MAX_VALUE), "never");
+        }
+
+        public void missingClass() {
+            throw new NoClassDefFoundError("x/Y");
+        }
+    }
+
+    @Test
+    void unsendableOutcomeAffectsOnlyItsTask() throws Exception {
+        Map<String, String> errors = Map.of(
+                "hugeText", "",
+                "hugeList", "",
+                "hugeError", "IllegalStateException: xxx",
+                "halfACharacter", "IllegalStateException: a?",
+                "retryInThePast", "past",
+                "retryNever", "never",
+                "missingClass", "NoClassDefFoundError: x/Y");
+        try (Worker worker = new Worker(client).slots(1).onInvoke("job", new Unsendable())) {
+            worker.on("unsendable", job -> {
+                throw new OutOfMemoryError("heap");
+            });
+            worker.start();
+            Task exhausted = waitFor(submitOnce(Target.queue("unsendable", null)));
+            assertEquals("OutOfMemoryError: heap", exhausted.error());
+            for (Map.Entry<String, String> expected : errors.entrySet()) {
+                Task task = waitFor(submitOnce(Target.invoke("unsendable", "job." + expected.getKey() + "()")));
+                String error = expected.getValue();
+                assertEquals(error.isEmpty() ? Stage.DONE : Stage.DEAD, task.stage(), expected.getKey());
+                assertTrue(error.isEmpty() || task.error().startsWith(error), task.error());
+                assertEquals(1, task.attempt());
+            }
+        }
+    }
+
+    @Test
+    void manyLargeOutcomesAreReportedInSeveralRequests() throws Exception {
+        int tasks = 300;
+        CountDownLatch started = new CountDownLatch(tasks);
+        List<Submitted> submitted = client.submitMany(IntStream.range(0, tasks)
+                .mapToObj(n -> Submission.of("queue", Target.queue("large", n)).retry(Retry.attempts(1)))
+                .toList());
+        try (Worker worker = new Worker(client).slots(tasks)) {
+            worker.on("large", job -> {
+                job.report("p".repeat(4_000));
+                started.countDown();
+                started.await();
+                // JSON needs six bytes for each of these characters.
+                throw new FinalException("large" + "\1".repeat(1_000));
+            });
+            worker.start();
+            for (Submitted task : submitted) {
+                String error = client.await("queue", task.id(), TIMEOUT).error();
+                assertTrue(error.startsWith("large"), error);
+            }
+        }
+    }
+
+    @Test
+    void timeoutInterruptsTheHandlerAndFailsTheAttempt() throws Exception {
+        try (Worker worker = new Worker(client).on("slow", job -> Thread.sleep(600_000))) {
+            worker.start();
+            Task task = waitFor(submitOnce(Target.queue("slow", null).timeout(Duration.ofMillis(1_200))));
+            assertEquals(Stage.DEAD, task.stage());
+            assertEquals("timed out after 1s200ms", task.error());
+        }
+    }
+
     @Test
     void scheduledHandlerRuns() throws Exception {
         BlockingQueue<Job> ran = new LinkedBlockingQueue<>();
