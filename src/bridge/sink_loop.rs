@@ -112,7 +112,12 @@ pub async fn run<S: Sink>(
             } else {
                 AUDIT_INTERVAL
             };
-            if claim.status.error.is_some() && (!S::MIRRORS_TASKS || audit.has_run()) {
+            // A saved lag includes entries without matching events, so no later save may clear it.
+            let is_status_stale = match claim.status.error {
+                Some(_) => !S::MIRRORS_TASKS || audit.has_run(),
+                None => !has_unsaved && claim.status.lag != Some(0),
+            };
+            if is_status_stale {
                 claim.report_progress(Some(0)).await?;
             }
             let _ = tokio::time::timeout(timeout, feed.wait_beyond(after)).await;

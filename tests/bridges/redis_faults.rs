@@ -1,5 +1,6 @@
 //! What can happen only to Redis bridges.
 
+use horolog::model::Time;
 use redis::Commands as _;
 use serde_json::{Value, json};
 
@@ -10,7 +11,7 @@ use super::status_helpers::{
 };
 use crate::support::http_client::Client;
 use crate::support::mock_webhook_receiver::Receiver;
-use crate::support::wait_for;
+use crate::support::{now_ms, wait_for};
 
 fn source(name: &str, kind: &str, url: &str, key: &str, more: &str) -> String {
     format!(
@@ -303,4 +304,34 @@ fn entries_trimmed_before_they_are_read_are_reported() {
             .logs()
             .contains("15 entries were deleted before they were read")
     );
+}
+
+#[test]
+fn sink_without_matching_events_has_no_lag() {
+    let Some(server) = external_servers::redis() else {
+        return;
+    };
+    let mut cluster = with_settings(&format!(
+        "[sinks.out]\ntype = 'redis-stages'\nredis.servers = ['{}']\nprefix = 'task'\nfrom.app = 'idle'\n",
+        url(&server)
+    ))
+    .start();
+    let mut client = cluster.client(1);
+    wait_for("the sink to start", || {
+        bridge(&mut client, "out")?["lag"].as_u64()
+    });
+    for n in 0..20 {
+        cluster
+            .node(1)
+            .post("/v1/tasks", &future_task(n))
+            .expect(201);
+    }
+    cluster.node(1).kill();
+    let killed = now_ms();
+    cluster.node(1).start();
+    wait_for("no lag after the restart", || {
+        let status = bridge(&mut client, "out")?;
+        let written = Time::parse(status["at"].as_str()?).unwrap();
+        (written.0 > killed && status["lag"] == 0).then_some(())
+    });
 }
