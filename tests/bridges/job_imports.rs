@@ -532,9 +532,13 @@ fn xxl_jobs_keep_their_meaning_or_name_the_difference() {
         "{repeated:?}"
     );
     node.delete("/v1/schedules/shop.job-1").expect(200);
-    let rollback = node.cli(&[&["import", "--rollback-sql"], &args[..4]].concat());
+    node.cli(&["schedule", "bulk", "pause", "--group", "shop"]);
+    let rollback = wait_for("the last runs to end", || {
+        Some(node.cli(&[&["import", "--rollback-sql"], &args[..4]].concat()))
+            .filter(|rollback| !rollback.stderr.contains("unfinished runs"))
+    });
     assert!(
-        rollback.stderr.contains("shop.job-1 was deleted"),
+        rollback.code == Some(0) && rollback.stderr.contains("shop.job-1 was deleted"),
         "{rollback:?}"
     );
 }

@@ -109,6 +109,7 @@ fn compare_with_quartz(runs: &[(u32, &str)], count: usize) {
             let report = reports[id.as_str()];
             let is_created = report["outcome"] == "created";
             let ours = if is_created {
+                assert_changed_types_are_named(report, &trigger);
                 fire_times(&node, &id, &trigger)
             } else {
                 Vec::new()
@@ -149,6 +150,14 @@ fn compare_with_quartz(runs: &[(u32, &str)], count: usize) {
     assert_eq!(equal + named, runs.len() * count);
     // About 95 % are equal. The triggers depend on today's date, so the bound leaves a margin.
     assert!(equal * 100 >= (equal + named) * 90);
+}
+
+fn assert_changed_types_are_named(report: &Value, trigger: &Value) {
+    for (key, value) in trigger["data"].as_object().unwrap() {
+        let changes = value["ordered"].is_string() || value[1] == -1;
+        let is_named = differences(report, "data").contains(&format!("{key:?} changes"));
+        assert_eq!(is_named, changes, "{key}: {report}");
+    }
 }
 
 /// Checks a schedule's state and data against its trigger, and returns its next 50 fire times.

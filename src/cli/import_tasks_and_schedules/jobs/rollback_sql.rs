@@ -46,7 +46,10 @@ async fn handled_until(server: &ApiClient, id: &str) -> Result<Option<Time>> {
         response => response?.parse()?,
     };
     if view.state == "deleted" {
-        bail!("{id} was deleted, so it is unknown which occurrences it ran");
+        print_note(&format!(
+            "{id} was deleted, so it is unknown which occurrences it ran; the old scheduler may repeat them as misfires"
+        ));
+        return Ok(None);
     }
     if view.state == "active" {
         bail!("{id} is active: pause it first");

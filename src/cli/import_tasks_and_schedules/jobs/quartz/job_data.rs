@@ -6,7 +6,7 @@
 use anyhow::{Context as _, Result, anyhow, bail};
 use jaded::{AnnotationIter, ConversionError, ObjectData, Parser, PrimitiveType, Value as Java};
 use serde_json::{Map, Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::bridge::sql::SqlRow;
 use crate::cli::import_tasks_and_schedules::jobs::job::ImportedSchedule;
@@ -21,10 +21,17 @@ const PADDING: char = '\u{80}';
 type Typed = (Value, Option<&'static str>);
 
 /// The values of a map by key. An error names a value that cannot be converted.
-type JobData = BTreeMap<String, Result<Typed>>;
+type JobData = BTreeMap<String, Result<Entry>>;
+
+struct Entry {
+    value: Typed,
+    /// Whether the job gets the same Java types and order of elements as in Quartz.
+    is_exact: bool,
+}
 
 pub(super) fn convert(job: &SqlRow, trigger: &SqlRow, schedule: &mut ImportedSchedule) {
     let (mut params, mut types, mut context) = (Map::new(), Map::new(), json!({}));
+    let mut inexact = BTreeSet::new();
     for (kind, row) in [("job", job), ("trigger", trigger)] {
         context[kind] = json!({ "group": row.text(&format!("{kind}_group")), "name": row.text(&format!("{kind}_name")) });
         let data = parse(row.bytes("job_data").unwrap_or_default()).unwrap_or_else(|error| {
@@ -36,7 +43,10 @@ pub(super) fn convert(job: &SqlRow, trigger: &SqlRow, schedule: &mut ImportedSch
         });
         let mut keys = Vec::new();
         for (key, value) in data {
-            let (value, java_type) = match value {
+            let Entry {
+                value: (value, java_type),
+                is_exact,
+            } = match value {
                 Ok(value) if key != CONTEXT_FIELD => value,
                 value => {
                     let reason = value
@@ -49,6 +59,10 @@ pub(super) fn convert(job: &SqlRow, trigger: &SqlRow, schedule: &mut ImportedSch
                     continue;
                 }
             };
+            match is_exact {
+                true => inexact.remove(&key),
+                false => inexact.insert(key.clone()),
+            };
             types.remove(&key);
             types.extend(java_type.map(|name| (key.clone(), name.into())));
             if let Some(overridden) = params.insert(key.clone(), value) {
@@ -59,6 +73,9 @@ pub(super) fn convert(job: &SqlRow, trigger: &SqlRow, schedule: &mut ImportedSch
         if !keys.is_empty() {
             context[kind]["keys"] = keys.into();
         }
+    }
+    for key in inexact {
+        schedule.differs("data", format!("the job data {key:?} changes its Java types: lists become ArrayList, maps become unordered HashMap, and their elements get the types that JSON implies"));
     }
     if !types.is_empty() {
         context["types"] = types.into();
@@ -85,7 +102,15 @@ fn parse(bytes: &[u8]) -> Result<JobData> {
             }
         };
     }
-    let untyped = |(key, value): (String, Value)| (key, Ok((value, None)));
+    let untyped = |(key, value): (String, Value)| {
+        (
+            key,
+            Ok(Entry {
+                value: (value, None),
+                is_exact: true,
+            }),
+        )
+    };
     match bytes.first() {
         Some(b'{') => Ok(serde_json::from_slice::<Map<_, _>>(bytes)?
             .into_iter()
@@ -177,10 +202,35 @@ fn entries(map: &ObjectData) -> Result<JobData> {
     let entry = |pair: &[&Java]| {
         Ok((
             unpad(pair[0].string().context("a key is not a string")?),
-            to_json(pair[1]),
+            to_json(pair[1]).map(|value| Entry {
+                value,
+                is_exact: is_exact(pair[1]),
+            }),
         ))
     };
     entries.chunks_exact(2).map(entry).collect()
+}
+
+/// Returns whether the starter restores the value as it is. Only top-level values have a recorded type.
+fn is_exact(value: &Java) -> bool {
+    let Some(object) = value.object_data() else {
+        return true;
+    };
+    let elements = match object.class_name() {
+        "java.util.Hashtable"
+        | "java.util.LinkedHashMap"
+        | "java.util.LinkedList"
+        | "java.util.Properties"
+        | "java.util.TreeMap" => return false,
+        "java.util.Arrays$ArrayList" => {
+            let array = object.get_field("a").and_then(Java::array);
+            array.unwrap_or_default().iter().collect()
+        }
+        _ => elements(object),
+    };
+    elements.into_iter().all(|element| {
+        matches!(to_json(element), Ok((_, None | Some("Double")))) && is_exact(element)
+    })
 }
 
 fn to_json(value: &Java) -> Result<Typed> {
@@ -242,7 +292,7 @@ fn to_json(value: &Java) -> Result<Typed> {
         _ => {
             let fields = entries(object)?
                 .into_iter()
-                .map(|(key, value)| Ok((key, value?.0)));
+                .map(|(key, value)| Ok((key, value?.value.0)));
             (fields.collect::<Result<Map<_, _>>>()?.into(), None)
         }
     })
@@ -310,7 +360,7 @@ mod tests {
         ] {
             let data = parse(bytes).unwrap();
             assert_eq!(
-                (data.len(), &data["order"].as_ref().unwrap().0),
+                (data.len(), &data["order"].as_ref().unwrap().value.0),
                 (1, &json!("订单 a=b"))
             );
         }

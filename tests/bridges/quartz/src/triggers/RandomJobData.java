@@ -6,6 +6,7 @@ import java.util.ArrayList;
 import java.util.Date;
 import java.util.HashMap;
 import java.util.HashSet;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
@@ -47,6 +48,9 @@ public final class RandomJobData {
             case 13 -> new ArrayList<Object>(List.of(text(dice), dice.between(0, 9), true));
             case 14 -> new HashMap<String, Object>(Map.of("name", text(dice), "size", dice.between(0, 9)));
             case 15 -> null;
+            // The import must report that these two change their types.
+            case 16 -> new LinkedHashMap<String, Object>(Map.of("ordered", text(dice)));
+            case 17 -> new ArrayList<Object>(List.of(text(dice), -1L));
             default -> text(dice);
         };
     }
