@@ -293,8 +293,8 @@ fn real_run_passes_and_mutations_are_detected() {
     }
 }
 
-/// A corruption of a recorded run: the file, substrings that select the first matching line, the
-/// edit to that line, and the checkers that must detect it.
+/// A corruption of a recorded run: the file, substrings that select a line or a task's deliveries, the
+/// edit to them, and the checkers that must detect it.
 type Mutation = (
     &'static str,
     &'static [&'static str],
@@ -380,14 +380,24 @@ fn assert_detected(dir: &Path, (file, words, mutation, expected_checkers): &Muta
     let path = dir.join(file);
     let original = fs::read_to_string(&path).unwrap();
     let has_words = |line: &&str| words.iter().all(|word| line.contains(word));
-    let found = original.lines().find(has_words);
-    let line = found.unwrap_or_else(|| panic!("{file} has no line with {words:?}"));
-    let mut value: Value = serde_json::from_str(line).unwrap();
-    let mutated = match mutation(&mut value) {
-        true => format!("{value}\n"),
-        false => String::new(),
+    // A failover can deliver a task twice, and an intact second delivery would hide the mutation.
+    let count = if *file == "sink.ndjson" {
+        usize::MAX
+    } else {
+        1
     };
-    fs::write(&path, original.replacen(&format!("{line}\n"), &mutated, 1)).unwrap();
+    let lines: Vec<&str> = original.lines().filter(has_words).take(count).collect();
+    assert!(!lines.is_empty(), "{file} has no line with {words:?}");
+    let mut text = original.clone();
+    for line in lines {
+        let mut value: Value = serde_json::from_str(line).unwrap();
+        let mutated = match mutation(&mut value) {
+            true => format!("{value}\n"),
+            false => String::new(),
+        };
+        text = text.replacen(&format!("{line}\n"), &mutated, 1);
+    }
+    fs::write(&path, text).unwrap();
     for verdict in check::check(dir, check::Clock::Real) {
         let must_fail = expected_checkers.contains(&verdict.name);
         assert!(
