@@ -34,7 +34,7 @@ const (
 // Client is an API client for a cluster. It is safe for concurrent use.
 type Client struct {
 	// Addresses lists the nodes. Any node serves any request; on failure the next one is tried. The default is
-	// HOROLOG_SERVER, or else http://127.0.0.1:7400.
+	// the comma-separated list in HOROLOG_SERVER, or else http://127.0.0.1:7400.
 	Addresses []string
 	// Token is the API token. The default is HOROLOG_TOKEN.
 	Token string
@@ -42,6 +42,9 @@ type Client struct {
 	Timeout time.Duration
 	// HTTP overrides the HTTP client, for example to use custom certificates or a proxy.
 	HTTP *http.Client
+	// TraceParent, if set, returns the W3C traceparent for a submit. If it returns "", the context's applies: see
+	// WithTraceParent.
+	TraceParent func(ctx context.Context) string
 
 	current atomic.Uint32
 }
@@ -59,6 +62,9 @@ type request struct {
 	ifMatch      string
 	// idempotencyKey lets the server tell a retry from new work.
 	idempotencyKey string
+	traceParent    string
+	// singleRound gives up once every node has failed, for callers that do their own backoff.
+	singleRound bool
 	// once marks a request that is not idempotent.
 	once bool
 	// longPoll is how long the server may hold the request before it responds.
@@ -69,6 +75,7 @@ type request struct {
 
 // apiResponse is a response whose body has been read in full.
 type apiResponse struct {
+	status int
 	header http.Header
 	body   []byte
 }
@@ -81,7 +88,16 @@ func (c *Client) addresses() []string {
 	if len(c.Addresses) > 0 {
 		return c.Addresses
 	}
-	return []string{cmp.Or(os.Getenv("HOROLOG_SERVER"), "http://127.0.0.1:7400")}
+	var addresses []string
+	for address := range strings.SplitSeq(os.Getenv("HOROLOG_SERVER"), ",") {
+		if address = strings.TrimSpace(address); address != "" {
+			addresses = append(addresses, address)
+		}
+	}
+	if len(addresses) == 0 {
+		return []string{"http://127.0.0.1:7400"}
+	}
+	return addresses
 }
 
 // Do calls an API route that has no dedicated method and decodes the response into out, unless out is nil. The request
@@ -133,7 +149,7 @@ func (c *Client) send(ctx context.Context, r request) (*apiResponse, error) {
 				pause = 0
 			}
 		}
-		if !hasTimeFor(ctx, pause) || !sleep(ctx, pause) {
+		if r.singleRound && pause > 0 || !hasTimeFor(ctx, pause) || !sleep(ctx, pause) {
 			if unknown != nil {
 				return nil, unknown
 			}
@@ -175,6 +191,9 @@ func (c *Client) try(ctx context.Context, address string, r request, body []byte
 	if r.idempotencyKey != "" {
 		call.Header.Set("Idempotency-Key", r.idempotencyKey)
 	}
+	if r.traceParent != "" {
+		call.Header.Set("traceparent", r.traceParent)
+	}
 	if token := cmp.Or(c.Token, os.Getenv("HOROLOG_TOKEN")); token != "" {
 		call.Header.Set("Authorization", "Bearer "+token)
 	}
@@ -192,7 +211,7 @@ func (c *Client) try(ctx context.Context, address string, r request, body []byte
 		return nil, r.networkError(err)
 	}
 	if response.StatusCode < http.StatusBadRequest {
-		return &apiResponse{response.Header, text}, nil
+		return &apiResponse{response.StatusCode, response.Header, text}, nil
 	}
 	decoded := problem{Detail: response.Status}
 	// A proxy may respond in another format, in which case only the status is used.

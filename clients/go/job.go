@@ -1,17 +1,20 @@
 package horolog
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"sync"
 	"time"
 )
 
 // Handler runs a task. The same handler can serve callbacks and a queue. An error triggers the task's retry policy;
-// Final, RetryAfter and ErrLater override that.
+// Final, RetryAfter, Snooze and ErrLater override that.
 type Handler func(ctx context.Context, job *Job) error
+
+// Middleware wraps a worker's handlers. It sees a panic of the handler as an error, and can change the outcome.
+type Middleware func(next Handler) Handler
 
 // Job is one attempt at a task. A task can be delivered more than once; each attempt has a higher Fence.
 type Job struct {
@@ -24,6 +27,8 @@ type Job struct {
 
 	// Queue and Key are set for queue tasks.
 	Queue, Key string
+	// Name is the method that a queue task invokes, such as the name of its Definition.
+	Name string
 	// Previous is the progress reported by the previous attempt.
 	Previous json.RawMessage
 
@@ -65,6 +70,8 @@ func (j *Job) SetProgress(v any) error {
 	if err != nil {
 		return err
 	}
+	// A json.RawMessage can hold invalid UTF-8, for which the server would reject the whole request.
+	progress = bytes.ToValidUTF8(progress, []byte(replacementChar))
 	if len(progress) > progressMax {
 		return fmt.Errorf("progress is %d bytes; at most %d are allowed", len(progress), progressMax)
 	}
@@ -74,32 +81,9 @@ func (j *Job) SetProgress(v any) error {
 	return nil
 }
 
-func (j *Job) currentResult() any {
+// Result returns the value passed to SetResult, or nil.
+func (j *Job) Result() any {
 	j.mutex.Lock()
 	defer j.mutex.Unlock()
 	return j.result
-}
-
-// ErrLater is returned by a callback handler that will report its result later with Client.Done.
-var ErrLater = errors.New("the result follows later")
-
-type finalError struct{ error }
-
-func (e finalError) Unwrap() error { return e.error }
-
-// Final wraps an error to fail the task permanently, without retries.
-func Final(err error) error {
-	return finalError{err}
-}
-
-type retryError struct {
-	error
-	after time.Duration
-}
-
-func (e retryError) Unwrap() error { return e.error }
-
-// RetryAfter wraps an error to delay the next attempt by at least after.
-func RetryAfter(err error, after time.Duration) error {
-	return retryError{err, after}
 }

@@ -90,10 +90,11 @@ func marshal(v any) ([]byte, error) {
 
 // formatDuration formats d in milliseconds, the API's unit. It rounds up, because zero has a different meaning.
 func formatDuration(d time.Duration) string {
-	if rest := d % time.Millisecond; rest > 0 {
-		d += time.Millisecond - rest
+	ms := d.Milliseconds()
+	if d%time.Millisecond > 0 {
+		ms++
 	}
-	return strconv.FormatInt(d.Milliseconds(), 10) + "ms"
+	return strconv.FormatInt(ms, 10) + "ms"
 }
 
 // parseDuration parses "250ms", "1d12h" or a number of milliseconds.

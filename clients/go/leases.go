@@ -8,16 +8,27 @@ import (
 	"time"
 )
 
-// activeLease is the lease of a running task.
+const (
+	// progressInterval is the minimum interval between progress reports for one task.
+	progressInterval = time.Second
+	// extendRetryDelay is the delay after a failed lease extension.
+	extendRetryDelay = time.Second
+	// extendIntervalMin paces the extensions of a lease that cannot grow any more, because its task has timed out.
+	extendIntervalMin = 250 * time.Millisecond
+)
+
+// activeLease is the lease of a task that occupies a slot. The runner's mutex guards its fields.
 type activeLease struct {
-	job    *Job
-	cancel context.CancelCauseFunc
+	*attempt
 	// until is the expiry time and extendAt the renewal time, both on the local clock.
 	until, extendAt time.Time
 	// progress is the last report. A failed attempt's settlement repeats it, because the two requests can be reordered.
-	progress     json.RawMessage
-	progressSent bool
-	reported     time.Time
+	progress json.RawMessage
+	// reports counts the handler's progress reports, and confirmed those that the server has received.
+	reports, confirmed int
+	// reportAt is the earliest time to send progress again.
+	reportAt       time.Time
+	lost, returned bool
 }
 
 // lease is a leased task as the server returns it.
@@ -42,24 +53,23 @@ type lease struct {
 	} `json:"run_of"`
 }
 
-// settlement is the outcome of a lease, as reported to the server.
-type settlement struct {
-	Lease      string `json:"lease"`
-	OK         *bool  `json:"ok,omitempty"`
-	Result     any    `json:"result,omitempty"`
-	Error      string `json:"error,omitempty"`
-	RetryAfter string `json:"retry_after,omitempty"`
-	Final      bool   `json:"final,omitempty"`
-	Release    bool   `json:"release,omitempty"`
-	// Progress is passed to the next attempt.
-	Progress json.RawMessage `json:"progress,omitempty"`
-}
-
 // leaseState is the server's view of a lease.
 type leaseState struct {
 	Lease string    `json:"lease"`
 	Until time.Time `json:"until"`
 	Lost  string    `json:"lost"`
+	// Error is why a settlement was rejected.
+	Error string `json:"error"`
+}
+
+// extension asks to renew a lease.
+type extension struct {
+	Lease    string          `json:"lease"`
+	Progress json.RawMessage `json:"progress,omitempty"`
+
+	held *activeLease
+	// reports is the number of progress reports that this extension covers.
+	reports int
 }
 
 // serverTime returns the server's time at the response, rounded up because the Date header has whole seconds. Leases
@@ -74,54 +84,29 @@ func serverTime(a *apiResponse) time.Time {
 // updateExpiry converts the server's expiry time to local expiry and renewal times.
 func (h *activeLease) updateExpiry(until, serverNow time.Time) {
 	now, left := time.Now(), until.Sub(serverNow)
-	h.until, h.extendAt = now.Add(left), now.Add(left/3)
+	h.until, h.extendAt = now.Add(left), now.Add(max(left/3, extendIntervalMin))
 }
 
-// settle reports outcomes while a long poll is pending. Otherwise they go with the next poll.
-func (w *Worker) settle(ctx context.Context) {
-	for {
-		w.await(func() bool { return w.stopped || len(w.settlements) > 0 && (w.polling || w.stopping) })
-		outcomes := w.takeSettlements()
-		w.mutex.Unlock()
-		if len(outcomes) == 0 {
-			return
-		}
-		var decoded struct {
-			Leases []leaseState `json:"leases"`
-		}
-		err := w.Client.Do(ctx, http.MethodPost, "/v1/leases/settle", map[string]any{"leases": outcomes}, &decoded)
-		w.update(func() {
-			w.sending -= len(outcomes)
-			if err != nil && isRetryable(err) && ctx.Err() == nil {
-				w.settlements = append(w.settlements, outcomes...)
-			}
-		})
-		if err != nil {
-			w.log().Warn("cannot report outcomes", "tasks", len(outcomes), "error", err)
-			continue
-		}
-		w.logLateOutcomes(decoded.Leases)
-	}
+func (h *activeLease) hasUnsentProgress() bool {
+	return h.confirmed < h.reports
 }
 
-func (w *Worker) logLateOutcomes(leases []leaseState) {
-	for _, lease := range leases {
-		if lease.Lost != "" {
-			w.log().Warn("an outcome arrived too late", "lease", lease.Lease, "reason", lease.Lost)
-		}
-	}
+// lose stops extending the lease and tells the handler to stop.
+func (h *activeLease) lose(cause error) {
+	h.lost = true
+	h.stop(cause)
 }
 
 // wake makes the extend loop recheck the leases.
-func (w *Worker) wake() {
+func (r *runner) wake() {
 	select {
-	case w.due <- struct{}{}:
+	case r.due <- struct{}{}:
 	default:
 	}
 }
 
 // extend renews each lease when a third of it has elapsed or there is progress to report.
-func (w *Worker) extend(ctx context.Context) {
+func (r *runner) extend(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -129,92 +114,85 @@ func (w *Worker) extend(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-timer.C:
-		case <-w.due:
+		case <-r.due:
 		}
-		now, next := time.Now(), time.Now().Add(fetchWait)
-		due := map[string]*activeLease{}
-		w.mutex.Lock()
-		for lease, h := range w.active {
-			at := h.extendAt
-			if reportAt := h.reported.Add(progressInterval); h.progress != nil && !h.progressSent && reportAt.Before(at) {
-				at = reportAt
-			}
-			if !at.After(now) && len(due) < leasesMax {
-				due[lease] = h
-			} else if at.Before(next) {
-				next = at
-			}
-		}
-		w.mutex.Unlock()
+		due, expiry, next := r.dueExtensions()
 		if len(due) > 0 {
-			w.extendNow(ctx, due)
+			r.extendNow(ctx, due, expiry)
 			next = time.Now()
 		}
 		timer.Reset(time.Until(next))
 	}
 }
 
-func (w *Worker) extendNow(ctx context.Context, due map[string]*activeLease) {
-	type extension struct {
-		Lease    string          `json:"lease"`
-		Progress json.RawMessage `json:"progress,omitempty"`
-	}
-	var leases []extension
-	until := time.Now().Add(fetchWait)
-	w.mutex.Lock()
-	for lease, h := range due {
-		item := extension{Lease: lease}
-		if h.progress != nil && !h.progressSent {
-			item.Progress = h.progress
-			h.progressSent, h.reported = true, time.Now()
+// dueExtensions returns one request's worth of extensions, the earliest expiry among them, and when the next is due.
+func (r *runner) dueExtensions() (due []extension, expiry, next time.Time) {
+	r.mutex.Lock()
+	defer r.mutex.Unlock()
+	now, size := time.Now(), 0
+	expiry, next = now.Add(fetchWait), now.Add(fetchWait)
+	for _, h := range r.active {
+		if h.lost {
+			continue
 		}
-		leases = append(leases, item)
-		if h.until.Before(until) {
-			until = h.until
+		at, item := h.extendAt, extension{Lease: h.lease, held: h, reports: h.reports}
+		if h.hasUnsentProgress() {
+			at, item.Progress = earlier(at, h.reportAt), h.progress
 		}
+		itemSize := leaseOverhead + len(item.Progress)
+		if at.After(now) || len(due) == leasesMax || size+itemSize > leaseBytesMax {
+			next = earlier(next, at)
+			continue
+		}
+		if item.Progress != nil {
+			h.reportAt = now.Add(progressInterval)
+		}
+		due, size, expiry = append(due, item), size+itemSize, earlier(expiry, h.until)
 	}
-	w.mutex.Unlock()
-	ctx, cancel := context.WithDeadline(ctx, until)
+	return due, expiry, next
+}
+
+func earlier(a, b time.Time) time.Time {
+	if b.Before(a) {
+		return b
+	}
+	return a
+}
+
+func (r *runner) extendNow(ctx context.Context, due []extension, expiry time.Time) {
+	left := time.Until(expiry)
+	ctx, cancel := context.WithTimeout(ctx, max(left, extendRetryDelay))
 	defer cancel()
-	// Limit each try, so that an unresponsive node does not let the leases expire.
-	tryTimeout := max(time.Until(until)/3, extendRetryDelay)
 	var decoded struct {
 		Leases []leaseState `json:"leases"`
 	}
-	body := map[string]any{"worker": w.id, "leases": leases}
-	resp, err := w.Client.call(ctx, request{
-		method: http.MethodPost, path: "/v1/leases/extend", body: body, tryTimeout: tryTimeout,
+	// Limit each try, so that an unresponsive node does not let the leases expire.
+	resp, err := r.post(ctx, request{
+		path: "/v1/leases/extend", body: map[string]any{"worker": r.id, "leases": due},
+		tryTimeout: max(left/3, extendRetryDelay),
 	}, &decoded)
+	states := map[string]leaseState{}
 	if err != nil {
-		w.log().Warn("cannot extend leases", "tasks", len(due), "error", err)
-		for lease, h := range due {
-			expired := false
-			w.update(func() {
-				h.progressSent = false
-				h.extendAt = time.Now().Add(extendRetryDelay)
-				expired = h.extendAt.After(h.until)
-			})
-			if expired {
-				w.abandon(lease, ErrLost)
+		r.log.Warn("cannot extend leases", "tasks", len(due), "error", err)
+	} else {
+		for _, state := range decoded.Leases {
+			states[state.Lease] = state
+		}
+	}
+	r.update(func() {
+		for _, item := range due {
+			h := item.held
+			switch state, answered := states[item.Lease]; {
+			case !answered:
+				if h.extendAt = time.Now().Add(extendRetryDelay); h.extendAt.After(h.until) {
+					h.lose(ErrLost)
+				}
+			case state.Lost != "":
+				h.lose(fmt.Errorf("%w: %s", ErrLost, state.Lost))
+			default:
+				h.updateExpiry(state.Until, serverTime(resp))
+				h.confirmed = item.reports
 			}
-		}
-		return
-	}
-	for _, state := range decoded.Leases {
-		if state.Lost != "" {
-			w.abandon(state.Lease, fmt.Errorf("%w: %s", ErrLost, state.Lost))
-		} else if h := due[state.Lease]; h != nil {
-			w.update(func() { h.updateExpiry(state.Until, serverTime(resp)) })
-		}
-	}
-}
-
-// abandon cancels a task whose lease this worker has lost.
-func (w *Worker) abandon(lease string, cause error) {
-	w.update(func() {
-		if h := w.active[lease]; h != nil {
-			h.cancel(cause)
-			delete(w.active, lease)
 		}
 	})
 }

@@ -154,6 +154,9 @@ type Task struct {
 	Shard      int               `json:"shard"`
 	Owner      uint64            `json:"owner"`
 	Index      uint64            `json:"index"`
+	// Result is what a finished task returned: a string as it is, any other value as JSON, cut to 1 KiB. Get and Wait
+	// set it; it is nil if there is none.
+	Result *string `json:"result"`
 	// ETag identifies this version, for Patch.IfMatch.
 	ETag string `json:"-"`
 }

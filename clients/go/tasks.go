@@ -27,7 +27,7 @@ func (c *Client) Submit(ctx context.Context, task Submission) (*Task, error) {
 	if task.ID == "" {
 		task.ID = newID()
 	}
-	r := request{method: http.MethodPost, path: "/v1/tasks", body: task}
+	r := request{method: http.MethodPost, path: "/v1/tasks", body: task, traceParent: c.traceParent(ctx)}
 	if task.Replace == "always" {
 		r.idempotencyKey = newID()
 	}
@@ -87,7 +87,7 @@ func (c *Client) submitBatch(ctx context.Context, lines [][]byte, pending []int,
 			body.Write(lines[i])
 			body.WriteByte('\n')
 		}
-		r := request{method: http.MethodPost, path: "/v1/tasks/batch", body: body.Bytes()}
+		r := request{method: http.MethodPost, path: "/v1/tasks/batch", body: body.Bytes(), traceParent: c.traceParent(ctx)}
 		resp, err := c.send(ctx, r)
 		if err != nil {
 			for _, i := range pending {
@@ -164,10 +164,10 @@ func (c *Client) Change(ctx context.Context, app, id string, patch Patch) (*Task
 func (c *Client) Done(ctx context.Context, app, id string, outcome Outcome) (*Task, error) {
 	body := map[string]any{"ok": outcome.Error == ""}
 	if outcome.Error != "" {
-		body["error"] = outcome.Error
+		body["error"] = truncate(outcome.Error, maxErrorBytes)
 	}
 	if outcome.Result != nil {
-		body["result"] = outcome.Result
+		body["result"] = storedResult(outcome.Result)
 	}
 	if outcome.Fence != 0 {
 		body["fence"] = outcome.Fence
@@ -175,7 +175,7 @@ func (c *Client) Done(ctx context.Context, app, id string, outcome Outcome) (*Ta
 	return c.task(ctx, request{method: http.MethodPost, path: taskPath(app, id) + "/done", body: body})
 }
 
-// Wait blocks until the task has finished or the context is done.
+// Wait blocks until the task has finished or the context is done. A task that succeeded has its Result.
 func (c *Client) Wait(ctx context.Context, app, id string) (*Task, error) {
 	for pause := pollIntervalMin; ; pause = min(pause*3/2, pollIntervalMax) {
 		task, err := c.Get(ctx, app, id)

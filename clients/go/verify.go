@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"math"
 	"net/http"
 	"strconv"
@@ -125,36 +126,46 @@ func (v *Verifier) Middleware(next http.Handler) http.Handler {
 			return
 		}
 		r.Body = io.NopCloser(bytes.NewReader(body))
-		next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), jobKey{}, job)))
+		ctx := WithTraceParent(r.Context(), job.TraceParent)
+		next.ServeHTTP(w, r.WithContext(context.WithValue(ctx, jobKey{}, job)))
 	})
 }
 
-// Handler verifies callbacks, calls handle and maps its outcome to an HTTP response.
+// Handler verifies callbacks, calls handle and maps its outcome to an HTTP response. Snooze counts as RetryAfter.
 func (v *Verifier) Handler(handle Handler) http.Handler {
 	return v.Middleware(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		job := JobFrom(r.Context())
-		err := handle(r.Context(), job)
-		var final finalError
-		var retry retryError
+		err := guard(slog.Default(), job, func() error { return handle(r.Context(), job) })
+		if err == nil {
+			writeResult(w, job.Result())
+			return
+		}
+		failed := classify(err)
 		switch {
-		case err == nil:
-			if result := job.currentResult(); result != nil {
-				w.Header().Set("Content-Type", "application/json")
-				text, _ := marshal(result)
-				_, _ = w.Write(text)
-			}
-		case errors.Is(err, ErrLater):
+		case failed.later:
 			w.WriteHeader(http.StatusAccepted)
-		case errors.As(err, &final):
-			http.Error(w, err.Error(), http.StatusGone)
-		case errors.As(err, &retry):
-			seconds := int(math.Ceil(retry.after.Seconds()))
-			w.Header().Set("Retry-After", strconv.Itoa(seconds))
-			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		case failed.final:
+			http.Error(w, failed.message, http.StatusGone)
+		case failed.delay != nil:
+			w.Header().Set("Retry-After", strconv.Itoa(int(math.Ceil(failed.delay.Seconds()))))
+			http.Error(w, failed.message, http.StatusServiceUnavailable)
 		default:
-			http.Error(w, err.Error(), http.StatusInternalServerError)
+			http.Error(w, failed.message, http.StatusInternalServerError)
 		}
 	}))
+}
+
+func writeResult(w http.ResponseWriter, result any) {
+	if result == nil {
+		return
+	}
+	contentType := "application/json"
+	text, ok := tryMarshal(result)
+	if !ok {
+		contentType, text = "text/plain; charset=utf-8", []byte(describe(result))
+	}
+	w.Header().Set("Content-Type", contentType)
+	_, _ = w.Write(text)
 }
 
 // Fences tracks the highest fencing token of recent tasks in this process. If several processes receive callbacks,

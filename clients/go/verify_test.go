@@ -94,6 +94,7 @@ func TestHandlerOutcomesMapToResponses(t *testing.T) {
 	results := map[string]error{
 		"200 3": nil, "202 ": ErrLater, "410 no such order\n": Final(errors.New("no such order")),
 		"503 busy\n": RetryAfter(errors.New("busy"), 1500*time.Millisecond), "500 oops\n": errors.New("oops"),
+		"503 snoozed for 1m0s\n": Snooze(time.Minute),
 	}
 	for want, result := range results {
 		handler := verifier(t, vector.at, vector.secret).Handler(func(_ context.Context, job *Job) error {

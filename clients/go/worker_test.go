@@ -249,9 +249,9 @@ func TestLostLeaseCancelsTask(t *testing.T) {
 				})
 			})
 			if q.lost {
-				equal(t, events, "DELETE 1 left\nhorolog: the lease is lost: cancelled")
+				equal(t, events, "DELETE 0 left\nhorolog: the lease is lost: cancelled\n{\"release\":true}")
 			} else {
-				equal(t, events, "DELETE 1 left\nhorolog: the lease is lost")
+				equal(t, events, "DELETE 0 left\nhorolog: the lease is lost\n{\"release\":true}")
 			}
 			// The first lease lasts 10 s. The handler stops when it expires; shutdown then takes up to 5 s.
 			if took := time.Since(started); !q.lost && (took < 6*time.Second || took > 17*time.Second) {
@@ -282,7 +282,8 @@ func TestShutdownReleasesUnfinishedTasks(t *testing.T) {
 			})
 		})
 		equal(t, strings.Join(stopped, " "), "100")
-		equal(t, events, "DELETE 0 left\n{\"release\":true}\n{}")
+		// Deregistering releases the unfinished task.
+		equal(t, events, "DELETE 1 left\n{}")
 	})
 }
 

@@ -1,0 +1,301 @@
+package horolog
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math/rand/v2"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const (
+	// After a race with another replica, reconciliation restarts at most restartsMax times, each within restartJitter.
+	restartsMax   = 10
+	restartJitter = 200 * time.Millisecond
+	dryRunQuery   = "?dry_run=true"
+)
+
+// errRace means that a schedule is no longer as it was read.
+var errRace = errors.New("the schedule was changed concurrently")
+
+// reconciler is one call of Schedules.Apply. Every write is conditional on what it has read, so replicas can apply at
+// the same time.
+type reconciler struct {
+	*Schedules
+	client *Client
+	dryRun bool
+	log    *slog.Logger
+	// changes accumulates across restarts, so that it includes what an interrupted pass wrote.
+	changes []Change
+	// notes holds the server's remarks by schedule id.
+	notes map[string][]string
+}
+
+// storedSchedule is the part of the server's response that reconciliation needs.
+type storedSchedule struct {
+	ID      string            `json:"id"`
+	Version int               `json:"version"`
+	State   string            `json:"state"`
+	Labels  map[string]string `json:"labels"`
+	Notes   []string          `json:"notes"`
+	// Exists is the response to a dry run of creating the schedule.
+	Exists *bool `json:"exists"`
+}
+
+func (s *storedSchedule) isLive() bool {
+	return s != nil && s.State != "deleted"
+}
+
+func (s *storedSchedule) etag() string {
+	return strconv.Quote(strconv.Itoa(s.Version))
+}
+
+func (r *reconciler) run(ctx context.Context) ([]Change, error) {
+	r.notes = map[string][]string{}
+	defer r.logWarnings()
+	for restarts := 0; ; restarts++ {
+		err := r.pass(ctx)
+		if !errors.Is(err, errRace) || restarts == restartsMax || !sleep(ctx, rand.N(restartJitter)) {
+			return r.changes, err
+		}
+	}
+}
+
+func (r *reconciler) pass(ctx context.Context) error {
+	stored, obsolete, err := r.read(ctx)
+	if err != nil {
+		return err
+	}
+	if newest, found := r.newestRevision(slices.Concat(stored, obsolete)); found && (r.revision == nil || *r.revision < newest) {
+		r.log.Warn("a newer revision has applied the schedules; leaving them unchanged",
+			"owner", r.owner, "revision", r.ownRevision(), "newest", newest)
+		for _, schedule := range r.declared {
+			r.record(schedule.ID, "none")
+		}
+		return nil
+	}
+	for i, schedule := range r.declared {
+		if stored[i].isLive() {
+			err = r.update(ctx, schedule, stored[i])
+		} else {
+			err = r.create(ctx, schedule)
+		}
+		if err != nil {
+			return fmt.Errorf("schedule %s: %w", schedule.ID, err)
+		}
+	}
+	for _, schedule := range obsolete {
+		if err := r.remove(ctx, schedule); err != nil {
+			return fmt.Errorf("schedule %s: %w", schedule.ID, err)
+		}
+	}
+	return nil
+}
+
+// read returns the stored form of each declared schedule, or nil, and the owner's live schedules that are not declared.
+func (r *reconciler) read(ctx context.Context) (stored, obsolete []*storedSchedule, err error) {
+	if obsolete, err = r.listOwned(ctx); err != nil {
+		return nil, nil, err
+	}
+	for i, schedule := range r.declared {
+		if slices.ContainsFunc(r.declared[:i], func(other Schedule) bool { return other.ID == schedule.ID }) {
+			return nil, nil, fmt.Errorf("horolog: the schedule %s is declared twice", schedule.ID)
+		}
+		var found *storedSchedule
+		if at := slices.IndexFunc(obsolete, func(s *storedSchedule) bool { return s.ID == schedule.ID }); at >= 0 {
+			found = obsolete[at]
+		} else if err := r.client.Do(ctx, http.MethodGet, schedulePath(schedule.ID), nil, &found); err != nil && !errors.Is(err, ErrNotFound) {
+			return nil, nil, fmt.Errorf("schedule %s: %w", schedule.ID, err)
+		}
+		if found.isLive() {
+			if owner := found.Labels[ownerLabel]; owner != "" && owner != r.owner {
+				return nil, nil, fmt.Errorf("schedule %s: %w: already belongs to %s", schedule.ID, ErrConflict, owner)
+			}
+			obsolete = slices.DeleteFunc(obsolete, func(s *storedSchedule) bool { return s.ID == found.ID })
+		}
+		stored = append(stored, found)
+	}
+	return stored, obsolete, nil
+}
+
+func (r *reconciler) listOwned(ctx context.Context) ([]*storedSchedule, error) {
+	query := url.Values{"label." + ownerLabel: {r.owner}}
+	var owned []*storedSchedule
+	for {
+		var page struct {
+			Schedules []*storedSchedule
+			Next      string
+		}
+		if err := r.client.Do(ctx, http.MethodGet, "/v1/schedules?"+query.Encode(), nil, &page); err != nil {
+			return nil, err
+		}
+		owned = append(owned, page.Schedules...)
+		if page.Next == "" {
+			return owned, nil
+		}
+		query.Set("cursor", page.Next)
+	}
+}
+
+// newestRevision returns the highest revision among this owner's schedules, deleted ones included.
+func (r *reconciler) newestRevision(schedules []*storedSchedule) (newest int64, found bool) {
+	for _, schedule := range schedules {
+		if schedule == nil || schedule.Labels[ownerLabel] != r.owner {
+			continue
+		}
+		if revision, err := strconv.ParseInt(schedule.Labels[revisionLabel], 10, 64); err == nil && (!found || revision > newest) {
+			newest, found = revision, true
+		}
+	}
+	return newest, found
+}
+
+func (r *reconciler) create(ctx context.Context, schedule Schedule) error {
+	schedule = withRevision(schedule, r.ownRevision())
+	var created storedSchedule
+	var err error
+	if r.dryRun {
+		err = r.validateNew(ctx, schedule)
+	} else {
+		err = r.client.Do(ctx, http.MethodPost, "/v1/schedules", schedule, &created)
+	}
+	if err != nil {
+		return raceIf(err, ErrConflict)
+	}
+	r.notes[schedule.ID] = created.Notes
+	r.record(schedule.ID, "create")
+	return nil
+}
+
+// validateNew checks a definition without creating it. An older server ignores dry_run and would create the schedule,
+// so the request includes the field "paused", which such a server rejects.
+func (r *reconciler) validateNew(ctx context.Context, schedule Schedule) error {
+	var fields map[string]json.RawMessage
+	encoded, err := marshal(schedule)
+	if err == nil {
+		err = json.Unmarshal(encoded, &fields)
+	}
+	if err != nil {
+		return err
+	}
+	fields["paused"] = json.RawMessage("false")
+	err = r.client.Do(ctx, http.MethodPost, "/v1/schedules"+dryRunQuery, fields, nil)
+	var failure *Error
+	if errors.As(err, &failure) && failure.Status == http.StatusBadRequest && strings.Contains(failure.Detail, "`paused`") {
+		r.log.Warn("this server cannot validate a new schedule in a dry run", "schedule", schedule.ID)
+		return nil
+	}
+	return err
+}
+
+func (r *reconciler) update(ctx context.Context, schedule Schedule, stored *storedSchedule) error {
+	// For an existing schedule, POST only compares. The stored revision keeps an unchanged one from getting a new version.
+	var compared storedSchedule
+	resp, err := r.client.call(ctx, request{
+		method: http.MethodPost, path: "/v1/schedules" + dryRunQuery, body: withRevision(schedule, stored.Labels[revisionLabel]),
+	}, &compared)
+	var failure *Error
+	switch {
+	case err == nil && resp.status == http.StatusCreated:
+		// It was deleted in the meantime, and an older server has ignored dry_run.
+		r.record(schedule.ID, "create")
+		stored = &compared
+	case err == nil && compared.Exists != nil && !*compared.Exists:
+		return errRace
+	case err == nil:
+		r.notes[schedule.ID] = stored.Notes
+		r.record(schedule.ID, "none")
+		return nil
+	case !errors.As(err, &failure) || failure.Type != "schedule-differs":
+		return err
+	}
+	put := request{
+		method: http.MethodPut, path: schedulePath(schedule.ID), body: withRevision(schedule, r.ownRevision()), ifMatch: stored.etag(),
+	}
+	if r.dryRun {
+		put.path += dryRunQuery
+	}
+	var changed storedSchedule
+	if _, err := r.client.call(ctx, put, &changed); err != nil {
+		return raceIf(err, ErrChanged, ErrNotFound, ErrUnknown)
+	}
+	r.notes[schedule.ID] = changed.Notes
+	r.record(schedule.ID, "change")
+	return nil
+}
+
+func (r *reconciler) remove(ctx context.Context, stored *storedSchedule) error {
+	if !r.dryRun {
+		// The label on the deleted schedule keeps an older replica from creating it again.
+		if own := r.ownRevision(); own != "" && own != stored.Labels[revisionLabel] {
+			patch := map[string]any{"labels": map[string]string{revisionLabel: own}}
+			label := request{method: http.MethodPatch, path: schedulePath(stored.ID), body: patch, ifMatch: stored.etag()}
+			if _, err := r.client.call(ctx, label, nil); err != nil {
+				return raceIf(err, ErrChanged, ErrNotFound, ErrUnknown)
+			}
+		}
+		if err := r.client.Do(ctx, http.MethodDelete, schedulePath(stored.ID), nil, nil); err != nil && !errors.Is(err, ErrNotFound) {
+			return err
+		}
+	}
+	r.record(stored.ID, "remove")
+	return nil
+}
+
+// record notes what happened to a schedule. A write of an earlier pass takes precedence.
+func (r *reconciler) record(id, change string) {
+	if i := slices.IndexFunc(r.changes, func(c Change) bool { return c.ID == id }); i < 0 {
+		r.changes = append(r.changes, Change{id, change})
+	} else if r.changes[i].Change == "none" {
+		r.changes[i].Change = change
+	}
+}
+
+func (r *reconciler) logWarnings() {
+	overwritten := false
+	for _, change := range r.changes {
+		overwritten = overwritten || change.Change == "change" || change.Change == "remove"
+		for _, note := range r.notes[change.ID] {
+			r.log.Warn(note, "schedule", change.ID)
+		}
+	}
+	if overwritten && !r.dryRun && r.revision == nil {
+		r.log.Warn("schedules were changed or removed without a revision, so an older replica can revert them", "owner", r.owner)
+	}
+}
+
+// ownRevision returns the value of the revision label, or "" if there is no revision.
+func (r *reconciler) ownRevision() string {
+	if r.revision == nil {
+		return ""
+	}
+	return strconv.FormatInt(*r.revision, 10)
+}
+
+func withRevision(schedule Schedule, revision string) Schedule {
+	if revision != "" {
+		schedule.Labels = maps.Clone(schedule.Labels)
+		schedule.Labels[revisionLabel] = revision
+	}
+	return schedule
+}
+
+// raceIf marks err as a race if it is of one of these kinds.
+func raceIf(err error, kinds ...error) error {
+	if slices.ContainsFunc(kinds, func(kind error) bool { return errors.Is(err, kind) }) {
+		return fmt.Errorf("%w: %w", errRace, err)
+	}
+	return err
+}
+
+func schedulePath(id string) string {
+	return "/v1/schedules/" + url.PathEscape(id)
+}

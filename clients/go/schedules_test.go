@@ -1,0 +1,36 @@
+package horolog
+
+import (
+	"context"
+	"testing"
+)
+
+func TestScheduleIDsYieldValidMethodNames(t *testing.T) {
+	for id, want := range map[string]string{
+		"shop.tick-tock": "shop.tick_tock", "shop.5min": "shop._5min", "nightly": "DEFAULT.nightly", "a..b": "a._.b",
+	} {
+		equal(t, methodName(id), want)
+		equal(t, methodSyntax.MatchString(want), true)
+	}
+}
+
+func TestSchedulesThatShareMethodKeepTheirHandlers(t *testing.T) {
+	schedules, ids := NewSchedules("shop"), []string{"shop.a-b", "shop.a_b"}
+	for _, id := range ids {
+		schedules.Every("@daily", Schedule{ID: id}, func(_ context.Context, job *Job) error {
+			job.SetResult(id)
+			return nil
+		})
+	}
+	for _, id := range ids {
+		job := &Job{Schedule: id}
+		equal(t, schedules.handlerFor("shop.a_b")(t.Context(), job), nil)
+		equal(t, job.Result(), any(id))
+	}
+}
+
+func TestReservedLabelsCannotBeOverridden(t *testing.T) {
+	schedules := NewSchedules("shop")
+	schedules.Every("@daily", Schedule{ID: "shop.a", Labels: map[string]string{ownerLabel: "other", revisionLabel: "9"}}, nil)
+	equal(t, string(must[[]byte](t)(marshal(schedules.declared[0].Labels))), `{"owner":"shop"}`)
+}

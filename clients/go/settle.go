@@ -1,0 +1,157 @@
+package horolog
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+)
+
+const (
+	// leasesMax is the maximum number of leases in one request.
+	leasesMax = 1_000
+	// leaseBytesMax bounds the settlements or extensions in one request. It leaves room for the rest of a poll within
+	// the server's limit of 1 MiB.
+	leaseBytesMax = 768 << 10
+	// leaseOverhead exceeds the size of a lease id with the names and fixed-size values of all fields.
+	leaseOverhead = 256
+	// maxEscapeBytes is the most that one byte of a string takes in JSON.
+	maxEscapeBytes = len(`\u0000`)
+)
+
+// settlement is the outcome of a lease, as reported to the server.
+type settlement struct {
+	Lease      string          `json:"lease"`
+	OK         *bool           `json:"ok,omitempty"`
+	Result     json.RawMessage `json:"result,omitempty"`
+	Error      string          `json:"error,omitempty"`
+	RetryAfter string          `json:"retry_after,omitempty"`
+	Final      bool            `json:"final,omitempty"`
+	Release    bool            `json:"release,omitempty"`
+	Snooze     string          `json:"snooze,omitempty"`
+	// Progress is passed to the next attempt.
+	Progress json.RawMessage `json:"progress,omitempty"`
+
+	// alone means that its batch was rejected, so it gets a request of its own.
+	alone bool
+	// lastResort marks the plain failure that replaces a rejected settlement.
+	lastResort bool
+	// expectLost means that the lease is known to be lost. The settlement only frees a cancelled task's key.
+	expectLost bool
+}
+
+func failureSettlement(lease, message string) settlement {
+	return settlement{Lease: lease, OK: new(bool), Error: truncate(message, maxErrorBytes)}
+}
+
+// maxSize is an upper bound of the encoded size.
+func (s settlement) maxSize() int {
+	return leaseOverhead + len(s.Result) + len(s.Progress) + maxEscapeBytes*len(s.Error)
+}
+
+// settle reports the outcomes that cannot go with the next poll.
+func (r *runner) settle(ctx context.Context) {
+	for failures := 0; ; {
+		r.await(func() bool {
+			noPollSoon := r.fetchBusy || r.stopping || len(r.active) >= r.slots
+			return r.stopped || len(r.settlements) > 0 && (noPollSoon || r.settlements[0].alone)
+		})
+		if ctx.Err() != nil {
+			if unsent := len(r.settlements); unsent > 0 {
+				r.log.Warn("stopping with unreported outcomes", "tasks", unsent)
+			}
+			r.mutex.Unlock()
+			return
+		}
+		outcomes := r.takeBatch()
+		if len(outcomes) == 0 {
+			outcomes = r.take(1)
+		}
+		r.mutex.Unlock()
+		var decoded struct {
+			Leases []leaseState `json:"leases"`
+		}
+		_, err := r.post(ctx, request{path: "/v1/leases/settle", body: map[string]any{"leases": outcomes}}, &decoded)
+		switch {
+		case err == nil:
+			failures = 0
+			r.confirm(outcomes, decoded.Leases)
+		case errors.Is(err, ErrInvalid) && len(outcomes) > 1:
+			r.requeue(outcomes, true)
+		case errors.Is(err, ErrInvalid):
+			r.confirm(outcomes, []leaseState{{Lease: outcomes[0].Lease, Error: err.Error()}})
+		case isTransient(err):
+			r.log.Warn("cannot report outcomes; retrying", "tasks", len(outcomes), "error", err)
+			r.requeue(outcomes, false)
+			failures++
+			sleep(ctx, pauseAfter(err, failures))
+		default:
+			r.log.Warn("cannot report outcomes", "tasks", len(outcomes), "error", err)
+			r.confirm(outcomes, nil)
+		}
+	}
+}
+
+// takeBatch removes the leading settlements that can share a request. The caller must hold the mutex.
+func (r *runner) takeBatch() []settlement {
+	n, size := 0, 0
+	for ; n < min(len(r.settlements), leasesMax) && !r.settlements[n].alone; n++ {
+		if size += r.settlements[n].maxSize(); size > leaseBytesMax {
+			break
+		}
+	}
+	return r.take(n)
+}
+
+// take removes n settlements, which the caller must pass to confirm or requeue. The caller must hold the mutex.
+func (r *runner) take(n int) []settlement {
+	taken := append([]settlement{}, r.settlements[:n]...)
+	r.settlements = slices.Delete(r.settlements, 0, n)
+	r.sending += n
+	return taken
+}
+
+// requeue returns the settlements of a failed request to the queue.
+func (r *runner) requeue(sent []settlement, singly bool) {
+	r.update(func() {
+		r.sending -= len(sent)
+		for _, outcome := range sent {
+			outcome.alone = outcome.alone || singly
+			r.settlements = append(r.settlements, outcome)
+		}
+	})
+}
+
+// confirm processes the server's results, and queues a replacement for each settlement that it rejected.
+func (r *runner) confirm(sent []settlement, results []leaseState) {
+	var replacements []settlement
+	// Results are in the order of the request.
+	for i, result := range results[:min(len(results), len(sent))] {
+		switch outcome := sent[i]; {
+		case outcome.expectLost:
+		case result.Lost != "":
+			r.log.Warn("an outcome arrived too late", "lease", outcome.Lease, "reason", result.Lost)
+		case result.Error != "":
+			r.log.Warn("the server rejected an outcome", "lease", outcome.Lease, "reason", result.Error)
+			if !outcome.lastResort {
+				replacements = append(replacements, outcome.replacement(result.Error))
+			}
+		}
+	}
+	r.update(func() {
+		r.sending -= len(sent)
+		r.settlements = append(r.settlements, replacements...)
+	})
+}
+
+// replacement returns what to send after the server has rejected this settlement.
+func (s settlement) replacement(reason string) settlement {
+	if s.Snooze != "" {
+		retry := failureSettlement(s.Lease, "snoozed, which this cluster counts as a retry")
+		retry.RetryAfter, retry.Progress = s.Snooze, s.Progress
+		return retry
+	}
+	plain := failureSettlement(s.Lease, "the server rejected the outcome: "+reason)
+	plain.lastResort = true
+	return plain
+}
