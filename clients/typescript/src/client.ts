@@ -1,11 +1,12 @@
 /** Submits, reads and updates tasks. */
 
 import { randomBytes } from "node:crypto";
-
+import { currentJob } from "./context.js";
+import { type EagerResults, startEagerly } from "./eager.js";
 import { errorOf, type HorologError, type Problem, Unknown } from "./errors.js";
 import { stringify } from "./json.js";
 import type { Patch, Submission, Task } from "./models.js";
-import { type Answer, backoff, isRetryable, pause, type Request, Transport } from "./transport.js";
+import { type Answer, backoff, isRetryable, type Options, pause, type Request, Transport } from "./transport.js";
 
 /** A `/v1/tasks/batch` request is sent once it reaches either of these limits. */
 const BATCH_TASKS = 500;
@@ -32,21 +33,48 @@ export interface Submitted {
 /** A task with its ETag, which `change` accepts as `ifMatch`. */
 export type TaskRead = Task & { etag: string };
 
+export interface ClientOptions extends Options {
+  /** Returns the current W3C `traceparent` for a submit. Takes precedence over that of the running job. */
+  traceparent?: () => string | null | undefined;
+}
+
 export class Client extends Transport {
+  readonly #traceparent: ClientOptions["traceparent"];
+
+  constructor(options: ClientOptions = {}) {
+    super(options);
+    this.#traceparent = options.traceparent;
+  }
+
+  #traceHeaders(): Record<string, string> {
+    const traceparent = this.#traceparent?.() || currentJob.getStore()?.traceparent;
+    return traceparent ? { traceparent } : {};
+  }
+
   /**
    * Submits a task. Idempotent for the same app, id and content, so automatic retries are safe. A failed call can be
    * repeated safely too if the caller supplies the id.
    */
   async submit(task: Submission, options: CallOptions = {}): Promise<TaskRead> {
     const body = { ...task, id: task.id ?? uuid() };
-    const headers: Record<string, string> = task.replace === "always" ? { "idempotency-key": uuid() } : {};
+    const headers = { ...this.#traceHeaders(), ...(task.replace === "always" && { "idempotency-key": uuid() }) };
     return taskOf(await this.request("POST", "/v1/tasks", { ...options, body, headers }));
   }
 
-  /** Submits any number of tasks in batches and yields one result per task, in input order. */
-  async *submitMany(
+  /**
+   * Submits any number of tasks in batches, with one result per task in input order. `await` returns all results.
+   * `for await` streams them instead, and reads the input only one batch ahead.
+   */
+  submitMany(
     tasks: Iterable<Submission> | AsyncIterable<Submission>,
     options: CallOptions = {},
+  ): EagerResults<Submitted> {
+    return startEagerly(this.#submitBatches(tasks, { ...options, headers: this.#traceHeaders() }));
+  }
+
+  async *#submitBatches(
+    tasks: Iterable<Submission> | AsyncIterable<Submission>,
+    options: Request,
   ): AsyncGenerator<Submitted, void, undefined> {
     let batch: BatchLine[] = [];
     let size = 0;
@@ -63,7 +91,7 @@ export class Client extends Transport {
     if (batch.length) yield* await this.#submitBatch(batch, options);
   }
 
-  async #submitBatch(lines: BatchLine[], options: CallOptions): Promise<Submitted[]> {
+  async #submitBatch(lines: BatchLine[], options: Request): Promise<Submitted[]> {
     const results = new Map(lines.map((line) => [line, undefined as HorologError | undefined]));
     const deadline = performance.now() + (options.timeout ?? this.timeout);
     for (let tries = 0, pending = lines; ; tries++) {
@@ -157,6 +185,7 @@ function taskOf(response: Answer): TaskRead {
     due_at: new Date(task.due_at),
     created_at: new Date(task.created_at),
     finished_at: task.finished_at && new Date(task.finished_at),
+    result: task.result ?? null,
     index: String(task.index),
     etag: response.headers.get("etag") ?? "",
   };

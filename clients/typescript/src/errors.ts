@@ -92,3 +92,12 @@ export class Retry extends Error {
     super(message);
   }
 }
+
+/** Thrown by a handler to run the task again after `after` milliseconds, without spending an attempt. */
+export class Snooze extends Error {
+  override readonly name = "Snooze";
+
+  constructor(readonly after: number) {
+    super("snoozed");
+  }
+}

@@ -1,8 +1,15 @@
-export { type CallOptions, Client, type Submitted, type TaskRead } from "./client.js";
+export { type CallOptions, Client, type ClientOptions, type Submitted, type TaskRead } from "./client.js";
+export { defineTask, type EnqueueOptions, TaskDefinition, type TaskSettings } from "./definition.js";
+export type { EagerResults } from "./eager.js";
 export * from "./errors.js";
+export type { Middleware } from "./handlers.js";
+export { type InvokeHandler, Job, type JobHandler } from "./job.js";
 export { express, fastify, hono } from "./middleware.js";
 export * from "./models.js";
+export { Outbox, type OutboxOptions, type SqlExecutor } from "./outbox.js";
 export { Call, type CallHandler, LATER, type ReceiverOptions, verify } from "./receive.js";
-export { type Change, Schedules } from "./schedules.js";
+export type { ApplyOptions, Change } from "./reconcile.js";
+export { Schedules } from "./schedules.js";
+export type { StandardSchema } from "./schema.js";
 export type { Answer, Options, Request } from "./transport.js";
-export { type InvokeHandler, Job, type JobHandler, Worker, type WorkerOptions } from "./worker.js";
+export { type Health, Worker, type WorkerOptions } from "./worker.js";

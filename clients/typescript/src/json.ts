@@ -4,6 +4,7 @@
  */
 
 import { randomUUID } from "node:crypto";
+import { inspect } from "node:util";
 
 /** Prefix of the placeholder strings that temporarily stand in for large integers. Random, so input cannot forge it. */
 const BIGINT_PREFIX = `${randomUUID()}:`;
@@ -27,12 +28,21 @@ export function stringify(value: unknown): string {
   return text.includes(BIGINT_PREFIX) ? text.replace(BIGINT_PLACEHOLDER, "$1") : text;
 }
 
-/** Formats a handler's result. Falls back to `String`, because a serialization error must not cause a retry. */
+/** Formats a handler's result. Falls back to text, because a serialization error must not cause a retry. */
 export function formatResult(result: unknown): string {
   if (typeof result === "string") return result;
   try {
     return stringify(result);
   } catch {
-    return String(result);
+    return inspectSafely(result);
+  }
+}
+
+/** Describes any value on one line, even one without a prototype or with getters that throw. */
+export function inspectSafely(value: unknown): string {
+  try {
+    return inspect(value, { breakLength: Number.POSITIVE_INFINITY });
+  } catch {
+    return `an unprintable ${typeof value}`;
   }
 }

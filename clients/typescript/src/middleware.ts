@@ -11,9 +11,12 @@ const ALREADY_PARSED =
 export function express(options: ReceiverOptions, handler: CallHandler) {
   const receive = receiver(options, handler);
   return async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
-    const body = await rawBody(request);
+    const body = await rawBody(request).catch(() => undefined);
+    // The caller disconnected. Express 4 and `node:http` would leave a rejection unhandled, which ends the process.
+    if (body === undefined) return void response.destroy();
     const reply = typeof body === "string" ? { status: 500, headers: {}, body } : await receive(request.headers, body);
-    response.writeHead(reply.status, reply.headers).end(reply.body);
+    // Other middleware, such as a timeout, may have responded in the meantime.
+    if (!response.headersSent) response.writeHead(reply.status, reply.headers).end(reply.body);
   };
 }
 

@@ -122,6 +122,8 @@ export interface Task {
   /** Number of attempts started so far. */
   attempt: number;
   outcome: string | null;
+  /** What the handler returned, cut to 1 KiB. Set by `get` and `wait` once the task is done. */
+  result?: string | null;
   error: string | null;
   shard: number;
   owner: number | null;

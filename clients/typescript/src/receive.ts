@@ -3,8 +3,9 @@
 import type { IncomingHttpHeaders } from "node:http";
 import { Webhook, WebhookVerificationError } from "standardwebhooks";
 
-import { Final, NotVerified, Retry } from "./errors.js";
+import { Final, NotVerified, Retry, Snooze } from "./errors.js";
 import { formatResult, parse } from "./json.js";
+import { clampDelay, describeError } from "./outcome.js";
 
 /** The cluster never sends a larger body. */
 export const BODY_MAX = 2 << 20;
@@ -113,9 +114,9 @@ export function receiver(
     } catch (error) {
       if (error instanceof NotVerified) return reply(401, error.message);
       if (error instanceof Final) return reply(410, error.message);
-      const message = error instanceof Error ? error.message : String(error);
-      if (error instanceof Retry) {
-        return reply(503, message, { "retry-after": String(Math.ceil(error.after / 1000)) });
+      const message = describeError(error);
+      if (error instanceof Retry || error instanceof Snooze) {
+        return reply(503, message, { "retry-after": String(Math.ceil(clampDelay(error.after) / 1000)) });
       }
       console.error(error);
       return reply(500, message);

@@ -1,26 +1,9 @@
 /** Declarative schedules: defined next to their handlers and applied at deployment. */
 
 import type { Client } from "./client.js";
-import { Conflict, NotFound } from "./errors.js";
+import type { JobHandler } from "./job.js";
 import type { ScheduleDefinition, ScheduleTarget } from "./models.js";
-import type { JobHandler } from "./worker.js";
-
-/** The label that records which program owns a schedule. */
-const OWNER = "owner";
-
-/** The action that `apply` takes on a schedule, or would take in a dry run. */
-export interface Change {
-  id: string;
-  change: "create" | "change" | "remove" | "none";
-  /** The next occurrences, in local time with the weekday. */
-  next: string[];
-}
-
-interface ScheduleResponse {
-  id: string;
-  labels: Record<string, string>;
-  next_local: string | string[] | null;
-}
+import { type ApplyOptions, type Change, reconcile } from "./reconcile.js";
 
 type Definition = Omit<ScheduleDefinition, "crons">;
 
@@ -43,11 +26,14 @@ export class Schedules {
     { queue, ...definition }: Definition & { queue?: string },
     run?: JobHandler,
   ): JobHandler | undefined {
-    const { id, target, labels } = definition;
+    const { id, target } = definition;
     if (this.#declared.has(id)) throw new TypeError(`the schedule ${id} is declared twice`);
-    const declared = { ...definition, crons: [crons].flat(), labels: { ...labels, [OWNER]: this.owner } };
+    const declared = { ...definition, crons: [crons].flat() };
     if (run && queue) {
-      const method = id.replace(/[^\w.]/g, "_");
+      const method = methodName(id);
+      if (this.functions.some((other) => other.method === method)) {
+        throw new TypeError(`the schedule ${id} has the same method name as another: ${method}`);
+      }
       declared.target = { ...target, queue, invoke: `${method}()` };
       this.functions.push({ queue, method, handler: run });
     }
@@ -55,67 +41,15 @@ export class Schedules {
     return run;
   }
 
-  /** Reconciles the cluster's schedules with the declared ones. With `dryRun`, only reports the changes. */
-  async apply(client: Client, { dryRun = false } = {}): Promise<Change[]> {
-    const existing = new Set<string>();
-    for await (const { id } of listOwned(client, this.owner)) existing.add(id);
-    for (const id of this.#declared.keys()) {
-      if (!existing.has(id) && (await this.#canAdopt(client, id))) existing.add(id);
-    }
-    const changes: Change[] = [];
-    for (const definition of this.#declared.values()) {
-      changes.push(await upsert(client, definition, existing.has(definition.id), dryRun));
-    }
-    for (const id of existing) {
-      if (this.#declared.has(id)) continue;
-      if (!dryRun) await client.request("DELETE", pathOf(id));
-      changes.push({ id, change: "remove", next: [] });
-    }
-    return changes;
-  }
-
-  /** Returns whether the schedule exists without an owner. Throws `Conflict` if it has one. */
-  async #canAdopt(client: Client, id: string): Promise<boolean> {
-    try {
-      const owner = ((await client.request("GET", pathOf(id))).body as ScheduleResponse).labels[OWNER];
-      if (owner) throw new Conflict(`the schedule ${id} belongs to ${owner}`);
-      return true;
-    } catch (error) {
-      if (error instanceof NotFound) return false;
-      throw error;
-    }
+  /** Reconciles the cluster's schedules with the declared ones. Replicas can do so at the same time. */
+  apply(client: Client, options: ApplyOptions = {}): Promise<Change[]> {
+    return reconcile(client, this.owner, [...this.#declared.values()], options);
   }
 }
 
-async function upsert(client: Client, body: ScheduleDefinition, exists: boolean, dryRun: boolean): Promise<Change> {
-  const { id } = body;
-  if (!exists && dryRun) return { id, change: "create", next: [] };
-  try {
-    // If the schedule exists, POST only compares the definitions.
-    const { status, body: schedule } = await client.request("POST", "/v1/schedules", { body });
-    return { id, change: status === 201 ? "create" : "none", next: nextOf(schedule as ScheduleResponse) };
-  } catch (error) {
-    if (!(error instanceof Conflict) || error.type !== "schedule-differs") throw error;
-  }
-  const { body: updated } = await client.request("PUT", `${pathOf(id)}${dryRun ? "?dry_run=true" : ""}`, { body });
-  return { id, change: "change", next: nextOf(updated as ScheduleResponse) };
-}
-
-function nextOf({ next_local: next }: ScheduleResponse): string[] {
-  return [next ?? []].flat();
-}
-
-async function* listOwned(client: Client, owner: string): AsyncGenerator<ScheduleResponse, void, undefined> {
-  const query = new URLSearchParams({ [`label.${OWNER}`]: owner, limit: "1000" });
-  for (;;) {
-    const { body } = await client.request("GET", `/v1/schedules?${query}`);
-    const page = body as { schedules: ScheduleResponse[]; next?: string | null };
-    yield* page.schedules;
-    if (!page.next) return;
-    query.set("cursor", page.next);
-  }
-}
-
-function pathOf(id: string): string {
-  return `/v1/schedules/${encodeURIComponent(id)}`;
+/** Turns a schedule id into a method name: at least two parts, none of them empty or starting with a digit. */
+function methodName(id: string): string {
+  const parts = id.replace(/[^\w.]/g, "_").split(".");
+  if (parts.length === 1) parts.unshift("schedule");
+  return parts.map((part) => (/^[A-Za-z_]/.test(part) ? part : `_${part}`)).join(".");
 }

@@ -44,6 +44,8 @@ export interface Request {
   /** Timeout for one try, in milliseconds. */
   tryTimeout?: number;
   signal?: AbortSignal | undefined;
+  /** Called before a retry once as many tries have failed as there are nodes. */
+  onOutage?: (error: HorologError) => void;
 }
 
 export interface Answer {
@@ -60,7 +62,7 @@ export class Transport {
 
   /** Defaults to HOROLOG_SERVER and HOROLOG_TOKEN, or else a node on localhost. */
   constructor(options: Options = {}) {
-    const servers = [options.servers ?? process.env.HOROLOG_SERVER ?? DEFAULT_SERVER].flat();
+    const servers = [options.servers ?? serversFromEnvironment()].flat();
     if (!servers.length) throw new TypeError("`servers` needs at least one address");
     for (const server of servers) {
       if (!URL.canParse(server)) throw new TypeError(`\`servers\`: "${server}" is not a URL such as ${DEFAULT_SERVER}`);
@@ -84,6 +86,7 @@ export class Transport {
       }
       unknown ||= result instanceof Unknown;
       if (!isRetryable(result) || (result instanceof Unknown && request.repeatable === false)) throw result;
+      if (tries + 1 >= this.#nodes.length) request.onOutage?.(result);
       const now = performance.now();
       const delay = Math.max(result.retryAfter ?? 0, backoff(tries / this.#nodes.length));
       node.until = now + delay;
@@ -126,6 +129,11 @@ export class Transport {
       signal?.removeEventListener("abort", abort);
     }
   }
+}
+
+function serversFromEnvironment(): string[] {
+  const entries = (process.env.HOROLOG_SERVER ?? "").split(",").map((entry) => entry.trim());
+  return entries.some(Boolean) ? entries.filter(Boolean) : [DEFAULT_SERVER];
 }
 
 /** Returns whether the same request may succeed later. */

@@ -8,18 +8,28 @@ import { after, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 
-import { horolog } from "./support.js";
+import { horolog, until } from "./support.js";
 
 const run = promisify(execFile);
-const { url, client, receiver } = await horolog();
+const { url, client } = await horolog();
 const project = await mkdtemp(join(tmpdir(), "horolog-readme-"));
 after(() => rm(project, { recursive: true }));
 
 const readme = await readFile(new URL("../README.md", import.meta.url), "utf8");
-const [submit, work] = [...readme.matchAll(/^```js\n(.*?)^```/gms)].map(([, code]) =>
-  code.replaceAll("http://127.0.0.1:7400", url).replaceAll("http://127.0.0.1:7450/", receiver),
-);
-const env = { ...process.env, HOROLOG_SERVER: url };
+const [work, web, testing, outbox] = [...readme.matchAll(/^```js\n(.*?)^```/gms)].map(([, code]) => code);
+const env = { ...process.env, HOROLOG_SERVER: url, PORT: "0" };
+
+/** @type {(t: import("node:test").TestContext, code: string) => Promise<{ child: import("node:child_process").ChildProcess, output: () => string }>} */
+const start = async (t, code) => {
+  await writeFile(join(project, "example.mjs"), code);
+  const child = spawn("node", ["example.mjs"], { cwd: project, env, stdio: ["ignore", "pipe", "inherit"] });
+  t.after(() => child.kill("SIGKILL"));
+  let output = "";
+  child.stdout.setEncoding("utf8").on("data", (text) => {
+    output += text;
+  });
+  return { child, output: () => output };
+};
 
 test("the examples work in an empty project", async () => {
   const client = fileURLToPath(new URL("..", import.meta.url));
@@ -29,22 +39,32 @@ test("the examples work in an empty project", async () => {
   await run("npm", ["install", "--prefer-offline", "--no-audit", `./${JSON.parse(packed)[0].filename}`], {
     cwd: project,
   });
-  await writeFile(join(project, "submit.mjs"), submit);
-  const { stdout } = await run("node", ["submit.mjs"], { cwd: project, env });
-  assert.match(stdout, /^[0-9a-f-]{36} is done\n$/);
+  await run("node", ["--input-type=module", "-e", testing], { cwd: project });
+  const { stdout } = await run("node", ["--input-type=module", "-e", outbox], { cwd: project });
+  assert.match(stdout, /^INSERT INTO "outbox".*due_at/s);
 });
 
-test("the example worker runs a task and stops on SIGTERM", async () => {
-  await writeFile(join(project, "worker.mjs"), work);
-  const worker = spawn("node", ["worker.mjs"], { cwd: project, env, stdio: ["ignore", "pipe", "inherit"] });
-  let output = "";
-  worker.stdout.setEncoding("utf8").on("data", (text) => {
-    output += text;
-  });
-  const { id } = await client.submit({ app: "shop", target: { queue: "mail", payload: { to: "a@example.org" } } });
-  assert.equal((await client.wait("shop", id, { signal: AbortSignal.timeout(60_000) })).stage, "done");
-  worker.kill("SIGTERM");
-  assert.deepEqual(await once(worker, "close"), [0, null]);
-  assert.match(output, /shop.report.*create/);
-  assert.match(output, /to a@example.org/);
+test("the example worker applies its schedule, runs a task and stops on SIGTERM", async (t) => {
+  const { child, output } = await start(t, work);
+  await until(() => output().includes("to a@example.org"));
+  child.kill("SIGTERM");
+  assert.deepEqual(await once(child, "close"), [0, null]);
+  await client.request("GET", "/v1/schedules/shop.report");
+});
+
+test("the example web application becomes healthy and stops on SIGTERM", async (t) => {
+  const { child, output } = await start(t, web);
+  await until(output);
+  await until(async () => (await fetch(`http://127.0.0.1:${Number(output())}`)).ok);
+  await until(() => client.request("GET", "/v1/schedules/shop.tidy").catch(() => false));
+  child.kill("SIGTERM");
+  assert.deepEqual(await once(child, "close"), [0, null]);
+});
+
+test("a worker with default signals does not keep a server from terminating", async (t) => {
+  const code = web.replace(", { signals: [] }", "").replace(/^(process\.once|server\.close).*/gm, "");
+  const { child, output } = await start(t, code);
+  await until(output);
+  child.kill("SIGTERM");
+  assert.deepEqual(await once(child, "close"), [null, "SIGTERM"]);
 });

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { connect } from "node:net";
 import { test } from "node:test";
 import { serve as serveHono } from "@hono/node-server";
 import expressServer from "express";
@@ -139,4 +140,18 @@ test("reports a body that was already parsed", async (t) => {
   const response = await fetch(`${await serve(t, app)}/hook`, { method: "POST", headers: signed("{}"), body: "{}" });
   assert.equal(response.status, 500);
   assert.match(await response.text(), /before `express.json\(\)`/);
+});
+
+test("a caller that disconnects mid-body does not reject the Express handler", async (t) => {
+  const receive = express(options, handler);
+  let handled;
+  const url = await serve(t, (request, response) => {
+    handled = receive(request, response);
+    socket.destroy();
+  });
+  const socket = connect(Number(new URL(url).port), "127.0.0.1");
+  socket.write("POST /hook HTTP/1.1\r\nhost: test\r\ncontent-length: 100\r\n\r\n{");
+  await once(socket, "close");
+  assert.ok(handled);
+  await handled;
 });

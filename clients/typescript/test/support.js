@@ -4,6 +4,7 @@ import { createServer } from "node:http";
 import { createServer as listen } from "node:net";
 import { createInterface } from "node:readline";
 import { after } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { Client } from "horolog";
 
@@ -81,4 +82,13 @@ export async function textOf(request) {
   let text = "";
   for await (const chunk of request.setEncoding("utf8")) text += chunk;
   return text;
+}
+
+/**
+ * Waits up to a minute for a condition.
+ * @param {() => unknown} condition
+ */
+export async function until(condition) {
+  const signal = AbortSignal.timeout(60_000);
+  while (!(await condition())) await sleep(10, undefined, { signal });
 }

@@ -72,9 +72,12 @@ test("settles each task once with its handler's outcome", async (t) => {
   worker.onInvoke("stock.take", (_, article, count) => `${count} ${article} ${typeof count}`);
   worker.on("mail", async (job) => {
     const { n } = job.payload;
-    // Truncation splits a surrogate pair.
+    // Truncation must not split a character.
     if (n === 2) return `x${"😀".repeat(5000)}`;
-    if (n === 6) return Object.assign(job, { job });
+    if (n === 6) {
+      const cycle = {};
+      return Object.assign(cycle, { self: cycle });
+    }
     if (n === 3) {
       assert.throws(() => job.report("x".repeat(5000)), /at most 4096/);
       job.report(17);
@@ -91,12 +94,12 @@ test("settles each task once with its handler's outcome", async (t) => {
   assert.deepEqual(
     settled().sort((a, b) => a.lease.localeCompare(b.lease)),
     [
-      { lease: "circular", result: "[object Object]" },
+      { lease: "circular", result: "<ref *1> { self: [Circular *1] }" },
       { lease: "done", result: '{"n":1}' },
       { lease: "failed", ok: false, error: "no", progress: 17 },
       { lease: "final", ok: false, error: "never", final: true },
       { lease: "invoke", result: "3 nails bigint" },
-      { lease: "large", result: `x${"😀".repeat(511)}\ufffd` },
+      { lease: "large", result: `x${"😀".repeat(255)}` },
       { lease: "nobody", ok: false, error: "this worker has no method other.take" },
       { lease: "retry", ok: false, error: "later", retry_after: 1500 },
     ],
@@ -130,7 +133,7 @@ test("extends a lease and sends progress until the lease is lost", async (t) => 
   assert.ok(performance.now() - start < 2 * LEASE);
   const extensions = requests.filter(({ path }) => path.endsWith("extend")).map(({ body }) => body.leases);
   assert.deepEqual(extensions, [[{ lease: "a", progress: { row: 400 } }], [{ lease: "a" }], [{ lease: "a" }]]);
-  assert.deepEqual([settled(), errors], [[], []]);
+  assert.deepEqual([settled(), errors], [[{ lease: "a", release: true }], []]);
 });
 
 test("reuses the request id after a lost response", async (t) => {
@@ -151,7 +154,10 @@ test("reuses the request id after a lost response", async (t) => {
 });
 
 test("releases tasks that exceed the grace period on shutdown", async (t) => {
-  const { worker, settled, errors } = await queue(t, [{ lease: "quick" }, { lease: "slow", payload: { slow: true } }]);
+  const { worker, settled, errors, requests } = await queue(t, [
+    { lease: "quick" },
+    { lease: "slow", payload: { slow: true } },
+  ]);
   let started = 0;
   worker.on("mail", async ({ payload, signal }) => {
     started++;
@@ -161,7 +167,8 @@ test("releases tasks that exceed the grace period on shutdown", async (t) => {
   while (started < 2) await sleep(5);
   process.emit("SIGTERM");
   await running;
-  assert.deepEqual(settled(), [{ lease: "quick" }, { lease: "slow", release: true }]);
+  assert.deepEqual(settled(), [{ lease: "quick" }]);
+  assert.ok(requests.some(({ path }) => path === `DELETE /v1/workers/${worker.id}`));
   assert.deepEqual(errors, []);
   assert.equal(process.listenerCount("SIGTERM"), 0);
 });

@@ -1,0 +1,59 @@
+/** Extends leases and sends progress. */
+
+import type { Attempt } from "./attempt.js";
+import { type Connection, ITEMS_MAX } from "./connection.js";
+import { Invalid } from "./errors.js";
+
+/** Minimum interval between progress reports for one task. */
+const PROGRESS_INTERVAL = 1000;
+/** An extension gets this long even if the lease seems to have expired, as after a blocked event loop. */
+const TIMEOUT_MIN = 1000;
+
+export class Extender {
+  constructor(
+    private readonly connection: Connection,
+    private readonly worker: string,
+    private readonly onError: (error: unknown) => void,
+  ) {}
+
+  /** Extends the leases that are a third elapsed or have progress to report, and stops handlers of lost ones. */
+  async extendDue(attempts: Iterable<Attempt>): Promise<void> {
+    const now = performance.now();
+    const due = [...attempts].filter(
+      ({ stopped, extending, extendAt, reportAt, job }) =>
+        stopped !== "lost" && !extending && (extendAt <= now || (job.unsent && reportAt <= now)),
+    );
+    const requests = [];
+    while (due.length) requests.push(this.#extend(due.splice(0, ITEMS_MAX)));
+    await Promise.all(requests);
+  }
+
+  async #extend(attempts: Attempt[]): Promise<void> {
+    const now = performance.now();
+    const reports = attempts.map(({ job }) => job.unsent);
+    const leases = attempts.map((attempt, index) => {
+      attempt.job.unsent = undefined;
+      attempt.extending = true;
+      attempt.reportAt = now + PROGRESS_INTERVAL;
+      return { lease: attempt.task.lease, progress: reports[index]?.value };
+    });
+    const timeout = Math.max(TIMEOUT_MIN, Math.min(...attempts.map(({ until }) => until)) - now);
+    try {
+      const response = await this.connection.post("/v1/leases/extend", { worker: this.worker, leases }, { timeout });
+      for (const { lease, until, lost } of response.leases as { lease: string; until?: string; lost?: string }[]) {
+        const attempt = attempts.find(({ task }) => task.lease === lease);
+        if (until) attempt?.renew(until, response.now);
+        else if (lost) attempt?.stop("lost", lost);
+      }
+    } catch (error) {
+      this.onError(error);
+      attempts.forEach((attempt, index) => {
+        // Progress that the server rejected would fail every later extension too.
+        if (!(error instanceof Invalid)) attempt.job.unsent ??= reports[index];
+        if (attempt.until <= performance.now()) attempt.stop("lost", "the lease could not be extended");
+      });
+    } finally {
+      for (const attempt of attempts) attempt.extending = false;
+    }
+  }
+}

@@ -1,0 +1,57 @@
+/** Maps what a handler returned or threw to a settlement that the server accepts. */
+
+import { Final, Retry, Snooze } from "./errors.js";
+import { formatResult, inspectSafely } from "./json.js";
+
+/** The server stores this many bytes of a result or error. */
+const TEXT_BYTES_MAX = 1024;
+/** The longest delay that the server accepts: 3,650 days. */
+const DELAY_MAX = 3650 * 86_400_000;
+
+/** The outcome of a lease, as reported to the server. */
+export interface Settlement {
+  lease: string;
+  ok?: false;
+  result?: string;
+  error?: string;
+  retry_after?: number;
+  snooze?: number;
+  final?: true;
+  release?: true;
+  progress?: unknown;
+}
+
+export function success(lease: string, result: unknown): Settlement {
+  return result === undefined ? { lease } : { lease, result: truncate(formatResult(result)) };
+}
+
+export function failure(lease: string, error: unknown): Settlement {
+  if (error instanceof Snooze) return { lease, snooze: clampDelay(error.after) };
+  const failed: Settlement = { lease, ok: false, error: truncate(describeError(error)) };
+  if (error instanceof Final) return { ...failed, final: true };
+  return error instanceof Retry ? { ...failed, retry_after: clampDelay(error.after) } : failed;
+}
+
+/** Returns the message of whatever was thrown, after its type if that says more than `Error`. */
+export function describeError(error: unknown): string {
+  try {
+    if (typeof error === "string") return error;
+    if (!(error instanceof Error)) return inspectSafely(error);
+    const type = error.name === "Error" ? error.constructor.name || "Error" : error.name;
+    if (!error.message) return String(type);
+    const isPlain = type === "Error" || error instanceof Final || error instanceof Retry;
+    return isPlain ? String(error.message) : `${type}: ${error.message}`;
+  } catch {
+    return inspectSafely(error);
+  }
+}
+
+export function clampDelay(ms: number): number {
+  return Number(ms) > 0 ? Math.min(DELAY_MAX, Math.ceil(Number(ms))) : 0;
+}
+
+/** Cuts text at a character boundary, and replaces lone surrogates. */
+function truncate(text: string): string {
+  const bytes = Buffer.alloc(TEXT_BYTES_MAX);
+  return bytes.toString("utf8", 0, new TextEncoder().encodeInto(text, bytes).written);
+}

@@ -1,0 +1,202 @@
+/** Brings the cluster's schedules in line with the declared ones; see docs/clients.md. */
+
+import type { Client } from "./client.js";
+import { Conflict, HorologError, Invalid, NotFound } from "./errors.js";
+import type { ScheduleDefinition } from "./models.js";
+import { type Answer, pause, type Request } from "./transport.js";
+
+const OWNER = "owner";
+const REVISION = "owner-revision";
+/** How often a reconciliation starts again after a concurrent change, and the longest pause before it does. */
+const RESTARTS_MAX = 10;
+const RESTART_JITTER = 200;
+
+export interface ApplyOptions {
+  /** A number that rises with every deployment. A lower revision than the cluster's changes nothing. */
+  revision?: number | undefined;
+  /** Only validates the definitions and reports the changes. */
+  dryRun?: boolean | undefined;
+  /** Receives warnings instead of `console.warn`. */
+  onWarning?: ((message: string) => void) | undefined;
+  signal?: AbortSignal | undefined;
+}
+
+/** The action that `apply` takes on a schedule, or would take in a dry run. */
+export interface Change {
+  id: string;
+  change: "create" | "change" | "remove" | "none";
+  /** The next occurrences, in local time with the weekday. */
+  next: string[];
+}
+
+interface Stored {
+  id: string;
+  state: string;
+  version: number;
+  labels: Record<string, string>;
+  next_local?: string | string[] | null;
+  notes?: string[];
+}
+
+export async function reconcile(
+  client: Client,
+  owner: string,
+  declared: ScheduleDefinition[],
+  options: ApplyOptions,
+): Promise<Change[]> {
+  const { revision } = options;
+  if (revision !== undefined && !(Number.isSafeInteger(revision) && revision >= 0)) {
+    throw new TypeError(`\`revision\` must be a non-negative integer, not ${revision}`);
+  }
+  const reconciler = new Reconciler(client, owner, options);
+  for (let restarts = 0; ; restarts++) {
+    try {
+      return await reconciler.run(declared);
+    } catch (error) {
+      const isRace = error instanceof HorologError && [404, 409, 412].includes(error.problem?.status ?? 0);
+      if (!isRace || restarts === RESTARTS_MAX) throw error;
+      await pause(Math.random() * RESTART_JITTER, options.signal);
+    }
+  }
+}
+
+class Reconciler {
+  /** Kept across restarts, so that the report includes the writes of earlier rounds. */
+  readonly #changes = new Map<string, Change>();
+  readonly #warned = new Set<string>();
+  readonly #revision: string | undefined;
+
+  constructor(
+    private readonly client: Client,
+    private readonly owner: string,
+    private readonly options: ApplyOptions,
+  ) {
+    this.#revision = options.revision?.toString();
+  }
+
+  async run(declared: ScheduleDefinition[]): Promise<Change[]> {
+    const stored = await this.#read(declared);
+    const newest = stored
+      .filter(({ labels }) => labels[OWNER] === this.owner && /^\d+$/.test(labels[REVISION] ?? ""))
+      .reduce((highest, { labels }) => Math.max(highest, Number(labels[REVISION])), -1);
+    if (newest > (this.options.revision ?? -1)) {
+      const ours = this.#revision ?? "none";
+      this.#warn(`the schedules of ${this.owner} have revision ${newest} and this program has ${ours}; not applying`);
+      return declared.map(({ id }) => ({ id, change: "none", next: [] }));
+    }
+    const live = new Map(stored.filter(({ state }) => state !== "deleted").map((schedule) => [schedule.id, schedule]));
+    for (const { id, labels } of live.values()) {
+      if (labels[OWNER] && labels[OWNER] !== this.owner)
+        throw new Conflict(`the schedule ${id} belongs to ${labels[OWNER]}`);
+    }
+    for (const definition of declared) {
+      const existing = live.get(definition.id);
+      live.delete(definition.id);
+      await (existing ? this.#update(definition, existing) : this.#create(definition));
+    }
+    for (const schedule of live.values()) await this.#remove(schedule);
+    return [...this.#changes.values()];
+  }
+
+  /** Returns the owner's schedules, and any others with a declared id. */
+  async #read(declared: ScheduleDefinition[]): Promise<Stored[]> {
+    const stored: Stored[] = [];
+    const query = new URLSearchParams({ [`label.${OWNER}`]: this.owner, limit: "1000" });
+    for (;;) {
+      const page = (await this.#request("GET", `/v1/schedules?${query}`)).body as {
+        schedules: Stored[];
+        next?: string;
+      };
+      stored.push(...page.schedules);
+      if (!page.next) break;
+      query.set("cursor", page.next);
+    }
+    const listed = new Set(stored.map(({ id }) => id));
+    for (const { id } of declared.filter(({ id }) => !listed.has(id))) {
+      const response = await this.#request("GET", pathOf(id)).catch(ignoreNotFound);
+      if (response) stored.push(response.body as Stored);
+    }
+    return stored;
+  }
+
+  async #create(definition: ScheduleDefinition): Promise<void> {
+    const body = this.#labelled(definition, this.#revision);
+    if (!this.options.dryRun) {
+      const response = await this.#request("POST", "/v1/schedules", { body });
+      return this.#record(definition.id, response.status === 201 ? "create" : "none", response);
+    }
+    // Servers that ignore `dry_run` would create the schedule, but they reject the field `paused`.
+    const response = await this.#request("POST", "/v1/schedules?dry_run=true", {
+      body: { ...body, paused: false },
+    }).catch((error) => {
+      if (!(error instanceof Invalid && error.problem?.status === 400 && /`paused`/.test(error.message))) throw error;
+      this.#warn(`the schedule ${definition.id} cannot be validated by this version of the server`);
+      return undefined;
+    });
+    this.#record(definition.id, "create", response);
+  }
+
+  async #update(definition: ScheduleDefinition, existing: Stored): Promise<void> {
+    const { id } = definition;
+    const query = this.options.dryRun ? "?dry_run=true" : "";
+    try {
+      // POST only compares. With the stored revision, an unchanged schedule gets no new version.
+      const body = this.#labelled(definition, existing.labels[REVISION]);
+      const response = await this.#request("POST", `/v1/schedules${query}`, { body });
+      return this.#record(id, response.status === 201 ? "create" : "none", response);
+    } catch (error) {
+      if (!(error instanceof Conflict) || error.type !== "schedule-differs") throw error;
+    }
+    const request = { body: this.#labelled(definition, this.#revision), headers: ifMatch(existing) };
+    this.#record(id, "change", await this.#request("PUT", pathOf(id) + query, request));
+  }
+
+  async #remove(schedule: Stored): Promise<void> {
+    if (!this.options.dryRun) {
+      if (this.#revision !== undefined) {
+        // The deleted schedule keeps this label, which stops an older replica from creating it again.
+        const body = { labels: { [REVISION]: this.#revision } };
+        await this.#request("PATCH", pathOf(schedule.id), { body, headers: ifMatch(schedule) });
+      }
+      await this.#request("DELETE", pathOf(schedule.id)).catch(ignoreNotFound);
+    }
+    this.#record(schedule.id, "remove");
+  }
+
+  #labelled(definition: ScheduleDefinition, revision: string | undefined): object {
+    return { ...definition, labels: { ...definition.labels, [OWNER]: this.owner, [REVISION]: revision } };
+  }
+
+  #record(id: string, change: Change["change"], response?: Answer): void {
+    const schedule = response?.body as Stored | undefined;
+    for (const note of schedule?.notes ?? []) this.#warn(`schedule ${id}: ${note}`);
+    if ((change === "change" || change === "remove") && !this.options.dryRun && this.#revision === undefined) {
+      this.#warn(`changing the schedules of ${this.owner} without a revision; an old replica can revert them`);
+    }
+    if (change === "none" && this.#changes.has(id)) return;
+    this.#changes.set(id, { id, change, next: [schedule?.next_local ?? []].flat() });
+  }
+
+  #warn(message: string): void {
+    if (this.#warned.has(message)) return;
+    this.#warned.add(message);
+    if (this.options.onWarning) this.options.onWarning(message);
+    else console.warn(`horolog: ${message}`);
+  }
+
+  #request(method: string, path: string, request: Request = {}): Promise<Answer> {
+    return this.client.request(method, path, { ...request, signal: this.options.signal });
+  }
+}
+
+function ignoreNotFound(error: unknown): undefined {
+  if (!(error instanceof NotFound)) throw error;
+}
+
+function ifMatch({ version }: Stored): Record<string, string> {
+  return { "if-match": `"${version}"` };
+}
+
+function pathOf(id: string): string {
+  return `/v1/schedules/${encodeURIComponent(id)}`;
+}

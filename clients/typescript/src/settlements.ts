@@ -1,0 +1,81 @@
+/** Reports outcomes in batches, so that one that the server rejects does not affect the others. */
+
+import { type Connection, ITEMS_MAX, isTransient } from "./connection.js";
+import { Invalid } from "./errors.js";
+import { failure, type Settlement } from "./outcome.js";
+import { backoff, pause } from "./transport.js";
+
+/** How long outcomes wait for others, or for a poll to carry them. */
+const FLUSH_DELAY = 5;
+
+export class Settlements {
+  /** Resolves when nothing is left to send. */
+  flushing: Promise<void> | undefined;
+  readonly #pending: Settlement[] = [];
+  /** Plain failures that replace a rejected outcome. Nothing simpler is left to try after them. */
+  readonly #substitutes = new WeakSet<Settlement>();
+
+  constructor(
+    private readonly connection: Connection,
+    private readonly onError: (error: unknown) => void,
+  ) {}
+
+  add(...settlements: Settlement[]): void {
+    this.#pending.push(...settlements);
+    if (settlements.length) this.flushing ??= this.#flush();
+  }
+
+  /** Removes a batch. The caller must `confirm` it or `add` it again. */
+  take(): Settlement[] {
+    return this.#pending.splice(0, ITEMS_MAX);
+  }
+
+  /** Handles the server's reply for each settlement. */
+  confirm(sent: Settlement[], replies: { lease: string; lost?: string; error?: string }[]): void {
+    for (const { lease, lost, error } of replies) {
+      const settlement = sent.find((settlement) => settlement.lease === lease);
+      if (!settlement) continue;
+      if (error) this.#substitute(settlement, error);
+      else if (lost && !settlement.release) {
+        this.onError(new Error(`the result of lease ${lease} arrived too late: ${lost}`));
+      }
+    }
+  }
+
+  async #flush(): Promise<void> {
+    await pause(FLUSH_DELAY);
+    while (this.#pending.length && !this.connection.closed.signal.aborted) await this.#send(this.take());
+    this.flushing = undefined;
+  }
+
+  async #send(leases: Settlement[]): Promise<void> {
+    try {
+      this.confirm(leases, (await this.connection.post("/v1/leases/settle", { leases })).leases);
+    } catch (error) {
+      if (error instanceof Invalid) {
+        if (leases.length === 1) this.#substitute(leases[0]!, error.message);
+        else for (const settlement of leases) await this.#send([settlement]);
+        return;
+      }
+      this.onError(error);
+      if (!isTransient(error)) return;
+      this.#pending.push(...leases);
+      await pause(backoff(1));
+    }
+  }
+
+  #substitute(rejected: Settlement, reason: string): void {
+    const { lease, snooze, progress } = rejected;
+    if (snooze !== undefined) {
+      this.add({ lease, ok: false, error: "snoozed", retry_after: snooze, progress });
+      return;
+    }
+    const error = new Error(`the server rejected the outcome: ${reason}`);
+    this.onError(error);
+    if (this.#substitutes.has(rejected)) return;
+    const substitute =
+      rejected.release && progress !== undefined ? { lease, release: rejected.release } : failure(lease, error);
+    this.#substitutes.add(substitute);
+    this.add(substitute);
+  }
+}
