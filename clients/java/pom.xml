@@ -14,12 +14,33 @@
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <jackson.version>2.21.9</jackson.version>
+    <jackson3.version>3.1.8</jackson3.version>
     <junit.version>6.1.3</junit.version>
-    <!-- The starter also runs with 3.5; ./check tries both. -->
-    <spring-boot.version>4.2.0</spring-boot.version>
-    <!-- The starter also runs with 2.3.2; ./check tries both. -->
+    <spring-boot3.version>3.5.16</spring-boot3.version>
+    <spring-boot4.version>4.2.0</spring-boot4.version>
+    <!-- ./check also tests the starter with the profile spring-boot3. -->
+    <spring-boot.version>${spring-boot4.version}</spring-boot.version>
+    <other-health-api>spring-boot-actuator</other-health-api>
     <quartz.version>2.5.2</quartz.version>
   </properties>
+
+  <profiles>
+    <profile>
+      <id>spring-boot3</id>
+      <properties>
+        <spring-boot.version>${spring-boot3.version}</spring-boot.version>
+        <other-health-api>spring-boot-health</other-health-api>
+        <quartz.version>2.3.2</quartz.version>
+      </properties>
+    </profile>
+    <profile>
+      <id>conformance</id>
+      <modules>
+        <module>../conformance/drivers/java</module>
+        <module>../conformance/apps/spring-boot4</module>
+      </modules>
+    </profile>
+  </profiles>
 
   <build>
     <pluginManagement>

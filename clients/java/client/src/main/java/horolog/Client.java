@@ -2,21 +2,20 @@ package horolog;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
-import horolog.HorologException.OutcomeUnknown;
 import horolog.Transport.ApiResponse;
 import horolog.Transport.Call;
-import java.io.ByteArrayOutputStream;
 import java.net.URLEncoder;
 import java.net.http.HttpClient;
 import java.nio.charset.StandardCharsets;
 import java.security.SecureRandom;
 import java.time.Duration;
-import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collection;
 import java.util.List;
+import java.util.Objects;
 import java.util.UUID;
 import java.util.concurrent.TimeoutException;
+import java.util.function.Supplier;
 
 /**
  * A thread-safe API client for a cluster. Any node serves any request; on failure the next address is tried. Requests
@@ -24,10 +23,6 @@ import java.util.concurrent.TimeoutException;
  */
 public final class Client {
     private static final Duration DEFAULT_TIMEOUT = Duration.ofSeconds(30);
-    /** A batch is sent once it reaches either of these limits. */
-    private static final int BATCH_TASKS = 1_000;
-
-    private static final int BATCH_BYTES = 4 << 20;
     /** The polling interval of {@link #await} grows from the first value to the second, in milliseconds. */
     private static final long POLL_INTERVAL_MIN = 50;
 
@@ -36,14 +31,28 @@ public final class Client {
 
     final Transport transport;
 
-    private Client(Transport transport) {
+    private final PayloadCodec codec;
+    private final Supplier<String> traceContext;
+
+    private Client(Transport transport, PayloadCodec codec, Supplier<String> traceContext) {
         this.transport = transport;
+        this.codec = Objects.requireNonNull(codec, "codec");
+        this.traceContext = Objects.requireNonNull(traceContext, "traceparent");
     }
 
-    /** Creates a client from {@code HOROLOG_SERVER} (localhost by default) and {@code HOROLOG_TOKEN}. */
+    /** Creates a client from {@code HOROLOG_SERVER}, as {@link #toServers} reads it, and {@code HOROLOG_TOKEN}. */
     public static Client fromEnvironment() {
-        String address = System.getenv().getOrDefault("HOROLOG_SERVER", "http://127.0.0.1:7400");
-        return to(address).withToken(System.getenv("HOROLOG_TOKEN"));
+        return toServers(System.getenv("HOROLOG_SERVER")).withToken(System.getenv("HOROLOG_TOKEN"));
+    }
+
+    /** Creates a client for comma-separated node addresses, or for localhost if there are none. */
+    public static Client toServers(String servers) {
+        String[] addresses = Arrays.stream(
+                        Objects.requireNonNullElse(servers, "").split(","))
+                .map(String::strip)
+                .filter(address -> !address.isEmpty())
+                .toArray(String[]::new);
+        return addresses.length == 0 ? to("http://127.0.0.1:7400") : to(addresses);
     }
 
     /** Creates a client for the given node addresses, such as {@code http://127.0.0.1:7400}. */
@@ -56,114 +65,123 @@ public final class Client {
                 .version(HttpClient.Version.HTTP_1_1)
                 .connectTimeout(Duration.ofSeconds(5))
                 .build();
-        return new Client(new Transport(List.of(addresses), null, DEFAULT_TIMEOUT, http));
+        return new Client(
+                new Transport(List.of(addresses), null, DEFAULT_TIMEOUT, http), PayloadCodec.standard(), () -> null);
     }
 
     public Client withToken(String token) {
-        return new Client(new Transport(transport.addresses, token, transport.timeout, transport.http));
+        return new Client(
+                new Transport(transport.addresses, token, transport.timeout, transport.http), codec, traceContext);
     }
 
     /** Returns a client with this total timeout per request, including retries; 30 s by default. */
     public Client withTimeout(Duration timeout) {
-        return new Client(new Transport(transport.addresses, transport.token, timeout, transport.http));
+        return new Client(
+                new Transport(transport.addresses, transport.token, timeout, transport.http), codec, traceContext);
     }
 
     /** Returns a client that uses this HTTP client, for example for custom certificates or a proxy. */
     public Client withHttp(HttpClient http) {
-        return new Client(new Transport(transport.addresses, transport.token, transport.timeout, http));
+        return new Client(
+                new Transport(transport.addresses, transport.token, transport.timeout, http), codec, traceContext);
+    }
+
+    /** Returns a client that converts payloads, results and progress with this codec, also in its workers. */
+    public Client withCodec(PayloadCodec codec) {
+        return new Client(transport, codec, traceContext);
+    }
+
+    /**
+     * Returns a client that asks this function for the W3C {@code traceparent} of each submit. If it returns null, a submit
+     * inside a handler inherits the job's.
+     */
+    public Client withTraceparent(Supplier<String> traceparent) {
+        return new Client(transport, codec, traceparent);
+    }
+
+    public PayloadCodec codec() {
+        return codec;
+    }
+
+    private String traceparent() {
+        String supplied = traceContext.get();
+        return supplied == null || supplied.isEmpty() ? Job.currentTraceparent() : supplied;
     }
 
     /** Submits a task. Idempotent for the same id and content. */
     public Task submit(Submission task) {
-        Call call = new Call("POST", "/v1/tasks", withId(task));
+        Call call = new Call("POST", "/v1/tasks", task.toJson(codec));
         call.idempotencyKey = "always".equals(task.replace) ? newId() : null;
+        call.traceparent = traceparent();
         return task(call);
-    }
-
-    /** Serializes a task and generates a missing id before the first try, so that retries are safe. */
-    private static ObjectNode withId(Submission task) {
-        ObjectNode withId = Json.API.valueToTree(task);
-        if (!withId.has("id")) {
-            withId.put("id", newId());
-        }
-        return withId;
     }
 
     /**
      * Submits tasks in batches and returns one result per task, in order. A rejected task does not affect the others.
      */
     public List<Submitted> submitMany(Collection<Submission> tasks) {
-        List<ObjectNode> withId = tasks.stream().map(Client::withId).toList();
-        List<byte[]> lines = withId.stream().map(Json::bytes).toList();
-        Submitted[] results = new Submitted[lines.size()];
-        for (int i = 0; i < results.length; i++) {
-            results[i] = new Submitted(withId.get(i).get("id").asText(), 0, false, null);
-        }
-        for (int next = 0; next < results.length; ) {
-            List<Integer> pending = new ArrayList<>();
-            for (int size = 0; next < results.length && pending.size() < BATCH_TASKS && size < BATCH_BYTES; next++) {
-                size += lines.get(next).length + 1;
-                pending.add(next);
-            }
-            submitBatch(lines, pending, results);
-        }
-        return Arrays.asList(results);
+        List<ObjectNode> json = tasks.stream().map(task -> task.toJson(codec)).toList();
+        return new BatchSubmitter(transport, traceparent()).submit(json);
     }
 
-    /** Resends the pending lines until each has a definitive result or the timeout expires. */
-    private void submitBatch(List<byte[]> lines, List<Integer> pending, Submitted[] results) {
-        long deadline = System.nanoTime() + transport.timeout.toNanos();
-        for (int tries = 1; !pending.isEmpty(); tries++) {
-            ByteArrayOutputStream body = new ByteArrayOutputStream();
-            for (int i : pending) {
-                body.writeBytes(lines.get(i));
-                body.write('\n');
-            }
-            Call call = new Call("POST", "/v1/tasks/batch", body.toByteArray());
-            call.contentType = "application/x-ndjson";
-            call.timeout = Duration.ofNanos(Math.max(1, deadline - System.nanoTime()));
-            String[] responseLines;
-            try {
-                responseLines = new String(transport.send(call).body(), StandardCharsets.UTF_8).split("\n");
-            } catch (HorologException e) {
-                pending.forEach(i -> results[i] = withFailure(results[i], e));
-                return;
-            }
-            Duration pause = Duration.ZERO;
-            List<Integer> retry = new ArrayList<>();
-            for (int n = 0; n < pending.size(); n++) {
-                int i = pending.get(n);
-                JsonNode line =
-                        Json.read((n < responseLines.length ? responseLines[n] : "").getBytes(StandardCharsets.UTF_8));
-                int status = line.path("status").asInt();
-                if (status >= 200 && status < 400) {
-                    results[i] =
-                            new Submitted(results[i].id(), line.path("index").asLong(), status == 201, null);
-                    continue;
-                }
-                HorologException failure = status == 0
-                        ? new OutcomeUnknown(0, "", "the response ended before this task's result", null, null)
-                        : HorologException.of(status, line);
-                if (call.isRetryable(failure)) {
-                    results[i] = withFailure(results[i], failure);
-                    retry.add(i);
-                    Duration delay = Transport.backoff(tries, failure);
-                    pause = delay.compareTo(pause) > 0 ? delay : pause;
-                } else {
-                    results[i] = new Submitted(results[i].id(), 0, false, failure);
-                }
-            }
-            pending = retry;
-            if (!pending.isEmpty() && (deadline - System.nanoTime() <= pause.toNanos() || !Transport.sleep(pause))) {
-                return;
-            }
-        }
+    /** Enqueues a typed task. */
+    public <P> Task enqueue(TaskDefinition<P> definition, P payload) {
+        return submit(definition.submission(payload));
     }
 
-    /** Records a failure, unless an earlier try may have taken effect. */
-    private static Submitted withFailure(Submitted result, HorologException failure) {
-        boolean unknown = result.error() instanceof OutcomeUnknown;
-        return unknown ? result : new Submitted(result.id(), 0, false, failure);
+    /** Enqueues a typed task with options that override the definition's. */
+    public <P> Task enqueue(TaskDefinition<P> definition, P payload, TaskOptions options) {
+        return submit(definition.submission(payload, options));
+    }
+
+    /** Enqueues a typed task in place of any task with this id. */
+    public <P> Task upsert(TaskDefinition<P> definition, String id, P payload) {
+        return upsert(definition, id, payload, new TaskOptions());
+    }
+
+    /** Like {@link #upsert(TaskDefinition, String, Object)}, with options that override the definition's. */
+    public <P> Task upsert(TaskDefinition<P> definition, String id, P payload, TaskOptions options) {
+        return submit(replacement(definition, id, payload, options));
+    }
+
+    /** Upserts a task that runs once there has been no further call for {@code delay}. */
+    public <P> Task debounce(TaskDefinition<P> definition, String id, P payload, Duration delay) {
+        return debounce(definition, id, payload, delay, null);
+    }
+
+    /** Debounces a task that runs at most {@code maxDelay} (null for no limit) after the first call. */
+    public <P> Task debounce(TaskDefinition<P> definition, String id, P payload, Duration delay, Duration maxDelay) {
+        return debounce(definition, id, payload, delay, maxDelay, new TaskOptions());
+    }
+
+    /** Debounces a task with options, which must not include a due time or delay. */
+    public <P> Task debounce(
+            TaskDefinition<P> definition,
+            String id,
+            P payload,
+            Duration delay,
+            Duration maxDelay,
+            TaskOptions options) {
+        if (options.dueAt != null || options.delay != null) {
+            throw new IllegalArgumentException("the options of a debounced task cannot set a due time or delay");
+        }
+        Objects.requireNonNull(delay, "delay");
+        return submit(replacement(definition, id, payload, options)
+                .at(null)
+                .after(delay)
+                .maxDelay(maxDelay));
+    }
+
+    private static <P> Submission replacement(TaskDefinition<P> definition, String id, P payload, TaskOptions options) {
+        if (id == null || options.id != null && !options.id.equals(id)) {
+            throw new IllegalArgumentException("replacing a task needs exactly one id");
+        }
+        return definition.submission(payload, options).id(id).replaceAlways();
+    }
+
+    /** Returns a helper that enqueues tasks in a database transaction, with this client's codec. */
+    public Outbox outbox(Outbox.Dialect dialect) {
+        return new Outbox(dialect, codec, "outbox", "payload");
     }
 
     public Task get(String app, String id) {
@@ -177,17 +195,17 @@ public final class Client {
 
     /** Updates a task that has not started. */
     public Task change(String app, String id, Patch patch) {
-        Call call = new Call("PATCH", path(app, id), patch);
+        Call call = new Call("PATCH", path(app, id), Json.bytes(patch, codec));
         call.ifMatch = patch.ifMatch;
         return task(call);
     }
 
     /** Completes a task externally, for example after its webhook returned 202. */
     public Task done(String app, String id, Outcome outcome) {
-        return task(new Call("POST", path(app, id) + "/done", outcome));
+        return task(new Call("POST", path(app, id) + "/done", Json.bytes(outcome, codec)));
     }
 
-    /** Blocks until the task has finished. */
+    /** Blocks until the task has finished, and returns it with its result. */
     public Task await(String app, String id, Duration atMost) throws TimeoutException, InterruptedException {
         long deadline = System.nanoTime() + atMost.toNanos();
         for (long pause = POLL_INTERVAL_MIN; ; pause = Math.min(pause * 3 / 2, POLL_INTERVAL_MAX)) {
@@ -205,7 +223,8 @@ public final class Client {
 
     /** Calls an API route that has no dedicated method. */
     public JsonNode call(String method, String path, Object body) {
-        return transport.send(new Call(method, path, body)).json();
+        Object encoded = body == null || body instanceof byte[] ? body : Json.bytes(body, codec);
+        return transport.send(new Call(method, path, encoded)).json();
     }
 
     private Task task(Call call) {

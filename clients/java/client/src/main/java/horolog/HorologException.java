@@ -2,6 +2,7 @@ package horolog;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import java.time.Duration;
+import javax.net.ssl.SSLHandshakeException;
 
 /** A failed request: a problem reported by the server, or a network error. */
 public class HorologException extends RuntimeException {
@@ -29,6 +30,14 @@ public class HorologException extends RuntimeException {
     /** The delay after which the same request may succeed, or null if the server gave none. */
     public Duration retryAfter() {
         return retryAfter;
+    }
+
+    /** Whether the cause can pass by itself, as an outage or overload can. Otherwise the request was rejected. */
+    public boolean isTransient() {
+        if (this instanceof Unavailable) {
+            return !"feature-level".equals(type) && !(getCause() instanceof SSLHandshakeException);
+        }
+        return this instanceof OutcomeUnknown || status == 408 || status == 429 || status >= 500;
     }
 
     /** The application exceeded its rate limit. The request had no effect. */

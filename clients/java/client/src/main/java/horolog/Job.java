@@ -1,8 +1,13 @@
 package horolog;
 
+import com.fasterxml.jackson.core.type.TypeReference;
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.TextNode;
 import java.io.IOException;
+import java.lang.reflect.Type;
 import java.time.Instant;
+import java.util.Collection;
+import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Consumer;
 
@@ -26,7 +31,10 @@ public final class Job {
     /** The server's limit. Exceeding it would fail the whole request, including other tasks' updates. */
     private static final int PROGRESS_MAX = 4 << 10;
 
+    private static final ThreadLocal<Job> CURRENT = new ThreadLocal<>();
+
     private final Metadata metadata;
+    private final PayloadCodec codec;
     private final byte[] body;
     private final Consumer<JsonNode> progressListener;
     private final CompletableFuture<Void> interruption = new CompletableFuture<>();
@@ -35,6 +43,11 @@ public final class Job {
     private volatile boolean later;
 
     Job(Metadata metadata, byte[] body, Consumer<JsonNode> progressListener) {
+        this(metadata, body, PayloadCodec.standard(), progressListener);
+    }
+
+    Job(Metadata metadata, byte[] body, PayloadCodec codec, Consumer<JsonNode> progressListener) {
+        this.codec = codec;
         this.metadata = metadata;
         this.body = body;
         this.progressListener = progressListener;
@@ -98,18 +111,40 @@ public final class Job {
 
     /** Parses the body as JSON. Failure throws {@link FinalException}, because a retry would fail in the same way. */
     public <T> T payload(Class<T> type) {
+        return decodePayload(body, type);
+    }
+
+    /** Like {@link #payload(Class)}, for a generic type: {@code new TypeReference<List<Mail>>() {}}. */
+    public <T> T payload(TypeReference<T> type) {
+        return decodePayload(body, type.getType());
+    }
+
+    <T> T decodePayload(byte[] json, Type type) {
         try {
-            return Json.PAYLOAD.readValue(body, type);
+            return Payload.decode(json, type, codec);
         } catch (IOException e) {
-            throw new FinalException("the payload is no " + type.getSimpleName() + ": " + e.getMessage(), e);
+            String name = type instanceof Class<?> raw ? raw.getSimpleName() : type.getTypeName();
+            throw new FinalException("the payload is no " + name + ": " + e.getMessage(), e);
         }
     }
 
     /** The progress reported by the previous attempt, or null. */
     public <T> T progress(Class<T> type) {
-        return metadata.progress == null || metadata.progress.isNull()
-                ? null
-                : Json.PAYLOAD.convertValue(metadata.progress, type);
+        return metadata.progress == null || metadata.progress.isNull() ? null : convert(metadata.progress, type);
+    }
+
+    private <T> T convert(JsonNode json, Class<T> type) {
+        if (type == Object.class
+                || type == Map.class
+                || type.isInterface() && Collection.class.isAssignableFrom(type)) {
+            // Untyped decimals stay BigDecimal values.
+            return StandardCodec.MAPPER.convertValue(json, type);
+        }
+        try {
+            return Payload.decode(Json.bytes(json), type, codec);
+        } catch (IOException e) {
+            throw new IllegalArgumentException(e.getMessage(), e);
+        }
     }
 
     /** The method that the task invokes, such as {@code demoTask.run}, or null. */
@@ -139,17 +174,25 @@ public final class Job {
 
     /** The parameters passed along with the invocation. */
     public <T> T params(Class<T> type) {
-        return Json.PAYLOAD.convertValue(call().path("params"), type);
+        return convert(call().path("params"), type);
     }
 
-    private synchronized JsonNode call() {
+    synchronized JsonNode call() {
         call = call == null ? Json.read(body) : call;
         return call;
     }
 
-    /** Sets the result that is stored with the task, truncated to 1 KiB. One that has no JSON form is stored as text. */
+    /**
+     * Sets the result that is stored with the task, truncated to 1 KiB. One that has no JSON form is stored as text. A
+     * {@code CompletionStage} or {@code Future} is awaited when the handler returns, and cancelled on an interrupt.
+     */
     public void result(Object result) {
         this.result = result;
+    }
+
+    /** The result that has been set so far, or null. */
+    public Object currentResult() {
+        return result;
     }
 
     /**
@@ -157,7 +200,7 @@ public final class Job {
      * report progress.
      */
     public void report(Object progress) {
-        JsonNode json = Json.payload(progress);
+        JsonNode json = Payload.encode(progress, codec);
         int size = Json.bytes(json).length;
         if (size > PROGRESS_MAX) {
             throw new IllegalArgumentException(
@@ -187,16 +230,55 @@ public final class Job {
         interruption.thenRun(() -> Worker.daemon("horolog-interrupt", action));
     }
 
+    /** Restores the thread's previous job when it is closed. */
+    public interface Scope extends AutoCloseable {
+        @Override
+        void close();
+    }
+
+    /**
+     * Makes tasks that this thread submits inherit the job's trace context, until the scope is closed. A handler's own
+     * thread does so already.
+     */
+    public Scope makeCurrent() {
+        Job previous = CURRENT.get();
+        CURRENT.set(this);
+        return previous == null ? CURRENT::remove : () -> CURRENT.set(previous);
+    }
+
+    static String currentTraceparent() {
+        Job job = CURRENT.get();
+        return job == null ? null : job.traceparent();
+    }
+
+    /** Calls the handler in this job's scope, and awaits its result. */
+    void run(Handler handler) throws Exception {
+        Scope scope = makeCurrent();
+        try {
+            handler.handle(this);
+            Object pending = result;
+            // Middleware may catch the future's failure, which must then not be thrown again.
+            result = null;
+            result = Futures.await(pending, this);
+        } finally {
+            scope.close();
+        }
+    }
+
     void interrupt() {
         interruption.complete(null);
     }
 
+    /** The result as JSON, or null. The handler has succeeded, so its result must not fail the task. */
     JsonNode result() {
         try {
-            return Json.payload(result);
-        } catch (IllegalArgumentException | StackOverflowError e) {
-            // The handler has succeeded, so its result must not fail the task. Cyclic objects overflow the stack.
-            return Json.payload(String.valueOf(result));
+            return Payload.encode(result, codec);
+        } catch (RuntimeException notJson) {
+            try {
+                return TextNode.valueOf(String.valueOf(result));
+            } catch (RuntimeException | StackOverflowError notText) {
+                return TextNode.valueOf(result.getClass().getName());
+            }
         }
     }
 

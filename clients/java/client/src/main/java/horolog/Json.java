@@ -3,9 +3,11 @@ package horolog;
 import com.fasterxml.jackson.annotation.JsonAutoDetect.Visibility;
 import com.fasterxml.jackson.annotation.JsonInclude;
 import com.fasterxml.jackson.annotation.PropertyAccessor;
+import com.fasterxml.jackson.core.JsonFactory;
 import com.fasterxml.jackson.core.JsonGenerator;
 import com.fasterxml.jackson.core.JsonParser;
 import com.fasterxml.jackson.core.JsonProcessingException;
+import com.fasterxml.jackson.core.StreamReadConstraints;
 import com.fasterxml.jackson.databind.DeserializationContext;
 import com.fasterxml.jackson.databind.DeserializationFeature;
 import com.fasterxml.jackson.databind.JsonNode;
@@ -17,6 +19,7 @@ import com.fasterxml.jackson.databind.cfg.JsonNodeFeature;
 import com.fasterxml.jackson.databind.deser.std.StdDeserializer;
 import com.fasterxml.jackson.databind.module.SimpleModule;
 import com.fasterxml.jackson.databind.node.MissingNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import com.fasterxml.jackson.databind.ser.std.StdSerializer;
 import java.io.IOException;
 import java.time.Duration;
@@ -26,10 +29,18 @@ import java.util.Map;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
-/** JSON mappers for API objects and for application payloads. */
+/** The JSON form of API objects. */
 final class Json {
+    /** One extreme payload must not make a response with other tasks unreadable. The server limits the sizes. */
+    private static final StreamReadConstraints UNLIMITED = StreamReadConstraints.builder()
+            .maxNestingDepth(Integer.MAX_VALUE)
+            .maxNumberLength(Integer.MAX_VALUE)
+            .maxNameLength(Integer.MAX_VALUE)
+            .build();
+
     /** API objects: snake_case field names, nulls omitted, durations in milliseconds. */
-    static final ObjectMapper API = new ObjectMapper()
+    static final ObjectMapper API = new ObjectMapper(
+                    JsonFactory.builder().streamReadConstraints(UNLIMITED).build())
             .setPropertyNamingStrategy(PropertyNamingStrategies.SNAKE_CASE)
             .setVisibility(PropertyAccessor.ALL, Visibility.NONE)
             .setVisibility(PropertyAccessor.FIELD, Visibility.ANY)
@@ -44,13 +55,8 @@ final class Json {
             .registerModule(new SimpleModule()
                     .addSerializer(new Milliseconds())
                     .addSerializer(new Rfc3339())
+                    .addSerializer(new WritePayload())
                     .addDeserializer(Instant.class, new ReadInstant()));
-
-    /** Application payloads. Uses the Jackson modules on the class path, such as the one for {@code java.time}. */
-    static final ObjectMapper PAYLOAD = new ObjectMapper()
-            .findAndRegisterModules()
-            .disable(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES)
-            .disable(SerializationFeature.WRITE_DATES_AS_TIMESTAMPS);
 
     private static final Pattern DURATION_PART = Pattern.compile("(\\d+)(ms|[dhms])");
     private static final Map<String, ChronoUnit> DURATION_UNITS = Map.of(
@@ -67,13 +73,18 @@ final class Json {
 
     private Json() {}
 
-    static JsonNode payload(Object value) {
-        return value == null ? null : PAYLOAD.valueToTree(value);
+    static ObjectNode tree(Object value, PayloadCodec codec) {
+        return (ObjectNode) read(bytes(value, codec));
     }
 
     static byte[] bytes(Object value) {
+        return bytes(value, PayloadCodec.standard());
+    }
+
+    /** Serializes an API object, using the codec for the payloads in it. */
+    static byte[] bytes(Object value, PayloadCodec codec) {
         try {
-            return API.writeValueAsBytes(value);
+            return API.writer().withAttribute(PayloadCodec.class, codec).writeValueAsBytes(value);
         } catch (JsonProcessingException e) {
             throw new IllegalArgumentException(e.getMessage(), e);
         }
@@ -93,6 +104,18 @@ final class Json {
             return API.treeToValue(node, type);
         } catch (JsonProcessingException e) {
             throw new IllegalArgumentException(e.getMessage(), e);
+        }
+    }
+
+    private static final class WritePayload extends StdSerializer<Payload> {
+        WritePayload() {
+            super(Payload.class);
+        }
+
+        @Override
+        public void serialize(Payload value, JsonGenerator json, SerializerProvider provider) throws IOException {
+            provider.defaultSerializeValue(
+                    value.encode((PayloadCodec) provider.getAttribute(PayloadCodec.class)), json);
         }
     }
 

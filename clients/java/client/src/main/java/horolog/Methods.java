@@ -3,10 +3,13 @@ package horolog;
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
+import java.lang.reflect.Type;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.function.UnaryOperator;
 
 /**
  * A registry of methods that tasks invoke by name with typed arguments: {@code demoTask.run("a", 2L)}. As a
@@ -41,7 +44,8 @@ public final class Methods implements Handler {
 
     /**
      * Registers one method. It may take a {@link Job} in addition to the task's arguments, each a {@code String},
-     * {@code boolean}, {@code int}, {@code long} or {@code double}. Overloads are resolved by argument types.
+     * {@code boolean}, {@code int}, {@code long} or {@code double}. Overloads are resolved by argument types. A
+     * {@code CompletionStage} or {@code Future} that it returns is awaited.
      */
     public Methods method(String name, Object object, Method method) {
         method.setAccessible(true);
@@ -53,6 +57,10 @@ public final class Methods implements Handler {
     public Methods fallback(Handler handler) {
         fallback = handler;
         return this;
+    }
+
+    boolean has(String name) {
+        return handlers.containsKey(name) || methods.containsKey(name);
     }
 
     void addAll(Methods others) {
@@ -67,12 +75,12 @@ public final class Methods implements Handler {
         String name = job.method();
         Handler handler = name == null ? null : handlers.get(name);
         if (handler != null) {
-            handler.handle(job);
+            job.run(handler);
             return;
         }
         List<Bound> overloads = methods.getOrDefault(name, List.of());
         if (overloads.isEmpty() && name != null && fallback != null) {
-            fallback.handle(job);
+            job.run(fallback);
             return;
         }
         if (overloads.isEmpty()) {
@@ -111,11 +119,18 @@ public final class Methods implements Handler {
 
     /** Returns a handler that calls the method with the payload, parsed as the parameter type, and the {@link Job}. */
     public static Handler payload(Object object, Method method) {
+        return payload(object, method, UnaryOperator.identity());
+    }
+
+    /** Like {@link #payload(Object, Method)}, with a function that resolves type variables in the parameter types. */
+    public static Handler payload(Object object, Method method, UnaryOperator<Type> resolver) {
         method.setAccessible(true);
+        List<Type> types =
+                Arrays.stream(method.getGenericParameterTypes()).map(resolver).toList();
         return job -> {
             List<Object> arguments = new ArrayList<>();
-            for (Class<?> type : method.getParameterTypes()) {
-                arguments.add(type == Job.class ? job : job.payload(type));
+            for (Type type : types) {
+                arguments.add(type == Job.class ? job : job.decodePayload(job.body(), type));
             }
             call(object, method, arguments, job);
         };
@@ -123,7 +138,7 @@ public final class Methods implements Handler {
 
     private static void call(Object object, Method method, List<Object> arguments, Job job) throws Exception {
         try {
-            Object result = method.invoke(object, arguments.toArray());
+            Object result = Futures.await(method.invoke(object, arguments.toArray()), job);
             if (result != null) {
                 job.result(result);
             }

@@ -1,18 +1,16 @@
 package horolog;
 
-import com.fasterxml.jackson.databind.JsonNode;
-
 /** The result of a task whose webhook returned 202. */
 public final class Outcome {
     final boolean ok;
     final String error;
-    final JsonNode result;
+    final Payload result;
     Long fence;
 
     private Outcome(String error, Object result) {
         this.ok = error == null;
         this.error = error;
-        this.result = Json.payload(result);
+        this.result = Payload.capture(result);
     }
 
     /** A successful outcome. The result may be null and is truncated to 1 KiB. */

@@ -11,16 +11,16 @@ import java.util.Map;
  * @param headers the response headers
  */
 public record Reply(int status, Map<String, String> headers, byte[] body) {
-    /** Calls the handler and maps its outcome to a response. */
+    /** Calls the handler, awaits a future that it set as its result, and maps its outcome to a response. */
     public static Reply of(Handler handler, Job job) {
         try {
-            handler.handle(job);
+            job.run(handler);
         } catch (FinalException e) {
             return text(410, Map.of(), e);
         } catch (RetryAfterException e) {
-            long seconds = e.after().plusNanos(999_999_999).toSeconds();
+            long seconds = e.clampedDelay().plusNanos(999_999_999).toSeconds();
             return text(503, Map.of("retry-after", String.valueOf(seconds)), e);
-        } catch (Exception e) {
+        } catch (Throwable e) {
             if (e instanceof InterruptedException) {
                 Thread.currentThread().interrupt();
             }
@@ -31,7 +31,7 @@ public record Reply(int status, Map<String, String> headers, byte[] body) {
         return new Reply(job.isLater() ? 202 : 200, Map.of("content-type", "application/json"), body);
     }
 
-    private static Reply text(int status, Map<String, String> headers, Exception e) {
+    private static Reply text(int status, Map<String, String> headers, Throwable e) {
         Map<String, String> all = new HashMap<>(headers);
         all.put("content-type", "text/plain; charset=utf-8");
         return new Reply(status, all, describe(e).getBytes(StandardCharsets.UTF_8));
@@ -42,8 +42,16 @@ public record Reply(int status, Map<String, String> headers, byte[] body) {
         if (e instanceof InvocationTargetException && e.getCause() != null) {
             return describe(e.getCause());
         }
-        String name = e.getClass().getSimpleName();
+        String name = e.getClass().isAnonymousClass()
+                ? e.getClass().getName()
+                : e.getClass().getSimpleName();
+        String message;
+        try {
+            message = e.getMessage();
+        } catch (RuntimeException | StackOverflowError broken) {
+            message = null;
+        }
         boolean ours = e instanceof FinalException || e instanceof RetryAfterException;
-        return e.getMessage() == null ? name : ours ? e.getMessage() : name + ": " + e.getMessage();
+        return message == null ? name : ours ? message : name + ": " + message;
     }
 }

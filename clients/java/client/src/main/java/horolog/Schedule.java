@@ -1,6 +1,5 @@
 package horolog;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;
@@ -15,7 +14,7 @@ public final class Schedule {
     Instant at;
     String zone;
     Target target;
-    JsonNode params;
+    Payload params;
     String overlap;
     Integer queueMax;
     Object catchUp;
@@ -48,6 +47,16 @@ public final class Schedule {
         return schedule;
     }
 
+    /** The id under which the server stores the schedule. */
+    String fullId() {
+        int at = id.indexOf('@');
+        if (at >= 0) {
+            // The server keeps this separator only after a group that contains a dot.
+            return id.substring(0, at).contains(".") ? id : id.replaceFirst("@", ".");
+        }
+        return id.contains(".") ? id : "DEFAULT." + id;
+    }
+
     /** Adds an expression: {@code 0 9 * * 1-5}, {@code @every 90s}. */
     public Schedule cron(String expression) {
         crons.add(expression);
@@ -74,7 +83,7 @@ public final class Schedule {
 
     /** The body of an HTTP target that has none, or the parameters of a method. */
     public Schedule params(Object params) {
-        this.params = Json.payload(params);
+        this.params = Payload.capture(params);
         return this;
     }
 

@@ -1,29 +1,36 @@
 package horolog;
 
-import com.fasterxml.jackson.databind.JsonNode;
-import horolog.HorologException.Conflict;
-import horolog.HorologException.NotFound;
-import java.util.ArrayList;
 import java.util.LinkedHashMap;
-import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.StringJoiner;
 import java.util.TreeSet;
 import java.util.stream.Collectors;
 
 /** Schedules that a program declares next to their handlers. {@link #apply} reconciles the cluster with them. */
 public final class Schedules {
-    /** The label that records which program owns a schedule. */
-    private static final String OWNER = "owner";
-
     private final String owner;
     private final Map<String, Schedule> declared = new LinkedHashMap<>();
     /** The handlers that {@link Worker#serve} registers, by method name. */
     final Map<String, Handler> functions = new LinkedHashMap<>();
 
+    private Long revision;
+
     /** Creates an empty set. The owner identifies the program; other owners' schedules are never changed. */
     public Schedules(String owner) {
         this.owner = owner;
+    }
+
+    /**
+     * Sets a number that rises with every deployment, rollbacks included. A replica with a lower revision, or with none,
+     * then leaves the schedules unchanged.
+     */
+    public Schedules revision(long revision) {
+        if (revision < 0) {
+            throw new IllegalArgumentException("the revision must not be negative");
+        }
+        this.revision = revision;
+        return this;
     }
 
     /** The action that {@link #apply} takes on a schedule, or would take in a dry run. */
@@ -41,16 +48,29 @@ public final class Schedules {
 
     /** Declares a schedule that runs a handler in a worker that serves the target's queue. */
     public Schedules every(String expression, Schedule schedule, Handler function) {
-        String method = schedule.id.replaceAll("[^\\w.]", "_");
-        schedule.target.invoke = method + "()";
-        functions.put(method, function);
-        return every(expression, schedule);
+        every(expression, schedule);
+        String method = methodName(schedule.id.contains(".") ? schedule.id : schedule.fullId());
+        schedule.target = schedule.target.invoking(method + "()");
+        // Ids such as a.b-c and a.b_c have the same method name, so the job's schedule decides between them.
+        functions.merge(
+                method,
+                function,
+                (earlier, added) -> job -> job.run(schedule.fullId().equals(job.schedule()) ? added : earlier));
+        return this;
+    }
+
+    /** Derives a name that the server accepts: identifiers joined by dots. */
+    private static String methodName(String id) {
+        StringJoiner name = new StringJoiner(".");
+        for (String part : id.replaceAll("[^\\w.]", "_").split("\\.", -1)) {
+            name.add(part.isEmpty() || Character.isDigit(part.charAt(0)) ? "_" + part : part);
+        }
+        return name.toString();
     }
 
     /** Declares a schedule whose timing is already set. */
     public Schedules add(Schedule schedule) {
-        schedule.label(OWNER, owner);
-        if (declared.putIfAbsent(schedule.id, schedule) != null) {
+        if (declared.putIfAbsent(schedule.fullId(), schedule) != null) {
             throw new IllegalArgumentException("the schedule " + schedule.id + " is declared twice");
         }
         return this;
@@ -67,82 +87,9 @@ public final class Schedules {
      * Creates, updates and removes this owner's schedules to match the declared ones. Adopts a schedule that has no
      * owner and fails on one that has another owner.
      *
-     * @param dryRun only report the changes
+     * @param dryRun only validate the definitions and report the changes
      */
     public Map<String, Change> apply(Client client, boolean dryRun) {
-        List<String> existing = listOwned(client);
-        Map<String, Change> changes = new LinkedHashMap<>();
-        for (Schedule schedule : declared.values()) {
-            changes.put(schedule.id, apply(client, schedule, dryRun));
-        }
-        for (String id : existing) {
-            if (declared.containsKey(id)) {
-                continue;
-            }
-            if (!dryRun) {
-                try {
-                    client.call("DELETE", path(id), null);
-                } catch (NotFound e) {
-                    // Another instance of this program deleted it first.
-                }
-            }
-            changes.put(id, Change.REMOVE);
-        }
-        return changes;
-    }
-
-    private Change apply(Client client, Schedule schedule, boolean dryRun) {
-        boolean exists = exists(client, schedule.id);
-        if (!exists && dryRun) {
-            return Change.CREATE;
-        }
-        try {
-            // If the schedule exists, POST only compares the definitions.
-            client.call("POST", "/v1/schedules", schedule);
-            return exists ? Change.NONE : Change.CREATE;
-        } catch (Conflict e) {
-            if (!"schedule-differs".equals(e.type())) {
-                throw e;
-            }
-        }
-        client.call("PUT", path(schedule.id) + (dryRun ? "?dry_run=true" : ""), schedule);
-        return Change.CHANGE;
-    }
-
-    private boolean exists(Client client, String id) {
-        JsonNode existing;
-        try {
-            existing = client.call("GET", path(id), null);
-        } catch (NotFound e) {
-            return false;
-        }
-        // A deleted schedule remains readable for a while.
-        if (existing.path("state").asText().equals("deleted")) {
-            return false;
-        }
-        String other = existing.path("labels").path(OWNER).asText();
-        if (!other.isEmpty() && !other.equals(owner)) {
-            throw new IllegalStateException("the schedule " + id + " belongs to " + other);
-        }
-        return true;
-    }
-
-    private List<String> listOwned(Client client) {
-        List<String> ids = new ArrayList<>();
-        String cursor = "";
-        do {
-            String path = "/v1/schedules?label." + OWNER + "=" + Client.encode(owner) + cursor;
-            JsonNode page = client.call("GET", path, null);
-            page.path("schedules")
-                    .forEach(schedule -> ids.add(schedule.path("id").asText()));
-            cursor = page.path("next").isTextual()
-                    ? "&cursor=" + Client.encode(page.path("next").asText())
-                    : null;
-        } while (cursor != null);
-        return ids;
-    }
-
-    private static String path(String id) {
-        return "/v1/schedules/" + Client.encode(id);
+        return new ScheduleReconciler(client, owner, revision, declared, dryRun).run();
     }
 }

@@ -1,5 +1,6 @@
 package horolog;
 
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.Map;
@@ -135,5 +136,11 @@ public final class Submission {
     public Submission maxDelay(Duration maxDelay) {
         this.maxDelay = maxDelay;
         return this;
+    }
+
+    /** Serializes the task and generates a missing id before the first try, so that retries are safe. */
+    ObjectNode toJson(PayloadCodec codec) {
+        ObjectNode json = Json.tree(this, codec);
+        return id == null ? json.put("id", Client.newId()) : json;
     }
 }

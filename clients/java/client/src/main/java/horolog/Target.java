@@ -1,6 +1,5 @@
 package horolog;
 
-import com.fasterxml.jackson.databind.JsonNode;
 import java.time.Duration;
 import java.util.Base64;
 import java.util.Map;
@@ -10,11 +9,11 @@ import java.util.TreeMap;
 public final class Target {
     Http http;
     String queue;
-    JsonNode payload;
+    Payload payload;
     String key;
     Integer priority;
     String invoke;
-    JsonNode params;
+    Payload params;
     String url;
     Map<String, String> headers;
     Duration timeout;
@@ -23,7 +22,7 @@ public final class Target {
         String method;
         String url;
         Map<String, String> headers;
-        JsonNode body;
+        Payload body;
         String bodyBase64;
         Duration timeout;
     }
@@ -38,7 +37,7 @@ public final class Target {
         if (body instanceof byte[] bytes) {
             target.http.bodyBase64 = Base64.getEncoder().encodeToString(bytes);
         } else {
-            target.http.body = Json.payload(body);
+            target.http.body = Payload.capture(body);
         }
         return target;
     }
@@ -47,7 +46,7 @@ public final class Target {
     public static Target queue(String queue, Object payload) {
         Target target = new Target();
         target.queue = queue;
-        target.payload = Json.payload(payload);
+        target.payload = Payload.capture(payload);
         return target;
     }
 
@@ -65,6 +64,22 @@ public final class Target {
         target.url = url;
         target.invoke = call;
         return target;
+    }
+
+    /** Returns a copy that calls a method, so that several schedules can share this target. */
+    Target invoking(String call) {
+        Target copy = new Target();
+        copy.http = http;
+        copy.queue = queue;
+        copy.payload = payload;
+        copy.key = key;
+        copy.priority = priority;
+        copy.invoke = call;
+        copy.params = params;
+        copy.url = url;
+        copy.headers = headers;
+        copy.timeout = timeout;
+        return copy;
     }
 
     public Target method(String method) {
@@ -108,7 +123,7 @@ public final class Target {
 
     /** Parameters passed along with the invocation. */
     public Target params(Object params) {
-        this.params = Json.payload(params);
+        this.params = Payload.capture(params);
         return this;
     }
 }

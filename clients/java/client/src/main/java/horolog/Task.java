@@ -9,6 +9,7 @@ import java.util.Map;
  * The current state of a task.
  *
  * @param etag identifies this version, for {@link Patch#ifMatch}
+ * @param result the result of a done task, or null: a string as it is, any other value as JSON, cut to 1 KiB
  */
 public record Task(
         String app,
@@ -31,7 +32,56 @@ public record Task(
         int shard,
         Long owner,
         long index,
-        String etag) {
+        String etag,
+        String result) {
+
+    /** Creates a task without a result. */
+    public Task(
+            String app,
+            String id,
+            Stage stage,
+            Instant dueAt,
+            int attempt,
+            Instant createdAt,
+            Instant finishedAt,
+            String outcome,
+            String error,
+            Map<String, String> labels,
+            JsonNode target,
+            JsonNode retry,
+            JsonNode placement,
+            JsonNode onSuccess,
+            JsonNode onFailure,
+            String partOf,
+            Group group,
+            int shard,
+            Long owner,
+            long index,
+            String etag) {
+        this(
+                app,
+                id,
+                stage,
+                dueAt,
+                attempt,
+                createdAt,
+                finishedAt,
+                outcome,
+                error,
+                labels,
+                target,
+                retry,
+                placement,
+                onSuccess,
+                onFailure,
+                partOf,
+                group,
+                shard,
+                owner,
+                index,
+                etag,
+                null);
+    }
 
     /** The status of a task. */
     public enum Stage {

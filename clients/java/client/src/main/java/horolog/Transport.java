@@ -17,6 +17,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Consumer;
 import javax.net.ssl.SSLHandshakeException;
 
 /** HTTP transport. Retries with backoff and fails over to other nodes while that is safe and time remains. */
@@ -49,6 +50,11 @@ final class Transport {
         String contentType = "application/json";
         String ifMatch;
         String idempotencyKey;
+        String traceparent;
+        /** Whether to give up once every node has been tried. */
+        boolean singleRound;
+        /** Called each time that every node has been tried without success. */
+        Consumer<HorologException> onRoundFailed = failure -> {};
         /** How long the server may hold the request before it responds. */
         Duration longPoll = Duration.ZERO;
         /** Timeout for one try, on top of {@code longPoll}. */
@@ -65,8 +71,7 @@ final class Transport {
         /** Whether resending the request is safe and may help. */
         boolean isRetryable(HorologException failure) {
             if (failure instanceof Unavailable) {
-                return !"feature-level".equals(failure.type())
-                        && !(failure.getCause() instanceof SSLHandshakeException);
+                return failure.isTransient();
             }
             return isTransient(failure) && (!(failure instanceof OutcomeUnknown) || ifMatch == null);
         }
@@ -105,7 +110,13 @@ final class Transport {
                         pause = Duration.ZERO;
                     }
                 }
-                if (deadline - System.nanoTime() <= pause.toNanos() || !sleep(pause)) {
+                boolean roundFailed = tries % addresses.size() == 0;
+                if (roundFailed) {
+                    call.onRoundFailed.accept(failure);
+                }
+                if (roundFailed && call.singleRound
+                        || deadline - System.nanoTime() <= pause.toNanos()
+                        || !sleep(pause)) {
                     throw unknown == null ? failure : unknown;
                 }
             }
@@ -129,6 +140,9 @@ final class Transport {
         }
         if (call.idempotencyKey != null) {
             request.header("idempotency-key", call.idempotencyKey);
+        }
+        if (call.traceparent != null) {
+            request.header("traceparent", call.traceparent);
         }
         if (token != null) {
             request.header("authorization", "Bearer " + token);

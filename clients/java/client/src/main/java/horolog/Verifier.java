@@ -26,13 +26,23 @@ public final class Verifier {
 
     private final List<SecretKeySpec> secrets = new ArrayList<>();
     private final Clock clock;
+    private final PayloadCodec codec;
 
     /** Takes the application's signing secret ({@code whsec_…}), or several during rotation. */
     public Verifier(List<String> secrets) {
         this(secrets, Clock.systemUTC());
     }
 
+    /** Like {@link #Verifier(List)}, with the codec for the jobs' payloads and results. */
+    public Verifier(List<String> secrets, PayloadCodec codec) {
+        this(secrets, Clock.systemUTC(), codec);
+    }
+
     Verifier(List<String> secrets, Clock clock) {
+        this(secrets, clock, PayloadCodec.standard());
+    }
+
+    private Verifier(List<String> secrets, Clock clock, PayloadCodec codec) {
         for (String secret : secrets) {
             byte[] key;
             try {
@@ -50,6 +60,7 @@ public final class Verifier {
             throw new IllegalArgumentException("a verifier needs a secret");
         }
         this.clock = clock;
+        this.codec = codec;
     }
 
     /** Thrown when a callback fails verification. */
@@ -103,7 +114,7 @@ public final class Verifier {
      * Builds a job from a callback's headers. Missing values stay zero or null: these headers are not signed and may be
      * stripped in transit.
      */
-    private static Job jobFromHeaders(UnaryOperator<String> header, String messageId, byte[] body) {
+    private Job jobFromHeaders(UnaryOperator<String> header, String messageId, byte[] body) {
         String attempt = header.apply("horolog-attempt");
         String fence = header.apply("horolog-fence");
         Job.Metadata metadata = new Job.Metadata(
@@ -119,7 +130,7 @@ public final class Verifier {
                 header.apply("horolog-schedule"),
                 instant(header.apply("horolog-planned-at")),
                 header.apply("traceparent"));
-        return new Job(metadata, body, progress -> {});
+        return new Job(metadata, body, codec, progress -> {});
     }
 
     private static Instant instant(String text) {

@@ -1,55 +1,42 @@
 package horolog;
 
 import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.node.ObjectNode;
-import horolog.Transport.ApiResponse;
-import horolog.Transport.Call;
 import java.lang.System.Logger;
-import java.lang.System.Logger.Level;
 import java.time.Duration;
-import java.time.Instant;
+import java.util.ArrayList;
 import java.util.Collection;
-import java.util.HashMap;
-import java.util.Map;
-import java.util.Set;
-import java.util.TreeSet;
+import java.util.List;
 import java.util.concurrent.Executor;
+import java.util.concurrent.atomic.AtomicReference;
 
 /** Fetches tasks from queues and runs each in a thread. */
 public final class Worker implements AutoCloseable {
-    private static final Logger LOG = System.getLogger(Worker.class.getName());
-    /** Long-poll timeout of a request for tasks. */
-    private static final Duration LONG_POLL_WAIT = Duration.ofSeconds(20);
-    /** Bounds each shutdown step: waiting for interrupted handlers, and deregistering. */
-    private static final Duration SHUTDOWN_TIMEOUT = Duration.ofSeconds(5);
+    static final Logger LOG = System.getLogger(Worker.class.getName());
+    /** The server's limit for one poll. */
+    private static final int QUEUES_MAX = 100;
 
     private final Client client;
-    private final Map<String, Handler> handlers = new HashMap<>();
-    private final Methods methods = new Methods();
-    private final Set<String> queues = new TreeSet<>();
-    private int slots = 10;
+    private final Dispatcher dispatcher = new Dispatcher();
+    private final Leases leases = new Leases();
+    private final List<WorkerRun.Declared> declared = new ArrayList<>();
     private Duration grace = Duration.ofSeconds(30);
     private Executor executor = task -> daemon("horolog-task", task);
-
-    private final String id = Client.newId();
-    private final Leases leases;
-    private Thread main;
-    private volatile HorologException rejection;
+    private volatile WorkerRun running;
+    private volatile Thread main;
 
     public Worker(Client client) {
         this.client = client;
-        this.leases = new Leases(client, id);
     }
 
     /** Sets the maximum number of concurrent tasks; 10 by default. */
     public Worker slots(int slots) {
-        this.slots = slots;
+        leases.slots = slots;
         return this;
     }
 
     /** Adds queues to poll besides those passed to {@link #on}, for tasks that invoke a method. */
     public Worker queues(Collection<String> queues) {
-        this.queues.addAll(queues);
+        dispatcher.queues.addAll(queues);
         return this;
     }
 
@@ -70,61 +57,104 @@ public final class Worker implements AutoCloseable {
 
     /** Registers the handler for a queue. */
     public Worker on(String queue, Handler handler) {
-        queues.add(queue);
-        handlers.put(queue, handler);
+        dispatcher.add(queue, handler);
+        return this;
+    }
+
+    /** Registers the handler of a typed task. Throws if the definition's queue or name already has one. */
+    public <P> Worker on(TaskDefinition<P> definition, TypedHandler<? super P> handler) {
+        return on(definition.handledBy(handler));
+    }
+
+    /** Like {@link #on(TaskDefinition, TypedHandler)}. */
+    public Worker on(TaskBinding<?> binding) {
+        dispatcher.add(binding);
+        return this;
+    }
+
+    /** Adds middleware around every handler. The first one added is outermost. */
+    public Worker use(Middleware middleware) {
+        dispatcher.middleware.add(middleware);
         return this;
     }
 
     /** Registers the handler for tasks that invoke {@code method}, such as {@code stock.take}, from any queue. */
     public Worker onInvoke(String method, Handler handler) {
-        methods.on(method, handler);
+        dispatcher.addMethods(methods -> methods.on(method, handler));
         return this;
     }
 
     /** Registers the object's public methods as {@code bean.method}, called with typed arguments. */
     public Worker onInvoke(String bean, Object object) {
-        methods.bean(bean, object);
+        dispatcher.addMethods(methods -> methods.bean(bean, object));
         return this;
     }
 
     /** Registers all of these methods. */
     public Worker onInvoke(Methods methods) {
-        this.methods.addAll(methods);
+        dispatcher.addMethods(all -> all.addAll(methods));
         return this;
     }
 
     /** Registers the handlers and queues of these schedules. */
     public Worker serve(Schedules schedules) {
-        schedules.functions.forEach(methods::on);
-        queues.addAll(schedules.queues());
-        return this;
+        schedules.functions.forEach(this::onInvoke);
+        return queues(schedules.queues());
     }
 
-    /** Runs until {@link #close} or a signal such as SIGTERM. Throws if the server rejects the worker. */
+    /**
+     * Serves these schedules, and applies them in the background as soon as the cluster is reachable. If the cluster
+     * rejects one, the worker stops with that error.
+     */
+    public Worker declare(Schedules schedules) {
+        return declare(schedules, false);
+    }
+
+    /** Like {@link #declare(Schedules)}; a dry run only logs the changes. */
+    public Worker declare(Schedules schedules, boolean dryRun) {
+        declared.add(new WorkerRun.Declared(schedules, dryRun));
+        return serve(schedules);
+    }
+
+    /** Runs until {@link #close} or a signal such as SIGTERM. Throws if the server rejects the worker or its schedules. */
     public void run() throws InterruptedException {
         Thread hook = new Thread(this::close, "horolog-stop");
         Runtime.getRuntime().addShutdownHook(hook);
-        start();
+        try {
+            start();
+        } catch (RuntimeException e) {
+            removeShutdownHook(hook);
+            throw e;
+        }
         main.join();
+        removeShutdownHook(hook);
+        if (running.failure != null) {
+            throw running.failure;
+        }
+    }
+
+    private static void removeShutdownHook(Thread hook) {
         try {
             Runtime.getRuntime().removeShutdownHook(hook);
         } catch (IllegalStateException e) {
             // The JVM is already shutting down.
         }
-        if (rejection != null) {
-            throw rejection;
-        }
     }
 
-    /** Runs in the background until {@link #close}. */
+    /** Runs in the background until {@link #close}, without a shutdown hook. A failure is logged and shown by {@link #health}. */
     public synchronized void start() {
-        if (queues.isEmpty()) {
+        if (dispatcher.queues.isEmpty()) {
             throw new IllegalStateException("the worker has no queue: call on(…) or queues(…)");
+        }
+        if (dispatcher.queues.size() > QUEUES_MAX) {
+            throw new IllegalStateException(
+                    "a worker polls at most " + QUEUES_MAX + " queues; named tasks can share one");
         }
         if (main != null) {
             throw new IllegalStateException("a worker can only be started once");
         }
-        main = new Thread(this::supervise, "horolog-worker");
+        running = new WorkerRun(client, dispatcher, leases, executor);
+        main = new Thread(() -> running.run(grace, List.copyOf(declared)), "horolog-worker");
         main.start();
     }
 
@@ -132,40 +162,62 @@ public final class Worker implements AutoCloseable {
     @Override
     public void close() {
         leases.stop();
-        Thread running;
+        Thread thread;
         synchronized (this) {
-            running = main;
+            thread = main;
         }
         try {
-            if (running != null) {
-                running.join();
+            if (thread != null) {
+                thread.join();
             }
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
         }
     }
 
-    private void supervise() {
-        Thread fetching = daemon("horolog-fetch", this::fetch);
-        daemon("horolog-settle", leases::settle);
-        daemon("horolog-extend", leases::extend);
-        daemon("horolog-timeout", leases::enforceTimeouts);
-        leases.await(null, () -> leases.stopping);
-        leases.await(grace, leases::isIdle);
-        leases.interruptAll();
-        leases.await(SHUTDOWN_TIMEOUT, leases::isIdle);
-        Call deregister = new Call("DELETE", "/v1/workers/" + id, null);
-        deregister.timeout = SHUTDOWN_TIMEOUT;
-        try {
-            client.transport.send(deregister);
-            // Deregistering ends the pending long poll. Any tasks that it still returns are released.
-            fetching.join(SHUTDOWN_TIMEOUT.toMillis());
-            leases.await(SHUTDOWN_TIMEOUT, leases::isIdle);
-        } catch (HorologException | InterruptedException e) {
-            LOG.log(Level.WARNING, "cannot deregister the worker: {0}", e.getMessage());
+    /** Reports whether the worker can take tasks. It sends no request. */
+    public WorkerHealth health() {
+        synchronized (leases) {
+            List<ActiveLease> active = leases.active();
+            String reason = problem(
+                    active.stream().filter(task -> task.stopReason != null).count());
+            return new WorkerHealth(reason == null, reason, active.size(), leases.slots);
         }
-        leases.terminate();
-        fetching.interrupt();
+    }
+
+    private String problem(long stoppedHandlers) {
+        if (running == null) {
+            return "the worker has not started";
+        }
+        if (running.failure != null) {
+            return "the worker has failed: " + Reply.describe(running.failure);
+        }
+        if (leases.stopping) {
+            return leases.terminated ? "the worker has stopped" : "the worker is stopping";
+        }
+        String connection = leases.connectionProblem;
+        if (connection == null && stoppedHandlers >= leases.slots) {
+            return "every slot is held by a handler that was told to stop";
+        }
+        return connection;
+    }
+
+    /**
+     * Runs one task in the calling thread, without a server. {@link horolog.testing.TestWorker} is the typed way to
+     * call this.
+     *
+     * @param task a task in the format of {@code POST /v1/leases}
+     * @return its settlement in the format of {@code POST /v1/leases/settle}, with the last progress report
+     */
+    public JsonNode runLocally(JsonNode task) {
+        AtomicReference<JsonNode> progress = new AtomicReference<>();
+        Job job = Dispatcher.job(task, client.codec(), progress::set);
+        return dispatcher.run(task, job).outcome().json.set("progress", progress.get());
+    }
+
+    /** The client that this worker uses. */
+    public Client client() {
+        return client;
     }
 
     static Thread daemon(String name, Runnable task) {
@@ -173,99 +225,5 @@ public final class Worker implements AutoCloseable {
         thread.setDaemon(true);
         thread.start();
         return thread;
-    }
-
-    /** Polls in a loop, requesting one task per free slot. */
-    private void fetch() {
-        // Reusing the id after a lost response returns the same tasks.
-        String request = Client.newId();
-        while (true) {
-            leases.await(null, () -> leases.stopping || leases.free(slots) > 0);
-            Leases.Poll poll = leases.nextPoll(slots);
-            if (poll == null) {
-                return;
-            }
-            // Outcomes need prompt confirmation, so only a request without outcomes long-polls.
-            Duration wait = poll.outcomes().isEmpty() ? LONG_POLL_WAIT : Duration.ZERO;
-            Call call = new Call(
-                    "POST",
-                    "/v1/leases",
-                    Map.of(
-                            "worker", id,
-                            "queues", queues,
-                            "max", poll.free(),
-                            "wait", wait,
-                            "request", request,
-                            "settle", poll.outcomes()));
-            call.longPoll = wait;
-            try {
-                ApiResponse response = client.transport.send(call);
-                leases.pollFinished();
-                request = Client.newId();
-                JsonNode reply = response.json();
-                leases.settled(poll.outcomes(), reply.path("settled"));
-                for (JsonNode task : reply.path("tasks")) {
-                    startTask(task, Leases.serverTime(response));
-                }
-            } catch (HorologException e) {
-                leases.pollFinished();
-                leases.sent(poll.outcomes(), true);
-                if (leases.stopping) {
-                    return;
-                }
-                LOG.log(Level.WARNING, "cannot fetch tasks: {0}", e.getMessage());
-                if (!call.isRetryable(e)) {
-                    rejection = e;
-                    leases.stop();
-                }
-            }
-        }
-    }
-
-    private void startTask(JsonNode task, Instant now) {
-        JsonNode run = task.path("run_of");
-        ((ObjectNode) task).set("schedule", run.get("schedule"));
-        ((ObjectNode) task).set("planned_at", run.get("planned"));
-        Job.Metadata metadata = Json.as(task, Job.Metadata.class);
-        JsonNode payload = task.get("payload");
-        boolean invokesMethod = task.path("invoke").isObject();
-        if (invokesMethod) {
-            payload = ((ObjectNode) task.get("invoke")).set("params", payload);
-        }
-        Leases.ActiveLease active = leases.track(task, now);
-        if (active == null) {
-            return;
-        }
-        active.job = new Job(metadata, Json.bytes(payload), progress -> leases.report(active, progress));
-        Handler handler = invokesMethod ? methods : handlers.getOrDefault(metadata.queue(), Worker::missingHandler);
-        executor.execute(() -> leases.complete(active, outcome(handler, active)));
-    }
-
-    private static void missingHandler(Job job) {
-        throw new IllegalStateException(
-                "this worker does tasks of the queue " + job.queue() + " only if they name a method");
-    }
-
-    /** Runs the handler and returns the outcome to report. */
-    private Map<String, Object> outcome(Handler handler, Leases.ActiveLease active) {
-        Throwable failure;
-        try {
-            leases.attachThread(active);
-            handler.handle(active.job);
-            return Settlements.success(active.lease, active.job.result());
-        } catch (Throwable e) {
-            // An Error fails the attempt too; otherwise the slot would never be freed.
-            failure = e;
-        } finally {
-            leases.detachThread(active);
-        }
-        Leases.Interruption interruption = leases.interruption(active);
-        if (interruption == Leases.Interruption.RELEASE) {
-            return Settlements.release(active.lease);
-        }
-        LOG.log(Level.WARNING, () -> "the task " + active.job.app() + "/" + active.job.id() + " failed", failure);
-        return interruption == Leases.Interruption.TIMEOUT
-                ? Settlements.failure(active.lease, "timed out after " + active.timeout)
-                : Settlements.failure(active.lease, failure);
     }
 }

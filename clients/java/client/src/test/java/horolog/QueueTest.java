@@ -221,6 +221,38 @@ class QueueTest {
     }
 
     @Test
+    void schedulesWithSimilarOrShortIdsRunTheirOwnHandlers() throws Exception {
+        Map<String, String> ran = new ConcurrentHashMap<>();
+        Schedules schedules = new Schedules("java-ids");
+        Target shared = Target.queue("ids", null);
+        for (String id : List.of("ids.a-b", "ids.a_b", "ids@5min", "nightly")) {
+            schedules.every("@every 1s", Schedule.of(id, shared), job -> ran.put(job.schedule(), id));
+        }
+        schedules.apply(client, false);
+        assertEquals(
+                Set.of(Schedules.Change.NONE),
+                Set.copyOf(schedules.apply(client, false).values()));
+        try (Worker worker = new Worker(client).serve(schedules)) {
+            worker.start();
+            for (int i = 0; ran.size() < 4 && i < 6_000; i++) {
+                Thread.sleep(10);
+            }
+        }
+        assertEquals(
+                Map.of(
+                        "ids.a-b",
+                        "ids.a-b",
+                        "ids.a_b",
+                        "ids.a_b",
+                        "ids.5min",
+                        "ids@5min",
+                        "DEFAULT.nightly",
+                        "nightly"),
+                ran);
+        new Schedules("java-ids").apply(client, false);
+    }
+
+    @Test
     void scheduledHandlerRuns() throws Exception {
         BlockingQueue<Job> ran = new LinkedBlockingQueue<>();
         Schedules schedules = new Schedules("java-worker")

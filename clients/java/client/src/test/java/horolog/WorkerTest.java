@@ -55,6 +55,9 @@ class WorkerTest {
         if (broken) {
             return null;
         }
+        if (text.contains("\"result\":\"rejected\"")) {
+            return "400 {\"detail\":\"no\"}";
+        }
         switch (request.getRequestURI().getPath()) {
             case "/v1/leases" -> {
                 settle(body.path("settle"));
@@ -234,7 +237,7 @@ class WorkerTest {
                         change(false, "interrupted");
                     }
                 }));
-        assertEquals("DELETE 1 left\ninterrupted", events);
+        assertTrue(events.startsWith("DELETE 0 left\ninterrupted\n{\"release\":true}"), events);
     }
 
     @Test
@@ -249,6 +252,18 @@ class WorkerTest {
                     Thread.sleep(job.payload(long.class));
                 }));
         assertEquals("DELETE 0 left\n{\"release\":true}\n{}", events);
+    }
+
+    @Test
+    void rejectedOutcomeFailsAlone() throws Exception {
+        add(1, "'payload':'rejected'");
+        add(3, "'payload':'accepted'");
+        String events = work(
+                4, Duration.ofSeconds(5), worker -> worker.on("mail", job -> job.result(job.payload(String.class))));
+        assertEquals("""
+                DELETE 0 left
+                {"ok":false,"error":"the server rejected the outcome: no"}
+                {"result":"accepted"}""", events);
     }
 
     @Test

@@ -1,6 +1,10 @@
 package horolog.spring;
 
 import horolog.Client;
+import horolog.Middleware;
+import java.util.List;
+import org.springframework.beans.factory.BeanFactory;
+import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.beans.factory.config.ConfigurableBeanFactory;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
@@ -9,18 +13,29 @@ import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean
 import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication.Type;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
+import org.springframework.boot.context.properties.bind.Bindable;
+import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.context.annotation.DependsOn;
+import org.springframework.context.annotation.Import;
+import org.springframework.core.env.Environment;
 
-/** Configures a client, a worker for annotated methods and imported jobs, and a callback filter. */
+/** Configures a client, a worker for annotated methods and imported jobs, a health indicator and a callback filter. */
 @AutoConfiguration
+@Import({HealthIndicators.Boot3.class, HealthIndicators.Boot4.class})
 @EnableConfigurationProperties({HorologProperties.class, HorologJobsProperties.class})
 public class HorologAutoConfiguration {
     @Bean
     @ConditionalOnMissingBean
-    Client horologClient(HorologProperties properties) {
-        return Client.to(properties.addresses().toArray(String[]::new))
+    Client horologClient(HorologProperties properties, Environment environment, BeanFactory beans) {
+        List<String> configured = Binder.get(environment)
+                .bind("horolog.addresses", Bindable.listOf(String.class))
+                .orElse(List.of());
+        Client client = configured.isEmpty()
+                ? Client.toServers(environment.getProperty("HOROLOG_SERVER"))
+                : Client.to(configured.toArray(String[]::new));
+        return client.withCodec(ApplicationCodec.find(beans))
                 .withToken(properties.token())
                 .withTimeout(properties.timeout());
     }
@@ -39,13 +54,14 @@ public class HorologAutoConfiguration {
     }
 
     @Bean
-    HorologLifecycle horologLifecycle(
-            Client client,
-            HorologProperties properties,
-            HorologMethods methods,
-            ImportedJobs jobs,
-            ConfigurableBeanFactory beans) {
-        return new HorologLifecycle(client, properties, methods, jobs.isEnabled(), beans::resolveEmbeddedValue);
+    HorologWorkerFactory horologWorkerFactory(
+            Client client, HorologProperties properties, HorologMethods methods, ConfigurableBeanFactory beans) {
+        return new HorologWorkerFactory(client, properties, methods, beans);
+    }
+
+    @Bean
+    HorologLifecycle horologLifecycle(HorologProperties properties, HorologWorkerFactory factory, ImportedJobs jobs) {
+        return new HorologLifecycle(properties, factory, jobs.isEnabled());
     }
 
     @Configuration(proxyBeanMethods = false)
@@ -55,8 +71,16 @@ public class HorologAutoConfiguration {
         @Bean
         @ConditionalOnMissingBean
         @DependsOn("horologImportedJobs")
-        HorologFilter horologFilter(HorologProperties properties, HorologMethods methods) {
-            return new HorologFilter(properties.callbacks(), methods.methods);
+        HorologFilter horologFilter(
+                HorologProperties properties,
+                HorologMethods methods,
+                Client client,
+                ObjectProvider<Middleware> middleware) {
+            return new HorologFilter(
+                    properties.callbacks(),
+                    methods.methods,
+                    client.codec(),
+                    middleware.orderedStream().toList());
         }
     }
 }

@@ -2,8 +2,11 @@ package horolog.spring;
 
 import horolog.Fences;
 import horolog.FinalException;
+import horolog.Handler;
 import horolog.Job;
 import horolog.Methods;
+import horolog.Middleware;
+import horolog.PayloadCodec;
 import horolog.Reply;
 import horolog.RetryAfterException;
 import horolog.Verifier;
@@ -21,6 +24,7 @@ import java.io.IOException;
 import java.io.InputStreamReader;
 import java.nio.charset.Charset;
 import java.nio.charset.StandardCharsets;
+import java.util.List;
 import org.springframework.web.filter.OncePerRequestFilter;
 
 /**
@@ -35,14 +39,19 @@ public class HorologFilter extends OncePerRequestFilter {
     private static final int BODY_MAX = 2 << 20;
 
     private final HorologProperties.Callbacks settings;
-    private final Methods methods;
+    private final Handler methods;
     private final Verifier verifier;
     private final Fences fences = new Fences();
 
-    HorologFilter(HorologProperties.Callbacks settings, Methods methods) {
+    HorologFilter(
+            HorologProperties.Callbacks settings, Methods methods, PayloadCodec codec, List<Middleware> middleware) {
         this.settings = settings;
-        this.methods = methods;
-        this.verifier = settings.secrets().isEmpty() ? null : new Verifier(settings.secrets());
+        Handler wrapped = methods;
+        for (int i = middleware.size() - 1; i >= 0; i--) {
+            wrapped = middleware.get(i).wrap(wrapped);
+        }
+        this.methods = wrapped;
+        this.verifier = settings.secrets().isEmpty() ? null : new Verifier(settings.secrets(), codec);
     }
 
     private static String path(HttpServletRequest request) {
@@ -54,9 +63,19 @@ public class HorologFilter extends OncePerRequestFilter {
         return !path(request).startsWith(settings.path());
     }
 
+    /** The failure of a controller's future arrives in a second dispatch. */
+    @Override
+    protected boolean shouldNotFilterAsyncDispatch() {
+        return false;
+    }
+
     @Override
     protected void doFilterInternal(HttpServletRequest request, HttpServletResponse response, FilterChain chain)
             throws ServletException, IOException {
+        if (isAsyncDispatch(request) && request.getAttribute(JOB) instanceof Job verified) {
+            handle(request, response, chain, verified);
+            return;
+        }
         if (verifier == null) {
             response.sendError(503, "set horolog.callbacks.secrets to take callbacks here");
             return;
@@ -82,6 +101,7 @@ public class HorologFilter extends OncePerRequestFilter {
     /** Runs the chain. FinalException and RetryAfterException from a controller mean the same as in a worker. */
     private static void handle(HttpServletRequest request, HttpServletResponse response, FilterChain chain, Job job)
             throws ServletException, IOException {
+        Job.Scope scope = job.makeCurrent();
         try {
             chain.doFilter(request, response);
         } catch (ServletException e) {
@@ -97,6 +117,8 @@ public class HorologFilter extends OncePerRequestFilter {
                 return;
             }
             throw e;
+        } finally {
+            scope.close();
         }
     }
 

@@ -1,54 +1,37 @@
 package horolog.spring;
 
-import horolog.Client;
-import horolog.Schedule;
+import horolog.HorologException;
 import horolog.Schedules;
-import horolog.Target;
 import horolog.Worker;
-import java.util.List;
+import horolog.WorkerHealth;
+import java.time.Duration;
 import java.util.Map;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import org.springframework.context.SmartLifecycle;
-import org.springframework.util.StringValueResolver;
 
 /** Applies the declared schedules at startup and runs the worker until the application stops. */
 final class HorologLifecycle implements SmartLifecycle {
     private static final Logger LOG = LoggerFactory.getLogger(HorologLifecycle.class);
+    /** How long startup waits for a response from the cluster before it leaves the schedules to the worker. */
+    private static final Duration STARTUP_TIMEOUT = Duration.ofSeconds(5);
 
-    private final Client client;
     private final HorologProperties properties;
-    private final HorologMethods methods;
+    private final HorologWorkerFactory factory;
     private final boolean runsImportedJobs;
-    private final StringValueResolver placeholders;
-    private Worker worker;
+    private volatile Worker worker;
 
-    HorologLifecycle(
-            Client client,
-            HorologProperties properties,
-            HorologMethods methods,
-            boolean runsImportedJobs,
-            StringValueResolver placeholders) {
-        this.client = client;
+    HorologLifecycle(HorologProperties properties, HorologWorkerFactory factory, boolean runsImportedJobs) {
         this.properties = properties;
-        this.methods = methods;
+        this.factory = factory;
         this.runsImportedJobs = runsImportedJobs;
-        this.placeholders = placeholders;
-    }
-
-    private String app() {
-        return properties.app().isEmpty() ? resolve("${spring.application.name:application}") : properties.app();
-    }
-
-    private String queue() {
-        return properties.queue().isEmpty() ? app() : properties.queue();
     }
 
     /** An application that takes its imported jobs only as callbacks may have no access to the cluster's API. */
     private boolean needsWorker() {
         boolean callbacksOnly = properties.queue().isEmpty()
                 && !properties.callbacks().secrets().isEmpty();
-        return methods.hasHandlers || runsImportedJobs && !callbacksOnly;
+        return factory.hasHandlers() || runsImportedJobs && !callbacksOnly;
     }
 
     @Override
@@ -56,49 +39,30 @@ final class HorologLifecycle implements SmartLifecycle {
         if (!needsWorker()) {
             return;
         }
-        if (methods.hasHandlers && properties.schedules() != HorologProperties.Schedules.IGNORE) {
-            boolean dryRun = properties.schedules() == HorologProperties.Schedules.DRY_RUN;
-            Map<String, Schedules.Change> changes = declared().apply(client, dryRun);
+        Worker created = factory.create();
+        if (factory.hasHandlers() && properties.schedules() != HorologProperties.Schedules.IGNORE) {
+            applySchedules(created);
+        }
+        created.start();
+        worker = created;
+    }
+
+    /** A rejected definition fails the startup; an unreachable cluster does not. */
+    private void applySchedules(Worker created) {
+        Schedules schedules = factory.schedules();
+        boolean dryRun = properties.schedules() == HorologProperties.Schedules.DRY_RUN;
+        Duration timeout = properties.timeout().compareTo(STARTUP_TIMEOUT) < 0 ? properties.timeout() : STARTUP_TIMEOUT;
+        try {
+            Map<String, Schedules.Change> changes =
+                    schedules.apply(created.client().withTimeout(timeout), dryRun);
             LOG.info("schedules{}: {}", dryRun ? " would be changed" : "", changes);
+        } catch (HorologException e) {
+            if (!e.isTransient()) {
+                throw e;
+            }
+            LOG.warn("the schedules will be applied when the cluster is reachable: {}", e.getMessage());
+            created.declare(schedules, dryRun);
         }
-        worker = new Worker(client)
-                .slots(properties.slots())
-                .grace(properties.grace())
-                .queues(List.of(queue()))
-                .onInvoke(methods.methods);
-        methods.queues.forEach((queue, handler) -> worker.on(resolve(queue), handler));
-        worker.start();
-    }
-
-    private String resolve(String value) {
-        return placeholders.resolveStringValue(value);
-    }
-
-    private Schedules declared() {
-        Schedules schedules = new Schedules(app());
-        for (HorologMethods.Scheduled method : methods.scheduled) {
-            HorologSchedule declared = method.schedule();
-            String id = declared.id().isEmpty() ? app() + "." + method.name() : resolve(declared.id());
-            String call = method.name() + "(" + resolve(declared.arguments()) + ")";
-            Schedule schedule = Schedule.of(id, Target.invoke(queue(), call));
-            for (String cron : declared.cron()) {
-                schedule.cron(resolve(cron));
-            }
-            if (!declared.zone().isEmpty()) {
-                schedule.zone(resolve(declared.zone()));
-            }
-            if (!declared.overlap().isEmpty()) {
-                schedule.overlap(declared.overlap());
-            }
-            if (!declared.catchUp().isEmpty()) {
-                schedule.catchUp(declared.catchUp());
-            }
-            if (declared.except().length > 0) {
-                schedule.except("skip", declared.except());
-            }
-            schedules.add(schedule);
-        }
-        return schedules;
     }
 
     @Override
@@ -110,7 +74,18 @@ final class HorologLifecycle implements SmartLifecycle {
     }
 
     @Override
-    public synchronized boolean isRunning() {
+    public boolean isRunning() {
         return worker != null;
+    }
+
+    /** An application that needs no worker is healthy. */
+    WorkerHealth health() {
+        Worker running = worker;
+        if (running != null) {
+            return running.health();
+        }
+        return needsWorker()
+                ? new WorkerHealth(false, "the worker is not running", 0, properties.slots())
+                : new WorkerHealth(true, null, 0, 0);
     }
 }

@@ -11,6 +11,7 @@ import java.util.Map;
 import java.util.Set;
 import org.springframework.aop.support.AopUtils;
 import org.springframework.beans.factory.config.BeanPostProcessor;
+import org.springframework.core.GenericTypeResolver;
 import org.springframework.core.MethodIntrospector;
 import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.core.annotation.AnnotationUtils;
@@ -56,7 +57,10 @@ final class HorologMethods implements BeanPostProcessor {
         String name = worker == null || worker.name().isEmpty() ? beanName + "." + method.getName() : worker.name();
         hasHandlers = true;
         if (worker != null && !worker.queue().isEmpty()) {
-            if (queues.put(worker.queue(), Methods.payload(bean, invocable)) != null) {
+            Class<?> beanClass = AopUtils.getTargetClass(bean);
+            Handler handler =
+                    Methods.payload(bean, invocable, type -> GenericTypeResolver.resolveType(type, beanClass));
+            if (queues.put(worker.queue(), handler) != null) {
                 throw new IllegalStateException("two methods handle the queue " + worker.queue() + "; one is " + name);
             }
         } else {

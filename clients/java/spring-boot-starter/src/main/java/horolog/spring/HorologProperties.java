@@ -3,12 +3,13 @@ package horolog.spring;
 import java.time.Duration;
 import java.util.List;
 import org.springframework.boot.context.properties.ConfigurationProperties;
+import org.springframework.boot.context.properties.bind.ConstructorBinding;
 import org.springframework.boot.context.properties.bind.DefaultValue;
 
 /**
  * Client settings.
  *
- * @param addresses the cluster's nodes
+ * @param addresses the cluster's nodes; if this is not set, the client uses {@code HOROLOG_SERVER}
  * @param token the API token
  * @param timeout total timeout of a request, including retries
  * @param app the application and owner of the schedules; defaults to {@code spring.application.name}
@@ -17,6 +18,7 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * @param grace how long running tasks may continue when the application stops
  * @param schedules what to do with declared schedules at startup
  * @param callbacks settings for webhooks from the cluster
+ * @param revision the revision of the declared schedules, a number that rises with every deployment
  */
 @ConfigurationProperties("horolog")
 public record HorologProperties(
@@ -28,7 +30,25 @@ public record HorologProperties(
         @DefaultValue("10") int slots,
         @DefaultValue("30s") Duration grace,
         @DefaultValue("apply") Schedules schedules,
-        @DefaultValue Callbacks callbacks) {
+        @DefaultValue Callbacks callbacks,
+        Long revision) {
+
+    @ConstructorBinding
+    public HorologProperties {}
+
+    /** Creates settings without a revision. */
+    public HorologProperties(
+            List<String> addresses,
+            String token,
+            Duration timeout,
+            String app,
+            String queue,
+            int slots,
+            Duration grace,
+            Schedules schedules,
+            Callbacks callbacks) {
+        this(addresses, token, timeout, app, queue, slots, grace, schedules, callbacks, null);
+    }
 
     /** What to do with declared schedules. */
     public enum Schedules {

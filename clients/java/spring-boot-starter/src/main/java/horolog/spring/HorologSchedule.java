@@ -12,6 +12,12 @@ public @interface HorologSchedule {
     /** Expressions such as {@code 0 9 * * 1-5}, {@code 0 30 9 ? * MON-FRI} or {@code @every 90s}. */
     String[] cron();
 
+    /**
+     * How six- and seven-field expressions are read: {@code quartz} (the default), {@code spring} or {@code unix}. Use
+     * {@code spring} for one from {@code @Scheduled}: in Quartz, the weekdays {@code 1-5} are Sunday to Thursday.
+     */
+    String dialect() default "";
+
     /** An IANA name; UTC by default. */
     String zone() default "";
 

@@ -23,6 +23,7 @@ import java.net.http.HttpResponse;
 import java.time.Duration;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
@@ -84,6 +85,13 @@ class StarterTest {
                 throw new FinalException("no such order");
             }
             return ResponseEntity.accepted().body(job.id() + order.number);
+        }
+
+        @PostMapping("/horolog/async")
+        CompletableFuture<String> async() {
+            return CompletableFuture.supplyAsync(() -> {
+                throw new FinalException("no such order");
+            });
         }
     }
 
@@ -156,6 +164,9 @@ class StarterTest {
 
         Task dead = client.submit(Submission.of("hooks", Target.post(url("/horolog/orders"), new Order(0))));
         assertEquals(Stage.DEAD, client.await("hooks", dead.id(), TIMEOUT).stage());
+
+        Task async = client.submit(Submission.of("hooks", Target.post(url("/horolog/async"), null)));
+        assertEquals(1, client.await("hooks", async.id(), TIMEOUT).attempt());
 
         Target method = Target.invokeAt(url("/horolog/invoke"), "demoTask.tick('called', 7L)");
         Schedules schedules = new Schedules("test").every("@every 1s", Schedule.of("hooks.invoke", method));

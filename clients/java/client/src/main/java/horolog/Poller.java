@@ -1,0 +1,98 @@
+package horolog;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import horolog.Transport.ApiResponse;
+import horolog.Transport.Call;
+import java.lang.System.Logger.Level;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.function.BiConsumer;
+
+/** Polls in a loop, requesting one task per free slot. Throws if the server rejects the worker. */
+final class Poller implements Runnable {
+    private static final Duration LONG_POLL_WAIT = Duration.ofSeconds(20);
+
+    private final Client client;
+    private final String worker;
+    private final List<String> queues;
+    private final Leases leases;
+    private final Settler settler;
+    private final BiConsumer<JsonNode, ApiResponse> startTask;
+
+    /** Reusing the id after a lost response returns the same tasks. */
+    private String request = Client.newId();
+    /** Number of consecutive polls that failed. */
+    private int failures;
+
+    Poller(
+            Client client,
+            String worker,
+            List<String> queues,
+            Leases leases,
+            Settler settler,
+            BiConsumer<JsonNode, ApiResponse> startTask) {
+        this.client = client;
+        this.worker = worker;
+        this.queues = queues;
+        this.leases = leases;
+        this.settler = settler;
+        this.startTask = startTask;
+    }
+
+    @Override
+    public void run() {
+        for (Leases.Poll poll = leases.nextPoll(); poll != null; poll = leases.nextPoll()) {
+            ApiResponse response;
+            try {
+                response = client.transport.send(call(poll));
+            } catch (HorologException e) {
+                leases.pollFinished();
+                failed(poll, e);
+                continue;
+            }
+            leases.pollFinished();
+            leases.connectionProblem = null;
+            failures = 0;
+            request = Client.newId();
+            JsonNode body = response.json();
+            settler.settled(poll.outcomes(), body.path("settled"));
+            body.path("tasks").forEach(task -> startTask.accept(task, response));
+        }
+    }
+
+    private Call call(Leases.Poll poll) {
+        // Outcomes need prompt confirmation, and an unhealthy worker a prompt response.
+        boolean longPoll = poll.outcomes().isEmpty() && leases.connectionProblem == null;
+        Duration wait = longPoll ? LONG_POLL_WAIT : Duration.ZERO;
+        Map<String, Object> body = Map.of(
+                "worker", worker,
+                "queues", queues,
+                "max", poll.free(),
+                "wait", wait,
+                "request", request,
+                "settle", poll.outcomes());
+        Call call = new Call("POST", "/v1/leases", body);
+        call.longPoll = wait;
+        call.singleRound = true;
+        return call;
+    }
+
+    private void failed(Leases.Poll poll, HorologException failure) {
+        if (!failure.isTransient() && !poll.outcomes().isEmpty()) {
+            // An outcome may be the cause. The next poll shows whether the worker itself is rejected.
+            leases.sent(poll.outcomes(), poll.outcomes());
+            return;
+        }
+        leases.requeue(poll.outcomes());
+        if (leases.stopping) {
+            return;
+        }
+        leases.connectionProblem = failure.getMessage();
+        if (!failure.isTransient()) {
+            throw failure;
+        }
+        Worker.LOG.log(failures == 0 ? Level.WARNING : Level.DEBUG, "cannot fetch tasks: {0}", failure.getMessage());
+        leases.await(Transport.backoff(++failures, failure), () -> leases.stopping);
+    }
+}

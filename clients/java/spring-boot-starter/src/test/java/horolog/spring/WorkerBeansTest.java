@@ -1,0 +1,196 @@
+package horolog.spring;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.fasterxml.jackson.databind.ObjectMapper;
+import com.fasterxml.jackson.databind.PropertyNamingStrategies;
+import horolog.Client;
+import horolog.FinalException;
+import horolog.Middleware;
+import horolog.Node;
+import horolog.Submission;
+import horolog.Target;
+import horolog.testing.FakeClient;
+import horolog.testing.TestOutcome;
+import horolog.testing.TestWorker;
+import java.time.LocalDate;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.extension.ExtendWith;
+import org.springframework.boot.SpringApplication;
+import org.springframework.boot.WebApplicationType;
+import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
+import org.springframework.boot.autoconfigure.ImportAutoConfiguration;
+import org.springframework.boot.test.system.CapturedOutput;
+import org.springframework.boot.test.system.OutputCaptureExtension;
+import org.springframework.context.ConfigurableApplicationContext;
+import org.springframework.context.annotation.Bean;
+import org.springframework.core.annotation.Order;
+import org.springframework.stereotype.Component;
+import org.springframework.util.ClassUtils;
+import tools.jackson.databind.json.JsonMapper;
+
+/** Tests how the starter builds its worker from the application's beans and properties. */
+@ExtendWith(OutputCaptureExtension.class)
+@Timeout(value = 5, unit = TimeUnit.MINUTES)
+class WorkerBeansTest {
+    record Mail(LocalDate sendOn) {}
+
+    @ImportAutoConfiguration(HorologAutoConfiguration.class)
+    static class WithoutMapper {}
+
+    @EnableAutoConfiguration
+    static class BootMapper {}
+
+    static class Jackson2 {
+        @Bean
+        ObjectMapper mapper() {
+            return new ObjectMapper()
+                    .findAndRegisterModules()
+                    .setPropertyNamingStrategy(PropertyNamingStrategies.KEBAB_CASE);
+        }
+    }
+
+    static class Jackson3 {
+        @Bean
+        JsonMapper mapper() {
+            return JsonMapper.builder()
+                    .propertyNamingStrategy(tools.jackson.databind.PropertyNamingStrategies.UPPER_CAMEL_CASE)
+                    .build();
+        }
+    }
+
+    abstract static class First<T> {
+        @HorologWorker(queue = "first")
+        CompletableFuture<T> first(List<T> all) {
+            return CompletableFuture.supplyAsync(() -> {
+                if (all.isEmpty()) {
+                    throw new FinalException("empty");
+                }
+                return all.get(0);
+            });
+        }
+    }
+
+    @Component
+    static class Mails extends First<Mail> {}
+
+    static class Layers {
+        @Bean
+        @Order(2)
+        Middleware inner() {
+            return (job, next) -> job.result("inner");
+        }
+
+        @Bean
+        @Order(1)
+        Middleware outer() {
+            return (job, next) -> {
+                next.handle(job);
+                job.result("outer " + job.currentResult());
+            };
+        }
+
+        @Bean
+        Client client() {
+            return new FakeClient().client();
+        }
+    }
+
+    @Component("reports")
+    static class Reports {
+        @HorologSchedule(cron = "${cron}", dialect = "${dialect:quartz}")
+        void explicit() {}
+
+        @HorologSchedule(cron = "0 0 9 * * 1-5")
+        void ambiguous() {}
+    }
+
+    private static ConfigurableApplicationContext start(List<Class<?>> beans, String... properties) {
+        SpringApplication application = new SpringApplication(beans.toArray(Class<?>[]::new));
+        application.setWebApplicationType(WebApplicationType.NONE);
+        Stream<String> defaults = Stream.of("HOROLOG_SERVER= ," + Node.address(), "horolog.app=beans");
+        return application.run(Stream.concat(defaults, Stream.of(properties))
+                .map(property -> "--" + property)
+                .toArray(String[]::new));
+    }
+
+    private static TestOutcome run(List<Mail> mails, Class<?>... beans) {
+        List<Class<?>> all =
+                Stream.concat(Stream.of(beans), Stream.of(Mails.class)).toList();
+        try (ConfigurableApplicationContext context =
+                start(all, "spring.jackson.property-naming-strategy=SNAKE_CASE")) {
+            TestWorker worker =
+                    new TestWorker(context.getBean(HorologWorkerFactory.class).create());
+            return worker.run(Submission.of("shop", Target.queue("first", mails)));
+        }
+    }
+
+    @Test
+    void payloadsAndResultsUseTheApplicationsMapper() {
+        List<Mail> mails = List.of(new Mail(LocalDate.of(2027, 1, 31)));
+        assertEquals(
+                "{\"sendOn\":\"2027-01-31\"}", run(mails, WithoutMapper.class).result());
+        assertEquals(
+                "{\"send_on\":\"2027-01-31\"}", run(mails, BootMapper.class).result());
+        assertEquals(
+                "{\"send-on\":[2027,1,31]}",
+                run(mails, WithoutMapper.class, Jackson2.class).result());
+        assertEquals(
+                "{\"SendOn\":\"2027-01-31\"}",
+                run(mails, WithoutMapper.class, Jackson3.class).result());
+    }
+
+    @Test
+    void failedFutureFailsTheTask() {
+        assertEquals(TestOutcome.Kind.FINAL, run(List.of(), WithoutMapper.class).kind());
+    }
+
+    @Test
+    void middlewareBeansWrapHandlersInOrder() {
+        assertEquals(
+                "outer inner", run(List.of(), WithoutMapper.class, Layers.class).result());
+    }
+
+    @Test
+    void schedulesHaveDialectAndRevision(CapturedOutput output) {
+        try (ConfigurableApplicationContext context = start(
+                List.of(WithoutMapper.class, Reports.class),
+                "cron=0 0 9 * * 1-5",
+                "dialect=spring",
+                "horolog.revision=7")) {
+            var schedule = context.getBean(Client.class).call("GET", "/v1/schedules/beans.reports.explicit", null);
+            assertEquals("spring", schedule.path("dialect").asText());
+            assertEquals("7", schedule.at("/labels/owner-revision").asText());
+            assertTrue(output.getAll().contains("schedule beans.reports.ambiguous: "));
+        }
+    }
+
+    @Test
+    void invalidScheduleFailsStartup() {
+        assertThrows(
+                RuntimeException.class,
+                () -> start(List.of(WithoutMapper.class, Reports.class), "cron=61 25 * * *", "horolog.revision=7"));
+    }
+
+    @Test
+    void deadWorkerIsLoggedAndUnhealthy(CapturedOutput output) throws Exception {
+        try (ConfigurableApplicationContext context = start(
+                List.of(WithoutMapper.class, Mails.class), "horolog.schedules=ignore", "horolog.queue=not a queue")) {
+            while (!output.getAll().contains("the worker has failed")) {
+                Thread.sleep(10);
+            }
+            Object indicator = context.getBean("horologHealthIndicator");
+            String health = ClassUtils.getMethod(indicator.getClass().getInterfaces()[0], "health")
+                    .invoke(indicator)
+                    .toString();
+            assertTrue(health.startsWith("DOWN") && health.contains("the worker has failed"), health);
+        }
+    }
+}
