@@ -76,8 +76,7 @@ func methodName(id string) string {
 		}
 	}
 	if len(parts) == 1 {
-		// The server puts such a schedule into this group.
-		return "DEFAULT." + parts[0]
+		return "schedule." + parts[0]
 	}
 	return strings.Join(parts, ".")
 }

@@ -7,7 +7,7 @@ import (
 
 func TestScheduleIDsYieldValidMethodNames(t *testing.T) {
 	for id, want := range map[string]string{
-		"shop.tick-tock": "shop.tick_tock", "shop.5min": "shop._5min", "nightly": "DEFAULT.nightly", "a..b": "a._.b",
+		"shop.tick-tock": "shop.tick_tock", "shop.5min": "shop._5min", "nightly": "schedule.nightly", "a..b": "a._.b",
 	} {
 		equal(t, methodName(id), want)
 		equal(t, methodSyntax.MatchString(want), true)
