@@ -3,13 +3,43 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterable, Iterator
 from typing import Any
 
 from ._client import FINAL_STAGES, Client, Submitted, batches, poll_delays
 from ._models import Patch, Submission, Task
-from ._threads import in_thread
+from ._threads import in_thread, spawn
 from ._transport import Answer
+
+
+class BatchResults(AsyncIterator[Submitted]):
+    """The results of `AsyncClient.submit_many`, in input order."""
+
+    def __init__(self, submit: Callable[[], Coroutine[Any, Any, list[Submitted]]]) -> None:
+        self._submit = submit
+        self._task: asyncio.Task[list[Submitted]] | None = None
+        self._remaining: Iterator[Submitted] | None = None
+        try:
+            asyncio.get_running_loop()
+        except RuntimeError:
+            return  # Outside an event loop, the first read starts the work.
+        self._task = spawn(submit())
+
+    def __await__(self) -> Generator[Any, None, list[Submitted]]:
+        self._task = self._task or spawn(self._submit())
+        return self._task.__await__()
+
+    async def __anext__(self) -> Submitted:
+        if self._remaining is None:
+            self._remaining = iter(await self)
+        for result in self._remaining:
+            return result
+        raise StopAsyncIteration
+
+    async def aclose(self) -> None:
+        """Waits for the submits, and discards their results."""
+        await self
+        self._remaining = iter(())
 
 
 class AsyncClient:
@@ -21,12 +51,16 @@ class AsyncClient:
     async def submit(self, task: Submission, *, timeout: float | None = None) -> Task:
         return await in_thread(self._client.submit, task, timeout=timeout)
 
-    async def submit_many(
-        self, tasks: Iterable[Submission], *, timeout: float | None = None
-    ) -> AsyncIterator[Submitted]:
-        for batch in batches(tasks):
-            for result in await in_thread(self._client.submit_batch, batch, timeout):
-                yield result
+    def submit_many(self, tasks: Iterable[Submission], *, timeout: float | None = None) -> BatchResults:
+        """Starts submitting at once. `await` the results as a list, or read them with `async for`."""
+
+        async def submit() -> list[Submitted]:
+            results = []
+            for batch in batches(tasks):
+                results += await in_thread(self._client.submit_batch, batch, timeout)
+            return results
+
+        return BatchResults(submit)
 
     async def get(self, app: str, id: str, *, timeout: float | None = None) -> Task:
         return await in_thread(self._client.get, app, id, timeout=timeout)

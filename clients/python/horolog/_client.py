@@ -10,8 +10,10 @@ from typing import Any
 from urllib.parse import quote
 
 from ._errors import HorologError, Unknown, error_of, is_retryable
+from ._job import current_job
+from ._json import to_json
 from ._models import Patch, Submission, Task, task_of
-from ._transport import Transport, backoff, to_json
+from ._transport import Transport, backoff
 
 #: A `/v1/tasks/batch` request is sent once it reaches either of these limits.
 BATCH_TASKS = 500
@@ -48,18 +50,25 @@ class Client(Transport):
     def submit(self, task: Submission, *, timeout: float | None = None) -> Task:
         """Submits a task. Idempotent for the same app, id and content, so automatic retries are safe. A failed call can
         be repeated safely too if the caller supplies the id."""
-        headers = {"idempotency-key": uuid()} if task.get("replace") == "always" else None
+        headers = self._trace_headers()
+        if task.get("replace") == "always":
+            headers["idempotency-key"] = uuid()
         return task_of(self.request("POST", "/v1/tasks", {"id": uuid(), **task}, headers=headers, timeout=timeout))
 
     def submit_many(self, tasks: Iterable[Submission], *, timeout: float | None = None) -> Iterator[Submitted]:
-        """Submits any number of tasks in batches and yields one result per task, in input order."""
-        for batch in batches(tasks):
-            yield from self.submit_batch(batch, timeout)
+        """Submits any number of tasks in batches, and then returns one result per task, in input order."""
+        return iter([result for batch in batches(tasks) for result in self.submit_batch(batch, timeout)])
+
+    def _trace_headers(self) -> dict[str, str]:
+        job = current_job.get()
+        traceparent = (self._traceparent() if self._traceparent else None) or (job.traceparent if job else None)
+        return {"traceparent": traceparent} if traceparent else {}
 
     def submit_batch(self, batch: list[Line], timeout: float | None) -> list[Submitted]:
         deadline = time.monotonic() + (self.timeout if timeout is None else timeout)
         errors: list[HorologError | None] = [None] * len(batch)
         pending = list(range(len(batch)))
+        headers = self._trace_headers()
         tries = 0
         while True:
             responses: list[Any] = []
@@ -68,7 +77,9 @@ class Client(Transport):
                 lines = "\n".join(batch[index].text for index in pending)
                 remaining = max(0.001, deadline - time.monotonic())
                 path = "/v1/tasks/batch"
-                responses = self.request("POST", path, lines=lines, timeout=remaining, try_timeout=BATCH_TIMEOUT).body
+                responses = self.request(
+                    "POST", path, lines=lines, headers=headers, timeout=remaining, try_timeout=BATCH_TIMEOUT
+                ).body
             except HorologError as error:
                 fallback_error = error
             for n, index in enumerate(pending):

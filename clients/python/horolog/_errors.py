@@ -67,6 +67,14 @@ class Retry(Exception):
         self.after = after
 
 
+class Snooze(Exception):
+    """Raised by a handler to run the task again after `after`, without spending an attempt."""
+
+    def __init__(self, after: timedelta) -> None:
+        super().__init__("snoozed")
+        self.after = after
+
+
 _KINDS: dict[int, type[HorologError]] = {
     400: Invalid,
     401: Denied,

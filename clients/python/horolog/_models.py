@@ -178,6 +178,8 @@ class Task:
     etag: str
     #: The submit with `"replace": "always"` that will replace this task when it has finished.
     successor: dict[str, Any] | None = None
+    #: What the handler of a done task returned: a string as it is, any other value as JSON, cut to 1 KiB.
+    result: str | None = None
 
 
 def task_of(response: Answer) -> Task:

@@ -14,8 +14,10 @@ from typing import Any, Literal, NamedTuple
 
 from standardwebhooks import Webhook, WebhookVerificationError
 
-from ._errors import Final, NotVerified, Retry
-from ._transport import format_result, to_datetime
+from ._errors import Final, NotVerified, Retry, Snooze
+from ._json import format_result
+from ._outcome import clamp_delay, describe_error
+from ._transport import to_datetime
 
 #: Maximum number of tasks whose highest fencing token is remembered.
 FENCES_MAX = 100_000
@@ -60,15 +62,20 @@ def verify(headers: Mapping[str, str], body: bytes, secrets: str | Sequence[str]
     """Verifies a webhook and returns it as a `Call`. Raises `NotVerified` unless one of the secrets signed it.
 
     Pass the raw body, not re-serialized JSON. The `Horolog-*` headers are not signed, so use HTTPS."""
-    if not secrets:
-        raise ValueError("`secrets` needs at least one secret")
-    for secret in [secrets] if isinstance(secrets, str) else secrets:
+    for verifier in _verifiers(secrets):
         try:
-            Webhook(secret).verify(body, dict(headers), json_parse=False)
+            verifier.verify(body, dict(headers), json_parse=False)
             return _call_of(headers, body)
         except WebhookVerificationError as error:
             reason = error
     raise NotVerified(str(reason)) from reason
+
+
+def _verifiers(secrets: str | Sequence[str]) -> list[Webhook]:
+    listed = [secrets] if isinstance(secrets, str) else secrets
+    if not listed or not all(secret and secret.strip().removeprefix("whsec_") for secret in listed):
+        raise ValueError("`secrets` needs at least one secret, and none may be empty")
+    return [Webhook(secret) for secret in listed]
 
 
 def _call_of(headers: Mapping[str, str], body: bytes) -> Call:
@@ -106,7 +113,16 @@ class _StaleAttempt(Exception):
 class Receiver:
     """Framework-independent webhook handling, shared by the adapters."""
 
-    def __init__(self, secrets: str | Sequence[str] | None, fence: Fence) -> None:
+    def __init__(self, secrets: str | Sequence[str] | None, fence: Fence, allow_unsigned: bool) -> None:
+        if secrets is not None:
+            if allow_unsigned:
+                raise ValueError("`allow_unsigned` needs `secrets=None`")
+            _verifiers(secrets)
+        elif not allow_unsigned:
+            log.warning(
+                "this webhook receiver has no secret, so it accepts unsigned requests from anyone; "
+                "pass a secret, or `allow_unsigned=True` if that is intended"
+            )
         self._secrets = secrets
         self._is_current = _FenceTracker() if fence is True else fence
 
@@ -120,26 +136,28 @@ class Receiver:
     def on_result(self, result: Any) -> Reply:
         return Reply("", 202, {}) if result is LATER else _reply(200, result)
 
-    def on_error(self, error: Exception) -> Reply:
+    def on_error(self, error: BaseException) -> Reply:
         if isinstance(error, NotVerified):
             return _reply(401, str(error))
         if isinstance(error, _StaleAttempt):
             return _reply(409, str(error))
         if isinstance(error, Final):
             return _reply(410, str(error))
-        if isinstance(error, Retry):
+        if isinstance(error, (Retry, Snooze)):
             reply = _reply(503, str(error))
-            reply.headers["retry-after"] = str(math.ceil(error.after.total_seconds()))
+            reply.headers["retry-after"] = str(math.ceil(clamp_delay(error.after) / 1000))
             return reply
         log.error("a handler failed", exc_info=error)
-        return _reply(500, str(error) or type(error).__name__)
+        return _reply(500, describe_error(error))
 
 
 def _reply(status: int, result: Any) -> Reply:
     if result is None:
         return Reply("", status, {})
     kind = "text/plain" if isinstance(result, str) else "application/json"
-    return Reply(format_result(result), status, {"content-type": f"{kind}; charset=utf-8"})
+    return Reply(
+        format_result(result).encode(errors="replace").decode(), status, {"content-type": f"{kind}; charset=utf-8"}
+    )
 
 
 class _FenceTracker:

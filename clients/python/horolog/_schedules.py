@@ -3,32 +3,17 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Literal, TypeVar
-from urllib.parse import quote, urlencode
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._client import Client
-from ._errors import Conflict, NotFound
 from ._models import ScheduleDefinition
+from ._reconcile import Change, Reconciler
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-#: The label that records which program owns a schedule.
-OWNER = "owner"
-
 F = TypeVar("F", bound=Callable[..., Any])
-
-
-@dataclass(frozen=True)
-class Change:
-    """The action that `apply` takes on a schedule, or would take in a dry run."""
-
-    id: str
-    change: Literal["create", "change", "remove", "none"]
-    #: The next occurrences, in local time with the weekday.
-    next: tuple[str, ...] = ()
 
 
 class Schedules:
@@ -48,70 +33,31 @@ class Schedules:
         id = definition["id"]
         if id in self._declared:
             raise ValueError(f"the schedule {id} is declared twice")
-        labels = {**definition.get("labels", {}), OWNER: self.owner}
-        declared = {**definition, "crons": [crons] if isinstance(crons, str) else list(crons), "labels": labels}
+        declared: dict[str, Any] = {**definition, "crons": [crons] if isinstance(crons, str) else list(crons)}
         self._declared[id] = declared
 
         def register(function: F) -> F:
             if queue:
-                method = re.sub(r"[^\w.]", "_", id)
+                method = _method_name(id)
+                if any(method == other for _, other, _ in self.functions):
+                    raise ValueError(f"the schedule {id} has the same method name as another: {method}")
                 declared["target"] = {**definition.get("target", {}), "queue": queue, "invoke": f"{method}()"}
                 self.functions.append((queue, method, function))
             return function
 
         return register
 
-    def apply(self, client: Client, *, dry_run: bool = False) -> list[Change]:
-        """Reconciles the cluster's schedules with the declared ones. With `dry_run`, only reports the changes."""
-        existing = set(_list_owned(client, self.owner))
-        existing |= {id for id in self._declared if id not in existing and self._can_adopt(client, id)}
-        changes = [_upsert(client, declared, id in existing, dry_run) for id, declared in self._declared.items()]
-        for id in sorted(existing - self._declared.keys()):
-            if not dry_run:
-                client.request("DELETE", _path(id))
-            changes.append(Change(id, "remove"))
-        return changes
+    def apply(self, client: Client, *, revision: int | None = None, dry_run: bool = False) -> list[Change]:
+        """Reconciles the cluster's schedules with the declared ones. Replicas can do so at the same time.
 
-    def _can_adopt(self, client: Client, id: str) -> bool:
-        """Returns whether the schedule exists without an owner. Raises `Conflict` if it has one."""
-        try:
-            owner = client.request("GET", _path(id)).body["labels"].get(OWNER)
-        except NotFound:
-            return False
-        if owner:
-            raise Conflict(f"the schedule {id} belongs to {owner}")
-        return True
+        `revision` rises with every deployment; a lower one than the cluster's changes nothing. With `dry_run`, only
+        validates the definitions and reports the changes."""
+        return Reconciler(client, self.owner, revision, dry_run).apply(self._declared)
 
 
-def _upsert(client: Client, declared: dict[str, Any], exists: bool, dry_run: bool) -> Change:
-    id = declared["id"]
-    if not exists and dry_run:
-        return Change(id, "create")
-    try:
-        # If the schedule exists, POST only compares the definitions.
-        response = client.request("POST", "/v1/schedules", declared)
-        return Change(id, "create" if response.status == 201 else "none", _next(response.body))
-    except Conflict as error:
-        if error.type != "schedule-differs":
-            raise
-    query = "?dry_run=true" if dry_run else ""
-    return Change(id, "change", _next(client.request("PUT", _path(id) + query, declared).body))
-
-
-def _next(schedule: dict[str, Any]) -> tuple[str, ...]:
-    local = schedule["next_local"] or ()
-    return (local,) if isinstance(local, str) else tuple(local)
-
-
-def _list_owned(client: Client, owner: str) -> Iterator[str]:
-    query = {f"label.{OWNER}": owner, "limit": "1000"}
-    while True:
-        page = client.request("GET", f"/v1/schedules?{urlencode(query)}").body
-        yield from (schedule["id"] for schedule in page["schedules"])
-        if not page.get("next"):
-            return
-        query["cursor"] = page["next"]
-
-
-def _path(id: str) -> str:
-    return f"/v1/schedules/{quote(id, safe='')}"
+def _method_name(id: str) -> str:
+    """Turns a schedule id into a method name: at least two parts, none of them empty or starting with a digit."""
+    parts = re.sub(r"[^\w.]", "_", id).split(".")
+    if len(parts) == 1:
+        parts.insert(0, "schedule")
+    return ".".join(part if part and not part[0].isnumeric() else f"_{part}" for part in parts)

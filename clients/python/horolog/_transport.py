@@ -8,15 +8,16 @@ import random
 import ssl
 import time
 from collections import deque
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
-from datetime import datetime, timedelta
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import datetime
 from email.message import Message
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from typing import Any
 from urllib.parse import urlsplit
 
 from ._errors import HorologError, TooFast, Unavailable, Unknown, Unreachable, error_of, is_retryable
+from ._json import to_json
 
 DEFAULT_SERVER = "http://127.0.0.1:7400"
 #: Total timeout of a request, including retries, in seconds. Longer than a leader election.
@@ -34,6 +35,8 @@ class Answer:
     status: int
     headers: Message
     body: Any
+    #: The body as it was received.
+    raw: bytes = field(default=b"", repr=False, compare=False)
 
 
 class _Node:
@@ -105,10 +108,15 @@ class Transport:
         *,
         timeout: float = TIMEOUT,
         tls: ssl.SSLContext | None = None,
+        traceparent: Callable[[], str | None] | None = None,
     ) -> None:
-        """Defaults to HOROLOG_SERVER and HOROLOG_TOKEN, or else a node on localhost."""
-        servers = servers or os.environ.get("HOROLOG_SERVER") or DEFAULT_SERVER
-        self._nodes = [_Node(url, tls) for url in ([servers] if isinstance(servers, str) else servers)]
+        """Defaults to HOROLOG_SERVER and HOROLOG_TOKEN, or else a node on localhost. A string may hold several URLs,
+        separated by commas. `traceparent` returns the current W3C trace context for a submit."""
+        servers = servers or os.environ.get("HOROLOG_SERVER", "")
+        if isinstance(servers, str):
+            servers = [url.strip() for url in servers.split(",") if url.strip()] or [DEFAULT_SERVER]
+        self._nodes = [_Node(url, tls) for url in servers]
+        self._traceparent = traceparent
         token = token or os.environ.get("HOROLOG_TOKEN")
         self._headers = {"authorization": f"Bearer {token}"} if token else {}
         self.timeout = timeout
@@ -124,9 +132,11 @@ class Transport:
         repeatable: bool = True,
         timeout: float | None = None,
         try_timeout: float = TRY_TIMEOUT,
+        single_round: bool = False,
     ) -> Answer:
         """Sends an arbitrary API request. `lines` is an NDJSON body to send instead of `body`. Unless `repeatable`, a
-        request that may have reached the server is not retried. `try_timeout` limits each try."""
+        request that may have reached the server is not retried. `try_timeout` limits each try. With
+        `single_round`, the request fails after as many tries as there are nodes."""
         kind, text = ("application/json", None if body is None else to_json(body))
         if lines is not None:
             kind, text = "application/x-ndjson", lines
@@ -152,7 +162,7 @@ class Transport:
                 # Fail over immediately, unless the cluster is overloaded.
                 next_available = max(0.0, min(node.until for node in self._nodes) - now)
                 wait = delay if isinstance(error, TooFast) else next_available
-                if now + wait >= deadline:
+                if now + wait >= deadline or (single_round and tries + 1 >= len(self._nodes)):
                     if unknown and not isinstance(error, Unknown):
                         # The last try had no effect, but an earlier one may have.
                         raise Unknown(str(error), error.problem) from error
@@ -163,29 +173,7 @@ class Transport:
 
 def backoff(tries: int) -> float:
     """Returns an exponential backoff delay with jitter, in seconds."""
-    return min(BACKOFF_MAX, BACKOFF_MIN * 2**tries) * random.uniform(0.5, 1)
-
-
-def to_json(value: Any) -> str:
-    return json.dumps(value, default=_json_default, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
-
-
-def format_result(result: Any) -> str:
-    """Formats a handler's result. Falls back to `str`, because a serialization error must not cause a retry."""
-    if isinstance(result, str):
-        return result
-    try:
-        return to_json(result)
-    except (TypeError, ValueError, RecursionError):
-        return str(result)
-
-
-def _json_default(value: Any) -> Any:
-    if isinstance(value, datetime):
-        return value.isoformat()
-    if isinstance(value, timedelta):
-        return round(value / timedelta(milliseconds=1))
-    raise TypeError(f"{value!r} cannot be written as JSON")
+    return min(BACKOFF_MAX, BACKOFF_MIN * 2.0 ** min(tries, 32)) * random.uniform(0.5, 1)
 
 
 def to_datetime(text: str) -> datetime:
@@ -206,4 +194,4 @@ def _parse_response(url: str, status: int, headers: Message, data: bytes) -> Ans
         raise error_of({"title": title, "status": status, "detail": detail, "retry_after": retry_after})
     if kind == "application/x-ndjson":
         return Answer(status, headers, [json.loads(line) for line in data.splitlines() if line])
-    return Answer(status, headers, json.loads(data) if data else None)
+    return Answer(status, headers, json.loads(data) if data else None, data)

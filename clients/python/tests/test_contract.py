@@ -105,6 +105,31 @@ def test_bulk_submit_reports_the_one_rejected_task(horolog: Server) -> None:
     assert asyncio.run(submit()) == 2499
 
 
+def test_async_bulk_submit_starts_without_being_read(horolog: Server) -> None:
+    async def submit() -> None:
+        client = AsyncClient(horolog.url)
+        task: Submission = {"app": "eager", "id": "a", "target": {"queue": "eager"}}
+        results = client.submit_many([task])
+        while not (await client.request("GET", "/v1/tasks?app=eager")).body["tasks"]:
+            await asyncio.sleep(0.01)
+        assert [result.id for result in await results] == ["a"]
+        assert (await anext(results)).id == "a"
+
+    asyncio.run(asyncio.wait_for(submit(), 60))
+    assert next(horolog.client.submit_many([{"app": "eager", "id": "b", "target": {"queue": "eager"}}])).id == "b"
+
+
+def test_schedule_ids_are_normalized(horolog: Server) -> None:
+    schedules = Schedules("ids")
+    for id in ("nightly", "ids@x", "ids.5min"):
+        schedules.every("@daily", id=id, queue="ids")(print)
+    assert [method for _, method, _ in schedules.functions] == ["schedule.nightly", "schedule.ids_x", "ids._5min"]
+    for expected in ("create", "none"):
+        assert [change.change for change in schedules.apply(horolog.client, revision=1)] == [expected] * 3
+    with pytest.raises(ValueError, match="same method name"):
+        schedules.every("@daily", id="ids._5min", queue="ids")(print)
+
+
 def test_signed_webhook_is_completed_externally(horolog: Server) -> None:
     key = horolog.client.request("POST", "/v1/apps/signed/keys", {}, repeatable=False).body
     app = Flask(__name__)

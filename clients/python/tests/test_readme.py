@@ -1,6 +1,5 @@
 from __future__ import annotations
 
-import os
 import re
 import signal
 import subprocess
@@ -10,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from .conftest import Server
+from .django_project import SECRET
 
 HERE = Path(__file__).parents[1]
 
@@ -25,27 +25,47 @@ def python(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return python
 
 
-def example(number: int, horolog: Server) -> str:
-    code = re.findall(r"^```python\n(.*?)^```", (HERE / "README.md").read_text(), re.DOTALL | re.MULTILINE)[number]
-    assert isinstance(code, str)
-    return code.replace("http://127.0.0.1:7400", horolog.url).replace("http://127.0.0.1:7450/", horolog.receiver)
+@pytest.fixture
+def project(tmp_path: Path, horolog: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Changes to a directory with the README's examples, each in the file that its first line names."""
+    for code in re.findall(r"^```python\n(.*?)^```", (HERE / "README.md").read_text(), re.DOTALL | re.MULTILINE):
+        (tmp_path / code.split()[1]).write_text(code)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HOROLOG_SERVER", horolog.url)
+    monkeypatch.setenv("REVISION", "1")
+    monkeypatch.setenv("WEBHOOK_SECRET", SECRET)
 
 
-def test_the_examples_work_in_an_empty_project(python: Path, horolog: Server) -> None:
-    output = subprocess.run([python, "-c", example(0, horolog)], check=True, capture_output=True, text=True).stdout
-    assert re.fullmatch(r"[0-9a-f-]{36} is done\n", output)
+def run(*command: str | Path) -> str:
+    return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True, timeout=60).stdout
 
 
-def test_example_worker_runs_task_and_stops_on_sigterm(python: Path, horolog: Server) -> None:
-    env = {**os.environ, "HOROLOG_SERVER": horolog.url}
-    command = [str(python), "-c", example(1, horolog)]
-    with subprocess.Popen(command, env=env, stdout=subprocess.PIPE, text=True) as worker:
+@pytest.mark.usefixtures("project")
+def test_main_example_works_in_empty_project(python: Path, horolog: Server) -> None:
+    with subprocess.Popen([python, "shop.py"]) as worker:
         try:
-            client = horolog.client
-            task = client.submit({"app": "shop", "target": {"queue": "mail", "payload": {"to": "a@example.org"}}})
-            assert client.wait("shop", task.id, timeout=60).stage == "done"
+            assert run(python, "send.py") == "sent to a@example.org\n"
         finally:
             worker.send_signal(signal.SIGTERM)
-        output, _ = worker.communicate()
-        assert worker.returncode == 0
-        assert "shop.report" in output and "to a@example.org" in output
+    assert worker.returncode == 0
+    assert horolog.client.request("GET", "/v1/schedules/shop.report").body["labels"]["owner-revision"] == "1"
+    assert re.fullmatch(r"[0-9a-f-]{36}\n", run(python, "order.py"))
+
+
+@pytest.mark.usefixtures("project")
+def test_testing_example_passes() -> None:
+    assert "2 passed" in run(sys.executable, "-m", "pytest", "test_shop.py")
+
+
+@pytest.mark.usefixtures("project")
+def test_web_example_runs_worker() -> None:
+    program = """
+from fastapi.testclient import TestClient
+from web import app
+
+with TestClient(app) as browser:
+    import send
+    assert browser.get("/health").status_code == 200
+    assert browser.post("/hook").status_code == 401
+"""
+    assert run(sys.executable, "-c", program) == "sent to a@example.org\n"

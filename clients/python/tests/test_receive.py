@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from datetime import datetime, timedelta, timezone
 from typing import Any
@@ -13,7 +14,10 @@ from standardwebhooks import Webhook
 
 import horolog.fastapi
 import horolog.flask
-from horolog import LATER, Call, Final, NotVerified, Retry, verify
+from horolog import LATER, Call, Final, NotVerified, Retry, Snooze, verify
+
+from .django_project import with_django
+from .styles import STYLES, Style
 
 SPEC = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
 OTHER = "whsec_AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
@@ -97,40 +101,36 @@ def order(call: Call) -> Any:
             raise Final("no such order")
         case "retry":
             raise Retry("busy", timedelta(seconds=1.5))
+        case "snooze":
+            raise Snooze(timedelta(seconds=2))
+        case "exit":
+            sys.exit(2)
         case order:
             return {"id": call.id, "attempt": call.attempt, "due": call.due_at, "order": order}
 
 
+Handler = Callable[[Call], Any]
 Post = Callable[[str, dict[str, str]], Any]
 
 
-def with_fastapi() -> Post:
+def with_fastapi(handler: Handler) -> Post:
     app = FastAPI()
-
-    @app.post("/hook")
-    @horolog.fastapi.receiver([OTHER, SPEC], fence=True)
-    async def hook(call: Call) -> Any:
-        return order(call)
-
+    app.post("/hook")(horolog.fastapi.receiver([OTHER, SPEC], fence=True)(handler))
     client = TestClient(app)
     return lambda body, headers: client.post("/hook", content=body.encode(), headers=headers)
 
 
-def with_flask() -> Post:
+def with_flask(handler: Handler) -> Post:
     app = Flask(__name__)
-
-    @app.post("/hook")
-    @horolog.flask.receiver([OTHER, SPEC], fence=True)
-    def hook(call: Call) -> Any:
-        return order(call)
-
+    app.post("/hook")(horolog.flask.receiver([OTHER, SPEC], fence=True)(handler))
     client = app.test_client()
     return lambda body, headers: client.post("/hook", data=body.encode(), headers=headers)
 
 
-@pytest.mark.parametrize("start", [with_fastapi, with_flask])
-def test_adapters_require_signatures_and_map_handler_outcomes(start: Callable[[], Post]) -> None:
-    post = start()
+@pytest.mark.parametrize("style", STYLES)
+@pytest.mark.parametrize("start", [with_fastapi, with_flask, with_django])
+def test_adapters_require_signatures_and_map_handler_outcomes(start: Callable[[Handler], Post], style: Style) -> None:
+    post = start(style(order))
     # Whitespace that re-serialized JSON would not have.
     body = '{ "order" :  "ö" }'
     response = post(body, signed(body, 5))
@@ -141,9 +141,21 @@ def test_adapters_require_signatures_and_map_handler_outcomes(start: Callable[[]
     assert post(body, {"content-type": "application/json"}).status_code == 401
     assert post(body, signed(body, 4)).status_code == 409
     assert post(body, signed(body, 5)).status_code == 200
-    for then, status in {"later": 202, "final": 410, "retry": 503}.items():
+    for then, status in {"later": 202, "final": 410, "retry": 503, "snooze": 503, "exit": 500}.items():
         body = f'{{"order":"{then}"}}'
         response = post(body, signed(body, 7))
         assert response.status_code == status
-        assert response.headers.get("retry-after") == ("2" if then == "retry" else None)
+        assert response.headers.get("retry-after") == ("2" if status == 503 else None)
     assert post("{}", signed("{}", 8)).status_code == 500
+
+
+def test_missing_secret_warns_and_empty_secret_fails_at_startup(caplog: pytest.LogCaptureFixture) -> None:
+    horolog.flask.receiver(None, allow_unsigned=True)
+    assert not caplog.text
+    app = Flask(__name__)
+    app.post("/hook")(horolog.flask.receiver(None)(lambda _: "ok"))
+    assert "accepts unsigned requests" in caplog.text
+    assert app.test_client().post("/hook").status_code == 200
+    for empty in ("", "whsec_", list[str](), [SPEC, ""]):
+        with pytest.raises(ValueError, match="none may be empty"):
+            horolog.flask.receiver(empty)

@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 import signal
 import threading
@@ -11,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from horolog import Client, Denied, Final, Job, Retry, Worker
+from horolog import Client, Denied, Final, Job, Retry, Snooze, Worker
 
 from .conftest import MockRequest, MockResponse, Serve, json_response, problem_response
 
@@ -99,7 +100,7 @@ def test_settles_each_task_once_with_handler_outcome(serve: Serve) -> None:
     assert sorted(queue.settled(), key=lambda item: item["lease"]) == [
         {"lease": "bad", "result": "?"},
         {"lease": "done", "result": '{"n":1}'},
-        {"lease": "failed", "ok": False, "error": "no", "progress": 17},
+        {"lease": "failed", "ok": False, "error": "ValueError: no", "progress": 17},
         {"lease": "final", "ok": False, "error": "never", "final": True},
         {"lease": "invoke", "result": "3 nails"},
         {"lease": "large", "result": "x" * 1024},
@@ -147,7 +148,7 @@ def test_extends_lease_with_progress_until_lost(serve: Serve, kind: str) -> None
     queue.run_until(stopped.is_set)
     assert time.monotonic() - start < 2 * LEASE
     assert extensions() == [[{"lease": "a", "progress": {"row": 400}}], [{"lease": "a"}], [{"lease": "a"}]]
-    assert queue.settled() == []
+    assert queue.settled() == [{"lease": "a", "release": True}]
 
 
 def test_reuses_request_id_after_lost_response(serve: Serve) -> None:
@@ -175,7 +176,41 @@ def test_shutdown_releases_tasks_that_exceed_grace_period(serve: Serve) -> None:
         job.stopped.wait(job.payload)
 
     queue.worker.run()
-    assert queue.settled() == [{"lease": "quick"}, {"lease": "slow", "release": True}]
+    assert queue.settled() == [{"lease": "quick"}]
+    assert "DELETE" in [request.method for request in queue.received]
+
+
+@pytest.mark.parametrize("rejection", ["request", "item"])
+def test_rejected_outcome_fails_alone(serve: Serve, rejection: str) -> None:
+    accepted: dict[str, Any] = {}
+
+    def respond(request: MockRequest) -> MockResponse:
+        field = "settle" if request.path == "/v1/leases" else "leases"
+        items = request.body.get(field, [])
+        bad = [item for item in items if "snooze" in item or item.get("result") == "bad"]
+        if bad and rejection == "request":
+            return problem_response(400, "invalid")
+        accepted.update({item["lease"]: item for item in items if item not in bad})
+        response = queue.respond(request)
+        assert response
+        replies = [{"lease": item["lease"], "error": "it is invalid"} for item in bad]
+        return json_response({**json.loads(response[1]), "settled": replies, "leases": replies})
+
+    queue = MockQueue(serve, [{"lease": name, "payload": name} for name in ("good", "bad", "snooze")])
+    queue.worker = Worker(Client(serve(respond)))
+
+    @queue.worker.on("mail")
+    async def mail(job: Job) -> Any:
+        if job.payload == "snooze":
+            raise Snooze(timedelta(seconds=2))
+        return job.payload
+
+    queue.run_until(lambda: len(accepted) == 3)
+    assert accepted == {
+        "good": {"lease": "good", "result": "good"},
+        "bad": {"lease": "bad", "ok": False, "error": "the server rejected the outcome: it is invalid"},
+        "snooze": {"lease": "snooze", "ok": False, "error": "snoozed", "retry_after": 2000},
+    }
 
 
 def test_run_raises_if_rejected_or_without_queue(serve: Serve) -> None:

@@ -1,0 +1,179 @@
+"""Brings the cluster's schedules in line with the declared ones; see docs/clients.md."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import random
+import time
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any, Literal, TypeAlias
+from urllib.parse import quote, urlencode
+
+from ._client import Client
+from ._errors import Conflict, HorologError, Invalid, NotFound
+
+#: The labels that record which program owns a schedule, and which of its deployments last changed it.
+OWNER = "owner"
+REVISION = "owner-revision"
+#: How often a reconciliation starts again after a concurrent change, and the longest pause before it, in seconds.
+RESTARTS_MAX = 10
+RESTART_JITTER = 0.2
+
+Schedule: TypeAlias = dict[str, Any]
+Action: TypeAlias = Literal["create", "change", "remove", "none"]
+
+log = logging.getLogger("horolog")
+
+
+@dataclass(frozen=True)
+class Change:
+    """The action that `apply` takes on a schedule, or would take in a dry run."""
+
+    id: str
+    change: Action
+    #: The next occurrences, in local time with the weekday.
+    next: tuple[str, ...] = ()
+
+
+def check_revision(revision: int | None) -> None:
+    if revision is not None and (type(revision) is not int or revision < 0):
+        raise ValueError(f"`revision` must be a non-negative integer, not {revision!r}")
+
+
+class Reconciler:
+    def __init__(self, client: Client, owner: str, revision: int | None, dry_run: bool) -> None:
+        check_revision(revision)
+        self._client, self._owner, self._revision, self._dry_run = client, owner, revision, dry_run
+        self._label = None if revision is None else str(revision)
+        self._query = "?dry_run=true" if dry_run else ""
+        #: Kept across restarts, so that the report includes the writes of earlier rounds.
+        self._changes: dict[str, Change] = {}
+        self._warned: set[str] = set()
+
+    def apply(self, declared: dict[str, Schedule]) -> list[Change]:
+        for _ in range(RESTARTS_MAX):
+            try:
+                return self._reconcile(declared)
+            except HorologError as error:
+                if error.problem.get("status") not in (404, 409, 412):
+                    raise
+            time.sleep(random.uniform(0, RESTART_JITTER))
+        return self._reconcile(declared)
+
+    def _reconcile(self, declared: dict[str, Schedule]) -> list[Change]:
+        owned = {schedule["id"]: schedule for schedule in self._list_owned()}
+        # The server normalizes ids, such as `nightly` to `DEFAULT.nightly`, so only its own ids are compared.
+        found = {id: schedule for id in declared if (schedule := owned.get(id) or self._get(id))}
+        matched = {schedule["id"] for schedule in found.values()}
+        if len(matched) < len(found):
+            raise ValueError(f"two ids that {self._owner} declares name the same schedule")
+        newest = max(map(self._revision_of, [*owned.values(), *found.values()]), default=-1)
+        if newest > (-1 if self._revision is None else self._revision):
+            ours = self._label or "none"
+            self._warn(f"not applying: the schedules of {self._owner} have revision {newest}, this program has {ours}")
+            return [Change(id, "none") for id in declared]
+        live = {id: schedule for id, schedule in found.items() if schedule["state"] != "deleted"}
+        for id, schedule in live.items():
+            if (owner := schedule["labels"].get(OWNER)) and owner != self._owner:
+                raise Conflict(f"the schedule {id} belongs to {owner}")
+        for id, definition in declared.items():
+            if id in live:
+                self._update(definition, live[id])
+            else:
+                self._create(definition)
+        for id in sorted(owned.keys() - matched):
+            if owned[id]["state"] != "deleted":
+                self._remove(owned[id])
+        return list(self._changes.values())
+
+    def _list_owned(self) -> Iterator[Schedule]:
+        query = {f"label.{OWNER}": self._owner, "limit": "1000"}
+        while True:
+            page = self._client.request("GET", f"/v1/schedules?{urlencode(query)}").body
+            yield from page["schedules"]
+            if not page.get("next"):
+                return
+            query["cursor"] = page["next"]
+
+    def _get(self, id: str) -> Schedule | None:
+        try:
+            schedule: Schedule = self._client.request("GET", _path(id)).body
+        except NotFound:
+            return None
+        return schedule
+
+    def _revision_of(self, schedule: Schedule) -> int:
+        labels = schedule["labels"]
+        return (
+            int(labels[REVISION]) if labels.get(OWNER) == self._owner and labels.get(REVISION, "").isdecimal() else -1
+        )
+
+    def _create(self, definition: Schedule) -> None:
+        id, body = definition["id"], self._labelled(definition, self._label)
+        if not self._dry_run:
+            response = self._client.request("POST", "/v1/schedules", body)
+            self._record(id, "create" if response.status == 201 else "none", response.body)
+            return
+        try:
+            # Servers that ignore `dry_run` would create the schedule, but they reject the field `paused`.
+            preview = self._client.request("POST", "/v1/schedules?dry_run=true", {**body, "paused": False}).body
+        except Invalid as error:
+            if error.problem.get("status") != 400 or "`paused`" not in str(error):
+                raise
+            self._warn(f"the schedule {id} cannot be validated by this version of the server")
+            preview = {}
+        self._record(id, "create", preview)
+
+    def _update(self, definition: Schedule, stored: Schedule) -> None:
+        id = definition["id"]
+        try:
+            # POST only compares. With the stored revision, an unchanged schedule gets no new version.
+            body = self._labelled(definition, stored["labels"].get(REVISION))
+            response = self._client.request("POST", "/v1/schedules" + self._query, body)
+            self._record(id, "create" if response.status == 201 else "none", response.body)
+        except Conflict as error:
+            if error.type != "schedule-differs":
+                raise
+            body = self._labelled(definition, self._label)
+            response = self._client.request("PUT", _path(id) + self._query, body, headers=_if_match(stored))
+            self._record(id, "change", response.body)
+
+    def _remove(self, stored: Schedule) -> None:
+        path = _path(stored["id"])
+        if not self._dry_run:
+            if self._label is not None:
+                # The deleted schedule keeps this label, which stops an older replica from creating it again.
+                self._client.request("PATCH", path, {"labels": {REVISION: self._label}}, headers=_if_match(stored))
+            with contextlib.suppress(NotFound):
+                self._client.request("DELETE", path)
+        self._record(stored["id"], "remove", {})
+
+    def _labelled(self, definition: Schedule, revision: str | None) -> Schedule:
+        labels = {**definition.get("labels", {}), OWNER: self._owner, REVISION: revision}
+        if revision is None:
+            del labels[REVISION]
+        return {**definition, "labels": labels}
+
+    def _record(self, id: str, action: Action, schedule: Schedule) -> None:
+        for note in schedule.get("notes") or ():
+            self._warn(f"schedule {id}: {note}")
+        if action in ("change", "remove") and not self._dry_run and self._revision is None:
+            self._warn(f"changing the schedules of {self._owner} without a revision; an old replica can revert them")
+        if action != "none" or id not in self._changes:
+            local = schedule.get("next_local") or ()
+            self._changes[id] = Change(id, action, (local,) if isinstance(local, str) else tuple(local))
+
+    def _warn(self, message: str) -> None:
+        if message not in self._warned:
+            self._warned.add(message)
+            log.warning("%s", message)
+
+
+def _if_match(stored: Schedule) -> dict[str, str]:
+    return {"if-match": f'"{stored["version"]}"'}
+
+
+def _path(id: str) -> str:
+    return f"/v1/schedules/{quote(id, safe='')}"

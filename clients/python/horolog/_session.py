@@ -1,0 +1,234 @@
+"""One run of a worker, from its first poll to its deregistration. Times are in seconds."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import logging
+import time
+from collections.abc import Callable, Coroutine, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from ._client import Client, uuid
+from ._connection import ITEMS_MAX, Connection, server_time
+from ._errors import HorologError, Invalid, is_retryable
+from ._handlers import Execution, Handlers
+from ._json import parse_float
+from ._leases import Lease, extend
+from ._settlements import Settlements
+from ._threads import in_thread, spawn
+from ._transport import Answer, backoff
+
+LONG_POLL_WAIT = 20.0
+#: Timeout of a request on top of its long-poll wait. Also bounds deregistration.
+REQUEST_TIMEOUT = 5.0
+#: How long handlers may clean up after the grace period.
+CLEANUP_TIME = 5.0
+#: Interval between checks for timeouts and for leases that need extending.
+TICK_INTERVAL = 0.1
+#: Interval between checks for the end of a shutdown phase.
+SHUTDOWN_INTERVAL = 0.005
+#: The server's limit on the tasks of one poll.
+LEASES_MAX = 1000
+
+log = logging.getLogger("horolog")
+
+
+@dataclass(frozen=True)
+class Health:
+    ok: bool
+    #: Why the worker is unhealthy.
+    reason: str | None
+    slots: int
+    #: Slots in use, including those of handlers that were told to stop.
+    busy: int
+
+
+class Session:
+    """`stop` and `health` are thread-safe; everything else belongs to the event loop."""
+
+    def __init__(self, client: Client, id: str, handlers: Handlers, slots: int, grace: float) -> None:
+        self.finished = False
+        self._id, self._handlers, self._slots, self._grace = id, handlers, slots, grace
+        self._connection = Connection(client)
+        self._settlements = Settlements(self._connection, self._spawn)
+        #: Leases whose handlers have not returned. Each holds a slot.
+        self._running: set[Lease] = set()
+        #: Leases that deregistration will release. They are extended until then.
+        self._overdue: set[Lease] = set()
+        self._background: set[asyncio.Task[None]] = set()
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._stopping = False
+        self._stop_requested = asyncio.Event()
+        self._slot_free = asyncio.Event()
+        self._poll_has_settlements = False
+        self._error: BaseException | None = None
+
+    def health(self) -> Health:
+        running = self._running.copy()
+        reason = self._connection.problem
+        if self._stopping:
+            reason = "the worker is stopping"
+        elif sum(1 for lease in running if lease.stopped) >= self._slots:
+            reason = "every slot is held by a handler that was told to stop"
+        return Health(reason is None, reason, self._slots, len(running))
+
+    def stop(self) -> None:
+        self._stopping = True
+        if self._loop:
+            with contextlib.suppress(RuntimeError):  # The loop is closed, so the run is over.
+                self._loop.call_soon_threadsafe(self._stop_requested.set)
+
+    async def run(self, declarations: Sequence[Callable[[], object]]) -> None:
+        self._loop = asyncio.get_running_loop()
+        try:
+            if self._stopping:
+                return
+            for work in (self._tick(), self._fetch(), self._apply(declarations)):
+                self._spawn(work)
+            await self._stop_requested.wait()
+            await self._shut_down()
+            if self._error:
+                raise self._error
+        finally:
+            self.finished = True
+            for lease in self._running:
+                lease.execution.abandon()
+            for task in self._background:
+                task.cancel()
+
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        """Runs part of the worker. If it fails, the worker shuts down gracefully and raises that error."""
+
+        def on_done(task: asyncio.Task[None]) -> None:
+            self._background.discard(task)
+            if not task.cancelled() and (error := task.exception()):
+                self._error = self._error or error
+                self.stop()
+
+        task = asyncio.create_task(work)
+        self._background.add(task)
+        task.add_done_callback(on_done)
+
+    async def _apply(self, declarations: Sequence[Callable[[], object]]) -> None:
+        for apply in declarations:
+            tries = 0
+            while not self._stopping:
+                try:
+                    await in_thread(apply)
+                    break
+                except HorologError as error:
+                    if not is_retryable(error):
+                        raise
+                    log.warning("failed to apply schedules; retrying: %s", error)
+                    await asyncio.sleep(backoff(tries))
+                    tries += 1
+
+    async def _fetch(self) -> None:
+        """Polls in a loop, requesting one task per free slot."""
+        request, carry_settlements = uuid(), True
+        while not self._stopping:
+            free = min(LEASES_MAX, self._slots - len(self._running))
+            if free <= 0:
+                self._slot_free.clear()
+                await self._slot_free.wait()
+                continue
+            settle = self._settlements.take() if carry_settlements else []
+            # Outcomes and a recovery both need a prompt response.
+            wait = 0 if settle or self._connection.problem else LONG_POLL_WAIT
+            body = {
+                "worker": self._id,
+                "queues": sorted(self._handlers.queues),
+                "max": free,
+                "wait": round(wait * 1000),
+                "request": request,
+                "settle": settle,
+            }
+            self._poll_has_settlements = bool(settle)
+            try:
+                response = await self._connection.post(
+                    "/v1/leases", body, timeout=2 * wait or None, try_timeout=wait + REQUEST_TIMEOUT
+                )
+            except HorologError as error:
+                self._settlements.add(*settle)
+                self._poll_has_settlements = carry_settlements = False
+                if self._stopping or (isinstance(error, Invalid) and settle):
+                    continue
+                if not is_retryable(error):
+                    raise
+                # Keep the `request` id: the retry then returns any tasks that the server already leased.
+                await asyncio.sleep(self._connection.retry_delay(error))
+                continue
+            request, carry_settlements, self._poll_has_settlements = uuid(), True, False
+            self._settlements.confirm(settle, response.body["settled"])
+            self._start_tasks(response)
+
+    def _start_tasks(self, response: Answer) -> None:
+        tasks, exact = response.body["tasks"], None
+        if self._stopping:
+            self._settlements.add(*({"lease": task["lease"], "release": True} for task in tasks))
+            return
+        for index, task in enumerate(tasks):
+            if (handler := self._handlers.find(task)) and handler.decoder:
+                exact = exact or json.loads(response.raw, parse_float=parse_float)["tasks"]
+                task["payload"] = exact[index]["payload"]
+            lease = Lease(task, Execution(self._handlers, task), server_time(response))
+            self._running.add(lease)
+            spawn(self._execute(lease))
+
+    async def _execute(self, lease: Lease) -> None:
+        settlement = await lease.execution.run()
+        # A lease that is no longer running was settled during shutdown.
+        if lease not in self._running or self.finished:
+            return
+        self._running.remove(lease)
+        self._slot_free.set()
+        # A release now could hand the task to this worker's own pending poll, so deregistration releases it.
+        if lease.stopped != "shutdown":
+            self._settlements.add(lease.stopped_settlement() if lease.stopped else settlement)
+
+    async def _tick(self) -> None:
+        while True:
+            await asyncio.sleep(TICK_INTERVAL)
+            for lease in self._running:
+                lease.check_timeout()
+            due = [lease for lease in self._running | self._overdue if lease.needs_extension()]
+            for start in range(0, len(due), ITEMS_MAX):
+                self._spawn(extend(self._connection, self._id, due[start : start + ITEMS_MAX]))
+
+    async def _shut_down(self) -> None:
+        """Waits for running tasks, stops those that exceed the grace period, and deregisters."""
+        grace_end = time.monotonic() + self._grace
+        await _wait_until(lambda: not self._running, grace_end)
+        self._overdue = {lease for lease in self._running if not lease.stopped}
+        for lease in self._overdue:
+            lease.stop("shutdown", "the worker is stopping")
+        await _wait_until(lambda: not self._running, time.monotonic() + CLEANUP_TIME)
+        for lease in [lease for lease in self._running if lease.stopped == "timeout"]:
+            self._running.remove(lease)
+            lease.execution.abandon()
+            self._settlements.add(lease.stopped_settlement())
+
+        for lease in self._overdue:
+            lease.freeze_progress()
+
+        def all_reported() -> bool:
+            unsent = any(lease.has_unsent_progress and lease.stopped != "lost" for lease in self._overdue)
+            return not (unsent or self._settlements.flushing or self._poll_has_settlements)
+
+        if not await _wait_until(all_reported, max(grace_end, time.monotonic() + REQUEST_TIMEOUT)):
+            log.warning("timed out reporting the last results; their tasks will run again")
+        try:
+            # This ends the pending poll first, and then releases every lease that the worker still holds.
+            path = f"/v1/workers/{self._id}"
+            await in_thread(self._connection.client.request, "DELETE", path, timeout=REQUEST_TIMEOUT)
+        except HorologError as error:
+            log.warning("failed to deregister: %s", error)
+
+
+async def _wait_until(condition: Callable[[], bool], deadline: float) -> bool:
+    while not condition() and time.monotonic() < deadline:
+        await asyncio.sleep(SHUTDOWN_INTERVAL)
+    return condition()

@@ -1,0 +1,42 @@
+"""Stops workers on SIGTERM and SIGINT. Workers in one process share the signal handlers."""
+
+from __future__ import annotations
+
+import signal
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+_listeners: list[Callable[[], None]] = []
+_replaced: dict[signal.Signals, Any] = {}
+
+
+@contextmanager
+def stop_on_signals(stop: Callable[[], None], enabled: bool | None) -> Iterator[None]:
+    """If `enabled` is None, takes the signals only if the program has no SIGTERM handler of its own."""
+    is_main = threading.current_thread() is threading.main_thread()
+    if enabled is None:
+        enabled = is_main and signal.getsignal(signal.SIGTERM) in (signal.SIG_DFL, _notify)
+    if not enabled:
+        yield
+        return
+    if not is_main:
+        raise ValueError("`signals=True` works only in the main thread")
+    _listeners.append(stop)
+    if len(_listeners) == 1:
+        _replaced.update({number: signal.signal(number, _notify) for number in (signal.SIGTERM, signal.SIGINT)})
+    try:
+        yield
+    finally:
+        _listeners.remove(stop)
+        if not _listeners:
+            for number, handler in _replaced.items():
+                # Keep a handler that the program installed in the meantime.
+                if signal.getsignal(number) is _notify:
+                    signal.signal(number, signal.SIG_DFL if handler is None else handler)
+
+
+def _notify(*_: object) -> None:
+    for stop in _listeners:
+        stop()
