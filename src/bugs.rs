@@ -78,6 +78,8 @@ bugs! {
     KeyLimitIgnored = "key-limit-ignored",
     /// Seeded bug: a cancelled task frees its concurrency slot while a worker still runs it.
     CancelFreesKey = "cancel-frees-key",
+    /// Seeded bug: a snoozed task runs again at once.
+    SnoozeDelayIgnored = "snooze-delay-ignored",
 
     // The change feed and backups.
     /// Seeded bug: a change-feed reader resuming within a log entry misses its later events.

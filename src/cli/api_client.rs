@@ -13,6 +13,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use super::flag_and_file_input::parse_pairs;
@@ -47,7 +48,8 @@ pub struct RemoteCommand<V: Subcommand> {
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Server and output")]
 pub struct ClientArgs {
-    /// URL of any node of the cluster.
+    /// URL of any node of the cluster. Of several, separated by commas, the first that accepts a
+    /// connection is used.
     #[arg(
         long,
         global = true,
@@ -89,9 +91,12 @@ impl ClientArgs {
     }
 }
 
-/// A client for the HTTP API of one node.
+/// A client for the HTTP API. It uses one node, until that cannot be reached.
 pub struct ApiClient {
-    base: String,
+    /// The nodes' URLs; never empty.
+    bases: Vec<String>,
+    /// The index in `bases` of the node in use.
+    current: AtomicUsize,
     token: Option<String>,
     client: Client<Connector, Full<Bytes>>,
     /// Whether responses are printed as raw JSON (`--json`).
@@ -174,10 +179,14 @@ impl ApiClient {
         if remote.wide {
             enable_wide();
         }
-        let base = remote.server.trim_end_matches('/').to_owned();
-        let uri: Uri = base.parse().with_context(|| format!("--server {base:?}"))?;
-        if !matches!(uri.scheme_str(), Some("http" | "https")) || uri.authority().is_none() {
-            bail!("--server {base:?}: expected http://HOST:PORT or https://HOST:PORT");
+        let urls = remote
+            .server
+            .split(',')
+            .map(str::trim)
+            .filter(|url| !url.is_empty());
+        let bases = urls.map(parse_base).collect::<Result<Vec<_>>>()?;
+        if bases.is_empty() {
+            bail!("--server {:?}: expected a URL", remote.server);
         }
         let trust = TrustStore::new("--ca", remote.ca.clone());
         if remote.ca.is_some() {
@@ -185,7 +194,8 @@ impl ApiClient {
         }
         let connector = Connector::new(Guard::none(), trust.into(), None);
         Ok(ApiClient {
-            base,
+            bases,
+            current: AtomicUsize::new(0),
             token: remote.token.clone(),
             client: Client::builder(TokioExecutor::new()).build(connector),
             as_json: remote.json,
@@ -213,23 +223,43 @@ impl ApiClient {
         }
     }
 
-    /// Sends a request and returns as soon as the response headers arrive.
+    fn base(&self) -> &str {
+        &self.bases[self.current.load(Ordering::Relaxed)]
+    }
+
+    /// Sends a request whose URI is a path, and returns as soon as the response headers arrive. Tries
+    /// the next node only if no connection was made, so no request is sent twice.
     async fn send_streaming(
         &self,
         request: http::Request<Full<Bytes>>,
     ) -> Result<Response<Incoming>> {
-        let hint = match self.base.starts_with("https") {
+        let first = self.current.load(Ordering::Relaxed);
+        let mut failures = Vec::new();
+        for index in (first..self.bases.len()).chain(0..first) {
+            self.current.store(index, Ordering::Relaxed);
+            let base = &self.bases[index];
+            let mut attempt = request.clone();
+            *attempt.uri_mut() = format!("{base}{}", request.uri()).parse()?;
+            let error = match self.client.request(attempt).await {
+                Ok(response) => return Ok(response),
+                Err(error) => error,
+            };
+            let was_sent = !error.is_connect();
+            // The outer errors only name layers of the HTTP client.
+            let cause = anyhow!(error).root_cause().to_string();
+            failures.push(format!("{base} cannot be reached ({cause})"));
+            if was_sent {
+                break;
+            }
+        }
+        let hint = match self.base().starts_with("https") {
             true => {
                 "check that the server is running, uses TLS, and has a certificate from a public \
                  CA or the CA in --ca"
             }
             false => "is the server running?",
         };
-        self.client.request(request).await.map_err(|error| {
-            // The outer errors only name layers of the HTTP client.
-            let cause = anyhow!(error).root_cause().to_string();
-            anyhow!("{} cannot be reached ({cause}); {hint}", self.base)
-        })
+        bail!("{}; {hint}", failures.join("; "))
     }
 
     async fn send_buffered(
@@ -248,6 +278,16 @@ impl ApiClient {
             false => Err(problem_to_error(status, &text, keep_positions)),
         }
     }
+}
+
+/// Validates a node's URL, and removes a trailing slash.
+fn parse_base(url: &str) -> Result<String> {
+    let base = url.trim_end_matches('/');
+    let uri: Uri = base.parse().with_context(|| format!("--server {base:?}"))?;
+    if !matches!(uri.scheme_str(), Some("http" | "https")) || uri.authority().is_none() {
+        bail!("--server {base:?}: expected http://HOST:PORT or https://HOST:PORT");
+    }
+    Ok(base.to_owned())
 }
 
 /// Reads a whole response body as text.
@@ -352,8 +392,9 @@ impl ApiRequest<'_> {
 
     fn build(self) -> Result<http::Request<Full<Bytes>>> {
         let server = self.server;
-        let uri = format!("{}{}", server.base, self.target);
-        let mut request = http::Request::builder().method(self.method).uri(&uri);
+        let mut request = http::Request::builder()
+            .method(self.method)
+            .uri(&self.target);
         if let Some(token) = &server.token {
             request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
         }
@@ -390,7 +431,7 @@ impl ApiRequest<'_> {
         let keep_positions = self.keep_positions;
         let request = self.build()?;
         let result = tokio::time::timeout(timeout, server.send_streaming(request)).await;
-        let response = result.map_err(|_| anyhow!("{} did not respond", server.base))??;
+        let response = result.map_err(|_| anyhow!("{} did not respond", server.base()))??;
         let status = response.status();
         if !status.is_success() {
             let body = read_body(response).await?;
@@ -408,7 +449,7 @@ impl ApiRequest<'_> {
             Err(_) => Err(anyhow!(
                 "{} did not respond within {timeout:?}; the request may or may not have taken \
                  effect",
-                server.base
+                server.base()
             )),
         }
     }
@@ -560,9 +601,15 @@ mod tests {
 
     #[test]
     fn validates_server_url() {
-        let server = |url: &str| ApiClient::new(&ClientArgs::for_url(url, None)).map(|s| s.base);
+        let server =
+            |url: &str| ApiClient::new(&ClientArgs::for_url(url, None)).map(|s| s.bases.join(" "));
         assert_eq!(server("http://a:1/").unwrap(), "http://a:1");
         assert_eq!(server("https://a").unwrap(), "https://a");
+        assert_eq!(
+            server(" http://a, http://b/,").unwrap(),
+            "http://a http://b"
+        );
+        assert!(server("http://a,b").is_err() && server(",").is_err());
         assert!(server("a:1").is_err() && server("ftp://a").is_err());
     }
 }

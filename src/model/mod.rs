@@ -39,6 +39,8 @@ pub use events::flows::{FlowAction, Recall, RetryUncounted, TriggerFlows};
 pub(crate) use events::format_tests;
 #[doc(hidden)]
 pub use events::schedule_options::{CreateSchedule, RunWithInput};
+#[doc(hidden)]
+pub use events::snooze::Snooze;
 pub(crate) use events::upsert::UpsertEffect;
 #[doc(hidden)]
 pub use events::upsert::{RequestId, Upsert, UpsertMode};

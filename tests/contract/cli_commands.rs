@@ -334,3 +334,13 @@ fn escapes_terminal_control_characters() {
     let fetched = json(node, &["task", "get", "m-terminal", "a"]);
     assert_eq!(fetched["labels"]["a"], escapes);
 }
+
+#[test]
+fn uses_the_first_server_that_accepts_a_connection() {
+    let servers = format!("{}, {}", closed_url(), shared().url());
+    let status = cli(
+        &["cluster", "status", "--json"],
+        &[("HOROLOG_SERVER", &servers)],
+    );
+    assert!(status.json()["nodes"].is_array());
+}

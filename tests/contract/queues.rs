@@ -441,3 +441,72 @@ fn scoped_token_leases_only_own_tasks() {
     assert_eq!(tasks[0]["app"], "shop");
     send_as("PUT", "/v1/queues/q", token, &json!({})).problem(403);
 }
+
+#[test]
+fn snoozes_spend_no_attempts_and_the_result_is_readable() {
+    let queue = "q-snooze";
+    submit(queue, "a", &json!({ "retry": { "attempts": 1 } }));
+    for round in 0..3 {
+        let task = fetch("w-snooze", queue, &Value::Null).remove(0);
+        assert_eq!(task["progress"].as_i64(), (round > 0).then_some(round - 1));
+        let mixed = settle(&task, &json!({ "snooze": "1s", "ok": true }));
+        assert!(mixed["error"].as_str().unwrap().contains("`snooze`"));
+        let settled = settle(&task, &json!({ "snooze": "10ms", "progress": round }));
+        assert!(settled["stage"].is_string(), "{settled}");
+    }
+    let task = fetch("w-snooze", queue, &Value::Null).remove(0);
+    settle(&task, &json!({ "result": { "sent": 2 } }));
+    let done = shared().get("/v1/tasks/q-snooze/a").expect(200).json();
+    assert_eq!(
+        (&done["result"], &done["error"]),
+        (&json!(r#"{"sent":2}"#), &Value::Null)
+    );
+    let explanation = shared()
+        .get("/v1/tasks/q-snooze/a/explain")
+        .expect(200)
+        .json()
+        .to_string();
+    assert!(
+        explanation.contains("snoozed for 10ms") && explanation.contains("does not count"),
+        "{explanation}"
+    );
+}
+
+#[test]
+fn snooze_beyond_max_age_ends_the_task() {
+    let queue = "q-snooze-age";
+    submit(queue, "a", &json!({ "retry": { "max_age": "1h" } }));
+    let task = fetch("w-snooze-age", queue, &Value::Null).remove(0);
+    assert_eq!(settle(&task, &json!({ "snooze": "2h" }))["stage"], "dead");
+}
+
+#[test]
+fn snooze_waits_for_feature_level_12() {
+    let node = Node::single(&[("HOROLOG_CLUSTER_FEATURE_LEVEL", "11")]);
+    node.post(
+        "/v1/tasks",
+        &json!({ "app": "a", "target": { "queue": "q" } }),
+    )
+    .expect(201);
+    let poll = json!({ "worker": "w", "queues": ["q"], "wait": "30s" });
+    let lease = node.post("/v1/leases", &poll).expect(200).json()["tasks"][0]["lease"].clone();
+    let request = json!({ "leases": [{ "lease": lease, "snooze": "1s" }] });
+    let settled = node.post("/v1/leases/settle", &request).expect(200).json();
+    assert_eq!(
+        settled["leases"][0]["error"],
+        "`snooze` needs feature level 12"
+    );
+}
+
+#[test]
+fn external_completion_has_a_result_only_if_it_sent_one() {
+    let queue = "q-external-result";
+    for (id, result) in [("a", json!("paid")), ("b", Value::Null)] {
+        submit(queue, id, &Value::Null);
+        let path = format!("/v1/tasks/{queue}/{id}");
+        shared()
+            .post(&format!("{path}/done"), &json!({ "result": result }))
+            .expect(200);
+        assert_eq!(shared().get(&path).expect(200).json()["result"], result);
+    }
+}

@@ -97,6 +97,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::CatchUpFromIgnored
         | Bug::PauseIgnored => &[Tests("state::tests::schedules"), SIMULATED],
         Bug::RunParamsLost => &[Tests("state::tests::schedules")],
+        Bug::SnoozeDelayIgnored => &[STATE_MACHINE, SIMULATED],
         Bug::ClockTwice => &[Tests("calendar::tests::dst")],
         Bug::DeniedWithLease => &[
             Tests("raft::node_monitoring::shard_owner_leases"),

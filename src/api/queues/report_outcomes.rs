@@ -17,7 +17,8 @@ use crate::api::wire_format::error_response::{ApiResult, Problem};
 use crate::api::wire_format::openapi_schemas::AnyJson;
 use crate::model::limits::{ANSWER_KEPT_BYTES, ERROR_BYTES_MAX, FETCH_MAX, PROGRESS_BYTES_MAX};
 use crate::model::{
-    AttemptEnd, Done, Failed, LogEvent, Outcome, Progress, Span, Stage, Task, Time, Verdict,
+    AttemptEnd, Done, Failed, Level, LogEvent, Outcome, Progress, Snooze, Span, Stage, Task, Time,
+    Verdict,
 };
 use crate::queue;
 use crate::raft::{Busy, ProposalClass};
@@ -43,6 +44,9 @@ pub struct Settlement {
     /// Release the lease: the task becomes available immediately, and the attempt does not count.
     #[serde(default)]
     release: bool,
+    /// Run the task again after this delay; the attempt does not count. Can only be combined with
+    /// `progress`, and needs feature level 12.
+    snooze: Option<Span>,
     /// Progress to pass to the next attempt: any JSON up to 4 KiB.
     #[schema(value_type = Option<AnyJson>)]
     progress: Option<Box<RawValue>>,
@@ -108,8 +112,38 @@ pub fn parse_progress(raw: Option<&RawValue>) -> Result<Option<Arc<str>>, Progre
     }
 }
 
+/// Why one settlement of a request is rejected.
+#[derive(Debug, thiserror::Error)]
+enum InvalidSettlement {
+    #[error(transparent)]
+    Progress(#[from] ProgressTooLarge),
+    #[error("`snooze` can only be combined with `progress`")]
+    SnoozeWithOutcome,
+    #[error("`snooze` needs feature level {}", Level::SNOOZE)]
+    SnoozeUnavailable,
+}
+
 impl Settlement {
-    /// Converts the worker's reported outcome into a release, done or failed event.
+    /// Validates the settlement, and returns its progress.
+    fn validate(&self, can_snooze: bool) -> Result<Option<Arc<str>>, InvalidSettlement> {
+        if self.snooze.is_some() {
+            let has_outcome = self.ok.is_some()
+                || self.result.is_some()
+                || self.error.is_some()
+                || self.retry_after.is_some()
+                || self.last
+                || self.release;
+            if has_outcome {
+                return Err(InvalidSettlement::SnoozeWithOutcome);
+            }
+            if !can_snooze {
+                return Err(InvalidSettlement::SnoozeUnavailable);
+            }
+        }
+        Ok(parse_progress(self.progress.as_deref())?)
+    }
+
+    /// Converts the worker's reported outcome into a release, snooze, done or failed event.
     fn into_event(self, lease: LeaseId, task: &Task, now: Time, node: u64) -> LogEvent {
         let LeaseId {
             seq,
@@ -119,11 +153,26 @@ impl Settlement {
         if self.release {
             return queue::release_event(vec![(seq, fence)]);
         }
-        let ok = self.ok.unwrap_or(!self.last && self.error.is_none());
-        let end = AttemptEnd {
+        let times = AttemptEnd {
             started,
             ended: now.max(started),
             queued: started.since(task.due),
+            ..AttemptEnd::default()
+        };
+        if let Some(delay) = self.snooze {
+            let error = Some(format!("snoozed for {delay}").into());
+            let end = AttemptEnd { error, ..times };
+            return Snooze {
+                seq,
+                fence,
+                node,
+                delay,
+                end,
+            }
+            .into();
+        }
+        let ok = self.ok.unwrap_or(!self.last && self.error.is_none());
+        let end = AttemptEnd {
             // A worker has no HTTP status to report, so derive an HTTP-like status code from its
             // outcome, as is done for in-process handlers.
             status: match (ok, self.last) {
@@ -138,7 +187,7 @@ impl Settlement {
             answer: self
                 .result
                 .map(|raw| truncate(&json_to_text(&raw), ANSWER_KEPT_BYTES).into()),
-            ..AttemptEnd::default()
+            ..times
         };
         let not_before = self.retry_after.unwrap_or_default();
         let verdict = match self.last {
@@ -184,6 +233,7 @@ impl Api {
             .collect();
         let tasks = self.leased_tasks(&leases).await?;
         let (cluster, now) = (self.cluster()?, self.clock.wall());
+        let can_snooze = self.is_at(Level::SNOOZE);
         let (mut events, mut settled) = (Vec::new(), Vec::new());
         // For each reported outcome that leads to an event, remember the index of its result in
         // `settled`, the index of its event in `events`, and its lease.
@@ -198,7 +248,7 @@ impl Api {
                 lost: None,
                 error: None,
             };
-            let progress = match parse_progress(settlement.progress.as_deref()) {
+            let progress = match settlement.validate(can_snooze) {
                 Ok(progress) => progress,
                 Err(error) => {
                     result.error = Some(error.to_string());
@@ -240,9 +290,9 @@ impl Api {
                         unfinished.push((queue, (lease.seq, lease.fence)));
                     }
                     let end = match &event {
-                        LogEvent::Done(Done { end, .. }) | LogEvent::Failed(Failed { end, .. }) => {
-                            Some(end)
-                        }
+                        LogEvent::Done(Done { end, .. })
+                        | LogEvent::Failed(Failed { end, .. })
+                        | LogEvent::Snooze(Snooze { end, .. }) => Some(end),
                         _ => None,
                     };
                     let traced = end
@@ -266,7 +316,7 @@ impl Api {
             .collect();
         let is_failure: Vec<bool> = events
             .iter()
-            .map(|e| matches!(e, LogEvent::Failed(_)))
+            .map(|e| matches!(e, LogEvent::Failed(_) | LogEvent::Snooze(_)))
             .collect();
         // Propose the outcomes in the `Cancel` class instead of `ProposalClass::Outcome`. That
         // class delays events briefly to batch them, and here a worker is waiting for the response.

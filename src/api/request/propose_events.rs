@@ -4,6 +4,7 @@ use axum::body::Body;
 use axum::http::{HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
+use std::sync::Arc;
 
 use super::Api;
 use super::memo_limits::RejectedWrite;
@@ -238,7 +239,7 @@ impl Api {
     /// Builds the response to a task write: the task, its ETag and the log index.
     pub(crate) fn write_response(&self, status: StatusCode, written: &TaskWrite) -> ApiResult {
         let mut response = match &written.task {
-            Some(task) => self.task_response(task, None)?,
+            Some(task) => self.task_response(task, None, None)?,
             None => json(&serde_json::json!({})),
         };
         *response.status_mut() = status;
@@ -246,8 +247,14 @@ impl Api {
     }
 
     /// Builds a response with the task as JSON and its ETag.
-    pub(crate) fn task_response(&self, task: &Task, successor: Option<&Successor>) -> ApiResult {
+    pub(crate) fn task_response(
+        &self,
+        task: &Task,
+        successor: Option<&Successor>,
+        result: Option<Arc<str>>,
+    ) -> ApiResult {
         let mut view = TaskView::new(task, self.cluster()?.shard_total())?;
+        view.result = result;
         view.successor = successor.map(SuccessorView::new).transpose()?.map(Box::new);
         Ok(([(header::ETAG, task.etag())], json(&view)).into_response())
     }

@@ -66,7 +66,8 @@ pub async fn read(State(api): State<Arc<Api>>, TaskKey(key): TaskKey, params: Pa
     let cluster = api.read_barrier(params.local_read()?).await?;
     let found = cluster.read(|state| state.task_with_successor(&key))?;
     let (task, successor) = found.ok_or_else(|| task_not_found(&key))?;
-    api.task_response(&task, successor.as_ref())
+    let result = cluster.read(|state| state.result_of(&task))?;
+    api.task_response(&task, successor.as_ref(), result)
 }
 
 /// Cancels a task that has not started, or a queue task that a worker has leased.
@@ -176,7 +177,7 @@ impl Api {
                 .is_some()
             && let Some((task, successor)) = cluster.read(|state| state.task_with_successor(key))?
         {
-            let response = self.task_response(&task, successor.as_ref())?;
+            let response = self.task_response(&task, successor.as_ref(), None)?;
             return Ok(with_index_header(written.index, response));
         }
         self.write_response(StatusCode::OK, written)

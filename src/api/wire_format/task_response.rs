@@ -75,6 +75,11 @@ pub struct TaskView {
     /// its ID, and in the response to a submit with `"replace": "always"`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub successor: Option<Box<SuccessorView>>,
+    /// The first KiB of what a done task returned: its worker's or handler's result, or its
+    /// webhook's response. Included only when the task is read by its ID.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub result: Option<Arc<str>>,
 }
 
 /// The newest submit with `"replace": "always"` that arrived while the task was running.
@@ -162,6 +167,7 @@ impl TaskView {
             part_of,
             group: task.group.map(GroupView::from),
             successor: None,
+            result: None,
         })
     }
 }

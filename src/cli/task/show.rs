@@ -51,6 +51,9 @@ fn print_task_fields(task: &TaskView) {
         ("target", escape_inline(&describe_target(&task.target))),
         ("labels", labels.join(" ")),
     ];
+    if let Some(result) = &task.result {
+        fields.push(("result", escape_inline(result)));
+    }
     if let Some(successor) = &task.successor {
         let target = escape_inline(&describe_target(&successor.target));
         fields.push((

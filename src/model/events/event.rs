@@ -13,6 +13,7 @@ use serde::Serialize;
 use super::feature_level::Level;
 use super::flows::{Recall, RetryUncounted, TriggerFlows};
 use super::schedule_options::{CreateSchedule, RunWithInput};
+use super::snooze::Snooze;
 use super::upsert::Upsert;
 use crate::model::primitives::codec::{self, CodecError};
 
@@ -190,5 +191,6 @@ events! {
         73 Upsert(Upsert) FLOWS,
         74 CreateSchedule(CreateSchedule) IMPORTS,
         75 RunWithInput(RunWithInput) IMPORTS,
+        76 Snooze(Snooze) SNOOZE,
     }
 }

@@ -44,8 +44,10 @@ impl Level {
     /// Adds what imported jobs need: schedule descriptions, intervals in local time, creation in the
     /// paused state and manual runs with parameters. Bridges derive task ids that cannot collide.
     pub const IMPORTS: Level = Level(11);
+    /// Lets a worker postpone a task without spending an attempt.
+    pub const SNOOZE: Level = Level(12);
     /// The highest level that this version supports.
-    pub const NEWEST: Level = Level::IMPORTS;
+    pub const NEWEST: Level = Level::SNOOZE;
 }
 
 impl std::fmt::Display for Level {

@@ -58,7 +58,7 @@ fn batch(events: Vec<LogEvent>) -> LogBatch {
 }
 
 /// Fixture files and the number of samples in each. New samples go in a new file.
-const FIXTURE_FILES: [(&str, usize); 8] = [
+const FIXTURE_FILES: [(&str, usize); 9] = [
     ("batch-1", 31),
     ("batch-2", 1),
     ("batch-3", 1),
@@ -67,6 +67,7 @@ const FIXTURE_FILES: [(&str, usize); 8] = [
     ("batch-6", 3),
     ("batch-7", 2),
     ("batch-8", 2),
+    ("batch-9", 1),
 ];
 
 #[test]

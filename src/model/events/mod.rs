@@ -10,5 +10,6 @@ pub(crate) mod flows;
 pub(crate) mod format_tests;
 pub(crate) mod schedule_options;
 mod schedules;
+pub(crate) mod snooze;
 mod tasks;
 pub(crate) mod upsert;

@@ -313,6 +313,7 @@ fn is_report(event: &LogEvent) -> bool {
             | LogEvent::Done(_)
             | LogEvent::Failed(_)
             | LogEvent::RetryUncounted(_)
+            | LogEvent::Snooze(_)
     )
 }
 

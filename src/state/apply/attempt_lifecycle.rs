@@ -9,7 +9,7 @@ use crate::bugs::{self, Bug};
 use crate::model::limits::{OUTCOME_GRACE, TRIGGER_MAX};
 use crate::model::{
     Accepted, AttemptEnd, Decision, Done, Failed, Fence, NodeId, Outcome, Refusal, RetryUncounted,
-    RowKind, Seq, Span, Spec, Stage, Started, Time, Trigger, Verb, Verdict,
+    RowKind, Seq, Snooze, Span, Spec, Stage, Started, Time, Trigger, Verb, Verdict,
 };
 use crate::state::apply::State;
 use crate::state::records::EntryContext;
@@ -211,26 +211,65 @@ impl State {
         );
         let error = end.error.clone().unwrap_or_else(|| "failed".into());
         let row = attempt_end_row(RowKind::Retry, node, end);
+        self.postpone(entry, seq, next, RetryUncounted::CAUSE, Some(error), row);
+        Outcome::Folded
+    }
+
+    /// Postpones a task at its worker's request. This is not a failure, so the task keeps its error.
+    pub(super) fn snooze(&mut self, entry: EntryContext, event: Snooze) -> Outcome {
+        let Snooze {
+            seq,
+            fence,
+            node,
+            delay,
+            end,
+        } = event;
+        if !self.is_current_attempt(seq, fence) {
+            return self.reject_stale_result(entry, seq, fence, node, end);
+        }
+        let from = entry.now.max(clamp_reported_time(end.ended, entry.now));
+        let next = match bugs::on(Bug::SnoozeDelayIgnored) {
+            true => from,
+            false => from.plus(delay.max(UNCOUNTED_DELAY_MIN)),
+        };
+        let row = attempt_end_row(RowKind::Retry, node, end);
+        self.postpone(entry, seq, next, Snooze::CAUSE, None, row);
+        Outcome::Folded
+    }
+
+    /// Ends an attempt without counting it, and schedules the next one for `next`. Dead-letters the
+    /// task if that is beyond its `max_age`.
+    fn postpone(
+        &mut self,
+        entry: EntryContext,
+        seq: Seq,
+        next: Time,
+        cause: &str,
+        error: Option<Arc<str>>,
+        row: NewRow,
+    ) {
+        let max_age = self.spec(seq).and_then(|spec| spec.retry().max_age);
         let due = self.table.task(seq).map_or(next, |task| task.due);
-        if policy.max_age.is_some_and(|age| next > due.plus(age)) {
+        if max_age.is_some_and(|age| next > due.plus(age)) {
             let row = NewRow {
                 kind: RowKind::Dead,
                 ..row
             };
-            self.dead_letter(entry, seq, past_max_age(&error), row);
-            return Outcome::Folded;
+            let reason = past_max_age(error.as_deref().unwrap_or(cause));
+            self.dead_letter(entry, seq, reason, row);
+            return;
         }
         self.close_attempt(seq);
         let row = NewRow {
             until: next,
-            by: Some(RetryUncounted::CAUSE.into()),
+            by: Some(cause.into()),
             ..row
         };
         self.table.edit(entry, seq, row, |task| {
-            (task.stage, task.at, task.error) = (Stage::Retrying, next, Some(error));
+            (task.stage, task.at) = (Stage::Retrying, next);
+            task.error = error.or(task.error.take());
         });
         self.trigger_if_due(entry, seq);
-        Outcome::Folded
     }
 
     /// Adds the delay between an attempt's due time and its start to the statistics. Only the first

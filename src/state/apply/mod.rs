@@ -70,6 +70,10 @@ use crate::state::store::{Store, StoreFault, StoreRewrite};
 use crate::state::task_table::Table;
 use crate::state::task_table::flows::WatermarkStep;
 
+/// The outcomes of a task that was completed externally without a result. They are hashed state.
+pub(super) const MARKED_DONE: &str = "marked done";
+pub(super) const MARKED_DONE_EARLY: &str = "marked done before it was submitted";
+
 /// The whole replicated state of one node.
 pub struct State {
     pub(crate) core: CoreState,
@@ -164,6 +168,7 @@ impl State {
                     seqs.try_for_each(|seq| self.table.prefetch_seq(seq))?;
                 }
                 LogEvent::RetryUncounted(e) => self.prefetch_task_by_seq(e.seq)?,
+                LogEvent::Snooze(e) => self.prefetch_task_by_seq(e.seq)?,
                 LogEvent::Retire(e) => {
                     limit += e.max.min(RETIRE_MAX) as usize;
                     self.table.prefetch_finished(
@@ -312,6 +317,7 @@ impl State {
             LogEvent::TriggerFlows(e) => self.trigger_flows(entry, &e),
             LogEvent::Recall(e) => self.recall(entry, &e),
             LogEvent::RetryUncounted(e) => self.retry_uncounted(entry, e),
+            LogEvent::Snooze(e) => self.snooze(entry, e),
             LogEvent::Started(e) => self.started(entry, e),
             LogEvent::Accepted(e) => self.accepted(entry, e),
             LogEvent::Done(e) => self.done(entry, e),

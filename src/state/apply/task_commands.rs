@@ -10,7 +10,7 @@ use crate::model::{
     Cancel, Change, ChangeTask, Complete, Decision, Fence, Key, Level, Outcome, Refusal, RowKind,
     Run, Seq, Span, Spec, Stage, Submit, Task, Time, Verb, is_fetched,
 };
-use crate::state::apply::State;
+use crate::state::apply::{MARKED_DONE, MARKED_DONE_EARLY, State};
 use crate::state::records::task_record::NewRow;
 use crate::state::records::{CompletionMark, EntryContext};
 use crate::state::task_table::Lookup;
@@ -108,13 +108,7 @@ impl State {
                     by: Some(mark.by),
                     ..NewRow::of(RowKind::Done)
                 };
-                self.finish(
-                    entry,
-                    seq,
-                    Stage::Done,
-                    "marked done before it was submitted",
-                    row,
-                );
+                self.finish(entry, seq, Stage::Done, MARKED_DONE_EARLY, row);
             }
             None => self.trigger_if_due(entry, seq),
         }
@@ -267,7 +261,7 @@ impl State {
         match self.table.reported_stage(seq).unwrap_or(stage).decide(verb) {
             Decision::Same => {}
             Decision::To(Stage::Done) => {
-                let reason = event.result.as_deref().unwrap_or("marked done");
+                let reason = event.result.as_deref().unwrap_or(MARKED_DONE);
                 self.finish(entry, seq, Stage::Done, reason, result(RowKind::Done));
             }
             Decision::To(_) => {

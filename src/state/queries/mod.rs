@@ -16,10 +16,10 @@ use std::sync::Arc;
 use crate::bugs::{self, Bug};
 use crate::model::limits::{PAGE_EXAMINED_MAX, TRIGGER_LEAD};
 use crate::model::{
-    Fence, Group, Key, Level, Mistake, NodeId, Row, Seq, Shard, Spec, Stage, Task, Time,
+    Fence, Group, Key, Level, Mistake, NodeId, Row, RowKind, Seq, Shard, Spec, Stage, Task, Time,
 };
-use crate::state::apply::State;
 use crate::state::apply::shard_ownership::OpenAttempt;
+use crate::state::apply::{MARKED_DONE, MARKED_DONE_EARLY, State};
 use crate::state::records::delay_stats::DelayStats;
 use crate::state::records::label_index::LabelHash;
 use crate::state::records::task_record::Record;
@@ -293,6 +293,26 @@ impl State {
             let successor = upsert.and_then(|upsert| upsert.successor.clone());
             (record.reported(self.table.flows.watermark), successor)
         })
+    }
+
+    /// Returns what a done task returned, if anything.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    pub fn result_of(&self, task: &Task) -> StoreResult<Option<Arc<str>>> {
+        if task.stage != Stage::Done {
+            return Ok(None);
+        }
+        let rows = self.table.history(task.seq)?;
+        let done = rows.iter().rfind(|row| row.kind == RowKind::Done);
+        Ok(done.and_then(|row| match &row.end {
+            Some(end) => end.answer.clone(),
+            // An external completion stores its result as the outcome.
+            None => task
+                .outcome
+                .clone()
+                .filter(|text| ![MARKED_DONE, MARKED_DONE_EARLY].contains(&&**text)),
+        }))
     }
 
     fn seq(&self, key: &Key) -> StoreResult<Option<Seq>> {

@@ -326,7 +326,8 @@ impl Table {
                 .slot
                 .filter(|_| row.end.is_some() && record.task.stage.is_open())
             {
-                let failed = matches!(row.kind, RowKind::Retry | RowKind::Dead);
+                let failed = matches!(row.kind, RowKind::Retry | RowKind::Dead)
+                    && row.by.as_deref() != Some(crate::model::Snooze::CAUSE);
                 self.flows.record_attempt_end(slot.flow, failed, entry.now);
             }
             f(&mut record.task);

@@ -145,3 +145,32 @@ fn expiry_applies_until_an_attempt_has_ended() {
     fx.apply(run("a"));
     assert!(!may_expire(&fx), "an expired task can be run by hand");
 }
+
+fn snooze(task: &Task, delay: Span) -> crate::model::Snooze {
+    crate::model::Snooze {
+        seq: task.seq,
+        fence: task.fence,
+        node: OWNER,
+        delay,
+        end: AttemptEnd::default(),
+    }
+}
+
+#[test]
+fn snooze_postpones_without_counting_an_attempt() {
+    let mut fx = at_level(Level::SNOOZE);
+    let task = lease(&mut fx, "a");
+    let delay = Span::days(2);
+    assert_eq!(fx.apply(snooze(&task, delay)), Outcome::Folded);
+    let snoozed = fx.task("a");
+    assert_eq!(
+        (snoozed.stage, snoozed.tries, &snoozed.error),
+        (Stage::Retrying, 0, &None)
+    );
+    assert!(snoozed.at >= task.due.plus(delay));
+    assert_eq!(key_slots(&fx), 0);
+
+    let repeated = fx.apply(snooze(&task, Span::ZERO));
+    assert!(matches!(repeated, Outcome::Stale { .. }));
+    assert_eq!(fx.task("a").at, snoozed.at);
+}

@@ -204,10 +204,11 @@ impl<E: Env> Worker<'_, E> {
     async fn settle(&mut self) {
         let mut leases = Vec::new();
         for n in 0..self.tasks.len() {
-            let (outcome, mut item) = match (self.with_probability(30), self.env.below(5)) {
+            let (outcome, mut item) = match (self.with_probability(30), self.env.below(7)) {
                 (false, _) => ("done", json!({})),
                 (true, 0) => ("failed", json!({ "ok": false, "final": true })),
                 (true, 1 | 2) => ("failed", json!({ "ok": false })),
+                (true, 3 | 4) => ("snoozed", json!({ "snooze": "700ms" })),
                 (true, _) => ("released", json!({ "release": true })),
             };
             item["lease"] = self.tasks[n]["lease"].clone();

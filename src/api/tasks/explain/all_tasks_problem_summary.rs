@@ -12,7 +12,7 @@ use crate::api::wire_format::forward_compatible_parsing::unbounded_span;
 use crate::api::wire_format::stored_error_wording::{display_principal, display_text};
 use crate::executor::target_of;
 use crate::model::limits::LATE_AFTER;
-use crate::model::{NodeId, Row, RowKind, Span, Spec, Stage, Time};
+use crate::model::{NodeId, Row, RowKind, Snooze, Span, Spec, Stage, Time};
 use crate::queue::RELEASE_CAUSE;
 use crate::raft::{ClusterEvent, REMOTE_ATTEMPT_CAUSE, WATCHDOG};
 use crate::state::TaskHistory;
@@ -213,7 +213,7 @@ impl IncidentCollector {
 }
 
 fn failed(row: &Row) -> bool {
-    matches!(row.kind, RowKind::Retry | RowKind::Dead | RowKind::Expired)
+    matches!(row.kind, RowKind::Retry | RowKind::Dead | RowKind::Expired) && !Snooze::is_row(row)
 }
 
 /// Formats a count with its noun: `1 attempt`, `2 attempts`.

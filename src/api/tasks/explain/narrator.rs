@@ -9,7 +9,8 @@ use super::phrases::{
 use super::upserts::describe_upsert;
 use crate::api::wire_format::stored_error_wording::display_text;
 use crate::model::{
-    FlowAction, Recall, RetryUncounted, Row, RowKind, Spec, Stage, Task, Time, UpsertEffect, Wait,
+    FlowAction, Recall, RetryUncounted, Row, RowKind, Snooze, Spec, Stage, Task, Time,
+    UpsertEffect, Wait,
 };
 use crate::queue::RELEASE_CAUSE;
 use crate::raft::{REMOTE_ATTEMPT_CAUSE, WATCHDOG};
@@ -285,7 +286,7 @@ impl<'a> Narrator<'a> {
         self.submitted = row.at;
         self.first_dispatched = None;
         let uncounted = match row.by.as_deref() {
-            Some(RetryUncounted::CAUSE) if row.end.is_some() => {
+            Some(RetryUncounted::CAUSE | Snooze::CAUSE) if row.end.is_some() => {
                 "; the attempt does not count towards the retry limit"
             }
             _ => "",

@@ -2,7 +2,7 @@
 
 use super::phrases::{DelayCause, ExecutorKind, by_suffix, describe_attempt_end};
 use crate::api::wire_format::stored_error_wording::display_text;
-use crate::model::{Row, RowKind, Span, Spec, Stage, Task, Time, UpsertEffect};
+use crate::model::{Row, RowKind, Snooze, Span, Spec, Stage, Task, Time, UpsertEffect};
 
 /// Describes what the task was doing at time `at`.
 pub fn describe_status_at(task: &Task, rows: &[Row], at: Time) -> String {
@@ -30,6 +30,10 @@ pub fn describe_status_at(task: &Task, rows: &[Row], at: Time) -> String {
             let executor = ExecutorKind::from_spec(Spec::decode(&task.spec).ok().as_ref());
             describe_attempt(last, after, at, executor)
         }
+        RowKind::Retry if Snooze::is_row(last) => format!(
+            "its worker had snoozed it at {}, until {}.",
+            last.at, last.until
+        ),
         RowKind::Retry => {
             let reason = display_text(last.error.as_deref().unwrap_or("it failed"));
             format!(

@@ -95,8 +95,23 @@ pub(super) fn events() -> Vec<(&'static str, LogEvent)> {
         flow_events(),
         upsert_events(),
         schedule_option_events(),
+        snooze_events(),
     ]
     .concat()
+}
+
+fn snooze_events() -> Vec<(&'static str, LogEvent)> {
+    let snooze = crate::model::Snooze {
+        seq: Seq(7),
+        fence: Fence {
+            epoch: Epoch(2),
+            attempt: 3,
+        },
+        node: 2,
+        delay: Span(30_000),
+        end: attempt_end(),
+    };
+    vec![("snooze", snooze.into())]
 }
 
 fn schedule_option_events() -> Vec<(&'static str, LogEvent)> {

@@ -205,6 +205,7 @@ impl Model {
                 let from = at.now.max(ended.min(at.now + MAX_CLOCK_LEAD_MS));
                 let task = &self.tasks[&seq];
                 let (tries, delay, not_before) = match kind {
+                    "snooze" => (task.tries, UNCOUNTED_DELAY_MIN_MS, &event["delay"]),
                     "retryuncounted" => {
                         let delay = task.policy.delay(task.attempt, seq);
                         (

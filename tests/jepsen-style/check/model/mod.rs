@@ -297,7 +297,7 @@ impl Model {
             "triggerflows" => self.trigger_flows(at, event),
             "recall" => self.recall(at, event),
             "started" => self.started(at, event),
-            "accepted" | "done" | "failed" | "retryuncounted" => {
+            "accepted" | "done" | "failed" | "retryuncounted" | "snooze" => {
                 self.apply_outcome(kind, at, event)
             }
             "lease" => self.lease(at, event),

@@ -1,0 +1,27 @@
+//! The event with which a worker postpones a leased task, from feature level 12.
+
+use bincode::{Decode, Encode};
+use serde::Serialize;
+
+use crate::model::{AttemptEnd, Fence, NodeId, Row, RowKind, Seq, Span};
+
+/// Ends an attempt without counting it. The task runs again after `delay`, without a back-off.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
+pub struct Snooze {
+    pub seq: Seq,
+    pub fence: Fence,
+    pub node: NodeId,
+    pub delay: Span,
+    pub end: AttemptEnd,
+}
+
+impl Snooze {
+    /// The actor of the `Retry` row that records a snooze.
+    pub const CAUSE: &str = "snoozed";
+
+    /// Returns whether a history row records a snooze. An external completion can have any actor,
+    /// but has no `end`.
+    pub fn is_row(row: &Row) -> bool {
+        row.kind == RowKind::Retry && row.end.is_some() && row.by.as_deref() == Some(Self::CAUSE)
+    }
+}
