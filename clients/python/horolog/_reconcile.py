@@ -120,7 +120,7 @@ class Reconciler:
             # Servers that ignore `dry_run` would create the schedule, but they reject the field `paused`.
             preview = self._client.request("POST", "/v1/schedules?dry_run=true", {**body, "paused": False}).body
         except Invalid as error:
-            if error.problem.get("status") != 400 or "`paused`" not in str(error):
+            if "`paused`" not in str(error):
                 raise
             self._warn(f"the schedule {id} cannot be validated by this version of the server")
             preview = {}
