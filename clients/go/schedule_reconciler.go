@@ -189,7 +189,7 @@ func (r *reconciler) validateNew(ctx context.Context, schedule Schedule) error {
 	fields["paused"] = json.RawMessage("false")
 	err = r.client.Do(ctx, http.MethodPost, "/v1/schedules"+dryRunQuery, fields, nil)
 	var failure *Error
-	if errors.As(err, &failure) && failure.Status == http.StatusBadRequest && strings.Contains(failure.Detail, "`paused`") {
+	if errors.As(err, &failure) && errors.Is(err, ErrInvalid) && strings.Contains(failure.Detail, "`paused`") {
 		r.log.Warn("this server cannot validate a new schedule in a dry run", "schedule", schedule.ID)
 		return nil
 	}

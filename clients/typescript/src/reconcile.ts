@@ -75,7 +75,7 @@ class Reconciler {
   }
 
   async run(declared: ScheduleDefinition[]): Promise<Change[]> {
-    const stored = await this.#read(declared);
+    const { stored, storedIds } = await this.#read(declared);
     const newest = stored
       .filter(({ labels }) => labels[OWNER] === this.owner && /^\d+$/.test(labels[REVISION] ?? ""))
       .reduce((highest, { labels }) => Math.max(highest, Number(labels[REVISION])), -1);
@@ -90,16 +90,21 @@ class Reconciler {
         throw new Conflict(`the schedule ${id} belongs to ${labels[OWNER]}`);
     }
     for (const definition of declared) {
-      const existing = live.get(definition.id);
-      live.delete(definition.id);
+      const id = storedIds.get(definition.id) ?? definition.id;
+      const existing = live.get(id);
+      live.delete(id);
       await (existing ? this.#update(definition, existing) : this.#create(definition));
     }
     for (const schedule of live.values()) await this.#remove(schedule);
     return [...this.#changes.values()];
   }
 
-  /** Returns the owner's schedules, and any others with a declared id. */
-  async #read(declared: ScheduleDefinition[]): Promise<Stored[]> {
+  /**
+   * Returns the owner's schedules, and any others with a declared id. `storedIds` translates declared ids, because the
+   * server stores `nightly` as `DEFAULT.nightly`, for example.
+   */
+  async #read(declared: ScheduleDefinition[]): Promise<{ stored: Stored[]; storedIds: Map<string, string> }> {
+    const storedIds = new Map<string, string>();
     const stored: Stored[] = [];
     const query = new URLSearchParams({ [`label.${OWNER}`]: this.owner, limit: "1000" });
     for (;;) {
@@ -114,9 +119,12 @@ class Reconciler {
     const listed = new Set(stored.map(({ id }) => id));
     for (const { id } of declared.filter(({ id }) => !listed.has(id))) {
       const response = await this.#request("GET", pathOf(id)).catch(ignoreNotFound);
-      if (response) stored.push(response.body as Stored);
+      if (!response) continue;
+      const schedule = response.body as Stored;
+      stored.push(schedule);
+      storedIds.set(id, schedule.id);
     }
-    return stored;
+    return { stored, storedIds };
   }
 
   async #create(definition: ScheduleDefinition): Promise<void> {
@@ -129,7 +137,7 @@ class Reconciler {
     const response = await this.#request("POST", "/v1/schedules?dry_run=true", {
       body: { ...body, paused: false },
     }).catch((error) => {
-      if (!(error instanceof Invalid && error.problem?.status === 400 && /`paused`/.test(error.message))) throw error;
+      if (!(error instanceof Invalid && /`paused`/.test(error.message))) throw error;
       this.#warn(`the schedule ${definition.id} cannot be validated by this version of the server`);
       return undefined;
     });

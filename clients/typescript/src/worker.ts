@@ -204,8 +204,10 @@ export class Worker {
       const limits = { timeout: 2 * wait || undefined, tryTimeout: wait + REQUEST_TIMEOUT, onOutage };
       const done = this.#connection.post("/v1/leases", body, limits).then((response) => {
         this.#settlements.confirm(settle, response.settled);
-        // Tasks that arrive during shutdown are released by deregistration.
-        if (!this.#stop.signal.aborted) for (const task of response.tasks) void this.#execute(task, response.now);
+        for (const task of response.tasks) {
+          if (this.#stop.signal.aborted) this.#settlements.add({ lease: task.lease, release: true });
+          else void this.#execute(task, response.now);
+        }
       });
       this.#polling = { done, hasSettlements: settle.length > 0 };
       try {

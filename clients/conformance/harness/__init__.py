@@ -1,0 +1,1 @@
+"""Starts nodes and drivers, and runs the scenarios."""

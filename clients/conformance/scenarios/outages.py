@@ -1,0 +1,76 @@
+"""Workers and clients while nodes are down."""
+
+from harness.context import Context, scenario, slow_scenario
+from harness.node import free_port
+from harness.waiting import eventually
+
+
+@scenario
+def client_skips_an_unreachable_address(t: Context) -> None:
+    t.servers = f"http://127.0.0.1:{free_port()} , {t.node.url},"
+    t.driver().call("submit_many", "ok", app=t.name, queue=t.name, ids=["a"])
+    assert t.task("a")
+    t.worker().expect_health(True)
+
+
+@scenario
+def worker_starts_before_the_cluster(t: Context) -> None:
+    node = t.own_node()
+    id = f"{t.name}.tick"
+    worker = t.worker(declare={"owner": t.name, "revision": 1, "queue": t.name, "schedules": {id: "@every 1s"}})
+    assert not worker.expect("health")["ok"]
+    node.start()
+    worker.expect_health(True)
+    worker.expect("scheduled", schedule=id)
+    worker.terminate()
+
+
+@slow_scenario
+def result_survives_an_outage(t: Context) -> None:
+    node = t.own_node()
+    node.start()
+    t.configure_queue(lease="10m")
+    block, unblock = t.gate()
+    worker = t.worker()
+    t.submit("a", block)
+    worker.expect("start", id="a")
+    node.kill()
+    unblock()
+    worker.expect_health(False)
+    node.start()
+    t.reaches("a", "done")
+    worker.expect_health(True)
+    assert len(worker.seen("start")) == 1
+
+
+@slow_scenario
+def handler_stops_when_its_lease_cannot_be_extended(t: Context) -> None:
+    node = t.own_node()
+    node.start()
+    t.configure_queue(lease="5s")
+    worker = t.worker()
+    t.submit("a", {"do": "await_stop", "ms": 0})
+    worker.expect("start", id="a")
+    node.kill()
+    worker.expect("stopped", id="a")
+    worker.terminate()
+
+
+@slow_scenario
+def tasks_survive_the_failure_of_each_node(t: Context) -> None:
+    nodes = t.own_cluster()
+    t.configure_queue(lease="1m")
+    block, unblock = t.gate()
+    worker = t.worker()
+    t.submit("long", block)
+    worker.expect("start", id="long")
+    for n, failed in enumerate(nodes):
+        failed.kill()
+        t.node = nodes[n - 1]
+        t.submit(f"during-{n}", attempts=3)
+        t.reaches(f"during-{n}", "done")
+        failed.start()
+        eventually("all nodes", lambda: all(each["alive"] for each in t.node.call("GET", "/v1/cluster")["nodes"]))
+    unblock()
+    t.reaches("long", "done")
+    assert len(worker.seen("start", id="long")) == 1
