@@ -3,7 +3,9 @@
 use bincode::{Decode, Encode};
 use serde::Serialize;
 
-use crate::model::{AttemptEnd, Fence, NodeId, Row, RowKind, Seq, Span};
+use crate::model::primitives::duration::Span;
+use crate::model::primitives::ids::{Fence, NodeId, Seq};
+use crate::model::tasks::history::{AttemptEnd, Row, RowKind};
 
 /// Ends an attempt without counting it. The task runs again after `delay`, without a back-off.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]

@@ -416,8 +416,12 @@ impl HistoryReplay {
         }
         match row.kind {
             RowKind::Started | RowKind::Accepted => self.deadline = row.until,
+            RowKind::Retry if Snooze::is_row(row) => {
+                assert!(row.until > clock, "{row:?} at {clock}");
+                self.waits_until = row.until;
+            }
             RowKind::Retry => {
-                self.ended += 1;
+                self.ended += u32::from(row.by.as_deref() != Some(RetryUncounted::CAUSE));
                 assert!(self.ended < attempts, "I-19: more tries than allowed");
                 assert!(row.until.0 >= clock.0 + BACKOFF, "I-19: {row:?} at {clock}");
                 self.waits_until = row.until;

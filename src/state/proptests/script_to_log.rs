@@ -342,15 +342,13 @@ impl LogBuilder {
                 not_before: Span(delay),
                 end: event.end,
             }),
-            9 if is_fetched(&task.spec) && self.state.has_flows() => {
-                LogEvent::from(crate::model::Snooze {
-                    seq: task.seq,
-                    fence: task.fence,
-                    node: task.owner,
-                    delay: Span(delay),
-                    end: event.end,
-                })
-            }
+            9 if self.state.has_flows() => LogEvent::from(crate::model::Snooze {
+                seq: task.seq,
+                fence: task.fence,
+                node: task.owner,
+                delay: Span(delay),
+                end: event.end,
+            }),
             0 | 1 => tests::done(task).into(),
             2 | 3 => tests::accepted(task).into(),
             4 => tests::failed_with(task, Verdict::Expired).into(),

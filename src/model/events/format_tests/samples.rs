@@ -12,6 +12,7 @@ use crate::model::events::schedules::{
     Ahead, DeleteScheduleV1, Excluded, FireV1, FireV2, Instead, Observed, PauseScheduleV1,
     PutScheduleV1, RewindV1, RunScheduleV1, Stretch,
 };
+use crate::model::events::snooze::Snooze;
 use crate::model::events::tasks::{
     AcceptedV1, CancelV1, ChangeV1, CompleteV1, DoneV1, FailedV1, LeaseV1, PauseV1, ProgressV1,
     ReplaceV1, ResumeV1, RunV1, StartedV1, SubmitV1, TriggerV1, Verdict,
@@ -101,7 +102,7 @@ pub(super) fn events() -> Vec<(&'static str, LogEvent)> {
 }
 
 fn snooze_events() -> Vec<(&'static str, LogEvent)> {
-    let snooze = crate::model::Snooze {
+    let snooze = Snooze {
         seq: Seq(7),
         fence: Fence {
             epoch: Epoch(2),
