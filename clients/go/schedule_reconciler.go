@@ -82,6 +82,12 @@ func (r *reconciler) pass(ctx context.Context) error {
 		}
 		return nil
 	}
+	// A partial apply would leave a revision that locks out the running release.
+	for _, schedule := range r.declared {
+		if err := r.validate(ctx, withRevision(schedule, r.ownRevision())); err != nil {
+			return fmt.Errorf("schedule %s: %w", schedule.ID, err)
+		}
+	}
 	for i, schedule := range r.declared {
 		if stored[i].isLive() {
 			err = r.update(ctx, schedule, stored[i])
@@ -161,23 +167,19 @@ func (r *reconciler) newestRevision(schedules []*storedSchedule) (newest int64, 
 func (r *reconciler) create(ctx context.Context, schedule Schedule) error {
 	schedule = withRevision(schedule, r.ownRevision())
 	var created storedSchedule
-	var err error
-	if r.dryRun {
-		err = r.validateNew(ctx, schedule)
-	} else {
-		err = r.client.Do(ctx, http.MethodPost, "/v1/schedules", schedule, &created)
-	}
-	if err != nil {
-		return raceIf(err, ErrConflict)
+	if !r.dryRun {
+		if err := r.client.Do(ctx, http.MethodPost, "/v1/schedules", schedule, &created); err != nil {
+			return raceIf(err, ErrConflict)
+		}
 	}
 	r.notes[schedule.ID] = created.Notes
 	r.record(schedule.ID, "create")
 	return nil
 }
 
-// validateNew checks a definition without creating it. An older server ignores dry_run and would create the schedule,
+// validate checks a definition without creating it. An older server ignores dry_run and would create the schedule,
 // so the request includes the field "paused", which such a server rejects.
-func (r *reconciler) validateNew(ctx context.Context, schedule Schedule) error {
+func (r *reconciler) validate(ctx context.Context, schedule Schedule) error {
 	var fields map[string]json.RawMessage
 	encoded, err := marshal(schedule)
 	if err == nil {
@@ -189,8 +191,13 @@ func (r *reconciler) validateNew(ctx context.Context, schedule Schedule) error {
 	fields["paused"] = json.RawMessage("false")
 	err = r.client.Do(ctx, http.MethodPost, "/v1/schedules"+dryRunQuery, fields, nil)
 	var failure *Error
-	if errors.As(err, &failure) && errors.Is(err, ErrInvalid) && strings.Contains(failure.Detail, "`paused`") {
-		r.log.Warn("this server cannot validate a new schedule in a dry run", "schedule", schedule.ID)
+	if errors.As(err, &failure) && errors.Is(err, ErrInvalid) && strings.Contains(failure.Detail, "unknown field `paused`") {
+		if r.dryRun {
+			r.log.Warn("this version of the server cannot validate new schedules", "schedule", schedule.ID)
+		}
+		return nil
+	}
+	if errors.Is(err, ErrConflict) {
 		return nil
 	}
 	return err

@@ -73,6 +73,15 @@ def old_replica_does_not_restore_a_removed_schedule(t: Context) -> None:
 
 
 @scenario
+def invalid_release_changes_nothing(t: Context) -> None:
+    replica = t.driver()
+    apply(t, replica, {"a": NINE, "b": NINE}, revision=1)
+    start_apply(t, replica, {"a": TEN, "b": "nonsense", "c": TEN}, revision=2)
+    replica.response("error")
+    assert stored(t) == {"a": NINE, "b": NINE}
+
+
+@scenario
 def other_owners_schedules_are_not_taken(t: Context) -> None:
     replica = t.driver()
     apply(t, replica, {"a": NINE}, owner=f"{t.name}-other")

@@ -71,6 +71,9 @@ class Snooze(Exception):
     """Raised by a handler to run the task again after `after`, without spending an attempt."""
 
     def __init__(self, after: timedelta) -> None:
+        if not isinstance(after, timedelta):
+            # A misread delay would make the task spin, since no attempt limit ends it.
+            raise TypeError(f"`Snooze` takes a timedelta, not {after!r}")
         super().__init__("snoozed")
         self.after = after
 

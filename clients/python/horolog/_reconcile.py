@@ -78,6 +78,9 @@ class Reconciler:
         for id, schedule in live.items():
             if (owner := schedule["labels"].get(OWNER)) and owner != self._owner:
                 raise Conflict(f"the schedule {id} belongs to {owner}")
+        # A partial apply would leave a revision that locks out the running release.
+        for definition in declared.values():
+            self._validate(definition)
         for id, definition in declared.items():
             if id in live:
                 self._update(definition, live[id])
@@ -110,21 +113,24 @@ class Reconciler:
             int(labels[REVISION]) if labels.get(OWNER) == self._owner and labels.get(REVISION, "").isdecimal() else -1
         )
 
-    def _create(self, definition: Schedule) -> None:
-        id, body = definition["id"], self._labelled(definition, self._label)
-        if not self._dry_run:
-            response = self._client.request("POST", "/v1/schedules", body)
-            self._record(id, "create" if response.status == 201 else "none", response.body)
-            return
+    def _validate(self, definition: Schedule) -> None:
+        # Servers that ignore `dry_run` would create the schedule, but they reject the field `paused`.
+        body = {**self._labelled(definition, self._label), "paused": False}
         try:
-            # Servers that ignore `dry_run` would create the schedule, but they reject the field `paused`.
-            preview = self._client.request("POST", "/v1/schedules?dry_run=true", {**body, "paused": False}).body
+            with contextlib.suppress(Conflict):
+                self._client.request("POST", "/v1/schedules?dry_run=true", body)
         except Invalid as error:
-            if "`paused`" not in str(error):
+            if "unknown field `paused`" not in str(error):
                 raise
-            self._warn(f"the schedule {id} cannot be validated by this version of the server")
-            preview = {}
-        self._record(id, "create", preview)
+            if self._dry_run:
+                self._warn("this version of the server cannot validate new schedules")
+
+    def _create(self, definition: Schedule) -> None:
+        if self._dry_run:
+            self._record(definition["id"], "create", {})
+            return
+        response = self._client.request("POST", "/v1/schedules", self._labelled(definition, self._label))
+        self._record(definition["id"], "create" if response.status == 201 else "none", response.body)
 
     def _update(self, definition: Schedule, stored: Schedule) -> None:
         id = definition["id"]

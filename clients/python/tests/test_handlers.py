@@ -75,3 +75,9 @@ def test_handler_sees_context_and_thread_of_middleware() -> None:
 
     worker.on("mail")(lambda _: f"{tenant.get()} {local.connection}")
     assert run_handler(worker, TASK).result == "outer(inner(acme open))"
+
+
+@pytest.mark.parametrize("delay", [30, "soon", None])
+def test_snooze_rejects_anything_but_a_timedelta(delay: Any) -> None:
+    with pytest.raises(TypeError):
+        Snooze(delay)

@@ -4,7 +4,7 @@ import { randomBytes } from "node:crypto";
 import { currentJob } from "./context.js";
 import { type EagerResults, startEagerly } from "./eager.js";
 import { errorOf, type HorologError, type Problem, Unknown } from "./errors.js";
-import { stringify } from "./json.js";
+import { stringifyRequest } from "./json.js";
 import type { Patch, Submission, Task } from "./models.js";
 import { type Answer, backoff, isRetryable, type Options, pause, type Request, Transport } from "./transport.js";
 
@@ -80,7 +80,7 @@ export class Client extends Transport {
     let size = 0;
     for await (const task of tasks) {
       const withId = { ...task, id: task.id ?? uuid() };
-      const line = { app: withId.app, id: withId.id, text: stringify(withId) };
+      const line = { app: withId.app, id: withId.id, text: stringifyRequest(withId) };
       batch.push(line);
       size += line.text.length;
       if (batch.length === BATCH_TASKS || size > BATCH_CHARACTERS) {

@@ -1,5 +1,8 @@
 /** Error types. */
 
+import { toMilliseconds } from "./duration.js";
+import type { Duration } from "./models.js";
+
 /** An error response from the server (RFC 9457 problem details). */
 export interface Problem {
   /** Such as `/problems/unknown-task`. */
@@ -84,20 +87,24 @@ export class Final extends Error {
 /** Thrown by a handler to fail the attempt and delay the next one by `after` milliseconds. */
 export class Retry extends Error {
   override readonly name = "Retry";
+  /** In milliseconds. */
+  readonly after: number;
 
-  constructor(
-    message: string,
-    readonly after: number,
-  ) {
+  constructor(message: string, after: Duration) {
     super(message);
+    this.after = typeof after === "string" ? toMilliseconds(after) : after;
   }
 }
 
-/** Thrown by a handler to run the task again after `after` milliseconds, without spending an attempt. */
+/** Thrown by a handler to run the task again after a delay, without spending an attempt. */
 export class Snooze extends Error {
   override readonly name = "Snooze";
+  /** In milliseconds. */
+  readonly after: number;
 
-  constructor(readonly after: number) {
+  constructor(after: Duration) {
     super("snoozed");
+    // A misread delay would make the task spin, since no attempt limit ends it.
+    this.after = typeof after === "number" && !Number.isNaN(after) ? after : toMilliseconds(after);
   }
 }

@@ -12,6 +12,8 @@ const BIGINT_PLACEHOLDER = new RegExp(`"${BIGINT_PREFIX}(-?\\d+)"`, "g");
 /** Fast path: integers with fewer than 16 digits are always safe. */
 const LONG_DIGIT_RUN = /\d{16}/;
 const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d+(?:\.\d+)?(?:[eE][+-]?\d+)?/g;
+/** Fields that the server passes on without reading them. */
+const USER_DATA = new Set(["payload", "params", "body", "result", "progress"]);
 
 export function parse(text: string): unknown {
   if (!LONG_DIGIT_RUN.test(text)) return JSON.parse(text);
@@ -26,6 +28,21 @@ export function parse(text: string): unknown {
 export function stringify(value: unknown): string {
   const text = JSON.stringify(value, (_, part) => (typeof part === "bigint" ? `${BIGINT_PREFIX}${part}` : part));
   return text.includes(BIGINT_PREFIX) ? text.replace(BIGINT_PLACEHOLDER, "$1") : text;
+}
+
+/** Serializes a request. JSON would turn `NaN` or an invalid `Date` into `null`, which the server reads as "now". */
+export function stringifyRequest(request: unknown): string {
+  const text = stringify(request);
+  rejectInvalidNumbers(request, "request");
+  return text;
+}
+
+function rejectInvalidNumbers(value: unknown, field: string): void {
+  if (typeof value === "number" || value instanceof Date) {
+    if (!Number.isFinite(Number(value))) throw new TypeError(`\`${field}\` is ${value}`);
+  } else if (typeof value === "object" && value !== null) {
+    for (const [name, part] of Object.entries(value)) if (!USER_DATA.has(name)) rejectInvalidNumbers(part, name);
+  }
 }
 
 /** Formats a handler's result. Falls back to text, because a serialization error must not cause a retry. */

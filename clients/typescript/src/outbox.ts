@@ -2,7 +2,7 @@
 
 import { uuid } from "./client.js";
 import { toMilliseconds } from "./duration.js";
-import { stringify } from "./json.js";
+import { stringifyRequest } from "./json.js";
 import type { Submission } from "./models.js";
 
 /** PostgreSQL's parameter is typed as text, so that no driver encodes the string as JSON a second time. */
@@ -49,6 +49,6 @@ export class Outbox {
     if (delay !== undefined && task.due_at !== undefined) throw new TypeError("give `delay` or `due_at`, not both");
     const id = task.id ?? uuid();
     const due_at = delay === undefined ? task.due_at : new Date(Date.now() + toMilliseconds(delay));
-    return { id, statement: this.#statement, parameters: [stringify({ ...task, id, due_at })] };
+    return { id, statement: this.#statement, parameters: [stringifyRequest({ ...task, id, due_at })] };
   }
 }

@@ -89,6 +89,8 @@ class Reconciler {
       if (labels[OWNER] && labels[OWNER] !== this.owner)
         throw new Conflict(`the schedule ${id} belongs to ${labels[OWNER]}`);
     }
+    // A partial apply would leave a revision that locks out the running release.
+    for (const definition of declared) await this.#validate(definition);
     for (const definition of declared) {
       const id = storedIds.get(definition.id) ?? definition.id;
       const existing = live.get(id);
@@ -127,21 +129,20 @@ class Reconciler {
     return { stored, storedIds };
   }
 
-  async #create(definition: ScheduleDefinition): Promise<void> {
-    const body = this.#labelled(definition, this.#revision);
-    if (!this.options.dryRun) {
-      const response = await this.#request("POST", "/v1/schedules", { body });
-      return this.#record(definition.id, response.status === 201 ? "create" : "none", response);
-    }
+  async #validate(definition: ScheduleDefinition): Promise<void> {
     // Servers that ignore `dry_run` would create the schedule, but they reject the field `paused`.
-    const response = await this.#request("POST", "/v1/schedules?dry_run=true", {
-      body: { ...body, paused: false },
-    }).catch((error) => {
-      if (!(error instanceof Invalid && /`paused`/.test(error.message))) throw error;
-      this.#warn(`the schedule ${definition.id} cannot be validated by this version of the server`);
-      return undefined;
+    const body = { ...this.#labelled(definition, this.#revision), paused: false };
+    await this.#request("POST", "/v1/schedules?dry_run=true", { body }).catch((error) => {
+      if (error instanceof Conflict) return;
+      if (!(error instanceof Invalid && error.message.includes("unknown field `paused`"))) throw error;
+      if (this.options.dryRun) this.#warn("this version of the server cannot validate new schedules");
     });
-    this.#record(definition.id, "create", response);
+  }
+
+  async #create(definition: ScheduleDefinition): Promise<void> {
+    if (this.options.dryRun) return this.#record(definition.id, "create");
+    const response = await this.#request("POST", "/v1/schedules", { body: this.#labelled(definition, this.#revision) });
+    this.#record(definition.id, response.status === 201 ? "create" : "none", response);
   }
 
   async #update(definition: ScheduleDefinition, existing: Stored): Promise<void> {

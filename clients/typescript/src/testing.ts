@@ -6,7 +6,7 @@ import { Client, uuid } from "./client.js";
 import type { TaskDefinition } from "./definition.js";
 import { errorOf, HorologError, type Problem } from "./errors.js";
 import { Job, type LeasedTask } from "./job.js";
-import { parse, stringify } from "./json.js";
+import { parse, stringify, stringifyRequest } from "./json.js";
 import type { Submission } from "./models.js";
 import { validate } from "./schema.js";
 import type { Answer, Request } from "./transport.js";
@@ -49,7 +49,7 @@ export class FakeClient extends Client {
     }
     if (method !== "POST" || path !== "/v1/tasks")
       throw new HorologError(`FakeClient does not support ${method} ${path}`);
-    const text = stringify(request.body);
+    const text = stringifyRequest(request.body);
     const problem = this.#record(text);
     if (problem) throw errorOf(problem);
     const now = Date.now();

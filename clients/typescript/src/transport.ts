@@ -3,7 +3,7 @@
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { errorOf, HorologError, type Problem, TooFast, Unavailable, Unknown, Unreachable } from "./errors.js";
-import { parse, stringify } from "./json.js";
+import { parse, stringifyRequest } from "./json.js";
 
 const DEFAULT_SERVER = "http://127.0.0.1:7400";
 /** Total timeout of a request, including retries. Longer than a leader election. */
@@ -112,7 +112,7 @@ export class Transport {
     const [type, body] =
       request.lines !== undefined
         ? ["application/x-ndjson", request.lines]
-        : ["application/json", request.body === undefined ? undefined : stringify(request.body)];
+        : ["application/json", request.body === undefined ? undefined : stringifyRequest(request.body)];
     const headers = { ...this.#headers, ...request.headers, ...(body !== undefined && { "content-type": type }) };
     try {
       const response = await fetch(url, { method, headers, body, signal: controller.signal, redirect: "error" });

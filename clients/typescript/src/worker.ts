@@ -6,10 +6,12 @@ import { Attempt } from "./attempt.js";
 import { type Client, uuid } from "./client.js";
 import { Connection, isTransient } from "./connection.js";
 import type { TaskDefinition } from "./definition.js";
+import { toMilliseconds } from "./duration.js";
 import { Invalid } from "./errors.js";
 import { Extender } from "./extension.js";
 import { Handlers, type Middleware } from "./handlers.js";
 import type { InvokeHandler, Job, JobHandler, LeasedTask } from "./job.js";
+import type { Duration } from "./models.js";
 import type { ApplyOptions } from "./reconcile.js";
 import type { Schedules } from "./schedules.js";
 import { Settlements } from "./settlements.js";
@@ -35,8 +37,8 @@ export interface WorkerOptions {
   slots?: number | undefined;
   /** Queues to poll in addition to those passed to `on`, for tasks that invoke a method. */
   queues?: string[] | undefined;
-  /** How long running tasks may continue after `stop`, in milliseconds; 30 s by default. */
-  grace?: number | undefined;
+  /** How long running tasks may continue after `stop`; 30 s by default. */
+  grace?: Duration | undefined;
   /** Signals that stop the worker; SIGTERM and SIGINT by default. Pass `[]` inside a server. */
   signals?: NodeJS.Signals[] | undefined;
   /** Called for handler exceptions, results that arrived too late, and unreachable servers. */
@@ -58,6 +60,7 @@ export class Worker {
   /** @internal */
   readonly handlers = new Handlers();
   readonly #options: WorkerOptions;
+  readonly #grace: number;
   readonly #slots: number;
   readonly #connection: Connection;
   readonly #settlements: Settlements;
@@ -75,6 +78,8 @@ export class Worker {
     options: WorkerOptions = {},
   ) {
     this.#options = { ...options };
+    const grace = options.grace ?? DEFAULT_GRACE;
+    this.#grace = typeof grace === "string" ? toMilliseconds(grace) : grace;
     this.#slots = options.slots ?? DEFAULT_SLOTS;
     this.#connection = new Connection(client);
     setMaxListeners(0, this.#connection.closed.signal);
@@ -253,7 +258,7 @@ export class Worker {
 
   /** Waits for running tasks, stops those that exceed the grace period, and deregisters. */
   async #shutdown(extender: Extender): Promise<void> {
-    const graceEnd = performance.now() + (this.#options.grace ?? DEFAULT_GRACE);
+    const graceEnd = performance.now() + this.#grace;
     await waitUntil(() => !this.#attempts.size, graceEnd);
     const overdue = [...this.#attempts];
     for (const attempt of overdue) attempt.stop("shutdown", "the worker is stopping");

@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as tick } from "node:timers/promises";
-import { Conflict, defineTask, Final, Outbox, Retry, Snooze, Worker } from "horolog";
+import { Client, Conflict, defineTask, Final, Outbox, Retry, Snooze, Worker } from "horolog";
 import { FakeClient, runHandler } from "horolog/testing";
 
-import { until } from "./support.js";
+import { serve, until } from "./support.js";
 
 const mail = defineTask({ app: "shop", queue: "mail", name: "mail.send", delay: "1m", priority: 2 });
 
@@ -85,4 +85,21 @@ test("the outbox quotes identifiers and turns a delay into a due time", (t) => {
     assert.equal(JSON.parse(parameters[0]).due_at, "1970-01-01T01:30:00.000Z");
   }
   assert.throws(() => new Outbox({ dialect: "sqlite", table: 'a"b' }), /not a valid/);
+});
+
+test("invalid times are rejected instead of meaning now", async (t) => {
+  const task = { app: "shop", target: { queue: "mail", payload: { score: Number.NaN } } };
+  const client = new Client({ servers: [await serve(t, () => assert.fail("nothing may be sent"))] });
+  for (const invalid of [{ due_at: new Date("31.12.2027") }, { delay: Number.NaN }, { expires_at: 1 / 0 }]) {
+    await assert.rejects(client.submit({ ...task, ...invalid }), TypeError);
+    await assert.rejects(async () => await client.submitMany([{ ...task, ...invalid }]), TypeError);
+    assert.throws(() => new Outbox({ dialect: "sqlite" }).insert({ ...task, ...invalid }), TypeError);
+  }
+  await new FakeClient().submit(task);
+});
+
+test("delays of handlers and workers are parsed or rejected", () => {
+  assert.deepEqual([new Snooze("1h").after, new Retry("busy", "1m30s").after], [3_600_000, 90_000]);
+  for (const invalid of ["soon", Number.NaN, ""]) assert.throws(() => new Snooze(invalid), TypeError);
+  assert.throws(() => new Worker(new FakeClient(), { grace: "soon" }), TypeError);
 });

@@ -104,6 +104,8 @@ final class ScheduleReconciler {
                 throw new IllegalStateException("the schedule " + id + " belongs to " + other);
             }
         });
+        // A partial apply would leave a revision that locks out the running release.
+        declared.values().forEach(this::validate);
         for (Schedule schedule : declared.values()) {
             JsonNode existing = stored.remove(schedule.fullId());
             Change change = existing == null ? create(schedule) : update(schedule, existing);
@@ -141,27 +143,32 @@ final class ScheduleReconciler {
         return stored;
     }
 
-    private Change create(Schedule schedule) throws Race {
-        ObjectNode definition = definition(schedule, revisionLabel());
+    private void validate(Schedule schedule) {
+        // Servers without this dry run would create the schedule, but they reject the field.
+        ObjectNode definition = definition(schedule, revisionLabel()).put("paused", false);
         try {
-            if (dryRun) {
-                // Servers without this dry run would create the schedule, but they reject the field.
-                send(schedule.fullId(), new Call("POST", SCHEDULES + "?dry_run=true", definition.put("paused", false)));
-                return Change.CREATE;
-            }
-            return send(schedule.fullId(), new Call("POST", SCHEDULES, definition))
-                                    .status()
-                            == 201
-                    ? Change.CREATE
-                    : Change.NONE;
+            client.call("POST", SCHEDULES + "?dry_run=true", definition);
         } catch (Conflict e) {
-            throw new Race(e);
+            // It is valid, and differs from the stored one.
         } catch (Invalid e) {
-            if (!dryRun || !e.getMessage().contains("paused")) {
+            if (!e.getMessage().contains("unknown field `paused`")) {
                 throw e;
             }
-            LOG.log(Level.INFO, "this server cannot validate the new schedule {0} in a dry run", schedule.id);
+            if (dryRun) {
+                LOG.log(Level.WARNING, "this version of the server cannot validate new schedules");
+            }
+        }
+    }
+
+    private Change create(Schedule schedule) throws Race {
+        if (dryRun) {
             return Change.CREATE;
+        }
+        try {
+            Call call = new Call("POST", SCHEDULES, definition(schedule, revisionLabel()));
+            return send(schedule.fullId(), call).status() == 201 ? Change.CREATE : Change.NONE;
+        } catch (Conflict e) {
+            throw new Race(e);
         }
     }
 
