@@ -129,7 +129,7 @@ impl Sampler {
         cluster: &ClusterDto,
         server_id: u64,
     ) -> Vec<(u64, (MetricValues, Targets))> {
-        let scheme = self.remote.server.split("://").next().unwrap_or("http");
+        let scheme = self.server.base().split("://").next().unwrap_or("http");
         let nodes = cluster.nodes.iter();
         let alive = nodes.filter(|node| node.alive && node.id != server_id);
         let address = |node: &NodeDto| (node.id, format!("{scheme}://{}", node.http));
