@@ -19,7 +19,7 @@ use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
 use crate::api::wire_format::openapi_schemas::AnyJson;
 use crate::api::wire_format::url_params::Path;
 use crate::model::limits::FETCH_MAX;
-use crate::model::{Outcome, Task, Time};
+use crate::model::{Outcome, Time};
 use crate::queue::{self, ExtensionRequest, OwnedQueueStatus, RecentWorker};
 use crate::raft::ProposalClass;
 
@@ -50,6 +50,10 @@ pub struct ExtendedLease {
     /// If the lease was lost, the reason. The worker should stop processing the task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost: Option<Cow<'static, str>>,
+    /// Set if the lease is lost but still counts against the queue's concurrency limits. The worker
+    /// should release it once it has stopped processing the task.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revoked: Option<bool>,
     /// Set if the request to extend this lease was invalid, with the reason. The lease is then
     /// unchanged.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -83,11 +87,11 @@ pub async fn extend(
     let leases: Vec<Option<LeaseId>> = leases.collect();
     let tasks = api.leased_tasks(&leases).await?;
     let cluster = api.cluster()?;
+    let is_allowed = |app: &Arc<str>| apps.is_empty() || apps.contains(app);
     let mut extended = Vec::new();
     let (mut positions, mut requests) = (Vec::new(), Vec::new());
-    for ((extension, lease), task) in request.leases.into_iter().zip(leases).zip(tasks) {
-        let covered = |task: &Task| apps.is_empty() || apps.contains(&task.key.app);
-        let task = task.filter(covered);
+    for ((extension, lease), task) in request.leases.into_iter().zip(&leases).zip(tasks) {
+        let task = task.filter(|task| is_allowed(&task.key.app));
         let mut result = ExtendedLease {
             lease: extension.lease,
             until: None,
@@ -95,6 +99,7 @@ pub async fn extend(
                 Some(lease) => loss_reason(task.as_ref(), lease.fence).map(Cow::Borrowed),
                 None => Some(INVALID_LEASE.into()),
             },
+            revoked: None,
             error: None,
         };
         let progress = match parse_progress(extension.progress.as_deref()) {
@@ -124,10 +129,23 @@ pub async fn extend(
         retry_after: Some(1),
         ..Problem::new(Kind::NotReady, error.to_string())
     })?;
+    if deadlines.contains(&None) {
+        // The queue's owner has applied an event that this node has not. If catching up fails, a
+        // revoked lease goes unreported and keeps its slot until it expires.
+        let _ = api.read_barrier(false).await;
+    }
     for (position, until) in positions.into_iter().zip(deadlines) {
         extended[position].until = until;
         if until.is_none() {
             extended[position].lost = Some("this attempt has ended".into());
+        }
+    }
+    for (result, lease) in extended.iter_mut().zip(leases) {
+        if let (Some(_), Some(lease)) = (&result.lost, lease) {
+            let app = cluster
+                .state()
+                .read(|state| state.revoked_lease_app(lease.seq, lease.fence));
+            result.revoked = app.filter(is_allowed).map(|_| true);
         }
     }
     Ok(json(&ExtendedLeases { leases: extended }))

@@ -150,7 +150,9 @@ fn cancelled_task_occupies_its_key_until_settled() {
     let first = lease(&node, "w-1", "q");
     submit(&node, "q", "second");
     node.delete("/v1/tasks/shop/first").expect(200);
-    assert_eq!(extend(&node, "w-1", &first, 0)["lost"], "cancelled");
+    let extended = extend(&node, "w-1", &first, 0);
+    assert_eq!(extended["lost"], "cancelled");
+    assert_eq!(extended["revoked"], true);
     assert_eq!(poll(&node, "w-2", "q"), None);
 
     node.crash_and_restart();
@@ -160,6 +162,7 @@ fn cancelled_task_occupies_its_key_until_settled() {
     assert_eq!(poll(&node, "w-2", "q"), None, "loaded from a checkpoint");
 
     assert_eq!(settle(&node, &first, json!({}))["lost"], "cancelled");
+    assert_eq!(extend(&node, "w-1", &first, 0).get("revoked"), None);
     assert_eq!(lease(&node, "w-2", "q")["id"], "second");
 }
 
