@@ -9,11 +9,12 @@ use super::flow_control::TargetFeedback;
 use super::metrics::{AttemptResult, Metrics};
 use crate::model::limits::ERROR_BYTES_MAX;
 use crate::model::{
-    Accepted, AttemptEnd, Done, Failed, LogEvent, NodeId, Span, StatusRules, Time, Verdict, Wait,
+    Accepted, AttemptEnd, Done, Failed, LogEvent, NodeId, Snooze, Span, StatusRules, Time, Verdict,
+    Wait,
 };
 use crate::raft::TargetHealth;
 
-/// Cap on `Retry-After`, so that a receiver cannot postpone a task indefinitely.
+/// Cap on `Retry-After` and `Horolog-Snooze`, so that a receiver cannot postpone a task indefinitely.
 const RETRY_AFTER_MAX: Span = Span::days(31);
 
 /// The classification of a delivery result.
@@ -39,7 +40,8 @@ fn classify(delivered: &DeliveryResult, rules: &StatusRules, now: Time) -> Class
     let honours_header = is_uncounted || matches!(status, 429 | 503);
     let header = delivered.retry_after.as_deref().filter(|_| honours_header);
     let delay = header.map_or(Some(Span::ZERO), |value| parse_retry_after(value, now));
-    let not_before = delay.unwrap_or_default();
+    let snooze = snooze_delay(delivered).filter(|_| !is_permanent);
+    let not_before = snooze.or(delay).unwrap_or_default();
     let kind = delivered.failure.as_ref().map(|failure| failure.kind);
     let verdict = match status {
         _ if is_permanent || kind == Some(FailureKind::AmbiguousPath) => Verdict::Final,
@@ -56,6 +58,12 @@ fn classify(delivered: &DeliveryResult, rules: &StatusRules, now: Time) -> Class
         None if is_success => Classification::Done,
         None if !has_rule && status == 202 => Classification::Accepted,
         None if !has_rule && (200..300).contains(&status) => Classification::Done,
+        // The attempt's owner turns this into a `Snooze` event if the feature level allows that.
+        None if snooze.is_some() => failed(AttemptResult::Snoozed, Snooze::CAUSE.into()),
+        None if delivered.snooze.is_some() && !is_permanent => failed(
+            AttemptResult::FailedStatus,
+            format!("HTTP {status}; Horolog-Snooze needs status 503 and a duration such as 30s"),
+        ),
         None if delay.is_none() => failed(
             AttemptResult::FailedStatus,
             format!(
@@ -67,8 +75,17 @@ fn classify(delivered: &DeliveryResult, rules: &StatusRules, now: Time) -> Class
     }
 }
 
-/// Derives the feedback for the target's circuit breaker and concurrency limit. A 4xx rejects only
-/// this request, so the target counts as healthy. A request that was never sent gives no signal.
+/// Returns the delay if the response is a valid snooze. Its status is 503, so that versions without
+/// snoozing retry the task.
+fn snooze_delay(delivered: &DeliveryResult) -> Option<Span> {
+    // A bare number would be milliseconds, although in `Retry-After` it is seconds.
+    let has_unit = |value: &&str| value.contains(char::is_alphabetic);
+    let delay = Span::parse(delivered.snooze.as_deref().filter(has_unit)?).ok()?;
+    (delivered.status == 503 && delivered.failure.is_none()).then(|| delay.min(RETRY_AFTER_MAX))
+}
+
+/// Derives the feedback for the target's circuit breaker and concurrency limit. A 4xx or a snooze
+/// concerns only this request, so the target counts as healthy. A request that was never sent gives no signal.
 pub(super) fn feedback(
     delivered: &DeliveryResult,
     rules: &StatusRules,
@@ -77,6 +94,7 @@ pub(super) fn feedback(
     let kind = delivered.failure.as_ref().map(|failure| failure.kind);
     let (healthy, has_capacity) = match (kind, delivered.status) {
         (None, status) if rules.success.contains(&status) => (Some(true), Some(true)),
+        _ if snooze_delay(delivered).is_some() => (Some(true), Some(true)),
         (Some(FailureKind::Denied | FailureKind::AmbiguousPath), _) => (None, None),
         (Some(kind), _) if kind.is_deferral() => (None, None),
         (Some(FailureKind::Handler), 500..) => (Some(false), None),
@@ -317,6 +335,33 @@ mod tests {
             verdict(429, Some("99999999999999")),
             retry(RETRY_AFTER_MAX.0)
         );
+    }
+
+    #[test]
+    fn snooze_needs_status_503_and_a_duration() {
+        let classified = |status, value: &str| {
+            let delivered = DeliveryResult {
+                retry_after: Some("2".into()),
+                snooze: Some(value.into()),
+                ..DeliveryResult::status(status)
+            };
+            let health = feedback(&delivered, &StatusRules::default(), Duration::ZERO).health;
+            match classify(&delivered, Time(0)) {
+                Classification::Failed { verdict, error, .. } => {
+                    (Some(verdict), error, health.succeeded)
+                }
+                other => panic!("{other:?}"),
+            }
+        };
+        for (value, millis) in [("1500ms", 1500), ("365d", RETRY_AFTER_MAX.0)] {
+            let snoozed = (retry(millis), Snooze::CAUSE.into(), Some(true));
+            assert_eq!(classified(503, value), snoozed);
+        }
+        for (status, value, millis) in [(503, "soon", 2000), (503, "30", 2000), (500, "1s", 0)] {
+            let (verdict, error, succeeded) = classified(status, value);
+            assert_eq!((verdict, succeeded), (retry(millis), Some(false)));
+            assert!(error.contains("Horolog-Snooze needs"), "{error}");
+        }
     }
 
     #[test]

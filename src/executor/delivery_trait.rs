@@ -48,6 +48,8 @@ pub struct DeliveryResult {
     pub status: u16,
     /// The raw `Retry-After` header.
     pub retry_after: Option<String>,
+    /// The raw `Horolog-Snooze` header.
+    pub snooze: Option<String>,
     /// The start of the response body.
     pub body: Option<Arc<str>>,
     /// Set if the request could not be sent or the response was not fully received.

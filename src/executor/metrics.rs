@@ -30,6 +30,8 @@ results! {
     Accepted = "accepted",
     /// A non-2xx response, or a handler error.
     FailedStatus = "failed_status",
+    /// The receiver asked to postpone the task.
+    Snoozed = "snoozed",
     Timeout = "timeout",
     /// The connection could not be established.
     Connect = "connect",

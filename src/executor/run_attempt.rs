@@ -9,7 +9,7 @@ use super::flow_control::{DeliveryPermit, FlowKey, TargetFeedback};
 use super::locked_state::{NodeChoice, StartDecision};
 use super::prepare_attempt::PreparedAttempt;
 use super::shared_state::Inner;
-use crate::model::{Level, LogEvent, RetryUncounted, Time, Verdict, Wait};
+use crate::model::{Level, LogEvent, RetryUncounted, Snooze, Time, Verdict, Wait};
 
 /// RAII guard for the capacity that an attempt occupies: its concurrency permit, and its count in
 /// the load of any other nodes that execute it. Releases them on drop, even after a panic.
@@ -148,8 +148,8 @@ impl Inner {
         }
     }
 
-    /// Turns a failure into a retry that costs no attempt, if the endpoint says so for its status, or if
-    /// it is a 429 while the flow makes progress.
+    /// Turns a failure into a retry that costs no attempt if the receiver snoozed the task, if the
+    /// endpoint says so for its status, or if it is a 429 while the flow makes progress.
     fn discount(&self, event: LogEvent, key: &FlowKey, level: Level) -> LogEvent {
         let LogEvent::Failed(failed) = event else {
             return event;
@@ -160,7 +160,16 @@ impl Inner {
                 .is_some_and(|policy| policy.statuses.retry_uncounted.contains(&status))
                 || (status == 429 && self.lock().flows.makes_progress(key, self.clock.steady()))
         };
+        let is_snooze = status == 503 && failed.end.error.as_deref() == Some(Snooze::CAUSE);
         match failed.verdict {
+            Verdict::Retry { not_before } if level >= Level::SNOOZE && is_snooze => Snooze::new(
+                failed.seq,
+                failed.fence,
+                failed.node,
+                not_before,
+                failed.end,
+            )
+            .into(),
             Verdict::Retry { not_before } if level >= Level::FLOWS && is_uncounted() => {
                 RetryUncounted {
                     seq: failed.seq,

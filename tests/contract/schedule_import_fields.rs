@@ -156,6 +156,8 @@ fn dry_run_responds_as_creation_would() {
 
     let foreign = yearly("bank.a", json!({ "paused": true }));
     scoped.send(dry_run, &foreign).expect(403);
+    let misspelt = yearly("shop.b", json!({ "overlapp": "skip" }));
+    scoped.send(dry_run, &misspelt).expect(422);
     scoped.send("POST /v1/schedules", &foreign).expect(403);
     admin.send("POST /v1/schedules", &foreign).expect(201);
     scoped

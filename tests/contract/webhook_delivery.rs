@@ -493,3 +493,52 @@ fn slow_target_does_not_block_others() {
     });
     assert!(queued, "one task was queued and its explanation says so");
 }
+
+fn snooze(delay: &str) -> Reply {
+    Reply::WithHeader(503, "horolog-snooze", delay.into())
+}
+
+#[test]
+fn snooze_spends_no_attempt() {
+    let (node, app) = (shared(), "c-snooze");
+    let url = receiver().on("/snooze", |n| match n {
+        0 | 1 => snooze("300ms"),
+        _ => Reply::Status(200),
+    });
+    node.submit(&with(task(app, "a", &url), fast_retry(1)));
+    assert_eq!(node.wait_stage(app, "a", "done")["error"], Value::Null);
+    let gaps = gaps(&receiver().seen("/snooze"));
+    assert!(
+        gaps.len() == 2 && gaps.iter().all(|gap| *gap >= 300),
+        "{gaps:?}"
+    );
+}
+
+#[test]
+fn snoozes_do_not_open_the_breaker() {
+    const TASKS: usize = 60;
+    let node = Node::single(&[
+        ("HOROLOG_CALLBACKS_BREAKER_OPEN", "10m"),
+        ("HOROLOG_CALLBACKS_BREAKER_OPEN_MAX", "10m"),
+    ]);
+    let url = receiver().on("/snooze-many", |n| match n {
+        0..TASKS => snooze("1h"),
+        _ => Reply::Status(200),
+    });
+    for n in 0..TASKS {
+        node.submit(&task("a", &n.to_string(), &url));
+        node.wait_stage("a", &n.to_string(), "retrying");
+    }
+    node.submit(&task("a", "healthy", &url));
+    node.wait_stage("a", "healthy", "done");
+}
+
+#[test]
+fn snooze_spends_an_attempt_below_feature_level_12() {
+    let node = Node::single(&[("HOROLOG_CLUSTER_FEATURE_LEVEL", "11")]);
+    let url = receiver().on("/snooze-old", |_| snooze("300ms"));
+    node.submit(&with(task("a", "a", &url), fast_retry(2)));
+    assert_eq!(node.wait_stage("a", "a", "dead")["error"], "snoozed");
+    let gaps = gaps(&receiver().seen("/snooze-old"));
+    assert!(gaps.len() == 1 && gaps[0] >= 300, "{gaps:?}");
+}

@@ -160,16 +160,7 @@ impl Settlement {
             ..AttemptEnd::default()
         };
         if let Some(delay) = self.snooze {
-            let error = Some(format!("snoozed for {delay}").into());
-            let end = AttemptEnd { error, ..times };
-            return Snooze {
-                seq,
-                fence,
-                node,
-                delay,
-                end,
-            }
-            .into();
+            return Snooze::new(seq, fence, node, delay, times).into();
         }
         let ok = self.ok.unwrap_or(!self.last && self.error.is_none());
         let end = AttemptEnd {

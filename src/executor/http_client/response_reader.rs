@@ -54,11 +54,11 @@ pub(super) async fn read_response(
             }
         }
     };
-    let retry_after = head.headers.get(RETRY_AFTER);
-    let retry_after = retry_after.and_then(|value| value.to_str().ok());
+    let header = |name: &str| Some(head.headers.get(name)?.to_str().ok()?.to_owned());
     DeliveryResult {
         status: head.status.as_u16(),
-        retry_after: retry_after.map(Into::into),
+        retry_after: header(RETRY_AFTER.as_str()),
+        snooze: header("horolog-snooze"),
         body: (!start.is_empty()).then(|| excerpt(&start, secrets)),
         failure,
     }

@@ -1,4 +1,4 @@
-//! The event with which a worker postpones a leased task, from feature level 12.
+//! The event with which a worker or a webhook receiver postpones a task, from feature level 12.
 
 use bincode::{Decode, Encode};
 use serde::Serialize;
@@ -20,6 +20,18 @@ pub struct Snooze {
 impl Snooze {
     /// The actor of the `Retry` row that records a snooze.
     pub const CAUSE: &str = "snoozed";
+
+    /// Creates the event, and describes the snooze in the attempt's `error`.
+    pub fn new(seq: Seq, fence: Fence, node: NodeId, delay: Span, mut end: AttemptEnd) -> Snooze {
+        end.error = Some(format!("snoozed for {delay}").into());
+        Snooze {
+            seq,
+            fence,
+            node,
+            delay,
+            end,
+        }
+    }
 
     /// Returns whether a history row records a snooze. An external completion can have any actor,
     /// but has no `end`.

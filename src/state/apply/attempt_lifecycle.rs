@@ -215,7 +215,7 @@ impl State {
         Outcome::Folded
     }
 
-    /// Postpones a task at its worker's request. This is not a failure, so the task keeps its error.
+    /// Postpones a task at its handler's request. This is not a failure, so the task keeps its error.
     pub(super) fn snooze(&mut self, entry: EntryContext, event: Snooze) -> Outcome {
         let Snooze {
             seq,

@@ -31,7 +31,7 @@ pub fn describe_status_at(task: &Task, rows: &[Row], at: Time) -> String {
             describe_attempt(last, after, at, executor)
         }
         RowKind::Retry if Snooze::is_row(last) => format!(
-            "its worker had snoozed it at {}, until {}.",
+            "its handler had snoozed it at {}, until {}.",
             last.at, last.until
         ),
         RowKind::Retry => {
