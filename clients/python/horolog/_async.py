@@ -3,13 +3,31 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterable, Iterator
-from typing import Any
+from typing import Any, ParamSpec, TypeVar
 
-from ._client import FINAL_STAGES, Client, Submitted, batches, poll_delays
+from ._client import Client, Submitted, Waiting, batches
 from ._models import Patch, Submission, Task
 from ._threads import in_thread, spawn
-from ._transport import Answer
+from ._transport import Answer, call_cancelled
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+async def _call(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+    """Runs a blocking call in a thread. After a cancellation, it finishes its current try but starts no other."""
+    cancelled = threading.Event()
+
+    def run() -> T:
+        call_cancelled.set(cancelled)
+        return function(*args, **kwargs)
+
+    try:
+        return await in_thread(run)
+    finally:
+        cancelled.set()
 
 
 class BatchResults(AsyncIterator[Submitted]):
@@ -49,40 +67,40 @@ class AsyncClient:
         self._client = Client(*args, **kwargs)
 
     async def submit(self, task: Submission, *, timeout: float | None = None) -> Task:
-        return await in_thread(self._client.submit, task, timeout=timeout)
+        return await _call(self._client.submit, task, timeout=timeout)
 
     def submit_many(self, tasks: Iterable[Submission], *, timeout: float | None = None) -> BatchResults:
         """Starts submitting at once. `await` the results as a list, or read them with `async for`."""
+        # The caller may reuse its list before the submits have run.
+        tasks = list(tasks) if isinstance(tasks, list) else tasks
 
         async def submit() -> list[Submitted]:
             results = []
             for batch in batches(tasks):
-                results += await in_thread(self._client.submit_batch, batch, timeout)
+                results += await _call(self._client.submit_batch, batch, timeout)
             return results
 
         return BatchResults(submit)
 
     async def get(self, app: str, id: str, *, timeout: float | None = None) -> Task:
-        return await in_thread(self._client.get, app, id, timeout=timeout)
+        return await _call(self._client.get, app, id, timeout=timeout)
 
     async def cancel(self, app: str, id: str, *, timeout: float | None = None) -> Task:
-        return await in_thread(self._client.cancel, app, id, timeout=timeout)
+        return await _call(self._client.cancel, app, id, timeout=timeout)
 
     async def change(
         self, app: str, id: str, patch: Patch, *, if_match: str | None = None, timeout: float | None = None
     ) -> Task:
-        return await in_thread(self._client.change, app, id, patch, if_match=if_match, timeout=timeout)
+        return await _call(self._client.change, app, id, patch, if_match=if_match, timeout=timeout)
 
     async def done(self, app: str, id: str, **end: Any) -> Task:
-        return await in_thread(self._client.done, app, id, **end)
+        return await _call(self._client.done, app, id, **end)
 
     async def wait(self, app: str, id: str, *, timeout: float | None = None) -> Task:
-        for delay in poll_delays(timeout):
-            task = await self.get(app, id)
-            if task.stage in FINAL_STAGES:
-                return task
-            await asyncio.sleep(delay)
-        raise TimeoutError(f"{app}/{id} has not finished yet")
+        waiting = Waiting(app, id, timeout)
+        while not (task := await _call(waiting.poll, self._client)):
+            await asyncio.sleep(waiting.next_delay())
+        return task
 
     async def request(self, method: str, path: str, body: Any = None, **options: Any) -> Answer:
-        return await in_thread(self._client.request, method, path, body, **options)
+        return await _call(self._client.request, method, path, body, **options)

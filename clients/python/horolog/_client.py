@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import time
 from collections.abc import Iterable, Iterator
@@ -9,11 +10,11 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import quote
 
-from ._errors import HorologError, Unknown, error_of, is_retryable
-from ._job import current_job
+from ._errors import HorologError, Invalid, Unknown, error_of, is_retryable
+from ._job import inherited_traceparent
 from ._json import to_json
 from ._models import Patch, Submission, Task, task_of
-from ._transport import Transport, backoff
+from ._transport import Transport, backoff, sleep_before_retry
 
 #: A `/v1/tasks/batch` request is sent once it reaches either of these limits.
 BATCH_TASKS = 500
@@ -23,6 +24,8 @@ BATCH_TIMEOUT = 10.0
 #: The polling interval of `wait` grows from the first value to the second, in seconds.
 POLL_INTERVAL_MIN = 0.05
 POLL_INTERVAL_MAX = 2.0
+#: A poll gets this long even if less is left of the timeout of `wait`.
+POLL_TIMEOUT_MIN = 1.0
 
 FINAL_STAGES = ("done", "dead", "cancelled")
 
@@ -42,6 +45,8 @@ class Line:
     app: str
     id: str
     text: str
+    #: Set if the task cannot be written as JSON.
+    error: HorologError | None = None
 
 
 class Client(Transport):
@@ -60,17 +65,16 @@ class Client(Transport):
         return iter([result for batch in batches(tasks) for result in self.submit_batch(batch, timeout)])
 
     def _trace_headers(self) -> dict[str, str]:
-        job = current_job.get()
-        traceparent = (self._traceparent() if self._traceparent else None) or (job.traceparent if job else None)
+        traceparent = (self._traceparent() if self._traceparent else None) or inherited_traceparent.get()
         return {"traceparent": traceparent} if traceparent else {}
 
     def submit_batch(self, batch: list[Line], timeout: float | None) -> list[Submitted]:
         deadline = time.monotonic() + (self.timeout if timeout is None else timeout)
-        errors: list[HorologError | None] = [None] * len(batch)
-        pending = list(range(len(batch)))
+        errors: list[HorologError | None] = [line.error for line in batch]
+        pending = [index for index, line in enumerate(batch) if not line.error]
         headers = self._trace_headers()
         tries = 0
-        while True:
+        while pending:
             responses: list[Any] = []
             fallback_error: HorologError = Unknown("the response ended before this task's result")
             try:
@@ -91,9 +95,10 @@ class Client(Transport):
             failures = [failure for index in pending if (failure := errors[index])]
             delay = max([backoff(tries), *(failure.retry_after for failure in failures)])
             if not pending or time.monotonic() + delay >= deadline:
-                return [Submitted(line.app, line.id, error) for line, error in zip(batch, errors, strict=True)]
-            time.sleep(delay)
+                break
+            sleep_before_retry(delay)
             tries += 1
+        return [Submitted(line.app, line.id, error) for line, error in zip(batch, errors, strict=True)]
 
     def get(self, app: str, id: str, *, timeout: float | None = None) -> Task:
         return task_of(self.request("GET", path_of(app, id), timeout=timeout))
@@ -117,24 +122,55 @@ class Client(Transport):
         app: str,
         id: str,
         *,
-        ok: bool = True,
+        ok: bool | None = None,
         result: Any = None,
         error: str | None = None,
         fence: int | None = None,
         timeout: float | None = None,
     ) -> Task:
-        """Completes a task externally, for example after a handler returned `LATER`. `fence` selects the attempt."""
-        body = {"ok": ok, "result": result, "error": error, "fence": fence}
+        """Completes a task externally, for example after a handler returned `LATER`. `fence` selects the attempt. By
+        default, the attempt fails if there is an `error`."""
+        body = {"ok": not error if ok is None else ok, "result": result, "error": error, "fence": fence}
         return task_of(self.request("POST", f"{path_of(app, id)}/done", body, timeout=timeout))
 
     def wait(self, app: str, id: str, *, timeout: float | None = None) -> Task:
-        """Waits until a task is done, dead or cancelled. Raises `TimeoutError` after `timeout` seconds."""
-        for delay in poll_delays(timeout):
-            task = self.get(app, id)
-            if task.stage in FINAL_STAGES:
-                return task
-            time.sleep(delay)
-        raise TimeoutError(f"{app}/{id} has not finished yet")
+        """Waits until a task is done, dead or cancelled. With a `timeout` in seconds, also waits through an outage,
+        and then raises `TimeoutError`."""
+        waiting = Waiting(app, id, timeout)
+        while not (task := waiting.poll(self)):
+            time.sleep(waiting.next_delay())
+        return task
+
+
+class Waiting:
+    """The state of one `wait`."""
+
+    def __init__(self, app: str, id: str, timeout: float | None) -> None:
+        self._app, self._id = app, id
+        self._deadline = math.inf if timeout is None else time.monotonic() + timeout
+        self._delay = POLL_INTERVAL_MIN
+        self._outage: HorologError | None = None
+
+    def poll(self, client: Client) -> Task | None:
+        """Returns the task if it has finished."""
+        timeout = min(client.timeout, max(POLL_TIMEOUT_MIN, self._deadline - time.monotonic()))
+        try:
+            task, self._outage = client.get(self._app, self._id, timeout=timeout), None
+        except HorologError as error:
+            if self._deadline == math.inf or not is_retryable(error):
+                raise
+            self._outage = error
+            return None
+        return task if task.stage in FINAL_STAGES else None
+
+    def next_delay(self) -> float:
+        """Returns how long to sleep before the next poll. Raises `TimeoutError` if no time is left."""
+        remaining = self._deadline - time.monotonic()
+        if remaining <= 0:
+            problem = f"cannot be read: {self._outage}" if self._outage else "has not finished yet"
+            raise TimeoutError(f"{self._app}/{self._id} {problem}") from self._outage
+        delay, self._delay = self._delay, min(self._delay * 1.5, POLL_INTERVAL_MAX)
+        return min(delay, remaining)
 
 
 def batches(tasks: Iterable[Submission]) -> Iterator[list[Line]]:
@@ -142,23 +178,17 @@ def batches(tasks: Iterable[Submission]) -> Iterator[list[Line]]:
     size = 0
     for task in tasks:
         with_id: Submission = {"id": uuid(), **task}
-        text = to_json(with_id)
-        batch.append(Line(with_id["app"], with_id["id"], text))
-        size += len(text)
+        try:
+            batch.append(Line(with_id["app"], with_id["id"], to_json(with_id)))
+        except (TypeError, ValueError) as error:
+            # Raising would lose the results of the earlier batches.
+            batch.append(Line(with_id["app"], with_id["id"], "", Invalid(f"cannot be written as JSON: {error}")))
+        size += len(batch[-1].text)
         if len(batch) == BATCH_TASKS or size > BATCH_CHARACTERS:
             yield batch
             batch, size = [], 0
     if batch:
         yield batch
-
-
-def poll_delays(timeout: float | None) -> Iterator[float]:
-    """Yields increasing polling delays until `timeout` seconds have passed."""
-    deadline = None if timeout is None else time.monotonic() + timeout
-    delay = POLL_INTERVAL_MIN
-    while deadline is None or time.monotonic() < deadline:
-        yield delay if deadline is None else max(0.0, min(delay, deadline - time.monotonic()))
-        delay = min(delay * 1.5, POLL_INTERVAL_MAX)
 
 
 def path_of(app: str, id: str) -> str:

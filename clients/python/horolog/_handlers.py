@@ -10,9 +10,9 @@ from collections.abc import Awaitable, Callable
 from typing import Any, NamedTuple
 
 from ._errors import Snooze
-from ._job import Job, current_job, job_of
+from ._job import Job, inherited_traceparent, job_of
 from ._json import PayloadDecoder
-from ._outcome import Settlement, WorkerError, failure, success
+from ._outcome import Settlement, WorkerError, failure, success, unwrap
 from ._threads import in_thread, is_async, reject_generator, resolve
 
 log = logging.getLogger("horolog")
@@ -81,11 +81,11 @@ class Execution:
     async def run(self) -> Settlement:
         """Returns the outcome once the handler has ended. Needs an asyncio task of its own, which `stop` cancels."""
         job, lease = self.job, self._task["lease"]
-        current_job.set(job)
+        inherited_traceparent.set(job.traceparent)
         result, error = await self._capture(lambda: self._enter(0))
         if error is None:
             return success(lease, result)
-        if not job.stopped.is_set() and not isinstance(error, Snooze):
+        if not job.stopped.is_set() and not isinstance(unwrap(error), Snooze):
             log.warning("%s/%s failed", job.app, job.id, exc_info=error)
         return {**failure(lease, error), **job._reported.latest}
 

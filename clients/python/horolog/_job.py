@@ -69,8 +69,8 @@ class Job(Generic[Payload]):
         self._reported.latest = {"progress": json.loads(text)}
 
 
-#: The job whose handler is running in this context.
-current_job: ContextVar[Job | None] = ContextVar("horolog_job", default=None)
+#: The trace context of the running handler, which submits inherit.
+inherited_traceparent: ContextVar[str | None] = ContextVar("horolog_traceparent", default=None)
 
 
 def job_of(task: dict[str, Any]) -> Job:

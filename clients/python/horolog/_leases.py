@@ -32,6 +32,8 @@ class Lease:
         self.execution = execution
         #: Why the handler was told to stop. A lost lease overrides the other causes.
         self.stopped: StopCause | None = None
+        #: The lease is lost, but counts against the queue's concurrency limits until it is released.
+        self.revoked = False
         self.extending = False
         self.report_at = 0.0
         self._reported = execution.job._reported
@@ -79,10 +81,10 @@ class Lease:
             self.stop("timeout", f"timed out after {self._timeout}")
 
     def stopped_settlement(self) -> Settlement:
-        """Returns what to report instead of the outcome of a handler that timed out or lost its lease."""
+        """Returns what to report instead of the outcome of a handler that was told to stop."""
         if self.stopped == "timeout":
             return {**failure(self.id, WorkerError(f"timed out after {self._timeout}")), **self.progress}
-        return {"lease": self.id, "release": True}
+        return {"lease": self.id, "release": True, **(self.progress if self.stopped == "shutdown" else {})}
 
 
 async def extend(connection: Connection, worker: str, leases: list[Lease]) -> None:
@@ -111,6 +113,7 @@ async def extend(connection: Connection, worker: str, leases: list[Lease]) -> No
             if state.get("until"):
                 by_id[state["lease"]].renew(state["until"], server_time(response))
             elif state.get("lost"):
+                by_id[state["lease"]].revoked = bool(state.get("revoked"))
                 by_id[state["lease"]].stop("lost", state["lost"])
     finally:
         for lease in leases:

@@ -145,6 +145,10 @@ class ScheduleDefinition(TaskOptions, total=False):
     queue_max: int
     catch_up: str | dict[str, Any]
     misfire: Duration
+    #: Starts the schedule paused. Has no effect once the schedule exists.
+    paused: bool
+    #: Occurrences since this time count as missed. Has no effect once the schedule exists.
+    catch_up_from: Instant
 
 
 @dataclass(frozen=True)

@@ -16,6 +16,8 @@ from ._models import Submission
 
 ParamStyle = Literal["qmark", "format", "named", "dollar"]
 
+#: The bridge would store any other id in an escaped form.
+_ID = re.compile(r"[A-Za-z0-9._~:-]{1,128}")
 _PLACEHOLDERS = {"qmark": "?", "format": "%s", "named": ":payload", "dollar": "$1"}
 
 
@@ -57,6 +59,8 @@ class Outbox:
         """Returns the statement without executing it. Use `named` for SQLAlchemy's `text`, and `dollar` for asyncpg.
         The default is `qmark` for SQLite, and otherwise `format`."""
         row: Submission = {"id": uuid(), **task}
+        if not _ID.fullmatch(row["id"]):
+            raise ValueError(f"the outbox needs an id that matches {_ID.pattern}, not {row['id']!r}")
         if (delay := row.pop("delay", None)) is not None:
             if row.get("due_at") is not None:
                 raise ValueError("give `delay` or `due_at`, not both")

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import builtins
 import math
+import sys
 from typing import Any, TypeAlias
 
 from ._duration import to_milliseconds
@@ -28,6 +30,7 @@ def success(lease: str, result: Any) -> Settlement:
 
 
 def failure(lease: str, error: BaseException) -> Settlement:
+    error = unwrap(error)
     if isinstance(error, Snooze):
         return {"lease": lease, "snooze": clamp_delay(error.after)}
     settlement = {"lease": lease, "ok": False, "error": _truncate(describe_error(error))}
@@ -38,10 +41,19 @@ def failure(lease: str, error: BaseException) -> Settlement:
     return settlement
 
 
+def unwrap(error: BaseException) -> BaseException:
+    """Returns the only member of an exception group, such as `asyncio.TaskGroup` raises, or else the error itself."""
+    if sys.version_info >= (3, 11):
+        while isinstance(error, builtins.BaseExceptionGroup) and len(error.exceptions) == 1:
+            error = error.exceptions[0]
+    return error
+
+
 def describe_error(error: BaseException) -> str:
-    """Returns the type and message, such as `KeyError: 'to'`. Deliberate failures need no type."""
+    """Returns the message, after the type if that says more than the message alone: `KeyError: 'to'`."""
     kind, message = type(error).__name__, to_text(error)
-    if message and not isinstance(error, (Final, Retry, WorkerError)):
+    is_plain = type(error) in (Exception, RuntimeError, ValueError) or isinstance(error, (Final, Retry, WorkerError))
+    if message and not is_plain:
         return f"{kind}: {message}"
     return message or kind
 

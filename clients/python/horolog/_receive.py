@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import inspect
 import json
 import logging
 import math
 import threading
 from collections import OrderedDict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Literal, NamedTuple
@@ -15,8 +17,9 @@ from typing import Any, Literal, NamedTuple
 from standardwebhooks import Webhook, WebhookVerificationError
 
 from ._errors import Final, NotVerified, Retry, Snooze
+from ._job import inherited_traceparent
 from ._json import format_result
-from ._outcome import clamp_delay, describe_error
+from ._outcome import clamp_delay, describe_error, unwrap
 from ._transport import to_datetime
 
 #: Maximum number of tasks whose highest fencing token is remembered.
@@ -55,7 +58,7 @@ class Call:
 
 #: Rejects deliveries superseded by a later attempt. `True` tracks fencing tokens in this process. To store them
 #: elsewhere, pass a function that returns whether the call's token is at least the highest seen so far.
-Fence = Literal[True] | Callable[[Call], bool] | None
+Fence = Literal[True] | Callable[[Call], bool | Awaitable[bool]] | None
 
 
 def verify(headers: Mapping[str, str], body: bytes, secrets: str | Sequence[str]) -> Call:
@@ -113,7 +116,10 @@ class _StaleAttempt(Exception):
 class Receiver:
     """Framework-independent webhook handling, shared by the adapters."""
 
-    def __init__(self, secrets: str | Sequence[str] | None, fence: Fence, allow_unsigned: bool) -> None:
+    def __init__(
+        self, secrets: str | Sequence[str] | None, fence: Fence, allow_unsigned: bool, block_on: Callable[[Any], Any]
+    ) -> None:
+        """`block_on` waits for an awaitable from the thread that calls `check`."""
         if secrets is not None:
             if allow_unsigned:
                 raise ValueError("`allow_unsigned` needs `secrets=None`")
@@ -123,13 +129,14 @@ class Receiver:
                 "this webhook receiver has no secret, so it accepts unsigned requests from anyone; "
                 "pass a secret, or `allow_unsigned=True` if that is intended"
             )
-        self._secrets = secrets
+        self._secrets, self._block_on = secrets, block_on
         self._is_current = _FenceTracker() if fence is True else fence
 
     def check(self, headers: Mapping[str, str], body: bytes) -> Call:
         """Checks the signature and fencing token, and returns the call to pass to the handler."""
         call = _call_of(headers, body) if self._secrets is None else verify(headers, body, self._secrets)
-        if self._is_current and not self._is_current(call):
+        is_current = self._is_current(call) if self._is_current else True
+        if not (self._block_on(is_current) if inspect.isawaitable(is_current) else is_current):
             raise _StaleAttempt("a later attempt has begun")
         return call
 
@@ -137,6 +144,7 @@ class Receiver:
         return Reply("", 202, {}) if result is LATER else _reply(200, result)
 
     def on_error(self, error: BaseException) -> Reply:
+        error = unwrap(error)
         if isinstance(error, NotVerified):
             return _reply(401, str(error))
         if isinstance(error, _StaleAttempt):
@@ -146,9 +154,21 @@ class Receiver:
         if isinstance(error, (Retry, Snooze)):
             reply = _reply(503, str(error))
             reply.headers["retry-after"] = str(math.ceil(clamp_delay(error.after) / 1000))
+            if isinstance(error, Snooze):
+                reply.headers["horolog-snooze"] = f"{clamp_delay(error.after)}ms"
             return reply
         log.error("a handler failed", exc_info=error)
         return _reply(500, describe_error(error))
+
+
+@contextmanager
+def continuing_trace(headers: Mapping[str, str]) -> Iterator[None]:
+    """Makes submits inherit the trace context of a request, whose `headers` are case-insensitive."""
+    token = inherited_traceparent.set(headers.get("traceparent"))
+    try:
+        yield
+    finally:
+        inherited_traceparent.reset(token)
 
 
 def _reply(status: int, result: Any) -> Reply:
@@ -164,11 +184,12 @@ class _FenceTracker:
     """Checks that a call's fencing token is the highest that this process has seen for its task."""
 
     def __init__(self) -> None:
-        self._highest: OrderedDict[tuple[str, str], int] = OrderedDict()
+        self._highest: OrderedDict[tuple[str, str, str | None], int] = OrderedDict()
         self._lock = threading.Lock()
 
     def __call__(self, call: Call) -> bool:
-        key = (call.app, call.id)
+        # Tokens restart when a purged task's id is used again, but the message id is new then.
+        key = (call.app, call.id, call.headers.get("webhook-id"))
         with self._lock:
             if call.fence < self._highest.get(key, 0):
                 return False

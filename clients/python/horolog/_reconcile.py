@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import inspect
 import logging
 import random
 import time
@@ -17,6 +18,12 @@ from ._errors import Conflict, HorologError, Invalid, NotFound
 #: The labels that record which program owns a schedule, and which of its deployments last changed it.
 OWNER = "owner"
 REVISION = "owner-revision"
+#: Fields that only take effect when a schedule is created.
+CREATION_FIELDS = ("paused", "catch_up_from")
+#: How older servers reject a dry run of a creation.
+NO_DRY_RUN = ('unknown query parameter "dry_run"', "unknown field `paused`")
+#: How the server rejects a schedule without future occurrences.
+NEVER_RUNS = "would never run"
 #: How often a reconciliation starts again after a concurrent change, and the longest pause before it, in seconds.
 RESTARTS_MAX = 10
 RESTART_JITTER = 0.2
@@ -45,9 +52,13 @@ def check_revision(revision: int | None) -> None:
 class Reconciler:
     def __init__(self, client: Client, owner: str, revision: int | None, dry_run: bool) -> None:
         check_revision(revision)
+        if inspect.iscoroutinefunction(client.request):
+            raise TypeError("`apply` needs a `Client`; in asyncio, use `worker.declare` or `asyncio.to_thread`")
         self._client, self._owner, self._revision, self._dry_run = client, owner, revision, dry_run
         self._label = None if revision is None else str(revision)
         self._query = "?dry_run=true" if dry_run else ""
+        self._server_validates = True
+        self._wrote = False
         #: Kept across restarts, so that the report includes the writes of earlier rounds.
         self._changes: dict[str, Change] = {}
         self._warned: set[str] = set()
@@ -55,7 +66,12 @@ class Reconciler:
     def apply(self, declared: dict[str, Schedule]) -> list[Change]:
         for _ in range(RESTARTS_MAX):
             try:
-                return self._reconcile(declared)
+                self._wrote = False
+                changes = self._reconcile(declared)
+                # An older revision may have been writing at the same time, so check again.
+                if not self._wrote or self._dry_run or self._revision is None:
+                    return changes
+                continue
             except HorologError as error:
                 if error.problem.get("status") not in (404, 409, 412):
                     raise
@@ -73,16 +89,18 @@ class Reconciler:
         if newest > (-1 if self._revision is None else self._revision):
             ours = self._label or "none"
             self._warn(f"not applying: the schedules of {self._owner} have revision {newest}, this program has {ours}")
-            return [Change(id, "none") for id in declared]
+            return list(({id: Change(id, "none") for id in declared} | self._changes).values())
         live = {id: schedule for id, schedule in found.items() if schedule["state"] != "deleted"}
         for id, schedule in live.items():
             if (owner := schedule["labels"].get(OWNER)) and owner != self._owner:
                 raise Conflict(f"the schedule {id} belongs to {owner}")
+        declared = {id: _for_update(definition) if id in live else definition for id, definition in declared.items()}
         # A partial apply would leave a revision that locks out the running release.
-        for definition in declared.values():
-            self._validate(definition)
+        ended = {id for id, definition in declared.items() if not self._validate(definition, live.get(id))}
         for id, definition in declared.items():
-            if id in live:
+            if id in ended:
+                self._record(id, "none", {})
+            elif id in live:
                 self._update(definition, live[id])
             else:
                 self._create(definition)
@@ -113,17 +131,24 @@ class Reconciler:
             int(labels[REVISION]) if labels.get(OWNER) == self._owner and labels.get(REVISION, "").isdecimal() else -1
         )
 
-    def _validate(self, definition: Schedule) -> None:
+    def _validate(self, definition: Schedule, stored: Schedule | None) -> bool:
+        """Raises if the definition is invalid. Returns False if its last occurrence has passed."""
         # Servers that ignore `dry_run` would create the schedule, but they reject the field `paused`.
-        body = {**self._labelled(definition, self._label), "paused": False}
+        body = {"paused": False, **self._labelled(definition, self._label)}
         try:
             with contextlib.suppress(Conflict):
                 self._client.request("POST", "/v1/schedules?dry_run=true", body)
         except Invalid as error:
-            if "unknown field `paused`" not in str(error):
-                raise
+            has_ended = not stored.get("next") if stored else definition.get("end") or definition.get("at")
+            if has_ended and NEVER_RUNS in str(error):
+                self._warn(f"schedule {definition['id']} has no future occurrences, so it is not applied")
+                return False
+            if not any(text in str(error) for text in NO_DRY_RUN):
+                raise Invalid(f"schedule {definition['id']}: {error}", error.problem) from None
+            self._server_validates = False
             if self._dry_run:
                 self._warn("this version of the server cannot validate new schedules")
+        return True
 
     def _create(self, definition: Schedule) -> None:
         if self._dry_run:
@@ -135,10 +160,16 @@ class Reconciler:
     def _update(self, definition: Schedule, stored: Schedule) -> None:
         id = definition["id"]
         try:
-            # POST only compares. With the stored revision, an unchanged schedule gets no new version.
+            # POST only compares. With the stored revision, an unchanged schedule gets no new version. The dry run keeps
+            # it from restoring a schedule that a newer revision has just deleted.
             body = self._labelled(definition, stored["labels"].get(REVISION))
-            response = self._client.request("POST", "/v1/schedules" + self._query, body)
-            self._record(id, "create" if response.status == 201 else "none", response.body)
+            query = "?dry_run=true" if self._server_validates else ""
+            response = self._client.request("POST", "/v1/schedules" + query, body)
+            if query and not response.body["exists"]:
+                raise NotFound(f"the schedule {id} was deleted concurrently", {"status": 404})
+            if id not in self._changes:
+                shown = self._client.request("GET", _path(id)).body if query else response.body
+                self._record(id, "create" if response.status == 201 else "none", shown)
         except Conflict as error:
             if error.type != "schedule-differs":
                 raise
@@ -151,9 +182,10 @@ class Reconciler:
         if not self._dry_run:
             if self._label is not None:
                 # The deleted schedule keeps this label, which stops an older replica from creating it again.
-                self._client.request("PATCH", path, {"labels": {REVISION: self._label}}, headers=_if_match(stored))
+                label = {"labels": {REVISION: self._label}}
+                stored = self._client.request("PATCH", path, label, headers=_if_match(stored)).body
             with contextlib.suppress(NotFound):
-                self._client.request("DELETE", path)
+                self._client.request("DELETE", path, headers=_if_match(stored))
         self._record(stored["id"], "remove", {})
 
     def _labelled(self, definition: Schedule, revision: str | None) -> Schedule:
@@ -167,6 +199,7 @@ class Reconciler:
             self._warn(f"schedule {id}: {note}")
         if action in ("change", "remove") and not self._dry_run and self._revision is None:
             self._warn(f"changing the schedules of {self._owner} without a revision; an old replica can revert them")
+        self._wrote |= action != "none"
         if action != "none" or id not in self._changes:
             local = schedule.get("next_local") or ()
             self._changes[id] = Change(id, action, (local,) if isinstance(local, str) else tuple(local))
@@ -175,6 +208,10 @@ class Reconciler:
         if message not in self._warned:
             self._warned.add(message)
             log.warning("%s", message)
+
+
+def _for_update(definition: Schedule) -> Schedule:
+    return {field: value for field, value in definition.items() if field not in CREATION_FIELDS}
 
 
 def _if_match(stored: Schedule) -> dict[str, str]:

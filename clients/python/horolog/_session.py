@@ -63,13 +63,16 @@ class Session:
         self._stopping = False
         self._stop_requested = asyncio.Event()
         self._slot_free = asyncio.Event()
-        self._poll_has_settlements = False
-        self._error: BaseException | None = None
+        self._polling = self._poll_has_settlements = False
+        #: What stopped the worker.
+        self.error: BaseException | None = None
 
     def health(self) -> Health:
         running = self._running.copy()
         reason = self._connection.problem
-        if self._stopping:
+        if self.error:
+            reason = f"the worker has failed: {self.error}"
+        elif self._stopping:
             reason = "the worker is stopping"
         elif sum(1 for lease in running if lease.stopped) >= self._slots:
             reason = "every slot is held by a handler that was told to stop"
@@ -90,8 +93,8 @@ class Session:
                 self._spawn(work)
             await self._stop_requested.wait()
             await self._shut_down()
-            if self._error:
-                raise self._error
+            if self.error:
+                raise self.error
         finally:
             self.finished = True
             for lease in self._running:
@@ -105,7 +108,7 @@ class Session:
         def on_done(task: asyncio.Task[None]) -> None:
             self._background.discard(task)
             if not task.cancelled() and (error := task.exception()):
-                self._error = self._error or error
+                self.error = self.error or error
                 self.stop()
 
         task = asyncio.create_task(work)
@@ -146,14 +149,14 @@ class Session:
                 "request": request,
                 "settle": settle,
             }
-            self._poll_has_settlements = bool(settle)
+            self._polling, self._poll_has_settlements = True, bool(settle)
             try:
                 response = await self._connection.post(
                     "/v1/leases", body, timeout=2 * wait or None, try_timeout=wait + REQUEST_TIMEOUT
                 )
             except HorologError as error:
                 self._settlements.add(*settle)
-                self._poll_has_settlements = carry_settlements = False
+                self._polling = self._poll_has_settlements = carry_settlements = False
                 if self._stopping or (isinstance(error, Invalid) and settle):
                     continue
                 if not is_retryable(error):
@@ -161,7 +164,8 @@ class Session:
                 # Keep the `request` id: the retry then returns any tasks that the server already leased.
                 await asyncio.sleep(self._connection.retry_delay(error))
                 continue
-            request, carry_settlements, self._poll_has_settlements = uuid(), True, False
+            request, carry_settlements = uuid(), True
+            self._polling = self._poll_has_settlements = False
             self._settlements.confirm(settle, response.body["settled"])
             self._start_tasks(response)
 
@@ -185,9 +189,13 @@ class Session:
             return
         self._running.remove(lease)
         self._slot_free.set()
-        # A release now could hand the task to this worker's own pending poll, so deregistration releases it.
-        if lease.stopped != "shutdown":
-            self._settlements.add(lease.stopped_settlement() if lease.stopped else settlement)
+        if lease.stopped == "lost" and not lease.revoked:
+            return
+        if lease.stopped == "shutdown" and self._polling:
+            # The pending poll would lease a released task again. Deregistering ends the poll first, then releases it.
+            return
+        self._overdue.discard(lease)
+        self._settlements.add(lease.stopped_settlement() if lease.stopped else settlement)
 
     async def _tick(self) -> None:
         while True:

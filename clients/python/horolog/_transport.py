@@ -6,9 +6,11 @@ import json
 import os
 import random
 import ssl
+import threading
 import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from contextvars import ContextVar
 from dataclasses import dataclass, field
 from datetime import datetime
 from email.message import Message
@@ -28,6 +30,13 @@ BACKOFF_MIN = 0.1
 BACKOFF_MAX = 5.0
 #: Connections idle for longer are not reused, because the server may be about to close them.
 IDLE_MAX = 30.0
+
+#: Set once the coroutine that awaits this thread's call is cancelled.
+call_cancelled: ContextVar[threading.Event | None] = ContextVar("horolog_call_cancelled", default=None)
+
+
+class CallCancelled(Exception):
+    """Ends the thread of a cancelled call."""
 
 
 @dataclass(frozen=True)
@@ -117,7 +126,10 @@ class Transport:
             servers = [url.strip() for url in servers.split(",") if url.strip()] or [DEFAULT_SERVER]
         self._nodes = [_Node(url, tls) for url in servers]
         self._traceparent = traceparent
-        token = token or os.environ.get("HOROLOG_TOKEN")
+        # A token from a file often ends with a line break.
+        token = (token or os.environ.get("HOROLOG_TOKEN", "")).strip()
+        if not token.isprintable():
+            raise ValueError("the token contains a control character")
         self._headers = {"authorization": f"Bearer {token}"} if token else {}
         self.timeout = timeout
 
@@ -167,8 +179,14 @@ class Transport:
                         # The last try had no effect, but an earlier one may have.
                         raise Unknown(str(error), error.problem) from error
                     raise
-            time.sleep(wait)
+            sleep_before_retry(wait)
             tries += 1
+
+
+def sleep_before_retry(seconds: float) -> None:
+    """A cancelled call must not be retried: it could overwrite what its caller has written since."""
+    if (call_cancelled.get() or threading.Event()).wait(seconds):
+        raise CallCancelled
 
 
 def backoff(tries: int) -> float:

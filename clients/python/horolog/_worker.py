@@ -114,7 +114,7 @@ class Worker:
 
     def health(self) -> Health:
         """Reports whether the worker can take tasks. Thread-safe."""
-        session = self._active_session()
+        session = self._session if self._session and self._session.error else self._active_session()
         return session.health() if session else Health(False, "the worker is not running", self._slots, 0)
 
     def stop(self) -> None:

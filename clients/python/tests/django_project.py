@@ -27,8 +27,8 @@ django.setup()
 urlpatterns: list[URLPattern] = []
 
 
-def with_django(handler: Callable[[Call], Any]) -> Callable[[str, dict[str, str]], Any]:
-    urlpatterns[:] = [path("hook", receiver(SECRET, fence=True)(handler))]
+def with_django(handler: Callable[[Call], Any], fence: Any = True) -> Callable[[str, dict[str, str]], Any]:
+    urlpatterns[:] = [path("<tenant>/hook", receiver(SECRET, fence=fence)(handler))]
     clear_url_caches()
     client = Client(enforce_csrf_checks=True)
-    return lambda body, headers: client.post("/hook", body, content_type="application/json", headers=headers)
+    return lambda body, headers: client.post("/eu/hook", body, content_type="application/json", headers=headers)

@@ -1,13 +1,26 @@
 from __future__ import annotations
 
+import asyncio
 import json
 import re
+import threading
 import time
 from datetime import datetime, timedelta, timezone
 
 import pytest
 
-from horolog import Client, Conflict, Invalid, NotFound, Submission, TooFast, Unavailable, Unknown
+from horolog import (
+    AsyncClient,
+    Client,
+    Conflict,
+    Invalid,
+    NotFound,
+    Schedules,
+    Submission,
+    TooFast,
+    Unavailable,
+    Unknown,
+)
 
 from .conftest import MockRequest, MockResponse, Serve, json_response, problem_response
 
@@ -168,3 +181,55 @@ def test_serializes_timestamps_and_durations(serve: Serve) -> None:
     assert '"due_at":"2030-01-01T00:00:00+01:00","accept_timeout":1500' in texts[0]
     with pytest.raises(TypeError, match="cannot be written as JSON"):
         client.submit({**TASK, "labels": {"a": object()}})  # type: ignore[dict-item]
+
+
+def test_cancelled_call_is_not_retried(serve: Serve) -> None:
+    requests, cancelled = [], threading.Event()
+
+    def respond(request: MockRequest) -> MockResponse:
+        requests.append(request)
+        cancelled.wait()
+        return problem_response(503, "no-leader")
+
+    async def cancel(client: AsyncClient) -> set[threading.Thread]:
+        before = set(threading.enumerate())
+        call = asyncio.create_task(client.submit(TASK))
+        while not requests:
+            await asyncio.sleep(0.005)
+        call.cancel()
+        await asyncio.wait([call])
+        return {thread for thread in set(threading.enumerate()) - before if thread.name.endswith("(run)")}
+
+    (thread,) = asyncio.run(cancel(AsyncClient(serve(respond))))
+    cancelled.set()
+    thread.join()
+    assert len(requests) == 1
+
+
+def test_wait_with_a_timeout_outlasts_an_outage(serve: Serve) -> None:
+    responses = [json_response(TASK_RESPONSE), *[problem_response(503, "no-leader", retry_after=60)] * 4]
+    client = Client(serve(lambda _: responses.pop() if len(responses) > 1 else responses[0]))
+    with pytest.raises(Unavailable):
+        client.wait("shop", "a")
+    with pytest.raises(TimeoutError, match="cannot be read"):
+        client.wait("shop", "a", timeout=0)
+    assert client.wait("shop", "a", timeout=600).stage == "done"
+    assert client.wait("shop", "a", timeout=0).stage == "done"
+
+
+def test_done_with_an_error_is_a_failure(serve: Serve) -> None:
+    bodies = []
+
+    def respond(request: MockRequest) -> MockResponse:
+        bodies.append(request.body)
+        return json_response(TASK_RESPONSE)
+
+    client = Client(serve(respond))
+    client.done("shop", "a", error="export failed")
+    client.done("shop", "a")
+    assert [body["ok"] for body in bodies] == [False, True]
+
+
+def test_apply_rejects_an_async_client() -> None:
+    with pytest.raises(TypeError, match="needs a `Client`"):
+        Schedules("shop").apply(AsyncClient("http://127.0.0.1:1"))  # type: ignore[arg-type]

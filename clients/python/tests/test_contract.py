@@ -49,9 +49,8 @@ SCHEMAS = {
     "ScheduleDto": ScheduleDefinition,
     "Task": Task,
 }
-#: Passed separately: as headers, or as the first argument of `every`. `paused` and `catch_up_from` apply only to
-#: creation, so a declaration that is reapplied has neither.
-OMITTED = {"Task": {"etag"}, "ScheduleDto": {"version", "crons", "paused", "catch_up_from"}}
+#: Passed separately: as headers, or as the first argument of `every`.
+OMITTED = {"Task": {"etag"}, "ScheduleDto": {"version", "crons"}}
 
 
 def test_models_match_openapi_schemas(horolog: Server) -> None:
@@ -247,3 +246,16 @@ def wait_until(condition: Callable[[], bool]) -> None:
     while not condition():
         assert time.monotonic() < end
         time.sleep(0.05)
+
+
+def test_unencodable_task_fails_alone_and_the_input_list_can_be_reused(horolog: Server) -> None:
+    async def submit() -> list[Any]:
+        tasks: list[Submission] = [
+            {"app": "unencodable", "target": {"queue": "unencodable", "payload": payload}}
+            for payload in (1, float("nan"), object(), 4)
+        ]
+        results = AsyncClient(horolog.url).submit_many(tasks)
+        tasks.clear()
+        return [type(result.error) for result in await results]
+
+    assert asyncio.run(submit()) == [type(None), Invalid, Invalid, type(None)]

@@ -91,6 +91,7 @@ def test_join_raises_error_of_background_worker(serve: Serve) -> None:
     with pytest.raises(Denied):
         worker.join()
     assert not worker.health().ok
+    assert str(worker.health().reason).startswith("the worker has failed: ")
 
 
 def test_background_worker_finishes_its_task_at_exit(horolog: Server) -> None:

@@ -1,4 +1,6 @@
 import asyncio
+import builtins
+import sys
 import threading
 from collections.abc import Awaitable, Callable, Iterator
 from contextvars import ContextVar
@@ -43,6 +45,8 @@ def test_every_style_of_handler_has_the_same_outcomes(style: Style, blocking_mid
     assert outcome(Retry("busy", -MINUTE)) == Outcome("retry", error="busy", after=timedelta(), progress=7)
     assert outcome(Snooze(MINUTE)) == Outcome("snoozed", after=MINUTE, progress=7)
     assert outcome(KeyError("to")) == Outcome("failed", error="KeyError: 'to'", progress=7)
+    if sys.version_info >= (3, 11):
+        assert outcome(builtins.ExceptionGroup("task group", [Final("never")])).status == "final"
     assert outcome(SystemExit(2)).error == "SystemExit: 2"
     for error in (KeyboardInterrupt(), GeneratorExit(), StopIteration(), asyncio.CancelledError(), Unprintable()):
         assert type(error).__name__ in (outcome(error).error or "")

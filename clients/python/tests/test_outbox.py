@@ -53,6 +53,8 @@ def test_statements_match_dialect_and_driver() -> None:
     assert Outbox("mysql", column="body").insert(TASK).statement == "INSERT INTO `outbox` (`body`) VALUES (%s)"
     with pytest.raises(ValueError, match="not a valid table"):
         Outbox("sqlite", table='a"b')
+    with pytest.raises(ValueError, match="needs an id"):
+        Outbox("sqlite").insert({**TASK, "id": "a@example.org"})
 
 
 def test_async_cursor_is_an_error() -> None:

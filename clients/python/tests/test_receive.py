@@ -1,12 +1,15 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from datetime import datetime, timedelta, timezone
 from typing import Any
 
+import fastapi
+import flask
 import pytest
 import standardwebhooks.webhooks
+from django.http import HttpResponse
 from fastapi import FastAPI
 from fastapi.testclient import TestClient
 from flask import Flask
@@ -14,7 +17,7 @@ from standardwebhooks import Webhook
 
 import horolog.fastapi
 import horolog.flask
-from horolog import LATER, Call, Final, NotVerified, Retry, Snooze, verify
+from horolog import LATER, Call, Client, Final, NotVerified, Retry, Snooze, verify
 
 from .django_project import with_django
 from .styles import STYLES, Style
@@ -75,10 +78,9 @@ def test_verifies_signatures(
         verify(headers, body, secret)
 
 
-def signed(body: str, fence: int = 1) -> dict[str, str]:
+def signed(body: str, fence: int = 1, id: str = "task_00112233445566ff_1") -> dict[str, str]:
     """Returns the headers that the cluster sends for an attempt with this fencing token."""
     now = datetime.now(timezone.utc)
-    id = "task_00112233445566ff_1"
     return {
         "webhook-id": id,
         "webhook-timestamp": str(int(now.timestamp())),
@@ -113,18 +115,18 @@ Handler = Callable[[Call], Any]
 Post = Callable[[str, dict[str, str]], Any]
 
 
-def with_fastapi(handler: Handler) -> Post:
+def with_fastapi(handler: Handler, fence: Any = True, dependencies: Any = None) -> Post:
     app = FastAPI()
-    app.post("/hook")(horolog.fastapi.receiver([OTHER, SPEC], fence=True)(handler))
+    app.post("/{tenant}/hook", dependencies=dependencies)(horolog.fastapi.receiver([OTHER, SPEC], fence=fence)(handler))
     client = TestClient(app)
-    return lambda body, headers: client.post("/hook", content=body.encode(), headers=headers)
+    return lambda body, headers: client.post("/eu/hook", content=body.encode(), headers=headers)
 
 
-def with_flask(handler: Handler) -> Post:
+def with_flask(handler: Handler, fence: Any = True) -> Post:
     app = Flask(__name__)
-    app.post("/hook")(horolog.flask.receiver([OTHER, SPEC], fence=True)(handler))
+    app.post("/<tenant>/hook")(horolog.flask.receiver([OTHER, SPEC], fence=fence)(handler))
     client = app.test_client()
-    return lambda body, headers: client.post("/hook", data=body.encode(), headers=headers)
+    return lambda body, headers: client.post("/eu/hook", data=body.encode(), headers=headers)
 
 
 @pytest.mark.parametrize("style", STYLES)
@@ -146,7 +148,67 @@ def test_adapters_require_signatures_and_map_handler_outcomes(start: Callable[[H
         response = post(body, signed(body, 7))
         assert response.status_code == status
         assert response.headers.get("retry-after") == ("2" if status == 503 else None)
+        assert response.headers.get("horolog-snooze") == ("2000ms" if then == "snooze" else None)
     assert post("{}", signed("{}", 8)).status_code == 500
+    # A new task with the id of a purged one.
+    assert post('{"order":1}', signed('{"order":1}', 1, id="task_00112233445566ff_2")).status_code == 200
+
+
+@pytest.mark.parametrize("style", STYLES)
+@pytest.mark.parametrize(
+    ("start", "response"),
+    [
+        (with_fastapi, lambda: fastapi.Response("no", 500)),
+        (with_flask, lambda: flask.Response("no", 500)),
+        (with_flask, lambda: ("no", 500)),
+        (with_django, lambda: HttpResponse("no", status=500)),
+    ],
+)
+def test_returned_response_is_sent_as_it_is(start: Any, response: Any, style: Style) -> None:
+    sent = start(style(lambda _: response()))("{}", signed("{}"))
+    assert (sent.status_code, sent.text) == (500, "no")
+
+
+@pytest.mark.parametrize("style", STYLES)
+@pytest.mark.parametrize("start", [with_fastapi, with_flask, with_django])
+def test_async_fence_is_awaited(start: Any, style: Style) -> None:
+    async def is_current(call: Call) -> bool:
+        return call.fence > 4
+
+    post = start(style(lambda _: "ok"), is_current)
+    assert [post("{}", signed("{}", fence)).status_code for fence in (4, 5)] == [409, 200]
+
+
+@pytest.mark.parametrize("style", STYLES)
+@pytest.mark.parametrize("start", [with_fastapi, with_flask, with_django])
+def test_submits_continue_the_trace_of_the_webhook(start: Any, style: Style) -> None:
+    post = start(style(lambda _: Client()._trace_headers().get("traceparent", "none")))
+    traceparent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
+    assert post("{}", {**signed("{}"), "traceparent": traceparent}).text == traceparent
+    assert post("{}", signed("{}")).text == "none"
+
+
+def test_fastapi_dependencies_see_a_failure() -> None:
+    ends = []
+
+    def transaction() -> Iterator[None]:
+        try:
+            yield
+        except Exception:
+            ends.append("rollback")
+            raise
+        ends.append("commit")
+
+    post = with_fastapi(order, dependencies=[fastapi.Depends(transaction)])
+    responses = [post(body, signed(body)) for body in ('{"order":1}', '{"order":"final"}')]
+    assert [response.status_code for response in responses] == [200, 410]
+    assert (ends, responses[1].text) == (["commit", "rollback"], "no such order")
+
+    def with_parameter(_: Call, database: Any = fastapi.Depends(transaction)) -> None:  # noqa: B008
+        pass
+
+    with pytest.raises(TypeError, match="`database`"):
+        with_fastapi(with_parameter)
 
 
 def test_missing_secret_warns_and_empty_secret_fails_at_startup(caplog: pytest.LogCaptureFixture) -> None:

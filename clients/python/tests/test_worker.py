@@ -100,7 +100,7 @@ def test_settles_each_task_once_with_handler_outcome(serve: Serve) -> None:
     assert sorted(queue.settled(), key=lambda item: item["lease"]) == [
         {"lease": "bad", "result": "?"},
         {"lease": "done", "result": '{"n":1}'},
-        {"lease": "failed", "ok": False, "error": "ValueError: no", "progress": 17},
+        {"lease": "failed", "ok": False, "error": "no", "progress": 17},
         {"lease": "final", "ok": False, "error": "never", "final": True},
         {"lease": "invoke", "result": "3 nails"},
         {"lease": "large", "result": "x" * 1024},
@@ -113,11 +113,11 @@ def test_settles_each_task_once_with_handler_outcome(serve: Serve) -> None:
     assert (last.method, last.path) == ("DELETE", f"/v1/workers/{queue.worker.id}")
 
 
-@pytest.mark.parametrize("kind", ["coroutine", "function"])
-def test_extends_lease_with_progress_until_lost(serve: Serve, kind: str) -> None:
+@pytest.mark.parametrize(("kind", "revoked"), [("coroutine", True), ("function", False)])
+def test_extends_lease_with_progress_until_lost(serve: Serve, kind: str, revoked: bool) -> None:
     def override(request: MockRequest) -> Any:
         if request.path.endswith("extend") and len(extensions()) == 3:
-            return {"leases": [{"lease": "a", "lost": "it was cancelled"}]}
+            return {"leases": [{"lease": "a", "lost": "it was cancelled", "revoked": revoked}]}
         return None
 
     queue = MockQueue(serve, [{"lease": "a"}], override)
@@ -148,7 +148,7 @@ def test_extends_lease_with_progress_until_lost(serve: Serve, kind: str) -> None
     queue.run_until(stopped.is_set)
     assert time.monotonic() - start < 2 * LEASE
     assert extensions() == [[{"lease": "a", "progress": {"row": 400}}], [{"lease": "a"}], [{"lease": "a"}]]
-    assert queue.settled() == [{"lease": "a", "release": True}]
+    assert queue.settled() == ([{"lease": "a", "release": True}] if revoked else [])
 
 
 def test_reuses_request_id_after_lost_response(serve: Serve) -> None:
@@ -176,7 +176,7 @@ def test_shutdown_releases_tasks_that_exceed_grace_period(serve: Serve) -> None:
         job.stopped.wait(job.payload)
 
     queue.worker.run()
-    assert queue.settled() == [{"lease": "quick"}]
+    assert queue.settled() == [{"lease": "quick"}, {"lease": "slow", "release": True}]
     assert "DELETE" in [request.method for request in queue.received]
 
 
