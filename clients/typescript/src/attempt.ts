@@ -15,6 +15,8 @@ export class Attempt {
   extending = false;
   /** Why the handler was told to stop. A lost lease overrides the other causes. */
   stopped: StopCause | undefined;
+  /** The lease is lost, but counts against the queue's concurrency limits until it is released. */
+  revoked = false;
   readonly #controller = new AbortController();
   readonly #deadline: number;
 

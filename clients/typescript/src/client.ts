@@ -1,11 +1,12 @@
 /** Submits, reads and updates tasks. */
 
 import { randomBytes } from "node:crypto";
-import { currentJob } from "./context.js";
+import { inheritedTraceparent } from "./context.js";
 import { type EagerResults, startEagerly } from "./eager.js";
-import { errorOf, type HorologError, type Problem, Unknown } from "./errors.js";
+import { errorOf, type HorologError, Invalid, type Problem, Unknown } from "./errors.js";
 import { stringifyRequest } from "./json.js";
 import type { Patch, Submission, Task } from "./models.js";
+import { describeError } from "./outcome.js";
 import { type Answer, backoff, isRetryable, type Options, pause, type Request, Transport } from "./transport.js";
 
 /** A `/v1/tasks/batch` request is sent once it reaches either of these limits. */
@@ -47,7 +48,7 @@ export class Client extends Transport {
   }
 
   #traceHeaders(): Record<string, string> {
-    const traceparent = this.#traceparent?.() || currentJob.getStore()?.traceparent;
+    const traceparent = this.#traceparent?.() || inheritedTraceparent.getStore();
     return traceparent ? { traceparent } : {};
   }
 
@@ -69,7 +70,9 @@ export class Client extends Transport {
     tasks: Iterable<Submission> | AsyncIterable<Submission>,
     options: CallOptions = {},
   ): EagerResults<Submitted> {
-    return startEagerly(this.#submitBatches(tasks, { ...options, headers: this.#traceHeaders() }));
+    // The caller may reuse its array before the submits have run.
+    const input = Array.isArray(tasks) ? [...tasks] : tasks;
+    return startEagerly(this.#submitBatches(input, { ...options, headers: this.#traceHeaders() }));
   }
 
   async *#submitBatches(
@@ -79,8 +82,7 @@ export class Client extends Transport {
     let batch: BatchLine[] = [];
     let size = 0;
     for await (const task of tasks) {
-      const withId = { ...task, id: task.id ?? uuid() };
-      const line = { app: withId.app, id: withId.id, text: stringifyRequest(withId) };
+      const line = lineOf(task);
       batch.push(line);
       size += line.text.length;
       if (batch.length === BATCH_TASKS || size > BATCH_CHARACTERS) {
@@ -92,9 +94,9 @@ export class Client extends Transport {
   }
 
   async #submitBatch(lines: BatchLine[], options: Request): Promise<Submitted[]> {
-    const results = new Map(lines.map((line) => [line, undefined as HorologError | undefined]));
+    const results = new Map(lines.map((line) => [line, line.error]));
     const deadline = performance.now() + (options.timeout ?? this.timeout);
-    for (let tries = 0, pending = lines; ; tries++) {
+    for (let tries = 0, pending = lines.filter(({ error }) => !error); pending.length; tries++) {
       const timeout = Math.max(1, deadline - performance.now());
       let responses: (Problem | { status: number })[] = [];
       let fallbackError: HorologError = new Unknown("the response ended before this task's result");
@@ -144,25 +146,30 @@ export class Client extends Transport {
     return taskOf(await this.request("PATCH", pathOf(app, id), request));
   }
 
-  /** Completes a task externally, for example after a handler returned `LATER`. `fence` selects the attempt. */
+  /**
+   * Completes a task externally, for example after a handler returned `LATER`. `fence` selects the attempt. By default,
+   * the attempt fails if there is an `error`.
+   */
   async done(
     app: string,
     id: string,
     end: { ok?: boolean; error?: string; result?: unknown; fence?: string } = {},
     options: CallOptions = {},
   ): Promise<TaskRead> {
-    const body = { ...end, ...(end.fence && { fence: BigInt(end.fence) }) };
+    const body = { ...end, ok: end.ok ?? !end.error, ...(end.fence && { fence: BigInt(end.fence) }) };
     return taskOf(await this.request("POST", `${pathOf(app, id)}/done`, { ...options, body }));
   }
 
   /**
    * Waits until a task is done, dead or cancelled. To time out after a minute, pass
-   * `{ signal: AbortSignal.timeout(60_000) }`.
+   * `{ signal: AbortSignal.timeout(60_000) }`. With a signal, it also waits through an outage.
    */
   async wait(app: string, id: string, options: CallOptions = {}): Promise<TaskRead> {
     for (let delay = POLL_INTERVAL_MIN; ; delay = Math.min(delay * 1.5, POLL_INTERVAL_MAX)) {
-      const task = await this.get(app, id, options);
-      if (FINAL_STAGES.has(task.stage)) return task;
+      const task = await this.get(app, id, options).catch((error) => {
+        if (!options.signal || !isRetryable(error)) throw error;
+      });
+      if (task && FINAL_STAGES.has(task.stage)) return task;
       await pause(delay, options.signal);
     }
   }
@@ -172,6 +179,18 @@ interface BatchLine {
   app: string;
   id: string;
   text: string;
+  /** Set if the task cannot be written as JSON. */
+  error?: HorologError;
+}
+
+function lineOf(task: Submission): BatchLine {
+  const [app, id] = [task.app, task.id ?? uuid()];
+  try {
+    return { app, id, text: stringifyRequest({ ...task, id }) };
+  } catch (error) {
+    // Throwing would lose the results of the earlier batches.
+    return { app, id, text: "", error: new Invalid(`cannot be written as JSON: ${describeError(error)}`) };
+  }
 }
 
 function pathOf(app: string, id: string): string {

@@ -9,6 +9,13 @@ const PROGRESS_INTERVAL = 1000;
 /** An extension gets this long even if the lease seems to have expired, as after a blocked event loop. */
 const TIMEOUT_MIN = 1000;
 
+interface ExtendedLease {
+  lease: string;
+  until?: string;
+  lost?: string;
+  revoked?: boolean;
+}
+
 export class Extender {
   constructor(
     private readonly connection: Connection,
@@ -40,10 +47,12 @@ export class Extender {
     const timeout = Math.max(TIMEOUT_MIN, Math.min(...attempts.map(({ until }) => until)) - now);
     try {
       const response = await this.connection.post("/v1/leases/extend", { worker: this.worker, leases }, { timeout });
-      for (const { lease, until, lost } of response.leases as { lease: string; until?: string; lost?: string }[]) {
+      for (const { lease, until, lost, revoked } of response.leases as ExtendedLease[]) {
         const attempt = attempts.find(({ task }) => task.lease === lease);
-        if (until) attempt?.renew(until, response.now);
-        else if (lost) attempt?.stop("lost", lost);
+        if (!attempt) continue;
+        attempt.revoked = revoked ?? false;
+        if (until) attempt.renew(until, response.now);
+        else if (lost) attempt.stop("lost", lost);
       }
     } catch (error) {
       this.onError(error);

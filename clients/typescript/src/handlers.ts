@@ -1,6 +1,6 @@
 /** A worker's handlers and middleware, and the dispatch of a task to them. */
 
-import { currentJob } from "./context.js";
+import { inheritedTraceparent } from "./context.js";
 import type { TaskDefinition } from "./definition.js";
 import { Snooze } from "./errors.js";
 import type { InvokeHandler, Job, JobHandler, LeasedTask } from "./job.js";
@@ -51,7 +51,7 @@ export class Handlers {
       return middleware ? middleware(job, () => layer(index + 1)) : this.#dispatch(task, job);
     };
     try {
-      return success(task.lease, await currentJob.run(job, layer, 0));
+      return success(task.lease, await inheritedTraceparent.run(job.traceparent, layer, 0));
     } catch (error) {
       if (!job.signal.aborted && !(error instanceof Snooze)) onError(error);
       return { ...failure(task.lease, error), ...progressOf(job) };

@@ -45,13 +45,24 @@ function rejectInvalidNumbers(value: unknown, field: string): void {
   }
 }
 
-/** Formats a handler's result. Falls back to text, because a serialization error must not cause a retry. */
+/**
+ * Formats a handler's result. Falls back to `String`, because a serialization error must not cause a retry. Such results
+ * are often returned by accident, like an HTTP response with its credentials, so their fields are not inspected.
+ */
 export function formatResult(result: unknown): string {
   if (typeof result === "string") return result;
   try {
     return stringify(result);
   } catch {
-    return inspectSafely(result);
+    return toText(result);
+  }
+}
+
+function toText(value: unknown): string {
+  try {
+    return String(value);
+  } catch {
+    return `an unprintable ${typeof value}`;
   }
 }
 

@@ -69,6 +69,6 @@ export function hono(options: ReceiverOptions, handler: CallHandler) {
   return async (context: Hono): Promise<Response> => {
     const body = new Uint8Array(await context.req.arrayBuffer());
     const { body: text, ...rest } = await receive(context.req.raw.headers, body);
-    return new Response(text, rest);
+    return new Response(text || null, rest);
   };
 }

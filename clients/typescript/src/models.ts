@@ -178,6 +178,10 @@ export interface ScheduleDefinition extends TaskOptions {
   queue_max?: number;
   catch_up?: "skip" | "once" | { all: { window: Duration; max?: number; pace?: Duration } };
   misfire?: Duration;
+  /** Starts the schedule paused. Has no effect once the schedule exists. */
+  paused?: boolean;
+  /** Occurrences since this time count as missed. Has no effect once the schedule exists. */
+  catch_up_from?: Instant;
 }
 
 /** If both `url` and `invoke` are set, the invocation is sent to that URL. */

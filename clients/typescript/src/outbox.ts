@@ -5,6 +5,8 @@ import { toMilliseconds } from "./duration.js";
 import { stringifyRequest } from "./json.js";
 import type { Submission } from "./models.js";
 
+/** The bridge would store any other id in an escaped form. */
+const ID = /^[A-Za-z0-9._~:-]{1,128}$/;
 /** PostgreSQL's parameter is typed as text, so that no driver encodes the string as JSON a second time. */
 const PLACEHOLDERS = { postgres: "$1::text::json", mysql: "?", sqlite: "?" };
 
@@ -48,6 +50,7 @@ export class Outbox {
   insert({ delay, ...task }: Submission): { id: string; statement: string; parameters: [string] } {
     if (delay !== undefined && task.due_at !== undefined) throw new TypeError("give `delay` or `due_at`, not both");
     const id = task.id ?? uuid();
+    if (!ID.test(id)) throw new TypeError(`the outbox needs an id that matches ${ID}, not "${id}"`);
     const due_at = delay === undefined ? task.due_at : new Date(Date.now() + toMilliseconds(delay));
     return { id, statement: this.#statement, parameters: [stringifyRequest({ ...task, id, due_at })] };
   }

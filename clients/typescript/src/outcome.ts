@@ -4,7 +4,7 @@ import { Final, Retry, Snooze } from "./errors.js";
 import { formatResult, inspectSafely } from "./json.js";
 
 /** The server stores this many bytes of a result or error. */
-const TEXT_BYTES_MAX = 1024;
+export const TEXT_BYTES_MAX = 1024;
 /** The longest delay that the server accepts: 3,650 days. */
 const DELAY_MAX = 3650 * 86_400_000;
 
@@ -50,8 +50,7 @@ export function clampDelay(ms: number): number {
   return Number(ms) > 0 ? Math.min(DELAY_MAX, Math.ceil(Number(ms))) : 0;
 }
 
-/** Cuts text at a character boundary, and replaces lone surrogates. */
+/** Drops text that the server cannot store, as each code unit takes at least a byte. Replaces lone surrogates. */
 function truncate(text: string): string {
-  const bytes = Buffer.alloc(TEXT_BYTES_MAX);
-  return bytes.toString("utf8", 0, new TextEncoder().encodeInto(text, bytes).written);
+  return Buffer.from(text.slice(0, TEXT_BYTES_MAX)).toString();
 }

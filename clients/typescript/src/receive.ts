@@ -3,6 +3,7 @@
 import type { IncomingHttpHeaders } from "node:http";
 import { Webhook, WebhookVerificationError } from "standardwebhooks";
 
+import { inheritedTraceparent } from "./context.js";
 import { Final, NotVerified, Retry, Snooze } from "./errors.js";
 import { formatResult, parse } from "./json.js";
 import { clampDelay, describeError } from "./outcome.js";
@@ -104,24 +105,44 @@ export function receiver(
   handler: CallHandler,
 ): (headers: AnyHeaders, body: Uint8Array) => Promise<Reply> {
   const isCurrent = options.fence === true ? fenceTracker() : options.fence;
+  if (options.secrets !== null) warnIfUnusable(options.secrets);
   return async (headers, body) => {
     try {
       const call =
         options.secrets === null ? new Call(lowercaseHeaders(headers), body) : verify(headers, body, options.secrets);
       if (isCurrent && !(await isCurrent(call))) return reply(409, "a later attempt has begun");
-      const result = await handler(call);
+      const result = await inheritedTraceparent.run(call.headers.traceparent, handler, call);
+      if (result instanceof Response) {
+        return { status: result.status, headers: replyHeaders(result), body: await result.text() };
+      }
       return result === LATER ? reply(202) : reply(200, result);
     } catch (error) {
       if (error instanceof NotVerified) return reply(401, error.message);
       if (error instanceof Final) return reply(410, error.message);
       const message = describeError(error);
       if (error instanceof Retry || error instanceof Snooze) {
-        return reply(503, message, { "retry-after": String(Math.ceil(clampDelay(error.after) / 1000)) });
+        const delay = clampDelay(error.after);
+        const snooze = error instanceof Snooze && { "horolog-snooze": `${delay}ms` };
+        return reply(503, message, { "retry-after": String(Math.ceil(delay / 1000)), ...snooze });
       }
       console.error(error);
       return reply(500, message);
     }
   };
+}
+
+/** Only warns, because build tools and tests often load the application without its secrets. */
+function warnIfUnusable(secrets: string | string[]): void {
+  try {
+    if (![secrets].flat().map((secret) => new Webhook(secret)).length) throw new Error("there is none");
+  } catch (error) {
+    console.warn(`horolog: a webhook secret is missing or invalid, so deliveries will fail: ${describeError(error)}`);
+  }
+}
+
+/** The headers that matter to the cluster. Others may describe an encoding that reading the body has removed. */
+function replyHeaders({ headers }: Response): Record<string, string> {
+  return Object.fromEntries([...headers].filter(([name]) => /^(content-type|retry-after|horolog-snooze)$/.test(name)));
 }
 
 function reply(status: number, result?: unknown, headers: Record<string, string> = {}): Reply {
@@ -139,7 +160,8 @@ function lowercaseHeaders(headers: AnyHeaders): Record<string, string> {
 function fenceTracker(): (call: Call) => boolean {
   const highest = new Map<string, bigint>();
   return (call) => {
-    const [key, fence] = [`${call.app}/${call.id}`, BigInt(call.fence)];
+    // Tokens restart when a purged task's id is used again, but the message id is new then.
+    const [key, fence] = [`${call.app}/${call.id}/${call.headers["webhook-id"]}`, BigInt(call.fence)];
     if (fence < (highest.get(key) ?? 0n)) return false;
     // Reinsert the key so that the least recently used entry is evicted first.
     highest.delete(key);

@@ -34,6 +34,7 @@ interface Stored {
   state: string;
   version: number;
   labels: Record<string, string>;
+  next?: string | null;
   next_local?: string | string[] | null;
   notes?: string[];
 }
@@ -44,27 +45,41 @@ export async function reconcile(
   declared: ScheduleDefinition[],
   options: ApplyOptions,
 ): Promise<Change[]> {
-  const { revision } = options;
+  const { revision, dryRun: _dryRun, onWarning: _onWarning, signal: _signal, ...unknown } = options;
+  // A misspelt `dryRun` must not write.
+  for (const name of Object.keys(unknown)) {
+    throw new TypeError(`unknown option \`${name}\`; expected revision, dryRun, onWarning or signal`);
+  }
   if (revision !== undefined && !(Number.isSafeInteger(revision) && revision >= 0)) {
     throw new TypeError(`\`revision\` must be a non-negative integer, not ${revision}`);
   }
   const reconciler = new Reconciler(client, owner, options);
   for (let restarts = 0; ; restarts++) {
     try {
-      return await reconciler.run(declared);
+      const changes = await reconciler.run(declared);
+      // An older revision may have been writing at the same time, so check again.
+      if (!reconciler.wrote || options.dryRun || revision === undefined || restarts >= RESTARTS_MAX) return changes;
     } catch (error) {
       const isRace = error instanceof HorologError && [404, 409, 412].includes(error.problem?.status ?? 0);
-      if (!isRace || restarts === RESTARTS_MAX) throw error;
+      if (!isRace || restarts >= RESTARTS_MAX) throw error;
       await pause(Math.random() * RESTART_JITTER, options.signal);
     }
   }
 }
+
+/** How the server rejects a schedule without future occurrences. */
+const NEVER_RUNS = "would never run";
+/** How older servers reject a dry run of a creation. */
+const NO_DRY_RUN = /unknown query parameter "dry_run"|unknown field `paused`/;
 
 class Reconciler {
   /** Kept across restarts, so that the report includes the writes of earlier rounds. */
   readonly #changes = new Map<string, Change>();
   readonly #warned = new Set<string>();
   readonly #revision: string | undefined;
+  #serverValidates = true;
+  /** Whether the latest pass has changed anything. */
+  wrote = false;
 
   constructor(
     private readonly client: Client,
@@ -75,6 +90,7 @@ class Reconciler {
   }
 
   async run(declared: ScheduleDefinition[]): Promise<Change[]> {
+    this.wrote = false;
     const { stored, storedIds } = await this.#read(declared);
     const newest = stored
       .filter(({ labels }) => labels[OWNER] === this.owner && /^\d+$/.test(labels[REVISION] ?? ""))
@@ -82,20 +98,28 @@ class Reconciler {
     if (newest > (this.options.revision ?? -1)) {
       const ours = this.#revision ?? "none";
       this.#warn(`the schedules of ${this.owner} have revision ${newest} and this program has ${ours}; not applying`);
-      return declared.map(({ id }) => ({ id, change: "none", next: [] }));
+      for (const { id } of declared) this.#record(id, "none");
+      return [...this.#changes.values()];
     }
     const live = new Map(stored.filter(({ state }) => state !== "deleted").map((schedule) => [schedule.id, schedule]));
     for (const { id, labels } of live.values()) {
       if (labels[OWNER] && labels[OWNER] !== this.owner)
         throw new Conflict(`the schedule ${id} belongs to ${labels[OWNER]}`);
     }
-    // A partial apply would leave a revision that locks out the running release.
-    for (const definition of declared) await this.#validate(definition);
-    for (const definition of declared) {
+    const steps = declared.map((definition) => {
       const id = storedIds.get(definition.id) ?? definition.id;
       const existing = live.get(id);
       live.delete(id);
-      await (existing ? this.#update(definition, existing) : this.#create(definition));
+      return { definition: existing ? forUpdate(definition) : definition, existing };
+    });
+    // A partial apply would leave a revision that locks out the running release.
+    const ended = new Set<ScheduleDefinition>();
+    for (const { definition, existing } of steps) {
+      if (!(await this.#validate(definition, existing))) ended.add(definition);
+    }
+    for (const { definition, existing } of steps) {
+      if (ended.has(definition)) this.#record(definition.id, "none");
+      else await (existing ? this.#update(definition, existing) : this.#create(definition));
     }
     for (const schedule of live.values()) await this.#remove(schedule);
     return [...this.#changes.values()];
@@ -129,14 +153,27 @@ class Reconciler {
     return { stored, storedIds };
   }
 
-  async #validate(definition: ScheduleDefinition): Promise<void> {
+  /** Throws if the definition is invalid. Returns false if its last occurrence has passed. */
+  async #validate(definition: ScheduleDefinition, existing: Stored | undefined): Promise<boolean> {
     // Servers that ignore `dry_run` would create the schedule, but they reject the field `paused`.
-    const body = { ...this.#labelled(definition, this.#revision), paused: false };
-    await this.#request("POST", "/v1/schedules?dry_run=true", { body }).catch((error) => {
-      if (error instanceof Conflict) return;
-      if (!(error instanceof Invalid && error.message.includes("unknown field `paused`"))) throw error;
+    const body = { ...this.#labelled(definition, this.#revision), paused: definition.paused ?? false };
+    try {
+      await this.#request("POST", "/v1/schedules?dry_run=true", { body });
+    } catch (error) {
+      if (error instanceof Conflict) return true;
+      if (!(error instanceof Invalid)) throw error;
+      const hasEnded = existing ? !existing.next : definition.end || definition.at;
+      if (hasEnded && error.message.includes(NEVER_RUNS)) {
+        this.#warn(`schedule ${definition.id} has no future occurrences, so it is not applied`);
+        return false;
+      }
+      if (!NO_DRY_RUN.test(error.message)) {
+        throw new Invalid(`schedule ${definition.id}: ${error.message}`, error.problem);
+      }
+      this.#serverValidates = false;
       if (this.options.dryRun) this.#warn("this version of the server cannot validate new schedules");
-    });
+    }
+    return true;
   }
 
   async #create(definition: ScheduleDefinition): Promise<void> {
@@ -149,10 +186,20 @@ class Reconciler {
     const { id } = definition;
     const query = this.options.dryRun ? "?dry_run=true" : "";
     try {
-      // POST only compares. With the stored revision, an unchanged schedule gets no new version.
+      // POST only compares. With the stored revision, an unchanged schedule gets no new version. The dry run keeps it
+      // from restoring a schedule that a newer revision has just deleted.
       const body = this.#labelled(definition, existing.labels[REVISION]);
-      const response = await this.#request("POST", `/v1/schedules${query}`, { body });
-      return this.#record(id, response.status === 201 ? "create" : "none", response);
+      if (!this.#serverValidates) {
+        const response = await this.#request("POST", "/v1/schedules", { body });
+        return this.#record(id, response.status === 201 ? "create" : "none", response);
+      }
+      const compared = await this.#request("POST", "/v1/schedules?dry_run=true", { body });
+      if (!(compared.body as { exists: boolean }).exists) {
+        const title = `the schedule ${id} was deleted concurrently`;
+        throw new NotFound(title, { type: "", title, detail: title, status: 404 });
+      }
+      if (!this.#changes.has(id)) this.#record(id, "none", await this.#request("GET", pathOf(id)));
+      return;
     } catch (error) {
       if (!(error instanceof Conflict) || error.type !== "schedule-differs") throw error;
     }
@@ -162,12 +209,13 @@ class Reconciler {
 
   async #remove(schedule: Stored): Promise<void> {
     if (!this.options.dryRun) {
+      let headers = ifMatch(schedule);
       if (this.#revision !== undefined) {
         // The deleted schedule keeps this label, which stops an older replica from creating it again.
         const body = { labels: { [REVISION]: this.#revision } };
-        await this.#request("PATCH", pathOf(schedule.id), { body, headers: ifMatch(schedule) });
+        headers = ifMatch((await this.#request("PATCH", pathOf(schedule.id), { body, headers })).body as Stored);
       }
-      await this.#request("DELETE", pathOf(schedule.id)).catch(ignoreNotFound);
+      await this.#request("DELETE", pathOf(schedule.id), { headers }).catch(ignoreNotFound);
     }
     this.#record(schedule.id, "remove");
   }
@@ -182,6 +230,7 @@ class Reconciler {
     if ((change === "change" || change === "remove") && !this.options.dryRun && this.#revision === undefined) {
       this.#warn(`changing the schedules of ${this.owner} without a revision; an old replica can revert them`);
     }
+    this.wrote ||= change !== "none";
     if (change === "none" && this.#changes.has(id)) return;
     this.#changes.set(id, { id, change, next: [schedule?.next_local ?? []].flat() });
   }
@@ -196,6 +245,11 @@ class Reconciler {
   #request(method: string, path: string, request: Request = {}): Promise<Answer> {
     return this.client.request(method, path, { ...request, signal: this.options.signal });
   }
+}
+
+/** Removes the fields that only take effect when a schedule is created. */
+function forUpdate({ paused: _paused, catch_up_from: _from, ...definition }: ScheduleDefinition): ScheduleDefinition {
+  return definition;
 }
 
 function ignoreNotFound(error: unknown): undefined {

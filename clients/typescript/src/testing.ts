@@ -8,6 +8,7 @@ import { errorOf, HorologError, type Problem } from "./errors.js";
 import { Job, type LeasedTask } from "./job.js";
 import { parse, stringify, stringifyRequest } from "./json.js";
 import type { Submission } from "./models.js";
+import { TEXT_BYTES_MAX } from "./outcome.js";
 import { validate } from "./schema.js";
 import type { Answer, Request } from "./transport.js";
 import type { Worker } from "./worker.js";
@@ -114,10 +115,17 @@ export async function runHandler(
     ...(name && { invoke: { name, arguments: [] } }),
   };
   const job = new Job(leased, options.signal ?? new AbortController().signal);
-  const { ok, result, error, final, retry_after, snooze } = await worker.handlers.run(leased, job, () => {});
+  const { ok, final, retry_after, snooze, ...texts } = await worker.handlers.run(leased, job, () => {});
+  const [result, error] = [texts.result, texts.error].map((text) => text && asStored(text));
   const progress = job.reported && { progress: job.reported.value };
   if (snooze !== undefined) return { status: "snoozed", after: snooze, ...progress };
   if (ok !== false) return { status: "done", ...(result !== undefined && { result }), ...progress };
   if (retry_after !== undefined) return { status: "retry", error, after: retry_after, ...progress };
   return { status: final ? "final" : "failed", error, ...progress };
+}
+
+/** Cuts text at a character boundary, as the server does. */
+function asStored(text: string): string {
+  const bytes = Buffer.alloc(TEXT_BYTES_MAX);
+  return bytes.toString("utf8", 0, new TextEncoder().encodeInto(text, bytes).written);
 }

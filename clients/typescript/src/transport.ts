@@ -68,7 +68,9 @@ export class Transport {
       if (!URL.canParse(server)) throw new TypeError(`\`servers\`: "${server}" is not a URL such as ${DEFAULT_SERVER}`);
     }
     this.#nodes = servers.map((url) => ({ url: url.replace(/\/+$/, ""), until: 0 }));
-    const token = options.token ?? process.env.HOROLOG_TOKEN;
+    // A token from a file often ends with a line break.
+    const token = (options.token ?? process.env.HOROLOG_TOKEN)?.trim();
+    if (token && /\p{Cc}/u.test(token)) throw new TypeError("the token contains a control character");
     this.#headers = token ? { authorization: `Bearer ${token}` } : {};
     this.timeout = options.timeout ?? TIMEOUT;
   }

@@ -12,6 +12,7 @@ import { Extender } from "./extension.js";
 import { Handlers, type Middleware } from "./handlers.js";
 import type { InvokeHandler, Job, JobHandler, LeasedTask } from "./job.js";
 import type { Duration } from "./models.js";
+import { describeError } from "./outcome.js";
 import type { ApplyOptions } from "./reconcile.js";
 import type { Schedules } from "./schedules.js";
 import { Settlements } from "./settlements.js";
@@ -65,11 +66,15 @@ export class Worker {
   readonly #connection: Connection;
   readonly #settlements: Settlements;
   readonly #attempts = new Set<Attempt>();
+  /** Attempts whose handlers have returned, and that deregistration will release. */
+  readonly #unreleased: Attempt[] = [];
   readonly #declarations: { schedules: Schedules; options: ApplyOptions }[] = [];
   readonly #stop = new AbortController();
-  /** The latest poll, which resolves once its tasks have started. */
+  /** The pending poll, which resolves once its tasks have started. */
   #polling: { done: Promise<void>; hasSettlements: boolean } | undefined;
   #running = false;
+  /** What stopped the worker. */
+  #failure: unknown;
   /** Set while all slots are busy; called when one becomes free. */
   #onSlotFree: (() => void) | undefined;
 
@@ -129,7 +134,8 @@ export class Worker {
   health(): Health {
     const stuck = [...this.#attempts].filter(({ stopped }) => stopped).length;
     let reason = this.#connection.problem;
-    if (!this.#running) reason = "the worker is not running";
+    if (this.#failure) reason = `the worker has failed: ${describeError(this.#failure)}`;
+    else if (!this.#running) reason = "the worker is not running";
     else if (this.#stop.signal.aborted) reason = "the worker is stopping";
     else if (stuck >= this.#slots) reason ??= "every slot is held by a handler that was told to stop";
     return { ok: reason === undefined, reason, slots: this.#slots, busy: this.#attempts.size };
@@ -153,17 +159,16 @@ export class Worker {
       void extender.extendDue(this.#attempts);
     }, TICK_INTERVAL);
     try {
-      let rejection: unknown;
       const loops = [this.#fetch(), this.#applySchedules()].map((loop) =>
         loop.catch((error) => {
-          if (!this.#stop.signal.aborted) rejection = error;
+          if (!this.#stop.signal.aborted) this.#failure = error;
           this.stop();
         }),
       );
       if (!this.#stop.signal.aborted) await once(this.#stop.signal, "abort");
       await this.#shutdown(extender);
       await Promise.all(loops);
-      if (rejection) throw rejection;
+      if (this.#failure) throw this.#failure;
     } finally {
       clearInterval(ticks);
       this.#running = false;
@@ -216,7 +221,9 @@ export class Worker {
       });
       this.#polling = { done, hasSettlements: settle.length > 0 };
       try {
-        await done;
+        await done.finally(() => {
+          this.#polling = undefined;
+        });
         request = uuid();
         carrySettlements = true;
       } catch (error) {
@@ -239,9 +246,12 @@ export class Worker {
     const settlement = await this.handlers.run(task, attempt.job, (error) => this.#reportError(error, attempt.job));
     this.#attempts.delete(attempt);
     if (attempt.stopped === "timeout") this.#reportError(attempt.job.signal.reason, attempt.job);
-    // A release now could hand the task to this worker's own pending poll, so deregistration releases it.
-    if (attempt.stopped !== "shutdown")
+    if (attempt.stopped === "shutdown" && this.#polling) {
+      // The pending poll would lease a released task again. Deregistering ends the poll first, then releases it.
+      this.#unreleased.push(attempt);
+    } else if (attempt.stopped !== "lost" || attempt.revoked) {
       this.#settlements.add(attempt.stopped ? attempt.stoppedSettlement() : settlement);
+    }
     this.#onSlotFree?.();
   }
 
@@ -260,8 +270,7 @@ export class Worker {
   async #shutdown(extender: Extender): Promise<void> {
     const graceEnd = performance.now() + this.#grace;
     await waitUntil(() => !this.#attempts.size, graceEnd);
-    const overdue = [...this.#attempts];
-    for (const attempt of overdue) attempt.stop("shutdown", "the worker is stopping");
+    for (const attempt of this.#attempts) attempt.stop("shutdown", "the worker is stopping");
     await waitUntil(() => !this.#attempts.size, performance.now() + CLEANUP_TIME);
     for (const attempt of this.#attempts) {
       if (attempt.stopped === "timeout") this.#settlements.add(attempt.stoppedSettlement());
@@ -269,7 +278,7 @@ export class Worker {
 
     const deadline = Math.max(graceEnd, performance.now() + REQUEST_TIMEOUT);
     let reported = false;
-    void this.#reportLast(extender, overdue, deadline).then(() => {
+    void this.#reportLast(extender, deadline).then(() => {
       reported = true;
     });
     await waitUntil(() => reported, deadline);
@@ -284,8 +293,8 @@ export class Worker {
   }
 
   /** Sends the remaining outcomes, and the final progress of the tasks that deregistration will release. */
-  async #reportLast(extender: Extender, overdue: Attempt[], deadline: number): Promise<void> {
-    const released = overdue.filter(({ stopped }) => stopped === "shutdown");
+  async #reportLast(extender: Extender, deadline: number): Promise<void> {
+    const released = [...this.#unreleased, ...this.#attempts].filter(({ stopped }) => stopped === "shutdown");
     await waitUntil(() => released.every(({ extending }) => !extending), deadline);
     for (const attempt of released) attempt.reportAt = 0;
     await extender.extendDue(released);

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Client, Conflict, Invalid, NotFound, TooFast, Unavailable, Unknown } from "horolog";
+import { Client, Conflict, Invalid, NotFound, Schedules, TooFast, Unavailable, Unknown } from "horolog";
 
 import { sendProblem, serve, textOf } from "./support.js";
 
@@ -159,4 +159,31 @@ test("preserves 64-bit integers in both directions", async (t) => {
   assert.deepEqual(task.target.http?.body, { n: 9007199254740993n, t: "9007199254740993", f: 0.12345678901234568 });
   await client.done("shop", "a", { fence: "9007199254740993" });
   assert.match(sent, /"fence":9007199254740993/);
+});
+
+test("wait with a signal outlasts an outage", async (t) => {
+  let requests = 0;
+  const servers = await serve(t, (_, response) =>
+    ++requests <= 3 ? sendProblem(response, 503, "no-leader", { retry_after: 60 }) : accept(response),
+  );
+  await assert.rejects(new Client({ servers }).wait("shop", "a"), Unavailable);
+  const task = await new Client({ servers }).wait("shop", "a", { signal: new AbortController().signal });
+  assert.equal(task.stage, "done");
+});
+
+test("done with an error is a failure", async (t) => {
+  /** @type {boolean[]} */
+  const sent = [];
+  const servers = await serve(t, async (request, response) => {
+    sent.push(JSON.parse(await textOf(request)).ok);
+    accept(response);
+  });
+  await new Client({ servers }).done("shop", "a", { error: "export failed" });
+  await new Client({ servers }).done("shop", "a");
+  assert.deepEqual(sent, [false, true]);
+});
+
+test("apply rejects an unknown option", async () => {
+  const client = new Client({ servers: "http://127.0.0.1:1" });
+  await assert.rejects(new Schedules("shop").apply(client, /** @type {any} */ ({ dry_run: true })), /`dry_run`/);
 });

@@ -20,8 +20,8 @@ const SCHEMAS = {
   ScheduleDefinition: "ScheduleDto",
   ScheduleTarget: "ScheduleTarget",
 };
-/** `version` is sent as `If-Match`. The others apply only to creation, so a declaration that is reapplied has neither. */
-const OMITTED = new Set(["ScheduleDto.version", "ScheduleDto.paused", "ScheduleDto.catch_up_from"]);
+/** `version` is sent as `If-Match`. */
+const OMITTED = new Set(["ScheduleDto.version"]);
 
 const { client, receiver } = await horolog();
 
@@ -174,4 +174,14 @@ test("a worker runs queued and scheduled tasks", async () => {
   await running;
   const { body: queue } = await client.request("GET", "/v1/queues/slow");
   assert.equal(/** @type {any} */ (queue).leased, 0);
+});
+
+test("an unencodable task fails alone, and the input array can be reused", async () => {
+  const tasks = [1, Number.NaN, 3].map((delay) => ({ app: "unencodable", delay, target: { queue: "unencodable" } }));
+  const results = client.submitMany(tasks);
+  tasks.length = 0;
+  assert.deepEqual(
+    (await results).map(({ error }) => error?.name),
+    [undefined, "Invalid", undefined],
+  );
 });

@@ -6,7 +6,7 @@ import { serve as serveHono } from "@hono/node-server";
 import expressServer from "express";
 import fastifyServer from "fastify";
 import { Hono } from "hono";
-import { express, Final, fastify, hono, LATER, NotVerified, Retry, verify } from "horolog";
+import { Client, express, Final, fastify, hono, LATER, NotVerified, Retry, Snooze, verify } from "horolog";
 import { Webhook } from "standardwebhooks";
 
 import { serve } from "./support.js";
@@ -68,6 +68,8 @@ const handler = (call) => {
   if (order === "later") return LATER;
   if (order === "final") throw new Final("no such order");
   if (order === "retry") throw new Retry("busy", 1500);
+  if (order === "snooze") throw new Snooze(1500);
+  if (order === "response") return new Response("no", { status: 502 });
   return { id: call.id, attempt: call.attempt, due: call.due_at, order };
 };
 /** @type {import("horolog").ReceiverOptions} */
@@ -121,11 +123,12 @@ for (const [name, start] of Object.entries(frameworks)) {
     assert.equal((await post(body, { "content-type": "application/json" })).status, 401);
     assert.equal((await post(body, signed(body, "4"))).status, 409);
     assert.equal((await post(body, signed(body, "5"))).status, 200);
-    for (const [order, status] of Object.entries({ later: 202, final: 410, retry: 503 })) {
+    for (const [order, status] of Object.entries({ later: 202, final: 410, retry: 503, snooze: 503, response: 502 })) {
       const body = JSON.stringify({ order });
       const response = await post(body, signed(body, "7"));
       assert.equal(response.status, status);
-      assert.equal(response.headers.get("retry-after"), order === "retry" ? "2" : null);
+      assert.equal(response.headers.get("retry-after"), status === 503 ? "2" : null);
+      assert.equal(response.headers.get("horolog-snooze"), order === "snooze" ? "1500ms" : null);
     }
     // Other routes still get parsed bodies.
     assert.equal((await post(body, { "content-type": "application/json" }, "/other")).text, "ö");
@@ -154,4 +157,32 @@ test("a caller that disconnects mid-body does not reject the Express handler", a
   await once(socket, "close");
   assert.ok(handled);
   await handled;
+});
+
+test("accepts a lower fencing token from a new task with the id of a purged one", async (t) => {
+  const url = await serve(
+    t,
+    express({ secrets: null, fence: true }, () => {}),
+  );
+  const post = async (/** @type {string} */ message, /** @type {string} */ fence) =>
+    (await fetch(url, { method: "POST", headers: { ...signed("", fence), "webhook-id": message } })).status;
+  assert.deepEqual([await post("task_1", "9"), await post("task_1", "1"), await post("task_2", "1")], [200, 409, 200]);
+});
+
+test("submits continue the trace of the webhook", async (t) => {
+  const traceparent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
+  const servers = await serve(t, (request, response) => {
+    response.setHeader("content-type", "application/json").end(JSON.stringify({ id: request.headers.traceparent }));
+  });
+  const submit = async () => (await new Client({ servers }).submit({ app: "shop", target: { queue: "mail" } })).id;
+  const url = await serve(t, express({ secrets: null }, submit));
+  assert.equal(await (await fetch(url, { method: "POST", headers: { traceparent } })).text(), traceparent);
+});
+
+test("warns at startup about an unusable secret", (t) => {
+  const warn = t.mock.method(console, "warn", () => {});
+  /** @type {any[]} */
+  const unusable = [undefined, "", "whsec_!!!", []];
+  for (const secrets of [...unusable, SPEC, null]) express({ secrets }, handler);
+  assert.equal(warn.mock.callCount(), unusable.length);
 });

@@ -92,10 +92,11 @@ test("invalid times are rejected instead of meaning now", async (t) => {
   const client = new Client({ servers: [await serve(t, () => assert.fail("nothing may be sent"))] });
   for (const invalid of [{ due_at: new Date("31.12.2027") }, { delay: Number.NaN }, { expires_at: 1 / 0 }]) {
     await assert.rejects(client.submit({ ...task, ...invalid }), TypeError);
-    await assert.rejects(async () => await client.submitMany([{ ...task, ...invalid }]), TypeError);
+    assert.equal((await client.submitMany([{ ...task, ...invalid }]))[0]?.error?.name, "Invalid");
     assert.throws(() => new Outbox({ dialect: "sqlite" }).insert({ ...task, ...invalid }), TypeError);
   }
   await new FakeClient().submit(task);
+  assert.throws(() => new Outbox({ dialect: "sqlite" }).insert({ ...task, id: "a@example.org" }), /needs an id/);
 });
 
 test("delays of handlers and workers are parsed or rejected", () => {

@@ -72,7 +72,7 @@ test("settles each task once with its handler's outcome", async (t) => {
   worker.onInvoke("stock.take", (_, article, count) => `${count} ${article} ${typeof count}`);
   worker.on("mail", async (job) => {
     const { n } = job.payload;
-    // Truncation must not split a character.
+    // Truncation must not leave half a character.
     if (n === 2) return `x${"😀".repeat(5000)}`;
     if (n === 6) {
       const cycle = {};
@@ -94,12 +94,12 @@ test("settles each task once with its handler's outcome", async (t) => {
   assert.deepEqual(
     settled().sort((a, b) => a.lease.localeCompare(b.lease)),
     [
-      { lease: "circular", result: "<ref *1> { self: [Circular *1] }" },
+      { lease: "circular", result: "[object Object]" },
       { lease: "done", result: '{"n":1}' },
       { lease: "failed", ok: false, error: "no", progress: 17 },
       { lease: "final", ok: false, error: "never", final: true },
       { lease: "invoke", result: "3 nails bigint" },
-      { lease: "large", result: `x${"😀".repeat(255)}` },
+      { lease: "large", result: `x${"😀".repeat(511)}\ufffd` },
       { lease: "nobody", ok: false, error: "this worker has no method other.take" },
       { lease: "retry", ok: false, error: "later", retry_after: 1500 },
     ],
@@ -114,7 +114,9 @@ test("extends a lease and sends progress until the lease is lost", async (t) => 
   let extended = 0;
   const { worker, requests, settled, errors } = await queue(t, [{ lease: "a", id: "long" }], (path, { leases }) => {
     if (!path.endsWith("extend") || ++extended < 3) return undefined;
-    return { leases: leases.map((/** @type {any} */ { lease }) => ({ lease, lost: "it was cancelled" })) };
+    return {
+      leases: leases.map((/** @type {any} */ { lease }) => ({ lease, lost: "it was cancelled", revoked: true })),
+    };
   });
   const start = performance.now();
   /** @type {Promise<string>} */
@@ -167,7 +169,7 @@ test("releases tasks that exceed the grace period on shutdown", async (t) => {
   while (started < 2) await sleep(5);
   process.emit("SIGTERM");
   await running;
-  assert.deepEqual(settled(), [{ lease: "quick" }]);
+  assert.deepEqual(settled(), [{ lease: "quick" }, { lease: "slow", release: true }]);
   assert.ok(requests.some(({ path }) => path === `DELETE /v1/workers/${worker.id}`));
   assert.deepEqual(errors, []);
   assert.equal(process.listenerCount("SIGTERM"), 0);
@@ -177,5 +179,6 @@ test("run throws if the worker is rejected or has no queue", async (t) => {
   const url = await serve(t, (_, response) => response.writeHead(401).end());
   const worker = new Worker(new Client({ servers: url }), { onError: () => {} }).on("mail", () => {});
   await assert.rejects(worker.run(), { name: "Denied" });
+  assert.match(worker.health().reason ?? "", /^the worker has failed: Denied/);
   await assert.rejects(new Worker(new Client()).run(), /has no queue/);
 });
