@@ -194,7 +194,7 @@ func (c *Client) try(ctx context.Context, address string, r request, body []byte
 	if r.traceParent != "" {
 		call.Header.Set("traceparent", r.traceParent)
 	}
-	if token := cmp.Or(c.Token, os.Getenv("HOROLOG_TOKEN")); token != "" {
+	if token := strings.TrimSpace(cmp.Or(c.Token, os.Getenv("HOROLOG_TOKEN"))); token != "" {
 		call.Header.Set("Authorization", "Bearer "+token)
 	}
 	client := c.HTTP

@@ -190,3 +190,12 @@ func TestDurationEncoding(t *testing.T) {
 		t.Fatal("not a duration")
 	}
 }
+
+func TestWaitWithDeadlineOutlastsOutage(t *testing.T) {
+	const outage = `503 {"type":"/problems/no-leader","retry_after":60}`
+	client, _ := scripted(t, outage, outage, outage, `200 {"stage":"done"}`)
+	if _, err := client.Wait(context.Background(), "shop", "1"); !errors.Is(err, ErrUnavailable) {
+		t.Fatal(err)
+	}
+	equal(t, must[*Task](t)(client.Wait(testContext(t), "shop", "1")).Stage.Final(), true)
+}

@@ -31,7 +31,7 @@ func (r *runner) fetch(tasks, polls, running context.Context) error {
 		if len(outcomes) > 0 || failures > 0 || r.requestErr != nil {
 			wait = 0
 		}
-		r.fetchBusy = wait > 0
+		r.polling, r.fetchBusy = true, wait > 0
 		r.changed.Broadcast()
 		r.mutex.Unlock()
 		slow := time.AfterFunc(outcomeWait, func() { r.update(func() { r.fetchBusy = true }) })
@@ -47,7 +47,7 @@ func (r *runner) fetch(tasks, polls, running context.Context) error {
 		slow.Stop()
 		if err == nil {
 			id, failures = newID(), 0
-			r.update(func() { r.fetchBusy = false })
+			r.update(func() { r.polling, r.fetchBusy = false, false })
 			r.confirm(outcomes, decoded.Settled)
 			for _, task := range decoded.Tasks {
 				r.start(tasks, task, serverTime(resp))
@@ -56,7 +56,7 @@ func (r *runner) fetch(tasks, polls, running context.Context) error {
 		}
 		// If an outcome may be at fault, the next poll shows whether the poll itself is invalid.
 		suspect := len(outcomes) > 0 && errors.Is(err, ErrInvalid)
-		r.update(func() { r.fetchBusy = true })
+		r.update(func() { r.polling, r.fetchBusy = false, true })
 		r.requeue(outcomes, suspect)
 		if suspect || running.Err() != nil {
 			continue
@@ -99,8 +99,8 @@ func (r *runner) start(ctx context.Context, task lease, serverNow time.Time) {
 		outcome := h.run(r.worker)
 		r.update(func() {
 			h.returned = true
-			// At the end of the grace period, deregistering releases the lease: see drain.
-			if !outcome.Release || h.lost {
+			// The pending poll would lease a released task again. Deregistering ends the poll first, then releases it.
+			if !outcome.Release || h.lost || !r.polling {
 				r.finish(h, outcome)
 			}
 		})
@@ -114,8 +114,12 @@ func (r *runner) finish(h *activeLease, outcome settlement) {
 		return
 	}
 	delete(r.active, h.lease)
-	outcome.expectLost = h.lost
-	if !h.lost && (outcome.OK != nil || outcome.Snooze != "") {
+	if h.lost {
+		if !h.revoked {
+			return
+		}
+		outcome = settlement{Lease: h.lease, Release: true, expectLost: true}
+	} else if outcome.OK != nil || outcome.Snooze != "" || outcome.Release {
 		outcome.Progress = h.progress
 	}
 	r.settlements = append(r.settlements, outcome)

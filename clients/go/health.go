@@ -21,6 +21,9 @@ type Health struct {
 func (w *Worker) Health() Health {
 	r := w.current.Load()
 	if r == nil {
+		if err := w.failure.Load(); err != nil {
+			return Health{Reason: "the worker has failed: " + (*err).Error(), Slots: w.slots()}
+		}
 		return Health{Reason: "the worker is not running", Slots: w.slots()}
 	}
 	r.mutex.Lock()

@@ -29,6 +29,8 @@ type activeLease struct {
 	// reportAt is the earliest time to send progress again.
 	reportAt       time.Time
 	lost, returned bool
+	// revoked means that the lease is lost, but counts against the queue's concurrency limits until it is released.
+	revoked bool
 }
 
 // lease is a leased task as the server returns it.
@@ -55,9 +57,10 @@ type lease struct {
 
 // leaseState is the server's view of a lease.
 type leaseState struct {
-	Lease string    `json:"lease"`
-	Until time.Time `json:"until"`
-	Lost  string    `json:"lost"`
+	Lease   string    `json:"lease"`
+	Until   time.Time `json:"until"`
+	Lost    string    `json:"lost"`
+	Revoked bool      `json:"revoked"`
 	// Error is why a settlement was rejected.
 	Error string `json:"error"`
 }
@@ -188,6 +191,7 @@ func (r *runner) extendNow(ctx context.Context, due []extension, expiry time.Tim
 					h.lose(ErrLost)
 				}
 			case state.Lost != "":
+				h.revoked = state.Revoked
 				h.lose(fmt.Errorf("%w: %s", ErrLost, state.Lost))
 			default:
 				h.updateExpiry(state.Until, serverTime(resp))

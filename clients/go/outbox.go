@@ -5,9 +5,13 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"regexp"
 	"strings"
 	"time"
 )
+
+// outboxID matches the ids that the bridge stores without escaping them.
+var outboxID = regexp.MustCompile(`^[A-Za-z0-9._~:-]{1,128}$`)
 
 // Dialect is the SQL dialect of an Outbox.
 type Dialect string
@@ -57,6 +61,9 @@ func (o Outbox) Insert(ctx context.Context, tx Execer, task Submission) (string,
 			return "", invalidf("an upsert needs an id")
 		}
 		task.ID = newID()
+	}
+	if !outboxID.MatchString(task.ID) {
+		return "", invalidf("the outbox needs an id that matches %v, not %q", outboxID, task.ID)
 	}
 	if task.Delay != 0 {
 		if !task.DueAt.IsZero() {

@@ -30,6 +30,7 @@ func TestOutboxReportsErrors(t *testing.T) {
 		{Outbox{}, Submission{}, ErrInvalid},
 		{Outbox{Dialect: SQLite, Table: "a."}, Submission{}, ErrInvalid},
 		{Outbox{Dialect: SQLite}, Submission{Delay: time.Second, DueAt: time.Now()}, ErrInvalid},
+		{Outbox{Dialect: SQLite}, Submission{ID: "a@example.org"}, ErrInvalid},
 		{Outbox{Dialect: SQLite}, Submission{Replace: "always"}, ErrInvalid},
 		{Outbox{Dialect: SQLite}, Submission{}, sql.ErrTxDone},
 	} {

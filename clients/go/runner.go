@@ -32,6 +32,8 @@ type runner struct {
 	settlements []settlement
 	// sending is the number of settlements in flight.
 	sending int
+	// polling means that a request for tasks is pending.
+	polling bool
 	// fetchBusy means that the next poll is too far away for settlements to wait for it.
 	fetchBusy bool
 	stopping  bool
@@ -91,9 +93,7 @@ func (r *runner) run(ctx context.Context) error {
 }
 
 // drain waits for running tasks. Those that exceed the grace period are told to stop and get a short time to return.
-//
-// Their leases are left for deregister, which ends the worker's long poll before it releases them. Releasing them here
-// would let that poll lease them again, and raise their attempt twice.
+// Any leases that are still held afterwards are left for deregister.
 func (r *runner) drain() {
 	r.awaitFor(cmp.Or(r.worker.Grace, defaultGrace), func() bool { return len(r.active) == 0 && r.allSettled() })
 	r.update(func() {

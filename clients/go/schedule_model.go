@@ -42,6 +42,10 @@ type Schedule struct {
 	OnFailure *Submission `json:"on_failure"`
 	// Description says what the schedule is for.
 	Description string `json:"description"`
+	// Paused starts the schedule paused, and occurrences since CatchUpFrom count as missed. Neither has an effect once
+	// the schedule exists.
+	Paused      bool      `json:"paused"`
+	CatchUpFrom time.Time `json:"catch_up_from"`
 }
 
 // DST is the policy for daylight saving transitions: Gap is "skip" or "after", Overlap "once", "last" or "twice".

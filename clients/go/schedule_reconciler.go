@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -37,6 +38,10 @@ type reconciler struct {
 	changes []Change
 	// notes holds the server's remarks by schedule id.
 	notes map[string][]string
+	// oldServer means that the server has no dry run of a creation.
+	oldServer bool
+	// wrote means that the latest pass has changed something.
+	wrote bool
 }
 
 // storedSchedule is the part of the server's response that reconciliation needs.
@@ -45,7 +50,9 @@ type storedSchedule struct {
 	Version int               `json:"version"`
 	State   string            `json:"state"`
 	Labels  map[string]string `json:"labels"`
-	Notes   []string          `json:"notes"`
+	// Next is null if there is no future occurrence. It is a time, or an array of them for a dry run.
+	Next  any      `json:"next"`
+	Notes []string `json:"notes"`
 	// Exists is the response to a dry run of creating the schedule.
 	Exists *bool `json:"exists"`
 }
@@ -62,7 +69,12 @@ func (r *reconciler) run(ctx context.Context) ([]Change, error) {
 	r.notes = map[string][]string{}
 	defer r.logWarnings()
 	for restarts := 0; ; restarts++ {
+		r.wrote = false
 		err := r.pass(ctx)
+		// An older revision may have been writing at the same time, so check again.
+		if err == nil && r.wrote && !r.dryRun && r.revision != nil && restarts < restartsMax {
+			continue
+		}
 		if !errors.Is(err, errRace) || restarts == restartsMax || !sleep(ctx, rand.N(restartJitter)) {
 			return r.changes, err
 		}
@@ -82,14 +94,26 @@ func (r *reconciler) pass(ctx context.Context) error {
 		}
 		return nil
 	}
+	declared := slices.Clone(r.declared)
+	for i := range declared {
+		// These fields only take effect when a schedule is created.
+		if stored[i].isLive() {
+			declared[i].Paused, declared[i].CatchUpFrom = false, time.Time{}
+		}
+	}
 	// A partial apply would leave a revision that locks out the running release.
-	for _, schedule := range r.declared {
-		if err := r.validate(ctx, withRevision(schedule, r.ownRevision())); err != nil {
+	ended := make([]bool, len(declared))
+	for i, schedule := range declared {
+		err := r.validate(ctx, withRevision(schedule, r.ownRevision()))
+		if ended[i] = hasEnded(schedule, stored[i], err); err != nil && !ended[i] {
 			return fmt.Errorf("schedule %s: %w", schedule.ID, err)
 		}
 	}
-	for i, schedule := range r.declared {
-		if stored[i].isLive() {
+	for i, schedule := range declared {
+		if ended[i] {
+			r.notes[schedule.ID] = []string{"it has no future occurrences, so it is not applied"}
+			r.record(schedule.ID, "none")
+		} else if stored[i].isLive() {
 			err = r.update(ctx, schedule, stored[i])
 		} else {
 			err = r.create(ctx, schedule)
@@ -177,6 +201,20 @@ func (r *reconciler) create(ctx context.Context, schedule Schedule) error {
 	return nil
 }
 
+// hasEnded reports whether validation failed only because the schedule's last occurrence has passed.
+func hasEnded(declared Schedule, stored *storedSchedule, err error) bool {
+	if !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), "would never run") {
+		return false
+	}
+	if stored.isLive() {
+		return stored.Next == nil
+	}
+	return !declared.End.IsZero() || !declared.At.IsZero()
+}
+
+// noDryRun matches how older servers reject a dry run of a creation.
+var noDryRun = regexp.MustCompile("unknown query parameter \"dry_run\"|unknown field `paused`")
+
 // validate checks a definition without creating it. An older server ignores dry_run and would create the schedule,
 // so the request includes the field "paused", which such a server rejects.
 func (r *reconciler) validate(ctx context.Context, schedule Schedule) error {
@@ -188,10 +226,11 @@ func (r *reconciler) validate(ctx context.Context, schedule Schedule) error {
 	if err != nil {
 		return err
 	}
-	fields["paused"] = json.RawMessage("false")
+	fields["paused"] = json.RawMessage(strconv.FormatBool(schedule.Paused))
 	err = r.client.Do(ctx, http.MethodPost, "/v1/schedules"+dryRunQuery, fields, nil)
 	var failure *Error
-	if errors.As(err, &failure) && errors.Is(err, ErrInvalid) && strings.Contains(failure.Detail, "unknown field `paused`") {
+	if errors.As(err, &failure) && errors.Is(err, ErrInvalid) && noDryRun.MatchString(failure.Detail) {
+		r.oldServer = true
 		if r.dryRun {
 			r.log.Warn("this version of the server cannot validate new schedules", "schedule", schedule.ID)
 		}
@@ -206,13 +245,15 @@ func (r *reconciler) validate(ctx context.Context, schedule Schedule) error {
 func (r *reconciler) update(ctx context.Context, schedule Schedule, stored *storedSchedule) error {
 	// For an existing schedule, POST only compares. The stored revision keeps an unchanged one from getting a new version.
 	var compared storedSchedule
-	resp, err := r.client.call(ctx, request{
-		method: http.MethodPost, path: "/v1/schedules" + dryRunQuery, body: withRevision(schedule, stored.Labels[revisionLabel]),
-	}, &compared)
+	compare := request{method: http.MethodPost, path: "/v1/schedules", body: withRevision(schedule, stored.Labels[revisionLabel])}
+	if !r.oldServer {
+		compare.path += dryRunQuery
+	}
+	resp, err := r.client.call(ctx, compare, &compared)
 	var failure *Error
 	switch {
 	case err == nil && resp.status == http.StatusCreated:
-		// It was deleted in the meantime, and an older server has ignored dry_run.
+		// It was deleted in the meantime, and this was no dry run.
 		r.record(schedule.ID, "create")
 		stored = &compared
 	case err == nil && compared.Exists != nil && !*compared.Exists:
@@ -245,12 +286,13 @@ func (r *reconciler) remove(ctx context.Context, stored *storedSchedule) error {
 		if own := r.ownRevision(); own != "" && own != stored.Labels[revisionLabel] {
 			patch := map[string]any{"labels": map[string]string{revisionLabel: own}}
 			label := request{method: http.MethodPatch, path: schedulePath(stored.ID), body: patch, ifMatch: stored.etag()}
-			if _, err := r.client.call(ctx, label, nil); err != nil {
+			if _, err := r.client.call(ctx, label, stored); err != nil {
 				return raceIf(err, ErrChanged, ErrNotFound, ErrUnknown)
 			}
 		}
-		if err := r.client.Do(ctx, http.MethodDelete, schedulePath(stored.ID), nil, nil); err != nil && !errors.Is(err, ErrNotFound) {
-			return err
+		remove := request{method: http.MethodDelete, path: schedulePath(stored.ID), ifMatch: stored.etag()}
+		if _, err := r.client.call(ctx, remove, nil); err != nil && !errors.Is(err, ErrNotFound) {
+			return raceIf(err, ErrChanged, ErrUnknown)
 		}
 	}
 	r.record(stored.ID, "remove")
@@ -259,6 +301,7 @@ func (r *reconciler) remove(ctx context.Context, stored *storedSchedule) error {
 
 // record notes what happened to a schedule. A write of an earlier pass takes precedence.
 func (r *reconciler) record(id, change string) {
+	r.wrote = r.wrote || change != "none"
 	if i := slices.IndexFunc(r.changes, func(c Change) bool { return c.ID == id }); i < 0 {
 		r.changes = append(r.changes, Change{id, change})
 	} else if r.changes[i].Change == "none" {

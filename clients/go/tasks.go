@@ -175,14 +175,19 @@ func (c *Client) Done(ctx context.Context, app, id string, outcome Outcome) (*Ta
 	return c.task(ctx, request{method: http.MethodPost, path: taskPath(app, id) + "/done", body: body})
 }
 
-// Wait blocks until the task has finished or the context is done. A task that succeeded has its Result.
+// Wait blocks until the task has finished or the context is done. A task that succeeded has its Result. If the
+// context has a deadline, Wait also waits through an outage.
 func (c *Client) Wait(ctx context.Context, app, id string) (*Task, error) {
+	_, hasDeadline := ctx.Deadline()
 	for pause := pollIntervalMin; ; pause = min(pause*3/2, pollIntervalMax) {
 		task, err := c.Get(ctx, app, id)
-		if err != nil || task.Stage.Final() {
+		if err == nil && task.Stage.Final() || err != nil && !(hasDeadline && isTransient(err)) {
 			return task, err
 		}
 		if !sleep(ctx, pause) {
+			if err != nil {
+				return nil, fmt.Errorf("%w: %w", context.Cause(ctx), err)
+			}
 			return task, context.Cause(ctx)
 		}
 	}

@@ -131,7 +131,7 @@ func (v *Verifier) Middleware(next http.Handler) http.Handler {
 	})
 }
 
-// Handler verifies callbacks, calls handle and maps its outcome to an HTTP response. Snooze counts as RetryAfter.
+// Handler verifies callbacks, calls handle and maps its outcome to an HTTP response.
 func (v *Verifier) Handler(handle Handler) http.Handler {
 	return v.Middleware(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		job := JobFrom(r.Context())
@@ -148,6 +148,9 @@ func (v *Verifier) Handler(handle Handler) http.Handler {
 			http.Error(w, failed.message, http.StatusGone)
 		case failed.delay != nil:
 			w.Header().Set("Retry-After", strconv.Itoa(int(math.Ceil(failed.delay.Seconds()))))
+			if failed.snooze {
+				w.Header().Set("Horolog-Snooze", formatDuration(*failed.delay))
+			}
 			http.Error(w, failed.message, http.StatusServiceUnavailable)
 		default:
 			http.Error(w, failed.message, http.StatusInternalServerError)

@@ -111,6 +111,17 @@ func TestHandlerOutcomesMapToResponses(t *testing.T) {
 	}
 }
 
+func TestSnoozeIsMarkedInTheResponse(t *testing.T) {
+	vector := vectors[2]
+	for want, result := range map[string]error{"1500ms": Snooze(1500 * time.Millisecond), "": RetryAfter(errors.New("busy"), time.Second)} {
+		request := httptest.NewRequest(http.MethodPost, "/", strings.NewReader(vector.body))
+		request.Header = signed(vector.id, vector.at, vector.signature)
+		response := httptest.NewRecorder()
+		verifier(t, vector.at, vector.secret).Handler(func(context.Context, *Job) error { return result }).ServeHTTP(response, request)
+		equal(t, response.Header().Get("Horolog-Snooze"), want)
+	}
+}
+
 func serve(handler http.Handler, header http.Header, body string) string {
 	request := httptest.NewRequest(http.MethodPost, "/", strings.NewReader(body))
 	request.Header = header.Clone()

@@ -49,6 +49,8 @@ type Worker struct {
 	declared []*Schedules
 	// current is nil unless Run is active.
 	current atomic.Pointer[runner]
+	// failure is the error that ended the latest run.
+	failure atomic.Pointer[error]
 }
 
 // route selects a handler: by method name, or else by queue.
@@ -130,7 +132,12 @@ func (w *Worker) Run(ctx context.Context) error {
 		return errors.New("horolog: the worker is already running")
 	}
 	defer w.current.Store(nil)
-	return r.run(ctx)
+	w.failure.Store(nil)
+	err := r.run(ctx)
+	if err != nil {
+		w.failure.Store(&err)
+	}
+	return err
 }
 
 func (w *Worker) slots() int {

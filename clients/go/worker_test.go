@@ -89,7 +89,7 @@ func (q *mockQueue) RoundTrip(r *http.Request) (*http.Response, error) {
 				q.log("progress %v", progress)
 			}
 			if q.lost {
-				lease["lost"] = "cancelled"
+				lease["lost"], lease["revoked"] = "cancelled", true
 			} else {
 				q.hold(lease, "lease", 30*time.Second)
 			}
@@ -251,7 +251,7 @@ func TestLostLeaseCancelsTask(t *testing.T) {
 			if q.lost {
 				equal(t, events, "DELETE 0 left\nhorolog: the lease is lost: cancelled\n{\"release\":true}")
 			} else {
-				equal(t, events, "DELETE 0 left\nhorolog: the lease is lost\n{\"release\":true}")
+				equal(t, events, "DELETE 1 left\nhorolog: the lease is lost")
 			}
 			// The first lease lasts 10 s. The handler stops when it expires; shutdown then takes up to 5 s.
 			if took := time.Since(started); !q.lost && (took < 6*time.Second || took > 17*time.Second) {
@@ -282,8 +282,7 @@ func TestShutdownReleasesUnfinishedTasks(t *testing.T) {
 			})
 		})
 		equal(t, strings.Join(stopped, " "), "100")
-		// Deregistering releases the unfinished task.
-		equal(t, events, "DELETE 1 left\n{}")
+		equal(t, events, "DELETE 0 left\n{\"release\":true}\n{}")
 	})
 }
 
@@ -295,5 +294,8 @@ func TestRunFailsIfRejectedOrWithoutQueue(t *testing.T) {
 	worker := &Worker{Client: client, Queues: []string{"jobs"}}
 	if err := worker.Run(t.Context()); !errors.Is(err, ErrDenied) {
 		t.Fatal(err)
+	}
+	if health := worker.Health(); health.OK || !strings.HasPrefix(health.Reason, "the worker has failed: ") {
+		t.Fatal(health)
 	}
 }
