@@ -36,6 +36,8 @@ final class ActiveLease {
     Thread thread;
     StopReason stopReason;
     boolean lost;
+    /** The lease is lost, but counts against the queue's concurrency limits until it is released. */
+    boolean revoked;
     /** Whether the handler has returned. */
     boolean returned;
 

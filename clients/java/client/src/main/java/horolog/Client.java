@@ -14,6 +14,7 @@ import java.util.Collection;
 import java.util.List;
 import java.util.Objects;
 import java.util.UUID;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.function.Supplier;
 
@@ -205,17 +206,26 @@ public final class Client {
         return task(new Call("POST", path(app, id) + "/done", Json.bytes(outcome, codec)));
     }
 
-    /** Blocks until the task has finished, and returns it with its result. */
+    /** Blocks until the task has finished, also through an outage, and returns it with its result. */
     public Task await(String app, String id, Duration atMost) throws TimeoutException, InterruptedException {
-        long deadline = System.nanoTime() + atMost.toNanos();
+        long start = System.nanoTime();
         for (long pause = POLL_INTERVAL_MIN; ; pause = Math.min(pause * 3 / 2, POLL_INTERVAL_MAX)) {
-            Task task = get(app, id);
-            if (task.stage().isFinal()) {
-                return task;
+            String state;
+            try {
+                Task task = get(app, id);
+                if (task.stage().isFinal()) {
+                    return task;
+                }
+                state = task.stage().toString();
+            } catch (HorologException e) {
+                if (!e.isTransient()) {
+                    throw e;
+                }
+                state = "unreadable (" + e.getMessage() + ")";
             }
-            long remaining = (deadline - System.nanoTime()) / 1_000_000;
+            long remaining = TimeUnit.MILLISECONDS.convert(atMost.minusNanos(System.nanoTime() - start));
             if (remaining <= 0) {
-                throw new TimeoutException("the task " + app + "/" + id + " is " + task.stage() + " after " + atMost);
+                throw new TimeoutException("the task " + app + "/" + id + " is " + state + " after " + atMost);
             }
             Thread.sleep(Math.min(pause, remaining));
         }

@@ -91,7 +91,7 @@ public class HorologException extends RuntimeException {
 
     /** The request is invalid; the message says how to fix it. */
     public static final class Invalid extends HorologException {
-        private Invalid(int status, String type, String detail) {
+        Invalid(int status, String type, String detail) {
             super(status, type, detail, null, null);
         }
     }

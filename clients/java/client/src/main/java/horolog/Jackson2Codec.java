@@ -21,10 +21,15 @@ public final class Jackson2Codec implements PayloadCodec {
     }
 
     @Override
+    public byte[] encode(Object value, Type type) throws IOException {
+        return mapper.writerFor(mapper.constructType(type)).writeValueAsBytes(value);
+    }
+
+    @Override
     public Object decode(byte[] json, Type type) throws IOException {
         ObjectReader reader = mapper.readerFor(mapper.constructType(type));
         DeserializationFeature unknown = DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES;
         return StandardCodec.decodeEitherFormat(
-                json, type, strict -> (strict ? reader.with(unknown) : reader.without(unknown)).readValue(json));
+                json, type, this, strict -> (strict ? reader.with(unknown) : reader.without(unknown)).readValue(json));
     }
 }

@@ -34,10 +34,21 @@ public final class Jackson3Codec implements PayloadCodec {
     }
 
     @Override
+    public byte[] encode(Object value, Type type) throws IOException {
+        try {
+            return mapper.writerFor(mapper.constructType(type)).writeValueAsBytes(value);
+        } catch (JacksonException e) {
+            throw new IOException(e.getMessage(), e);
+        }
+    }
+
+    @Override
     public Object decode(byte[] json, Type type) throws IOException {
-        ObjectReader reader = mapper.readerFor(mapper.constructType(type));
+        // Jackson 3 enables this by default, so a new primitive field would make every queued task unreadable.
+        ObjectReader reader = mapper.readerFor(mapper.constructType(type))
+                .without(DeserializationFeature.FAIL_ON_NULL_FOR_PRIMITIVES);
         DeserializationFeature unknown = DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES;
-        return StandardCodec.decodeEitherFormat(json, type, strict -> {
+        return StandardCodec.decodeEitherFormat(json, type, this, strict -> {
             try {
                 return (strict ? reader.with(unknown) : reader.without(unknown)).readValue(json);
             } catch (JacksonException e) {

@@ -124,7 +124,7 @@ public final class Job {
             return Payload.decode(json, type, codec);
         } catch (IOException e) {
             String name = type instanceof Class<?> raw ? raw.getSimpleName() : type.getTypeName();
-            throw new FinalException("the payload is no " + name + ": " + e.getMessage(), e);
+            throw new FinalException("cannot read the payload as " + name + ": " + e.getMessage(), e);
         }
     }
 
@@ -282,7 +282,8 @@ public final class Job {
         }
     }
 
-    boolean isLater() {
+    /** Whether the handler has called {@link #later}. */
+    public boolean isLater() {
         return later;
     }
 }

@@ -120,6 +120,7 @@ final class LeaseExtender implements Runnable {
     private void extended(Extension extension, JsonNode item, ApiResponse response) {
         synchronized (leases) {
             if (item.path("lost").isTextual()) {
+                extension.task.revoked = item.path("revoked").asBoolean();
                 leases.lose(extension.task, item.path("lost").asText());
             } else if (item.path("until").isTextual()) {
                 extension.task.updateExpiry(item, response);

@@ -184,8 +184,7 @@ final class Leases {
         notifyAll();
         Settlement reported;
         if (task.lost) {
-            // This frees the key of a cancelled task.
-            reported = Settlement.release(task.lease);
+            reported = task.revoked ? Settlement.release(task.lease) : null;
         } else if (task.stopReason == StopReason.TIMEOUT) {
             reported = task.timedOut();
         } else if (task.stopReason == null) {
@@ -196,7 +195,7 @@ final class Leases {
         } else {
             reported = Settlement.release(task.lease).withProgress(task.progress);
         }
-        if (!active.remove(task.lease, task)) {
+        if (!active.remove(task.lease, task) || reported == null) {
             return null;
         }
         outcomes.add(reported);

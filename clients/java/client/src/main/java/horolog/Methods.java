@@ -1,11 +1,13 @@
 package horolog;
 
+import java.lang.invoke.MethodType;
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.lang.reflect.Type;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.Comparator;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -86,13 +88,25 @@ public final class Methods implements Handler {
         if (overloads.isEmpty()) {
             throw new IllegalStateException("there is no method " + name + " here");
         }
-        for (Bound bound : overloads) {
-            if (overloads.size() == 1 || fits(bound.method, job)) {
-                call(bound, job);
-                return;
+        Bound best = overloads.stream()
+                .filter(bound -> overloads.size() == 1 || fits(bound.method, job))
+                .min(Comparator.comparingInt(bound -> overloads.size() == 1 ? 0 : conversions(bound.method, job)))
+                .orElseThrow(() -> new FinalException("no method " + name + " takes these arguments"));
+        call(best, job);
+    }
+
+    /** Counts the parameters whose type is not exactly that of their argument. */
+    private static int conversions(Method method, Job job) {
+        int next = 0;
+        int count = 0;
+        for (Class<?> type : MethodType.methodType(void.class, method.getParameterTypes())
+                .wrap()
+                .parameterList()) {
+            if (type != Job.class && job.argument(next++, Object.class).getClass() != type) {
+                count++;
             }
         }
-        throw new FinalException("no method " + name + " takes these arguments");
+        return count;
     }
 
     private static boolean fits(Method method, Job job) {

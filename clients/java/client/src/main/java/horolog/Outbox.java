@@ -9,6 +9,7 @@ import java.time.Instant;
 import java.time.temporal.ChronoUnit;
 import java.util.Objects;
 import java.util.StringJoiner;
+import java.util.regex.Pattern;
 
 /**
  * Enqueues tasks in the caller's database transaction, through the table of a SQL outbox bridge. Immutable; see
@@ -43,6 +44,9 @@ public final class Outbox {
             return quoted.toString();
         }
     }
+
+    /** The bridge would store any other id in an escaped form. */
+    private static final Pattern ID = Pattern.compile("[A-Za-z0-9._~:-]{1,128}");
 
     private final Dialect dialect;
     private final PayloadCodec codec;
@@ -86,6 +90,10 @@ public final class Outbox {
             throw new IllegalArgumentException("a task has either a due time or a delay");
         }
         ObjectNode row = task.toJson(codec);
+        String id = row.get("id").asText();
+        if (!ID.matcher(id).matches()) {
+            throw new IllegalArgumentException("the outbox needs an id that matches " + ID + ", not \"" + id + "\"");
+        }
         if (task.delay != null) {
             Instant due = Instant.now().plus(task.delay).truncatedTo(ChronoUnit.MILLIS);
             row.put("due_at", due.toString()).remove("delay");
@@ -94,6 +102,6 @@ public final class Outbox {
             statement.setString(1, new String(Json.bytes(row), StandardCharsets.UTF_8));
             statement.executeUpdate();
         }
-        return row.get("id").asText();
+        return id;
     }
 }

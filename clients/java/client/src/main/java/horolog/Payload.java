@@ -10,9 +10,13 @@ final class Payload {
     /** The standard encoding at the time of creation, or null. */
     private final JsonNode snapshot;
 
+    /** The declared type. */
+    private final Type type;
+
     private final boolean mustBeObject;
 
-    private Payload(Object value, JsonNode snapshot, boolean mustBeObject) {
+    private Payload(Object value, JsonNode snapshot, Type type, boolean mustBeObject) {
+        this.type = type;
         this.value = value;
         this.snapshot = snapshot;
         this.mustBeObject = mustBeObject;
@@ -20,12 +24,12 @@ final class Payload {
 
     /** Captures the value as it is now, because callers may reuse one mutable object for several tasks. */
     static Payload capture(Object value) {
-        return value == null ? null : new Payload(value, tryStandardEncoding(value), false);
+        return value == null ? null : new Payload(value, tryStandardEncoding(value), Object.class, false);
     }
 
     /** Refers to the value without copying it. */
-    static Payload of(Object value, boolean mustBeObject) {
-        return value == null ? null : new Payload(value, null, mustBeObject);
+    static Payload of(Object value, Type type, boolean mustBeObject) {
+        return value == null ? null : new Payload(value, null, type, mustBeObject);
     }
 
     private static JsonNode tryStandardEncoding(Object value) {
@@ -41,7 +45,7 @@ final class Payload {
         if (snapshot != null && (codec == PayloadCodec.standard() || !snapshot.equals(tryStandardEncoding(value)))) {
             return snapshot;
         }
-        JsonNode json = encode(value, codec);
+        JsonNode json = encode(value, type, codec);
         if (mustBeObject && !json.isObject()) {
             throw new IllegalArgumentException("the payload of a named task must be a JSON object, not a "
                     + value.getClass().getSimpleName());
@@ -51,11 +55,18 @@ final class Payload {
 
     /** Returns null for null. Throws {@link IllegalArgumentException} if the value has no JSON form. */
     static JsonNode encode(Object value, PayloadCodec codec) {
+        return encode(value, Object.class, codec);
+    }
+
+    private static JsonNode encode(Object value, Type type, PayloadCodec codec) {
         if (value == null) {
             return null;
         }
         try {
-            return Json.API.readTree(value instanceof JsonNode ? Json.bytes(value) : codec.encode(value));
+            if (value instanceof JsonNode) {
+                return Json.API.readTree(Json.bytes(value));
+            }
+            return Json.API.readTree(type instanceof Class ? codec.encode(value) : codec.encode(value, type));
         } catch (IOException e) {
             throw new IllegalArgumentException(e.getMessage(), e);
         } catch (StackOverflowError e) {

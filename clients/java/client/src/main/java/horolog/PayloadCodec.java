@@ -11,6 +11,11 @@ public interface PayloadCodec {
     /** Returns the value as JSON in UTF-8. */
     byte[] encode(Object value) throws IOException;
 
+    /** Like {@link #encode(Object)}, for a value of a generic type, whose type arguments the value itself has lost. */
+    default byte[] encode(Object value, Type type) throws IOException {
+        return encode(value);
+    }
+
     /** Parses JSON as the given type, ignoring unknown fields. */
     Object decode(byte[] json, Type type) throws IOException;
 

@@ -19,7 +19,11 @@ public record Reply(int status, Map<String, String> headers, byte[] body) {
             return text(410, Map.of(), e);
         } catch (RetryAfterException e) {
             long seconds = e.clampedDelay().plusNanos(999_999_999).toSeconds();
-            return text(503, Map.of("retry-after", String.valueOf(seconds)), e);
+            Map<String, String> headers = new HashMap<>(Map.of("retry-after", String.valueOf(seconds)));
+            if (e instanceof SnoozeException) {
+                headers.put("horolog-snooze", e.clampedDelay().toMillis() + "ms");
+            }
+            return text(503, headers, e);
         } catch (Throwable e) {
             if (e instanceof InterruptedException) {
                 Thread.currentThread().interrupt();

@@ -35,6 +35,8 @@ public final class Schedule {
     Submission onSuccess;
     Submission onFailure;
     String description;
+    Boolean paused;
+    Instant catchUpFrom;
 
     private Schedule(String id) {
         this.id = id;
@@ -108,6 +110,18 @@ public final class Schedule {
     /** Runs at most {@code max} of the most recent missed occurrences within {@code window}. */
     public Schedule catchUpAll(Duration window, int max, Duration pace) {
         catchUp = Map.of("all", Map.of("window", window, "max", max, "pace", pace));
+        return this;
+    }
+
+    /** Occurrences since this time count as missed. Has no effect once the schedule exists. */
+    public Schedule catchUpFrom(Instant from) {
+        catchUpFrom = from;
+        return this;
+    }
+
+    /** Starts the schedule paused. Has no effect once the schedule exists. */
+    public Schedule paused() {
+        paused = true;
         return this;
     }
 

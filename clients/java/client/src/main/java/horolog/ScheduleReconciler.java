@@ -13,6 +13,7 @@ import horolog.Transport.Call;
 import java.lang.System.Logger;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.HashSet;
 import java.util.LinkedHashMap;
 import java.util.List;
@@ -29,6 +30,12 @@ final class ScheduleReconciler {
     private static final int ROUNDS_MAX = 10;
     private static final long JITTER_MAX_MILLIS = 100;
 
+    /** How the server rejects a schedule without future occurrences. */
+    private static final String NEVER_RUNS = "would never run";
+    /** How older servers reject a dry run of a creation. */
+    private static final List<String> NO_DRY_RUN =
+            List.of("unknown query parameter \"dry_run\"", "unknown field `paused`");
+
     private final Client client;
     private final String owner;
     private final Long revision;
@@ -36,6 +43,11 @@ final class ScheduleReconciler {
     private final Map<String, Schedule> declared;
 
     private final boolean dryRun;
+    private boolean serverValidates = true;
+    /** Whether the latest round has changed anything. */
+    private boolean wrote;
+    /** Translates declared ids. With a scoped token, the server stores {@code a.b.c} as {@code a.b@c}, for example. */
+    private final Map<String, String> storedIds = new HashMap<>();
     /** Includes the changes of earlier rounds. */
     private final Map<String, Change> changes = new LinkedHashMap<>();
 
@@ -62,8 +74,12 @@ final class ScheduleReconciler {
     Map<String, Change> run() {
         for (int round = 1; ; round++) {
             try {
+                wrote = false;
                 reconcile();
-                break;
+                // An older revision may have been writing at the same time, so check again.
+                if (!wrote || dryRun || revision == null || round == ROUNDS_MAX) {
+                    break;
+                }
             } catch (Race race) {
                 Duration jitter = Duration.ofMillis(ThreadLocalRandom.current().nextLong(JITTER_MAX_MILLIS * round));
                 if (round == ROUNDS_MAX || !Transport.sleep(jitter)) {
@@ -105,12 +121,18 @@ final class ScheduleReconciler {
             }
         });
         // A partial apply would leave a revision that locks out the running release.
-        declared.values().forEach(this::validate);
+        List<Schedule> ended = declared.values().stream()
+                .filter(schedule -> !validate(schedule, stored.get(storedIds.get(schedule.fullId()))))
+                .toList();
         for (Schedule schedule : declared.values()) {
-            JsonNode existing = stored.remove(schedule.fullId());
+            JsonNode existing = stored.remove(storedIds.get(schedule.fullId()));
+            if (ended.contains(schedule)) {
+                continue;
+            }
             Change change = existing == null ? create(schedule) : update(schedule, existing);
             if (change != Change.NONE) {
                 changes.put(schedule.id, change);
+                wrote = true;
             }
         }
         for (Map.Entry<String, JsonNode> obsolete : stored.entrySet()) {
@@ -118,6 +140,7 @@ final class ScheduleReconciler {
                 remove(obsolete.getKey(), obsolete.getValue());
             }
             changes.put(obsolete.getKey(), Change.REMOVE);
+            wrote = true;
         }
     }
 
@@ -135,7 +158,9 @@ final class ScheduleReconciler {
         }
         for (String id : declared.keySet()) {
             try {
-                stored.computeIfAbsent(id, absent -> client.call("GET", path(id), null));
+                JsonNode schedule = stored.containsKey(id) ? stored.get(id) : client.call("GET", path(id), null);
+                storedIds.put(id, schedule.path("id").asText());
+                stored.put(storedIds.get(id), schedule);
             } catch (NotFound e) {
                 // It will be created.
             }
@@ -143,21 +168,31 @@ final class ScheduleReconciler {
         return stored;
     }
 
-    private void validate(Schedule schedule) {
+    /** Throws if the definition is invalid. Returns false if its last occurrence has passed. */
+    private boolean validate(Schedule schedule, JsonNode existing) {
+        boolean exists = existing != null;
+        ObjectNode definition = exists ? forUpdate(schedule, revisionLabel()) : definition(schedule, revisionLabel());
         // Servers without this dry run would create the schedule, but they reject the field.
-        ObjectNode definition = definition(schedule, revisionLabel()).put("paused", false);
+        definition.put("paused", definition.path("paused").asBoolean());
         try {
             client.call("POST", SCHEDULES + "?dry_run=true", definition);
         } catch (Conflict e) {
             // It is valid, and differs from the stored one.
         } catch (Invalid e) {
-            if (!e.getMessage().contains("unknown field `paused`")) {
-                throw e;
+            boolean hasEnded = exists ? !existing.hasNonNull("next") : schedule.end != null || schedule.at != null;
+            if (hasEnded && e.getMessage().contains(NEVER_RUNS)) {
+                LOG.log(Level.WARNING, "schedule {0} has no future occurrences, so it is not applied", schedule.id);
+                return false;
             }
+            if (NO_DRY_RUN.stream().noneMatch(e.getMessage()::contains)) {
+                throw new Invalid(e.status(), e.type(), "schedule " + schedule.id + ": " + e.getMessage());
+            }
+            serverValidates = false;
             if (dryRun) {
                 LOG.log(Level.WARNING, "this version of the server cannot validate new schedules");
             }
         }
+        return true;
     }
 
     private Change create(Schedule schedule) throws Race {
@@ -175,49 +210,59 @@ final class ScheduleReconciler {
     private Change update(Schedule schedule, JsonNode existing) throws Race {
         try {
             // POST only compares an existing schedule. With the stored revision, an unchanged one gets no new version.
-            Call compare = new Call("POST", SCHEDULES, definition(schedule, label(existing, REVISION)));
-            return send(schedule.fullId(), compare).status() == 201 ? Change.CREATE : Change.NONE;
+            // The dry run keeps it from restoring a schedule that a newer revision has just deleted.
+            String query = serverValidates ? "?dry_run=true" : "";
+            Call compare = new Call("POST", SCHEDULES + query, forUpdate(schedule, label(existing, REVISION)));
+            ApiResponse response = send(schedule.fullId(), compare);
+            if (!response.json().path("exists").asBoolean(true)) {
+                String message = "the schedule " + schedule.id + " was deleted concurrently";
+                throw new Race(new HorologException(404, "", message, null, null));
+            }
+            logNotes(schedule.fullId(), existing);
+            return response.status() == 201 ? Change.CREATE : Change.NONE;
         } catch (Conflict e) {
             if (!"schedule-differs".equals(e.type())) {
                 throw e;
             }
         }
         String path = path(schedule.id) + (dryRun ? "?dry_run=true" : "");
-        sendIfUnchanged(existing, new Call("PUT", path, definition(schedule, revisionLabel())));
+        sendIfUnchanged(existing, new Call("PUT", path, forUpdate(schedule, revisionLabel())));
         return Change.CHANGE;
     }
 
     private void remove(String id, JsonNode existing) throws Race {
+        JsonNode current = existing;
         if (revision != null && revision != storedRevision(existing)) {
             // The deleted schedule keeps this label, which stops an old replica from creating it again.
-            sendIfUnchanged(existing, new Call("PATCH", path(id), Map.of("labels", Map.of(REVISION, revisionLabel()))));
+            Object label = Map.of("labels", Map.of(REVISION, revisionLabel()));
+            current = sendIfUnchanged(existing, new Call("PATCH", path(id), label));
         }
-        try {
-            client.call("DELETE", path(id), null);
-        } catch (NotFound e) {
-            // Another replica deleted it first.
-        }
+        sendIfUnchanged(current, new Call("DELETE", path(id), null));
     }
 
-    private void sendIfUnchanged(JsonNode existing, Call call) throws Race {
+    private JsonNode sendIfUnchanged(JsonNode existing, Call call) throws Race {
         call.ifMatch = "\"" + existing.path("version").asText() + "\"";
         try {
-            send(existing.path("id").asText(), call);
+            return send(existing.path("id").asText(), call).json();
         } catch (Changed | NotFound | OutcomeUnknown e) {
             throw new Race(e);
         }
     }
 
-    /** Sends a request, and logs the server's notes on a declared schedule, such as an ambiguous weekday. */
     private ApiResponse send(String id, Call call) {
         ApiResponse response = client.transport.send(call);
-        for (JsonNode note : response.json().path("notes")) {
+        logNotes(id, response.json());
+        return response;
+    }
+
+    /** Logs the server's notes on a declared schedule, such as an ambiguous weekday. */
+    private void logNotes(String id, JsonNode schedule) {
+        for (JsonNode note : schedule.path("notes")) {
             String message = "schedule " + id + ": " + note.asText();
-            if (declared.containsKey(id) && loggedNotes.add(message)) {
+            if ((declared.containsKey(id) || storedIds.containsValue(id)) && loggedNotes.add(message)) {
                 LOG.log(Level.WARNING, message);
             }
         }
-        return response;
     }
 
     private ObjectNode definition(Schedule schedule, String revisionLabel) {
@@ -229,6 +274,11 @@ final class ScheduleReconciler {
             labels.put(REVISION, revisionLabel);
         }
         return definition;
+    }
+
+    /** The definition without the fields that only take effect when a schedule is created. */
+    private ObjectNode forUpdate(Schedule schedule, String revisionLabel) {
+        return definition(schedule, revisionLabel).remove(List.of("paused", "catch_up_from"));
     }
 
     private String revisionLabel() {

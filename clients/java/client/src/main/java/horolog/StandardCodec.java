@@ -1,6 +1,7 @@
 package horolog;
 
 import com.fasterxml.jackson.databind.DeserializationFeature;
+import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import com.fasterxml.jackson.databind.ObjectReader;
 import com.fasterxml.jackson.databind.SerializationFeature;
@@ -8,6 +9,7 @@ import com.fasterxml.jackson.databind.cfg.JsonNodeFeature;
 import com.fasterxml.jackson.datatype.jsr310.JavaTimeModule;
 import java.io.IOException;
 import java.lang.reflect.Type;
+import java.util.stream.IntStream;
 
 /** The codec of a client that was given no other. */
 final class StandardCodec implements PayloadCodec {
@@ -19,6 +21,7 @@ final class StandardCodec implements PayloadCodec {
             .findAndRegisterModules()
             .configure(JsonNodeFeature.STRIP_TRAILING_BIGDECIMAL_ZEROES, false)
             .disable(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES)
+            .disable(DeserializationFeature.ADJUST_DATES_TO_CONTEXT_TIME_ZONE)
             .disable(SerializationFeature.WRITE_DATES_AS_TIMESTAMPS);
 
     private StandardCodec() {}
@@ -26,6 +29,11 @@ final class StandardCodec implements PayloadCodec {
     @Override
     public byte[] encode(Object value) throws IOException {
         return MAPPER.writeValueAsBytes(value);
+    }
+
+    @Override
+    public byte[] encode(Object value, Type type) throws IOException {
+        return MAPPER.writerFor(MAPPER.constructType(type)).writeValueAsBytes(value);
     }
 
     @Override
@@ -46,17 +54,41 @@ final class StandardCodec implements PayloadCodec {
      * Decodes JSON that either the application's mapper or this codec wrote. A mapper with another naming strategy
      * would silently skip this codec's fields as unknown, so a format in which every field is known takes precedence.
      */
-    static Object decodeEitherFormat(byte[] json, Type type, Decoder application) throws IOException {
+    static Object decodeEitherFormat(byte[] json, Type type, PayloadCodec codec, Decoder application)
+            throws IOException {
         try {
             return application.decode(true);
         } catch (IOException notInApplicationFormat) {
-            try {
-                return reader(type)
-                        .with(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES)
-                        .readValue(json);
-            } catch (IOException notInStandardFormat) {
-                return application.decode(false);
-            }
+            Object value = tryStandardFormat(json, type, codec);
+            return value == null ? application.decode(false) : value;
         }
+    }
+
+    /**
+     * Returns null unless there is evidence of this codec's format: it would write the same JSON, or the application's
+     * mapper would use other field names. Otherwise this codec would accept what a stricter mapper has rejected.
+     */
+    private static Object tryStandardFormat(byte[] json, Type type, PayloadCodec application) {
+        try {
+            Object value = reader(type)
+                    .with(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES)
+                    .readValue(json);
+            JsonNode given = Json.read(json);
+            boolean isStandard = given.equals(Json.read(INSTANCE.encode(value)))
+                    || hasOtherFields(given, Json.read(application.encode(value)));
+            return isStandard ? value : null;
+        } catch (IOException notInStandardFormat) {
+            return null;
+        }
+    }
+
+    /** Whether the JSON has a field, at any depth, that the reference lacks. */
+    private static boolean hasOtherFields(JsonNode json, JsonNode reference) {
+        if (json.isArray()) {
+            return IntStream.range(0, json.size()).anyMatch(i -> hasOtherFields(json.get(i), reference.path(i)));
+        }
+        return json.properties().stream()
+                .anyMatch(field -> !reference.has(field.getKey())
+                        || hasOtherFields(field.getValue(), reference.get(field.getKey())));
     }
 }

@@ -92,10 +92,10 @@ public final class TaskDefinition<P> {
         Target target = Target.queue(queue, null).key(options.key).timeout(options.timeout);
         target.priority = options.priority;
         if (name == null) {
-            target.payload = Payload.of(payload, false);
+            target.payload = Payload.of(payload, payloadType, false);
         } else {
             target.invoke = name + "()";
-            target.params = Payload.of(payload, true);
+            target.params = Payload.of(payload, payloadType, true);
         }
         Submission task = Submission.of(app, target)
                 .id(options.id)

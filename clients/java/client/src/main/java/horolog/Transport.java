@@ -37,7 +37,11 @@ final class Transport {
 
     Transport(List<String> addresses, String token, Duration timeout, HttpClient http) {
         this.addresses = List.copyOf(addresses);
-        this.token = token;
+        // A token from a file often ends with a line break.
+        this.token = token == null ? null : token.strip();
+        if (token != null && this.token.chars().anyMatch(Character::isISOControl)) {
+            throw new IllegalArgumentException("the token contains a control character");
+        }
         this.timeout = timeout;
         this.http = http;
     }

@@ -2,7 +2,10 @@ package horolog;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
+import com.fasterxml.jackson.annotation.JsonSubTypes;
+import com.fasterxml.jackson.annotation.JsonTypeInfo;
 import com.fasterxml.jackson.core.type.TypeReference;
+import com.fasterxml.jackson.databind.DeserializationFeature;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import com.fasterxml.jackson.databind.PropertyNamingStrategies;
 import horolog.testing.FakeClient;
@@ -11,6 +14,7 @@ import horolog.testing.TestWorker;
 import java.math.BigDecimal;
 import java.time.Duration;
 import java.time.LocalDate;
+import java.time.OffsetDateTime;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -90,6 +94,61 @@ class PayloadCodecTest {
                         .map(task -> task.at("/target/payload"))
                         .toList()
                         .toString());
+    }
+
+    @JsonTypeInfo(use = JsonTypeInfo.Id.NAME, property = "type")
+    @JsonSubTypes(@JsonSubTypes.Type(value = Card.class, name = "card"))
+    interface Payment {}
+
+    record Card(String digits) implements Payment {}
+
+    record Envelope<T>(T body) {}
+
+    record Basket(int lineNumber, int giftCount) {}
+
+    private static <P> TestOutcome run(PayloadCodec codec, TaskDefinition<P> task, Submission submission, P expected) {
+        Worker worker = new Worker(new FakeClient(codec).client()).on(task, (given, job) -> given.equals(expected));
+        return new TestWorker(worker).run(submission);
+    }
+
+    @ParameterizedTest
+    @MethodSource("all")
+    void genericPayloadKeepsTypeIds(PayloadCodec codec) {
+        TaskDefinition<List<Envelope<Payment>>> task = TaskDefinition.of("shop", "q", new TypeReference<>() {});
+        List<Envelope<Payment>> payload = List.of(new Envelope<>(new Card("1")));
+        assertEquals("true", run(codec, task, task.submission(payload), payload).result());
+    }
+
+    @ParameterizedTest
+    @MethodSource("snakeCase")
+    void missingPrimitiveIsZeroInEitherFormat(PayloadCodec codec) {
+        TaskDefinition<Basket> task = TaskDefinition.of("shop", "q", Basket.class);
+        for (String field : List.of("line_number", "lineNumber")) {
+            Submission older = Submission.of("shop", Target.queue("q", Map.of(field, 7)));
+            assertEquals("true", run(codec, task, older, new Basket(7, 0)).result(), field);
+        }
+    }
+
+    @Test
+    void fallbackDoesNotAcceptWhatAStrictMapperRejects() {
+        PayloadCodec strict = new Jackson2Codec(new ObjectMapper()
+                .disable(DeserializationFeature.ACCEPT_FLOAT_AS_INT)
+                .enable(DeserializationFeature.FAIL_ON_MISSING_CREATOR_PROPERTIES));
+        TaskDefinition<Line> task = TaskDefinition.of("shop", "q", Line.class);
+        for (Object payload : List.of(Map.of("lineNumber", 2.9), Map.of())) {
+            Submission invalid = Submission.of("shop", Target.queue("q", payload));
+            assertEquals(
+                    TestOutcome.Kind.FINAL, run(strict, task, invalid, null).kind());
+        }
+    }
+
+    @Test
+    void standardCodecKeepsTheOffset() {
+        TaskDefinition<OffsetDateTime> task = TaskDefinition.of("shop", "q", OffsetDateTime.class);
+        OffsetDateTime time = OffsetDateTime.parse("2027-01-01T00:30+02:00");
+        assertEquals(
+                "true",
+                run(PayloadCodec.standard(), task, task.submission(time), time).result());
     }
 
     @Test

@@ -49,6 +49,34 @@ class TransportTest {
     }
 
     @Test
+    void awaitOutlastsAnOutage() throws Exception {
+        String outage = "503 {\"type\":\"/problems/no-leader\",\"retry_after\":60}";
+        try (Receiver node = responding(outage, outage, "200 {\"stage\":\"done\"}")) {
+            assertTrue(Client.to(node.address())
+                    .await("shop", "1", Duration.ofMinutes(10))
+                    .stage()
+                    .isFinal());
+            assertEquals(3, bodies.size());
+        }
+    }
+
+    @Test
+    void tokenIsTrimmedAndNeverPrinted() {
+        try (Receiver node = new Receiver((request, body) ->
+                "200 {\"header\":\"" + request.getRequestHeaders().getFirst("authorization") + "\"}")) {
+            Client client = Client.to(node.address());
+            assertEquals(
+                    "Bearer secret",
+                    client.withToken("secret\n")
+                            .call("GET", "/", null)
+                            .path("header")
+                            .asText());
+            Exception error = assertThrows(IllegalArgumentException.class, () -> client.withToken("sec\nret"));
+            assertEquals("the token contains a control character", error.getMessage());
+        }
+    }
+
+    @Test
     void upsertRetriesWithSameKey() {
         List<String> keys = Collections.synchronizedList(new ArrayList<>());
         try (Receiver node = new Receiver((request, body) -> {

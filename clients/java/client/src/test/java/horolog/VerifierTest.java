@@ -15,6 +15,7 @@ import java.time.ZoneOffset;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.TreeMap;
 import org.junit.jupiter.api.Test;
 
 class VerifierTest {
@@ -112,12 +113,15 @@ class VerifierTest {
         handlers.put("503 {retry-after=2} busy", job -> {
             throw new RetryAfterException(Duration.ofMillis(1500), "busy");
         });
+        handlers.put("503 {horolog-snooze=1500ms, retry-after=2} snoozed", job -> {
+            throw new SnoozeException(Duration.ofMillis(1500));
+        });
         handlers.put("500 {} IllegalStateException: oops", job -> {
             throw new IllegalStateException("oops");
         });
         handlers.forEach((wanted, handler) -> {
             Reply reply = Reply.of(handler, job("a", 1));
-            Map<String, String> headers = new HashMap<>(reply.headers());
+            Map<String, String> headers = new TreeMap<>(reply.headers());
             headers.remove("content-type");
             String body = new String(reply.body(), StandardCharsets.UTF_8);
             assertEquals(wanted, reply.status() + " " + headers + " " + body);

@@ -77,7 +77,7 @@ class WorkerTest {
                         events.add("progress " + lease.path("progress"));
                     }
                     if (lost) {
-                        ((ObjectNode) lease).put("lost", "cancelled");
+                        ((ObjectNode) lease).put("lost", "cancelled").put("revoked", true);
                     } else {
                         hold((ObjectNode) lease);
                     }
@@ -237,7 +237,8 @@ class WorkerTest {
                         change(false, "interrupted");
                     }
                 }));
-        assertTrue(events.startsWith("DELETE 0 left\ninterrupted\n{\"release\":true}"), events);
+        String expected = breaks ? "DELETE 1 left\ninterrupted" : "DELETE 0 left\ninterrupted\n{\"release\":true}";
+        assertTrue(events.startsWith(expected), events);
     }
 
     @Test

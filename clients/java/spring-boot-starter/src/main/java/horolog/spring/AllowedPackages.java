@@ -33,6 +33,7 @@ final class AllowedPackages {
     /** Returns the error for a call that needs a class outside the list. */
     static IllegalStateException refusal(String call, Class<?> type) {
         return new IllegalStateException(
-                "%s is not allowed: add the package of %s to %s".formatted(call, type.getName(), PROPERTY));
+                "%s is not allowed: no annotated method has this name. If it is an imported job, add the package of %s to %s"
+                        .formatted(call, type.getName(), PROPERTY));
     }
 }

@@ -12,19 +12,13 @@ import horolog.RetryAfterException;
 import horolog.Verifier;
 import horolog.Verifier.SignatureException;
 import jakarta.servlet.FilterChain;
-import jakarta.servlet.ReadListener;
 import jakarta.servlet.ServletException;
-import jakarta.servlet.ServletInputStream;
 import jakarta.servlet.http.HttpServletRequest;
-import jakarta.servlet.http.HttpServletRequestWrapper;
 import jakarta.servlet.http.HttpServletResponse;
-import java.io.BufferedReader;
-import java.io.ByteArrayInputStream;
 import java.io.IOException;
-import java.io.InputStreamReader;
-import java.nio.charset.Charset;
-import java.nio.charset.StandardCharsets;
 import java.util.List;
+import java.util.Objects;
+import java.util.stream.Stream;
 import org.springframework.web.filter.OncePerRequestFilter;
 
 /**
@@ -39,6 +33,9 @@ public class HorologFilter extends OncePerRequestFilter {
     private static final int BODY_MAX = 2 << 20;
 
     private final HorologProperties.Callbacks settings;
+    /** The configured path, with a leading slash and without a trailing wildcard. */
+    private final String prefix;
+
     private final Handler methods;
     private final Verifier verifier;
     private final Fences fences = new Fences();
@@ -46,6 +43,11 @@ public class HorologFilter extends OncePerRequestFilter {
     HorologFilter(
             HorologProperties.Callbacks settings, Methods methods, PayloadCodec codec, List<Middleware> middleware) {
         this.settings = settings;
+        this.prefix = settings.path().replaceFirst("^/?", "/").replaceFirst("\\*+$", "");
+        if (!settings.secrets().isEmpty() && prefix.matches(".*[*{?].*")) {
+            throw new IllegalArgumentException(
+                    "horolog.callbacks.path must be a prefix such as /horolog/, not a pattern");
+        }
         Handler wrapped = methods;
         for (int i = middleware.size() - 1; i >= 0; i--) {
             wrapped = middleware.get(i).wrap(wrapped);
@@ -54,13 +56,25 @@ public class HorologFilter extends OncePerRequestFilter {
         this.verifier = settings.secrets().isEmpty() ? null : new Verifier(settings.secrets(), codec);
     }
 
-    private static String path(HttpServletRequest request) {
+    /**
+     * The paths by which the request can reach a controller: as sent, as the container has decoded and normalized it,
+     * and below a servlet that has a prefix.
+     */
+    private static Stream<String> paths(HttpServletRequest request) {
+        String pathInfo = Objects.requireNonNullElse(request.getPathInfo(), "");
+        return Stream.of(rawPath(request), request.getServletPath() + pathInfo, pathInfo);
+    }
+
+    private static String rawPath(HttpServletRequest request) {
         return request.getRequestURI().substring(request.getContextPath().length());
     }
 
     @Override
     protected boolean shouldNotFilter(HttpServletRequest request) {
-        return !path(request).startsWith(settings.path());
+        // Without secrets, every matching request is refused, so match only what the setting says literally.
+        return verifier == null
+                ? !rawPath(request).startsWith(settings.path())
+                : paths(request).noneMatch(path -> path.startsWith(prefix));
     }
 
     /** The failure of a controller's future arrives in a second dispatch. */
@@ -90,7 +104,7 @@ public class HorologFilter extends OncePerRequestFilter {
         }
         if (!fences.raise(job)) {
             response.sendError(409, "a later attempt of this task has begun");
-        } else if (path(request).equals(settings.path() + settings.invoke())) {
+        } else if (paths(request).anyMatch((prefix + settings.invoke())::equals)) {
             writeReply(response, Reply.of(methods, job));
         } else {
             request.setAttribute(JOB, job);
@@ -103,7 +117,9 @@ public class HorologFilter extends OncePerRequestFilter {
             throws ServletException, IOException {
         Job.Scope scope = job.makeCurrent();
         try {
-            chain.doFilter(request, response);
+            LaterResponse later = new LaterResponse(response, job);
+            chain.doFilter(request, later);
+            later.updateStatus();
         } catch (ServletException e) {
             if (e.getCause() instanceof FinalException || e.getCause() instanceof RetryAfterException) {
                 RuntimeException cause = (RuntimeException) e.getCause();
@@ -126,52 +142,5 @@ public class HorologFilter extends OncePerRequestFilter {
         response.setStatus(reply.status());
         reply.headers().forEach(response::setHeader);
         response.getOutputStream().write(reply.body());
-    }
-
-    /** Replays the body that the filter has already read. */
-    private static final class BufferedRequest extends HttpServletRequestWrapper {
-        private final ByteArrayInputStream body;
-
-        BufferedRequest(HttpServletRequest request, byte[] body) {
-            super(request);
-            this.body = new ByteArrayInputStream(body);
-        }
-
-        @Override
-        public ServletInputStream getInputStream() {
-            return new ServletInputStream() {
-                @Override
-                public int read() {
-                    return body.read();
-                }
-
-                @Override
-                public int read(byte[] into, int from, int length) {
-                    return body.read(into, from, length);
-                }
-
-                @Override
-                public boolean isFinished() {
-                    return body.available() == 0;
-                }
-
-                @Override
-                public boolean isReady() {
-                    return true;
-                }
-
-                @Override
-                public void setReadListener(ReadListener listener) {
-                    throw new IllegalStateException("the body has already been read");
-                }
-            };
-        }
-
-        @Override
-        public BufferedReader getReader() {
-            String encoding = getCharacterEncoding();
-            Charset charset = encoding == null ? StandardCharsets.UTF_8 : Charset.forName(encoding);
-            return new BufferedReader(new InputStreamReader(body, charset));
-        }
     }
 }

@@ -9,7 +9,7 @@ import java.lang.annotation.Target;
 @Target(ElementType.METHOD)
 @Retention(RetentionPolicy.RUNTIME)
 public @interface HorologSchedule {
-    /** Expressions such as {@code 0 9 * * 1-5}, {@code 0 30 9 ? * MON-FRI} or {@code @every 90s}. */
+    /** Expressions such as {@code 0 9 * * 1-5}, {@code 0 30 9 ? * MON-FRI} or {@code @every 90s}. {@code -} removes the schedule. */
     String[] cron();
 
     /**

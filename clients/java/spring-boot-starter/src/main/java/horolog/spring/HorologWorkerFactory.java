@@ -8,10 +8,19 @@ import horolog.Target;
 import horolog.TaskBinding;
 import horolog.Worker;
 import java.util.List;
+import java.util.stream.Stream;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 import org.springframework.beans.factory.config.ConfigurableBeanFactory;
 
 /** Builds a worker from the application's beans. Tests can pass one to {@link horolog.testing.TestWorker}. */
 public final class HorologWorkerFactory {
+    private static final Logger LOG = LoggerFactory.getLogger(HorologWorkerFactory.class);
+    /** The expression that switches a schedule off, as in {@code @Scheduled}. */
+    private static final String DISABLED = "-";
+    /** The name of an application that has none. */
+    private static final String DEFAULT_APP = "application";
+
     private final Client client;
     private final HorologProperties properties;
     private final HorologMethods methods;
@@ -44,7 +53,9 @@ public final class HorologWorkerFactory {
     }
 
     private String app() {
-        return properties.app().isEmpty() ? resolve("${spring.application.name:application}") : properties.app();
+        return properties.app().isEmpty()
+                ? resolve("${spring.application.name:" + DEFAULT_APP + "}")
+                : properties.app();
     }
 
     private String queue() {
@@ -56,6 +67,10 @@ public final class HorologWorkerFactory {
     }
 
     Schedules schedules() {
+        if (app().equals(DEFAULT_APP)) {
+            LOG.warn(
+                    "set spring.application.name or horolog.app: applications without a name delete each other's schedules");
+        }
         Schedules schedules = new Schedules(app());
         if (properties.revision() != null) {
             schedules.revision(properties.revision());
@@ -65,9 +80,11 @@ public final class HorologWorkerFactory {
             String id = declared.id().isEmpty() ? app() + "." + method.name() : resolve(declared.id());
             String call = method.name() + "(" + resolve(declared.arguments()) + ")";
             Schedule schedule = Schedule.of(id, Target.invoke(queue(), call));
-            for (String cron : declared.cron()) {
-                schedule.cron(resolve(cron));
+            List<String> crons = Stream.of(declared.cron()).map(this::resolve).toList();
+            if (crons.equals(List.of(DISABLED))) {
+                continue;
             }
+            crons.forEach(schedule::cron);
             if (!declared.zone().isEmpty()) {
                 schedule.zone(resolve(declared.zone()));
             }

@@ -21,6 +21,7 @@ import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.time.Duration;
+import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
@@ -36,6 +37,7 @@ import org.springframework.stereotype.Component;
 import org.springframework.web.bind.annotation.PostMapping;
 import org.springframework.web.bind.annotation.RequestAttribute;
 import org.springframework.web.bind.annotation.RequestBody;
+import org.springframework.web.bind.annotation.RequestParam;
 import org.springframework.web.bind.annotation.RestController;
 
 /** Tests an application that uses the starter against a real node. */
@@ -85,6 +87,17 @@ class StarterTest {
                 throw new FinalException("no such order");
             }
             return ResponseEntity.accepted().body(job.id() + order.number);
+        }
+
+        @PostMapping("/horolog/form")
+        String form(@RequestParam("a") String a, @RequestParam("b") String b) {
+            return a + b;
+        }
+
+        @PostMapping("/horolog/later")
+        String later(@RequestAttribute(HorologFilter.JOB) Job job) {
+            job.later();
+            return "started";
         }
 
         @PostMapping("/horolog/async")
@@ -176,13 +189,54 @@ class StarterTest {
     }
 
     @Test
-    void rejectsUnsignedCallbacks() throws Exception {
-        HttpRequest request = HttpRequest.newBuilder(URI.create(url("/horolog/orders")))
+    void controllersReadFormsAndCanFinishLater() throws Exception {
+        client.call("POST", "/v1/apps/forms/keys", Map.of("secret", SECRET));
+        Map<String, Object> http = Map.of(
+                "url",
+                url("/horolog/form?b=2"),
+                "body",
+                "a=1+%2B",
+                "headers",
+                Map.of("content-type", "application/x-www-form-urlencoded"));
+        client.call("POST", "/v1/tasks", Map.of("app", "forms", "id", "a", "target", Map.of("http", http)));
+        assertEquals("1 +2", client.await("forms", "a", TIMEOUT).result());
+
+        Task task = client.submit(Submission.of("forms", Target.post(url("/horolog/later"), null)));
+        while (task.stage() != Stage.ACCEPTED && !task.stage().isFinal()) {
+            Thread.sleep(10);
+            task = client.get("forms", task.id());
+        }
+        assertEquals(Stage.ACCEPTED, task.stage());
+    }
+
+    private static int postUnsigned(String url) throws Exception {
+        HttpRequest request = HttpRequest.newBuilder(URI.create(url))
                 .POST(HttpRequest.BodyPublishers.ofString("{}"))
                 .build();
-        int status = HttpClient.newHttpClient()
+        return HttpClient.newHttpClient()
                 .send(request, HttpResponse.BodyHandlers.discarding())
                 .statusCode();
-        assertEquals(401, status);
+    }
+
+    @Test
+    void rejectsUnsignedCallbacks() throws Exception {
+        for (String path : List.of("/horolog/orders", "/%68orolog/async", "/horolog;a=b/async")) {
+            assertEquals(401, postUnsigned(url(path)), path);
+        }
+    }
+
+    @Test
+    void verifiesCallbacksBelowAServletPathAndAWildcard() throws Exception {
+        String[] properties = {
+            "--server.port=0",
+            "--spring.mvc.servlet.path=/api",
+            "--horolog.callbacks.path=horolog/**",
+            "--horolog.callbacks.secrets=" + SECRET
+        };
+        try (ConfigurableApplicationContext context =
+                SpringApplication.run(new Class<?>[] {Application.class, Hooks.class}, properties)) {
+            String port = context.getEnvironment().getProperty("local.server.port");
+            assertEquals(401, postUnsigned("http://127.0.0.1:" + port + "/api/horolog/async"));
+        }
     }
 }

@@ -20,6 +20,7 @@ import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.Stream;
+import java.util.stream.StreamSupport;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.extension.ExtendWith;
@@ -31,7 +32,10 @@ import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Scope;
+import org.springframework.context.annotation.ScopedProxyMode;
 import org.springframework.core.annotation.Order;
+import org.springframework.scheduling.annotation.Async;
 import org.springframework.stereotype.Component;
 import org.springframework.util.ClassUtils;
 import tools.jackson.databind.json.JsonMapper;
@@ -112,6 +116,24 @@ class WorkerBeansTest {
         void ambiguous() {}
     }
 
+    @Component("prototype")
+    @Scope("prototype")
+    static class Prototype {
+        @HorologSchedule(cron = "0 9 1 1 *")
+        void run() {}
+
+        @HorologSchedule(cron = "-")
+        void disabled() {}
+    }
+
+    @Component("scoped")
+    @Scope(value = "prototype", proxyMode = ScopedProxyMode.TARGET_CLASS)
+    static class Scoped {
+        @HorologSchedule(cron = "0 9 1 1 *")
+        @Async
+        void run() {}
+    }
+
     private static ConfigurableApplicationContext start(List<Class<?>> beans, String... properties) {
         SpringApplication application = new SpringApplication(beans.toArray(Class<?>[]::new));
         application.setWebApplicationType(WebApplicationType.NONE);
@@ -169,6 +191,32 @@ class WorkerBeansTest {
             assertEquals("spring", schedule.path("dialect").asText());
             assertEquals("7", schedule.at("/labels/owner-revision").asText());
             assertTrue(output.getAll().contains("schedule beans.reports.ambiguous: "));
+        }
+    }
+
+    @Test
+    void findsLazyAndScopedBeans(CapturedOutput output) {
+        try (ConfigurableApplicationContext context = start(
+                List.of(WithoutMapper.class, Reports.class, Prototype.class, Scoped.class, Mails.class),
+                "cron=0 9 1 1 *",
+                "spring.main.lazy-initialization=true",
+                "horolog.revision=7")) {
+            context.getBean(Prototype.class);
+            Client client = context.getBean(Client.class);
+            assertEquals(
+                    List.of(
+                            "beans.prototype.run",
+                            "beans.reports.ambiguous",
+                            "beans.reports.explicit",
+                            "beans.scoped.run"),
+                    StreamSupport.stream(
+                                    client.call("GET", "/v1/schedules?group=beans", null)
+                                            .path("schedules")
+                                            .spliterator(),
+                                    false)
+                            .map(schedule -> schedule.path("id").asText())
+                            .toList());
+            assertTrue(output.getAll().contains("scoped.run is @Async and void"));
         }
     }
 
