@@ -45,8 +45,8 @@ class Context:
             node.wait_until_ready()
         return nodes
 
-    def driver(self) -> Driver:
-        driver = Driver(self._command, self.servers, self.directory / f"driver-{len(self.drivers)}.log")
+    def driver(self, token: str | None = None) -> Driver:
+        driver = Driver(self._command, self.servers, self.directory / f"driver-{len(self.drivers)}.log", token)
         self.drivers.append(driver)
         return driver
 

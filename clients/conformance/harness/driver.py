@@ -16,10 +16,10 @@ GRACEFUL_EXITS = (0, 128 + signal.SIGTERM)
 
 
 class Driver:
-    def __init__(self, command: list[str], servers: str, log: Path) -> None:
+    def __init__(self, command: list[str], servers: str, log: Path, token: str | None = None) -> None:
         self.events: list[Event] = []
         self._log = log
-        env = CLEAN_ENV | {"HOROLOG_SERVER": servers}
+        env = CLEAN_ENV | {"HOROLOG_SERVER": servers} | ({"HOROLOG_TOKEN": token} if token else {})
         with open(log, "wb") as stderr:
             self.process = subprocess.Popen(
                 command, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=stderr, text=True

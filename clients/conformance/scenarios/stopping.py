@@ -113,7 +113,16 @@ def shutdown_finishes_running_tasks_and_takes_no_more(t: Context) -> None:
 
 @scenario
 def shutdown_releases_tasks_after_grace(t: Context) -> None:
-    first = t.worker(grace_ms=300)
+    release_after_grace(t, slots=1)
+
+
+@scenario
+def shutdown_releases_tasks_while_a_poll_is_pending(t: Context) -> None:
+    release_after_grace(t, slots=2)
+
+
+def release_after_grace(t: Context, slots: int) -> None:
+    first = t.worker(grace_ms=300, slots=slots)
     t.submit("a", {"do": "await_stop", "ms": 300}, RETURN, attempts=1)
     first.expect("start", id="a")
     first.terminate()

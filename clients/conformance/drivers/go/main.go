@@ -18,12 +18,14 @@ type command struct {
 	Command, App, Queue, Name, ID, To, TraceParent, Owner string
 	IDs                                                   []string
 	Count, Slots                                          int
-	Upsert, Middleware                                    bool
-	DebounceMS                                            *millis `json:"debounce_ms"`
-	MaxDelayMS                                            millis  `json:"max_delay_ms"`
-	DelayMS                                               millis  `json:"delay_ms"`
-	GraceMS                                               millis  `json:"grace_ms"`
-	DryRun                                                bool    `json:"dry_run"`
+	Upsert, Middleware, Paused                            bool
+	DebounceMS                                            *millis   `json:"debounce_ms"`
+	MaxDelayMS                                            millis    `json:"max_delay_ms"`
+	DelayMS                                               millis    `json:"delay_ms"`
+	GraceMS                                               millis    `json:"grace_ms"`
+	DryRun                                                bool      `json:"dry_run"`
+	CatchUpFrom                                           time.Time `json:"catch_up_from"`
+	End                                                   time.Time
 	Revision                                              *int64
 	Schedules                                             map[string]string
 	Typed                                                 []string
@@ -143,7 +145,8 @@ func (c command) schedules() *horolog.Schedules {
 		schedules.SetRevision(*c.Revision)
 	}
 	for id, cron := range c.Schedules {
-		schedules.Every(cron, horolog.Schedule{ID: id, Target: horolog.Queue(c.Queue, nil)}, func(_ context.Context, job *horolog.Job) error {
+		schedule := horolog.Schedule{ID: id, Target: horolog.Queue(c.Queue, nil), Paused: c.Paused, CatchUpFrom: c.CatchUpFrom, End: c.End}
+		schedules.Every(cron, schedule, func(_ context.Context, job *horolog.Job) error {
 			emit("scheduled", fields{"schedule": job.Schedule})
 			return nil
 		})

@@ -42,8 +42,10 @@ def mail(command: Command, name: str | None) -> TaskDefinition[Mail]:
 
 def schedules_of(command: Command) -> Schedules:
     schedules = Schedules(command["owner"])
+    options = {field: command[field] for field in ("paused", "catch_up_from", "end") if field in command}
     for id, cron in command["schedules"].items():
-        schedules.every(cron, id=id, queue=command["queue"])(lambda job: emit("scheduled", schedule=job.schedule))
+        register = schedules.every(cron, id=id, queue=command["queue"], **options)
+        register(lambda job: emit("scheduled", schedule=job.schedule))
     return schedules
 
 

@@ -28,10 +28,10 @@ function mail({ app, queue, name }) {
 }
 
 /** @param {any} command */
-function schedulesOf({ owner, queue, schedules: crons }) {
+function schedulesOf({ owner, queue, schedules: crons, paused, catch_up_from, end }) {
   const schedules = new Schedules(owner);
   for (const [id, cron] of Object.entries(crons)) {
-    schedules.every(cron, { id, queue }, ({ schedule }) => emit("scheduled", { schedule }));
+    schedules.every(cron, { id, queue, paused, catch_up_from, end }, ({ schedule }) => emit("scheduled", { schedule }));
   }
   return schedules;
 }

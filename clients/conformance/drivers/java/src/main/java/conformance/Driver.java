@@ -25,6 +25,7 @@ import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.SQLException;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Locale;
@@ -153,10 +154,17 @@ public final class Driver {
         }
         Target target = Target.queue(command.path("queue").asText(), null);
         for (Map.Entry<String, JsonNode> entry : command.path("schedules").properties()) {
-            schedules.every(
-                    entry.getValue().asText(),
-                    Schedule.of(entry.getKey(), target),
-                    job -> emit("scheduled", "schedule", job.schedule()));
+            Schedule schedule = Schedule.of(entry.getKey(), target);
+            if (command.path("paused").asBoolean()) {
+                schedule.paused();
+            }
+            if (command.has("catch_up_from")) {
+                schedule.catchUpFrom(Instant.parse(command.path("catch_up_from").asText()));
+            }
+            if (command.has("end")) {
+                schedule.between(null, Instant.parse(command.path("end").asText()));
+            }
+            schedules.every(entry.getValue().asText(), schedule, job -> emit("scheduled", "schedule", job.schedule()));
         }
         return schedules;
     }
