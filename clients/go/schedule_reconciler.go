@@ -110,15 +110,21 @@ func (r *reconciler) pass(ctx context.Context) error {
 		}
 	}
 	for i, schedule := range declared {
-		if ended[i] {
-			r.notes[schedule.ID] = []string{"it has no future occurrences, so it is not applied"}
-			r.record(schedule.ID, "none")
-		} else if stored[i].isLive() {
+		switch {
+		case ended[i]:
+			err = nil
+		case stored[i].isLive():
 			err = r.update(ctx, schedule, stored[i])
-		} else {
+		default:
 			err = r.create(ctx, schedule)
 		}
-		if err != nil {
+		// An older server rejects it only now.
+		if ended[i] || hasEnded(schedule, stored[i], err) {
+			if !slices.ContainsFunc(r.changes, func(c Change) bool { return c.ID == schedule.ID }) {
+				r.notes[schedule.ID] = []string{"it has no future occurrences, so it is not applied"}
+			}
+			r.record(schedule.ID, "none")
+		} else if err != nil {
 			return fmt.Errorf("schedule %s: %w", schedule.ID, err)
 		}
 	}
@@ -201,9 +207,9 @@ func (r *reconciler) create(ctx context.Context, schedule Schedule) error {
 	return nil
 }
 
-// hasEnded reports whether validation failed only because the schedule's last occurrence has passed.
+// hasEnded reports whether a request failed only because the schedule's last occurrence has passed.
 func hasEnded(declared Schedule, stored *storedSchedule, err error) bool {
-	if !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), "would never run") {
+	if !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), "would never") {
 		return false
 	}
 	if stored.isLive() {
@@ -282,11 +288,12 @@ func (r *reconciler) update(ctx context.Context, schedule Schedule, stored *stor
 
 func (r *reconciler) remove(ctx context.Context, stored *storedSchedule) error {
 	if !r.dryRun {
-		// The label on the deleted schedule keeps an older replica from creating it again.
-		if own := r.ownRevision(); own != "" && own != stored.Labels[revisionLabel] {
+		// The label on the deleted schedule keeps an older replica from creating it again. Changing a finished
+		// schedule would restart its max_runs, and one that has just ended cannot be changed.
+		if own := r.ownRevision(); own != "" && stored.Next != nil && own != stored.Labels[revisionLabel] {
 			patch := map[string]any{"labels": map[string]string{revisionLabel: own}}
 			label := request{method: http.MethodPatch, path: schedulePath(stored.ID), body: patch, ifMatch: stored.etag()}
-			if _, err := r.client.call(ctx, label, stored); err != nil {
+			if _, err := r.client.call(ctx, label, stored); err != nil && !errors.Is(err, ErrInvalid) {
 				return raceIf(err, ErrChanged, ErrNotFound, ErrUnknown)
 			}
 		}

@@ -49,8 +49,11 @@ func (s *Schedules) SetRevision(revision int64) {
 // Every declares a schedule with an expression such as "0 9 * * 1-5" or "@every 90s". Each occurrence runs the
 // schedule's target or, if run is not nil, run in a worker that serves the target's queue. Every returns run, so that
 // it can be used in a package-level variable declaration. The labels "owner" and "owner-revision" are reserved.
+// The expression is empty for a schedule that has only At or Every.
 func (s *Schedules) Every(expression string, schedule Schedule, run Handler) Handler {
-	schedule.Crons = append([]string{expression}, schedule.Crons...)
+	if expression != "" {
+		schedule.Crons = append([]string{expression}, schedule.Crons...)
+	}
 	labels := map[string]string{}
 	maps.Copy(labels, schedule.Labels)
 	labels[ownerLabel] = s.owner

@@ -3,6 +3,7 @@ package horolog
 import (
 	"context"
 	"testing"
+	"time"
 )
 
 func TestScheduleIDsYieldValidMethodNames(t *testing.T) {
@@ -33,4 +34,10 @@ func TestReservedLabelsCannotBeOverridden(t *testing.T) {
 	schedules := NewSchedules("shop")
 	schedules.Every("@daily", Schedule{ID: "shop.a", Labels: map[string]string{ownerLabel: "other", revisionLabel: "9"}}, nil)
 	equal(t, string(must[[]byte](t)(marshal(schedules.declared[0].Labels))), `{"owner":"shop"}`)
+}
+
+func TestScheduleWithoutExpression(t *testing.T) {
+	schedules := NewSchedules("once")
+	schedules.Every("", Schedule{ID: "once.a", At: time.Now().Add(time.Hour), Target: Queue("once", nil)}, nil)
+	equal(t, must[[]Change](t)(schedules.Apply(testContext(t), realClient(t), false))[0].Change, "create")
 }

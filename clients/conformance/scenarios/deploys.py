@@ -119,6 +119,8 @@ def ended_schedule_does_not_block_a_restart(t: Context) -> None:
     eventually("the end", lambda: t.node.call("GET", f"/v1/schedules/{t.name}.a")["next"] is None)
     assert apply(t, replica, {"a": "@every 1s", "b": NINE}, end=end) == {"a": "none", "b": "none"}
     assert list(stored(t)) == ["a"] and "no future occurrences" in replica.log
+    assert apply(t, replica, {"b": NINE}, end=end, dry_run=True) == {"a": "remove", "b": "none"}
+    assert apply(t, replica, {"b": NINE}, revision=1) == {"a": "remove", "b": "create"}
 
 
 @scenario

@@ -177,18 +177,27 @@ def batches(tasks: Iterable[Submission]) -> Iterator[list[Line]]:
     batch: list[Line] = []
     size = 0
     for task in tasks:
-        with_id: Submission = {"id": uuid(), **task}
-        try:
-            batch.append(Line(with_id["app"], with_id["id"], to_json(with_id)))
-        except (TypeError, ValueError) as error:
-            # Raising would lose the results of the earlier batches.
-            batch.append(Line(with_id["app"], with_id["id"], "", Invalid(f"cannot be written as JSON: {error}")))
+        batch.append(line_of(task))
         size += len(batch[-1].text)
         if len(batch) == BATCH_TASKS or size > BATCH_CHARACTERS:
             yield batch
             batch, size = [], 0
     if batch:
         yield batch
+
+
+def line_of(task: Submission) -> Line:
+    """Never raises, which would lose the results of the earlier batches."""
+    app, id = "", uuid()
+    try:
+        with_id: Submission = {"id": id, **task}
+        app, id = with_id.get("app", ""), with_id["id"]
+        text = to_json(with_id)
+        # Fails for a lone surrogate.
+        text.encode()
+    except (TypeError, ValueError) as error:
+        return Line(app, id, "", Invalid(f"cannot be written as JSON: {error}"))
+    return Line(app, id, text)
 
 
 def path_of(app: str, id: str) -> str:

@@ -23,7 +23,7 @@ CREATION_FIELDS = ("paused", "catch_up_from")
 #: How older servers reject a dry run of a creation.
 NO_DRY_RUN = ('unknown query parameter "dry_run"', "unknown field `paused`")
 #: How the server rejects a schedule without future occurrences.
-NEVER_RUNS = "would never run"
+NEVER_RUNS = "would never"
 #: How often a reconciliation starts again after a concurrent change, and the longest pause before it, in seconds.
 RESTARTS_MAX = 10
 RESTART_JITTER = 0.2
@@ -96,14 +96,15 @@ class Reconciler:
                 raise Conflict(f"the schedule {id} belongs to {owner}")
         declared = {id: _for_update(definition) if id in live else definition for id, definition in declared.items()}
         # A partial apply would leave a revision that locks out the running release.
-        ended = {id for id, definition in declared.items() if not self._validate(definition, live.get(id))}
         for id, definition in declared.items():
-            if id in ended:
-                self._record(id, "none", {})
-            elif id in live:
-                self._update(definition, live[id])
-            else:
-                self._create(definition)
+            with self._unless_ended(definition, live.get(id)):
+                self._validate(definition)
+        for id, definition in declared.items():
+            with self._unless_ended(definition, live.get(id)):
+                if id in live:
+                    self._update(definition, live[id])
+                else:
+                    self._create(definition)
         for id in sorted(owned.keys() - matched):
             if owned[id]["state"] != "deleted":
                 self._remove(owned[id])
@@ -131,28 +132,37 @@ class Reconciler:
             int(labels[REVISION]) if labels.get(OWNER) == self._owner and labels.get(REVISION, "").isdecimal() else -1
         )
 
-    def _validate(self, definition: Schedule, stored: Schedule | None) -> bool:
-        """Raises if the definition is invalid. Returns False if its last occurrence has passed."""
+    @contextlib.contextmanager
+    def _unless_ended(self, definition: Schedule, stored: Schedule | None) -> Iterator[None]:
+        """Skips a schedule whose last occurrence has passed. Names any other rejected schedule in the error."""
+        id = definition["id"]
+        try:
+            yield
+        except Invalid as error:
+            has_ended = not stored.get("next") if stored else definition.get("end") or definition.get("at")
+            if not (has_ended and NEVER_RUNS in str(error)):
+                raise Invalid(f"schedule {id}: {error}", error.problem) from None
+            if id not in self._changes:
+                self._warn(f"schedule {id} has no future occurrences, so it is not applied")
+                self._record(id, "none", {})
+
+    def _validate(self, definition: Schedule) -> None:
         # Servers that ignore `dry_run` would create the schedule, but they reject the field `paused`.
         body = {"paused": False, **self._labelled(definition, self._label)}
         try:
             with contextlib.suppress(Conflict):
                 self._client.request("POST", "/v1/schedules?dry_run=true", body)
         except Invalid as error:
-            has_ended = not stored.get("next") if stored else definition.get("end") or definition.get("at")
-            if has_ended and NEVER_RUNS in str(error):
-                self._warn(f"schedule {definition['id']} has no future occurrences, so it is not applied")
-                return False
             if not any(text in str(error) for text in NO_DRY_RUN):
-                raise Invalid(f"schedule {definition['id']}: {error}", error.problem) from None
+                raise
             self._server_validates = False
             if self._dry_run:
                 self._warn("this version of the server cannot validate new schedules")
-        return True
 
     def _create(self, definition: Schedule) -> None:
         if self._dry_run:
-            self._record(definition["id"], "create", {})
+            if definition["id"] not in self._changes:
+                self._record(definition["id"], "create", {})
             return
         response = self._client.request("POST", "/v1/schedules", self._labelled(definition, self._label))
         self._record(definition["id"], "create" if response.status == 201 else "none", response.body)
@@ -180,10 +190,12 @@ class Reconciler:
     def _remove(self, stored: Schedule) -> None:
         path = _path(stored["id"])
         if not self._dry_run:
-            if self._label is not None:
-                # The deleted schedule keeps this label, which stops an older replica from creating it again.
-                label = {"labels": {REVISION: self._label}}
-                stored = self._client.request("PATCH", path, label, headers=_if_match(stored)).body
+            # The deleted schedule keeps this label, which stops an older replica from creating it again. Changing a
+            # finished schedule would restart its `max_runs`, and one that has just ended cannot be changed.
+            if self._label is not None and stored.get("next"):
+                with contextlib.suppress(Invalid):
+                    label = {"labels": {REVISION: self._label}}
+                    stored = self._client.request("PATCH", path, label, headers=_if_match(stored)).body
             with contextlib.suppress(NotFound):
                 self._client.request("DELETE", path, headers=_if_match(stored))
         self._record(stored["id"], "remove", {})

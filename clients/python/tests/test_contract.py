@@ -252,10 +252,11 @@ def test_unencodable_task_fails_alone_and_the_input_list_can_be_reused(horolog: 
     async def submit() -> list[Any]:
         tasks: list[Submission] = [
             {"app": "unencodable", "target": {"queue": "unencodable", "payload": payload}}
-            for payload in (1, float("nan"), object(), 4)
+            for payload in (1, float("nan"), "\ud83d", 4)
         ]
+        tasks += [{"target": {"queue": "unencodable"}}, None]  # type: ignore[list-item, typeddict-item]
         results = AsyncClient(horolog.url).submit_many(tasks)
         tasks.clear()
         return [type(result.error) for result in await results]
 
-    assert asyncio.run(submit()) == [type(None), Invalid, Invalid, type(None)]
+    assert asyncio.run(submit()) == [type(None), Invalid, Invalid, type(None), Invalid, Invalid]

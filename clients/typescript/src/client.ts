@@ -184,7 +184,7 @@ interface BatchLine {
 }
 
 function lineOf(task: Submission): BatchLine {
-  const [app, id] = [task.app, task.id ?? uuid()];
+  const [app, id] = [task?.app, task?.id ?? uuid()];
   try {
     return { app, id, text: stringifyRequest({ ...task, id }) };
   } catch (error) {

@@ -68,7 +68,7 @@ export async function reconcile(
 }
 
 /** How the server rejects a schedule without future occurrences. */
-const NEVER_RUNS = "would never run";
+const NEVER_RUNS = "would never";
 /** How older servers reject a dry run of a creation. */
 const NO_DRY_RUN = /unknown query parameter "dry_run"|unknown field `paused`/;
 
@@ -113,13 +113,12 @@ class Reconciler {
       return { definition: existing ? forUpdate(definition) : definition, existing };
     });
     // A partial apply would leave a revision that locks out the running release.
-    const ended = new Set<ScheduleDefinition>();
     for (const { definition, existing } of steps) {
-      if (!(await this.#validate(definition, existing))) ended.add(definition);
+      await this.#unlessEnded(definition, existing, this.#validate(definition));
     }
     for (const { definition, existing } of steps) {
-      if (ended.has(definition)) this.#record(definition.id, "none");
-      else await (existing ? this.#update(definition, existing) : this.#create(definition));
+      const write = existing ? this.#update(definition, existing) : this.#create(definition);
+      await this.#unlessEnded(definition, existing, write);
     }
     for (const schedule of live.values()) await this.#remove(schedule);
     return [...this.#changes.values()];
@@ -153,31 +152,32 @@ class Reconciler {
     return { stored, storedIds };
   }
 
-  /** Throws if the definition is invalid. Returns false if its last occurrence has passed. */
-  async #validate(definition: ScheduleDefinition, existing: Stored | undefined): Promise<boolean> {
+  /** Skips a schedule that is rejected only because its last occurrence has passed. Names any other in the error. */
+  async #unlessEnded({ id, end, at }: ScheduleDefinition, existing: Stored | undefined, step: Promise<void>) {
+    try {
+      await step;
+    } catch (error) {
+      if (!(error instanceof Invalid)) throw error;
+      const hasEnded = (existing ? !existing.next : end || at) && error.message.includes(NEVER_RUNS);
+      if (!hasEnded) throw new Invalid(`schedule ${id}: ${error.message}`, error.problem);
+      if (!this.#changes.has(id)) this.#warn(`schedule ${id} has no future occurrences, so it is not applied`);
+      this.#record(id, "none");
+    }
+  }
+
+  async #validate(definition: ScheduleDefinition): Promise<void> {
     // Servers that ignore `dry_run` would create the schedule, but they reject the field `paused`.
     const body = { ...this.#labelled(definition, this.#revision), paused: definition.paused ?? false };
-    try {
-      await this.#request("POST", "/v1/schedules?dry_run=true", { body });
-    } catch (error) {
-      if (error instanceof Conflict) return true;
-      if (!(error instanceof Invalid)) throw error;
-      const hasEnded = existing ? !existing.next : definition.end || definition.at;
-      if (hasEnded && error.message.includes(NEVER_RUNS)) {
-        this.#warn(`schedule ${definition.id} has no future occurrences, so it is not applied`);
-        return false;
-      }
-      if (!NO_DRY_RUN.test(error.message)) {
-        throw new Invalid(`schedule ${definition.id}: ${error.message}`, error.problem);
-      }
+    await this.#request("POST", "/v1/schedules?dry_run=true", { body }).catch((error) => {
+      if (error instanceof Conflict) return;
+      if (!(error instanceof Invalid && NO_DRY_RUN.test(error.message))) throw error;
       this.#serverValidates = false;
       if (this.options.dryRun) this.#warn("this version of the server cannot validate new schedules");
-    }
-    return true;
+    });
   }
 
   async #create(definition: ScheduleDefinition): Promise<void> {
-    if (this.options.dryRun) return this.#record(definition.id, "create");
+    if (this.options.dryRun) return this.#record(definition.id, this.#changes.has(definition.id) ? "none" : "create");
     const response = await this.#request("POST", "/v1/schedules", { body: this.#labelled(definition, this.#revision) });
     this.#record(definition.id, response.status === 201 ? "create" : "none", response);
   }
@@ -210,10 +210,15 @@ class Reconciler {
   async #remove(schedule: Stored): Promise<void> {
     if (!this.options.dryRun) {
       let headers = ifMatch(schedule);
-      if (this.#revision !== undefined) {
-        // The deleted schedule keeps this label, which stops an older replica from creating it again.
+      // The deleted schedule keeps this label, which stops an older replica from creating it again. Changing a
+      // finished schedule would restart its `max_runs`, and one that has just ended cannot be changed.
+      if (this.#revision !== undefined && schedule.next) {
         const body = { labels: { [REVISION]: this.#revision } };
-        headers = ifMatch((await this.#request("PATCH", pathOf(schedule.id), { body, headers })).body as Stored);
+        try {
+          headers = ifMatch((await this.#request("PATCH", pathOf(schedule.id), { body, headers })).body as Stored);
+        } catch (error) {
+          if (!(error instanceof Invalid)) throw error;
+        }
       }
       await this.#request("DELETE", pathOf(schedule.id), { headers }).catch(ignoreNotFound);
     }

@@ -31,7 +31,7 @@ final class ScheduleReconciler {
     private static final long JITTER_MAX_MILLIS = 100;
 
     /** How the server rejects a schedule without future occurrences. */
-    private static final String NEVER_RUNS = "would never run";
+    private static final String NEVER_RUNS = "would never";
     /** How older servers reject a dry run of a creation. */
     private static final List<String> NO_DRY_RUN =
             List.of("unknown query parameter \"dry_run\"", "unknown field `paused`");
@@ -121,15 +121,12 @@ final class ScheduleReconciler {
             }
         });
         // A partial apply would leave a revision that locks out the running release.
-        List<Schedule> ended = declared.values().stream()
-                .filter(schedule -> !validate(schedule, stored.get(storedIds.get(schedule.fullId()))))
+        List<Schedule> valid = declared.values().stream()
+                .filter(schedule -> validate(schedule, stored.get(storedIds.get(schedule.fullId()))))
                 .toList();
         for (Schedule schedule : declared.values()) {
             JsonNode existing = stored.remove(storedIds.get(schedule.fullId()));
-            if (ended.contains(schedule)) {
-                continue;
-            }
-            Change change = existing == null ? create(schedule) : update(schedule, existing);
+            Change change = valid.contains(schedule) ? write(schedule, existing) : Change.NONE;
             if (change != Change.NONE) {
                 changes.put(schedule.id, change);
                 wrote = true;
@@ -179,13 +176,9 @@ final class ScheduleReconciler {
         } catch (Conflict e) {
             // It is valid, and differs from the stored one.
         } catch (Invalid e) {
-            boolean hasEnded = exists ? !existing.hasNonNull("next") : schedule.end != null || schedule.at != null;
-            if (hasEnded && e.getMessage().contains(NEVER_RUNS)) {
-                LOG.log(Level.WARNING, "schedule {0} has no future occurrences, so it is not applied", schedule.id);
-                return false;
-            }
             if (NO_DRY_RUN.stream().noneMatch(e.getMessage()::contains)) {
-                throw new Invalid(e.status(), e.type(), "schedule " + schedule.id + ": " + e.getMessage());
+                throwUnlessEnded(schedule, existing, e);
+                return false;
             }
             serverValidates = false;
             if (dryRun) {
@@ -193,6 +186,29 @@ final class ScheduleReconciler {
             }
         }
         return true;
+    }
+
+    /** Skips a schedule that is rejected only because its last occurrence has passed. Names any other in the error. */
+    private void throwUnlessEnded(Schedule schedule, JsonNode existing, Invalid e) {
+        boolean hasEnded =
+                existing != null ? !existing.hasNonNull("next") : schedule.end != null || schedule.at != null;
+        if (!hasEnded || !e.getMessage().contains(NEVER_RUNS)) {
+            throw new Invalid(e.status(), e.type(), "schedule " + schedule.id + ": " + e.getMessage());
+        }
+        String message = "schedule " + schedule.id + " has no future occurrences, so it is not applied";
+        if (changes.get(schedule.id) == Change.NONE && loggedNotes.add(message)) {
+            LOG.log(Level.WARNING, message);
+        }
+    }
+
+    private Change write(Schedule schedule, JsonNode existing) throws Race {
+        try {
+            return existing == null ? create(schedule) : update(schedule, existing);
+        } catch (Invalid e) {
+            // An older server could not validate it in advance.
+            throwUnlessEnded(schedule, existing, e);
+            return Change.NONE;
+        }
     }
 
     private Change create(Schedule schedule) throws Race {
@@ -232,10 +248,15 @@ final class ScheduleReconciler {
 
     private void remove(String id, JsonNode existing) throws Race {
         JsonNode current = existing;
-        if (revision != null && revision != storedRevision(existing)) {
-            // The deleted schedule keeps this label, which stops an old replica from creating it again.
+        // The deleted schedule keeps this label, which stops an old replica from creating it again. Changing a finished
+        // schedule would restart its max_runs.
+        if (revision != null && revision != storedRevision(existing) && existing.hasNonNull("next")) {
             Object label = Map.of("labels", Map.of(REVISION, revisionLabel()));
-            current = sendIfUnchanged(existing, new Call("PATCH", path(id), label));
+            try {
+                current = sendIfUnchanged(existing, new Call("PATCH", path(id), label));
+            } catch (Invalid e) {
+                // It has just ended, and cannot be changed any more.
+            }
         }
         sendIfUnchanged(current, new Call("DELETE", path(id), null));
     }

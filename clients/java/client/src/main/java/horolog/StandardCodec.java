@@ -52,7 +52,7 @@ final class StandardCodec implements PayloadCodec {
 
     /**
      * Decodes JSON that either the application's mapper or this codec wrote. A mapper with another naming strategy
-     * would silently skip this codec's fields as unknown, so a format in which every field is known takes precedence.
+     * would silently skip this codec's fields as unknown, so the format that fits better takes precedence.
      */
     static Object decodeEitherFormat(byte[] json, Type type, PayloadCodec codec, Decoder application)
             throws IOException {
@@ -65,30 +65,33 @@ final class StandardCodec implements PayloadCodec {
     }
 
     /**
-     * Returns null unless there is evidence of this codec's format: it would write the same JSON, or the application's
-     * mapper would use other field names. Otherwise this codec would accept what a stricter mapper has rejected.
+     * Returns null unless there is evidence of this codec's format: it would write the same JSON, or it knows more of
+     * the fields. Otherwise this codec would accept what a stricter mapper has rejected.
      */
     private static Object tryStandardFormat(byte[] json, Type type, PayloadCodec application) {
         try {
-            Object value = reader(type)
-                    .with(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES)
-                    .readValue(json);
+            Object value = INSTANCE.decode(json, type);
             JsonNode given = Json.read(json);
-            boolean isStandard = given.equals(Json.read(INSTANCE.encode(value)))
-                    || hasOtherFields(given, Json.read(application.encode(value)));
+            JsonNode standard = Json.read(INSTANCE.encode(value));
+            boolean isStandard = given.equals(standard)
+                    || otherFields(given, standard) < otherFields(given, Json.read(application.encode(value)));
             return isStandard ? value : null;
         } catch (IOException notInStandardFormat) {
             return null;
         }
     }
 
-    /** Whether the JSON has a field, at any depth, that the reference lacks. */
-    private static boolean hasOtherFields(JsonNode json, JsonNode reference) {
+    /** Counts the fields, at any depth, that have a value in the JSON and are missing in the reference. */
+    private static int otherFields(JsonNode json, JsonNode reference) {
         if (json.isArray()) {
-            return IntStream.range(0, json.size()).anyMatch(i -> hasOtherFields(json.get(i), reference.path(i)));
+            return IntStream.range(0, json.size())
+                    .map(i -> otherFields(json.get(i), reference.path(i)))
+                    .sum();
         }
         return json.properties().stream()
-                .anyMatch(field -> !reference.has(field.getKey())
-                        || hasOtherFields(field.getValue(), reference.get(field.getKey())));
+                .filter(field -> !field.getValue().isNull())
+                .mapToInt(field -> (reference.has(field.getKey()) ? 0 : 1)
+                        + otherFields(field.getValue(), reference.path(field.getKey())))
+                .sum();
     }
 }

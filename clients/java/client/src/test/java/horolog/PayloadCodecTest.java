@@ -70,7 +70,11 @@ class PayloadCodecTest {
     void applicationMapperAlsoReadsTheStandardFormat(PayloadCodec codec) {
         TaskDefinition<Line> lines = TaskDefinition.of("shop", "lines", Line.class);
         TestWorker worker = new TestWorker(new Worker(new FakeClient(codec).client()).on(lines, (line, job) -> line));
-        for (Object payload : List.of(new Line(7), Map.of("lineNumber", 7), Map.of("line_number", 7, "new", 1))) {
+        for (Object payload : List.of(
+                new Line(7),
+                Map.of("lineNumber", 7),
+                Map.of("lineNumber", 7, "new", 1),
+                Map.of("line_number", 7, "new", 1))) {
             assertEquals(
                     "{\"line_number\":7}",
                     worker.run(Submission.of("shop", Target.queue("lines", payload)))

@@ -69,6 +69,11 @@ public class HorologAutoConfiguration {
     @ConditionalOnClass(name = "org.springframework.web.filter.OncePerRequestFilter")
     static class Callbacks {
         @Bean
+        CallbackOutcomes horologCallbackOutcomes() {
+            return new CallbackOutcomes();
+        }
+
+        @Bean
         @ConditionalOnMissingBean
         @DependsOn("horologImportedJobs")
         HorologFilter horologFilter(

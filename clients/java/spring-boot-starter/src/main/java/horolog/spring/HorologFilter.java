@@ -121,21 +121,25 @@ public class HorologFilter extends OncePerRequestFilter {
             chain.doFilter(request, later);
             later.updateStatus();
         } catch (ServletException e) {
-            if (e.getCause() instanceof FinalException || e.getCause() instanceof RetryAfterException) {
-                RuntimeException cause = (RuntimeException) e.getCause();
-                writeReply(
-                        response,
-                        Reply.of(
-                                failed -> {
-                                    throw cause;
-                                },
-                                job));
+            if (isOutcome(e.getCause())) {
+                writeOutcome(response, job, (RuntimeException) e.getCause());
                 return;
             }
             throw e;
         } finally {
             scope.close();
         }
+    }
+
+    static boolean isOutcome(Throwable e) {
+        return e instanceof FinalException || e instanceof RetryAfterException;
+    }
+
+    static void writeOutcome(HttpServletResponse response, Job job, RuntimeException outcome) throws IOException {
+        Handler failing = failed -> {
+            throw outcome;
+        };
+        writeReply(response, Reply.of(failing, job));
     }
 
     private static void writeReply(HttpServletResponse response, Reply reply) throws IOException {

@@ -12,6 +12,7 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import org.springframework.aop.framework.ProxyFactoryBean;
 import org.springframework.aop.scope.ScopedProxyUtils;
 import org.springframework.aop.support.AopUtils;
 import org.springframework.beans.factory.BeanFactory;
@@ -69,6 +70,10 @@ final class HorologMethods implements BeanPostProcessor, BeanFactoryAware, Smart
 
     @Override
     public Object postProcessAfterInitialization(Object bean, String beanName) {
+        if (bean instanceof ProxyFactoryBean) {
+            // It reports its target's class as its own. The proxy that it creates is initialized later.
+            return bean;
+        }
         Set<Method> found = taskMethods(AopUtils.getTargetClass(bean));
         // A prototype is initialized many times, and a scoped bean is invoked through its proxy.
         if (!found.isEmpty() && !ScopedProxyUtils.isScopedTarget(beanName) && registered.add(beanName)) {

@@ -34,11 +34,13 @@ import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.http.ResponseEntity;
 import org.springframework.stereotype.Component;
+import org.springframework.web.bind.annotation.ExceptionHandler;
 import org.springframework.web.bind.annotation.PostMapping;
 import org.springframework.web.bind.annotation.RequestAttribute;
 import org.springframework.web.bind.annotation.RequestBody;
 import org.springframework.web.bind.annotation.RequestParam;
 import org.springframework.web.bind.annotation.RestController;
+import org.springframework.web.bind.annotation.RestControllerAdvice;
 
 /** Tests an application that uses the starter against a real node. */
 class StarterTest {
@@ -108,12 +110,20 @@ class StarterTest {
         }
     }
 
+    @RestControllerAdvice
+    static class CatchAll {
+        @ExceptionHandler(Exception.class)
+        ResponseEntity<String> handle() {
+            return ResponseEntity.internalServerError().body("sorry");
+        }
+    }
+
     record Order(int number) {}
 
     @BeforeAll
     static void start() {
         client = Client.to(Node.address());
-        Class<?>[] beans = {Application.class, DemoTask.class, Mails.class, Hooks.class};
+        Class<?>[] beans = {Application.class, DemoTask.class, Mails.class, Hooks.class, CatchAll.class};
         application = SpringApplication.run(beans, new String[] {
             "--server.port=0",
             "--spring.application.name=demo",

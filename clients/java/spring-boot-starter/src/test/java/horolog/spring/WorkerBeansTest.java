@@ -24,6 +24,7 @@ import java.util.stream.StreamSupport;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.extension.ExtendWith;
+import org.springframework.aop.framework.ProxyFactoryBean;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.WebApplicationType;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
@@ -134,6 +135,21 @@ class WorkerBeansTest {
         void run() {}
     }
 
+    static class Proxied implements Runnable {
+        @Override
+        @HorologSchedule(cron = "0 9 1 1 *")
+        public void run() {}
+    }
+
+    static class Factories {
+        @Bean
+        ProxyFactoryBean proxied() {
+            ProxyFactoryBean factory = new ProxyFactoryBean();
+            factory.setTarget(new Proxied());
+            return factory;
+        }
+    }
+
     private static ConfigurableApplicationContext start(List<Class<?>> beans, String... properties) {
         SpringApplication application = new SpringApplication(beans.toArray(Class<?>[]::new));
         application.setWebApplicationType(WebApplicationType.NONE);
@@ -217,6 +233,19 @@ class WorkerBeansTest {
                             .map(schedule -> schedule.path("id").asText())
                             .toList());
             assertTrue(output.getAll().contains("scoped.run is @Async and void"));
+        }
+    }
+
+    @Test
+    void findsTheProductOfAProxyFactory() {
+        try (ConfigurableApplicationContext context =
+                start(List.of(WithoutMapper.class, Factories.class), "horolog.revision=7")) {
+            assertEquals(
+                    "active",
+                    context.getBean(Client.class)
+                            .call("GET", "/v1/schedules/beans.proxied.run", null)
+                            .path("state")
+                            .asText());
         }
     }
 
