@@ -182,6 +182,9 @@ impl<'a> ShardAssigner<'a> {
             // Doing so before the new assignment ensures that none of them belongs to the restarted
             // process.
             self.redispatch_strays(node, cause::START).await;
+        } else if before.is_none() && !self.redispatch_abandoned_strays(node).await {
+            // Ask again in the next run.
+            self.boots.remove(&node);
         }
         if !any || !status.has_lease {
             return;

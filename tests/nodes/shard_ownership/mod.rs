@@ -6,10 +6,10 @@
 mod attempt_placement;
 use crate::support::background_load::{FULL, Load, LoadSize, SMALL};
 use crate::support::cluster::Cluster;
-use crate::support::mock_webhook_receiver::Receiver;
-use crate::support::task_helpers::task;
+use crate::support::mock_webhook_receiver::{ANY_TASK, Receiver, Reply};
+use crate::support::task_helpers::{submit_all, task, wait_all_done, wait_stages};
 use crate::support::{now_ms, wait_for};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// Builds `count` tasks whose due times are spread evenly over `span_ms`, starting at `from_ms`.
@@ -144,6 +144,39 @@ fn stop_owner(size: LoadSize) {
     assert!(!owners.contains_key(&follower), "{owners:?}");
     load.advance();
     load.finish(&cluster).assert_graceful();
+}
+
+/// The drained node owns no shard, so only the node itself knows that it has restarted.
+#[test]
+fn cluster_restart_repeats_the_attempts_of_a_drained_node() {
+    const TASKS: u64 = 24;
+    let receiver = Receiver::start();
+    receiver.script(ANY_TASK, vec![Reply::Hang]);
+    let mut cluster = Cluster::new(3).start();
+    wait_balanced(&cluster, 1, &[1, 2, 3]);
+    let mut tasks = tasks("stray", TASKS, now_ms(), 0, &receiver.url);
+    for task in &mut tasks {
+        task["retry"] = json!({ "attempts": 1 });
+        task["target"]["http"]["timeout"] = json!("10m");
+    }
+    submit_all(&mut cluster.client(1), &tasks);
+    let running = [("running".into(), TASKS)].into();
+    wait_stages(&mut cluster.client(1), &running);
+    let leader = cluster.wait_ready();
+    let (drained, next) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    cluster.operate(leader, &["drain", &drained.to_string()]);
+
+    // A new leader alone repeats nothing.
+    cluster.operate(leader, &["lead", &next.to_string()]);
+    cluster.operate(next, &["drain", &drained.to_string(), "--undo"]);
+    wait_balanced(&cluster, next, &[1, 2, 3]);
+    cluster.operate(next, &["drain", &drained.to_string()]);
+    assert_eq!(receiver.count() as u64, TASKS);
+
+    cluster.nodes.iter_mut().for_each(|node| node.kill());
+    receiver.script(ANY_TASK, vec![Reply::Status(200)]);
+    let cluster = cluster.start();
+    wait_all_done(cluster.clients(), TASKS);
 }
 
 #[test]

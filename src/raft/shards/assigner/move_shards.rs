@@ -1,7 +1,7 @@
 //! Executes shard moves: the old owner releases its shards or loses its lease, then an `Assign`
 //! event is committed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::owner_eligibility::OwnerStatus;
 use super::{ShardAssigner, cause};
@@ -127,6 +127,38 @@ impl ShardAssigner<'_> {
             };
             if !self.term.commit(event.into()).await {
                 return;
+            }
+        }
+    }
+
+    /// Like [`Self::redispatch_strays`], but spares the attempts that `node` is still running.
+    /// Returns `false` if it does not respond.
+    ///
+    /// The log records a node's boot only with its shards. So a new leader cannot tell whether a
+    /// node has restarted since it gave up a shard, as when the whole cluster was shut down.
+    pub(super) async fn redispatch_abandoned_strays(&self, node: NodeId) -> bool {
+        loop {
+            let (mut attempts, foreign) = self.deps.replica.state.read(|state| {
+                let foreign = state.shards().filter(|(_, owner)| owner.node != node);
+                let foreign: Vec<Shard> = foreign.map(|(shard, _)| shard).collect();
+                (state.attempts_in_foreign_shards(node), foreign)
+            });
+            if attempts.is_empty() {
+                return true;
+            }
+            // The node starts nothing in these shards anyway, so releasing them only lists the
+            // attempts that it has started.
+            let Some(running) = self.release_shards(node, &foreign).await else {
+                return false;
+            };
+            let running = BTreeSet::from_iter(running);
+            attempts.retain(|attempt| !running.contains(attempt));
+            if attempts.is_empty() {
+                return true;
+            }
+            let cause = cause::START.into();
+            if !self.term.commit(Again { attempts, cause }.into()).await {
+                return false;
             }
         }
     }
