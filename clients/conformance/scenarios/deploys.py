@@ -112,7 +112,7 @@ def ended_schedule_does_not_block_a_restart(t: Context) -> None:
     apply(t, replica, {"a": "@every 1s"})
     # Ignoring this would leave the schedule running.
     start_apply(t, replica, {"a": "@every 1s"}, end=past)
-    assert "never run" in replica.response("error")["message"]
+    assert "would never" in replica.response("error")["message"]
 
     end = f"{datetime.now(timezone.utc) + timedelta(seconds=8):%Y-%m-%dT%H:%M:%SZ}"
     assert apply(t, replica, {"a": "@every 1s"}, end=end) == {"a": "change"}
