@@ -29,6 +29,18 @@ class MethodDispatchTest {
             };
         }
 
+        public String count(long count) {
+            return "long";
+        }
+
+        public String count(Integer count) {
+            return "int";
+        }
+
+        public String count(double count) {
+            return "double";
+        }
+
         public String take(String what) {
             return "text " + what;
         }
@@ -62,6 +74,11 @@ class MethodDispatchTest {
         assertEquals("text a", call("demoTask.take", TEXT.replace(",{", "").replaceAll(",$", "")));
         assertEquals("long 4", call("demoTask.take", INT));
         assertEquals("8", call("stock.give", INT));
+    }
+
+    @Test
+    void overloadOfTheExactTypeIsPreferred() throws Exception {
+        assertEquals("int", call("demoTask.count", INT));
     }
 
     @Test

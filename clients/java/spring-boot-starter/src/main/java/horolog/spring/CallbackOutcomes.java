@@ -1,27 +1,32 @@
 package horolog.spring;
 
-import horolog.FinalException;
 import horolog.Job;
-import horolog.RetryAfterException;
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
 import java.io.IOException;
+import java.io.UncheckedIOException;
 import org.springframework.core.Ordered;
-import org.springframework.core.annotation.Order;
-import org.springframework.web.bind.annotation.ControllerAdvice;
-import org.springframework.web.bind.annotation.ExceptionHandler;
+import org.springframework.web.servlet.HandlerExceptionResolver;
+import org.springframework.web.servlet.ModelAndView;
 
-/** Maps a callback controller's deliberate failures before the application's catch-all exception handler does. */
-@ControllerAdvice
-@Order(Ordered.HIGHEST_PRECEDENCE)
-final class CallbackOutcomes {
-    @ExceptionHandler({FinalException.class, RetryAfterException.class})
-    void respond(RuntimeException outcome, HttpServletRequest request, HttpServletResponse response)
-            throws IOException {
-        // Spring also calls this for an exception that merely has such a cause, and then passes the outer one.
-        if (!(request.getAttribute(HorologFilter.JOB) instanceof Job job) || !HorologFilter.isOutcome(outcome)) {
-            throw outcome;
+/** Maps a callback controller's deliberate failures before the application's exception handlers see them. */
+final class CallbackOutcomes implements HandlerExceptionResolver, Ordered {
+    @Override
+    public int getOrder() {
+        return HIGHEST_PRECEDENCE;
+    }
+
+    @Override
+    public ModelAndView resolveException(
+            HttpServletRequest request, HttpServletResponse response, Object handler, Exception e) {
+        if (!(request.getAttribute(HorologFilter.JOB) instanceof Job job) || !HorologFilter.isOutcome(e)) {
+            return null;
         }
-        HorologFilter.writeOutcome(response, job, outcome);
+        try {
+            HorologFilter.writeOutcome(response, job, (RuntimeException) e);
+        } catch (IOException broken) {
+            throw new UncheckedIOException(broken);
+        }
+        return new ModelAndView();
     }
 }

@@ -69,11 +69,6 @@ public class HorologAutoConfiguration {
     @ConditionalOnClass(name = "org.springframework.web.filter.OncePerRequestFilter")
     static class Callbacks {
         @Bean
-        CallbackOutcomes horologCallbackOutcomes() {
-            return new CallbackOutcomes();
-        }
-
-        @Bean
         @ConditionalOnMissingBean
         @DependsOn("horologImportedJobs")
         HorologFilter horologFilter(
@@ -86,6 +81,16 @@ public class HorologAutoConfiguration {
                     methods.methods,
                     client.codec(),
                     middleware.orderedStream().toList());
+        }
+    }
+
+    @Configuration(proxyBeanMethods = false)
+    @ConditionalOnWebApplication(type = Type.SERVLET)
+    @ConditionalOnClass(name = "org.springframework.web.servlet.HandlerExceptionResolver")
+    static class Controllers {
+        @Bean
+        CallbackOutcomes horologCallbackOutcomes() {
+            return new CallbackOutcomes();
         }
     }
 }

@@ -102,6 +102,11 @@ class StarterTest {
             return "started";
         }
 
+        @PostMapping("/orders")
+        void notACallback() {
+            throw new FinalException("no such order");
+        }
+
         @PostMapping("/horolog/async")
         CompletableFuture<String> async() {
             return CompletableFuture.supplyAsync(() -> {
@@ -114,7 +119,7 @@ class StarterTest {
     static class CatchAll {
         @ExceptionHandler(Exception.class)
         ResponseEntity<String> handle() {
-            return ResponseEntity.internalServerError().body("sorry");
+            return ResponseEntity.status(502).body("sorry");
         }
     }
 
@@ -226,6 +231,11 @@ class StarterTest {
         return HttpClient.newHttpClient()
                 .send(request, HttpResponse.BodyHandlers.discarding())
                 .statusCode();
+    }
+
+    @Test
+    void otherControllersKeepTheApplicationsExceptionHandler() throws Exception {
+        assertEquals(502, postUnsigned(url("/orders")));
     }
 
     @Test
