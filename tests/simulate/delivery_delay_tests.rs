@@ -30,7 +30,12 @@ struct Delays {
 /// Runs `plan` with tasks due at a steady rate until one second before the end, asserts that all
 /// are delivered, and returns the delays.
 fn measure(plan: Plan) -> Delays {
-    let dues = (FIRST_DUE_MS..plan.duration_us / 1_000 - 1_000).step_by(INTERVAL_MS);
+    measure_until(plan, 1_000)
+}
+
+/// Like [`measure`], with the last task due `before_end_ms` before the end.
+fn measure_until(plan: Plan, before_end_ms: u64) -> Delays {
+    let dues = (FIRST_DUE_MS..plan.duration_us / 1_000 - before_end_ms).step_by(INTERVAL_MS);
     // Add a burst of tasks just before the fault, so that every node gets some.
     let dues = (FIRST_DUE_MS - 20..FIRST_DUE_MS).chain(dues);
     let tasks: Vec<_> = dues
@@ -184,4 +189,42 @@ fn full_disk_on_a_follower_delays_no_task_beyond_ten_seconds() {
 fn full_disk_on_the_leader_delays_no_task_beyond_ten_seconds() {
     let delays = measure(steady(12, |leader| permanent(Fault::DiskFull(leader))));
     assert!(delays.late_ms * 1_000 <= delivery_despite_full_disk::LATE_MAX_US);
+}
+
+#[test]
+fn slow_disks_elect_a_leader() {
+    fn faults<const SYNC_MS: u64>(leader: u64) -> FaultScript {
+        let slow = (1..=3).flat_map(|node| permanent(Fault::SlowDisk(node, SYNC_MS * 1_000)));
+        let killed = Fault::Terminate(Termination::Killed, vec![leader]);
+        slow.chain([(FAULT_US + 8 * SYNC_MS * 1_000, FOREVER_US, killed)])
+            .collect()
+    }
+    for (sync_ms, faults) in [
+        (700, faults::<700> as fn(u64) -> _),
+        (1_500, faults::<1_500>),
+        (4_000, faults::<4_000>),
+    ] {
+        let bound_ms = 2_000 + 9 * sync_ms;
+        let plan =
+            steady((10 * sync_ms + bound_ms) / 1_000, faults).with_timing(TimingProfile::Balanced);
+        assert!(measure_until(plan, bound_ms).late_ms < bound_ms);
+    }
+}
+
+#[test]
+fn each_timing_works_at_its_longest_round_trip() {
+    fn faults<const ROUND_TRIP_MS: u64>(leader: u64) -> FaultScript {
+        let links = (1..=3).flat_map(links_of).collect();
+        let mut script = permanent(Fault::Distance(links, ROUND_TRIP_MS * 500));
+        let killed = Fault::Terminate(Termination::Killed, vec![leader]);
+        script.push((FAULT_US + 10_000_000, FOREVER_US, killed));
+        script
+    }
+    for (timing, faults, bound_ms) in [
+        (TimingProfile::Fast, faults::<50> as fn(u64) -> _, 2_000),
+        (TimingProfile::Balanced, faults::<150>, 4_000),
+        (TimingProfile::Steady, faults::<400>, 9_000),
+    ] {
+        assert!(measure_until(steady(24, faults).with_timing(timing), 3_000).late_ms < bound_ms);
+    }
 }

@@ -8,6 +8,7 @@ use horolog::rng::SplitMix64;
 use crate::disk::Termination;
 use crate::machine::{CrashPoint, LostFiles, Machine, STEPS};
 use crate::network::SimNetwork;
+use crate::webhook_sink::RouteFault;
 
 /// Faults, each with its start and its duration in microseconds.
 pub type FaultScript = Vec<(u64, u64, Fault)>;
@@ -53,6 +54,16 @@ pub enum Fault {
     /// All nodes are killed when a worker next receives a lease, which leaves that lease in the
     /// tail of the log that a restarted node has not applied yet.
     KillAfterLease,
+    /// Adds this constant latency to the links.
+    Distance(Vec<(u64, u64)>, u64),
+    /// These links drop large packets.
+    WrongMtu(Vec<(u64, u64)>),
+    /// Blocks the connections that the first node of each pair dials to the second.
+    Firewall(Vec<(u64, u64)>),
+    /// Each sync on the node takes this much longer.
+    SlowDisk(u64, u64),
+    /// The node cannot connect to any receiver.
+    NoRoute(u64, RouteFault),
 }
 
 impl Fault {
@@ -80,6 +91,11 @@ impl Fault {
             Fault::DiskFull(_) => crate::check::delivery_despite_full_disk::FAULT,
             Fault::LoseFiles(..) => "files lost",
             Fault::KillAfterLease => "kill after a lease",
+            Fault::Distance(..) => "distance",
+            Fault::WrongMtu(_) => "wrong MTU",
+            Fault::Firewall(_) => "firewall",
+            Fault::SlowDisk(..) => "slow disk",
+            Fault::NoRoute(..) => "no route",
         }
     }
 
@@ -91,10 +107,14 @@ impl Fault {
             Fault::TransferLeadership(n) | Fault::Drain(n) => vec![*n],
             Fault::Partition(links, _)
             | Fault::SlowLinks(links, _)
+            | Fault::Distance(links, _)
+            | Fault::WrongMtu(links)
+            | Fault::Firewall(links)
             | Fault::CorruptLinks(links) => {
                 links.iter().flat_map(|(from, to)| [*from, *to]).collect()
             }
             Fault::DiskFull(n) | Fault::LoseFiles(n, _) => vec![*n],
+            Fault::SlowDisk(n, _) | Fault::NoRoute(n, _) => vec![*n],
             Fault::KillAfterLease | Fault::SetTiming(_) => Vec::new(),
             Fault::ResetConnections(one, other) => vec![*one, *other],
         };
@@ -213,6 +233,21 @@ impl Fault {
                     .iter()
                     .for_each(|(from, to)| network.set_corruption(*from, *to, corrupt_one_in));
             }
+            Fault::Distance(links, us) => {
+                for link in links {
+                    network.set_latency(*link, if on { *us } else { 0 });
+                }
+            }
+            Fault::WrongMtu(links) => {
+                for link in links {
+                    network.drop_large_packets(*link, on);
+                }
+            }
+            Fault::Firewall(links) => {
+                for link in links {
+                    network.set_firewall(*link, on);
+                }
+            }
             Fault::ResetConnections(one, other) if on => network.reset_connections(*one, *other),
             _ => {}
         }
@@ -224,6 +259,8 @@ impl Fault {
             (Fault::ClockSkew(n, us), _) => {
                 machines[at(n)].set_offset(if on { *us } else { -5_000 })
             }
+            (Fault::SlowDisk(n, us), _) => machines[at(n)].set_sync_delay(if on { *us } else { 0 }),
+            (Fault::NoRoute(n, fault), _) => machines[at(n)].set_route_fault(on.then_some(*fault)),
             (Fault::DiskFull(n), _) => machines[at(n)].set_disk_full(on),
             (Fault::DiskStall(n), true) => machines[at(n)].stall(until_us),
             (Fault::Crash(n, point), true) => machines[at(n)].arm(*point),

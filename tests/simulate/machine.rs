@@ -21,8 +21,8 @@ use horolog::log::Identity;
 use horolog::model::{Clock, Level, Span};
 use horolog::node::{Part, SystemClock};
 use horolog::raft::{
-    BlockingRunner, Cadence, Origin, RaftOptions, Retention, ScrubPace, TimingProfile, Watch,
-    Watermark, WeakCluster,
+    BlockingRunner, Cadence, Cluster, Origin, RaftOptions, Retention, ScrubPace, TimingProfile,
+    Watch, Watermark, WeakCluster,
 };
 use horolog::rng::SplitMix64;
 use tokio::runtime::{Builder, RngSeed, Runtime};
@@ -30,7 +30,7 @@ use tokio::time::Instant;
 
 use crate::disk::{Disks, LogArchive, Termination};
 use crate::network::SimNetwork;
-use crate::webhook_sink::Sink;
+use crate::webhook_sink::{RouteFault, Sink};
 
 pub use full_disk_missing_files::LostFiles;
 pub use socketless_api_client::{ApiResponse, exchange, exchange_bytes};
@@ -86,6 +86,8 @@ pub struct MachineState {
     offset_us: AtomicI64,
     /// Blocking operations do not complete before this time.
     stalled_until_us: AtomicU64,
+    /// Added to the duration of every sync.
+    sync_delay_us: AtomicU64,
     disk_full: AtomicBool,
     rng: Mutex<SplitMix64>,
     armed: Mutex<Option<CrashPoint>>,
@@ -118,6 +120,15 @@ impl MachineState {
             _ => rng.below(typical_us),
         };
         Duration::from_micros(stalled + latency)
+    }
+
+    /// Waits for as long as a sync takes beyond its usual duration.
+    async fn wait_for_slow_sync(&self) {
+        let delay_us = self.sync_delay_us.load(Ordering::Relaxed);
+        if delay_us > 0 {
+            #[allow(clippy::disallowed_methods)] // Simulates a slow disk.
+            tokio::time::sleep(Duration::from_micros(delay_us)).await;
+        }
     }
 
     /// Returns and clears the kind of durable write during which an injected power failure
@@ -163,6 +174,7 @@ impl BlockingRunner for DelayedRunner {
             tokio::time::sleep(shared.blocking_delay(5_000)).await;
             if STEPS.contains(&step) {
                 shared.wait_for_space().await;
+                shared.wait_for_slow_sync().await;
             }
             shared.begin_step(step, &disks);
             work();
@@ -219,6 +231,7 @@ impl Machine {
             offset_us: AtomicI64::new(-(rng.below(MAX_CLOCK_LAG_US) as i64)),
             stalled_until_us: AtomicU64::new(0),
             rng: Mutex::new(SplitMix64::new(rng.next_u64())),
+            sync_delay_us: AtomicU64::new(0),
             disk_full: AtomicBool::new(false),
             armed: Mutex::new(None),
             crashed_step: Mutex::new(None),
@@ -358,6 +371,19 @@ impl Machine {
         self.shared
             .stalled_until_us
             .store(until_us, Ordering::Relaxed);
+    }
+
+    pub fn set_sync_delay(&self, us: u64) {
+        self.shared.sync_delay_us.store(us, Ordering::Relaxed);
+    }
+
+    pub fn set_route_fault(&self, fault: Option<RouteFault>) {
+        self.shared.context.sink.set_route_fault(self.id, fault);
+    }
+
+    /// Returns the node's cluster handle, if it is running.
+    pub fn cluster(&self) -> Option<Cluster> {
+        self.process.as_ref()?.handles.cluster.get()?.upgrade()
     }
 
     pub fn arm(&self, point: CrashPoint) {

@@ -7,6 +7,7 @@
 //! | `machine.rs` | a simulated machine: clocks, disks, and a node's process with its own runtime |
 //! | `network.rs`, `disk.rs`, `webhook_sink.rs` | the simulated network, storage and receivers |
 //! | `workload.rs`, `faults.rs` | generators of client operations and of faults |
+//! | `breakage.rs`, `progress_tests.rs` | the progress mode: lasting faults of one node |
 //! | `stateful_client_driver.rs` | runs workers, feed consumers and backups |
 //! | `backup_restore.rs` | restores those backups |
 //! | `scripted_fault_tests.rs`, `delivery_delay_tests.rs` | tests with scripted faults |
@@ -20,6 +21,7 @@
 #![cfg(tokio_unstable)]
 
 mod backup_restore;
+mod breakage;
 #[path = "../jepsen-style/check/mod.rs"]
 #[allow(dead_code)] // Some items are used only by the fault harness.
 mod check;
@@ -34,6 +36,7 @@ mod machine;
 mod network;
 mod options;
 mod plan_and_outcome;
+mod progress_tests;
 #[path = "../support/schedule_workload.rs"]
 mod schedule_workload;
 mod scripted_fault_tests;
@@ -46,6 +49,7 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use breakage::Breakage;
 use faults::Fault;
 use machine::{CrashPoint, EPOCH_US, MAX_CLOCK_LAG_US, STEPS};
 use options::Options;
@@ -251,9 +255,16 @@ fn long() {
     let options = Options::from_env();
     let seeds = options.from..options.from + options.seeds;
     let plans: Vec<Plan> = seeds
-        .map(|seed| match options.trace {
-            true => Plan::random(seed, options.seconds).traced(),
-            false => Plan::random(seed, options.seconds),
+        .map(|seed| {
+            let plan = Plan {
+                trace: options.trace,
+                ..Plan::random(seed, options.seconds)
+            };
+            if options.progress {
+                plan.with_breakage(Breakage::random(seed))
+            } else {
+                plan
+            }
         })
         .collect();
     let (mut stats, mut failed, mut done) = (RunStats::default(), Vec::new(), 0);

@@ -22,6 +22,9 @@ const MAX_BYTES_IN_FLIGHT: usize = 256 << 10;
 /// Interval between connection attempts across a blocked link.
 const DIAL_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
+/// The largest write that crosses a link with a wrong MTU.
+const SMALL_PACKET_BYTES: usize = 1_400;
+
 /// The active faults of a directed link between two machines.
 #[derive(Clone, Copy, Debug, Default)]
 struct LinkState {
@@ -30,12 +33,20 @@ struct LinkState {
     slow_us: u64,
     /// One in this many writes has a bit flipped; 0 disables corruption.
     corrupt_one_in: u64,
+    /// Constant additional latency, in microseconds.
+    latency_us: u64,
+    /// Whether writes above [`SMALL_PACKET_BYTES`] are held back, with everything behind them.
+    drops_large: bool,
+    /// Whether the connections that are dialled in this direction are blocked, both ways.
+    firewalled: bool,
 }
 
 /// One direction of a connection.
 struct Pipe {
     from: u64,
     to: u64,
+    /// The machine that dialled, and the one that accepted.
+    dialled: (u64, u64),
     queue: VecDeque<(u64, Vec<u8>)>,
     in_flight: usize,
     last_us: u64,
@@ -53,6 +64,15 @@ struct Pipe {
 }
 
 impl Pipe {
+    fn is_blocked(&self, links: &BTreeMap<(u64, u64), LinkState>) -> bool {
+        let state = |link| links.get(&link).copied().unwrap_or_default();
+        let link = state((self.from, self.to));
+        let next_bytes = self.queue.front().map_or(0, |(_, bytes)| bytes.len());
+        link.blocked
+            || (link.drops_large && next_bytes > SMALL_PACKET_BYTES)
+            || state(self.dialled).firewalled
+    }
+
     fn wake_all(&mut self) {
         self.reader.take().into_iter().for_each(Waker::wake);
         self.writer.take().into_iter().for_each(Waker::wake);
@@ -121,9 +141,8 @@ impl SimNetwork {
         state.now_us = now_us;
         let NetworkState { pipes, links, .. } = &mut *state;
         for pipe in pipes.values_mut() {
-            let blocked = links.get(&(pipe.from, pipe.to)).is_some_and(|w| w.blocked);
             let due = pipe.queue.front().is_some_and(|(at, _)| *at <= now_us);
-            if due && !blocked {
+            if due && !pipe.is_blocked(links) {
                 pipe.reader.take().into_iter().for_each(Waker::wake);
             }
         }
@@ -145,6 +164,18 @@ impl SimNetwork {
 
     pub fn set_delay(&self, from: u64, to: u64, slow_us: u64) {
         self.state().links.entry((from, to)).or_default().slow_us = slow_us;
+    }
+
+    pub fn set_latency(&self, link: (u64, u64), latency_us: u64) {
+        self.state().links.entry(link).or_default().latency_us = latency_us;
+    }
+
+    pub fn drop_large_packets(&self, link: (u64, u64), on: bool) {
+        self.state().links.entry(link).or_default().drops_large = on;
+    }
+
+    pub fn set_firewall(&self, link: (u64, u64), on: bool) {
+        self.state().links.entry(link).or_default().firewalled = on;
     }
 
     pub fn set_corruption(&self, from: u64, to: u64, corrupt_one_in: u64) {
@@ -211,19 +242,15 @@ impl SimNetwork {
     /// Tries to connect once. Returns the dialer's end, or `None` while the link is blocked.
     fn connect(&self, from: u64, to: u64) -> Option<io::Result<SimStream>> {
         let mut state = self.state();
-        let blocked = |link| {
-            state
-                .links
-                .get(&link)
-                .is_some_and(|link: &LinkState| link.blocked)
-        };
-        if blocked((from, to)) || blocked((to, from)) {
+        let link = |link| state.links.get(&link).copied().unwrap_or_default();
+        if link((from, to)).blocked || link((to, from)).blocked || link((from, to)).firewalled {
             return None;
         }
         if !state.listeners.contains_key(&to) {
             return Some(Err(io::ErrorKind::ConnectionRefused.into()));
         }
-        let (forward, reverse) = (state.pipe(from, to), state.pipe(to, from));
+        let forward = state.pipe(from, to, (from, to));
+        let reverse = state.pipe(to, from, (from, to));
         let end = |reads, writes| SimStream {
             network: self.clone(),
             reads,
@@ -243,10 +270,11 @@ impl SimNetwork {
 }
 
 impl NetworkState {
-    fn pipe(&mut self, from: u64, to: u64) -> u64 {
+    fn pipe(&mut self, from: u64, to: u64, dialled: (u64, u64)) -> u64 {
         let pipe = Pipe {
             from,
             to,
+            dialled,
             queue: VecDeque::new(),
             in_flight: 0,
             last_us: 0,
@@ -265,12 +293,15 @@ impl NetworkState {
     /// Returns a random latency: usually about a millisecond or less, and rarely up to 20 ms, plus
     /// any injected delay.
     fn delay_us(&mut self, from: u64, to: u64) -> u64 {
-        let slow = self.links.get(&(from, to)).map_or(0, |link| link.slow_us);
+        let link = self.links.get(&(from, to)).copied().unwrap_or_default();
+        let slow = link.slow_us;
         let jitter = match self.rng.below(200) {
             0 => self.rng.below(20_000),
             _ => self.rng.below(1_000),
         };
-        200 + jitter + slow.checked_ilog2().map_or(0, |_| self.rng.below(slow * 2))
+        200 + link.latency_us
+            + jitter
+            + slow.checked_ilog2().map_or(0, |_| self.rng.below(slow * 2))
     }
 }
 
@@ -382,7 +413,7 @@ impl AsyncRead for SimStream {
         if pipe.broken {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
-        let blocked = links.get(&(pipe.from, pipe.to)).is_some_and(|w| w.blocked);
+        let blocked = pipe.is_blocked(links);
         let arrived = pipe.queue.front().is_some_and(|(at, _)| at <= now_us);
         if blocked || !arrived {
             pipe.reader = Some(context.waker().clone());

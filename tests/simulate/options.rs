@@ -10,6 +10,8 @@ pub struct Options {
     pub jobs: usize,
     /// Whether to print the full trace (`--words`).
     pub trace: bool,
+    /// Whether to break one node for good and check progress (`--progress`).
+    pub progress: bool,
 }
 
 impl Options {
@@ -25,6 +27,7 @@ impl Options {
             seconds: 60,
             jobs: 1,
             trace: false,
+            progress: false,
         };
         let mut words = line.split_whitespace();
         while let Some(name) = words.next() {
@@ -39,10 +42,11 @@ impl Options {
                 "--seeds" => options.seeds = number(),
                 "--seconds" => options.seconds = number(),
                 "--jobs" => options.jobs = number().max(1) as usize,
+                "--progress" => options.progress = true,
                 "--words" => options.trace = true,
                 _ => panic!(
                     "SIMULATE: unknown option {name:?}; expected --seed, --from, --seeds, \
-                     --seconds, --jobs or --words"
+                     --seconds, --jobs, --progress or --words"
                 ),
             }
         }
@@ -52,13 +56,14 @@ impl Options {
 
 #[test]
 fn parses_options() {
-    let options = Options::parse("--seeds 5 --from 3 --seconds 60 --jobs 2 --words");
+    let options = Options::parse("--seeds 5 --from 3 --seconds 60 --jobs 2 --words --progress");
     let expected = Options {
         from: 3,
         seeds: 5,
         seconds: 60,
         jobs: 2,
         trace: true,
+        progress: true,
     };
     assert_eq!(options, expected);
     assert_eq!(Options::parse("--seed 9").from, 9);

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use horolog::raft::TimingProfile;
 use serde_json::Value;
 
+use crate::breakage::Breakage;
 use crate::faults::FaultScript;
 use crate::webhook_sink::ReceivedDelivery;
 
@@ -24,6 +25,8 @@ pub struct Plan {
     /// and returns more faults to inject. If it is set, `tasks` are also submitted only at that
     /// time.
     pub leader_faults: Option<fn(u64) -> FaultScript>,
+    /// Selects the progress mode, with these lasting faults.
+    pub breakage: Option<Breakage>,
     /// The initial timing, or `None` to let the seed choose.
     pub timing: Option<TimingProfile>,
     /// Tasks to submit instead of the random workload.
@@ -48,6 +51,7 @@ impl Plan {
             duration_us: seconds * 1_000_000,
             faults: None,
             leader_faults: None,
+            breakage: None,
             timing: None,
             tasks: None,
             light: false,
@@ -78,6 +82,15 @@ impl Plan {
     pub fn with_leader_faults(self, faults: fn(u64) -> FaultScript) -> Plan {
         Plan {
             leader_faults: Some(faults),
+            ..self.with_faults(Vec::new())
+        }
+    }
+
+    /// Replaces the random faults with lasting ones on one node, under the default timing.
+    pub fn with_breakage(self, breakage: Breakage) -> Plan {
+        Plan {
+            breakage: Some(breakage),
+            timing: Some(TimingProfile::Balanced),
             ..self.with_faults(Vec::new())
         }
     }
@@ -140,6 +153,8 @@ pub struct RunStats {
     /// Number of times that a node refused to start because files were missing.
     pub refused_starts: u64,
     pub deliveries: u64,
+    /// The longest delay of a probe task in the progress mode.
+    pub probe_late_max_us: u64,
     pub entries: u64,
     pub starts: u64,
     pub hashes_compared: u64,
@@ -169,6 +184,7 @@ impl RunStats {
         }
         self.refused_starts += other.refused_starts;
         self.deliveries += other.deliveries;
+        self.probe_late_max_us = self.probe_late_max_us.max(other.probe_late_max_us);
         self.entries += other.entries;
         self.starts += other.starts;
         self.hashes_compared += other.hashes_compared;

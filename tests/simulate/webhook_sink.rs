@@ -3,6 +3,7 @@
 //! The path of the target URL selects the response: `/ok`, `/slow/<ms>`, `/fail/<times>`, `/later`
 //! (202), `/gone` (410), `/hang`, `/break`.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -37,7 +38,16 @@ impl ReceivedDelivery {
     }
 }
 
+/// How a node fails to connect to the receivers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RouteFault {
+    Refused,
+    /// Packets vanish, so connecting never ends.
+    Dropped,
+}
+
 struct SinkState {
+    route_faults: BTreeMap<u64, RouteFault>,
     deliveries: Vec<ReceivedDelivery>,
     /// Set once the faults have ended. Receivers that would otherwise hang, break the connection or
     /// return 202 then return 200.
@@ -55,6 +65,7 @@ pub struct Sink {
 impl Sink {
     pub fn new(true_time: TrueTime, seed: u64) -> Sink {
         let state = SinkState {
+            route_faults: BTreeMap::new(),
             deliveries: Vec::new(),
             recovered: false,
             rng: SplitMix64::new(seed),
@@ -68,6 +79,16 @@ impl Sink {
     /// Returns the delivery client for `node`.
     pub fn client_for(&self, node: u64) -> SinkClient {
         SinkClient(self.clone(), node)
+    }
+
+    pub fn set_route_fault(&self, node: u64, fault: Option<RouteFault>) {
+        let faults = &mut self.state().route_faults;
+        faults.remove(&node);
+        faults.extend(fault.map(|fault| (node, fault)));
+    }
+
+    fn route_fault(&self, node: u64) -> Option<RouteFault> {
+        self.state().route_faults.get(&node).copied()
     }
 
     /// Returns all deliveries so far.
@@ -116,6 +137,17 @@ impl Delivery for SinkClient {
     fn deliver(&self, call: DeliveryRequest) -> BoxFuture<'static, DeliveryResult> {
         let (sink, node) = (self.0.clone(), self.1);
         Box::pin(async move {
+            match sink.route_fault(node) {
+                Some(RouteFault::Refused) => {
+                    return DeliveryResult::failed(FailureKind::Connect, "connection refused");
+                }
+                Some(RouteFault::Dropped) => {
+                    #[allow(clippy::disallowed_methods)] // Simulates the timeout.
+                    tokio::time::sleep(call.timeout.std()).await;
+                    return DeliveryResult::failed(FailureKind::Timeout, "timed out");
+                }
+                None => {}
+            }
             let (at, latency_us, lost, recovered) = {
                 let mut state = sink.state();
                 let delivery = ReceivedDelivery {

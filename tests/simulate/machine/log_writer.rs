@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::FutureExt;
 use horolog::log::{LogFault, LogStore, LogWriter, WriterStep};
 use tokio::sync::Notify;
 
@@ -49,6 +50,9 @@ async fn run_writer(shared: Arc<MachineState>, mut writer: LogWriter, work: Arc<
                 work.notified().await;
                 #[allow(clippy::disallowed_methods)] // Simulates the duration of an fsync.
                 tokio::time::sleep(shared.blocking_delay(2_000)).await;
+                shared.wait_for_slow_sync().await;
+                // The next step also writes what was queued in the meantime.
+                work.notified().now_or_never();
             }
             WriterStep::Stopped => return,
         }

@@ -1,5 +1,6 @@
 //! The main loop of a simulation run: decides when work is submitted and when faults begin.
 
+use super::progress::ProgressCheck;
 use super::{WARM_UP_US, World, lock};
 use crate::check::delivery_despite_full_disk;
 use crate::disk::Termination;
@@ -35,8 +36,13 @@ impl World {
         if plan.tasks.is_none() {
             self.clients.start(&mut self.rng);
         }
+        let breakage = plan.breakage.as_ref();
+        let mut progress = breakage.map(|breakage| ProgressCheck::new(breakage, plan.duration_us));
         while self.now_us() < plan.duration_us {
             self.tick();
+            if let Some(progress) = &mut progress {
+                progress.tick(self);
+            }
             let now_us = self.now_us();
             let mut operations = self.clients.take_operations();
             if plan.tasks.is_none() {
@@ -85,7 +91,7 @@ impl World {
         vec![(0, 50_000, Fault::Terminate(Termination::Killed, all))]
     }
 
-    fn leader(&self) -> Option<u64> {
+    pub(super) fn leader(&self) -> Option<u64> {
         let part = lock(&self.machines[0].process.as_ref()?.handles.part);
         part.as_ref()?.cluster().leader()
     }

@@ -1,0 +1,95 @@
+//! The lasting faults of the progress mode, in which one node is broken and the others are healthy.
+
+use std::mem::discriminant;
+
+use horolog::rng::SplitMix64;
+
+use crate::faults::Fault;
+use crate::links_of;
+use crate::webhook_sink::RouteFault;
+
+/// The role of a node at the moment when it breaks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    Leader,
+    Follower,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    Inbound,
+    Outbound,
+}
+
+/// One thing that is wrong with a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Defect {
+    DropsPackets(Direction),
+    DropsLargePackets(Direction),
+    DropsConnections(Direction),
+    SlowDisk { sync_ms: u64 },
+    HungDisk,
+    NoRoute(RouteFault),
+}
+
+impl Defect {
+    pub fn all() -> Vec<Defect> {
+        let directions = [Direction::Inbound, Direction::Outbound];
+        let mut all = vec![Defect::HungDisk];
+        all.extend(directions.map(Defect::DropsPackets));
+        all.extend(directions.map(Defect::DropsLargePackets));
+        all.extend(directions.map(Defect::DropsConnections));
+        all.extend([700, 2_500, 4_000].map(|sync_ms| Defect::SlowDisk { sync_ms }));
+        all.extend([RouteFault::Refused, RouteFault::Dropped].map(Defect::NoRoute));
+        all
+    }
+
+    /// Returns the fault that gives `node` this defect.
+    pub fn on(self, node: u64) -> Fault {
+        let links = |direction| {
+            let mut links = links_of(node);
+            links.retain(|(from, _)| (*from == node) == (direction == Direction::Outbound));
+            links
+        };
+        match self {
+            Defect::DropsPackets(direction) => Fault::Partition(links(direction), "parted one way"),
+            Defect::DropsLargePackets(direction) => Fault::WrongMtu(links(direction)),
+            Defect::DropsConnections(direction) => Fault::Firewall(links(direction)),
+            Defect::SlowDisk { sync_ms } => Fault::SlowDisk(node, sync_ms * 1_000),
+            Defect::HungDisk => Fault::DiskStall(node),
+            Defect::NoRoute(fault) => Fault::NoRoute(node, fault),
+        }
+    }
+
+    /// Returns whether a node with this defect must end up unready and without shards.
+    pub fn disables(self) -> bool {
+        match self {
+            Defect::SlowDisk { sync_ms } => sync_ms >= 1_500,
+            Defect::NoRoute(_) => false,
+            _ => true,
+        }
+    }
+}
+
+/// Which node breaks, and how.
+#[derive(Clone, Debug)]
+pub struct Breakage {
+    pub role: Role,
+    pub defects: Vec<Defect>,
+}
+
+impl Breakage {
+    /// Picks a role and up to three defects of different kinds.
+    pub fn random(seed: u64) -> Breakage {
+        let mut rng = SplitMix64::new(!seed);
+        let role = [Role::Leader, Role::Follower][rng.below(2) as usize];
+        let mut choices = Defect::all();
+        let mut defects = Vec::new();
+        for _ in 0..=rng.below(3) {
+            let defect = choices[rng.below(choices.len() as u64) as usize];
+            choices.retain(|other| discriminant(other) != discriminant(&defect));
+            defects.push(defect);
+        }
+        Breakage { role, defects }
+    }
+}
