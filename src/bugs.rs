@@ -187,6 +187,14 @@ bugs! {
     /// Seeded bug: a new timing applies at once, while leases of the old one are still valid.
     TimingSwitchedAtOnce = "timing-switched-at-once",
 
+    // Elections and health.
+    /// Seeded bug: the answer to a Raft heartbeat waits until earlier entries are synced.
+    HeartbeatAwaitsSync = "heartbeat-awaits-sync",
+    /// Seeded bug: a candidate gives up on votes that are still being synced.
+    ElectionOutrunsVote = "election-outruns-vote",
+    /// Seeded bug: a Raft heartbeat times out after one heartbeat interval.
+    HeartbeatTimeoutShort = "heartbeat-timeout-short",
+
     // The executor and the rest of the I/O layer.
     /// Seeded bug: replaying the log after a restart dispatches old attempts again.
     ReplayFires = "replay-fires",

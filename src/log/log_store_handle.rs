@@ -194,6 +194,15 @@ impl LogStore {
         });
     }
 
+    /// Like [`LogStore::save_vote`], for a vote that names the same term and candidate as the saved
+    /// one. Its loss need not be detected, which saves a sync.
+    pub(crate) fn save_vote_status(&self, vote: Bytes, done: WriteCallback) {
+        self.submit_change(vote.len(), done, |state, done| {
+            state.save_vote_status(vote, done);
+            None
+        });
+    }
+
     /// Returns the last vote accepted by [`LogStore::save_vote`].
     pub fn vote(&self) -> Option<Bytes> {
         self.shared().lock().vote.clone()

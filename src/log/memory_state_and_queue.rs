@@ -36,6 +36,8 @@ pub(crate) enum LogMutation {
     Truncate(Option<LogPosition>),
     Purge(LogPosition),
     Vote(Bytes),
+    /// A change to the saved vote that the node may forget without harm.
+    VoteStatus(Bytes),
 }
 
 pub(crate) struct LogWriteRequest {
@@ -160,6 +162,11 @@ impl LogState {
         self.enqueue(LogMutation::Vote(vote), done);
     }
 
+    pub(crate) fn save_vote_status(&mut self, vote: Bytes, done: WriteCallback) {
+        self.vote = Some(vote.clone());
+        self.enqueue(LogMutation::VoteStatus(vote), done);
+    }
+
     fn enqueue(&mut self, change: LogMutation, done: WriteCallback) {
         self.last_number += 1;
         self.queued_bytes += queued_size(&change);
@@ -182,7 +189,7 @@ fn queued_size(change: &LogMutation) -> usize {
     REQUEST_OVERHEAD_BYTES
         + match change {
             LogMutation::Append(entries) => encoded_size(entries),
-            LogMutation::Vote(vote) => vote.len(),
+            LogMutation::Vote(vote) | LogMutation::VoteStatus(vote) => vote.len(),
             LogMutation::Truncate(_) | LogMutation::Purge(_) => 0,
         }
 }

@@ -166,7 +166,7 @@ impl LogWriter {
                 let purged = self.head.bounds.purged_index().map_or(0, |index| index + 1);
                 self.sweep_to = self.sweep_to.max(purged);
             }
-            LogMutation::Vote(vote) => self.head.vote = Some(vote),
+            LogMutation::Vote(vote) | LogMutation::VoteStatus(vote) => self.head.vote = Some(vote),
         }
     }
 

@@ -142,8 +142,8 @@ impl RpcService {
                     replica.ctx.fail(&diverged);
                     return Err(to_message(diverged));
                 }
-                replica.record_append(&request.vote);
-                let response = raft.append_entries(request).await.map_err(to_message)?;
+                let response = replica.handle_append(raft, request).await;
+                let response = response.map_err(to_message)?;
                 let accepted_leader = !matches!(response, AppendEntriesResponse::HigherVote(_));
                 if accepted_leader && caller == CallerStatus::Member {
                     nodes.record_leader_contact();

@@ -204,7 +204,9 @@ pub async fn start(
                 cluster
             }
         };
-        LogStorage::new(replica.log.clone()).mark_used().await?;
+        LogStorage::new(replica.log.clone(), replica.election.clone())
+            .mark_used()
+            .await?;
         members.set_cluster_id(cluster)?;
     }
     let raft = run_raft(replica, machine).await?;
@@ -417,7 +419,7 @@ async fn run_raft(replica: &Replica, machine: StateMachine) -> Result<Raft, Star
         ..openraft_config(cluster)
     };
     let config = config.validate().map_err(|e| failed(e.to_string()))?;
-    let log = LogStorage::new(replica.log.clone());
+    let log = LogStorage::new(replica.log.clone(), replica.election.clone());
     let raft = Raft::new(
         ctx.node,
         Arc::new(config),
@@ -426,6 +428,7 @@ async fn run_raft(replica: &Replica, machine: StateMachine) -> Result<Raft, Star
             snapshot_transfers: replica.snapshot_transfers.clone(),
             runner: ctx.runner.clone(),
             vote_hold: replica.vote_hold.clone(),
+            election: replica.election.clone(),
             clock: ctx.clock.clone(),
             apply_ctx: replica.apply_ctx.clone(),
             appended: log.appended(),

@@ -102,6 +102,8 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::PauseIgnored => &[Tests("state::tests::schedules"), SIMULATED],
         Bug::RunParamsLost => &[Tests("state::tests::schedules")],
         Bug::SnoozeDelayIgnored => &[STATE_MACHINE, SIMULATED],
+        Bug::HeartbeatAwaitsSync | Bug::ElectionOutrunsVote => &[Scenario("slow_disks")],
+        Bug::HeartbeatTimeoutShort => &[Scenario("idle_cluster")],
         Bug::ClockTwice => &[Tests("calendar::tests::dst")],
         Bug::DeniedWithLease => &[
             Tests("raft::node_monitoring::shard_owner_leases"),

@@ -228,3 +228,16 @@ fn each_timing_works_at_its_longest_round_trip() {
         assert!(measure_until(steady(24, faults).with_timing(timing), 3_000).late_ms < bound_ms);
     }
 }
+
+#[test]
+fn idle_cluster_survives_a_long_round_trip() {
+    let faults = |_| {
+        permanent(Fault::Distance(
+            (1..=3).flat_map(links_of).collect(),
+            200_000,
+        ))
+    };
+    let task = workload::healthy_task(EPOCH_US / 1_000 + 16_000);
+    let outcome = run(&steady(13, faults).with_tasks(vec![task]).without_checks());
+    assert!(!outcome.deliveries.is_empty());
+}

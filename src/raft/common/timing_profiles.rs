@@ -5,6 +5,11 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
+use crate::bugs::{self, Bug};
+
+/// Timeout of a Raft heartbeat. openraft requires it to be below its shortest election timeout.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(1_400);
+
 /// The timing profiles that [`Config`](crate::node::Config) and the settings struct can hold.
 /// [`TimingProfile`] has all of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
@@ -148,7 +153,11 @@ pub(crate) fn openraft_config(cluster: u128) -> openraft::Config {
     openraft::Config {
         cluster_name: format!("{cluster:032x}"),
         // The election timer sends the heartbeats, so this is only their timeout.
-        heartbeat_interval: millis(slowest.heartbeat()),
+        heartbeat_interval: millis(if bugs::on(Bug::HeartbeatTimeoutShort) {
+            slowest.heartbeat()
+        } else {
+            HEARTBEAT_TIMEOUT
+        }),
         enable_heartbeat: false,
         election_timeout_min: millis(slowest.election_lease() / 2),
         election_timeout_max: millis(slowest.election_lease()),

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bincode::{Decode, Encode};
 
 use super::apply_context::ApplyContext;
+use super::election_backoff::ElectionBackoff;
 use super::election_blackout::VoteHold;
 use super::openraft_types::{Member, Raft, Types, Vote};
 use super::pin_log_for_snapshots::SnapshotTransfers;
@@ -33,6 +34,7 @@ pub(crate) struct Replica {
     /// Snapshots being sent to other nodes.
     pub(crate) snapshot_transfers: Arc<SnapshotTransfers>,
     pub(crate) vote_hold: Arc<VoteHold>,
+    pub(crate) election: Arc<ElectionBackoff>,
     /// The leader's id according to peer heartbeats, or 0 for none. Used while this node's disk or
     /// state machine is stuck, when Raft's own view of the leader may be out of date.
     leader_override: AtomicU64,
@@ -56,6 +58,7 @@ impl Replica {
         Replica {
             snapshot_transfers: SnapshotTransfers::new(ctx.clock.clone()),
             vote_hold: Arc::default(),
+            election: Arc::default(),
             leader_override: AtomicU64::new(0),
             raft: OnceLock::new(),
             index_at_startup: log.bounds().last.map_or(0, |at| at.index),

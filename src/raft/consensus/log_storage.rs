@@ -5,8 +5,10 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
+use std::sync::Arc;
 use tokio::sync::{oneshot, watch};
 
+use super::election_backoff::ElectionBackoff;
 use super::openraft_types::{
     Entry, LogId, Types, Vote, VoteBytes, from_log, log_id, position, to_log,
 };
@@ -24,6 +26,7 @@ pub(crate) struct LogStorage {
     log: LogStore,
     /// The index of the most recently appended entry.
     appended: watch::Sender<u64>,
+    election: Arc<ElectionBackoff>,
 }
 
 impl RaftLogReader<Types> for LogStorage {
@@ -45,11 +48,7 @@ impl RaftLogReader<Types> for LogStorage {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        let Some(bytes) = self.log.vote() else {
-            return Ok(None);
-        };
-        let vote: VoteBytes = decode(&bytes).map_err(io::Error::other)?;
-        Ok(Some(vote.into()))
+        saved_vote(&self.log)
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
@@ -58,9 +57,13 @@ impl RaftLogReader<Types> for LogStorage {
 }
 
 impl LogStorage {
-    pub(crate) fn new(log: LogStore) -> LogStorage {
+    pub(crate) fn new(log: LogStore, election: Arc<ElectionBackoff>) -> LogStorage {
         let appended = watch::Sender::new(0);
-        LogStorage { log, appended }
+        LogStorage {
+            log,
+            appended,
+            election,
+        }
     }
 
     /// Subscribes to the index of the most recently appended entry.
@@ -120,8 +123,15 @@ impl RaftLogStorage<Types> for LogStorage {
             return Ok(());
         }
         let bytes = Bytes::from(encode(&VoteBytes::from(vote)));
-        self.write_and_wait(|done| self.log.save_vote(bytes, done))
-            .await
+        let saved = saved_vote(&self.log)?;
+        if saved.is_some_and(|saved| saved.leader_id() == vote.leader_id()) {
+            // The durable vote already excludes every earlier leader. This one only adds that its
+            // candidate has won, which a restarted node learns again.
+            self.log.save_vote_status(bytes, in_background());
+            return Ok(());
+        }
+        let save = self.write_and_wait(|done| self.log.save_vote(bytes, done));
+        self.election.while_saving_vote(save).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
@@ -161,6 +171,23 @@ impl RaftLogStorage<Types> for LogStorage {
             true => self.log.bounds().last.unwrap_or(position(&upto)),
             false => position(&upto),
         };
-        self.write_and_wait(|done| self.log.purge(upto, done)).await
+        // A durable checkpoint covers these entries, so a purge that a crash undoes is just repeated.
+        self.log.purge(upto, in_background());
+        Ok(())
     }
+}
+
+/// Returns the callback of a write that Raft does not wait for, since it handles no heartbeats while
+/// it waits. The log keeps writes in order, and stops the node if one fails.
+fn in_background() -> crate::log::WriteCallback {
+    Box::new(drop)
+}
+
+/// Returns the node's latest vote. Raft saves a vote before it acts on it, so this is never behind.
+pub(crate) fn saved_vote(log: &LogStore) -> io::Result<Option<Vote>> {
+    let Some(bytes) = log.vote() else {
+        return Ok(None);
+    };
+    let vote: VoteBytes = decode(&bytes).map_err(io::Error::other)?;
+    Ok(Some(vote.into()))
 }

@@ -1,11 +1,13 @@
 //! The openraft integration: type configuration, log storage, state machine, snapshots and network.
 
+mod append_handler;
 mod append_pipeline;
 pub(crate) mod apply_context;
 pub(crate) mod cached_feature_level;
 pub(crate) mod data_dir_consistency;
 pub(crate) mod detect_lost_commits;
 pub(crate) mod dirty_state_backpressure;
+pub(crate) mod election_backoff;
 pub(crate) mod election_blackout;
 pub(crate) mod local_replica_handle;
 pub(crate) mod log_storage;

@@ -18,6 +18,7 @@ use tokio::sync::watch;
 
 use super::append_pipeline::{AppendTransport, PendingResponse, pipeline};
 use super::apply_context::ApplyContext;
+use super::election_backoff::ElectionBackoff;
 use super::election_blackout::VoteHold;
 use super::openraft_types::{LeaderId, Member, Types, Vote};
 use super::pin_log_for_snapshots::SnapshotTransfers;
@@ -43,6 +44,7 @@ pub(crate) struct NetworkFactory {
     pub(crate) snapshot_transfers: Arc<SnapshotTransfers>,
     pub(crate) runner: Arc<dyn BlockingRunner>,
     pub(crate) vote_hold: Arc<VoteHold>,
+    pub(crate) election: Arc<ElectionBackoff>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) apply_ctx: Arc<ApplyContext>,
     /// The index of the last entry in this node's log.
@@ -223,6 +225,9 @@ impl RaftNetworkV2<Types> for RaftClient {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RaftRpcError> {
+        if self.shared.election.is_electing() || self.shared.election.is_canvassing() {
+            return Err(failed("an election is under way"));
+        }
         self.request_vote(rpc_kind::PRE_VOTE, request, option).await
     }
 

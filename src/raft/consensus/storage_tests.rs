@@ -39,7 +39,7 @@ impl StoreBuilder<Types, LogStorage, StateMachine, TempDir> for TestStoreBuilder
             (1, 1),
         )
         .map_err(failed)?;
-        Ok((dir, LogStorage::new(log), machine))
+        Ok((dir, LogStorage::new(log, Default::default()), machine))
     }
 }
 

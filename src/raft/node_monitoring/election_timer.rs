@@ -4,24 +4,34 @@
 //! the lease. They remain as a slower fallback, which also covers the first election, a removed
 //! voter that must still campaign, and a node whose term has fallen behind.
 //!
+//! openraft waits for a vote only as long as its election timeout, which a slow disk exceeds. So a
+//! candidate first *canvasses*: it requests the votes of the next term itself, and waits for the
+//! voters to sync them. When openraft then asks for the same votes, they are granted at once.
+//!
 //! Nothing here affects safety: `vote_requests.rs` decides whether a node may vote.
 
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
+
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::VoteRequest;
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::timeout;
 
 use super::Nodes;
 use super::heartbeat::CONTROL_TIMEOUT;
+use crate::bugs::{self, Bug};
 use crate::model::NodeId;
 use crate::raft::common::seedable_openraft_runtime::random_below;
 use crate::raft::consensus::openraft_types::{Raft, Types, Vote};
 use crate::raft::consensus::rpc_encoding;
 use crate::raft::peer_rpc::{ConnectionClass, rpc_kind};
 
+/// How long a candidate waits for the voters to sync their votes.
+const VOTE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a pre-vote collects grants. Older ones say too little about the leader's health.
 const PRE_VOTE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -50,7 +60,11 @@ impl Nodes {
     /// Waits for at most a few heartbeat intervals, and campaigns if the leader's lease has ended.
     async fn watch_leader(&self, raft: &Raft) {
         let interval = self.heartbeat_interval();
-        let left = self.earliest_election().saturating_sub(self.ctx.now());
+        let left = self
+            .replica
+            .vote_hold
+            .election_lease_end()
+            .saturating_sub(self.ctx.now());
         // Look again after each interval: this node may become the leader, or the leader may promise
         // a shorter lease.
         if left > interval || !self.may_campaign() {
@@ -66,9 +80,46 @@ impl Nodes {
         if self.ctx.now() > expected + interval {
             sleep(interval * 2).await;
         }
-        if self.wants_election() && self.wins_pre_vote(raft).await && self.wants_election() {
-            tracing::info!("the leader's lease has ended; starting an election");
-            self.record_election();
+        if self.wants_election() {
+            self.campaign(raft).await;
+        }
+    }
+
+    async fn campaign(&self, raft: &Raft) {
+        let last_log = raft.data_metrics().borrow_watched().last_log;
+        let term = self.replica.term();
+        let request = VoteRequest::new(Vote::new(term + 1, self.ctx.node), last_log);
+        let pre_vote = self.poll_voters(raft, |id, peer| self.request_pre_vote(id, peer, &request));
+        let Ok(Some(supporters)) = timeout(PRE_VOTE_TIMEOUT, pre_vote).await else {
+            return;
+        };
+        if !self.wants_election() {
+            return;
+        }
+        tracing::info!("the leader's lease has ended; starting an election");
+        self.record_election();
+        let election = &self.replica.election;
+        // Give way to a new leader, or to a rival for which this node has voted.
+        let is_overtaken = || {
+            self.replica.term() != term
+                || election.is_saving_vote()
+                || self.is_holding_votes(self.ctx.now())
+        };
+        let canvass = async {
+            let votes = self.poll_voters(raft, |id, peer| {
+                self.request_vote(id, peer, &request, &supporters)
+            });
+            let mut votes = pin!(timeout(VOTE_TIMEOUT, votes));
+            while !is_overtaken() {
+                if let Ok(result) = timeout(self.heartbeat_interval(), &mut votes).await {
+                    return matches!(result, Ok(Some(_)));
+                }
+            }
+            false
+        };
+        let has_votes = bugs::on(Bug::ElectionOutrunsVote)
+            || election.while_canvassing(request.clone(), canvass).await;
+        if has_votes && !is_overtaken() {
             // Skip openraft's pre-vote, which would wait for its own, longer lease. An error means
             // that Raft has stopped.
             let _ = raft.trigger().elect(false).await;
@@ -80,59 +131,100 @@ impl Nodes {
         // openraft elects a sole voter immediately.
         let needs_votes = voters.len() > 1 && voters.contains(&self.ctx.node);
         let is_able = self.is_electable() && !self.local.is_stopping() && !self.local.is_blocked();
-        needs_votes && is_able && self.replica.leader_term().is_none()
+        needs_votes
+            && is_able
+            && !self.replica.election.is_electing()
+            && self.replica.leader_term().is_none()
     }
 
     fn wants_election(&self) -> bool {
-        self.ctx.now() >= self.earliest_election() && self.may_campaign()
+        self.ctx.now() >= self.replica.vote_hold.election_lease_end() && self.may_campaign()
     }
 
-    /// Asks the other voters whether they would elect this node, without changing any term.
-    async fn wins_pre_vote(&self, raft: &Raft) -> bool {
+    /// Asks all other voters at once. Returns the first quorum that agrees, or `None` once one fails.
+    async fn poll_voters<F: Future<Output = bool>>(
+        &self,
+        raft: &Raft,
+        ask: impl Fn(NodeId, String) -> F,
+    ) -> Option<BTreeSet<NodeId>> {
         let me = self.ctx.node;
-        let last_log = raft.data_metrics().borrow_watched().last_log;
-        let request = VoteRequest::new(Vote::new(self.replica.term() + 1, me), last_log);
-        let metrics = raft.server_metrics();
-        let membership = metrics.borrow_watched().membership_config.clone();
-        let others = membership
-            .nodes()
-            .filter(|(id, _)| **id != me && membership.voter_ids().any(|voter| voter == **id));
-        let mut responses: FuturesUnordered<_> = others
-            .map(|(id, member)| self.request_pre_vote((*id, &member.peer), &request))
-            .collect();
-        let mut granted = BTreeSet::from([me]);
-        let count = async {
-            while let Some(Some(voter)) = responses.next().await {
-                granted.insert(voter);
-                if is_quorum(membership.get_joint_config(), &granted) {
-                    return true;
-                }
+        let membership = raft
+            .server_metrics()
+            .borrow_watched()
+            .membership_config
+            .clone();
+        let mut responses = FuturesUnordered::new();
+        for (&id, member) in membership.nodes() {
+            if id != me && membership.voter_ids().any(|voter| voter == id) {
+                responses
+                    .push(ask(id, member.peer.clone()).map(move |agrees| agrees.then_some(id)));
             }
-            false
-        };
-        let won = tokio::time::timeout(PRE_VOTE_TIMEOUT, count).await;
-        won.unwrap_or(false)
+        }
+        let mut granted = BTreeSet::from([me]);
+        while !is_quorum(membership.get_joint_config(), &granted) {
+            granted.insert(responses.next().await??);
+        }
+        Some(granted)
     }
 
-    /// Asks one voter until it agrees, because its lease may end a little later than this node's.
-    /// Returns its id, or `None` once the election is no longer needed.
+    /// Asks one voter until it agrees, because its lease may end a little later than this node's. Gives
+    /// up once the election is no longer needed.
     async fn request_pre_vote(
         &self,
-        to: (NodeId, &str),
+        id: NodeId,
+        peer: String,
         request: &VoteRequest<Types>,
-    ) -> Option<NodeId> {
-        let (class, kind) = (ConnectionClass::Urgent, rpc_kind::PRE_VOTE);
+    ) -> bool {
         while self.wants_election() {
-            let body = rpc_encoding::vote_request(request);
-            let peers = &self.replica.peers;
-            if let Ok(response) = peers.call(to, class, kind, body, CONTROL_TIMEOUT).await
-                && rpc_encoding::read_vote_response(&response).is_ok_and(|vote| vote.vote_granted)
+            if self
+                .ask((id, &peer), rpc_kind::PRE_VOTE, request, CONTROL_TIMEOUT)
+                .await
+                == Some(true)
             {
-                return Some(to.0);
+                return true;
             }
             sleep(self.heartbeat_interval() / 2).await;
         }
-        None
+        false
+    }
+
+    /// Asks one voter for its vote until it agrees. The campaign fails if one of the `supporters`, which
+    /// granted the pre-vote, refuses or is lost.
+    async fn request_vote(
+        &self,
+        id: NodeId,
+        peer: String,
+        request: &VoteRequest<Types>,
+        supporters: &BTreeSet<NodeId>,
+    ) -> bool {
+        while self
+            .ask((id, &peer), rpc_kind::VOTE, request, VOTE_TIMEOUT)
+            .await
+            != Some(true)
+        {
+            if supporters.contains(&id) {
+                return false;
+            }
+            sleep(self.heartbeat_interval() / 2).await;
+        }
+        true
+    }
+
+    /// Returns the voter's decision, or `None` if it has made none.
+    async fn ask(
+        &self,
+        to: (NodeId, &str),
+        kind: u8,
+        request: &VoteRequest<Types>,
+        limit: Duration,
+    ) -> Option<bool> {
+        let body = rpc_encoding::vote_request(request);
+        let call = self
+            .replica
+            .peers
+            .call(to, ConnectionClass::Urgent, kind, body, limit);
+        let response = rpc_encoding::read_vote_response(&call.await.ok()?).ok()?;
+        Some(response.vote_granted)
     }
 }
 

@@ -56,7 +56,6 @@ use peer_profile_exchange::PeerProfiles;
 use shard_owner_leases::Leases;
 use stale_data_dir::StaleCheck;
 use status_report::{NodeReport, PeerRegistry};
-use vote_requests::ElectionBackoff;
 
 /// Number of state hashes in a heartbeat.
 const HEARTBEAT_HASHES: usize = 3;
@@ -77,7 +76,6 @@ pub(crate) struct Nodes {
     leader_tracker: LeaderTracker,
     stale_check: StaleCheck,
     profiles: PeerProfiles,
-    election_backoff: ElectionBackoff,
     /// When this node last accepted an append from a member, in monotonic microseconds.
     last_append_us: AtomicU64,
     /// When this node first learned of its removal, on the monotonic clock.
@@ -113,7 +111,6 @@ impl Nodes {
             leader_tracker: LeaderTracker::default(),
             stale_check: StaleCheck::default(),
             profiles: PeerProfiles::default(),
-            election_backoff: ElectionBackoff::default(),
             last_append_us: AtomicU64::new(0),
             removed: OnceLock::new(),
             skew_us: AtomicI64::new(0),

@@ -6,7 +6,6 @@
 
 use openraft::errors::RaftError;
 use openraft::raft::{VoteRequest, VoteResponse};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::Nodes;
@@ -24,37 +23,6 @@ pub(crate) enum NoVote {
     Stopped(#[from] RaftError<Types>),
 }
 
-/// Gives an election time to finish before the next one starts. That time doubles while elections
-/// fail, because a vote needs an fsync, which on a slow disk can outlast any fixed wait.
-#[derive(Default)]
-pub(super) struct ElectionBackoff(Mutex<Backoff>);
-
-#[derive(Default)]
-struct Backoff {
-    length: Duration,
-    /// On the monotonic clock.
-    until: Duration,
-}
-
-impl ElectionBackoff {
-    fn lock(&self) -> MutexGuard<'_, Backoff> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Records a campaign by this node or another. Rival campaigns count as one election.
-    fn record(&self, now: Duration, shortest: Duration) {
-        let longest = TimingProfile::SLOWEST.election_lease();
-        let mut backoff = self.lock();
-        if now < backoff.until {
-            return;
-        }
-        let is_retry = now < backoff.until + shortest * 2;
-        let doubled = backoff.length * 2 * u32::from(is_retry);
-        backoff.length = doubled.clamp(shortest, longest);
-        backoff.until = now + backoff.length;
-    }
-}
-
 impl Nodes {
     /// Answers a pre-vote, which changes nothing on this node.
     ///
@@ -66,7 +34,7 @@ impl Nodes {
         request: VoteRequest<Types>,
     ) -> Result<VoteResponse<Types>, NoVote> {
         self.check_leader_is_gone()?;
-        if self.ctx.now() < self.election_backoff.lock().until {
+        if self.replica.election.is_electing() || self.replica.election.outranks(&request) {
             return Err(NoVote::Electing);
         }
         let mut response = raft.pre_vote(request.clone()).await?;
@@ -89,6 +57,10 @@ impl Nodes {
             return Ok(raft.vote(request).await?);
         }
         self.check_leader_is_gone()?;
+        // Two candidates that voted for each other would both lose.
+        if self.replica.election.outranks(&request) {
+            return Err(NoVote::Electing);
+        }
         self.record_election();
         // The only effect of this flag on the voter is that openraft skips its lease.
         request.leadership_transfer = true;
@@ -111,13 +83,7 @@ impl Nodes {
 
     pub(super) fn record_election(&self) {
         let shortest = self.heartbeat_interval() * 2;
-        self.election_backoff.record(self.ctx.now(), shortest);
-    }
-
-    /// Returns the time before which this node starts no election.
-    pub(super) fn earliest_election(&self) -> Duration {
-        let lease_end = self.replica.vote_hold.election_lease_end();
-        lease_end.max(self.election_backoff.lock().until)
+        self.replica.election.record_campaign(shortest);
     }
 
     /// Makes this node refuse to vote until any lease has expired that a leader may have granted on
@@ -130,26 +96,5 @@ impl Nodes {
     /// Returns whether a lease of the previous leader may still be valid at `now`.
     pub(crate) fn is_holding_votes(&self, now: Duration) -> bool {
         self.replica.vote_hold.is_active(now)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn backoff_doubles_while_elections_fail() {
-        let backoff = ElectionBackoff::default();
-        let record = |now_ms: u64| {
-            backoff.record(Duration::from_millis(now_ms), Duration::from_millis(300));
-            backoff.lock().until.as_millis()
-        };
-        assert_eq!(record(10_000), 10_300);
-        assert_eq!(record(10_010), 10_300, "a rival in the same election");
-        assert_eq!(record(10_400), 11_000);
-        assert_eq!(record(11_000), 12_200);
-        assert_eq!(record(12_200), 14_600);
-        assert_eq!(record(14_600), 17_600, "the limit");
-        assert_eq!(record(20_000), 20_300, "a later failover");
     }
 }

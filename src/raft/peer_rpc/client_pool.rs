@@ -15,6 +15,9 @@ use super::tls::explain_tls_error;
 use super::{ConnectionClass, Network, rpc_kind};
 use crate::model::{NodeId, decode, encode};
 
+/// Timeout for opening a connection, which takes up to four round trips.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
 type ConnectionSlot = Arc<AsyncMutex<Option<Arc<RpcConnection>>>>;
 
 /// The pool of outbound connections, one per address and connection class.
@@ -203,7 +206,7 @@ impl PeerClient {
                 .or_default()
                 .clone()
         };
-        let mut slot = shared.lock().await;
+        let mut slot = shared.lock_owned().await;
         if let Some(conn) = slot.as_ref().filter(|conn| conn.is_open()) {
             return Ok(conn.clone());
         }
@@ -218,16 +221,23 @@ impl PeerClient {
                 reason: e.to_string(),
             },
         };
-        let handshaken = async {
-            let mut connection = self.network.dial(address.to_owned()).await?;
+        let network = self.network.clone();
+        let secret = self.secret.clone();
+        let me = self.me();
+        let target = address.to_owned();
+        let open = async move {
+            let mut connection = network.dial(target.clone()).await?;
             let expected = (to, connection.certificate_node);
-            let (stream, class) = (&mut *connection.stream, class as u8);
-            let macs = handshake::dial(stream, self.me(), expected, class, &self.secret).await?;
-            Ok((connection.stream, macs))
+            let stream = &mut *connection.stream;
+            let macs = handshake::dial(stream, me, expected, class as u8, &secret).await?;
+            let conn = Arc::new(RpcConnection::new(target, connection.stream, macs));
+            *slot = Some(conn.clone());
+            Ok(conn)
         };
-        let (stream, macs) = handshaken.await.map_err(|e| failed(explain_tls_error(e)))?;
-        let conn = Arc::new(RpcConnection::new(address.to_owned(), stream, macs));
-        *slot = Some(conn.clone());
-        Ok(conn)
+        // Continue if the caller gives up. Otherwise, requests whose timeout allows for one round trip
+        // would never get a connection to a distant peer.
+        let opening = tokio::spawn(tokio::time::timeout(CONNECT_TIMEOUT, open));
+        let opened = async { opening.await?? }.await;
+        opened.map_err(|e| failed(explain_tls_error(e)))
     }
 }
