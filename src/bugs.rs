@@ -194,6 +194,22 @@ bugs! {
     ElectionOutrunsVote = "election-outruns-vote",
     /// Seeded bug: a Raft heartbeat times out after one heartbeat interval.
     HeartbeatTimeoutShort = "heartbeat-timeout-short",
+    /// Seeded bug: a leader that cannot commit counts as healthy.
+    CommitStallIgnored = "commit-stall-ignored",
+    /// Seeded bug: a node with a hung control loop counts as healthy.
+    HungLoopIgnored = "hung-loop-ignored",
+    /// Seeded bug: a node whose disk is much slower than the others' counts as healthy.
+    SlowDiskIgnored = "slow-disk-ignored",
+    /// Seeded bug: a node that falls ever further behind the log counts as healthy.
+    LagIgnored = "lag-ignored",
+    /// Seeded bug: the deadlines for progress do not grow when all disks are slow.
+    SlownessNotShared = "slowness-not-shared",
+    /// Seeded bug: links are probed with small packets only.
+    ProbeTooSmall = "probe-too-small",
+    /// Seeded bug: a stalled leader that cannot transfer leadership keeps sending heartbeats.
+    ResignationSkipped = "resignation-skipped",
+    /// Seeded bug: an owner that does not release its shards keeps getting leases.
+    ReleaseAwaitedForever = "release-awaited-forever",
 
     // The executor and the rest of the I/O layer.
     /// Seeded bug: replaying the log after a restart dispatches old attempts again.

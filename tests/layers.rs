@@ -67,6 +67,7 @@ const SUBMODULES: [(&str, &[&str]); 4] = [
             "proposal",
             "node_monitoring",
             "disk_maintenance",
+            "health",
             "forwarding",
             "shards",
             "leader",

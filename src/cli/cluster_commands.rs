@@ -353,7 +353,10 @@ fn print_nodes(cluster: &ClusterDto) {
 
 fn print_warnings(nodes: &[NodeDto]) {
     for node in nodes {
-        if let Some(reason) = &node.stalled {
+        if let Some(problem) = &node.problem {
+            print_line(&format!("warning: node {} {problem}", node.id));
+        } else if let Some(reason) = &node.stalled {
+            // An earlier release reports only stalls.
             print_line(&format!("warning: node {} is stalled: {reason}", node.id));
         }
     }

@@ -72,6 +72,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::model::{Clock, Fence, LogEvent, NodeId, Placement, Seq, Time};
+use crate::raft::Pulse;
 use crate::state::OpenAttempt;
 use crate::supervisor::{essential, guarded_blocking};
 
@@ -242,10 +243,25 @@ impl Executor {
         let _ = self.inner.remote_nodes.set(remote_nodes);
     }
 
+    /// Makes the timer loop report its rounds.
+    pub(crate) fn watch_timer(&self, pulse: Pulse) {
+        // Called only once, like `set_remote_nodes`.
+        let _ = self.inner.timer_pulse.set(pulse);
+    }
+
     /// Returns the number of deliveries that are in flight, or have finished and are waiting to
     /// hand over their outcome.
     pub fn in_flight(&self) -> usize {
         self.inner.lock().flows.in_flight()
+    }
+
+    /// Returns since when the oldest attempt has been waiting that no pause, breaker or endpoint limit
+    /// holds back. The time is in the future if none is due.
+    pub(crate) fn oldest_runnable(&self) -> Option<Time> {
+        let steady = self.inner.clock.steady();
+        let core = self.inner.lock();
+        let queued = core.flows.oldest_queued(steady);
+        queued.into_iter().chain(core.next_at()).min()
     }
 
     /// Returns the targets that this node is delivering to or has delivered to recently.
@@ -279,13 +295,15 @@ impl Executor {
     pub async fn stop(&self, grace: Duration) {
         let inner = &self.inner;
         inner.lock().stopping = true;
+        inner.timer_pulse.get().inspect(|pulse| pulse.finish());
         inner.timer.wake();
         if let Some(thread) = take_handle(&inner.timer_thread) {
             // A panic in the thread has already been reported.
-            let _ = tokio::task::spawn_blocking(move || thread.join()).await;
+            let _ = tokio::time::timeout(grace, tokio::task::spawn_blocking(move || thread.join()))
+                .await;
         }
         if let Some(timer_task) = take_handle(&inner.timer_task) {
-            let _ = timer_task.await;
+            let _ = tokio::time::timeout(grace, timer_task).await;
         }
         inner.deliveries.close();
         let _ = tokio::time::timeout(grace, inner.deliveries.wait()).await;

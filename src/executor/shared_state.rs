@@ -14,7 +14,7 @@ use super::locked_state::Core;
 use super::metrics::Metrics;
 use super::{Settings, StateReader};
 use crate::model::{Clock, LogEvent, NodeId};
-use crate::raft::{LiveNodes, RemoteAttempt, RemoteResult};
+use crate::raft::{LiveNodes, Pulse, RemoteAttempt, RemoteResult};
 
 /// Maximum number of attempts looked up per acquisition of the state lock.
 pub(super) const LOOKUP_BATCH_SIZE: usize = 256;
@@ -59,6 +59,8 @@ pub(super) struct Inner {
     pub abandon: CancellationToken,
     /// Set once, after the node has joined the cluster.
     pub remote_nodes: OnceLock<Arc<dyn RemoteNodes>>,
+    /// Set once, after the node has joined the cluster.
+    pub timer_pulse: OnceLock<Pulse>,
     pub attempt_started: Notify,
     pub timer_thread: Mutex<Option<std::thread::JoinHandle<()>>>,
     pub timer_task: Mutex<Option<JoinHandle<()>>>,
@@ -86,6 +88,7 @@ impl Inner {
             deliveries: TaskTracker::new(),
             abandon: CancellationToken::new(),
             remote_nodes: OnceLock::new(),
+            timer_pulse: OnceLock::new(),
             attempt_started: Notify::new(),
             timer_thread: Mutex::new(None),
             timer_task: Mutex::new(None),

@@ -13,9 +13,10 @@ use super::flow_control::AttemptRef;
 use super::locked_state::Core;
 use super::shared_state::{Inner, LOOKUP_BATCH_SIZE};
 use crate::model::Time;
+use crate::raft::BEAT_INTERVAL;
 
 /// Maximum sleep, which bounds how late a wall-clock jump is noticed.
-const SLEEP_MAX: Duration = Duration::from_secs(1);
+const SLEEP_MAX: Duration = BEAT_INTERVAL;
 /// How long before the due time the thread wakes up to spin. Sleeps overshoot by 50 to 100 µs.
 const SPIN_MARGIN: Duration = Duration::from_micros(150);
 /// Maximum number of clock reads per spin, in case the clock stands still.
@@ -42,6 +43,9 @@ impl Inner {
     pub fn run_timer_thread(self: Arc<Self>) {
         let mut busy = 0u32;
         loop {
+            if let Some(pulse) = self.timer_pulse.get() {
+                pulse.beat_on_thread();
+            }
             busy = busy.wrapping_add(1);
             let mut core = self.lock();
             match self.next_step(&mut core) {
@@ -67,6 +71,9 @@ impl Inner {
     pub async fn run_timer_task(self: Arc<Self>) {
         let mut busy = 0u32;
         loop {
+            if let Some(pulse) = self.timer_pulse.get() {
+                pulse.beat().await;
+            }
             busy = busy.wrapping_add(1);
             let sleep = {
                 let mut core = self.lock();

@@ -2,6 +2,7 @@
 
 use super::backups::Backups;
 use super::endpoint_metrics::endpoint_metrics;
+use super::health_metrics::{progress_metrics, readiness_metrics};
 use super::process_stats;
 use crate::api::AccessLog;
 use crate::api::metric_export_helpers::{Metric, counter, counters, gauge, gauges};
@@ -53,6 +54,7 @@ pub(super) fn process_metrics(cluster: Option<&Cluster>) -> Vec<Metric> {
             gauge(open_files_max),
         ),
     ];
+    list.extend(readiness_metrics(cluster));
     if let Some(cluster) = cluster {
         list.push((
             "horolog_starts",
@@ -73,6 +75,7 @@ pub(super) fn member_metrics(
     now: Time,
 ) -> Vec<Metric> {
     let mut list = task_metrics(cluster, executor);
+    list.extend(progress_metrics(cluster, executor, now));
     list.extend(storage_metrics(cluster));
     list.extend(maintenance_metrics(cluster));
     list.extend(bridge_metrics(cluster));

@@ -35,6 +35,7 @@ pub mod descriptors;
 mod endpoint_metrics;
 mod executor_adapters;
 mod file_permissions;
+mod health_metrics;
 mod log_rate_limit;
 mod metrics;
 mod options;

@@ -7,7 +7,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::bugs::{self, Bug};
 use crate::model::LogEvent;
-use crate::raft::{Busy, Cluster, CommittedEvent, ProposalClass};
+use crate::raft::{
+    BEAT_INTERVAL, Busy, Cluster, CommittedEvent, ControlLoop, ProposalClass, ticker,
+};
 
 /// Capacity of the outcome channel. When it is full, backpressure makes the executor start fewer
 /// deliveries.
@@ -30,20 +32,29 @@ pub(super) async fn run(
     stop: CancellationToken,
 ) {
     let mut in_flight = FuturesUnordered::new();
+    let pulse = cluster.loops().watch(ControlLoop::Outcomes);
+    let mut idle = ticker(BEAT_INTERVAL);
     loop {
+        if in_flight.is_empty() {
+            pulse.beat().await;
+        }
         let mut events = Vec::new();
         let has_room = in_flight.len() < MAX_BATCHES_IN_FLIGHT;
         // Further batches start only when they are full, so that a light load shares log entries.
         let may_start = in_flight.is_empty() || (has_room && inbox.len() >= MAX_BATCH_SIZE);
         tokio::select! {
             biased;
-            Some(()) = in_flight.next() => continue,
+            Some(()) = in_flight.next() => {
+                pulse.beat().await;
+                continue;
+            }
             received = inbox.recv_many(&mut events, MAX_BATCH_SIZE), if may_start => {
                 if received == 0 {
                     return;
                 }
             }
             () = stop.cancelled(), if in_flight.is_empty() => return,
+            _ = idle.tick() => continue,
             () = next_check(), if has_room && !may_start => continue,
         }
         let cluster = &cluster;

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::{executor_adapters, outcome_proposer};
 use crate::executor::{Delivery, Executor, Settings};
 use crate::queue;
-use crate::raft::{self, Cluster, RaftOptions, RunningRaft};
+use crate::raft::{self, Cluster, ControlLoop, RaftOptions, RunningRaft};
 use crate::supervisor::essential;
 
 /// Time allowed at shutdown for deliveries in flight, and again for committing their outcomes.
@@ -64,6 +64,7 @@ impl Part {
         let reporter = tokio::spawn(essential("the outcome proposer", reporter));
         let executor = slot.get().cloned();
         let executor = executor.context("the executor was not started")?;
+        executor.watch_timer(cluster.loops().watch(ControlLoop::Delivery));
         executor.set_remote_nodes(Arc::new(executor_adapters::ClusterRemoteNodes(
             cluster.downgrade(),
         )));

@@ -33,6 +33,8 @@ const MULTI_WATCH_TIMEOUT: Duration = Duration::from_secs(1);
 /// A queue's owner may report ready tasks that the poll then fails to lease. After this many such
 /// immediate reports in a row, the poll pauses before it tries again.
 const FAST_RETRIES: u32 = 3;
+/// How often a waiting poll checks that its queues have not moved.
+const OWNER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The error for a poll from a worker that has deregistered and may no longer receive tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,7 +100,11 @@ pub async fn fetch(
     let mut fast_retries = 0;
     while !stop.is_cancelled() {
         let owners = by_owner(cluster, fetch.queues.iter().cloned(), |queue| queue);
-        let claimed = claim_from(cluster, &owners, &fetch).await?;
+        let claimed = tokio::select! {
+            biased;
+            claimed = claim_from(cluster, &owners, &fetch) => claimed?,
+            () = owners_changed(cluster, &owners, &fetch) => continue,
+        };
         let now = clock.steady();
         if claimed.tasks().next().is_some() || now >= deadline {
             return Ok(claimed);
@@ -107,8 +113,18 @@ pub async fn fetch(
             sleep(RETRY_DELAY).await;
         }
         let started = clock.steady();
-        let watch = watch(cluster, owners, &fetch, deadline.saturating_sub(started));
-        stop.run_until_cancelled(watch).await;
+        let watch = watch(
+            cluster,
+            owners.clone(),
+            &fetch,
+            deadline.saturating_sub(started),
+        );
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => {}
+            () = watch => {}
+            () = owners_changed(cluster, &owners, &fetch) => {}
+        }
         let was_fast = clock.steady() < started + RETRY_DELAY;
         fast_retries = if was_fast { fast_retries + 1 } else { 0 };
     }
@@ -116,6 +132,16 @@ pub async fn fetch(
 }
 
 type OwnedQueues = (NodeId, Vec<Arc<str>>);
+
+/// Waits until one of the queues has another owner. The previous one may never respond.
+async fn owners_changed(cluster: &Cluster, owners: &[OwnedQueues], fetch: &Fetch) {
+    loop {
+        sleep(OWNER_CHECK_INTERVAL).await;
+        if by_owner(cluster, fetch.queues.iter().cloned(), |queue| queue) != owners {
+            return;
+        }
+    }
+}
 
 /// If `fetch` is a retry, asks every owner of its queues for the tasks that the earlier try
 /// received. Needed only if there are several owners: a sole owner returns those tasks in response

@@ -43,7 +43,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::model::{Clock, Fence, NodeId, Seq};
-use crate::raft::{Cluster, WeakCluster};
+use crate::raft::{Cluster, ControlLoop, WeakCluster};
 use lease_deadlines::LeaseTable;
 use poll_matching::WaitingPolls;
 use rate_limit::RateLimiter;
@@ -146,11 +146,12 @@ pub fn start_owner(
         grants: TaskTracker::new(),
         abort: CancellationToken::new(),
     });
+    let pulse = cluster.loops().watch(ControlLoop::Queue);
     cluster.open_desk(Arc::new(owner_rpc_handlers::OwnerRpcHandler(inner.clone())));
     async move {
         tokio::select! {
             () = stop.cancelled() => {}
-            () = inner.run_rounds() => {}
+            () = inner.run_rounds(pulse) => {}
             () = inner.run_expiry() => {}
         }
         // Limit the wait, because without a quorum nothing can commit and shutdown would hang. The

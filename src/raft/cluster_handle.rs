@@ -1,13 +1,13 @@
 //! [`Cluster`], the interface through which higher layers read state, commit events and manage the
 //! cluster.
 
-use openraft::async_runtime::WatchReceiver;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use super::common::control_loops::ControlLoops;
 use super::common::executor_hooks::RemoteAttempt;
-use super::common::node_health::{LocalStatus, Stall};
+use super::common::node_health::LocalStatus;
 use super::consensus::local_replica_handle::Replica;
 use super::consensus::recent_cluster_events::ClusterEvent;
 use super::disk_maintenance::DiskManager;
@@ -371,43 +371,9 @@ impl Cluster {
         self.0.nodes.live_leader().ok()
     }
 
-    /// Checks readiness: a leader is reachable and this node has caught up. The error is the
-    /// reason.
-    pub fn ready(&self) -> Result<(), String> {
-        let Some(raft) = self.0.replica.raft() else {
-            return Err("the cluster is bootstrapping".into());
-        };
-        let (running, applied) = {
-            // Release the borrow before the calls below, which borrow the metrics again: a writer
-            // queued between the two reads would deadlock.
-            let metrics = raft.metrics();
-            let metrics = metrics.borrow_watched();
-            let applied = metrics.last_applied.map_or(0, |id| id.index());
-            (metrics.running_state.is_ok(), applied)
-        };
-        // Check the stop signal too, because after a panic the Raft core's last metrics still
-        // report it as running.
-        if !running || self.0.replica.ctx.stop.is_cancelled() {
-            return Err("Raft has stopped".into());
-        }
-        let stall = self.0.local.stall();
-        // Report the root cause: a disk problem first, then a missing leader or an unfinished
-        // catch-up, and only then unapplied entries.
-        if matches!(stall, None | Some(Stall::Apply)) {
-            let nodes = &self.0.nodes;
-            nodes.live_leader().map_err(|e| e.to_string())?;
-            nodes.check_caught_up(applied).map_err(|e| e.to_string())?;
-        }
-        if let Some(stall) = stall {
-            return Err(format!("this node is stalled: {stall}"));
-        }
-        if self.0.replica.apply_ctx.levels.current() == Level::default() {
-            return Err("the cluster is bootstrapping: it has no feature level yet".into());
-        }
-        let unowned = |state: &State| state.shards().any(|(_, ownership)| ownership.node == 0);
-        if self.0.replica.state.read(unowned) {
-            return Err("the cluster is bootstrapping: its shards have no owner yet".into());
-        }
-        Ok(())
+    /// Returns the round counters of this node's control loops.
+    #[doc(hidden)]
+    pub fn loops(&self) -> &ControlLoops {
+        &self.0.replica.ctx.loops
     }
 }

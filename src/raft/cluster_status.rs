@@ -10,6 +10,7 @@ use super::common::maintenance_jobs::{JobStats, MaintenanceJob};
 use super::common::node_health::ScrubStats;
 use super::common::timing_profiles::TimingProfile;
 use super::consensus::openraft_types::Member;
+use super::node_monitoring::impairment::Impairment;
 use super::node_monitoring::status_report::NodeReport;
 use super::peer_rpc::rpc_kind;
 use crate::model::{Level, NodeId, Time};
@@ -83,9 +84,23 @@ impl Cluster {
         self.0.disk.free()
     }
 
-    /// Returns why `node` cannot keep up with the log, according to its last report.
+    /// Returns why `node` makes no progress, according to its last report.
     pub(crate) fn stall_of(&self, node: NodeId) -> Option<String> {
-        Some(self.0.nodes.profile(node)?.stall?.to_string())
+        match self.impairment_of(node)? {
+            Impairment::Stalled { reason, .. } => Some(reason),
+            _ => None,
+        }
+    }
+
+    /// Returns why `node` takes no work, if it does not.
+    pub(crate) fn impairment_of(&self, node: NodeId) -> Option<Impairment> {
+        self.0.nodes.impairment_of(node)
+    }
+
+    /// Returns the members that take no work, each with the reason.
+    pub(crate) fn impairments(&self) -> impl Iterator<Item = (NodeId, Impairment)> {
+        let members = self.0.replica.members().into_keys();
+        members.filter_map(|id| Some((id, self.impairment_of(id)?)))
     }
 
     /// Returns the cluster's replicated timing, or `None` below feature level 9.

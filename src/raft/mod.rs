@@ -8,7 +8,8 @@
 //! consensus/         openraft integration: log storage, state machine, snapshots, network
 //! proposal/          batching of events into log entries, on the leader
 //! node_monitoring/   heartbeats, liveness, elections, leader tracking, dispatch leases
-//! disk_maintenance/  free space, checkpoints, log purging, scrubbing, stall detection
+//! disk_maintenance/  free space, checkpoints, log purging, scrubbing
+//! health/            detects that this node makes no progress
 //! forwarding/        requests routed to the leader, a shard owner or a remote executor
 //! shards/            shard assignment and balancing
 //! leader/            triggers, schedule planning, retention, watchdog, leadership transfer
@@ -26,6 +27,7 @@ mod common;
 mod consensus;
 mod disk_maintenance;
 mod forwarding;
+mod health;
 mod leader;
 #[cfg(test)]
 mod maintenance_tests;
@@ -34,6 +36,7 @@ mod node_monitoring;
 mod on_demand_maintenance;
 mod peer_rpc;
 mod proposal;
+mod readiness;
 mod rpc_service;
 mod shards;
 #[cfg(test)]
@@ -44,6 +47,8 @@ pub use cluster_handle::{Cluster, WeakCluster};
 pub use cluster_status::{ClusterView, NodeView, ShardView};
 pub use common::blocking_runner::{BlockingRunner, TokioRunner};
 pub use common::checkpoint_settings::Cadence;
+pub(crate) use common::control_loops::{BEAT_INTERVAL, Pulse, ticker};
+pub use common::control_loops::{ControlLoop, ControlLoops};
 pub use common::executor_hooks::{
     AttemptRejection, ExecutorHooks, HandlerNames, RemoteAttempt, RemoteOutcome, TargetHealth,
     TargetProblem,
@@ -71,6 +76,7 @@ pub use membership::quorum_recovery::{Survivor, force_single_node, inspect_survi
 pub use membership::restore_backup::{RestoreSummary, restore};
 pub use node_monitoring::available_delivery_nodes::{LiveNode, LiveNodes};
 pub use node_monitoring::heartbeat::REMOVED;
+pub(crate) use node_monitoring::impairment::Impairment;
 pub use on_demand_maintenance::JobResult;
 pub use peer_rpc::{
     AcceptFuture, CertificateAuthority, Connecting, Duplex, InboundConnection, IssueError,
@@ -80,6 +86,7 @@ pub use peer_rpc::{
 };
 pub use proposal::priority_queue::ProposalClass;
 pub use proposal::result::{Busy, CommittedEvent};
+pub(crate) use readiness::Unready;
 #[cfg(any(test, fuzzing))]
 pub(crate) use rpc_service::fuzz_decoders;
 pub use startup_and_shutdown::{RaftOptions, RunningRaft, StartError, start};

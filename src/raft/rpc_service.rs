@@ -97,6 +97,13 @@ impl RpcService {
             rpc_kind::TIMED_PING => {
                 encode_response(&nodes.handle_timed_heartbeat(hello.from, decode_body(body)?))
             }
+            rpc_kind::HEALTH => {
+                encode_response(&nodes.handle_health(hello.from, decode_body(body)?))
+            }
+            rpc_kind::PROBE => {
+                nodes.handle_probe(hello.from);
+                Ok(Vec::new())
+            }
             rpc_kind::HIGH_WATER_MARK => {
                 nodes.check_high_water_mark(hello.from, decode_body(body)?);
                 Ok(Vec::new())
@@ -243,6 +250,7 @@ pub(crate) fn fuzz_decoders(bytes: &[u8]) {
     let _ = decode::<forwarding::remote_attempt::RemoteAttemptRequest>(bytes);
     let _ = decode::<node_monitoring::peer_profile_exchange::NodeProfile>(bytes);
     let _ = decode::<ShardRelease>(bytes);
+    let _ = decode::<node_monitoring::peer_health::HealthReport>(bytes);
     let _ = decode::<forwarding::change_feed_reads::FeedResponse>(bytes);
     let _ = decode::<membership::bootstrap_or_join::JoinRequest>(bytes);
     let _ = decode::<node_monitoring::stale_data_dir::HighWaterMark>(bytes);

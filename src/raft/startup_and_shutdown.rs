@@ -12,6 +12,7 @@ use tokio_util::task::TaskTracker;
 use super::cluster_handle::{Cluster, Components};
 use super::common::blocking_runner::{BlockingRunner, blocking};
 use super::common::checkpoint_settings::Cadence;
+use super::common::control_loops::{ControlLoop, ControlLoops};
 use super::common::executor_hooks::{ExecutorHooks, HandlerNames};
 use super::common::node_context::NodeContext;
 use super::common::node_health::LocalStatus;
@@ -31,6 +32,7 @@ use super::disk_maintenance::DiskManager;
 use super::disk_maintenance::corruption_scrub::ScrubPace;
 use super::disk_maintenance::free_space::Watermark;
 use super::forwarding::Forwarder;
+use super::health::HealthMonitor;
 use super::leader::Leader;
 use super::leader::leadership_transfer::LeadershipTransfer;
 use super::leader::lost_attempt_watchdog::{Watch, Watchdog};
@@ -232,10 +234,11 @@ fn spawn_loops(tasks: &TaskTracker, components: &Components, raft: Raft, origin:
         components.replica.state.clone(),
         components.replica.ctx.stop.clone(),
     );
+    let pulse = components.replica.ctx.loops.watch(ControlLoop::Proposer);
     let proposer = components
         .proposer
         .clone()
-        .run(raft.clone(), state, stop.clone());
+        .run(raft.clone(), state, stop.clone(), pulse);
     tasks.spawn(essential("the proposer", proposer));
     tasks.spawn(essential("the heartbeat loop", nodes.clone().run()));
     let election_timer = nodes.clone().run_election_timer(raft.clone());
@@ -258,10 +261,18 @@ fn spawn_loops(tasks: &TaskTracker, components: &Components, raft: Raft, origin:
         disk.clone().run_checkpoints(),
     ));
     tasks.spawn(essential("the disk monitor", disk.clone().monitor_space()));
-    tasks.spawn(essential(
-        "the stall monitor",
-        disk.clone().monitor_stalls(),
-    ));
+    let monitor = HealthMonitor {
+        local: components.local.clone(),
+        replica: components.replica.clone(),
+        proposer: components.proposer.clone(),
+        nodes: nodes.clone(),
+        disk: disk.clone(),
+    };
+    tasks.spawn(essential("the health monitor", monitor.run()));
+    let exchange = nodes.clone().exchange_health();
+    tasks.spawn(essential("the health exchange", exchange));
+    let step_down = components.leader.clone().step_down_when_unfit();
+    tasks.spawn(essential("the step-down check", step_down));
     tasks.spawn(essential("the scrubber", disk.clone().run_scrubber()));
     tasks.spawn(guarded(
         "the address update",
@@ -326,6 +337,7 @@ fn build(
         timing: NodeTiming::new(options.timing, timing),
         clock: options.clock.clone(),
         runner: options.runner,
+        loops: ControlLoops::default(),
         stop: CancellationToken::new(),
         fault: options.fault,
     });
@@ -429,6 +441,8 @@ async fn run_raft(replica: &Replica, machine: StateMachine) -> Result<Raft, Star
             runner: ctx.runner.clone(),
             vote_hold: replica.vote_hold.clone(),
             election: replica.election.clone(),
+            resigned_term: replica.resigned_term.clone(),
+            log: replica.log.clone(),
             clock: ctx.clock.clone(),
             apply_ctx: replica.apply_ctx.clone(),
             appended: log.appended(),

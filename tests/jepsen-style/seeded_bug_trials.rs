@@ -104,6 +104,12 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         Bug::SnoozeDelayIgnored => &[STATE_MACHINE, SIMULATED],
         Bug::HeartbeatAwaitsSync | Bug::ElectionOutrunsVote => &[Scenario("slow_disks")],
         Bug::HeartbeatTimeoutShort => &[Scenario("idle_cluster")],
+        Bug::CommitStallIgnored | Bug::ResignationSkipped => &[Scenario("despite_lost_entries")],
+        Bug::HungLoopIgnored => &[Scenario("despite_a_hung_loop")],
+        Bug::SlowDiskIgnored => &[Scenario("despite_a_bad_disk")],
+        Bug::LagIgnored | Bug::SlownessNotShared => &[Tests("raft::health")],
+        Bug::ProbeTooSmall => &[Scenario("despite_a_wrong_mtu")],
+        Bug::ReleaseAwaitedForever => &[Scenario("despite_a_firewall")],
         Bug::ClockTwice => &[Tests("calendar::tests::dst")],
         Bug::DeniedWithLease => &[
             Tests("raft::node_monitoring::shard_owner_leases"),

@@ -2,6 +2,7 @@
 
 use std::mem::discriminant;
 
+use horolog::raft::ControlLoop;
 use horolog::rng::SplitMix64;
 
 use crate::faults::Fault;
@@ -26,21 +27,28 @@ pub enum Direction {
 pub enum Defect {
     DropsPackets(Direction),
     DropsLargePackets(Direction),
+    /// Drops outbound packets that are larger than the probes of the links, so that only the log shows
+    /// the fault.
+    DropsLargeEntries,
     DropsConnections(Direction),
-    SlowDisk { sync_ms: u64 },
+    SlowDisk {
+        sync_ms: u64,
+    },
     HungDisk,
     NoRoute(RouteFault),
+    HungLoop(ControlLoop),
 }
 
 impl Defect {
     pub fn all() -> Vec<Defect> {
         let directions = [Direction::Inbound, Direction::Outbound];
-        let mut all = vec![Defect::HungDisk];
+        let mut all = vec![Defect::HungDisk, Defect::DropsLargeEntries];
         all.extend(directions.map(Defect::DropsPackets));
         all.extend(directions.map(Defect::DropsLargePackets));
         all.extend(directions.map(Defect::DropsConnections));
         all.extend([700, 2_500, 4_000].map(|sync_ms| Defect::SlowDisk { sync_ms }));
         all.extend([RouteFault::Refused, RouteFault::Dropped].map(Defect::NoRoute));
+        all.extend(ControlLoop::ALL.iter().copied().map(Defect::HungLoop));
         all
     }
 
@@ -53,9 +61,11 @@ impl Defect {
         };
         match self {
             Defect::DropsPackets(direction) => Fault::Partition(links(direction), "parted one way"),
-            Defect::DropsLargePackets(direction) => Fault::WrongMtu(links(direction)),
+            Defect::DropsLargePackets(direction) => Fault::WrongMtu(links(direction), 1_400),
+            Defect::DropsLargeEntries => Fault::WrongMtu(links(Direction::Outbound), 4_000),
             Defect::DropsConnections(direction) => Fault::Firewall(links(direction)),
             Defect::SlowDisk { sync_ms } => Fault::SlowDisk(node, sync_ms * 1_000),
+            Defect::HungLoop(which) => Fault::HungLoop(node, which),
             Defect::HungDisk => Fault::DiskStall(node),
             Defect::NoRoute(fault) => Fault::NoRoute(node, fault),
         }
@@ -65,7 +75,11 @@ impl Defect {
     pub fn disables(self) -> bool {
         match self {
             Defect::SlowDisk { sync_ms } => sync_ms >= 1_500,
-            Defect::NoRoute(_) => false,
+            Defect::DropsLargeEntries | Defect::NoRoute(_) => false,
+            // These loops end with the term.
+            Defect::HungLoop(ControlLoop::Leader | ControlLoop::Trigger | ControlLoop::Planner) => {
+                false
+            }
             _ => true,
         }
     }

@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 
-use horolog::raft::TimingProfile;
+use horolog::raft::{ControlLoop, TimingProfile};
 use horolog::rng::SplitMix64;
 
 use crate::disk::Termination;
@@ -56,14 +56,16 @@ pub enum Fault {
     KillAfterLease,
     /// Adds this constant latency to the links.
     Distance(Vec<(u64, u64)>, u64),
-    /// These links drop large packets.
-    WrongMtu(Vec<(u64, u64)>),
+    /// These links drop packets above this many bytes.
+    WrongMtu(Vec<(u64, u64)>, usize),
     /// Blocks the connections that the first node of each pair dials to the second.
     Firewall(Vec<(u64, u64)>),
     /// Each sync on the node takes this much longer.
     SlowDisk(u64, u64),
     /// The node cannot connect to any receiver.
     NoRoute(u64, RouteFault),
+    /// One of the node's control loops hangs.
+    HungLoop(u64, ControlLoop),
 }
 
 impl Fault {
@@ -92,10 +94,11 @@ impl Fault {
             Fault::LoseFiles(..) => "files lost",
             Fault::KillAfterLease => "kill after a lease",
             Fault::Distance(..) => "distance",
-            Fault::WrongMtu(_) => "wrong MTU",
+            Fault::WrongMtu(..) => "wrong MTU",
             Fault::Firewall(_) => "firewall",
             Fault::SlowDisk(..) => "slow disk",
             Fault::NoRoute(..) => "no route",
+            Fault::HungLoop(..) => "hung loop",
         }
     }
 
@@ -108,13 +111,13 @@ impl Fault {
             Fault::Partition(links, _)
             | Fault::SlowLinks(links, _)
             | Fault::Distance(links, _)
-            | Fault::WrongMtu(links)
+            | Fault::WrongMtu(links, _)
             | Fault::Firewall(links)
             | Fault::CorruptLinks(links) => {
                 links.iter().flat_map(|(from, to)| [*from, *to]).collect()
             }
             Fault::DiskFull(n) | Fault::LoseFiles(n, _) => vec![*n],
-            Fault::SlowDisk(n, _) | Fault::NoRoute(n, _) => vec![*n],
+            Fault::SlowDisk(n, _) | Fault::NoRoute(n, _) | Fault::HungLoop(n, _) => vec![*n],
             Fault::KillAfterLease | Fault::SetTiming(_) => Vec::new(),
             Fault::ResetConnections(one, other) => vec![*one, *other],
         };
@@ -238,9 +241,9 @@ impl Fault {
                     network.set_latency(*link, if on { *us } else { 0 });
                 }
             }
-            Fault::WrongMtu(links) => {
+            Fault::WrongMtu(links, mtu) => {
                 for link in links {
-                    network.drop_large_packets(*link, on);
+                    network.set_mtu(*link, on.then_some(*mtu));
                 }
             }
             Fault::Firewall(links) => {
@@ -261,6 +264,11 @@ impl Fault {
             }
             (Fault::SlowDisk(n, us), _) => machines[at(n)].set_sync_delay(if on { *us } else { 0 }),
             (Fault::NoRoute(n, fault), _) => machines[at(n)].set_route_fault(on.then_some(*fault)),
+            (Fault::HungLoop(n, which), _) => {
+                if let Some(cluster) = machines[at(n)].cluster() {
+                    cluster.loops().suspend(*which, on);
+                }
+            }
             (Fault::DiskFull(n), _) => machines[at(n)].set_disk_full(on),
             (Fault::DiskStall(n), true) => machines[at(n)].stall(until_us),
             (Fault::Crash(n, point), true) => machines[at(n)].arm(*point),

@@ -22,9 +22,6 @@ const MAX_BYTES_IN_FLIGHT: usize = 256 << 10;
 /// Interval between connection attempts across a blocked link.
 const DIAL_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The largest write that crosses a link with a wrong MTU.
-const SMALL_PACKET_BYTES: usize = 1_400;
-
 /// The active faults of a directed link between two machines.
 #[derive(Clone, Copy, Debug, Default)]
 struct LinkState {
@@ -35,8 +32,8 @@ struct LinkState {
     corrupt_one_in: u64,
     /// Constant additional latency, in microseconds.
     latency_us: u64,
-    /// Whether writes above [`SMALL_PACKET_BYTES`] are held back, with everything behind them.
-    drops_large: bool,
+    /// Larger writes are held back, with everything behind them.
+    mtu: Option<usize>,
     /// Whether the connections that are dialled in this direction are blocked, both ways.
     firewalled: bool,
 }
@@ -69,7 +66,7 @@ impl Pipe {
         let link = state((self.from, self.to));
         let next_bytes = self.queue.front().map_or(0, |(_, bytes)| bytes.len());
         link.blocked
-            || (link.drops_large && next_bytes > SMALL_PACKET_BYTES)
+            || link.mtu.is_some_and(|mtu| next_bytes > mtu)
             || state(self.dialled).firewalled
     }
 
@@ -170,8 +167,8 @@ impl SimNetwork {
         self.state().links.entry(link).or_default().latency_us = latency_us;
     }
 
-    pub fn drop_large_packets(&self, link: (u64, u64), on: bool) {
-        self.state().links.entry(link).or_default().drops_large = on;
+    pub fn set_mtu(&self, link: (u64, u64), mtu: Option<usize>) {
+        self.state().links.entry(link).or_default().mtu = mtu;
     }
 
     pub fn set_firewall(&self, link: (u64, u64), on: bool) {

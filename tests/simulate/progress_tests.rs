@@ -43,3 +43,13 @@ fn progress_despite_a_bad_disk() {
 fn progress_despite_no_route_to_the_receiver() {
     assert_progress(|defect| matches!(defect, Defect::NoRoute(_)));
 }
+
+#[test]
+fn progress_despite_a_hung_loop() {
+    assert_progress(|defect| matches!(defect, Defect::HungLoop(_)));
+}
+
+#[test]
+fn progress_despite_lost_entries() {
+    assert_progress(|defect| *defect == Defect::DropsLargeEntries);
+}

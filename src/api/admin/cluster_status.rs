@@ -43,10 +43,13 @@ pub struct NodeDto {
     /// How overdue the oldest attempt in this node's delivery queues is, in milliseconds.
     pub queue_age_ms: u64,
     /// True if the node asks not to be assigned any shards, because it was drained, is shutting
-    /// down, has clock skew, or is (or recently was) unable to append or apply the Raft log.
+    /// down, has clock skew, or is (or recently was) stalled.
     pub resigns: bool,
-    /// Why the node cannot append or apply the log; null if it can.
+    /// Why the node makes no progress; null if it does.
     pub stalled: Option<String>,
+    /// Why the node takes no work, in words that follow "node 2": it is stalled, drained, recovering or
+    /// unreachable, or its clock is wrong. Null for a healthy node.
+    pub problem: Option<String>,
     /// The timing that the node uses: the cluster's, or below feature level 9 its `raft.timing`
     /// setting. Null if the node has not reported that.
     pub timing: Option<Cow<'static, str>>,
@@ -176,6 +179,7 @@ impl NodeDto {
             queue_age_ms: node.queue_age_ms,
             resigns: node.draining,
             stalled: cluster.stall_of(node.id),
+            problem: cluster.impairment_of(node.id).map(|why| why.to_string()),
             timing: cluster
                 .timing_of(node.id)
                 .map(|timing| timing.name().into()),

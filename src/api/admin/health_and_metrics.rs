@@ -24,8 +24,7 @@ pub async fn livez() -> Response {
     json(&serde_json::json!({ "live": true }))
 }
 
-/// Readiness probe: succeeds if a leader is known, and this node has caught up and can write to its
-/// disk.
+/// Readiness probe: succeeds if a leader is known, and this node has caught up and is not stalled.
 #[utoipa::path(get, path = "/readyz", tag = "health", responses(
     (status = 200, description = "The node is ready; `warning` is set if low disk space restricts it"),
     (status = 503, description = "The node is not ready; the response gives the reason"),

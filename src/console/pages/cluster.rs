@@ -115,8 +115,7 @@ fn nodes(cluster: &ClusterDto, visitor: &Visitor) -> Markup {
             html! { strong { (id) } },
             html! {
                 (status_badge(if node.alive { "alive" } else { "gone" }))
-                @if node.resigns { div.soft { "draining" } }
-                @if let Some(reason) = &node.stalled { div.soft { "stalled: " (reason) } }
+                @if let Some(problem) = &node.problem { div.soft { "Node " (id) " " (problem) } }
             },
             html! { (node.role) },
             html! { (bar(fraction, "busy")) span.soft { (label) " shards" } },

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 use super::blocking_runner::BlockingRunner;
+use super::control_loops::ControlLoops;
 use super::timing_switch::NodeTiming;
 use crate::model::{Boot, Clock, NodeId};
 use crate::state::StoreFault;
@@ -21,6 +22,7 @@ pub(crate) struct NodeContext {
     pub(crate) timing: NodeTiming,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) runner: Arc<dyn BlockingRunner>,
+    pub(crate) loops: ControlLoops,
     pub(crate) stop: CancellationToken,
     /// The fatal-error callback; see [`NodeContext::fail`].
     pub(crate) fault: Arc<dyn Fn(String) + Send + Sync>,

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use tokio::sync::watch;
 
+use super::control_loops::ControlLoop;
 use crate::model::Time;
 
 /// Statistics of the scrub (the background scan for disk corruption) since the node started.
@@ -21,8 +22,8 @@ pub struct ScrubStats {
     pub bytes: u64,
 }
 
-/// Why a node cannot keep up with the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, thiserror::Error)]
+/// Why a node does not make the progress that it should.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Stall {
     /// The disk is full. No write is stuck yet, but the next one may be.
     #[error("its disk is full")]
@@ -31,12 +32,42 @@ pub(crate) enum Stall {
     Append,
     #[error("it has not applied the committed log entries")]
     Apply,
+    #[error("it applies the log too slowly, and is seconds behind the leader")]
+    Lagging,
+    #[error("it cannot commit log entries, although a majority of the nodes responds")]
+    Commit,
+    #[error("its disk is much slower than those of the other nodes")]
+    SlowDisk,
+    #[error(
+        "it cannot exchange full-size packets with a majority of the nodes in both \
+         directions; check firewalls and the MTU"
+    )]
+    Network { is_log_stuck: bool },
+    #[error("{} makes no progress", .0.name())]
+    Hung(ControlLoop),
 }
 
 impl Stall {
     /// Returns whether the log or the state machine is stuck, so that waiting for it is futile.
     fn blocks(self) -> bool {
-        self != Stall::DiskFull
+        matches!(
+            self,
+            Stall::Append | Stall::Apply | Stall::Network { is_log_stuck: true }
+        )
+    }
+
+    /// Returns the value of the `reason` label in metrics.
+    pub(crate) fn label(self) -> &'static str {
+        match self {
+            Stall::DiskFull => "disk_full",
+            Stall::Append => "append",
+            Stall::Apply => "apply",
+            Stall::Lagging => "lagging",
+            Stall::Commit => "commit",
+            Stall::SlowDisk => "slow_disk",
+            Stall::Network { .. } => "network",
+            Stall::Hung(_) => "hung_loop",
+        }
     }
 }
 
@@ -49,6 +80,7 @@ pub(crate) struct LocalStatus {
     disk_low: AtomicBool,
     stall: watch::Sender<Option<Stall>>,
     probation: AtomicBool,
+    outcomes_stuck: AtomicBool,
     scrub_stats: Mutex<ScrubStats>,
 }
 
@@ -72,13 +104,13 @@ impl LocalStatus {
         self.is_draining() || self.stall().is_some()
     }
 
-    fn is_draining(&self) -> bool {
+    pub(crate) fn is_draining(&self) -> bool {
         self.is_stopping() || self.drained.load(Ordering::SeqCst)
     }
 
-    /// Returns whether the node is on standby: it could work, but its disk is full or it has only
-    /// just recovered from a stall. It takes work only if no healthy node is left, which can happen
-    /// because replicas hold the same data and so fill their disks together.
+    /// Returns whether the node is on standby: it is stalled or has only just recovered, but its log
+    /// still moves. It takes work only if no healthy node is left, which can happen because replicas
+    /// hold the same data and so fill their disks together.
     pub(crate) fn is_standby(&self) -> bool {
         let unable = self.is_draining() || self.is_blocked() || self.is_clock_skewed();
         !unable && (self.stall().is_some() || self.is_on_probation())
@@ -110,11 +142,21 @@ impl LocalStatus {
         let _ = self.stall.subscribe().wait_for(condition).await;
     }
 
+    pub(crate) fn set_outcomes_stuck(&self, are_stuck: bool) {
+        self.outcomes_stuck.store(are_stuck, Ordering::SeqCst);
+    }
+
+    /// Returns whether the results of this node's attempts do not reach a working leader. The stall may
+    /// name a deeper cause.
+    pub(crate) fn are_outcomes_stuck(&self) -> bool {
+        self.outcomes_stuck.load(Ordering::SeqCst)
+    }
+
     pub(crate) fn set_probation(&self, probation: bool) {
         self.probation.store(probation, Ordering::SeqCst);
     }
 
-    /// Returns whether the node is on probation: it recovered from a disk or state-machine stall so
+    /// Returns whether the node is on probation: it recovered from a stall so
     /// recently that it must not be given shards yet.
     pub(crate) fn is_on_probation(&self) -> bool {
         self.probation.load(Ordering::SeqCst)

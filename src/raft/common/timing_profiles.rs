@@ -107,6 +107,11 @@ impl TimingProfile {
         self.millis(250, 750, 1_500)
     }
 
+    /// Returns the longest round trip between nodes at which leases are renewed in time.
+    pub(crate) const fn round_trip_max(self) -> Duration {
+        self.millis(50, 150, 400)
+    }
+
     /// Returns how much longer than a lease's length to wait before treating it as expired, to
     /// allow for clock drift.
     pub(crate) const fn lease_margin(self) -> Duration {

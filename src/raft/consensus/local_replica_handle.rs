@@ -35,6 +35,9 @@ pub(crate) struct Replica {
     pub(crate) snapshot_transfers: Arc<SnapshotTransfers>,
     pub(crate) vote_hold: Arc<VoteHold>,
     pub(crate) election: Arc<ElectionBackoff>,
+    /// The term in which this node has resigned as the leader, or 0. It sends no appends for that term,
+    /// so that the followers elect another node.
+    pub(crate) resigned_term: Arc<AtomicU64>,
     /// The leader's id according to peer heartbeats, or 0 for none. Used while this node's disk or
     /// state machine is stuck, when Raft's own view of the leader may be out of date.
     leader_override: AtomicU64,
@@ -59,6 +62,7 @@ impl Replica {
             snapshot_transfers: SnapshotTransfers::new(ctx.clock.clone()),
             vote_hold: Arc::default(),
             election: Arc::default(),
+            resigned_term: Arc::default(),
             leader_override: AtomicU64::new(0),
             raft: OnceLock::new(),
             index_at_startup: log.bounds().last.map_or(0, |at| at.index),
@@ -155,8 +159,7 @@ impl Replica {
 
     /// Whether a node owns a shard according to this node's state machine.
     pub(crate) fn owns_shards(&self, node: NodeId) -> bool {
-        self.state
-            .read(|state| state.shards().any(|(_, ownership)| ownership.node == node))
+        self.apply_ctx.summary.owner_boot(node).is_some()
     }
 
     /// Returns the term of this node's latest vote.

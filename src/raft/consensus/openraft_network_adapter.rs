@@ -13,6 +13,7 @@ use openraft::raft::{
 };
 use openraft::storage::Snapshot;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -20,10 +21,12 @@ use super::append_pipeline::{AppendTransport, PendingResponse, pipeline};
 use super::apply_context::ApplyContext;
 use super::election_backoff::ElectionBackoff;
 use super::election_blackout::VoteHold;
+use super::log_storage::saved_vote;
 use super::openraft_types::{LeaderId, Member, Types, Vote};
 use super::pin_log_for_snapshots::SnapshotTransfers;
 use super::stage_and_install_snapshots::SnapshotData;
 use super::{rpc_encoding, snapshot_sender};
+use crate::log::LogStore;
 use crate::model::{Clock, CodecError, Level, NodeId, decode, encode};
 use crate::raft::common::blocking_runner::BlockingRunner;
 use crate::raft::peer_rpc::{CallError, ConnectionClass, PeerClient, rpc_kind};
@@ -45,6 +48,9 @@ pub(crate) struct NetworkFactory {
     pub(crate) runner: Arc<dyn BlockingRunner>,
     pub(crate) vote_hold: Arc<VoteHold>,
     pub(crate) election: Arc<ElectionBackoff>,
+    /// See `Replica::resigned_term`.
+    pub(crate) resigned_term: Arc<AtomicU64>,
+    pub(crate) log: LogStore,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) apply_ctx: Arc<ApplyContext>,
     /// The index of the last entry in this node's log.
@@ -102,6 +108,23 @@ impl RaftClient {
     fn address(&self) -> String {
         let recorded = self.shared.peers.recorded_address(self.node);
         recorded.unwrap_or_else(|| self.address.clone())
+    }
+
+    /// Fails if this node has resigned from the term of `request`, or has been deposed. openraft checks
+    /// the latter before it reads the commit index, which may by then be that of the next leader.
+    fn check_still_leading(
+        &self,
+        request: &AppendEntriesRequest<Types>,
+    ) -> Result<(), RaftRpcError> {
+        let leader = request.vote.leader_id();
+        let vote = saved_vote(&self.shared.log).map_err(failed)?;
+        let is_deposed = vote.is_some_and(|vote| vote.leader_id() > leader);
+        if is_deposed || leader.term == self.shared.resigned_term.load(Ordering::SeqCst) {
+            return Err(
+                Unreachable::new(&std::io::Error::other("this node no longer leads")).into(),
+            );
+        }
+        Ok(())
     }
 
     async fn call(
@@ -167,6 +190,7 @@ impl AppendTransport for RaftClient {
         &self,
         request: &AppendEntriesRequest<Types>,
     ) -> Result<PendingResponse, RaftRpcError> {
+        self.check_still_leading(request)?;
         let (to, class) = ((self.node, &*self.address()), ConnectionClass::Append);
         let (peers, body) = (&self.shared.peers, rpc_encoding::append_request(request));
         let sent = peers.send(to, class, rpc_kind::APPEND, body, APPEND_TIMEOUT);
@@ -191,6 +215,7 @@ impl RaftNetworkV2<Types> for RaftClient {
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RaftRpcError> {
+        self.check_still_leading(&request)?;
         let (class, timeout) = (ConnectionClass::Urgent, option.soft_ttl());
         let body = rpc_encoding::append_request(&request);
         let response = self.call(class, rpc_kind::APPEND, body, timeout).await?;

@@ -1,5 +1,5 @@
-//! Management of the local disk: free space, checkpoints, log purging, prefetching, scrubbing,
-//! store rewrites and stall detection.
+//! Management of the local disk: free space, checkpoints, log purging, prefetching, scrubbing
+//! and store rewrites.
 
 pub(crate) mod checkpoint_scheduler;
 mod corruption_marker;
@@ -7,7 +7,6 @@ pub(crate) mod corruption_scrub;
 pub(crate) mod free_space;
 mod log_retention;
 mod prefetch_due_tasks;
-mod stall_detection;
 mod store_rewriter;
 
 use std::sync::Arc;
@@ -49,6 +48,11 @@ pub(crate) struct DiskManager {
 }
 
 impl DiskManager {
+    /// Returns the free bytes at the last measurement, without touching the disk.
+    pub(crate) fn measured_free(&self) -> Option<u64> {
+        self.space.measured_free()
+    }
+
     pub(crate) fn new(
         local: Arc<LocalStatus>,
         replica: Arc<Replica>,

@@ -120,13 +120,13 @@ impl Forwarder {
     }
 
     /// Waits until `node` has missed heartbeats for as long as it takes the leader to reassign a
-    /// silent node's shards (`owner_timeout`).
+    /// silent node's shards (`owner_timeout`), or the link to it is broken.
     async fn wait_until_unreachable(&self, node: NodeId) {
         let timing = self.ctx.timing.waits();
         let lost = |silent: Duration| silent >= timing.owner_timeout();
         loop {
             let silent = self.nodes.registry.time_since_report(node, self.ctx.now());
-            if silent.is_none_or(lost) {
+            if silent.is_none_or(lost) || self.nodes.is_link_broken(node) {
                 return;
             }
             #[allow(clippy::disallowed_methods)]

@@ -6,14 +6,17 @@
 //! take over, the other voters are asked in turn. If none does, they hold an ordinary election
 //! after their timeout.
 
+use futures::FutureExt;
 use openraft::RaftMetrics;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::timeout;
 
 use super::trigger_due_tasks::plan_trigger;
+use crate::bugs::{self, Bug};
 use crate::model::NodeId;
 use crate::raft::common::node_context::NodeContext;
 use crate::raft::common::node_health::LocalStatus;
@@ -32,6 +35,8 @@ const MAX_PAUSE: Duration = Duration::from_millis(500);
 /// How many times a leadership transfer waits for a lagging successor to catch up. Proposals resume
 /// between tries.
 const MAX_TRIES: u32 = 5;
+/// How long a leader that has stepped down waits for another node to be elected.
+const SUCCESSION_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Chooses a successor and transfers leadership to it.
 pub(crate) struct LeadershipTransfer {
@@ -41,6 +46,8 @@ pub(crate) struct LeadershipTransfer {
     pub(super) proposer: Arc<Proposer>,
     nodes: Arc<Nodes>,
     disk: Arc<DiskManager>,
+    /// The term that this node is giving up, or 0.
+    abdicated_term: watch::Sender<u64>,
 }
 
 /// A transfer did not start, because the successor does not have the whole log.
@@ -68,6 +75,7 @@ impl LeadershipTransfer {
             proposer,
             nodes,
             disk,
+            abdicated_term: watch::Sender::new(0),
         }
     }
 
@@ -134,9 +142,6 @@ impl LeadershipTransfer {
         let term = LeaderTerm::current(&self.replica, &self.proposer);
         let (Some(term), Some(to)) = (term, self.successor()) else {
             self.proposer.open(0);
-            #[allow(clippy::disallowed_methods)]
-            // Paces the caller's retries until a successor is reachable.
-            tokio::time::sleep(self.ctx.timing.waits().heartbeat()).await;
             return false;
         };
         tracing::warn!(to, "stepping down and transferring leadership");
@@ -145,17 +150,52 @@ impl LeadershipTransfer {
         true
     }
 
-    /// Like [`LeadershipTransfer::step_down`], but then waits for the term to end, for callers that
-    /// would otherwise retry immediately.
-    pub(super) async fn step_down_and_wait(&self, term: &LeaderTerm) {
-        if self.step_down().await {
-            // Each transfer request makes the voters withhold their votes for a while, so repeating
-            // it too soon would prevent an election.
-            let longest = self.ctx.timing.waits().election_lease();
-            let election_time = self.ctx.timing.waits().owner_timeout() + longest * 2;
-            // On timeout, the caller notices that it still leads.
-            let _ = timeout(election_time, term.ended()).await;
+    /// Ends an unfit leader's term: by a transfer if a successor has the whole log, and otherwise by
+    /// falling silent, which needs neither the disk nor the network. Resumes leading if no other node
+    /// is elected in time.
+    pub(super) async fn abdicate(&self, term: &LeaderTerm) {
+        let can_be_replaced = self.nodes.can_be_replaced();
+        let successor = self.successor();
+        let permit = match successor {
+            Some(to) => self.prepare(to).await,
+            None if can_be_replaced => None,
+            None => return,
+        };
+        self.proposer.open(0);
+        self.abdicated_term.send_replace(term.number);
+        // A transfer that fails delays the election, because the voters withhold their votes.
+        let has_log = |to: &NodeId| self.wait_until_replicated(*to).now_or_never() == Some(true);
+        if let Some(to) = successor.filter(|to| !can_be_replaced || has_log(to)) {
+            tracing::warn!(to, "stepping down and transferring leadership");
+            self.offer(term, to, permit).await;
+        } else if !bugs::on(Bug::ResignationSkipped) {
+            drop(permit);
+            self.replica
+                .resigned_term
+                .store(term.number, Ordering::SeqCst);
+            tracing::warn!("stepping down, so that the other nodes elect a leader");
         }
+        // Raft cannot end the term until the disk has saved the successor's vote, so this node may know
+        // of the successor only from heartbeats.
+        while timeout(SUCCESSION_TIMEOUT, term.ended()).await.is_err()
+            && self.nodes.remote_leader().is_some()
+        {}
+        self.replica.resigned_term.store(0, Ordering::SeqCst);
+        self.abdicated_term.send_replace(0);
+    }
+
+    pub(super) fn has_abdicated(&self, term: &LeaderTerm) -> bool {
+        *self.abdicated_term.borrow() == term.number
+    }
+
+    /// Waits until this node begins to give up `term`.
+    pub(super) async fn abdicated(&self, term: &LeaderTerm) {
+        // Cannot fail: `self` holds the sender.
+        let _ = self
+            .abdicated_term
+            .subscribe()
+            .wait_for(|number| *number == term.number)
+            .await;
     }
 
     /// Transfers leadership to `to` and returns whether that voter took over. If not, another voter
@@ -192,7 +232,19 @@ impl LeadershipTransfer {
             let permit = self.proposer.quiesce().await?;
             self.wait_until_replicated(to).await.then_some(permit)
         };
-        timeout(MAX_PAUSE, ready).await.ok().flatten()
+        timeout(MAX_PAUSE + self.slow_write_time(to) * 3, ready)
+            .await
+            .ok()
+            .flatten()
+    }
+
+    /// Returns how long a log write takes on `node`, or zero if its disk is not noticeably slow.
+    fn slow_write_time(&self, node: NodeId) -> Duration {
+        self.nodes
+            .health_of(node)
+            .unwrap_or_default()
+            .pace
+            .write_time
     }
 
     /// Triggers the tasks that are about to fall due, so that their owners can still run them while
@@ -246,7 +298,7 @@ impl LeadershipTransfer {
         // How long each voter gets to take over before the next one is asked. An uncontested
         // election needs far less: two fsyncs and two RPCs. Asking the next voter too soon would
         // create a rival candidate.
-        let offer_timeout = self.ctx.timing.waits().heartbeat() * 6;
+        let offer_timeout = self.ctx.timing.waits().heartbeat() * 6 + self.slow_write_time(to) * 5;
         for id in targets {
             if let Some(raft) = self.replica.raft() {
                 // An error means that Raft is stopping, which ends the term anyway.

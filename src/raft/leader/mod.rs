@@ -10,6 +10,7 @@
 //! recall_outdated_attempts.rs  recalls attempts after a change of policy
 //! feature_level_upgrade.rs  raises the cluster's feature level
 //! consistency_check.rs      checks and repairs schedules, runs and tasks
+//! step_down.rs              decides when this node is unfit to lead
 //! leadership_transfer.rs    transfers leadership to another voter
 //! ```
 
@@ -22,6 +23,7 @@ mod notifier;
 pub(crate) mod purge_finished_tasks;
 mod recall_outdated_attempts;
 mod schedule_planner;
+mod step_down;
 mod trigger_due_tasks;
 
 use std::sync::Arc;

@@ -25,6 +25,7 @@ use crate::bugs::{self, Bug};
 use crate::calendar::Plan;
 use crate::model::limits::FIRE_MAX;
 use crate::model::{DeleteSchedule, LogEvent, Stretch, Time};
+use crate::raft::common::control_loops::{BEAT_INTERVAL, ControlLoop};
 use crate::raft::proposal::priority_queue::ProposalClass;
 use crate::raft::proposal::result::ProposalResult;
 use crate::raft::proposal::term_scoped_proposer::LeaderTerm;
@@ -37,7 +38,7 @@ use next_step::{NextStep, next_step, parse};
 use wake_queue::{Wake, WakeQueue};
 
 /// The longest sleep while nothing is due, in case the wall clock jumps.
-const MAX_SLEEP: Duration = Duration::from_secs(5);
+const MAX_SLEEP: Duration = BEAT_INTERVAL;
 /// Delay before retrying a failed proposal, or one that backpressure has held back.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// Maximum number of schedules per event. Other applications wait while an event is applied.
@@ -81,7 +82,9 @@ pub(super) async fn run(term: &LeaderTerm) {
         started: term.replica.ctx.clock.wall(),
         state,
     };
+    let pulse = term.replica.ctx.loops.watch(ControlLoop::Planner);
     while term.is_current() {
+        pulse.beat().await;
         planner.step(term).await;
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::Leader;
 use crate::model::limits::{TRIGGER_LEAD, TRIGGER_STEP};
 use crate::model::{LogEvent, Outcome, Time, Trigger};
+use crate::raft::common::control_loops::{BEAT_INTERVAL, ControlLoop};
 use crate::raft::consensus::local_replica_handle::Replica;
 use crate::raft::proposal::priority_queue::ProposalClass;
 use crate::raft::proposal::result::ProposalResult;
@@ -14,19 +15,17 @@ use crate::raft::proposal::term_scoped_proposer::{LeaderTerm, RETRY_DELAY};
 use crate::state::{State, StoreFault, TriggerLimits};
 
 /// The longest sleep while nothing is due, in case the wall clock jumps.
-const MAX_SLEEP: Duration = Duration::from_secs(1);
+const MAX_SLEEP: Duration = BEAT_INTERVAL;
 /// The shortest sleep, so that planning never spins.
 const MIN_SLEEP: Duration = Duration::from_micros(500);
 
 impl Leader {
-    /// Triggers due tasks until the term ends. Steps down if the clock is skewed.
+    /// Triggers due tasks until the term ends or the clock is skewed.
     pub(super) async fn run_triggers(&self, term: &LeaderTerm) {
         let mut more = false;
-        while term.is_current() {
-            if self.local.is_clock_skewed() {
-                self.transfer.step_down_and_wait(term).await;
-                return;
-            }
+        let pulse = self.ctx.loops.watch(ControlLoop::Trigger);
+        while term.is_current() && !self.local.is_clock_skewed() {
+            pulse.beat().await;
             // Put a short timeout on the backpressure wait, so that the loop still notices clock
             // skew or the end of the term.
             let capacity = self.replica.apply_ctx.dirty.wait_to_trigger();

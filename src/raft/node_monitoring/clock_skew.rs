@@ -65,6 +65,8 @@ impl Nodes {
 
     pub(super) fn is_electable(&self) -> bool {
         let bootstrapped = self.replica.applied() > 0;
-        !(self.local.is_clock_skewed() && bootstrapped) && self.is_confirmed_by_majority()
+        !(self.local.is_clock_skewed() && bootstrapped)
+            && self.is_confirmed_by_majority()
+            && !self.leaves_election_to_others()
     }
 }

@@ -35,6 +35,9 @@ const VOTE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a pre-vote collects grants. Older ones say too little about the leader's health.
 const PRE_VOTE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long a stalled node lets the others campaign first. They may be unable to reach each other.
+const HEALTHY_HEAD_START: Duration = Duration::from_secs(5);
+
 async fn sleep(duration: Duration) {
     #[allow(clippy::disallowed_methods)] // These are Raft's timers.
     tokio::time::sleep(duration).await;
@@ -126,11 +129,19 @@ impl Nodes {
         }
     }
 
+    /// Returns whether this node is stopping, or is unwell and still expects a healthy node to win.
+    pub(super) fn leaves_election_to_others(&self) -> bool {
+        let is_unwell = self.local.stall().is_some() || self.local.is_on_probation();
+        let deadline = self.replica.vote_hold.election_lease_end() + HEALTHY_HEAD_START;
+        self.local.is_stopping()
+            || (is_unwell && self.ctx.now() < deadline && self.can_be_replaced())
+    }
+
     fn may_campaign(&self) -> bool {
         let voters = self.replica.voters();
         // openraft elects a sole voter immediately.
         let needs_votes = voters.len() > 1 && voters.contains(&self.ctx.node);
-        let is_able = self.is_electable() && !self.local.is_stopping() && !self.local.is_blocked();
+        let is_able = self.is_electable() && !self.local.is_blocked();
         needs_votes
             && is_able
             && !self.replica.election.is_electing()

@@ -17,6 +17,7 @@ use super::cluster_timing::TimedHeartbeat;
 use super::status_report::NodeReport;
 use super::up_down_logging::LivenessLog;
 use crate::model::{Level, NodeId};
+use crate::raft::common::control_loops::ticker;
 use crate::raft::common::timing_profiles::TimingProfile;
 use crate::raft::consensus::openraft_types::Member;
 use crate::raft::peer_rpc::{CallError, rpc_kind};
@@ -46,12 +47,6 @@ pub(crate) struct Heartbeat {
     /// Set in a response that grants a dispatch lease: how many microseconds ago the leader last
     /// confirmed its quorum. The lease counts from that moment.
     pub(crate) lease_age_us: Option<u64>,
-}
-
-fn ticker(period: Duration) -> tokio::time::Interval {
-    let mut ticks = tokio::time::interval(period);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    ticks
 }
 
 impl Nodes {
@@ -142,7 +137,7 @@ impl Nodes {
             report: self.report(),
             removed_in: 0,
             wall_us: sent_us,
-            wants_lease_or_leads: !self.local.is_clock_skewed(),
+            wants_lease_or_leads: self.wants_lease(),
             lease_age_us: None,
         };
         let to = (id, member.peer.as_str());
@@ -181,6 +176,13 @@ impl Nodes {
         );
         self.send_high_water_mark(&member, &response.report).await;
         self.refresh_profile(id, &response).await;
+    }
+
+    /// A node that cannot report outcomes lets its lease expire, so that the leader redispatches the
+    /// attempts that it has started instead of waiting for their results.
+    fn wants_lease(&self) -> bool {
+        let loses_outcomes = self.local.are_outcomes_stuck() && self.can_be_replaced();
+        !self.local.is_clock_skewed() && !loses_outcomes
     }
 
     /// Sends `ping` and returns the response, with the profile of its lease if the peer states one.

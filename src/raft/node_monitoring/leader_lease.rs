@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Nodes;
+use crate::raft::common::control_loops::ControlLoop;
 
 /// How many times the leader renews its lease within one lease duration: often enough that one late
 /// renewal is harmless, rarely enough that an idle node can sleep.
@@ -22,7 +23,9 @@ impl Nodes {
     /// too recent.
     pub(crate) async fn renew_leader_lease(self: Arc<Self>) {
         let mut suspensions = SuspendDetector::new(self.ctx.now());
+        let pulse = self.ctx.loops.watch(ControlLoop::Lease);
         loop {
+            pulse.beat().await;
             let period = self.ctx.timing.leases().owner_lease() / RENEWALS_PER_LEASE;
             #[allow(clippy::disallowed_methods)] // Acknowledgements are too frequent to wait for.
             let pause = tokio::time::sleep(period);

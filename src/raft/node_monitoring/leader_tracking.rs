@@ -20,8 +20,10 @@ const MAX_LAG: Duration = Duration::from_secs(5);
 pub(crate) enum NoLiveLeader {
     #[error("the cluster is bootstrapping")]
     Bootstrapping,
-    #[error("this node has just become the leader")]
-    JustElected,
+    #[error("leadership is changing")]
+    Changing,
+    #[error("no leader: the clocks of this node and the others differ, so it cannot lead")]
+    ClockSkew,
     #[error("no leader: this node was elected but cannot reach a majority")]
     NoQuorum,
     #[error("no leader is reachable")]
@@ -105,10 +107,14 @@ impl Nodes {
         self.replica.raft().ok_or(NoLiveLeader::Bootstrapping)?;
         let (now, timing) = (self.ctx.now(), self.ctx.timing.waits());
         if self.replica.leader_term().is_some() && self.replica.leader() == Some(self.ctx.node) {
-            return match self.proposer.is_open() {
-                false => Err(NoLiveLeader::JustElected),
-                true if self.has_quorum(now, timing.unready_after()) => Ok(self.ctx.node),
-                true => Err(NoLiveLeader::NoQuorum),
+            return if self.has_quorum(now, timing.unready_after()) {
+                Ok(self.ctx.node)
+            } else if self.local.is_clock_skewed() {
+                Err(NoLiveLeader::ClockSkew)
+            } else if self.proposer.is_open() || !self.is_majority(|id| self.is_reachable(id)) {
+                Err(NoLiveLeader::NoQuorum)
+            } else {
+                Err(NoLiveLeader::Changing)
             };
         }
         let inner = self.leader_tracker.lock();
@@ -118,6 +124,7 @@ impl Nodes {
             Some((leader, _)) => Ok(leader),
             None => Err(match &inner.rejection {
                 Some(reason) => NoLiveLeader::Rejected(reason.clone()),
+                None if self.local.is_clock_skewed() => NoLiveLeader::ClockSkew,
                 None => NoLiveLeader::Unreachable,
             }),
         }

@@ -5,6 +5,8 @@
 //! heartbeat.rs                 pings every peer
 //! status_report.rs             the status report in each heartbeat, and the registry of reports
 //! peer_profile_exchange.rs     each peer's timing setting and stall state
+//! peer_health.rs               health reports, and probes of the links between nodes
+//! impairment.rs                why a node takes no work
 //! cluster_timing.rs            follows the replicated timing; the leader's timing in heartbeats
 //! election_timer.rs            sends Raft heartbeats and starts elections
 //! vote_requests.rs             answers requests for votes
@@ -26,9 +28,11 @@ pub(crate) mod cluster_timing;
 mod election_timer;
 mod follower_checkpoints;
 pub(crate) mod heartbeat;
+pub(crate) mod impairment;
 pub(crate) mod leader_lease;
 pub(crate) mod leader_tracking;
 pub(crate) mod peer_authorization;
+pub(crate) mod peer_health;
 pub(crate) mod peer_profile_exchange;
 pub(crate) mod shard_owner_leases;
 mod shard_owner_report;
@@ -52,6 +56,7 @@ use crate::raft::proposal::proposer::Proposer;
 
 use follower_checkpoints::LaggingPeers;
 use leader_tracking::LeaderTracker;
+use peer_health::PeerHealth;
 use peer_profile_exchange::PeerProfiles;
 use shard_owner_leases::Leases;
 use stale_data_dir::StaleCheck;
@@ -76,6 +81,7 @@ pub(crate) struct Nodes {
     leader_tracker: LeaderTracker,
     stale_check: StaleCheck,
     profiles: PeerProfiles,
+    health: PeerHealth,
     /// When this node last accepted an append from a member, in monotonic microseconds.
     last_append_us: AtomicU64,
     /// When this node first learned of its removal, on the monotonic clock.
@@ -111,6 +117,7 @@ impl Nodes {
             leader_tracker: LeaderTracker::default(),
             stale_check: StaleCheck::default(),
             profiles: PeerProfiles::default(),
+            health: PeerHealth::default(),
             last_append_us: AtomicU64::new(0),
             removed: OnceLock::new(),
             skew_us: AtomicI64::new(0),

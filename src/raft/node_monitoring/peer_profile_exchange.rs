@@ -29,9 +29,41 @@ pub(crate) struct NodeProfile {
     pub(crate) timing: Option<Timing>,
     /// The Raft term in which the node is the leader, or `None` if it is not leading.
     leads: Option<u64>,
-    pub(crate) stall: Option<Stall>,
+    pub(crate) stall: Option<ProfileStall>,
     /// Whether the node takes work only if no healthy node is left; see `LocalStatus::is_standby`.
     pub(crate) standby: bool,
+}
+
+/// The kinds of stall that every release can decode. Health reports carry the exact kind.
+#[derive(Clone, Copy, Debug, Encode, Decode)]
+pub(crate) enum ProfileStall {
+    DiskFull,
+    Append,
+    Apply,
+}
+
+impl From<Stall> for ProfileStall {
+    fn from(stall: Stall) -> ProfileStall {
+        match stall {
+            Stall::DiskFull => ProfileStall::DiskFull,
+            Stall::Append | Stall::SlowDisk => ProfileStall::Append,
+            Stall::Apply
+            | Stall::Lagging
+            | Stall::Commit
+            | Stall::Network { .. }
+            | Stall::Hung(_) => ProfileStall::Apply,
+        }
+    }
+}
+
+impl From<ProfileStall> for Stall {
+    fn from(stall: ProfileStall) -> Stall {
+        match stall {
+            ProfileStall::DiskFull => Stall::DiskFull,
+            ProfileStall::Append => Stall::Append,
+            ProfileStall::Apply => Stall::Apply,
+        }
+    }
 }
 
 /// The latest timing setting and stall state of each peer.
@@ -54,7 +86,7 @@ impl Nodes {
             boot: self.ctx.boot,
             timing: Some(self.own_setting()),
             leads: self.replica.leader_term(),
-            stall: self.local.stall(),
+            stall: self.local.stall().map(ProfileStall::from),
             standby: self.local.is_standby(),
         }
     }

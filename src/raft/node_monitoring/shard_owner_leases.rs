@@ -51,6 +51,8 @@ struct Inner {
     requests: BTreeMap<NodeId, LeaseRequest>,
     /// Nodes whose dispatch lease is not renewed, because their shards are being reassigned.
     denied: BTreeSet<NodeId>,
+    /// Nodes whose dispatch lease is not renewed, because they have not released shards on request.
+    withheld: BTreeSet<NodeId>,
 }
 
 /// The leader's record of its quorum and of granted leases. All times are on the monotonic clock,
@@ -97,7 +99,9 @@ impl Leases {
         timing: TimingProfile,
     ) -> Option<Duration> {
         let mut inner = self.lock();
-        let eligible = eligible && !inner.denied.contains(&report.node);
+        let eligible = eligible
+            && !inner.denied.contains(&report.node)
+            && !inner.withheld.contains(&report.node);
         let fresh = |at: &Duration| now.saturating_sub(*at) < timing.owner_lease();
         let granted = inner.quorum.filter(|at| eligible && fresh(at));
         let before = inner
@@ -133,6 +137,13 @@ impl Leases {
             inner.denied.insert(node);
         }
         expired
+    }
+
+    /// Lets the leases of exactly these nodes run out.
+    pub(crate) fn withhold(&self, nodes: BTreeSet<NodeId>) {
+        if !bugs::on(Bug::ReleaseAwaitedForever) {
+            self.lock().withheld = nodes;
+        }
     }
 
     pub(crate) fn allow(&self, node: NodeId) {

@@ -64,6 +64,8 @@ pub(crate) enum ConnectionClass {
     Forward = 4,
     /// Long-running requests, such as asking another node to deliver a task attempt.
     Work = 5,
+    /// Large probes, which jam their connection if the link drops large packets.
+    Probe = 6,
 }
 
 /// A bidirectional byte stream.

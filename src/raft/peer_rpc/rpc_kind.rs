@@ -31,6 +31,8 @@ kinds! {
     PROFILE = 14 Urgent,
     OWNERS = 15 Urgent,
     TIMED_PING = 16 Urgent,
+    HEALTH = 17 Urgent,
+    PROBE = 18 Probe,
     PROPOSE = 20 Forward,
     READ_INDEX = 21 Forward,
     WITHDRAW = 22 Forward,

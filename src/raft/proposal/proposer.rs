@@ -20,6 +20,7 @@ use super::priority_queue::{Proposal, ProposalClass, ProposalQueue, group_by_app
 use super::result::ProposalResult;
 use crate::bugs::{self, Bug};
 use crate::model::{Clock, LogBatch, LogEvent, Time};
+use crate::raft::common::control_loops::{BEAT_INTERVAL, Pulse, ticker};
 use crate::raft::common::node_health::LocalStatus;
 use crate::raft::common::replication_latency_buckets::latency_histogram;
 use crate::raft::consensus::apply_context::ApplyContext;
@@ -196,7 +197,9 @@ impl Proposer {
         raft: Raft,
         state: SharedState,
         stop: CancellationToken,
+        pulse: Pulse,
     ) {
+        let mut idle = ticker(BEAT_INTERVAL);
         let mut checkpoints = self.apply_ctx.dirty.subscribe();
         // Attempt outcomes may wait briefly to share a log entry with other events. One timer is
         // enough for all of them, because the whole queue is examined again when it fires.
@@ -205,12 +208,14 @@ impl Proposer {
             tokio::select! {
                 () = stop.cancelled() => return,
                 () = self.work.notified() => {}
+                _ = idle.tick() => {}
                 () = timer_elapsed(linger.as_mut()) => linger.set(None),
                 // Wake up when a checkpoint finishes, because submits that backpressure held back
                 // during it can now be appended.
                 Ok(()) = checkpoints.changed() => {}
             }
             loop {
+                pulse.beat().await;
                 let Ok(permit) = self.in_flight.clone().acquire_owned().await else {
                     return;
                 };

@@ -8,6 +8,7 @@ use super::priority_queue::ProposalClass;
 use super::proposer::Proposer;
 use super::result::ProposalResult;
 use crate::model::LogEvent;
+use crate::raft::common::control_loops::ControlLoop;
 use crate::raft::consensus::local_replica_handle::Replica;
 
 /// Delay before the leader's background work retries a failed proposal or checks again for a
@@ -36,6 +37,15 @@ impl LeaderTerm {
         self.replica.leader_term() == Some(self.number)
     }
 
+    /// Returns whether this node has applied an entry of this term, and hence all earlier ones.
+    pub(crate) fn has_applied_entry(&self) -> bool {
+        let applied = self
+            .replica
+            .raft()
+            .and_then(|raft| raft.metrics().borrow_watched().last_applied);
+        applied.is_some_and(|id| id.committed_leader_id().term == self.number)
+    }
+
     /// Waits until this node no longer leads this term.
     pub(crate) async fn ended(&self) {
         let Some(raft) = self.replica.raft() else {
@@ -57,6 +67,7 @@ impl LeaderTerm {
     /// Like [`LeaderTerm::commit`], for a few events that must share a log entry.
     pub(crate) async fn commit_all(&self, events: Vec<LogEvent>) -> bool {
         while self.is_current() {
+            self.replica.ctx.loops.record_step(ControlLoop::Leader);
             let events = events.clone();
             let results = self.proposer.propose(ProposalClass::Trigger, events).await;
             if matches!(results.first(), Some(ProposalResult::Committed { .. })) {

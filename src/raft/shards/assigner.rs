@@ -6,7 +6,8 @@
 //!   starts no more attempts.
 //! * It is draining: other nodes get its shards after it releases them. It finishes its running
 //!   attempts.
-//! * It is stalled: handled like draining (see disk_maintenance/stall_detection.rs).
+//! * It is stalled: handled like draining (see `health/`).
+//! * It does not respond to the request to release them: its lease is no longer renewed.
 //! * It is overloaded, or shards are unevenly distributed: handled like draining, but rate limited
 //!   (see plan_shard_moves.rs).
 //!
@@ -150,6 +151,12 @@ impl<'a> ShardAssigner<'a> {
     /// Re-evaluates shard ownership once. Handles, in this order: restarted owners, owners whose
     /// dispatch lease has expired, shard moves left unfinished, draining nodes, and load balancing.
     pub(crate) async fn run_once(&mut self) {
+        self.reassign().await;
+        let unresponsive = self.unfinished.iter().map(|step| step.from);
+        self.deps.nodes.leases.withhold(unresponsive.collect());
+    }
+
+    async fn reassign(&mut self) {
         self.track_removed();
         let owned = self.owned();
         let statuses = self.owner_statuses(&owned);

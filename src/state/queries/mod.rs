@@ -7,6 +7,7 @@ pub mod due_task_forecast;
 pub mod flows;
 mod notifications;
 pub mod planner_input;
+mod runnable;
 pub mod schedules;
 pub mod stage_at_dry_run;
 pub mod stage_listing_by_time;

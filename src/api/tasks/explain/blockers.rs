@@ -8,7 +8,7 @@ use crate::api::request::Api;
 use crate::api::wire_format::error_response::Problem;
 use crate::model::{NodeId, Spec, Stage, Task, Ticket};
 use crate::queue::settings_of;
-use crate::raft::{ProblemQuery, TargetProblem};
+use crate::raft::{Impairment, ProblemQuery, TargetProblem};
 use crate::state::ActiveEndpoint;
 
 impl Api {
@@ -55,18 +55,20 @@ impl Api {
         Ok(())
     }
 
-    /// Names the node that a due task waits for, if that cannot append or apply the log.
+    /// Names the node that a due task waits for, if that takes no work.
     fn explain_stall(&self, task: &Task) -> Result<Option<String>, Problem> {
         let cluster = self.cluster()?;
         let node = match task.stage {
-            Stage::Triggered => Some(task.owner),
+            Stage::Triggered if task.owner != 0 => Some(task.owner),
             _ => cluster.leader(),
         };
         Ok(node.and_then(|node| {
-            let (at, reason) = (task.at, cluster.stall_of(node)?);
-            Some(format!(
-                "It has been due since {at}, but node {node} is stalled: {reason}."
-            ))
+            let impairment = cluster.impairment_of(node)?;
+            // A drained or recovering node still does the work that it has.
+            let is_working = matches!(impairment, Impairment::Drained | Impairment::Recovering);
+            let at = task.at;
+            (!is_working)
+                .then(|| format!("It has been due since {at}, but node {node} {impairment}."))
         }))
     }
 

@@ -7,6 +7,7 @@ use super::owner_eligibility::OwnerStatus;
 use super::{ShardAssigner, cause};
 use crate::model::limits::ASSIGN_MAX;
 use crate::model::{Again, Assign, Boot, Fence, NodeId, Seq, Shard};
+use crate::raft::common::control_loops::ControlLoop;
 use crate::raft::peer_rpc::rpc_kind;
 use crate::raft::shards::plan_shard_moves::ShardMove;
 use crate::state::ShardRelease;
@@ -58,7 +59,14 @@ impl ShardAssigner<'_> {
         let Some(boot) = statuses.get(&to).and_then(|status| status.boot) else {
             return;
         };
-        let Some(still_running) = self.release_shards(from, &shards).await else {
+        // Wait for an unresponsive owner only once per run.
+        let has_failed = self.unfinished.iter().any(|step| step.from == from);
+        let released = if has_failed {
+            None
+        } else {
+            self.release_shards(from, &shards).await
+        };
+        let Some(still_running) = released else {
             let moves = shards
                 .into_iter()
                 .map(|shard| ShardMove { shard, from, to });
@@ -87,7 +95,9 @@ impl ShardAssigner<'_> {
         if node == deps.ctx.node {
             return Some(deps.executor.release(&release));
         }
-        let timeout = deps.ctx.timing.waits().heartbeat() * 2;
+        deps.ctx.loops.record_step(ControlLoop::Leader);
+        let timing = deps.ctx.timing.waits();
+        let timeout = timing.heartbeat() * 2 + timing.round_trip_max();
         let response = deps
             .replica
             .request(node, rpc_kind::RELEASE, &release, timeout);

@@ -82,7 +82,8 @@ impl ShardAssigner<'_> {
             .as_ref()
             .filter(fresh)
             .map(|request| &request.report);
-        let draining = report.is_some_and(|report| report.declines_shards);
+        let draining =
+            report.is_some_and(|report| report.declines_shards) || deps.nodes.blames_link_on(node);
         let behind = |applied: u64| deps.replica.applied() > applied + MAX_LAG_ENTRIES;
         let able = voter && has_lease && report.is_some_and(|report| !behind(report.applied));
         OwnerStatus {
