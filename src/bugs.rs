@@ -210,6 +210,8 @@ bugs! {
     ResignationSkipped = "resignation-skipped",
     /// Seeded bug: an owner that does not release its shards keeps getting leases.
     ReleaseAwaitedForever = "release-awaited-forever",
+    /// Seeded bug: an attempt that one node cannot send is not tried from another.
+    RerouteSkipped = "reroute-skipped",
 
     // The executor and the rest of the I/O layer.
     /// Seeded bug: replaying the log after a restart dispatches old attempts again.

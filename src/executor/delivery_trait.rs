@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use crate::model::{Fence, Group, Http, Key, NodeId, Seq, Span, Time};
@@ -15,9 +16,41 @@ pub trait Delivery: Send + Sync + 'static {
     /// executor sets no deadline of its own.
     fn deliver(&self, call: DeliveryRequest) -> BoxFuture<'static, DeliveryResult>;
 
+    /// Like [`Delivery::deliver`], but gives up early if packets seem not to reach the receiver, so that
+    /// another node can try.
+    fn deliver_or_give_up(
+        &self,
+        call: DeliveryRequest,
+        _connect_timeout: Duration,
+    ) -> BoxFuture<'static, Result<DeliveryResult, RouteError>> {
+        self.deliver(call).map(Ok).boxed()
+    }
+
     /// Returns why the endpoint's deliveries wait for credentials, if they do on this node.
     fn credentials_error(&self, _app: &str, _endpoint: &Arc<ActiveEndpoint>) -> Option<String> {
         None
+    }
+}
+
+/// Packets from this node seem not to reach the receiver.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum RouteError {
+    /// Nothing was sent.
+    #[error("timed out while connecting")]
+    ConnectTimeout,
+    /// The request may have arrived, if only the acknowledgements were lost.
+    #[error("the receiver's host did not acknowledge the request")]
+    Unacknowledged,
+}
+
+impl From<RouteError> for DeliveryResult {
+    fn from(error: RouteError) -> DeliveryResult {
+        let kind = match error {
+            RouteError::ConnectTimeout => FailureKind::Connect,
+            RouteError::Unacknowledged => FailureKind::Broken,
+        };
+        DeliveryResult::failed(kind, error.to_string())
     }
 }
 

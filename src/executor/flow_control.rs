@@ -93,6 +93,8 @@ pub(super) struct TargetFeedback {
     pub took: Duration,
     /// No connection could be made, so the failure concerns the whole origin and not one path.
     pub unreachable: bool,
+    /// The request was written, but its packets were not acknowledged.
+    pub unacknowledged: bool,
 }
 
 impl TargetFeedback {
@@ -111,6 +113,35 @@ impl TargetFeedback {
             health,
             took,
             unreachable: false,
+            unacknowledged: false,
+        }
+    }
+
+    /// How a node tells an attempt's owner that it could not connect. That alone is no failure of the
+    /// target, so `succeeded` is unset.
+    const UNREACHABLE: TargetHealth = TargetHealth {
+        succeeded: None,
+        has_capacity: Some(false),
+    };
+
+    /// Returns what to report to the attempt's owner.
+    pub fn to_remote(self) -> TargetHealth {
+        if self.unreachable {
+            Self::UNREACHABLE
+        } else {
+            self.health
+        }
+    }
+
+    /// The inverse of [`TargetFeedback::to_remote`].
+    pub fn from_remote(mut health: TargetHealth, took: Duration) -> TargetFeedback {
+        let unreachable = health == Self::UNREACHABLE;
+        if unreachable {
+            health.succeeded = Some(false);
+        }
+        TargetFeedback {
+            unreachable,
+            ..TargetFeedback::new(health, took)
         }
     }
 
@@ -123,7 +154,7 @@ impl TargetFeedback {
         self.health.succeeded == Some(true) && !self.is_throttled()
     }
 
-    fn was_sent(&self) -> bool {
+    pub fn was_sent(&self) -> bool {
         self.health != TargetHealth::default()
     }
 }

@@ -6,6 +6,7 @@
 //! may be resent immediately (`resend.rs`). Requests are signed if the application has signing keys
 //! (`signing/`), and carry their endpoint's credentials (`credential_cache.rs`).
 
+mod ack_deadline;
 mod connector;
 mod credential_cache;
 mod dns;
@@ -36,10 +37,11 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Settings;
 use super::delivery_trait::{
-    Delivery, DeliveryFailure, DeliveryRequest, DeliveryResult, FailureKind,
+    Delivery, DeliveryFailure, DeliveryRequest, DeliveryResult, FailureKind, RouteError,
 };
 use super::signing::Keyring;
 use crate::state::ActiveEndpoint;
+use ack_deadline::is_unacknowledged;
 use connector::{ConnectError, find_cause};
 use credential_cache::{CredentialCache, RequestCredentials};
 use request_builder::{RequestBody, RequestContent};
@@ -122,15 +124,21 @@ impl Delivery for HttpDelivery {
     fn deliver(&self, call: DeliveryRequest) -> BoxFuture<'static, DeliveryResult> {
         let transport = self.transport.clone();
         Box::pin(async move {
-            match transport.credentials.resolve(&call, &transport) {
-                Ok(None) => transport.send(&call, None).await,
-                Ok(Some(credentials)) => {
-                    let result = transport.send(&call, Some(&credentials)).await;
-                    credentials.on_response(&call, result)
-                }
-                Err(unsent) => unsent,
-            }
+            transport
+                .deliver(call, None)
+                .await
+                .unwrap_or_else(DeliveryResult::from)
         })
+    }
+
+    fn deliver_or_give_up(
+        &self,
+        call: DeliveryRequest,
+        connect_timeout: Duration,
+    ) -> BoxFuture<'static, Result<DeliveryResult, RouteError>> {
+        let transport = self.transport.clone();
+        transport.connector.enable_ack_deadline();
+        Box::pin(transport.deliver(call, Some(connect_timeout)))
     }
 
     fn credentials_error(&self, app: &str, endpoint: &Arc<ActiveEndpoint>) -> Option<String> {
@@ -146,11 +154,30 @@ impl Transport {
             .build(self.connector.with_client_certificate(identity))
     }
 
+    async fn deliver(
+        self: Arc<Self>,
+        call: DeliveryRequest,
+        connect_timeout: Option<Duration>,
+    ) -> Result<DeliveryResult, RouteError> {
+        let credentials = match self.credentials.resolve(&call, &self) {
+            Ok(credentials) => credentials,
+            Err(unsent) => return Ok(unsent),
+        };
+        let result = self
+            .send(&call, credentials.as_ref(), connect_timeout)
+            .await?;
+        Ok(match credentials {
+            Some(credentials) => credentials.on_response(&call, result),
+            None => result,
+        })
+    }
+
     async fn send(
         &self,
         call: &DeliveryRequest,
         credentials: Option<&RequestCredentials>,
-    ) -> DeliveryResult {
+        connect_timeout: Option<Duration>,
+    ) -> Result<DeliveryResult, RouteError> {
         let own_client = credentials.and_then(|credentials| credentials.client.as_ref());
         let (client, proxy) = (own_client.unwrap_or(&self.client), self.proxy.as_deref());
         let secrets = credentials
@@ -165,7 +192,10 @@ impl Transport {
         let content = match RequestContent::signed(call, &self.keyring) {
             Ok(content) => content,
             Err(reason) => {
-                return DeliveryResult::failed(FailureKind::ResourceExhausted, reason);
+                return Ok(DeliveryResult::failed(
+                    FailureKind::ResourceExhausted,
+                    reason,
+                ));
             }
         };
         loop {
@@ -174,7 +204,7 @@ impl Transport {
                 Ok(request) => request,
                 Err(error) => {
                     let text = format!("the request cannot be written: {error}");
-                    return DeliveryResult::failed(FailureKind::Broken, text);
+                    return Ok(DeliveryResult::failed(FailureKind::Broken, text));
                 }
             };
             if let Some(credentials) = credentials {
@@ -184,9 +214,26 @@ impl Transport {
             // Only a proxy and HTTP/2 need `check_connection`: with HTTP/1, a timeout closes the
             // connection anyway.
             let needs_check = proxy.is_some() || request.uri().scheme() == Some(&Scheme::HTTPS);
-            let captured = needs_check.then(|| capture_connection(&mut request));
+            let captured = (needs_check || connect_timeout.is_some())
+                .then(|| capture_connection(&mut request));
             let sent_at = Instant::now();
-            let delivered = match timeout_at(deadline, client.request(request)).await {
+            let mut exchange = client.request(request);
+            let connect_by =
+                connect_timeout.map_or(deadline, |limit| deadline.min(sent_at + limit));
+            let mut response = timeout_at(connect_by, &mut exchange).await;
+            if response.is_err() && connect_timeout.is_some() {
+                if captured
+                    .as_ref()
+                    .is_some_and(|captured| captured.connection_metadata().is_none())
+                {
+                    return Err(RouteError::ConnectTimeout);
+                }
+                response = timeout_at(deadline, &mut exchange).await;
+            }
+            let delivered = match response {
+                Ok(Err(error)) if is_unacknowledged(&error, sent_at.elapsed()) => {
+                    return Err(RouteError::Unacknowledged);
+                }
                 Err(_) => DeliveryResult {
                     failure: Some(timed_out()),
                     ..DeliveryResult::default()
@@ -214,9 +261,9 @@ impl Transport {
             if let Some(captured) = captured
                 && let Some(connection) = &*captured.connection_metadata()
             {
-                return check_connection(delivered, connection, proxy);
+                return Ok(check_connection(delivered, connection, proxy));
             }
-            return delivered;
+            return Ok(delivered);
         }
     }
 }

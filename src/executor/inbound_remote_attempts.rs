@@ -80,15 +80,16 @@ impl Inner {
             // Leave the reason for waiting at its default. The node that sent the attempt fills it
             // in, because only that node knows why the attempt was queued.
             let start = (Time(wall_us / 1_000), Wait::default());
+            let connect_timeout = inner.routing(&prepared).connect_timeout();
             let (event, feedback) = tokio::select! {
                 biased;
                 () = inner.abandon.cancelled() => return Ok(None),
-                result = inner.execute(prepared, start) => {
+                result = inner.execute(prepared, start, connect_timeout) => {
                     result.map_err(|failure| AttemptRejection::ResourceExhausted(failure.text))?
                 }
             };
             slot.feedback = feedback;
-            let health = feedback.health;
+            let health = feedback.to_remote();
             Ok(Some(RemoteOutcome { event, health }))
         };
         // Spawn a tracked task: the requester may disconnect mid-delivery, and shutdown must wait

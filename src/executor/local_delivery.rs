@@ -6,8 +6,9 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-use super::classify_response;
-use super::delivery_trait::{DeliveryFailure, DeliveryRequest, DeliveryResult, FailureKind};
+use super::delivery_trait::{
+    DeliveryFailure, DeliveryRequest, DeliveryResult, FailureKind, RouteError,
+};
 use super::flow_control::{AttemptRef, FlowKey, TargetFeedback};
 use super::in_process_handlers::AttemptContext;
 use super::metrics::AttemptResult;
@@ -15,8 +16,12 @@ use super::prepare_attempt::PreparedAttempt;
 use super::shared_state::Inner;
 #[cfg(feature = "otlp")]
 use super::spans::AttemptSpan;
+use super::{AttemptId, classify_response};
 use crate::model::{Again, CodecError, LogEvent, StatusRules, Target, Time, Wait};
-use crate::raft::REMOTE_ATTEMPT_CAUSE;
+
+/// The cause recorded when an attempt is redispatched because its node could not send the request.
+/// The value is stored in the log.
+pub(crate) const UNSENT_CAUSE: &str = "route";
 
 /// Delay before retrying an attempt that could not start for lack of local resources. Short,
 /// because the end of another delivery often frees them.
@@ -37,7 +42,7 @@ enum UnusableTarget {
 
 /// A delivery in flight.
 struct InFlightDelivery<'a> {
-    future: BoxFuture<'a, DeliveryResult>,
+    future: BoxFuture<'a, Result<DeliveryResult, RouteError>>,
     #[cfg(feature = "otlp")]
     span: Option<AttemptSpan>,
 }
@@ -78,11 +83,13 @@ impl Inner {
     /// Executes the attempt and returns its outcome event and the feedback on the target's health.
     ///
     /// An error names what is missing: a local resource, or the endpoint's credentials. The receiver
-    /// has not acted on the attempt then, and it does not count as started.
+    /// has not acted on the attempt then, and it does not count as started. Without a
+    /// `connect_timeout`, connecting may take as long as the task allows.
     pub async fn execute(
         &self,
         prepared: Box<PreparedAttempt>,
         start: (Time, Wait),
+        connect_timeout: Option<Duration>,
     ) -> Result<(LogEvent, TargetFeedback), DeliveryFailure> {
         if let Some(expired) = self.expired_outcome(&prepared, start) {
             return Ok((expired, TargetFeedback::NONE));
@@ -93,7 +100,7 @@ impl Inner {
             return Ok((given_up, TargetFeedback::NONE));
         }
         let endpoint = prepared.dispatch.endpoint.clone();
-        let in_flight = match self.start_delivery(*prepared, start.0) {
+        let in_flight = match self.start_delivery(*prepared, start.0, connect_timeout) {
             Ok(in_flight) => in_flight,
             Err(reason) => {
                 return Ok((
@@ -105,6 +112,8 @@ impl Inner {
         let sent_at = self.clock.steady();
         // Catch a panic in the delivery. Otherwise the attempt would never get an outcome.
         let delivered = AssertUnwindSafe(in_flight.future).catch_unwind().await;
+        let unacknowledged = matches!(delivered, Ok(Err(RouteError::Unacknowledged)));
+        let delivered = delivered.map(|sent| sent.unwrap_or_else(DeliveryResult::from));
         let delivered = delivered.unwrap_or_else(|_| {
             DeliveryResult::failed(
                 FailureKind::Broken,
@@ -123,7 +132,10 @@ impl Inner {
         let no_rules = StatusRules::default();
         let rules = endpoint.as_ref().map_or(&no_rules, |e| &e.policy.statuses);
         let took = self.clock.steady().saturating_sub(sent_at);
-        let feedback = classify_response::feedback(&delivered, rules, took);
+        let feedback = TargetFeedback {
+            unacknowledged,
+            ..classify_response::feedback(&delivered, rules, took)
+        };
         let event = report.delivered(delivered, rules, self.clock.wall(), &self.metrics);
         Ok((event, feedback))
     }
@@ -133,6 +145,7 @@ impl Inner {
         &self,
         prepared: PreparedAttempt,
         started: Time,
+        connect_timeout: Option<Duration>,
     ) -> Result<InFlightDelivery<'_>, UnusableTarget> {
         let (dispatch, spec) = (prepared.dispatch, prepared.spec?);
         #[cfg(feature = "otlp")]
@@ -146,18 +159,24 @@ impl Inner {
         let (timeout, node, due) = (spec.timeout(), self.settings.node, dispatch.due);
         let (key, fence, group) = (dispatch.key, dispatch.fence, dispatch.group);
         let future = match spec.target {
-            Target::Http(http) => self.delivery.deliver(DeliveryRequest {
-                seq: dispatch.seq,
-                fence,
-                key,
-                due,
-                group,
-                started,
-                node,
-                http,
-                endpoint: dispatch.endpoint,
-                timeout,
-            }),
+            Target::Http(http) => {
+                let request = DeliveryRequest {
+                    seq: dispatch.seq,
+                    fence,
+                    key,
+                    due,
+                    group,
+                    started,
+                    node,
+                    http,
+                    endpoint: dispatch.endpoint,
+                    timeout,
+                };
+                match connect_timeout {
+                    Some(limit) => self.delivery.deliver_or_give_up(request, limit),
+                    None => self.delivery.deliver(request).map(Ok).boxed(),
+                }
+            }
             Target::Handler(handled) => {
                 let attempt = AttemptContext {
                     key,
@@ -168,7 +187,11 @@ impl Inner {
                     node,
                     timeout,
                 };
-                self.settings.handlers.call(handled, attempt).boxed()
+                self.settings
+                    .handlers
+                    .call(handled, attempt)
+                    .map(Ok)
+                    .boxed()
             }
             // This should not happen: tasks in a queue are leased by workers, and are never handed
             // to the executor.
@@ -207,13 +230,28 @@ impl Inner {
             }
         };
         self.metrics.count(result);
+        self.start_again_after(key, reference, delay)
+    }
+
+    /// Puts back a started attempt that was not sent. Returns an event as [`Inner::defer_start`] does.
+    pub fn start_again_after(
+        &self,
+        key: &FlowKey,
+        reference: AttemptRef,
+        delay: Duration,
+    ) -> Option<LogEvent> {
         let until = self.clock.wall().plus(delay.into());
         let requeued = self.lock().revert_start(key, reference, Some(until));
         self.timer.wake();
-        let redispatch = Again {
-            attempts: vec![reference.id],
-            cause: REMOTE_ATTEMPT_CAUSE.into(),
-        };
-        (!requeued).then(|| redispatch.into())
+        (!requeued).then(|| redispatch(reference.id, UNSENT_CAUSE))
     }
+}
+
+/// Returns the event that opens a new attempt in place of this one, without spending a retry.
+pub(super) fn redispatch(id: AttemptId, cause: &str) -> LogEvent {
+    Again {
+        attempts: vec![id],
+        cause: cause.into(),
+    }
+    .into()
 }

@@ -7,6 +7,7 @@
 //! and each rule can be tested in isolation.
 
 mod attempt_phases;
+mod detours;
 mod node_placement;
 mod prepared_cache;
 mod released_shards;
@@ -22,6 +23,7 @@ use crate::bugs::{self, Bug};
 use crate::model::{Change, Epoch, Fence, NodeId, Seq, Time, Wait};
 use crate::state::{OpenAttempt, ShardRelease};
 use attempt_phases::{AttemptPhase, AttemptTable};
+use detours::Detours;
 use prepared_cache::PreparedCache;
 use released_shards::ReleasedShards;
 use remote_load_accounting::OutboundAttempts;
@@ -63,6 +65,7 @@ pub(super) struct Core {
     /// Counts changes of policy. An attempt that was read before one must be read again.
     pub policy_generation: u64,
     pub outbound: OutboundAttempts,
+    pub detours: Detours,
     /// When the dispatch lease ends, on the monotonic clock. This node may start attempts only
     /// before then.
     lease_end: Option<Duration>,
@@ -99,6 +102,7 @@ impl Core {
             prepared: PreparedCache::default(),
             policy_generation: 0,
             outbound: OutboundAttempts::default(),
+            detours: Detours::default(),
             lease_end: None,
             released: ReleasedShards::default(),
             first_epoch: None,
@@ -291,6 +295,7 @@ impl Core {
     pub fn should_dispatch(&mut self, monotonic: Duration) -> bool {
         if monotonic >= self.last_housekeeping.saturating_add(HOUSEKEEPING_INTERVAL) {
             self.last_housekeeping = monotonic;
+            self.detours.sweep(monotonic);
             self.scan_overdue = self.flows.queued() > 0;
             if let Some(position) = self.flows.unspill_all() {
                 self.mark_missing(position);

@@ -1,5 +1,6 @@
 //! Executor metrics: attempt results and start delays on this node.
 
+use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::Histogram;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -59,12 +60,14 @@ pub(super) struct Metrics {
     results: [AtomicU64; AttemptResult::ALL.len()],
     /// Delay from due time to attempt start, in seconds.
     pub lateness: Histogram,
+    pub rerouted: Counter,
 }
 
 impl Default for Metrics {
     fn default() -> Metrics {
         Metrics {
             results: Default::default(),
+            rerouted: Counter::default(),
             lateness: Histogram::new(LATENESS_BOUNDS),
         }
     }

@@ -28,8 +28,8 @@
 //!   fewer deliveries start when the log is slow.
 //!
 //! Another node may execute an attempt for its owner (`locked_state/node_placement.rs`,
-//! `outbound_remote_attempts.rs`). The owner still starts the attempt under its own lease and
-//! fencing token, and proposes the outcome.
+//! `outbound_remote_attempts.rs`, `reroute.rs`). The owner still starts the attempt under its own
+//! lease and fencing token, and proposes the outcome.
 //!
 //! Layers, from the bottom: `http_client.rs` sends requests, `flow_control.rs` has the queues,
 //! `locked_state.rs` decides under the lock, and `shared_state.rs` ties them together.
@@ -56,6 +56,7 @@ mod outbound_remote_attempts;
 mod pick_next_attempt;
 mod prepare_attempt;
 mod raft_hooks;
+mod reroute;
 mod run_attempt;
 mod shared_state;
 pub mod signing;
@@ -76,13 +77,16 @@ use crate::raft::Pulse;
 use crate::state::OpenAttempt;
 use crate::supervisor::{essential, guarded_blocking};
 
-pub use delivery_trait::{Delivery, DeliveryFailure, DeliveryRequest, DeliveryResult, FailureKind};
+pub use delivery_trait::{
+    Delivery, DeliveryFailure, DeliveryRequest, DeliveryResult, FailureKind, RouteError,
+};
 pub use flow_control::{BreakerSettings, BreakerState, TargetView};
 pub(crate) use http_client::{Connector, TrustStore};
 pub use http_client::{Guard, HttpDelivery, Proxy, Rule};
 pub use in_process_handlers::{
     FromArgument, HandlerError, Handlers, Invocation, RegisterError, Reply,
 };
+pub(crate) use local_delivery::UNSENT_CAUSE;
 pub use metrics::AttemptResult;
 pub use prepare_attempt::target_of;
 pub use shared_state::RemoteNodes;
@@ -273,6 +277,11 @@ impl Executor {
     /// Returns how many attempts had this result since the executor started.
     pub fn result_count(&self, result: AttemptResult) -> u64 {
         self.inner.metrics.result_count(result)
+    }
+
+    /// Returns how many attempts another node has sent because this one could not.
+    pub(crate) fn rerouted_count(&self) -> u64 {
+        self.inner.metrics.rerouted.get()
     }
 
     /// Returns the span export counters, if an OTLP collector is configured.

@@ -17,13 +17,14 @@ use std::time::Duration;
 
 use super::broadcast_outcome::{self, BroadcastPart};
 use super::flow_control::{AttemptRef, TargetFeedback};
+use super::local_delivery::redispatch;
 use super::locked_state::NodeChoice;
 use super::metrics::AttemptResult;
 use super::prepare_attempt::{PLACEMENT_RETRY_DELAY, PreparedAttempt};
 use super::run_attempt::AttemptSlot;
 use super::shared_state::Inner;
 use crate::bugs::{self, Bug};
-use crate::model::{Again, LogEvent, NodeId, Placement, Spec, Time, Wait};
+use crate::model::{LogEvent, NodeId, Placement, Spec, Time, Wait};
 use crate::raft::{REMOTE_ATTEMPT_CAUSE, RemoteAttempt, RemoteResult, TargetHealth};
 
 /// After a node rejects an attempt, it is sent no further attempts for this long.
@@ -71,20 +72,7 @@ impl Inner {
         if terminal.is_some() {
             return terminal;
         }
-        let spec = prepared.spec.as_ref().ok();
-        let mut fence = prepared.dispatch.fence;
-        if bugs::on(Bug::RemoteAttemptWithoutEpoch) {
-            fence.epoch = Default::default();
-        }
-        let attempt = RemoteAttempt {
-            seq: prepared.dispatch.seq,
-            fence,
-            at: prepared.reference.at,
-            lease_end: lease_expiry,
-            leader_only: *self.placement(&prepared) == Placement::Leader,
-            has_permit: slot.permit.is_some(),
-            timeout: spec.map(Spec::timeout).unwrap_or_default(),
-        };
+        let attempt = self.remote_request(&prepared, lease_expiry, slot);
         let (event, feedback) = match &slot.choice {
             NodeChoice::Remote(node) => self.execute_on_node(*node, attempt, &prepared).await,
             choice => {
@@ -97,6 +85,67 @@ impl Inner {
         event.map(|event| self.with_queue_delay(event, prepared.reference, waited_for))
     }
 
+    /// Builds the request with which another node executes a started attempt.
+    pub fn remote_request(
+        &self,
+        prepared: &PreparedAttempt,
+        lease_end: Duration,
+        slot: &AttemptSlot,
+    ) -> RemoteAttempt {
+        let mut fence = prepared.dispatch.fence;
+        if bugs::on(Bug::RemoteAttemptWithoutEpoch) {
+            fence.epoch = Default::default();
+        }
+        RemoteAttempt {
+            seq: prepared.dispatch.seq,
+            fence,
+            at: prepared.reference.at,
+            lease_end,
+            leader_only: *self.placement(prepared) == Placement::Leader,
+            has_permit: slot.permit.is_some(),
+            timeout: prepared
+                .spec
+                .as_ref()
+                .map(Spec::timeout)
+                .unwrap_or_default(),
+        }
+    }
+
+    /// Asks `node` to execute the attempt. Returns the event to propose, or `None` if the node has
+    /// rejected the attempt.
+    pub async fn send_to_node(
+        &self,
+        node: NodeId,
+        attempt: RemoteAttempt,
+    ) -> Option<(LogEvent, TargetFeedback)> {
+        let sent_at = self.clock.steady();
+        let seq = attempt.seq.0;
+        match self.remote_nodes.get()?.execute_remote(node, attempt).await {
+            RemoteResult::Finished(outcome) => {
+                self.metrics.count(AttemptResult::Remote);
+                let took = self.clock.steady().saturating_sub(sent_at);
+                Some((
+                    outcome.event,
+                    TargetFeedback::from_remote(outcome.health, took),
+                ))
+            }
+            RemoteResult::Lost(reason) => {
+                tracing::debug!(seq, node, "redispatching attempt: {reason}");
+                self.metrics.count(AttemptResult::Lost);
+                let until = self.clock.steady() + AVOID_AFTER_LOSS;
+                self.lock().outbound.avoid(node, until);
+                Some((
+                    redispatch((attempt.seq, attempt.fence), REMOTE_ATTEMPT_CAUSE),
+                    TargetFeedback::NONE,
+                ))
+            }
+            RemoteResult::Rejected(reason) => {
+                tracing::trace!(seq, node, "remote attempt rejected: {reason}");
+                None
+            }
+        }
+    }
+
     /// Executes the attempt on `node` and returns its outcome, or `None` if it was rejected and
     /// requeued.
     async fn execute_on_node(
@@ -105,57 +154,27 @@ impl Inner {
         attempt: RemoteAttempt,
         prepared: &PreparedAttempt,
     ) -> (Option<LogEvent>, TargetFeedback) {
-        let sent_at = self.clock.steady();
-        let result = match self.remote_nodes.get() {
-            Some(remote_nodes) => remote_nodes.execute_remote(node, attempt).await,
-            None => RemoteResult::Rejected(PEERS_UNKNOWN.into()),
-        };
-        let redispatch = |reason: &str| {
-            tracing::debug!(seq = attempt.seq.0, node, "redispatching attempt: {reason}");
-            self.metrics.count(AttemptResult::Lost);
-            let event = Again {
-                attempts: vec![(attempt.seq, attempt.fence)],
-                cause: REMOTE_ATTEMPT_CAUSE.into(),
-            };
-            Some(LogEvent::from(event))
-        };
-        let event = match result {
-            RemoteResult::Finished(outcome) => {
-                self.metrics.count(AttemptResult::Remote);
-                let took = self.clock.steady().saturating_sub(sent_at);
-                return (
-                    Some(outcome.event),
-                    TargetFeedback::new(outcome.health, took),
-                );
-            }
-            RemoteResult::Lost(reason) => {
-                let until = self.clock.steady() + AVOID_AFTER_LOSS;
-                self.lock().outbound.avoid(node, until);
-                redispatch(&reason)
-            }
-            RemoteResult::Rejected(reason) => {
-                tracing::trace!(
-                    seq = attempt.seq.0,
-                    node,
-                    "remote attempt rejected: {reason}"
-                );
-                let monotonic = self.clock.steady();
-                let offloadable = prepared.reference.offloadable;
-                let retry_at = (!offloadable).then(|| self.placement_retry_at(prepared.reference));
-                let mut core = self.lock();
-                core.outbound.avoid(node, monotonic + AVOID_AFTER_REJECTION);
-                if retry_at.is_some() {
-                    // Remember here that the attempt had to wait for a node. The node that finally
-                    // executes it cannot report that, because it measures only from when it accepts
-                    // the attempt.
-                    core.attempts.mark_waiting_for_node(prepared.reference.id);
-                }
-                let requeued = core.revert_start(&prepared.key, prepared.reference, retry_at);
-                drop(core);
-                if requeued { None } else { redispatch(&reason) }
-            }
-        };
-        (event, TargetFeedback::NONE)
+        if let Some((event, feedback)) = self.send_to_node(node, attempt).await {
+            return (Some(event), feedback);
+        }
+        let monotonic = self.clock.steady();
+        let reference = prepared.reference;
+        let retry_at = (!reference.offloadable).then(|| self.placement_retry_at(reference));
+        let mut core = self.lock();
+        core.outbound.avoid(node, monotonic + AVOID_AFTER_REJECTION);
+        if retry_at.is_some() {
+            // Remember here that the attempt had to wait for a node. The node that finally executes
+            // it cannot report that, because it measures only from when it accepts the attempt.
+            core.attempts.mark_waiting_for_node(reference.id);
+        }
+        if core.revert_start(&prepared.key, reference, retry_at) {
+            return (None, TargetFeedback::NONE);
+        }
+        self.metrics.count(AttemptResult::Lost);
+        (
+            Some(redispatch(reference.id, REMOTE_ATTEMPT_CAUSE)),
+            TargetFeedback::NONE,
+        )
     }
 
     /// Executes the attempt concurrently on each of `nodes` and merges the results into one
@@ -180,11 +199,12 @@ impl Inner {
             (started, self.clock.wall()),
         );
         // All nodes deliver to the same target, so a failure on any node counts against its health.
+        let took = self.clock.steady().saturating_sub(sent_at);
         let worst = healths
             .into_iter()
-            .min_by_key(|health: &TargetHealth| health.succeeded.map_or(2, u8::from));
-        let took = self.clock.steady().saturating_sub(sent_at);
-        (event, TargetFeedback::new(worst.unwrap_or_default(), took))
+            .map(|health| TargetFeedback::from_remote(health, took))
+            .min_by_key(|feedback| feedback.health.succeeded.map_or(2, u8::from));
+        (event, worst.unwrap_or(TargetFeedback::NONE))
     }
 
     /// Executes on `node` an attempt that runs on several nodes (a broadcast). If the node rejects
@@ -225,7 +245,7 @@ impl Inner {
 
     /// Adds to an outcome event from another node how long the attempt was queued and why, which
     /// only this node knows.
-    fn with_queue_delay(
+    pub fn with_queue_delay(
         &self,
         mut event: LogEvent,
         reference: AttemptRef,

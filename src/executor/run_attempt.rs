@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use super::AttemptId;
-use super::delivery_trait::FailureKind;
 use super::flow_control::{DeliveryPermit, FlowKey, TargetFeedback};
 use super::locked_state::{NodeChoice, StartDecision};
 use super::prepare_attempt::PreparedAttempt;
+use super::reroute::{Route, Try};
 use super::shared_state::Inner;
-use crate::model::{Level, LogEvent, RetryUncounted, Snooze, Time, Verdict, Wait};
+use crate::model::{Level, LogEvent, RetryUncounted, Snooze, Time, Verdict};
 
 /// RAII guard for the capacity that an attempt occupies: its concurrency permit, and its count in
 /// the load of any other nodes that execute it. Releases them on drop, even after a panic.
@@ -102,7 +102,8 @@ impl Inner {
     async fn run_attempt(self: &Arc<Self>, prepared: Box<PreparedAttempt>, slot: &mut AttemptSlot) {
         let wall_us = self.clock.wall_us();
         let wall = Time(wall_us / 1000);
-        let (decision, waited_for, lease_expiry) = {
+        let routing = self.routing(&prepared);
+        let (decision, waited_for, lease_expiry, has_detour) = {
             let (key, reference) = (&prepared.key, prepared.reference);
             let monotonic = self.clock.steady();
             let mut core = self.lock();
@@ -111,7 +112,12 @@ impl Inner {
             if let (StartDecision::Started, NodeChoice::Remote(node)) = (decision, &slot.choice) {
                 core.attempts.set_remote_executor(reference.id, *node);
             }
-            (decision, waited_for, core.lease_expiry())
+            (
+                decision,
+                waited_for,
+                core.lease_expiry(),
+                core.detours.contains(&key.target),
+            )
         };
         match decision {
             StartDecision::Started => slot.started = true,
@@ -121,23 +127,45 @@ impl Inner {
         self.attempt_started.notify_one();
         let (start, level) = ((wall, waited_for), prepared.dispatch.level);
         let key = prepared.key.clone();
-        let event = match slot.is_remote() {
-            // Boxed because this path is rare and its future is large.
-            true => Box::pin(self.execute_remotely(prepared, start, lease_expiry, slot)).await,
-            false => {
-                let due_us = prepared.reference.at.0.saturating_mul(1000);
-                let record = || self.metrics.record_lateness(wall_us.saturating_sub(due_us));
-                // An attempt that waits for credentials starts many times. Record only the last.
-                let may_wait = key.policy().is_some_and(|p| p.credentials.is_some());
-                if !may_wait {
-                    record();
+        let route = Route {
+            inner: self,
+            key: &key,
+            reference: prepared.reference,
+            start,
+            routing,
+        };
+        // The rare paths are boxed, because their futures are large.
+        let event = if slot.is_remote() {
+            let event = Box::pin(self.execute_remotely(prepared, start, lease_expiry, slot)).await;
+            match (event, &slot.choice) {
+                (Some(event), &NodeChoice::Remote(node)) => {
+                    route
+                        .finish(node, Try::Ended(event, slot.feedback), slot)
+                        .await
                 }
-                let event = self.execute_locally(prepared, start, slot).await;
-                if may_wait && event.is_some() {
-                    record();
-                }
-                event
+                (event, _) => event,
             }
+        } else if has_detour && route.takes_detour() {
+            Box::pin(route.try_other_nodes(None, slot)).await
+        } else {
+            let due_us = prepared.reference.at.0.saturating_mul(1000);
+            let record = || self.metrics.record_lateness(wall_us.saturating_sub(due_us));
+            // An attempt that waits for credentials starts many times. Record only the last.
+            let may_wait = key.policy().is_some_and(|p| p.credentials.is_some());
+            if !may_wait {
+                record();
+            }
+            let first = Try::from(
+                self.execute(prepared, start, routing.connect_timeout())
+                    .await,
+            );
+            if may_wait && matches!(first, Try::Ended(..)) {
+                record();
+            }
+            if has_detour && first.reached_receiver() {
+                self.lock().detours.end(&key.target);
+            }
+            route.finish(self.settings.node, first, slot).await
         };
         let event = event.map(|event| self.discount(event, &key, level));
         match event {
@@ -181,29 +209,6 @@ impl Inner {
                 .into()
             }
             _ => failed.into(),
-        }
-    }
-
-    /// Executes the attempt locally. Returns `None` if it could not start and was deferred.
-    async fn execute_locally(
-        &self,
-        prepared: Box<PreparedAttempt>,
-        start: (Time, Wait),
-        slot: &mut AttemptSlot,
-    ) -> Option<LogEvent> {
-        let (key, reference) = (prepared.key.clone(), prepared.reference);
-        match self.execute(prepared, start).await {
-            Ok((event, feedback)) => {
-                slot.feedback = feedback;
-                Some(event)
-            }
-            Err(failure) => {
-                if let FailureKind::AwaitingCredentials { was_sent: true, .. } = failure.kind {
-                    // The rejected request counts against the endpoint's rate.
-                    slot.feedback.health.succeeded = Some(true);
-                }
-                self.defer_start(&key, reference, &failure)
-            }
         }
     }
 }

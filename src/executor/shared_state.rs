@@ -23,6 +23,10 @@ pub(super) const LOOKUP_BATCH_SIZE: usize = 256;
 pub trait RemoteNodes: Send + Sync + 'static {
     /// Returns the current view of the live nodes and their load.
     fn cluster_view(&self) -> LiveNodes;
+    /// Returns whether the cluster has other members. Called for every attempt.
+    fn has_peers(&self) -> bool {
+        self.cluster_view().live.len() > 1
+    }
     /// Asks `node` to execute an attempt that this node has started.
     fn execute_remote(
         &self,

@@ -57,6 +57,9 @@ impl RemoteNodes for ClusterRemoteNodes {
             .upgrade()
             .map_or_else(LiveNodes::default, |c| c.picture())
     }
+    fn has_peers(&self) -> bool {
+        self.0.upgrade().is_some_and(|cluster| cluster.has_peers())
+    }
     fn execute_remote(
         &self,
         node: NodeId,

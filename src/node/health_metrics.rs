@@ -1,6 +1,6 @@
 //! Prometheus metrics that show whether tasks can run, also when none does.
 
-use crate::api::metric_export_helpers::{Metric, gauge, gauges};
+use crate::api::metric_export_helpers::{Metric, counter, gauge, gauges};
 use crate::executor::Executor;
 use crate::model::Time;
 use crate::raft::{Cluster, Unready};
@@ -39,6 +39,11 @@ pub(super) fn progress_metrics(cluster: &Cluster, executor: &Executor, now: Time
         Some(([("node", node.to_string()), ("reason", reason)], 1_u64))
     });
     vec![
+        (
+            "horolog_deliveries_rerouted",
+            "Attempts that another node sent because this node could not",
+            counter(executor.rerouted_count()),
+        ),
         (
             "horolog_oldest_runnable_task_age_seconds",
             "How long the oldest task has been due that waits for the leader or for this node",

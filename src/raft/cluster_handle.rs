@@ -214,6 +214,11 @@ impl Cluster {
         self.0.nodes.live_nodes()
     }
 
+    /// Returns whether the cluster has other members.
+    pub(crate) fn has_peers(&self) -> bool {
+        self.0.nodes.has_peers()
+    }
+
     /// Asks `node` to deliver a task attempt on behalf of this node, which owns the task's shard
     /// and has already started the attempt.
     pub async fn errand(&self, node: NodeId, attempt: RemoteAttempt) -> RemoteResult {

@@ -110,6 +110,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         Bug::LagIgnored | Bug::SlownessNotShared => &[Tests("raft::health")],
         Bug::ProbeTooSmall => &[Scenario("despite_a_wrong_mtu")],
         Bug::ReleaseAwaitedForever => &[Scenario("despite_a_firewall")],
+        Bug::RerouteSkipped => &[Scenario("despite_no_route")],
         Bug::ClockTwice => &[Tests("calendar::tests::dst")],
         Bug::DeniedWithLease => &[
             Tests("raft::node_monitoring::shard_owner_leases"),

@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::BoxFuture;
-use horolog::executor::{Delivery, DeliveryRequest, DeliveryResult, FailureKind};
+use horolog::executor::{Delivery, DeliveryRequest, DeliveryResult, FailureKind, RouteError};
 use horolog::rng::SplitMix64;
 use serde_json::{Value, json};
 
@@ -134,6 +135,19 @@ impl Sink {
 pub struct SinkClient(Sink, u64);
 
 impl Delivery for SinkClient {
+    fn deliver_or_give_up(
+        &self,
+        call: DeliveryRequest,
+        connect_timeout: Duration,
+    ) -> BoxFuture<'static, Result<DeliveryResult, RouteError>> {
+        if self.0.route_fault(self.1) != Some(RouteFault::Dropped) {
+            return self.deliver(call).map(Ok).boxed();
+        }
+        #[allow(clippy::disallowed_methods)] // Simulates the timeout.
+        let connecting = tokio::time::sleep(connect_timeout.min(call.timeout.std()));
+        connecting.map(|()| Err(RouteError::ConnectTimeout)).boxed()
+    }
+
     fn deliver(&self, call: DeliveryRequest) -> BoxFuture<'static, DeliveryResult> {
         let (sink, node) = (self.0.clone(), self.1);
         Box::pin(async move {

@@ -20,8 +20,12 @@ impl RepeatedTask {
 
     /// Returns whether the task was forcibly redispatched because its node was lost or restarted.
     pub fn was_forced(&self) -> bool {
-        let forced =
-            |event: &Value| matches!(event["by"].as_str(), Some("lease" | "start" | "performer"));
+        let forced = |event: &Value| {
+            matches!(
+                event["by"].as_str(),
+                Some("lease" | "start" | "performer" | "route")
+            )
+        };
         let mut events = self.events.iter();
         events.any(|event| event["kind"] == "redispatched" && forced(event))
     }

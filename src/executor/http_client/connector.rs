@@ -11,7 +11,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -25,6 +25,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
+use super::ack_deadline::AckDeadline;
 use super::dns::{ResolveError, Resolver};
 use super::proxy::{Proxy, is_local_address};
 use super::resource_exhaustion::is_connect_exhaustion;
@@ -96,6 +97,7 @@ pub(crate) struct Connector {
     trust: Arc<TrustStore>,
     proxy: Option<Arc<Proxy>>,
     client_certificate: Option<Arc<SingleCertAndKey>>,
+    has_ack_deadline: Arc<AtomicBool>,
 }
 
 impl Connector {
@@ -106,6 +108,7 @@ impl Connector {
             trust,
             proxy,
             client_certificate: None,
+            has_ack_deadline: Arc::default(),
         }
     }
 
@@ -115,6 +118,11 @@ impl Connector {
             client_certificate: Some(Arc::new(identity.into())),
             ..self.clone()
         }
+    }
+
+    /// Gives new connections an [`AckDeadline`], which helps only if another node can take over.
+    pub(super) fn enable_ack_deadline(&self) {
+        self.has_ack_deadline.store(true, Ordering::Relaxed);
     }
 
     async fn connect(self, uri: http::Uri) -> Result<TokioIo<Stream>, ConnectError> {
@@ -129,6 +137,8 @@ impl Connector {
                 let stream = self.connect_to_proxy(proxy).await;
                 let stream = stream.map_err(|e| e.map_text(|text| format!("the proxy: {text}")))?;
                 if !tls {
+                    let stream =
+                        AckDeadline::new(stream, self.has_ack_deadline.load(Ordering::Relaxed));
                     return Ok(TokioIo::new(Stream::Proxied(stream)));
                 }
                 let tunnel = proxy.tunnel(stream, host, port).await;
@@ -137,6 +147,7 @@ impl Connector {
         };
         // Failing to disable Nagle's algorithm only costs latency.
         let _ = stream.set_nodelay(true);
+        let stream = AckDeadline::new(stream, self.has_ack_deadline.load(Ordering::Relaxed));
         if !tls {
             return Ok(TokioIo::new(Stream::Plain(stream)));
         }
@@ -277,10 +288,10 @@ pub(super) struct HasResponded(pub Arc<AtomicBool>);
 
 /// A connection with or without TLS.
 pub(crate) enum Stream {
-    Plain(TcpStream),
+    Plain(AckDeadline),
     /// A connection to a proxy for plain `http://` requests.
-    Proxied(TcpStream),
-    Tls(Box<TlsStream<TcpStream>>),
+    Proxied(AckDeadline),
+    Tls(Box<TlsStream<AckDeadline>>),
 }
 
 impl Connection for Stream {

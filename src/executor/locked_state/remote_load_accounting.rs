@@ -52,7 +52,7 @@ impl OutboundAttempts {
         count as f64 / MAX_REMOTE_PER_NODE as f64
     }
 
-    fn accepts(&self, node: NodeId, monotonic: Duration) -> bool {
+    pub fn accepts(&self, node: NodeId, monotonic: Duration) -> bool {
         self.utilisation(node) < 1.0
             && self
                 .avoid_until

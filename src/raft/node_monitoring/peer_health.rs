@@ -217,6 +217,10 @@ impl Nodes {
         inner.peers.get(&id)?.fresh_report(self.ctx.now()).cloned()
     }
 
+    pub(crate) fn has_peers(&self) -> bool {
+        !self.health.lock().peers.is_empty()
+    }
+
     pub(crate) fn is_link_broken(&self, id: NodeId) -> bool {
         let inner = self.health.lock();
         let missed = |peer: &Peer| peer.missed_inbound.max(peer.missed_outbound);

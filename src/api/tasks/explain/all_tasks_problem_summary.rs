@@ -10,6 +10,7 @@ use super::phrases::{DelayCause, ExecutorKind, describe_result, shard_move_reaso
 use crate::api::tasks::explain::attempt_lateness;
 use crate::api::wire_format::forward_compatible_parsing::unbounded_span;
 use crate::api::wire_format::stored_error_wording::{display_principal, display_text};
+use crate::executor::UNSENT_CAUSE;
 use crate::executor::target_of;
 use crate::model::limits::LATE_AFTER;
 use crate::model::{NodeId, Row, RowKind, Snooze, Span, Spec, Stage, Time};
@@ -249,6 +250,7 @@ fn redispatch_reason(cause: &str) -> &str {
     match cause {
         WATCHDOG => "the watchdog found that a dispatch was lost",
         RELEASE_CAUSE => "a worker released its lease",
+        UNSENT_CAUSE => "their node could not send the request",
         REMOTE_ATTEMPT_CAUSE => "the remote executor did not respond",
         other => shard_move_reason(other).unwrap_or(other),
     }

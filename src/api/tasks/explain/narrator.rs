@@ -8,6 +8,7 @@ use super::phrases::{
 };
 use super::upserts::describe_upsert;
 use crate::api::wire_format::stored_error_wording::display_text;
+use crate::executor::UNSENT_CAUSE;
 use crate::model::{
     FlowAction, Recall, RetryUncounted, Row, RowKind, Snooze, Spec, Stage, Task, Time,
     UpsertEffect, Wait,
@@ -213,6 +214,10 @@ impl<'a> Narrator<'a> {
             REMOTE_ATTEMPT_CAUSE => (
                 RedispatchCause::NoResponse,
                 "The remote executor did not respond",
+            ),
+            UNSENT_CAUSE => (
+                RedispatchCause::Unsent,
+                "Its node could not send the request",
             ),
             RELEASE_CAUSE => (RedispatchCause::Released, "Its worker released the lease"),
             crate::state::State::RESTORE_ACTOR => {

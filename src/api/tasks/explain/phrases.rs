@@ -36,6 +36,8 @@ pub enum RedispatchCause {
     ShardMoved,
     /// The node that was asked to deliver the attempt for another node never responded.
     NoResponse,
+    /// The node could not get the request to the receiver.
+    Unsent,
     /// The worker released its lease on the task.
     Released,
     Lost,
@@ -67,6 +69,9 @@ impl DelayCause {
                 "until it was dispatched under a new policy"
             }
             DelayCause::Redispatched(RedispatchCause::ShardMoved) => "until its shard had moved",
+            DelayCause::Redispatched(RedispatchCause::Unsent) => {
+                "until it was redispatched because its node could not send the request"
+            }
             DelayCause::Redispatched(RedispatchCause::NoResponse) => {
                 "until it was redispatched because the remote executor did not respond"
             }
@@ -97,6 +102,9 @@ impl DelayCause {
                 "the remote executor did not respond"
             }
             DelayCause::Redispatched(RedispatchCause::Released) => "a worker released its lease",
+            DelayCause::Redispatched(RedispatchCause::Unsent) => {
+                "a node could not send the request"
+            }
             DelayCause::Redispatched(RedispatchCause::Lost) => "an earlier dispatch was lost",
             DelayCause::Redispatched(RedispatchCause::PolicyChanged) => {
                 "the delivery policy changed"

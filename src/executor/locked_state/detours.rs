@@ -1,0 +1,83 @@
+//! Remembers the targets that this node cannot reach, so that not every attempt has to find out.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// While a target has a detour, one attempt per interval still tries the direct route.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// After the other nodes have declined to help with a target, they are not asked for this long.
+const DECLINED_FOR: Duration = Duration::from_secs(2);
+
+/// Each map holds only the targets of the last seconds' attempts. Times are on the monotonic clock.
+#[derive(Default)]
+pub struct Detours {
+    next_recheck: BTreeMap<Arc<str>, Duration>,
+    declined_until: BTreeMap<Arc<str>, Duration>,
+}
+
+impl Detours {
+    /// Returns whether an attempt should go to another node at once.
+    pub fn applies(&mut self, target: &str, now: Duration) -> bool {
+        let Some(next_recheck) = self.next_recheck.get_mut(target) else {
+            return false;
+        };
+        let applies = now < *next_recheck;
+        if !applies {
+            *next_recheck = now + RECHECK_INTERVAL;
+        }
+        applies
+    }
+
+    pub fn contains(&self, target: &str) -> bool {
+        self.next_recheck.contains_key(target)
+    }
+
+    /// Starts a detour, and returns whether it is new.
+    pub fn start(&mut self, target: &Arc<str>, now: Duration) -> bool {
+        let is_new = !self.contains(target);
+        if is_new {
+            self.next_recheck
+                .insert(target.clone(), now + RECHECK_INTERVAL);
+        }
+        is_new
+    }
+
+    pub fn end(&mut self, target: &str) {
+        self.next_recheck.remove(target);
+    }
+
+    pub fn record_declined(&mut self, target: &Arc<str>, now: Duration) {
+        self.declined_until
+            .insert(target.clone(), now + DECLINED_FOR);
+    }
+
+    pub fn was_declined(&self, target: &str) -> bool {
+        self.declined_until.contains_key(target)
+    }
+
+    /// Forgets what has expired or is no longer used.
+    pub fn sweep(&mut self, now: Duration) {
+        self.next_recheck
+            .retain(|_, at| now < *at + RECHECK_INTERVAL);
+        self.declined_until.retain(|_, until| now < *until);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_attempt_per_interval_rechecks_and_unused_detours_end() {
+        let mut detours = Detours::default();
+        let target = Arc::from("http://shop");
+        assert!(detours.start(&target, Duration::ZERO));
+        assert!(!detours.start(&target, RECHECK_INTERVAL / 2));
+        assert!(detours.applies(&target, RECHECK_INTERVAL / 2));
+        assert!(!detours.applies(&target, RECHECK_INTERVAL));
+        assert!(detours.applies(&target, RECHECK_INTERVAL));
+        detours.sweep(RECHECK_INTERVAL * 3);
+        assert!(!detours.contains(&target));
+    }
+}

@@ -1,0 +1,311 @@
+//! Tries an attempt from other nodes when one node cannot send it.
+//!
+//! A failure to connect may be this node's fault: a missing route, a stale allow list, no free
+//! descriptors. It costs a retry, and counts against the receiver, only once most live nodes have
+//! failed. Nothing was sent by the earlier tries, so they all use the same fencing token and permit.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::delivery_trait::{DeliveryFailure, FailureKind};
+use super::flow_control::{AttemptRef, FlowKey, TargetFeedback};
+use super::local_delivery::{UNSENT_CAUSE, redispatch};
+use super::prepare_attempt::PreparedAttempt;
+use super::run_attempt::AttemptSlot;
+use super::shared_state::Inner;
+use super::start_reporter_and_sweeper::REPORT_AGE;
+use crate::bugs::{self, Bug};
+use crate::model::{LogEvent, NodeId, Placement, Time, Verdict, Wait};
+use crate::raft::random_below;
+
+/// How long a node tries to connect before the next one does. Allows for one lost SYN packet.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Delay before an attempt starts again if the nodes that might reach its receiver were busy.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// Which nodes may stand in for the one that was chosen for an attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Routing {
+    Fixed,
+    SameLabel,
+    AnyNode,
+}
+
+impl Routing {
+    /// Returns the limit for connecting. There is one only if the owner may make a last try without
+    /// it, for a receiver that is merely slow to accept connections.
+    pub fn connect_timeout(self) -> Option<Duration> {
+        (self == Routing::AnyNode).then_some(CONNECT_TIMEOUT)
+    }
+}
+
+/// The result of one node's try.
+pub(super) enum Try {
+    Ended(LogEvent, TargetFeedback),
+    /// This node lacks a resource or the endpoint's credentials.
+    Deferred(DeliveryFailure),
+}
+
+impl From<Result<(LogEvent, TargetFeedback), DeliveryFailure>> for Try {
+    fn from(result: Result<(LogEvent, TargetFeedback), DeliveryFailure>) -> Try {
+        result.map_or_else(Try::Deferred, |(event, feedback)| {
+            Try::Ended(event, feedback)
+        })
+    }
+}
+
+impl Try {
+    pub fn reached_receiver(&self) -> bool {
+        matches!(self, Try::Ended(_, feedback) if feedback.was_sent() && !feedback.unreachable && !feedback.unacknowledged)
+    }
+
+    /// If the node could not connect or was not allowed to, returns how long it tried.
+    fn failed_to_connect(&self) -> Option<Duration> {
+        let Try::Ended(LogEvent::Failed(failed), feedback) = self else {
+            return None;
+        };
+        let is_unsent = feedback.unreachable || !feedback.was_sent();
+        (is_unsent && matches!(failed.verdict, Verdict::Retry { .. })).then_some(feedback.took)
+    }
+}
+
+impl Inner {
+    pub fn routing(&self, prepared: &PreparedAttempt) -> Routing {
+        let is_request =
+            prepared.spec.is_ok() && prepared.handler().is_none() && !prepared.reference.overdue;
+        let has_peers = self
+            .remote_nodes
+            .get()
+            .is_some_and(|nodes| nodes.has_peers());
+        if !is_request || !has_peers || bugs::on(Bug::RerouteSkipped) {
+            return Routing::Fixed;
+        }
+        match self.placement(prepared) {
+            Placement::Leader | Placement::Broadcast => Routing::Fixed,
+            Placement::Label { .. } => Routing::SameLabel,
+            Placement::Owner | Placement::RoundRobin | Placement::Random | Placement::Hash => {
+                Routing::AnyNode
+            }
+        }
+    }
+}
+
+/// A started attempt on its way to the receiver. The methods that return an optional event return
+/// `None` if they have put the attempt back.
+pub(super) struct Route<'a> {
+    pub inner: &'a Arc<Inner>,
+    pub key: &'a FlowKey,
+    pub reference: AttemptRef,
+    pub start: (Time, Wait),
+    pub routing: Routing,
+}
+
+impl Route<'_> {
+    /// Returns whether to skip this node, because it has recently failed to reach the target.
+    pub fn takes_detour(&self) -> bool {
+        let now = self.inner.clock.steady();
+        self.routing != Routing::Fixed && self.inner.lock().detours.applies(&self.key.target, now)
+    }
+
+    /// Completes the attempt after `node` has made the first try.
+    pub async fn finish(
+        &self,
+        node: NodeId,
+        first: Try,
+        slot: &mut AttemptSlot,
+    ) -> Option<LogEvent> {
+        if self.routing != Routing::Fixed && self.may_work_elsewhere(&first) {
+            return Box::pin(self.try_other_nodes(Some((node, first)), slot)).await;
+        }
+        if matches!(first, Try::Ended(_, feedback) if feedback.unacknowledged) {
+            // The request may have arrived, so another try needs a new fencing token.
+            self.start_detour();
+            return Some(redispatch(self.reference.id, UNSENT_CAUSE));
+        }
+        self.settle(first, slot)
+    }
+
+    fn may_work_elsewhere(&self, result: &Try) -> bool {
+        let Try::Deferred(failure) = result else {
+            return result.failed_to_connect().is_some();
+        };
+        let has_credentials_error = |endpoint| {
+            self.inner
+                .delivery
+                .credentials_error(&self.key.app, endpoint)
+                .is_some()
+        };
+        let is_stuck = match failure.kind {
+            FailureKind::AwaitingCredentials { was_sent, .. } => {
+                !was_sent
+                    && self
+                        .key
+                        .endpoint
+                        .as_ref()
+                        .is_some_and(has_credentials_error)
+            }
+            _ => true,
+        };
+        is_stuck && !self.inner.lock().detours.was_declined(&self.key.target)
+    }
+
+    /// Tries the nodes in turn, apart from the one that has made the `first` try.
+    pub async fn try_other_nodes(
+        &self,
+        first: Option<(NodeId, Try)>,
+        slot: &mut AttemptSlot,
+    ) -> Option<LogEvent> {
+        let me = self.inner.settings.node;
+        let (tried, mut last) = first.unzip();
+        let Some(prepared) = self.read() else {
+            return self.put_back();
+        };
+        let avoids_me = tried.is_none_or(|node| node == me);
+        let mut nodes = self.candidates(&prepared);
+        let majority = nodes.len() / 2 + 1;
+        nodes.retain(|node| Some(*node) != tried);
+        nodes.sort_by_key(|node| (*node == me) == avoids_me);
+        let mut failures = Vec::from_iter(last.as_ref().and_then(Try::failed_to_connect));
+        let mut was_declined = false;
+        for node in nodes {
+            let Some(result) = self.try_on(node, &prepared, slot).await else {
+                was_declined = true;
+                continue;
+            };
+            let Some(took) = result.failed_to_connect() else {
+                if avoids_me && node != me && result.reached_receiver() {
+                    self.inner.metrics.rerouted.inc();
+                    self.start_detour();
+                }
+                return self.settle(result, slot);
+            };
+            failures.push(took);
+            last = Some(result);
+            if failures.len() >= majority {
+                break;
+            }
+        }
+        // A node without a lease may see no live peers, and must not spend retries on its own fault.
+        let is_undecided = (was_declined && failures.len() < majority) || !self.may_send();
+        match last {
+            Some(deferred @ Try::Deferred(_)) => {
+                let now = self.inner.clock.steady();
+                self.inner
+                    .lock()
+                    .detours
+                    .record_declined(&self.key.target, now);
+                self.settle(deferred, slot)
+            }
+            Some(failed) if !is_undecided => {
+                self.inner.lock().detours.end(&self.key.target);
+                let limit = self.routing.connect_timeout();
+                let was_cut_short =
+                    limit.is_some_and(|limit| failures.iter().any(|took| *took >= limit));
+                let result = if was_cut_short {
+                    self.inner.execute(prepared, self.start, None).await.into()
+                } else {
+                    failed
+                };
+                self.settle(result, slot)
+            }
+            _ => self.put_back(),
+        }
+    }
+
+    /// Returns the live nodes that the placement allows, starting at a random one.
+    fn candidates(&self, prepared: &PreparedAttempt) -> Vec<NodeId> {
+        let view = self
+            .inner
+            .remote_nodes
+            .get()
+            .map(|nodes| nodes.cluster_view());
+        let mut live = view.unwrap_or_default().live;
+        if let Placement::Label { name, value } = self.inner.placement(prepared) {
+            live.retain(|node| node.labels.get(name) == Some(value));
+        }
+        let first = random_below(live.len().max(1));
+        live.rotate_left(first);
+        live.into_iter().map(|node| node.node).collect()
+    }
+
+    /// Makes one try. Returns `None` if `node` cannot make it now.
+    async fn try_on(
+        &self,
+        node: NodeId,
+        prepared: &PreparedAttempt,
+        slot: &AttemptSlot,
+    ) -> Option<Try> {
+        let inner = self.inner;
+        if !self.may_send() {
+            return None;
+        }
+        if node == inner.settings.node {
+            let sent = inner.execute(self.read()?, self.start, self.routing.connect_timeout());
+            return Some(sent.await.into());
+        }
+        let lease_end = {
+            let mut core = inner.lock();
+            if !core.outbound.accepts(node, inner.clock.steady()) {
+                return None;
+            }
+            core.outbound.add(node);
+            core.attempts.set_remote_executor(self.reference.id, node);
+            core.lease_expiry()
+        };
+        let request = inner.remote_request(prepared, lease_end, slot);
+        let result = inner.send_to_node(node, request).await;
+        inner.lock().outbound.remove(node);
+        let (event, feedback) = result?;
+        let event = inner.with_queue_delay(event, self.reference, self.start.1);
+        Some(Try::Ended(event, feedback))
+    }
+
+    /// Returns whether the lease is still valid, and the application has not been paused since.
+    fn may_send(&self) -> bool {
+        let now = self.inner.clock.steady();
+        let core = self.inner.lock();
+        now < core.lease_expiry() && !core.flows.is_paused(self.key)
+    }
+
+    /// Reads the attempt again, unless it has ended or been replaced.
+    fn read(&self) -> Option<Box<PreparedAttempt>> {
+        let request = (Some(self.key.clone()), self.reference);
+        self.inner.prepare(vec![request]).pop()?.ok()
+    }
+
+    fn start_detour(&self) {
+        let target = &self.key.target;
+        let now = self.inner.clock.steady();
+        let is_new = self.inner.lock().detours.start(target, now);
+        if is_new {
+            tracing::warn!("this node cannot reach {target}; other nodes send its requests");
+        }
+    }
+
+    /// Starts the attempt again later, at no cost in retries.
+    fn put_back(&self) -> Option<LogEvent> {
+        // Once the log may show the attempt as running, only the log can take that back.
+        if self.inner.clock.wall().since(self.start.0).std() >= REPORT_AGE {
+            return Some(redispatch(self.reference.id, UNSENT_CAUSE));
+        }
+        self.inner
+            .start_again_after(self.key, self.reference, RETRY_DELAY)
+    }
+
+    /// Makes `result` the attempt's result.
+    fn settle(&self, result: Try, slot: &mut AttemptSlot) -> Option<LogEvent> {
+        match result {
+            Try::Ended(event, feedback) => {
+                slot.feedback = feedback;
+                Some(event)
+            }
+            Try::Deferred(failure) => {
+                if let FailureKind::AwaitingCredentials { was_sent: true, .. } = failure.kind {
+                    // The rejected request counts against the endpoint's rate.
+                    slot.feedback.health.succeeded = Some(true);
+                }
+                self.inner.defer_start(self.key, self.reference, &failure)
+            }
+        }
+    }
+}
