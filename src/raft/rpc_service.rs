@@ -46,7 +46,17 @@ impl RpcHandler for RpcService {
 
     fn handle(self: Arc<Self>, hello: Arc<Hello>, kind: u8, body: Bytes) -> ResponseFuture {
         Box::pin(async move {
-            let result = self.route(&hello, kind, &body).await;
+            let stop = &self.cluster.0.replica.ctx.stop;
+            let is_for_raft = matches!(
+                kind,
+                rpc_kind::APPEND | rpc_kind::VOTE | rpc_kind::PRE_VOTE | rpc_kind::READ_INDEX
+            );
+            let result = tokio::select! {
+                biased;
+                // Raft logs an error for each call that is pending when it stops.
+                () = stop.cancelled(), if is_for_raft => Err("this node is stopping".into()),
+                result = self.route(&hello, kind, &body) => result,
+            };
             if let Err(e) = &result {
                 tracing::debug!(from = hello.from, kind, "peer request failed: {e}");
             }

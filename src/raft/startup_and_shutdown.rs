@@ -51,7 +51,7 @@ use crate::model::{Clock, Level};
 use crate::state::SharedState;
 use crate::supervisor::{self, essential, guarded};
 
-/// How long shutdown waits for background tasks before abandoning them.
+/// How long shutdown waits for each component before abandoning it.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Configuration and dependencies of the replication layer.
@@ -497,16 +497,11 @@ impl RunningRaft {
         let replica = &self.cluster.0.replica;
         replica.ctx.stop.cancel();
         replica.state.read(|state| state.stop_waiting_for_space());
-        if let Some(raft) = replica.raft() {
-            // Raft stops even if this returns an error.
-            let _ = raft.shutdown().await;
-        }
+        // Stop Raft's callers first, because it logs an error for each call that it cannot answer.
         self.tasks.close();
-        if tokio::time::timeout(SHUTDOWN_TIMEOUT, self.tasks.wait())
-            .await
-            .is_err()
-        {
-            tracing::warn!("some background tasks did not stop in time");
+        wait_at_shutdown("the background tasks", self.tasks.wait()).await;
+        if let Some(raft) = replica.raft() {
+            wait_at_shutdown("Raft", raft.shutdown()).await;
         }
         if let Some(feed) = &replica.apply_ctx.feed {
             feed.close();
@@ -514,6 +509,16 @@ impl RunningRaft {
         let log = replica.log.clone();
         // An error means that closing panicked, which the log has reported itself.
         let closed = blocking(&*replica.ctx.runner, "closing the log", move || log.close());
-        let _ = closed.await;
+        wait_at_shutdown("the log", closed).await;
+    }
+}
+
+/// Waits for a component to stop, unless a hung disk or loop prevents that.
+async fn wait_at_shutdown(component: &str, stopped: impl Future) {
+    if tokio::time::timeout(SHUTDOWN_TIMEOUT, stopped)
+        .await
+        .is_err()
+    {
+        tracing::warn!("{component} did not stop in time");
     }
 }

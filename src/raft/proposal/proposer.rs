@@ -216,7 +216,8 @@ impl Proposer {
             }
             loop {
                 pulse.beat().await;
-                let Ok(permit) = self.in_flight.clone().acquire_owned().await else {
+                let permit = stop.run_until_cancelled(self.in_flight.clone().acquire_owned());
+                let Some(Ok(permit)) = permit.await else {
                     return;
                 };
                 if let Some(left) = self.linger_time() {
