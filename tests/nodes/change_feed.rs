@@ -306,3 +306,15 @@ fn disabled_feed_names_its_setting() {
     assert!(response.text().contains("feed.keep"), "{}", response.text());
     assert!(!cluster.nodes[0].dir.join("feed").exists());
 }
+
+#[test]
+fn bookmark_id_has_its_kind_and_resumes() {
+    let cluster = Cluster::new(1).set("HOROLOG_FEED_KEEP", "1d").start();
+    let node = &cluster.nodes[0];
+    let path = "/v1/feed?from=oldest&follow=false";
+    let events = node.get(path).expect(200).lines();
+    let id = events.last().unwrap()["id"].as_str().unwrap();
+    assert!(id.ends_with("/bookmark"), "{id}");
+    node.send("GET", path, &[("last-event-id", id)], &Value::Null)
+        .expect(200);
+}

@@ -23,7 +23,7 @@ pub fn cluster_id(cluster: &Cluster) -> String {
 pub struct FeedEvent {
     #[schema(example = "1.0")]
     pub specversion: Cow<'static, str>,
-    /// The cluster ID and feed position, separated by `/`.
+    /// The cluster ID and feed position, separated by `/`. Bookmarks and resets add their kind.
     pub id: String,
     pub source: String,
     /// The event type, such as `horolog.task.done.v1`, where `done` is the event kind.
@@ -120,6 +120,15 @@ impl FeedEvent {
         }
     }
 
+    /// Creates an event about the feed itself. A change may have the same position, so the id
+    /// includes the kind.
+    fn marker(cluster: &str, position: FeedPosition, kind: &str) -> FeedEvent {
+        FeedEvent {
+            id: format!("{cluster}/{position}/{kind}"),
+            ..FeedEvent::without_data(cluster, position, &format!("feed.{kind}"))
+        }
+    }
+
     pub fn id(&self) -> &str {
         &self.id
     }
@@ -127,7 +136,7 @@ impl FeedEvent {
     /// Creates a bookmark event, which tells the client that it has received every matching event
     /// up to `position`.
     pub fn bookmark(cluster: &str, position: FeedPosition) -> FeedEvent {
-        FeedEvent::without_data(cluster, position, "feed.bookmark")
+        FeedEvent::marker(cluster, position, "bookmark")
     }
 
     /// Creates a reset event, which tells the client that the events at its requested position are
@@ -139,7 +148,7 @@ impl FeedEvent {
         };
         FeedEvent {
             data: Some(data),
-            ..FeedEvent::without_data(cluster, now, "feed.reset")
+            ..FeedEvent::marker(cluster, now, "reset")
         }
     }
 
@@ -188,6 +197,14 @@ impl FeedEvent {
             ..FeedEvent::without_data(cluster, position, &kind)
         }
     }
+}
+
+/// Reduces an event's id to `CLUSTER/POSITION`, from which a node of any release can resume.
+pub(super) fn without_kind(id: &str) -> &str {
+    let stripped = id
+        .strip_suffix("/bookmark")
+        .or_else(|| id.strip_suffix("/reset"));
+    stripped.unwrap_or(id)
 }
 
 fn task_data(task: &Task, shards: Option<u16>) -> FeedData {

@@ -101,7 +101,7 @@ async fn resolve_start(
     from: &str,
 ) -> Result<Result<FeedPosition, FeedGone>, Problem> {
     let invalid = |reason: String| Problem::invalid(format!("`from`: {reason}"));
-    let (is_same_cluster, position) = match from.split_once('/') {
+    let (is_same_cluster, position) = match cloud_event::without_kind(from).split_once('/') {
         Some((id, position)) => (id == cloud_event::cluster_id(cluster), position),
         None => (true, from),
     };

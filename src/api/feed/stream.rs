@@ -175,9 +175,15 @@ impl FeedStream {
         let json = json_line(&json);
         let text = match (self.format, name) {
             (StreamFormat::Ndjson, _) => format!("{json}\n"),
-            (StreamFormat::Sse, None) => format!("id: {}\ndata: {json}\n\n", event.id()),
+            (StreamFormat::Sse, None) => format!(
+                "id: {}\ndata: {json}\n\n",
+                cloud_event::without_kind(event.id())
+            ),
             (StreamFormat::Sse, Some(name)) => {
-                format!("event: {name}\nid: {}\ndata: {json}\n\n", event.id())
+                format!(
+                    "event: {name}\nid: {}\ndata: {json}\n\n",
+                    cloud_event::without_kind(event.id())
+                )
             }
         };
         self.buffer.extend_from_slice(text.as_bytes());
