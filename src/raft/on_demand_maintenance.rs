@@ -14,7 +14,7 @@ use crate::bugs::{self, Bug};
 use crate::model::NodeId;
 use crate::state::BackupEncoder;
 
-/// How long to wait for a forwarded job. The job keeps running after the timeout.
+/// How long to wait for a job. The job keeps running after the timeout.
 const JOB_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The result of a maintenance job that was run on demand.
@@ -87,7 +87,10 @@ impl Cluster {
                 result = cluster.run_job_locally(job) => result,
             }
         });
-        result.await.unwrap_or(Err(Busy::Unknown))
+        match tokio::time::timeout(JOB_TIMEOUT, self.unless_blocked(result)).await {
+            Ok(Some(Ok(result))) => result,
+            _ => Err(Busy::Unknown),
+        }
     }
 
     async fn run_job_locally(&self, job: MaintenanceJob) -> Result<JobResult, Busy> {

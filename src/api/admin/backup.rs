@@ -17,25 +17,38 @@ use crate::state::BackupEncoder;
 /// Time limit for downloading a backup. Downloads are limited because, while one runs, the database
 /// must retain every page that it would otherwise overwrite.
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// A backup needs a checkpoint, which a stalled node may be unable to write. The request fails if the
+/// node is stalled at a multiple of this interval.
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Downloads a backup of all acknowledged writes, for use with `horolog backup restore`.
 ///
 /// The file ends with a trailer that marks it as complete. A truncated file cannot be restored.
+/// The `Horolog-Store-Bytes` header has the size of the store, as an estimate of the file's size.
 #[utoipa::path(get, path = "/v1/backup", tag = "cluster", responses(
     (status = 200, description = "The backup", content_type = "application/octet-stream"),
-    (status = 503, description = "No leader available"),
+    (status = 503, description = "No leader is available, or this node is stalled"),
 ))]
 pub async fn backup(State(api): State<Arc<Api>>) -> ApiResult {
     let cluster = api.cluster().map_err(suggest_offline)?;
-    let backup = cluster.backup(env!("BUILD_VERSION")).await;
-    let backup = backup.map_err(|busy| match cluster.is_blocked() {
-        true => stalled(cluster),
-        false => suggest_offline(busy.into()),
-    })?;
+    let is_stalled = || cluster.is_blocked() || cluster.stall_of(cluster.node()).is_some();
+    let mut prepared = std::pin::pin!(cluster.backup(env!("BUILD_VERSION")));
+    // Each step of the preparation has its own deadline, which ends this loop.
+    let backup = loop {
+        match tokio::time::timeout(STALL_CHECK_INTERVAL, &mut prepared).await {
+            Ok(Ok(backup)) => break backup,
+            _ if is_stalled() => return Err(suggest_offline(stalled(cluster))),
+            Ok(Err(busy)) => return Err(suggest_offline(busy.into())),
+            Err(_) => {}
+        }
+    };
+    let store_bytes = cluster.state().read(|state| state.disk_usage());
+    let clock = api.clock.clone();
     let deadline = api.clock.steady() + DOWNLOAD_TIMEOUT;
-    let next = move |backup: BackupEncoder| next_chunk(backup, api.clock.clone(), deadline);
+    let next = move |backup: BackupEncoder| next_chunk(backup, clock.clone(), deadline);
     let body = Body::from_stream(futures::stream::try_unfold(backup, next));
     let response = Response::builder().header(header::CONTENT_TYPE, "application/octet-stream");
+    let response = response.header("horolog-store-bytes", store_bytes);
     response.body(body).map_err(|_| unexpected_outcome())
 }
 
@@ -47,7 +60,7 @@ fn suggest_offline(mut problem: Problem) -> Problem {
         Kind::NoLeader | Kind::Starting | Kind::NotReady | Kind::Outcome
     ) {
         problem.detail.push_str(
-            "; if the cluster has no majority, stop a node and run \
+            "; if the cluster has no majority that can write, stop a node and run \
              `horolog backup save --dir DIR FILE` on its data directory",
         );
     }

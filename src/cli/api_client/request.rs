@@ -159,10 +159,11 @@ impl<'a> ApiRequest<'a> {
         let response = result.map_err(|_| anyhow!("{} did not respond", server.base()))??;
         let status = response.status();
         if !status.is_success() {
-            let body = read_body(response).await?;
+            let body = tokio::time::timeout(REQUEST_TIMEOUT, read_body(response)).await;
+            let body = body.map_err(|_| anyhow!("{} did not respond", server.base()))??;
             return Err(problem_to_error(status, &body, keep_positions));
         }
-        Ok(BodyStream(response.into_body()))
+        Ok(BodyStream(response))
     }
 
     async fn send(self) -> Result<ApiResponse> {

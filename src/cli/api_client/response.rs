@@ -30,9 +30,13 @@ pub fn is_rejected(error: &anyhow::Error, status: StatusCode) -> bool {
 }
 
 /// A streaming response body.
-pub struct BodyStream(pub(super) Incoming);
+pub struct BodyStream(pub(super) http::Response<Incoming>);
 
 impl BodyStream {
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.0.headers().get(name)?.to_str().ok()
+    }
+
     /// Returns the next chunk, or `None` at the end of the body.
     ///
     /// # Errors

@@ -23,10 +23,14 @@ pub async fn from_server(server: &ApiClient, file: &Place) -> Result<()> {
         .extend_timeout(JOB_TIMEOUT)
         .stream()
         .await?;
+    let store_bytes = body.header("horolog-store-bytes");
+    let store_bytes = store_bytes.and_then(|text| text.parse().ok()).unwrap_or(0);
     let chunks = stream::try_unfold(body, |mut body: BodyStream| async move {
-        anyhow::Ok(body.next().await?.map(|chunk| (chunk, body)))
+        let chunk = tokio::time::timeout(JOB_TIMEOUT.std(), body.next()).await;
+        let chunk = chunk.context("the server stopped sending the backup")??;
+        anyhow::Ok(chunk.map(|chunk| (chunk, body)))
     });
-    let contents = write(chunks, file).await?;
+    let contents = write(chunks, file, store_bytes).await?;
     match is_stdio(file) {
         true => Ok(()),
         false => print_contents(&contents, server.as_json),
@@ -43,7 +47,9 @@ pub async fn from_directory(dir: &Path, file: &Place, salvage: bool, json: bool)
         .await?
         .with_context(|| format!("cannot back up {} ({})", dir.display(), scratch_hint()))?;
     let chunks = backup_chunks(backup).map(|chunk| chunk.map_err(anyhow::Error::from));
-    let contents = write(stream::iter(chunks), file).await?;
+    let store = std::fs::metadata(scratch.path().join("state/state.redb"));
+    let store_bytes = store.map_or(0, |store| store.len());
+    let contents = write(stream::iter(chunks), file, store_bytes).await?;
     match (is_stdio(file), json) {
         (true, _) => {}
         (false, true) => {
@@ -70,11 +76,18 @@ fn is_inside(file: &Path, dir: &Path) -> bool {
 }
 
 /// Writes a backup and verifies it on the way. `file` is replaced only if the backup is intact.
-async fn write(chunks: impl Stream<Item = Result<Bytes>>, file: &Place) -> Result<BackupHeader> {
+async fn write(
+    chunks: impl Stream<Item = Result<Bytes>>,
+    file: &Place,
+    store_bytes: u64,
+) -> Result<BackupHeader> {
     let (sender, mut received) = mpsc::channel::<io::Result<Bytes>>(1);
     let written = async move {
         if !is_stdio(file) {
-            return file.write(received).await.with_context(|| file.to_string());
+            return file
+                .write(received, store_bytes)
+                .await
+                .with_context(|| file.to_string());
         }
         while let Some(chunk) = received.next().await {
             // Write on another thread, so that a full pipe does not block signal handling.

@@ -102,10 +102,11 @@ impl Backups {
         }
         let backup = cluster.backup(env!("BUILD_VERSION")).await;
         let backup = backup.map_err(|busy| io::Error::other(busy.to_string()))?;
+        let store_bytes = cluster.state().read(|state| state.disk_usage());
         let this = self.clone();
         blocking(catalog, move |catalog| {
             let file = this.to.join(&catalog.name(now));
-            catalog.block_on(file.write(stream::iter(backup_chunks(backup))))?;
+            catalog.block_on(file.write(stream::iter(backup_chunks(backup)), store_bytes))?;
             this.last.store(now.0, Relaxed);
             // Only backups listed before this one was started are deleted, so two nodes that write
             // at the same time never delete each other's new backup.

@@ -16,9 +16,14 @@ use tokio::io::AsyncWriteExt as _;
 
 use super::s3_client::{HyperConnector, variable};
 
-/// Size of a multipart upload part. An upload has at most 10,000 parts, and some stores require
-/// equal sizes, so a backup is limited to 160 GB.
-const PART_BYTES: usize = 16 << 20;
+/// Minimum size of a part of a multipart upload.
+const PART_BYTES_MIN: u64 = 16 << 20;
+/// S3's limit on the parts of an upload.
+const PARTS_MAX: u64 = 10_000;
+/// S3's limit on the size of an object.
+const OBJECT_BYTES_MAX: u64 = 5 << 40;
+/// A backup is compressed differently from its store, so the parts allow for this multiple.
+const SIZE_MARGIN: u64 = 2;
 /// Number of parts uploaded concurrently.
 const CONCURRENT_PARTS: usize = 2;
 
@@ -74,6 +79,7 @@ impl Object {
     pub(super) async fn write(
         &self,
         mut chunks: Pin<&mut impl Stream<Item = io::Result<Bytes>>>,
+        store_bytes: u64,
     ) -> io::Result<()> {
         if self.key.is_root() {
             return Err(io::Error::other(
@@ -81,7 +87,7 @@ impl Object {
             ));
         }
         let store = Arc::new(self.store()?);
-        let out = BufWriter::with_capacity(store, self.key.clone(), PART_BYTES);
+        let out = BufWriter::with_capacity(store, self.key.clone(), part_bytes(store_bytes)?);
         let mut out = out.with_max_concurrency(CONCURRENT_PARTS);
         let sent = async {
             while let Some(chunk) = chunks.next().await {
@@ -134,4 +140,29 @@ fn concise(error: impl Into<io::Error>) -> io::Error {
         source = cause.source();
     }
     io::Error::new(error.kind(), message)
+}
+
+/// Chooses the part size. Some object stores require equal parts, so it cannot grow during an upload.
+fn part_bytes(store_bytes: u64) -> io::Result<usize> {
+    if store_bytes > OBJECT_BYTES_MAX {
+        return Err(io::Error::other(
+            "the store is too large for an S3 object; save to a file",
+        ));
+    }
+    let bytes = (store_bytes * SIZE_MARGIN).div_ceil(PARTS_MAX);
+    usize::try_from(bytes.max(PART_BYTES_MIN)).map_err(io::Error::other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parts_grow_with_the_store() {
+        assert_eq!(part_bytes(0).unwrap() as u64, PART_BYTES_MIN);
+        for store in [1 << 30, 200 << 30, OBJECT_BYTES_MAX] {
+            assert!(part_bytes(store).unwrap() as u64 * PARTS_MAX >= store * SIZE_MARGIN);
+        }
+        assert!(part_bytes(OBJECT_BYTES_MAX + 1).is_err());
+    }
 }

@@ -82,9 +82,11 @@ impl Place {
     }
 
     /// Writes the stream atomically. On error the previous content, if any, is left unchanged.
+    /// `store_bytes` is the size of the store that is backed up, or 0 if unknown.
     pub(crate) async fn write(
         &self,
         chunks: impl Stream<Item = io::Result<Bytes>>,
+        #[cfg_attr(not(feature = "s3"), allow(unused_variables))] store_bytes: u64,
     ) -> io::Result<()> {
         let mut chunks = pin!(chunks);
         match self {
@@ -96,7 +98,7 @@ impl Place {
                 new.commit()
             }
             #[cfg(feature = "s3")]
-            Place::Object(object) => object.write(chunks).await,
+            Place::Object(object) => object.write(chunks, store_bytes).await,
         }
     }
 
