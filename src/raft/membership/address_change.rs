@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::MembershipManager;
+use super::admin_commands::change_members;
 use super::bootstrap_or_join::JoinRequest;
 use super::error::{MembershipError, WipedNode};
 use crate::model::NodeId;
@@ -145,8 +146,8 @@ impl MembershipManager {
             "updating a member's address"
         );
         let change = ChangeMembers::SetNodes(BTreeMap::from([(id, member)]));
-        let changed = raft.change_membership(change, true).await;
-        changed.map(drop).map_err(|e| Box::new(e).into())
+        let changed = change_members(raft, change, true).await?;
+        changed.map_err(|e| Box::new(e).into())
     }
 }
 

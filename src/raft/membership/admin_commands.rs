@@ -16,7 +16,7 @@ use super::error::{ChangeError, MembershipError, WipedNode};
 use crate::model::NodeId;
 use crate::raft::common::retry_until_deadline::{LEADER_TIMEOUT, OUTCOME_TIMEOUT, RetryTimer};
 use crate::raft::consensus::openraft_types::{Member, Raft};
-use crate::raft::peer_rpc::rpc_kind;
+use crate::raft::peer_rpc::{CallError, rpc_kind};
 
 /// How long a command is retried while there is no leader or leadership keeps moving.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
@@ -27,6 +27,10 @@ const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a node being removed may take to finish its running attempts. The rest are
 /// redispatched.
 const FINISH_ATTEMPTS_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a command waits for a new node to listen, because it may have just been started.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a membership change may take to commit. It needs up to two entries.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of leadership transfers during one command.
 const MAX_TRANSFERS: u32 = 8;
 
@@ -212,7 +216,14 @@ impl MembershipManager {
         peer: String,
         voter: bool,
     ) -> Result<JoinRequest, MembershipError> {
-        let status = fetch_status(&self.replica.peers, id, &peer).await?;
+        let retry = RetryTimer::start();
+        let status = loop {
+            let status = fetch_status(&self.replica.peers, id, &peer).await;
+            let may_be_starting = matches!(status, Err(CallError::Unsent { .. }));
+            if !may_be_starting || !retry.wait_to_retry(STARTUP_TIMEOUT).await {
+                break status?;
+            }
+        };
         if status.cluster != 0 && !status.members.iter().any(|(member, _)| *member == id) {
             return Err(MembershipError::OtherCluster { id, peer });
         }
@@ -262,7 +273,7 @@ impl MembershipManager {
             Some(_) => {}
             None => {
                 let member = member(&join);
-                let added = raft.add_learner(id, member, false).await;
+                let added = await_change(raft.add_learner(id, member, false)).await?;
                 added.map_err(|e| match is_retryable(&e) {
                     true => MembershipError::ChangeInProgress,
                     false => Box::new(e).into(),
@@ -377,7 +388,7 @@ impl MembershipManager {
         }
         let voters = self.replica.voters();
         if !members.contains_key(&id) {
-            match raft.add_learner(id, member(&new), false).await {
+            match await_change(raft.add_learner(id, member(&new), false)).await? {
                 Ok(_) => {}
                 Err(e) if is_retryable(&e) => return Ok(CommandStatus::Retry),
                 Err(e) => return Err(Box::new(e).into()),
@@ -457,12 +468,30 @@ fn member(join: &JoinRequest) -> Member {
     }
 }
 
+/// Waits for a membership change, which never completes on a leader that has lost its quorum.
+async fn await_change<T>(change: impl Future<Output = T>) -> Result<T, MembershipError> {
+    let result = tokio::time::timeout(CHANGE_TIMEOUT, change).await;
+    result.map_err(|_| MembershipError::ChangeTimeout)
+}
+
+/// Proposes a membership change and waits for it. It continues after a timeout, because cancelling
+/// it between its two entries would leave a joint configuration.
+pub(super) async fn change_members(
+    raft: &Raft,
+    change: ChangeMembers<NodeId, Member>,
+    retain: bool,
+) -> Result<Result<(), ChangeError>, MembershipError> {
+    let raft = raft.clone();
+    let task = tokio::spawn(async move { raft.change_membership(change, retain).await.map(drop) });
+    Ok(await_change(task).await??)
+}
+
 /// Applies a membership change. Removed voters are not retained as learners.
 async fn apply_change(
     raft: &Raft,
     change: ChangeMembers<NodeId, Member>,
 ) -> Result<CommandStatus, MembershipError> {
-    match raft.change_membership(change, false).await {
+    match change_members(raft, change, false).await? {
         Ok(_) => Ok(CommandStatus::Done),
         Err(e) if is_retryable(&e) => Ok(CommandStatus::Retry),
         Err(e) => Err(Box::new(e).into()),

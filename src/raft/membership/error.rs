@@ -55,6 +55,8 @@ pub(crate) enum MembershipError {
     UnstableLeadership,
     #[error("a leader or membership change is in progress; try again")]
     ChangeInProgress,
+    #[error("the change was not committed in time, but may still be: check `cluster status`")]
+    ChangeTimeout,
 
     #[error("node {0} is not a member")]
     NotMember(NodeId),

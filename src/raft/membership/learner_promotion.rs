@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::MembershipManager;
-use super::admin_commands::is_retryable;
+use super::admin_commands::{change_members, is_retryable};
 use super::bootstrap_or_join::{JoinRequest, JoinResponse};
 use super::error::MembershipError;
 use crate::model::NodeId;
@@ -110,7 +110,7 @@ impl MembershipManager {
             drop(reminder.await);
             if self.has_caught_up(raft, id, REQUEST_INTERVAL).await {
                 let change = ChangeMembers::AddVoterIds([id].into());
-                match raft.change_membership(change, true).await {
+                match change_members(raft, change, true).await? {
                     // Raft allows only one membership change at a time.
                     Err(e) if is_retryable(&e) => wait().await,
                     Err(e) => return Err(Box::new(e).into()),
