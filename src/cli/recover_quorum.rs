@@ -7,6 +7,8 @@ use std::path::PathBuf;
 
 use super::inspect_log::StoppedNode;
 use super::terminal_output::{print_line, print_note};
+use crate::model::Clock as _;
+use crate::node::SystemClock;
 use crate::raft::{force_single_node, inspect_survivor};
 
 #[derive(Debug, Args)]
@@ -67,7 +69,8 @@ pub fn run(args: &RecoverArgs) -> Result<()> {
     if !args.accept_loss {
         bail!("nothing was changed; pass --accept-loss to proceed");
     }
-    force_single_node(&args.dir, &node.identity, &log, &survivor).map_err(failed)?;
+    let now = SystemClock::default().wall();
+    force_single_node(&args.dir, &node.identity, &log, &survivor, now).map_err(failed)?;
     print_line(&format!(
         "node {id} is now a single-node cluster: start it, then add new nodes with --join"
     ));

@@ -26,6 +26,7 @@ mod join_rejoin_and_identity;
 mod join_with_snapshot;
 mod leases;
 mod log_crash;
+mod lost_quorum;
 mod mixed_raft_timing;
 mod notifications;
 mod overload;

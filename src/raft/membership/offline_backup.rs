@@ -133,7 +133,7 @@ pub fn backup_offline(
     Ok((backup.ok_or(EMPTY)?, coverage))
 }
 
-fn replay(state: &mut State, entry: &Entry) -> Result<(), BoxError> {
+pub(super) fn replay(state: &mut State, entry: &Entry) -> Result<(), BoxError> {
     match entry.kind {
         LogEntryKind::Batch => {
             let batch = LogBatch::decode(&entry.payload)?;

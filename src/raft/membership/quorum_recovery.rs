@@ -5,19 +5,26 @@
 //! cluster id so that returning nodes of the old cluster cannot connect. Writes held only by the
 //! lost nodes are lost even if they were acknowledged, which is why this never happens
 //! automatically.
+//!
+//! The lost nodes may have issued feed positions and fencing tokens that the survivor never saw. Its
+//! log is therefore replayed into a checkpoint whose index and epoch jump ahead, as in a restore.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, mpsc};
 
-use openraft::Membership;
+use openraft::{Membership, StoredMembership};
 
+use super::offline_backup::{check_level, replay};
 use crate::log::{Identity, LogEntryKind, LogPosition, LogStore};
-use crate::model::{NodeId, decode, encode};
+use crate::model::{NodeId, Time, decode, encode};
 use crate::raft::common::store_directory_trait::FsStoreDir;
-use crate::raft::consensus::openraft_types::{Member, Vote, VoteBytes, from_log, log_id, to_log};
+use crate::raft::consensus::openraft_types::{
+    CheckpointMetadata, Member, Vote, VoteBytes, from_log, log_id,
+};
 use crate::raft::consensus::stage_and_install_snapshots::SnapshotStore;
 use crate::raft::node_monitoring::heartbeat::REMOVED;
+use crate::state::State;
 
 /// Approximate bytes of log read at a time.
 const READ_BYTES: usize = 8 << 20;
@@ -94,6 +101,7 @@ pub fn force_single_node(
     identity: &Identity,
     log: &LogStore,
     survivor: &Survivor,
+    now: Time,
 ) -> Result<(), BoxError> {
     let node = identity.node;
     let at = LogPosition {
@@ -114,38 +122,73 @@ pub fn force_single_node(
         .cloned()
         .ok_or("this node is not a member")?;
     let membership = Membership::new(vec![[node].into()], BTreeMap::from([(node, member)]))?;
-    let entry = openraft::Entry {
-        log_id: log_id(at),
-        payload: openraft::EntryPayload::Membership(membership),
+    let mut state = replay_log(dir, log)?;
+    state.recover_as_new_cluster((node, identity.boot), &"recover".into(), now)?;
+    force_term(log, at)?;
+    // The checkpoint completes the recovery. It names no leader, so that after a crash before the
+    // purge it counts as an installed snapshot, not as entries that this node's log has lost.
+    let start = LogPosition {
+        term: at.term,
+        node: 0,
+        index: state.applied(),
     };
-    force_term(log, at, vec![to_log(&entry)])
+    let membership = StoredMembership::new(Some(log_id(start)), membership);
+    state.checkpoint_now(encode(&CheckpointMetadata::new(
+        Some(&log_id(start)),
+        &membership,
+    )))?;
+    let (sender, purged) = mpsc::channel();
+    log.purge(start, Box::new(move |result| drop(sender.send(result))));
+    purged.recv()??;
+    log.close();
+    Ok(())
 }
 
-/// Writes a committed vote for the term of `at`, appends `entries` and closes the log.
-pub(super) fn force_term(
-    log: &LogStore,
-    at: LogPosition,
-    entries: Vec<crate::log::Entry>,
-) -> Result<(), BoxError> {
+/// Applies the whole log to the store. Every checkpoint on the way is valid, so it can be repeated.
+fn replay_log(dir: &Path, log: &LogStore) -> Result<State, BoxError> {
+    let store_dir = Arc::new(FsStoreDir::open(dir.join("state"))?);
+    let (mut state, stored) = SnapshotStore::open(store_dir)?.open_state()?;
+    let mut applied = stored.applied();
+    let mut members = stored.members();
+    loop {
+        check_level(state.level())?;
+        let next = applied.map_or(0, |id| id.index() + 1);
+        let entries = log.read(next..u64::MAX, READ_BYTES)?;
+        // Entries of an older term were superseded by a snapshot just before the node stopped.
+        let Some(first) = entries
+            .first()
+            .filter(|entry| Some(log_id(entry.at)) > applied)
+        else {
+            return Ok(state);
+        };
+        if first.at.index != next {
+            return Err(format!("log entry {next} is missing; use another node").into());
+        }
+        for entry in entries {
+            replay(&mut state, &entry)?;
+            applied = Some(log_id(entry.at));
+            if entry.kind == LogEntryKind::Membership
+                && let openraft::EntryPayload::Membership(changed) = from_log(entry)?.payload
+            {
+                members = StoredMembership::new(applied, changed);
+            }
+        }
+        state.checkpoint_now(encode(&CheckpointMetadata::new(applied.as_ref(), &members)))?;
+    }
+}
+
+/// Writes a committed vote for the term of `at`.
+pub(super) fn force_term(log: &LogStore, at: LogPosition) -> Result<(), BoxError> {
     let vote = Vote {
         leader_id: openraft::vote::RaftLeaderId::new(at.term, at.node),
         committed: true,
     };
-    let (tx, rx) = mpsc::channel();
-    let vote_tx = tx.clone();
+    let (sender, saved) = mpsc::channel();
     log.save_vote(
         encode(&VoteBytes::from(&vote)).into(),
-        Box::new(move |result| drop(vote_tx.send(result))),
+        Box::new(move |result| drop(sender.send(result))),
     );
-    if !entries.is_empty() {
-        log.append(entries, Box::new(move |result| drop(tx.send(result))));
-    } else {
-        drop(tx);
-    }
-    for result in rx {
-        result?;
-    }
-    log.close();
+    saved.recv()??;
     Ok(())
 }
 

@@ -96,7 +96,9 @@ pub fn restore(
     drop(state);
     store_dir.sync()?;
     // Create an empty Raft log that starts right after the restored checkpoint.
-    force_term(&LogStore::open(dir, EngineKind::Auto)?, at, Vec::new())?;
+    let log = LogStore::open(dir, EngineKind::Auto)?;
+    force_term(&log, at)?;
+    log.close();
     let identity = Identity {
         cluster: cluster.max(1),
         node,

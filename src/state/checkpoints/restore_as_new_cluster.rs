@@ -110,16 +110,37 @@ impl State {
         // them after the backup. The new cluster's first node would not do this when it starts: it
         // renews only the tokens of attempts dispatched to itself.
         for attempts in inventory.redispatch.chunks(ASSIGN_MAX) {
-            let again = Again {
-                attempts: attempts.to_vec(),
-                cause: by.clone(),
-            };
-            self.apply_unlogged(vec![again.into()])?;
+            self.renew_fences(attempts, by)?;
             if attempts.len() == ASSIGN_MAX {
                 self.checkpoint_now(Vec::new())?;
             }
         }
         Ok(inventory.report)
+    }
+
+    /// Prepares the state of a cluster's survivor for a new cluster. As in a restore, indexes and
+    /// epochs jump ahead and `owner` gets every shard, but nothing is paused. Writes no
+    /// checkpoint, so that the caller can store the result atomically.
+    pub(crate) fn recover_as_new_cluster(
+        &mut self,
+        owner: (NodeId, Boot),
+        by: &By,
+        now: Time,
+    ) -> Result<(), StoreFault> {
+        let inventory = self.inventory(owner.0, now)?;
+        self.jump_ahead(owner, now.since(self.core.stamp));
+        for attempts in inventory.redispatch.chunks(ASSIGN_MAX) {
+            self.renew_fences(attempts, by)?;
+        }
+        Ok(())
+    }
+
+    fn renew_fences(&mut self, attempts: &[(Seq, Fence)], by: &By) -> Result<(), StoreFault> {
+        let again = Again {
+            attempts: attempts.to_vec(),
+            cause: by.clone(),
+        };
+        self.apply_unlogged(vec![again.into()])
     }
 
     fn jump_ahead(&mut self, (node, boot): (NodeId, Boot), age: Span) {
