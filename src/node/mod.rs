@@ -39,6 +39,7 @@ mod log_rate_limit;
 mod metrics;
 mod options;
 mod outcome_proposer;
+mod peer_address;
 mod peer_transport_setup;
 mod process_stats;
 mod replication_and_executor_startup;
@@ -255,8 +256,8 @@ impl Node {
             listener,
             tls: api_tls.clone(),
         };
-        let peer_address = config.peer_advertised.clone();
-        let peer_address = peer_address.unwrap_or(peers.local_addr()?.to_string());
+        let listed = config.peer_advertised.as_deref();
+        let peer_address = peer_address::choose(&config.dir, listed, peers.local_addr()?).await;
 
         let cluster = Arc::new(OnceLock::new());
         let executor = Arc::new(OnceLock::new());

@@ -28,6 +28,7 @@ mod leases;
 mod log_crash;
 mod lost_quorum;
 mod mixed_raft_timing;
+mod moves;
 mod notifications;
 mod overload;
 mod peer_addresses_and_versions;

@@ -34,19 +34,21 @@ impl MembershipManager {
             if self.ctx.stop.run_until_cancelled(pause).await.is_none() {
                 return;
             }
-            let unknown = self.probe_addresses(&configured);
-            if !unknown.is_empty() && !std::mem::replace(&mut logged, true) {
+            let candidates = self.probe_addresses(&configured);
+            let members = self.replica.members();
+            let is_new = |address: &String| members.values().all(|member| member.peer != *address);
+            if candidates.iter().any(is_new) && !std::mem::replace(&mut logged, true) {
                 tracing::info!(
-                    named = ?unknown,
+                    named = ?candidates,
                     "--cluster or --join lists addresses that belong to no known member; \
                      unreachable members will be probed there too"
                 );
             }
             let unreachable = |id| !self.nodes.is_reachable(id);
-            if !self.replica.members().into_keys().any(unreachable) {
+            if !members.into_keys().any(unreachable) {
                 continue;
             }
-            for address in unknown {
+            for address in candidates {
                 let probe = self.probe(&address);
                 if self.ctx.stop.run_until_cancelled(probe).await.is_none() {
                     return;
@@ -56,7 +58,8 @@ impl MembershipManager {
     }
 
     /// Returns the addresses at which to look for unreachable members: those in the configuration
-    /// or the membership, except any that this node already uses to reach a member.
+    /// or the membership, except any at which another member responds. Members may have swapped
+    /// addresses, so the recorded address of this node or of an unreachable one is a candidate too.
     fn probe_addresses(&self, configured: &[String]) -> Vec<String> {
         let members = self.replica.members();
         if members.is_empty() {
@@ -65,7 +68,9 @@ impl MembershipManager {
         let mut addresses: BTreeSet<String> = configured.iter().cloned().collect();
         addresses.extend(members.values().map(|member| member.peer.clone()));
         for (id, member) in &members {
-            addresses.remove(&self.replica.peers.resolve(*id, &member.peer));
+            if *id != self.ctx.node && self.nodes.is_reachable(*id) {
+                addresses.remove(&self.replica.peers.resolve(*id, &member.peer));
+            }
         }
         addresses.remove(&self.ctx.peer);
         addresses.into_iter().collect()

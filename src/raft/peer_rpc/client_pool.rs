@@ -3,26 +3,29 @@
 use bincode::{Decode, Encode};
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Mutex as AsyncMutex;
 
 use super::cluster_secret::ClusterSecret;
+use super::connection_limits::HANDSHAKE_TIMEOUT;
 use super::connection_rejection::{PeerRejection, RejectionLog};
-use super::handshake::{self, NodeIdentity};
+use super::handshake::{self, FrameMacs, NodeIdentity};
 use super::rpc_connection::{CallError, PendingCall, RpcConnection};
 use super::tls::explain_tls_error;
-use super::{ConnectionClass, Network, rpc_kind};
+use super::{ConnectionClass, Duplex, Network, rpc_kind};
 use crate::model::{NodeId, decode, encode};
 
 type ConnectionSlot = Arc<AsyncMutex<Option<Arc<RpcConnection>>>>;
 
-/// The pool of outbound connections, one per address and connection class.
+/// The pool of outbound connections, one per node, address and connection class. Only the handshake
+/// verifies the node, so a connection must not be reused for another node that once had its address.
 pub(crate) struct PeerClient {
     me: Mutex<NodeIdentity>,
     secret: ClusterSecret,
     network: Arc<dyn Network>,
-    connections: Mutex<BTreeMap<(String, ConnectionClass), ConnectionSlot>>,
+    connections: Mutex<BTreeMap<(NodeId, String, ConnectionClass), ConnectionSlot>>,
     rejections: RejectionLog,
     addresses: Mutex<BTreeMap<NodeId, PeerAddress>>,
 }
@@ -187,6 +190,32 @@ impl PeerClient {
         })
     }
 
+    /// Tests whether a member accepts a new connection. A rejection is `PermissionDenied`.
+    pub(crate) async fn test_handshake(&self, to: NodeId, address: &str) -> io::Result<()> {
+        let address = self.resolve(to, address);
+        let dial = self.dial(to, &address, ConnectionClass::Snapshot);
+        tokio::time::timeout(HANDSHAKE_TIMEOUT, dial)
+            .await?
+            .map(drop)
+    }
+
+    async fn dial(
+        &self,
+        to: NodeId,
+        address: &str,
+        class: ConnectionClass,
+    ) -> io::Result<(Box<dyn Duplex>, FrameMacs)> {
+        let handshaken = async {
+            let mut connection = self.network.dial(address.to_owned()).await?;
+            let expected = (to, connection.certificate_node);
+            let stream = &mut *connection.stream;
+            let macs =
+                handshake::dial(stream, self.me(), expected, class as u8, &self.secret).await?;
+            Ok((connection.stream, macs))
+        };
+        handshaken.await.map_err(explain_tls_error)
+    }
+
     async fn connect(
         &self,
         to: NodeId,
@@ -199,7 +228,7 @@ impl PeerClient {
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner);
             connections
-                .entry((address.to_owned(), class))
+                .entry((to, address.to_owned(), class))
                 .or_default()
                 .clone()
         };
@@ -207,7 +236,7 @@ impl PeerClient {
         if let Some(conn) = slot.as_ref().filter(|conn| conn.is_open()) {
             return Ok(conn.clone());
         }
-        let failed = |e: std::io::Error| match PeerRejection::from_io_error(&e) {
+        let failed = |e: io::Error| match PeerRejection::from_io_error(&e) {
             Some(rejection) => {
                 self.rejections
                     .warn(address, &format!("cannot connect to {address}: {e}"));
@@ -218,14 +247,7 @@ impl PeerClient {
                 reason: e.to_string(),
             },
         };
-        let handshaken = async {
-            let mut connection = self.network.dial(address.to_owned()).await?;
-            let expected = (to, connection.certificate_node);
-            let (stream, class) = (&mut *connection.stream, class as u8);
-            let macs = handshake::dial(stream, self.me(), expected, class, &self.secret).await?;
-            Ok((connection.stream, macs))
-        };
-        let (stream, macs) = handshaken.await.map_err(|e| failed(explain_tls_error(e)))?;
+        let (stream, macs) = self.dial(to, address, class).await.map_err(failed)?;
         let conn = Arc::new(RpcConnection::new(address.to_owned(), stream, macs));
         *slot = Some(conn.clone());
         Ok(conn)
