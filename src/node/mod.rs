@@ -31,6 +31,7 @@
 
 mod advertised_address;
 pub(crate) mod backups;
+mod credentials;
 pub mod descriptors;
 mod endpoint_metrics;
 mod executor_adapters;
@@ -59,8 +60,10 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::AbortOnDropHandle;
 
 use self::advertised_address::reachable_address;
+use self::credentials::Credentials;
 use crate::api::{self, AccessLog, AccessRotation, Api, ApiSettings, ServerTls, ServerTlsFiles};
 use crate::bridge::{self, Bridges, SinkSettings, SourceSettings, TargetSettings};
 use crate::console;
@@ -123,7 +126,7 @@ pub struct Config {
     pub api: ApiSettings,
     /// The TLS certificate of the client API.
     pub api_tls: Option<ServerTlsFiles>,
-    /// The secret files that [`Node::reload`] reads again.
+    /// The secret files that are read again when they change, and by [`Node::reload`].
     pub secret_files: SecretFiles,
     pub limits: api::serve::Limits,
     pub guard: Guard,
@@ -166,14 +169,8 @@ pub struct Node {
     running: DropGuard,
     bridges: Bridges,
     member: Part,
-    peer_network: PeerNetwork,
-    clock: Arc<dyn Clock>,
-    api_tls: Option<Arc<ServerTls>>,
-    delivery: Arc<HttpDelivery>,
-    /// Holds the credentials that the API checks.
-    api: ApiSettings,
-    secret_files: SecretFiles,
-    keyring: Arc<Keyring>,
+    credentials: Arc<Credentials>,
+    credential_watcher: AbortOnDropHandle<()>,
     server: JoinHandle<()>,
     stop_server: CancellationToken,
     http: SocketAddr,
@@ -263,12 +260,23 @@ impl Node {
         let executor = Arc::new(OnceLock::new());
         let stop_server = CancellationToken::new();
         let certificate_expiry = peer_network.certificate_expiry();
+        let mut credentials = Credentials::default();
+        credentials.add_certificates(
+            &config,
+            peer_network.tls(),
+            api_tls.clone(),
+            delivery.clone(),
+            &clock,
+        );
+        credentials.add_secrets(&config, &cluster);
+        let credentials = Arc::new(credentials);
         let shared = (&cluster, &executor);
         let shared_api = api_state(
             (&config, &settings),
             &clock,
             shared,
             certificate_expiry,
+            credentials.clone(),
             &stop_server,
         )?;
         let names = config.api.hosts.clone();
@@ -322,6 +330,8 @@ impl Node {
             let backups = backups.run(cluster, clock, stop_server.clone());
             tokio::spawn(essential("the backup loop", backups));
         }
+        let watcher = credentials.clone().watch(member.cluster().clone());
+        let watcher = tokio::spawn(essential("the credential watcher", watcher));
         let context = bridge::BridgeContext {
             cluster: member.cluster().clone(),
             clock: clock.clone(),
@@ -333,13 +343,8 @@ impl Node {
             running,
             bridges: Bridges::start(context, &config.sources, &source_options, config.sinks),
             member,
-            peer_network,
-            clock,
-            api_tls,
-            delivery,
-            api: config.api,
-            secret_files: config.secret_files,
-            keyring: config.keyring,
+            credentials,
+            credential_watcher: AbortOnDropHandle::new(watcher),
             server,
             stop_server,
             http,
@@ -359,31 +364,21 @@ impl Node {
 
     /// Reloads certificates and secrets from their files, and logs the result.
     pub fn reload(&self) {
-        self.peer_network.reload();
-        if let Some(tls) = &self.api_tls {
-            match tls.reload(self.clock.wall()) {
-                Ok(()) => tracing::info!("reloaded the API certificate"),
-                Err(error) => {
-                    tracing::error!("reload failed, keeping the current API certificate: {error}")
-                }
-            }
-        }
-        match self.delivery.load_ca_certificates() {
-            Ok(()) => {
-                tracing::info!("reloaded the CA certificates for https receivers")
-            }
-            Err(error) => {
-                tracing::error!("reload failed, keeping the current CA certificates: {error}")
-            }
-        }
-        self.secret_files
-            .reload(&self.api, self.cluster(), &self.keyring);
+        self.credentials.reload();
+    }
+
+    /// Like [`Node::reload`], without waiting for files that may hang.
+    pub(crate) fn reload_in_background(&self) {
+        let credentials = self.credentials.clone();
+        tokio::task::spawn_blocking(move || credentials.reload());
     }
 
     /// Shuts down gracefully, handing leadership and shards to other nodes. No task is lost.
     pub async fn stop(self) {
         drop(self.running);
         self.stop_server.cancel();
+        self.credential_watcher.abort();
+        let _ = self.credential_watcher.await;
         if self.server.await.is_err() {
             tracing::warn!("the API server panicked");
         }
@@ -471,6 +466,7 @@ fn api_state(
     clock: &Arc<dyn Clock>,
     (cluster, executor): (&Arc<OnceLock<Cluster>>, &Arc<OnceLock<Executor>>),
     certificate_expiry: impl Fn() -> Option<Time> + Send + Sync + 'static,
+    credentials: Arc<Credentials>,
     stop: &CancellationToken,
 ) -> anyhow::Result<Arc<Api>> {
     let open = |(dir, days, rotation): &(PathBuf, usize, AccessRotation)| {
@@ -485,6 +481,7 @@ fn api_state(
     let backups = config.backups.clone();
     let source = move || {
         let mut list = metrics::process_metrics(member.get());
+        list.extend(credentials.metrics());
         if let Some((cluster, executor)) = member.get().zip(executor.get()) {
             let (expiry, now) = (certificate_expiry(), metrics_clock.wall());
             list.extend(metrics::member_metrics(

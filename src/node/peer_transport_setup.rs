@@ -11,7 +11,6 @@ use crate::raft::{Listener, Network, PeerListener, PeerTls, PeerTlsError, Tcp, T
 /// The peer network of a node.
 pub(super) struct PeerNetwork {
     tls: Option<Arc<PeerTls>>,
-    clock: Arc<dyn Clock>,
 }
 
 impl PeerNetwork {
@@ -33,7 +32,7 @@ impl PeerNetwork {
                  and cluster.tls.key"
             ),
         }
-        Ok(PeerNetwork { tls, clock })
+        Ok(PeerNetwork { tls })
     }
 
     pub fn network(&self) -> Arc<dyn Network> {
@@ -58,17 +57,7 @@ impl PeerNetwork {
         Box::new(PeerListener { listener, acceptor })
     }
 
-    /// Reloads the TLS files and logs the result.
-    pub fn reload(&self) {
-        let Some(tls) = &self.tls else {
-            tracing::info!("no peer certificates to reload: TLS between nodes is off");
-            return;
-        };
-        match tls.reload(self.clock.wall()) {
-            Ok(ends_at) => tracing::info!(%ends_at, "new connections use the new certificates"),
-            Err(error) => {
-                tracing::error!("reload failed, keeping the current peer certificates: {error}")
-            }
-        }
+    pub fn tls(&self) -> Option<Arc<PeerTls>> {
+        self.tls.clone()
     }
 }

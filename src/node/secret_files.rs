@@ -7,11 +7,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::Config;
-use crate::api::{ApiSettings, is_loopback};
-use crate::executor::signing::{Keyring, MASTER_CHARS_MIN};
+use crate::api::is_loopback;
+use crate::executor::signing::MASTER_CHARS_MIN;
 use crate::log::Identity;
 use crate::model::utf8;
-use crate::raft::{Cluster, Origin};
+use crate::raft::Origin;
 
 /// Minimum length of the cluster secret when a new cluster is created. An attacker needs a new
 /// connection for each guess, but could still guess a shorter secret within days.
@@ -63,51 +63,6 @@ pub struct SecretFiles {
     pub internal_token: Option<PathBuf>,
     pub metrics_token: Option<PathBuf>,
     pub master_key: Option<PathBuf>,
-}
-
-impl SecretFiles {
-    /// Reloads the API tokens, the cluster secret and the master key from their files, and logs the
-    /// result.
-    pub(super) fn reload(&self, api: &ApiSettings, cluster: &Cluster, keyring: &Keyring) {
-        for (key, file, credential) in [
-            ("cluster.secret", &self.secret, &api.secret),
-            ("api.token", &self.token, &api.token),
-            (
-                "api.internal_token",
-                &self.internal_token,
-                &api.internal_token,
-            ),
-            ("api.metrics_token", &self.metrics_token, &api.metrics_token),
-        ] {
-            let (Some(file), Some(credential)) = (file, credential) else {
-                continue;
-            };
-            match read(key, file) {
-                Ok(text) => {
-                    credential.renew(&text);
-                    if key == "cluster.secret" {
-                        cluster.renew_secret(&text);
-                    }
-                    let values = text.split_ascii_whitespace().count();
-                    tracing::info!(values, "reloaded {key}");
-                }
-                Err(reason) => {
-                    tracing::error!("reload failed, keeping the current credential: {reason}")
-                }
-            }
-        }
-        let Some(file) = &self.master_key else { return };
-        let read = read("callbacks.master_key", file);
-        match read.and_then(|text| check_master_keys(&text).map(|()| text)) {
-            Ok(text) => {
-                keyring.renew(&text);
-                tracing::info!("reloaded callbacks.master_key");
-            }
-            Err(reason) => {
-                tracing::error!("reload failed, keeping the current master key: {reason}")
-            }
-        }
-    }
 }
 
 /// Reads and validates a credential file.

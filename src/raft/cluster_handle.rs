@@ -78,6 +78,19 @@ impl Cluster {
         self.0.replica.peers.reload_secret(text);
     }
 
+    /// Opens a new connection to every other member, and returns the failures.
+    pub(crate) async fn failed_handshakes(&self) -> Vec<(NodeId, std::io::Error)> {
+        let replica = &self.0.replica;
+        let mut others = replica.members();
+        others.remove(&self.node());
+        let handshakes = others.into_iter().map(|(id, member)| async move {
+            let result = replica.peers.test_handshake(id, &member.peer).await;
+            result.err().map(|error| (id, error))
+        });
+        let failures = futures::future::join_all(handshakes).await;
+        failures.into_iter().flatten().collect()
+    }
+
     /// Returns whether the cluster's feature level is at least `level`, which means that every
     /// member supports the features of `level`.
     pub fn is_at(&self, level: Level) -> bool {

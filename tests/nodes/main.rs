@@ -14,6 +14,7 @@ mod clock_skew;
 mod cluster_timing;
 mod concurrent_clients;
 mod corruption_detection;
+mod credentials;
 mod data_dir_damage;
 mod delivery_problems;
 mod disk_full;

@@ -32,7 +32,12 @@ pub struct ServerTlsFiles {
 /// The server's current TLS configuration.
 pub struct ServerTls {
     files: ServerTlsFiles,
-    config: RwLock<Arc<ServerConfig>>,
+    config: RwLock<LoadedConfig>,
+}
+
+struct LoadedConfig {
+    server: Arc<ServerConfig>,
+    expires: Option<Time>,
 }
 
 /// Why the API's certificate and key cannot be used. Each message includes its cause.
@@ -63,7 +68,7 @@ impl ServerTls {
     /// # Errors
     /// The message names the setting, the file and the problem.
     pub fn load(files: ServerTlsFiles, now: Time) -> Result<ServerTls, ServerTlsError> {
-        let config = RwLock::new(Arc::new(load_config(&files, now)?));
+        let config = RwLock::new(load_config(&files, now)?);
         Ok(ServerTls { files, config })
     }
 
@@ -72,7 +77,7 @@ impl ServerTls {
     /// # Errors
     /// As for [`ServerTls::load`]. The previous certificate stays in use.
     pub fn reload(&self, now: Time) -> Result<(), ServerTlsError> {
-        let config = Arc::new(load_config(&self.files, now)?);
+        let config = load_config(&self.files, now)?;
         *self.config.write().unwrap_or_else(PoisonError::into_inner) = config;
         Ok(())
     }
@@ -89,11 +94,17 @@ impl ServerTls {
 
     fn config(&self) -> Arc<ServerConfig> {
         let config = self.config.read().unwrap_or_else(PoisonError::into_inner);
-        config.clone()
+        config.server.clone()
+    }
+
+    /// Returns when the certificate in use expires.
+    pub(crate) fn expires_at(&self) -> Option<Time> {
+        let config = self.config.read().unwrap_or_else(PoisonError::into_inner);
+        config.expires
     }
 }
 
-fn load_config(files: &ServerTlsFiles, now: Time) -> Result<ServerConfig, ServerTlsError> {
+fn load_config(files: &ServerTlsFiles, now: Time) -> Result<LoadedConfig, ServerTlsError> {
     let (chain, key) = load_certified_key((CERT_SETTING, &files.cert), (KEY_SETTING, &files.key))?;
     let cert_file = files.cert.display();
     let expires = chain.first().map(certificate_expiry).transpose();
@@ -101,18 +112,9 @@ fn load_config(files: &ServerTlsFiles, now: Time) -> Result<ServerConfig, Server
         path: files.cert.clone(),
         cause,
     })?;
-    match expires {
-        Some(at) if at <= now => {
-            let path = files.cert.clone();
-            return Err(ServerTlsError::Expired { path, at });
-        }
-        Some(at) if at <= now.plus(EXPIRY_WARNING_PERIOD) => {
-            tracing::warn!(
-                "{cert_file}: certificate expires at {at}; clients will then be unable to \
-                 connect to this node"
-            );
-        }
-        _ => {}
+    if let Some(at) = expires.filter(|at| *at <= now) {
+        let path = files.cert.clone();
+        return Err(ServerTlsError::Expired { path, at });
     }
     let unusable = |cause| {
         let path = files.key.clone();
@@ -129,5 +131,14 @@ fn load_config(files: &ServerTlsFiles, now: Time) -> Result<ServerConfig, Server
         .with_single_cert(chain, key)
         .map_err(unusable)?;
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    Ok(config)
+    if let Some(at) = expires.filter(|at| *at <= now.plus(EXPIRY_WARNING_PERIOD)) {
+        tracing::warn!(
+            "{cert_file}: certificate expires at {at}; clients will then be unable to connect to \
+             this node"
+        );
+    }
+    Ok(LoadedConfig {
+        server: Arc::new(config),
+        expires,
+    })
 }

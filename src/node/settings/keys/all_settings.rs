@@ -50,10 +50,10 @@ pub const KEYS: &[Key] = &[
          reachable from other machines rejects fewer than 6; accepts several \
          whitespace-separated values"),
     key("cluster.secret_file", Text, "--cluster-secret-file",
-        "file containing `cluster.secret`; reloaded on SIGHUP"),
+        "file containing `cluster.secret`; reloaded on change"),
     key("cluster.tls.ca", Text, "",
         "CA certificate (PEM) for TLS between nodes; requires `cert` and `key`; all three are \
-         reloaded on SIGHUP"),
+         reloaded on change"),
     key("cluster.tls.cert", Text, "",
         "this node's certificate (PEM), issued for `node-N.horolog`"),
     key("cluster.tls.key", Text, "",
@@ -63,18 +63,18 @@ pub const KEYS: &[Key] = &[
         "if set, clients must send it as `Authorization: Bearer`; accepts several \
          whitespace-separated values"),
     key("api.token_file", Text, "--api-token-file",
-        "file containing `api.token`; reloaded on SIGHUP"),
+        "file containing `api.token`; reloaded on change"),
     key("api.internal_token", Text, "",
         "token for the internal routes (`/inner/…`, `/shard/…`, `/execute`, `/done`); defaults \
          to the cluster secret"),
     key("api.internal_token_file", Text, "",
-        "file containing `api.internal_token`; reloaded on SIGHUP"),
+        "file containing `api.internal_token`; reloaded on change"),
     key("api.metrics_token", Text, "",
         "token valid only for `/metrics`, which also accepts `api.token`"),
     key("api.metrics_token_file", Text, "",
-        "file containing `api.metrics_token`; reloaded on SIGHUP"),
+        "file containing `api.metrics_token`; reloaded on change"),
     key("api.tls.cert", Text, "",
-        "certificate chain (PEM) for serving HTTPS; reloaded with its key on SIGHUP"),
+        "certificate chain (PEM) for serving HTTPS; reloaded with its key on change"),
     key("api.tls.key", Text, "",
         "its private key (PEM); the file must be accessible only to its owner"),
     key("api.hosts", List, "",
@@ -130,13 +130,13 @@ pub const KEYS: &[Key] = &[
         "CIDR ranges and hosts that callbacks never reach"),
     key("callbacks.ca_file", Text, "",
         "CA certificates (PEM) trusted for HTTPS callbacks besides the public and system ones; \
-         reloaded on SIGHUP"),
+         reloaded on change"),
     key("callbacks.master_key", Text, "",
         "encrypts the [signing keys](security.md#webhook-signatures) and endpoint credentials in \
          log, store and backups: 32 or more characters, identical on all nodes; of several \
          whitespace-separated values, the first encrypts and all decrypt"),
     key("callbacks.master_key_file", Text, "",
-        "file containing `callbacks.master_key`; reloaded on SIGHUP"),
+        "file containing `callbacks.master_key`; reloaded on change"),
     key("callbacks.proxy", Text, "",
         "proxy for callbacks: `http://HOST:PORT` or `http://USER:PASSWORD@HOST:PORT`; `HTTPS_PROXY` is ignored"),
     key("callbacks.no_proxy", List, "",
