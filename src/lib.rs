@@ -39,6 +39,7 @@ pub mod raft;
 pub mod rng;
 #[doc(hidden)]
 pub mod state;
+mod stderr;
 mod supervisor;
 pub mod wheel;
 

@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 const LAYERS: [(&str, u8); 18] = [
     ("bugs", 0),
     ("rng", 0),
+    ("stderr", 0),
     ("supervisor", 0),
     ("model", 1),
     ("wheel", 2),

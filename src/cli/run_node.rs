@@ -4,6 +4,7 @@ use anyhow::{Context as _, Result, anyhow};
 use clap::Args;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::node::{Config, Node, Options, descriptors, telemetry};
@@ -11,6 +12,10 @@ use crate::node::{Config, Node, Options, descriptors, telemetry};
 use crate::node::settings::Settings;
 use crate::node::settings_load::SettingsError;
 use crate::raft::REMOVED;
+
+/// How long a graceful stop may take. It exceeds the sum of the deadlines of the stop's steps, so only
+/// a call that hangs in the operating system reaches it.
+const STOP_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The node settings that can be set by flags.
 #[derive(Clone, Debug, Default, Args)]
@@ -64,7 +69,26 @@ pub fn run(args: &ServeArgs) -> Result<()> {
         .build()
         .context("cannot start the async runtime")?;
     let removed_status = i32::from(settings.node.removed_status);
-    runtime.block_on(serve(config, options, removed_status, args.stop_with_stdin))
+    runtime.spawn(crate::stderr::probe());
+    let result = runtime.block_on(serve(config, options, removed_status, args.stop_with_stdin));
+    if result.is_ok() {
+        drop(runtime);
+    } else {
+        runtime.shutdown_timeout(STOP_TIMEOUT);
+    }
+    telemetry::flush();
+    result
+}
+
+/// Ends the process if it is still running after [`STOP_TIMEOUT`]. That is as safe as a crash.
+fn start_stop_deadline() {
+    // Without the thread, the stop only lacks its deadline.
+    let _ = std::thread::Builder::new().spawn(|| {
+        #[allow(clippy::disallowed_methods)] // The runtime's timers may be stuck or gone.
+        std::thread::sleep(STOP_TIMEOUT);
+        telemetry::last_words("it did not stop in time; check its disks");
+        std::process::exit(1);
+    });
 }
 
 /// Disables transparent huge pages, unless `MIMALLOC_ALLOW_THP` is set. The allocator's partly used
@@ -111,18 +135,19 @@ async fn serve(
         listen(SignalKind::interrupt())?,
         listen(SignalKind::terminate())?,
     ];
-    let mut stop = Box::pin(shutdown_signal(signals, stop_with_stdin));
+    // A separate task starts the stop deadline even if this one hangs on a disk.
+    let mut stop = tokio::spawn(shutdown_signal(signals, stop_with_stdin));
     let node = tokio::select! {
         node = Node::start_with(config, options, fault) => node?,
-        () = &mut stop => return Ok(()),
+        _ = &mut stop => return Ok(()),
     };
     // Do not reword this message: the test harnesses of the Go and Java clients read the node's
     // address from it.
     tracing::info!(id, %dir, http = %node.http(), "node started and takes part in the cluster");
     loop {
         tokio::select! {
-            () = &mut stop => break,
-            Some(()) = hangups.recv() => node.reload(),
+            _ = &mut stop => break,
+            Some(()) = hangups.recv() => node.reload_in_background(),
         }
     }
     tracing::info!(id, "stopping");
@@ -143,6 +168,7 @@ async fn shutdown_signal([mut interrupt, mut terminate]: [Signal; 2], with_stdin
         _ = terminate.recv() => {}
         () = stdin_ends => {}
     }
+    start_stop_deadline();
 }
 
 /// Waits for the end of standard input, on a thread that is never joined.

@@ -97,7 +97,7 @@ pub fn print_error(error: &anyhow::Error) {
         false => "error:",
     };
     let error = format!("{error:#}");
-    let _ = writeln!(io::stderr().lock(), "{label} {}", escape_control(&error));
+    crate::stderr::report(&format!("{label} {}", escape_control(&error)));
 }
 
 /// Formats a response field as escaped single-line text: a string without quotes, null as the empty

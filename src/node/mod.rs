@@ -384,6 +384,7 @@ impl Node {
         }
         self.bridges.stop().await;
         self.member.stop().await;
+        telemetry::flush();
     }
 }
 
@@ -481,6 +482,7 @@ fn api_state(
     let backups = config.backups.clone();
     let source = move || {
         let mut list = metrics::process_metrics(member.get());
+        list.extend(telemetry::metrics());
         list.extend(credentials.metrics());
         if let Some((cluster, executor)) = member.get().zip(executor.get()) {
             let (expiry, now) = (certificate_expiry(), metrics_clock.wall());

@@ -8,14 +8,19 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 
 use super::log_rate_limit::LogRateLimiter;
 use super::settings::{Format, Telemetry};
+use crate::api::metric_export_helpers::{Metric, counter, gauge};
+use crate::stderr::{self, Stderr};
 
 /// Installs the global tracing subscriber. Logs go to standard error, in colour only on a terminal,
 /// so that standard output is left for data.
+///
+/// Logging never blocks: a thread writes the lines. Call [`flush`] before the process exits.
 pub fn init(settings: &Telemetry) -> Result<(), String> {
     let filter = filter(&settings.filter)?;
+    stderr::start().map_err(|error| format!("cannot start the log thread: {error}"))?;
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(std::io::stderr);
+        .with_writer(|| Stderr);
     let installed = match settings.format {
         Format::Json => {
             let lines = lines.json().flatten_event(true).finish();
@@ -36,12 +41,34 @@ pub fn in_colour() -> bool {
 }
 
 /// Reports the fatal error that stops the node. Falls back to standard error if the log filter
-/// would hide it.
+/// would hide it. Ends with a [`flush`].
 pub fn last_words(reason: &str) {
-    match tracing::enabled!(tracing::Level::ERROR) {
-        true => tracing::error!("this node cannot go on: {reason}"),
-        false => eprintln!("this node cannot go on: {reason}"),
+    if tracing::enabled!(tracing::Level::ERROR) {
+        tracing::error!("this node cannot go on: {reason}");
+        flush();
+    } else {
+        stderr::report(&format!("this node cannot go on: {reason}"));
     }
+}
+
+/// Waits up to two seconds until the buffered log lines are written.
+pub fn flush() {
+    stderr::flush();
+}
+
+pub(super) fn metrics() -> Vec<Metric> {
+    vec![
+        (
+            "horolog_stderr_lines_dropped",
+            "Log lines dropped because standard error was blocked or closed",
+            counter(stderr::dropped_lines()),
+        ),
+        (
+            "horolog_stderr_blocked_seconds",
+            "How long standard error has accepted no output",
+            gauge(stderr::blocked_for().as_secs_f64()),
+        ),
+    ]
 }
 
 /// Rejects bare words that are not log levels. `EnvFilter` would take one for a module name and

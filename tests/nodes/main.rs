@@ -9,6 +9,7 @@ mod support;
 mod admin_operations;
 mod backup;
 mod bench_command;
+mod blocked_output;
 mod change_feed;
 mod clock_skew;
 mod cluster_timing;

@@ -11,7 +11,6 @@ use std::io::Write as _;
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::thread::JoinHandle;
 use std::time::Duration;
 use tracing_appender::rolling::{RollingFileAppender, Rotation};
 
@@ -22,6 +21,8 @@ use crate::supervisor::guarded_blocking;
 
 /// How long lines are buffered before they are written.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
+/// How long closing the log waits for the last lines to be written.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum size of the buffer. Further lines are dropped.
 const MAX_BUFFERED_BYTES: usize = 4 << 20;
 /// Initial capacity of a line. Most lines are shorter.
@@ -44,13 +45,12 @@ pub struct AccessLog(Arc<Writer>);
 
 struct Writer {
     queue: Arc<LineQueue>,
-    thread: Option<JoinHandle<()>>,
 }
 
 #[derive(Default)]
 struct LineQueue {
     buffer: Mutex<LineBuffer>,
-    /// Signalled when there are lines to write or the log is closing.
+    /// Signalled when there are lines to write or the log is closing or closed.
     wakeup: Condvar,
     dropped: AtomicUsize,
 }
@@ -59,6 +59,7 @@ struct LineQueue {
 struct LineBuffer {
     lines: String,
     closing: bool,
+    closed: bool,
 }
 
 impl LineQueue {
@@ -84,6 +85,8 @@ impl LineQueue {
                     .fetch_add(lines.lines().count(), Ordering::Relaxed);
             }
         }
+        self.lock().closed = true;
+        self.wakeup.notify_all();
     }
 }
 
@@ -91,10 +94,13 @@ impl Drop for Writer {
     fn drop(&mut self) {
         self.queue.lock().closing = true;
         self.queue.wakeup.notify_one();
-        if let Some(thread) = self.thread.take() {
-            // If the thread panicked, it has already reported that.
-            let _ = thread.join();
-        }
+        let queue = &self.queue;
+        let is_open = |buffer: &mut LineBuffer| !buffer.closed;
+        drop(
+            queue
+                .wakeup
+                .wait_timeout_while(queue.lock(), CLOSE_TIMEOUT, is_open),
+        );
     }
 }
 
@@ -119,15 +125,12 @@ impl AccessLog {
             .map_err(std::io::Error::other)?;
         let queue = Arc::new(LineQueue::default());
         let writer_queue = queue.clone();
-        let thread = std::thread::Builder::new()
+        std::thread::Builder::new()
             .name("access-log".into())
             .spawn(guarded_blocking("the access log writer", move || {
                 writer_queue.run_writer(files)
             }))?;
-        Ok(AccessLog(Arc::new(Writer {
-            queue,
-            thread: Some(thread),
-        })))
+        Ok(AccessLog(Arc::new(Writer { queue })))
     }
 
     /// Returns the number of lines dropped because the disk was full or too slow.

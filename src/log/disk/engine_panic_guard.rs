@@ -6,12 +6,14 @@
 //! panic exits with a message and status 1.
 
 use std::any::Any;
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::cell::RefCell;
-use std::io::Write;
 use std::ops::Deref;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, PanicHookInfo, catch_unwind};
 
 use redb::Database;
+
+use crate::stderr;
 
 /// Whether the current thread is inside `catch_engine_panic`.
 enum GuardScope {
@@ -66,19 +68,29 @@ pub fn install_engine_panic_hook() {
             GuardScope::Unwinding(first) => Some(Some(first.clone())),
         });
         match second {
+            None if stderr::is_buffered() => report_panic(info),
             None => previous_hook(info),
             Some(None) => {}
             Some(Some(first)) => {
-                // Ignore write errors: stderr may be closed.
-                let _ = writeln!(
-                    std::io::stderr(),
+                stderr::report(&format!(
                     "error: a data file of this node is corrupt ({first}); replace this node, \
                      and run `horolog log verify` on its directory to find the file"
-                );
+                ));
                 std::process::exit(1);
             }
         }
     }));
+}
+
+/// Replaces the default panic hook, which would block on a full standard error.
+fn report_panic(info: &PanicHookInfo<'_>) {
+    let thread = std::thread::current();
+    let mut message = format!("thread '{}' {info}", thread.name().unwrap_or("<unnamed>"));
+    let backtrace = Backtrace::capture();
+    if backtrace.status() == BacktraceStatus::Captured {
+        message = format!("{message}\n{backtrace}");
+    }
+    stderr::report(&message);
 }
 
 /// A redb database that catches panics when it is closed, because closing can also hit corruption.
