@@ -19,7 +19,7 @@ image:
 imagePullSecrets: []
 
 # Required. The name of an existing Secret with the keys cluster-secret (at least 32 characters, shared by the
-# nodes) and api-token (the bearer token for clients).
+# nodes) and api-token (the bearer token for clients). Nodes reload both when the Secret changes: see deploy/README.md.
 existingSecret: ""
 
 # Contents of horolog.toml; see docs/settings.md. Receivers with private addresses, such as those inside
@@ -52,9 +52,14 @@ resources:
 
 # Creates a PodMonitor and the alert rules for the Prometheus Operator.
 monitoring: false
+# A key of existingSecret with a token only for scrapes. By default they use api-token.
+metricsTokenKey: ""
 # The PodMonitor's tlsConfig, for use with `https`.
 monitoringTlsConfig: {}
 
+# Pods are spread over hosts and zones where possible. Use a podAntiAffinity to require it.
+affinity: {}
+priorityClassName: ""
 nodeSelector: {}
 tolerations: []
 podAnnotations: {}

@@ -134,3 +134,40 @@ fn invalid_node_ids_are_rejected() {
         assert!(error.contains(message), "{error}");
     }
 }
+
+#[test]
+fn rejects_unknown_values() {
+    if !has_helm() {
+        return;
+    }
+    for (values, name) in [
+        ("replicaCount: 5", "replicaCount"),
+        ("storage: { class: fast }", "class"),
+    ] {
+        let error = Release::render("jobs", values).err().unwrap();
+        assert!(error.contains(name), "{error}");
+    }
+}
+
+#[test]
+fn sets_affinity_and_priority_class() {
+    if !has_helm() {
+        return;
+    }
+    let values = "priorityClassName: high\naffinity: { podAntiAffinity: {} }";
+    let release = Release::render("jobs", values).unwrap();
+    assert_eq!(release.pod()["priorityClassName"], "high");
+    assert_eq!(release.pod()["affinity"], json!({ "podAntiAffinity": {} }));
+}
+
+#[test]
+fn scrapes_with_a_separate_token() {
+    if !has_helm() {
+        return;
+    }
+    let release = Release::render("jobs", "monitoring: true\nmetricsTokenKey: scrape").unwrap();
+    let scrape = &release.object("PodMonitor")["spec"]["podMetricsEndpoints"][0];
+    assert_eq!(scrape["authorization"]["credentials"]["key"], "scrape");
+    let pod = release.pod().to_string();
+    assert!(pod.contains("/etc/horolog-secret/scrape"), "{pod}");
+}

@@ -65,6 +65,9 @@ spec:
             - { name: HOROLOG_CLUSTER_NODES, value: {{ include "horolog.nodes" . | quote }} }
             - { name: HOROLOG_CLUSTER_SECRET_FILE, value: /etc/horolog-secret/cluster-secret }
             - { name: HOROLOG_API_TOKEN_FILE, value: /etc/horolog-secret/api-token }
+            {{- with .Values.metricsTokenKey }}
+            - { name: HOROLOG_API_METRICS_TOKEN_FILE, value: /etc/horolog-secret/{{ . }} }
+            {{- end }}
             # For CLI commands run inside the pod.
             - name: HOROLOG_TOKEN
               valueFrom: { secretKeyRef: { name: {{ .Values.existingSecret }}, key: api-token } }
@@ -108,6 +111,12 @@ spec:
           labelSelector:
             matchLabels: {{- include "horolog.selector" $ | nindent 14 }}
         {{- end }}
+      {{- with .Values.affinity }}
+      affinity: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ quote . }}
+      {{- end }}
       {{- with .Values.nodeSelector }}
       nodeSelector: {{- toYaml . | nindent 8 }}
       {{- end }}
