@@ -314,7 +314,7 @@ tests:
           - exp_labels: { instance: n1, severity: critical }
             exp_annotations:
               summary: 'The peer certificate of n1 expires within a week'
-              description: 'Replace it and send SIGHUP. Once it has expired, peers reject new connections.'
+              description: 'Replace its files; the node reloads them. Once it has expired, peers reject new connections.'
       - { eval_time: 4h, alertname: HorologCertificateEnds, exp_alerts: [] }
   - name: HorologBackupOverdue
     interval: 1m
@@ -327,5 +327,70 @@ tests:
           - exp_labels: { instance: n1, severity: warning }
             exp_annotations:
               summary: 'n1 has not completed a backup for two backup intervals'
-              description: 'Search the node''s log for `backup failed` to find the cause.'
+              description: 'Search the node''s log for `no backup was made` to find the cause.'
       - { eval_time: 2h, alertname: HorologBackupOverdue, exp_alerts: [] }
+  - name: HorologLogOutputBlocked
+    interval: 1m
+    input_series:
+      - { series: 'horolog_stderr_blocked_seconds{instance="n1"}', values: '0+60x9 0x20' }
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: HorologLogOutputBlocked
+        exp_alerts:
+          - exp_labels: { instance: n1, severity: warning }
+            exp_annotations:
+              summary: 'The log output of n1 is blocked'
+              description: 'Nothing reads the node''s standard error: check the log collector. The node keeps working, and drops lines once its buffer is full.'
+      - { eval_time: 25m, alertname: HorologLogOutputBlocked, exp_alerts: [] }
+  - name: HorologLogLinesDropped
+    interval: 1m
+    input_series:
+      - { series: 'horolog_stderr_lines_dropped_total{instance="n1"}', values: '0 0 9x30' }
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: HorologLogLinesDropped
+        exp_alerts:
+          - exp_labels: { instance: n1, severity: warning }
+            exp_annotations:
+              summary: 'n1 has dropped log lines'
+              description: 'Its standard error is blocked, closed or too slow. Check the log collector and `telemetry.filter`.'
+      - { eval_time: 25m, alertname: HorologLogLinesDropped, exp_alerts: [] }
+  - name: HorologApiCertificateEnds
+    interval: 1m
+    input_series:
+      - { series: 'horolog_api_certificate_end_seconds{instance="n1"}', values: '86400x9 8640000x20' }
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: HorologApiCertificateEnds
+        exp_alerts:
+          - exp_labels: { instance: n1, severity: critical }
+            exp_annotations:
+              summary: 'The API certificate of n1 expires within a week'
+              description: 'Replace its files; the node reloads them. Once it has expired, clients cannot connect.'
+      - { eval_time: 25m, alertname: HorologApiCertificateEnds, exp_alerts: [] }
+  - name: HorologReloadFailed
+    interval: 1m
+    input_series:
+      - { series: 'horolog_credential_reload_failed{instance="n1",setting="callbacks.ca_file"}', values: '0 1x9 0x20' }
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: HorologReloadFailed
+        exp_alerts:
+          - exp_labels: { instance: n1, setting: callbacks.ca_file, severity: warning }
+            exp_annotations:
+              summary: 'n1 cannot reload callbacks.ca_file'
+              description: 'The node keeps the previous value, but may be unable to restart. Search its log for `reload failed`.'
+      - { eval_time: 25m, alertname: HorologReloadFailed, exp_alerts: [] }
+  - name: HorologCredentialsDiffer
+    interval: 1m
+    input_series:
+      - { series: 'horolog_peers_rejecting_credentials{instance="n1"}', values: '0 2x9 0x20' }
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: HorologCredentialsDiffer
+        exp_alerts:
+          - exp_labels: { instance: n1, severity: critical }
+            exp_annotations:
+              summary: 'Peers reject the credentials that n1 reloaded'
+              description: 'The cluster works only while its connections stay open. Give all nodes a common cluster secret and CA. The node''s log names the peers.'
+      - { eval_time: 25m, alertname: HorologCredentialsDiffer, exp_alerts: [] }

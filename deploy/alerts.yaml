@@ -158,11 +158,44 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The peer certificate of {{ $labels.instance }} expires within a week"
-          description: "Replace it and send SIGHUP. Once it has expired, peers reject new connections."
+          description: "Replace its files; the node reloads them. Once it has expired, peers reject new connections."
       - alert: HorologBackupOverdue
         expr: horolog_backup_overdue > 0
         for: 1h
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has not completed a backup for two backup intervals"
-          description: "Search the node's log for `backup failed` to find the cause."
+          description: "Search the node's log for `no backup was made` to find the cause."
+      - alert: HorologLogOutputBlocked
+        expr: horolog_stderr_blocked_seconds > 2
+        for: 30s
+        labels: { severity: warning }
+        annotations:
+          summary: "The log output of {{ $labels.instance }} is blocked"
+          description: "Nothing reads the node's standard error: check the log collector. The node keeps working, and drops lines once its buffer is full."
+      - alert: HorologLogLinesDropped
+        expr: increase(horolog_stderr_lines_dropped_total[10m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has dropped log lines"
+          description: "Its standard error is blocked, closed or too slow. Check the log collector and `telemetry.filter`."
+      - alert: HorologApiCertificateEnds
+        expr: horolog_api_certificate_end_seconds - time() < 7 * 86400
+        labels: { severity: critical }
+        annotations:
+          summary: "The API certificate of {{ $labels.instance }} expires within a week"
+          description: "Replace its files; the node reloads them. Once it has expired, clients cannot connect."
+      - alert: HorologReloadFailed
+        expr: horolog_credential_reload_failed > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot reload {{ $labels.setting }}"
+          description: "The node keeps the previous value, but may be unable to restart. Search its log for `reload failed`."
+      - alert: HorologCredentialsDiffer
+        expr: horolog_peers_rejecting_credentials > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "Peers reject the credentials that {{ $labels.instance }} reloaded"
+          description: "The cluster works only while its connections stay open. Give all nodes a common cluster secret and CA. The node's log names the peers."

@@ -59,6 +59,8 @@ fn alerts_and_dashboard_use_exported_metrics() {
     let mut exported = metric_refs(&page);
     // Only a node with peer TLS exports this metric. `tests/nodes/peer_tls.rs` checks it.
     exported.insert(("horolog_peer_certificate_end_seconds", String::new()));
+    // Only a node with API TLS exports this metric. `tests/nodes/credentials.rs` checks it.
+    exported.insert(("horolog_api_certificate_end_seconds", String::new()));
     // Only a node with periodic backups exports this metric. `tests/nodes/backup.rs` checks it.
     exported.insert(("horolog_backup_overdue", String::new()));
     for (file, text) in [
