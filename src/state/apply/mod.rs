@@ -271,6 +271,10 @@ impl State {
         self.delay_stats.mark_started(now);
         self.move_watermark();
         let resumed = self.holds_ended_by(&batch);
+        #[cfg(test)]
+        {
+            self.table.is_applying = true;
+        }
         let outcomes = batch
             .events
             .into_iter()
@@ -280,6 +284,10 @@ impl State {
                 outcome
             })
             .collect();
+        #[cfg(test)]
+        {
+            self.table.is_applying = false;
+        }
         if std::mem::take(&mut self.table.queues.may_have_work) {
             self.changes.push(Change::Fetchable);
         }

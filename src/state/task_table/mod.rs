@@ -61,6 +61,9 @@ pub(crate) struct OpenAttemptEntry {
 }
 
 pub(crate) struct Table {
+    /// Whether an entry is being applied, so that everything it reads must have been prefetched.
+    #[cfg(test)]
+    pub(crate) is_applying: bool,
     /// The changes made since the latest checkpoint began.
     pub(crate) dirty: Layer,
     /// The changes that a checkpoint is currently writing.
@@ -115,6 +118,8 @@ pub(crate) enum Lookup<T> {
 impl Table {
     pub(crate) fn new(store: Box<dyn Store>) -> Table {
         Table {
+            #[cfg(test)]
+            is_applying: false,
             dirty: Layer::default(),
             frozen: None,
             settled: None,
@@ -184,6 +189,13 @@ impl Table {
     pub(crate) fn record(&self, seq: Seq) -> Option<&Record> {
         match self.lookup_record(seq) {
             Lookup::Found(record) => Some(record),
+            // Replicas would diverge by the content of their caches.
+            #[cfg(test)]
+            Lookup::NotCached
+                if self.is_applying && matches!(self.store.record(seq), Ok(Some(_))) =>
+            {
+                panic!("`prepare` did not load task {seq:?}")
+            }
             _ => None,
         }
     }
@@ -232,6 +244,10 @@ impl Table {
     pub(crate) fn find(&self, key: &Key) -> Option<&Task> {
         match self.lookup_key(key) {
             Lookup::Found(seq) => self.task(seq),
+            #[cfg(test)]
+            Lookup::NotCached if self.is_applying && matches!(self.store.seq(key), Ok(Some(_))) => {
+                panic!("`prepare` did not load task {key}")
+            }
             _ => None,
         }
     }
