@@ -3,16 +3,18 @@
 use bincode::{Decode, Encode};
 use bytes::Bytes;
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Mutex as AsyncMutex;
 
 use super::cluster_secret::ClusterSecret;
+use super::connection_limits::HANDSHAKE_TIMEOUT;
 use super::connection_rejection::{PeerRejection, RejectionLog};
-use super::handshake::{self, NodeIdentity};
+use super::handshake::{self, FrameMacs, NodeIdentity};
 use super::rpc_connection::{CallError, PendingCall, RpcConnection};
 use super::tls::explain_tls_error;
-use super::{ConnectionClass, Network, rpc_kind};
+use super::{ConnectionClass, Duplex, Network, rpc_kind};
 use crate::model::{NodeId, decode, encode};
 
 /// Timeout for opening a connection, which takes up to four round trips.
@@ -20,12 +22,13 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 type ConnectionSlot = Arc<AsyncMutex<Option<Arc<RpcConnection>>>>;
 
-/// The pool of outbound connections, one per address and connection class.
+/// The pool of outbound connections, one per node, address and connection class. Only the handshake
+/// verifies the node, so a connection must not be reused for another node that once had its address.
 pub(crate) struct PeerClient {
     me: Mutex<NodeIdentity>,
     secret: ClusterSecret,
     network: Arc<dyn Network>,
-    connections: Mutex<BTreeMap<(String, ConnectionClass), ConnectionSlot>>,
+    connections: Mutex<BTreeMap<(NodeId, String, ConnectionClass), ConnectionSlot>>,
     rejections: RejectionLog,
     addresses: Mutex<BTreeMap<NodeId, PeerAddress>>,
 }
@@ -190,6 +193,34 @@ impl PeerClient {
         })
     }
 
+    /// Tests whether a member accepts a new connection. A rejection is `PermissionDenied`.
+    pub(crate) async fn test_handshake(&self, to: NodeId, address: &str) -> io::Result<()> {
+        let address = self.resolve(to, address);
+        let dial = self.dial(to, &address, ConnectionClass::Snapshot);
+        tokio::time::timeout(HANDSHAKE_TIMEOUT, dial)
+            .await?
+            .map(drop)
+    }
+
+    fn dial(
+        &self,
+        to: NodeId,
+        address: &str,
+        class: ConnectionClass,
+    ) -> impl Future<Output = io::Result<(Box<dyn Duplex>, FrameMacs)>> + use<> {
+        let connecting = self.network.dial(address.to_owned());
+        let secret = self.secret.clone();
+        let me = self.me();
+        let handshaken = async move {
+            let mut connection = connecting.await?;
+            let expected = (to, connection.certificate_node);
+            let stream = &mut *connection.stream;
+            let macs = handshake::dial(stream, me, expected, class as u8, &secret).await?;
+            Ok((connection.stream, macs))
+        };
+        async { handshaken.await.map_err(explain_tls_error) }
+    }
+
     async fn connect(
         &self,
         to: NodeId,
@@ -202,7 +233,7 @@ impl PeerClient {
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner);
             connections
-                .entry((address.to_owned(), class))
+                .entry((to, address.to_owned(), class))
                 .or_default()
                 .clone()
         };
@@ -210,7 +241,7 @@ impl PeerClient {
         if let Some(conn) = slot.as_ref().filter(|conn| conn.is_open()) {
             return Ok(conn.clone());
         }
-        let failed = |e: std::io::Error| match PeerRejection::from_io_error(&e) {
+        let failed = |e: io::Error| match PeerRejection::from_io_error(&e) {
             Some(rejection) => {
                 self.rejections
                     .warn(address, &format!("cannot connect to {address}: {e}"));
@@ -221,16 +252,11 @@ impl PeerClient {
                 reason: e.to_string(),
             },
         };
-        let network = self.network.clone();
-        let secret = self.secret.clone();
-        let me = self.me();
+        let dial = self.dial(to, address, class);
         let target = address.to_owned();
         let open = async move {
-            let mut connection = network.dial(target.clone()).await?;
-            let expected = (to, connection.certificate_node);
-            let stream = &mut *connection.stream;
-            let macs = handshake::dial(stream, me, expected, class as u8, &secret).await?;
-            let conn = Arc::new(RpcConnection::new(target, connection.stream, macs));
+            let (stream, macs) = dial.await?;
+            let conn = Arc::new(RpcConnection::new(target, stream, macs));
             *slot = Some(conn.clone());
             Ok(conn)
         };
@@ -238,6 +264,6 @@ impl PeerClient {
         // would never get a connection to a distant peer.
         let opening = tokio::spawn(tokio::time::timeout(CONNECT_TIMEOUT, open));
         let opened = async { opening.await?? }.await;
-        opened.map_err(|e| failed(explain_tls_error(e)))
+        opened.map_err(failed)
     }
 }
