@@ -11,8 +11,10 @@
 //! input.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+/// The releases whose interfaces are recorded in `baseline/`, oldest first.
+pub const RELEASES: [&str; 2] = ["58f1d21", "e84fe9e"];
 pub const REQUIRED: &str = "required";
 const JSON_TYPES: [&str; 7] = [
     "array", "boolean", "integer", "null", "number", "object", "string",
@@ -123,27 +125,44 @@ pub fn is_built(feature: &str) -> bool {
     features[feature]
 }
 
-/// Asserts that a public interface has no breaking change since the release recorded in
-/// `baseline/NAME.txt`.
+/// Asserts that a public interface has no breaking change since any of the [`RELEASES`].
 ///
 /// `describe` returns the current interface. It is given the recorded one, so that it can test
 /// whether names that are no longer listed still work as aliases. Items marked `feature=NAME` are
 /// compared only in builds with that Cargo feature.
 ///
-/// If `WRITE_BASELINE` is set, the baseline file is rewritten first.
+/// If `WRITE_BASELINE` is set, the baseline of the latest release is written first.
 #[track_caller]
 pub fn assert_compatible(name: &str, describe: impl Fn(&Item) -> Item) {
-    let path =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/compat/baseline/{name}.txt"));
     if std::env::var_os("WRITE_BASELINE").is_some() {
-        std::fs::write(&path, describe(&Item::default()).render(0)).unwrap();
+        let [.., latest] = RELEASES;
+        let path = baseline_path(latest, name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, describe(&Item::default()).render(0)).unwrap();
     }
+    let mut changes = Vec::new();
+    for release in RELEASES {
+        let released = baseline(release, name);
+        let broken = breaking_changes(&released, &describe(&released));
+        changes.extend(broken.iter().map(|change| format!("{release}: {change}")));
+    }
+    assert_none(&changes);
+}
+
+/// Reads a recorded interface, without the items that need a Cargo feature that is not built.
+pub fn baseline(release: &str, name: &str) -> Item {
+    let path = baseline_path(release, name);
     let mut baseline = Item::parse(&std::fs::read_to_string(&path).unwrap());
     baseline
         .children
         .retain(|_, item| item.values("feature").all(is_built));
     assert!(!baseline.children.is_empty(), "{} is empty", path.display());
-    assert_none(&breaking_changes(&baseline, &describe(&baseline)));
+    baseline
+}
+
+fn baseline_path(release: &str, name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join(format!("tests/compat/baseline/{release}/{name}.txt"))
 }
 
 #[track_caller]

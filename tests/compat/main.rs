@@ -1,4 +1,4 @@
-//! Checks that this build is compatible with release 58f1d21. See "Compatibility" in
+//! Checks that this build is compatible with earlier releases. See "Compatibility" in
 //! `docs/testing.md`.
 
 #[path = "../support/mod.rs"]

@@ -188,11 +188,11 @@ fn document_is_compatible() {
 }
 
 /// Checks that the OpenAPI document still describes the due time and target fields of a task PATCH
-/// request. They are compared with a separate snapshot from release 7edfc26, because the main
-/// snapshot lacks them.
+/// request. They are compared with a separate snapshot from release 7edfc26, because that of
+/// 58f1d21 lacks them.
 #[test]
 fn task_patch_documents_due_time_and_target() {
-    let expected = Item::parse(include_str!("baseline/openapi-patch.txt"));
+    let expected = Item::parse(include_str!("baseline/7edfc26/openapi-patch.txt"));
     let current = describe(&served_document());
     assert_none(&breaking_changes(&expected, &current));
 }

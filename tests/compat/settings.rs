@@ -8,7 +8,9 @@ use horolog::node::settings::keys::KEYS;
 use horolog::node::settings::load::Sources;
 use serde_json::Value;
 
-use crate::interface_compatibility_rules::{Item, assert_compatible, breaking_changes, is_built};
+use crate::interface_compatibility_rules::{
+    Item, RELEASES, assert_compatible, baseline, breaking_changes, is_built,
+};
 
 fn load_file(text: &str) -> Option<Settings> {
     let file = Some(("test.toml".to_owned(), text.to_owned()));
@@ -112,7 +114,12 @@ fn settings_are_compatible() {
 
 #[test]
 fn node_starts_with_released_defaults() {
-    let released = Item::parse(include_str!("baseline/settings.txt"));
+    for release in RELEASES {
+        assert_starts_with_defaults(&baseline(release, "settings"));
+    }
+}
+
+fn assert_starts_with_defaults(released: &Item) {
     let mut config = String::new();
     for (path, item) in &released.children {
         if let Some(default) = item.values("default").next()

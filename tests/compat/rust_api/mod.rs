@@ -1,6 +1,6 @@
 //! A program written against the released Rust API. Compiling it is the test.
 //!
-//! The submodules list the public items of the release, and the macros turn the lists into struct
+//! The submodules list the public items of the releases, and the macros turn the lists into struct
 //! literals, exhaustive matches and function calls. A new field or variant, a removal or a changed
 //! type is a compile error. **Fix the library, not the lists.** `_` stands for a type that a
 //! program cannot name.
@@ -81,6 +81,7 @@ macro_rules! constants {
 }
 
 mod calendar;
+mod e84fe9e;
 mod model;
 mod node;
 mod wheel;
