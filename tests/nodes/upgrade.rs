@@ -1,7 +1,7 @@
 //! Rolling upgrade: three nodes of an earlier version are replaced one by one with the binary under
 //! test, on the same directories, while a backlog waits, tasks are submitted and schedules fire.
 //!
-//! `just upgrade` starts from the released version, `just upgrade REVISION` builds and starts from
+//! `just upgrade` starts from the latest release, `just upgrade REVISION` builds and starts from
 //! that revision, and `just upgrade PATH` starts from a binary.
 
 use crate::store_rewrite::{LEVEL, assert_has_tasks, submit_labelled, unpin_level, wait_migrated};
@@ -19,7 +19,9 @@ use crate::support::schedule_helpers::{
 use crate::support::task_helpers::{
     list, metric, stages_of, submit, submit_all, task, wait_all_done,
 };
-use crate::support::{deadline, now_ms, seconds, sleep_for, sleep_until, wait_for, wait_for_count};
+use crate::support::{
+    deadline, now_ms, number_from_env, seconds, sleep_for, sleep_until, wait_for, wait_for_count,
+};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::fs;
@@ -31,8 +33,12 @@ use std::time::Duration;
 /// Environment variable that selects the earlier version: the path of a binary, or a revision to
 /// build.
 const FROM_VAR: &str = "UPGRADE_FROM";
-/// Git commit of the released version, from which the upgrade starts by default.
-const RELEASED: &str = "7edfc26";
+/// Git commit of the latest release, from which the upgrade starts by default.
+const RELEASED: &str = "e84fe9e";
+/// The feature level that added queues.
+const QUEUES_LEVEL: u64 = 7;
+/// From this feature level, a cancelled lease keeps its concurrency slot.
+const KEPT_SLOT_LEVEL: u64 = 8;
 /// Submits per second, across all `WORKERS`.
 const RATE: u64 = 200;
 const WORKERS: u64 = 16;
@@ -53,12 +59,22 @@ static BUILD: std::sync::Mutex<()> = std::sync::Mutex::new(());
 
 /// Returns the binary of the version to upgrade from.
 fn earlier_binary() -> PathBuf {
+    binary_from_env(FROM_VAR, RELEASED)
+}
+
+/// Returns the binary that an environment variable names, by its path or as a revision to build.
+pub fn binary_from_env(variable: &str, default: &str) -> PathBuf {
     #[allow(clippy::disallowed_methods)] // The version is selected through the environment.
-    let from = std::env::var(FROM_VAR).unwrap_or_else(|_| RELEASED.into());
+    let from = std::env::var(variable).unwrap_or_else(|_| default.into());
     match Path::new(&from) {
         path if path.is_file() => path.into(),
         _ => build_revision(&from),
     }
+}
+
+/// Scales the load by `UPGRADE_LOAD_PERCENT`, for slow machines and unoptimised binaries.
+fn scaled(full: u64) -> u64 {
+    full * number_from_env("UPGRADE_LOAD_PERCENT", 100) / 100
 }
 
 fn run(command: &mut Command) {
@@ -177,7 +193,7 @@ fn worker(number: u64, mut clients: Vec<Client>, stop: &AtomicBool, url: &str) -
         let took = Duration::from_millis(now_ms() - at);
         stats.longest_submit = stats.longest_submit.max(took);
         stats.acknowledged.insert(id);
-        sleep_until(started + (n + 1) * 1_000 * WORKERS / RATE);
+        sleep_until(started + (n + 1) * 1_000 * WORKERS / scaled(RATE));
     }
     stats
 }
@@ -191,6 +207,13 @@ fn own_level(cluster: &Cluster, id: u64) -> u64 {
     let view = cluster.view(id);
     let nodes = view["nodes"].as_array().unwrap();
     level(nodes.iter().find(|node| node["id"] == id).unwrap())
+}
+
+/// Waits until the cluster has the feature level that node 1 supports, and returns it.
+fn wait_own_level(cluster: &Cluster) -> u64 {
+    wait_for("the feature level to rise", || {
+        Some(level(&cluster.view(1))).filter(|level| *level == own_level(cluster, 1))
+    })
 }
 
 /// Stops a node and waits until the leader has purged the entries that it lacks, so that it needs a
@@ -220,20 +243,22 @@ fn restart_from_snapshot(cluster: &mut Cluster, id: u64) {
 
 /// Asserts that the cluster rejects events that its older members could not apply.
 fn assert_new_features_gated(cluster: &Cluster) {
-    if level(&cluster.view(1)) >= 7 {
-        return leases_follow_level_7(cluster);
+    let level = level(&cluster.view(1));
+    if level >= QUEUES_LEVEL {
+        return assert_leases_follow_level(cluster, level);
     }
     let queue_task = json!({ "app": "newer", "id": "fetched", "target": { "queue": "jobs" } });
     let response = submit(&mut cluster.client(1), &queue_task).unwrap().json();
     assert_eq!(response["type"], "/problems/feature-level", "{response}");
 }
 
-/// Asserts that, in a cluster of mixed versions, worker leases behave as at feature level 7: a
-/// worker can poll any node, old or new, and cancelling a leased task immediately frees its
-/// concurrency slot.
-fn leases_follow_level_7(cluster: &Cluster) {
+/// Asserts that, in a cluster of mixed versions, a worker can poll any node, and that old and new
+/// nodes treat a cancelled lease as the cluster's feature level requires.
+fn assert_leases_follow_level(cluster: &Cluster, level: u64) {
+    let kept_slots = u64::from(level >= KEPT_SLOT_LEVEL);
+    let round = now_ms();
     for (n, node) in cluster.nodes.iter().cycle().take(12).enumerate() {
-        let queue = format!("jobs-{n}");
+        let queue = format!("jobs-{round}-{n}");
         node.post(
             "/v1/tasks",
             &json!({ "app": "mixed", "target": { "queue": queue } }),
@@ -247,7 +272,10 @@ fn leases_follow_level_7(cluster: &Cluster) {
         });
         node.delete(&format!("/v1/tasks/mixed/{}", task["id"].as_str().unwrap()))
             .expect(200);
-        assert_eq!(node.get(&format!("/v1/queues/{queue}")).json()["leased"], 0);
+        assert_eq!(
+            node.get(&format!("/v1/queues/{queue}")).json()["leased"],
+            kept_slots
+        );
     }
 }
 
@@ -296,7 +324,7 @@ fn upgrade(cluster: &mut Cluster) {
 fn submit_backlog(cluster: &Cluster, count: u64, url: &str) -> u64 {
     let client = &mut cluster.client(1);
     ok(client.post("/v1/apps/paused/pause", &json!({})));
-    let queued = if level(&cluster.view(1)) >= 7 {
+    let queued = if level(&cluster.view(1)) >= QUEUES_LEVEL {
         count
     } else {
         0
@@ -350,6 +378,7 @@ fn soak_rolling_upgrade_from_earlier_version() {
         node.binary = Some(earlier.clone());
     }
     cluster = cluster.start();
+    wait_own_level(&cluster);
     for (id, overlap) in SCHEDULES {
         let extra = json!({ "overlap": overlap });
         create(
@@ -357,7 +386,7 @@ fn soak_rolling_upgrade_from_earlier_version() {
             &definition(id, "1s", &receiver.url, extra),
         );
     }
-    let queued = submit_backlog(&cluster, BACKLOG, &backlog_receiver.url);
+    let queued = submit_backlog(&cluster, scaled(BACKLOG), &backlog_receiver.url);
 
     let stop = AtomicBool::new(false);
     let stats: Vec<SubmitStats> = std::thread::scope(|scope| {
@@ -407,7 +436,7 @@ fn soak_rolling_upgrade_from_earlier_version() {
         println!("{id}: {:?}", counts(&planned_runs(client, id)));
     }
     let duplicates = assert_redeliveries_explained(&cluster, &receiver).duplicates;
-    drain_backlog(&cluster, &backlog_receiver, BACKLOG, queued);
+    drain_backlog(&cluster, &backlog_receiver, scaled(BACKLOG), queued);
     assert_same_state(&cluster);
     println!(
         "{} tasks, none lost, none early, {duplicates} duplicate deliveries, longest submit \
@@ -424,13 +453,13 @@ fn soak_rollback_while_the_old_level_is_held() {
     let mut cluster = Cluster::new(1);
     cluster.node(1).binary = Some(earlier.clone());
     cluster = cluster.start();
-    let held = level(&cluster.view(1)).to_string();
+    let held = wait_own_level(&cluster);
     let node = cluster.node(1);
     submit_labelled(node, 0..1_000);
     for (binary, count) in [(None, 2_000), (Some(earlier.clone()), 3_000), (None, 4_000)] {
         assert!(node.terminate().success());
         node.env.retain(|(name, _)| name != LEVEL);
-        node.env.push((LEVEL.into(), held.clone()));
+        node.env.push((LEVEL.into(), held.to_string()));
         node.binary = binary;
         node.start();
         node.wait_ready();
@@ -442,12 +471,19 @@ fn soak_rollback_while_the_old_level_is_held() {
     unpin_level(node);
     node.wait_ready();
     wait_migrated(node);
+    let has_risen = wait_own_level(&cluster) > held;
 
-    // The earlier version refuses the migrated directory, and leaves it intact.
+    // The earlier version refuses a directory of a higher level, and leaves it intact.
+    let node = cluster.node(1);
     assert!(node.terminate().success());
     node.binary = Some(earlier);
     node.start();
-    assert_eq!(node.wait_exit().code(), Some(1));
+    if has_risen {
+        assert_eq!(node.wait_exit().code(), Some(1));
+    } else {
+        node.wait_ready();
+        assert!(node.terminate().success());
+    }
     node.binary = None;
     node.start();
     node.wait_ready();

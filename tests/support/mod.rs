@@ -80,6 +80,19 @@ pub fn skip(missing: &str, how_to_install: &str) {
     let _ = write!(std::io::stderr(), "skipped {line}");
 }
 
+/// Returns the positive number in an environment variable, or `default` if it is unset.
+pub fn number_from_env(name: &str, default: u64) -> u64 {
+    let Some(text) = std::env::var_os(name) else {
+        return default;
+    };
+    let number = text
+        .to_string_lossy()
+        .parse()
+        .ok()
+        .filter(|number| *number > 0);
+    number.unwrap_or_else(|| panic!("{name} must be a positive integer"))
+}
+
 /// Sleeps until the wall clock reaches `wall_ms`.
 pub fn sleep_until(wall_ms: u64) {
     while let Some(remaining) = wall_ms
