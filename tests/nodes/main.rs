@@ -31,6 +31,7 @@ mod notifications;
 mod overload;
 mod peer_addresses_and_versions;
 mod peer_tls;
+mod progress;
 mod queue_worker_crashes;
 mod readiness_and_startup_checks;
 mod released;

@@ -3,7 +3,9 @@
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::fs::{self, File};
+use std::io::PipeWriter;
 use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::sync::OnceLock;
@@ -98,6 +100,10 @@ pub struct Node {
     pub embedded: Option<fn(&Node) -> Command>,
     /// The network namespace to run in, if not the test's own.
     pub net: Option<PathBuf>,
+    /// The group id to run with, if not the test's own.
+    pub group: Option<u32>,
+    /// Receives standard error instead of the log file.
+    pub stderr: Option<PipeWriter>,
     log: PathBuf,
     child: Option<Process>,
     /// The IP address that the API binds, if it differs from the one in `http`.
@@ -122,6 +128,8 @@ impl Node {
             binary: None,
             embedded: None,
             net: None,
+            group: None,
+            stderr: None,
             log: root.join(format!("node-{id}.log")),
             child: None,
             listen: None,
@@ -223,17 +231,27 @@ impl Node {
     /// Starts the process, with the same arguments each time.
     pub fn start(&mut self) {
         assert!(self.child.is_none(), "node {} is already running", self.id);
-        let log = File::options().create(true).append(true).open(&self.log);
-        let log = log.unwrap();
-        let child = self
+        let mut command = self
             .embedded
-            .map_or_else(|| self.serve(), |command| command(self))
+            .map_or_else(|| self.serve(), |command| command(self));
+        command
             .envs(self.env.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::piped())
-            .stdout(log.try_clone().unwrap())
-            .stderr(log)
-            .spawn_guarded();
-        self.child = Some(child.unwrap());
+            .stdout(self.open_log())
+            .stderr(self.open_log());
+        if let Some(pipe) = &self.stderr {
+            command.stderr(pipe.try_clone().unwrap());
+        }
+        if let Some(group) = self.group {
+            command.gid(group);
+        }
+        self.child = Some(command.spawn_guarded().unwrap());
+    }
+
+    /// Opens the node's log file for appending.
+    pub fn open_log(&self) -> File {
+        let log = File::options().create(true).append(true).open(&self.log);
+        log.unwrap()
     }
 
     fn serve(&self) -> Command {
