@@ -67,8 +67,20 @@ simulate *args:
     SIMULATE="{{args}}" cargo test --test simulate long -- --ignored --nocapture
 
 # Tests a rolling upgrade under load, from an earlier version (a revision or a binary) to the working tree.
-upgrade from="7edfc26":
+upgrade from="e84fe9e":
     UPGRADE_FROM={{from}} cargo test --features sled --test nodes upgrade:: -- --ignored --nocapture
+
+# Checks the progress guarantee with one node broken for good: `just progress`, `just progress leader_disk`. Needs root.
+progress prefix="":
+    tests/all --test nodes progress::cases::soak_{{prefix}} -- --ignored --nocapture
+
+# Compares failover times on slow disks with those of an earlier version (a revision or a binary).
+failover baseline="58f1d21":
+    FAILOVER_BASELINE={{baseline}} tests/all --test nodes progress::elections -- --ignored --nocapture
+
+# Checks that `minutes` of saturating load, a dead receiver and equally slow disks do not upset a cluster. Needs root.
+stability minutes="30":
+    SATURATION_MINUTES={{minutes}} tests/all --test nodes progress::stability -- --ignored --nocapture --test-threads=1
 
 # Backs up a million tasks under load and restores them into a new cluster. Uses a release build.
 backup:
@@ -96,10 +108,11 @@ seeded-bugs *names:
 jepsen-ledger:
     cargo test --test jepsen-style sums -- --ignored --exact --nocapture
 
-# Checks compatibility with the last release. Needs cargo-semver-checks.
+# Checks compatibility with earlier releases. Needs cargo-semver-checks.
 compat:
     tests/all --test compat
     cargo semver-checks --baseline-rev 58f1d21 --release-type minor --default-features
+    cargo semver-checks --baseline-rev e84fe9e --release-type minor --default-features
 
 # Checks the dependencies against the licence, advisory and ban rules.
 deny:
