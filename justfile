@@ -76,7 +76,7 @@ progress prefix="":
 
 # Compares failover times on slow disks with those of an earlier version (a revision or a binary).
 failover baseline="58f1d21":
-    FAILOVER_BASELINE={{baseline}} tests/all --test nodes progress::elections -- --ignored --nocapture
+    FAILOVER_BASELINE={{baseline}} tests/all --test nodes progress::elections -- --ignored --nocapture --test-threads=1
 
 # Checks that `minutes` of saturating load, a dead receiver and equally slow disks do not upset a cluster. Needs root.
 stability minutes="30":
