@@ -54,6 +54,7 @@ pub fn assert_guarantee(role: Role, faults: &[Fault]) {
         raised.extend(&prometheus.alerts() - &before)
     });
     let lasting = &prometheus.alerts() - &before;
+    raised.extend(lasting.iter().cloned());
     println!(
         "{role:?} {faults:?}: {tally}; alerts {lasting:?}, resolved {:?}; /readyz {}",
         &raised - &lasting,
