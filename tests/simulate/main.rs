@@ -261,7 +261,11 @@ fn long() {
                 ..Plan::random(seed, options.seconds)
             };
             if options.progress {
-                plan.with_breakage(Breakage::random(seed))
+                // The probes need no more than a light workload, which is several times cheaper.
+                Plan {
+                    light: !seed.is_multiple_of(10),
+                    ..plan.with_breakage(Breakage::random(seed))
+                }
             } else {
                 plan
             }

@@ -37,6 +37,8 @@ const SLOW_ROUND_TRIPS_MAX: u32 = 10;
 pub(crate) struct HealthReport {
     pub(crate) impairment: Option<Impairment>,
     pub(crate) pace: LogPace,
+    /// The peers that it probes. A node that is joining or lags may not know all members yet.
+    peers: Vec<NodeId>,
 }
 
 /// How fast a node's log moves, by which its peers tell a slow cluster from a fault of their own.
@@ -122,10 +124,12 @@ impl Nodes {
         }
     }
 
-    /// Counts an interval against the link to a peer that sends reports. Returns whether it does.
+    /// Counts an interval against the link to a peer that should send probes. Returns whether it
+    /// should.
     fn expect_probes(&self, id: NodeId) -> bool {
         self.health.update(id, |peer| {
-            let is_heard = peer.fresh_report(self.ctx.now()).is_some();
+            let report = peer.fresh_report(self.ctx.now());
+            let is_heard = report.is_some_and(|report| report.peers.contains(&self.ctx.node));
             for missed in [&mut peer.missed_inbound, &mut peer.missed_outbound] {
                 *missed = if is_heard {
                     missed.saturating_add(1)
@@ -202,9 +206,11 @@ impl Nodes {
 
     fn own_health(&self) -> HealthReport {
         let pace = self.health.lock().own_pace;
+        let peers = self.replica.members().into_keys().collect();
         HealthReport {
             impairment: self.own_impairment(),
             pace,
+            peers,
         }
     }
 
