@@ -24,6 +24,7 @@ mod endurance;
 mod essential_task_panic;
 mod failover;
 mod handover_on_disk_stall;
+mod health_reports;
 mod join_rejoin_and_identity;
 mod join_with_snapshot;
 mod leases;
