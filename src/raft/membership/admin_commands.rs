@@ -219,7 +219,10 @@ impl MembershipManager {
         let retry = RetryTimer::start();
         let status = loop {
             let status = fetch_status(&self.replica.peers, id, &peer).await;
-            let may_be_starting = matches!(status, Err(CallError::Unsent { .. }));
+            let may_be_starting = matches!(
+                status,
+                Err(CallError::Unsent { .. } | CallError::Lost { .. })
+            );
             if !may_be_starting || !retry.wait_to_retry(STARTUP_TIMEOUT).await {
                 break status?;
             }
