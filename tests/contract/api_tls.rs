@@ -124,10 +124,11 @@ fn serves_https_and_reloads_certificate() {
     assert_ne!(server_cert(&node), first);
     // The first SIGHUP also reloaded the CA certificates that the node trusts for webhook
     // receivers.
-    assert!(
+    wait_for("the CA certificates to be reloaded", || {
         node.logs()
             .contains("reloaded the CA certificates for https receivers")
-    );
+            .then_some(())
+    });
 }
 
 #[test]
