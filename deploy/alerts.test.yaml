@@ -394,3 +394,56 @@ tests:
               summary: 'Peers reject the credentials that n1 reloaded'
               description: 'The cluster works only while its connections stay open. Give all nodes a common cluster secret and CA. The node''s log names the peers.'
       - { eval_time: 25m, alertname: HorologCredentialsDiffer, exp_alerts: [] }
+  - name: HorologNotReady
+    interval: 1m
+    input_series:
+      - { series: 'horolog_ready{instance="n1"}', values: '1 0x9 1x20' }
+      - { series: 'horolog_unready{instance="n1",reason="stalled"}', values: '0 1x9 0x20' }
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: HorologNotReady
+        exp_alerts:
+          - exp_labels: { instance: n1, reason: stalled, severity: critical }
+            exp_annotations:
+              summary: 'n1 is not ready: stalled'
+              description: 'Its `/readyz` and `horolog cluster status` give the details.'
+      - { eval_time: 25m, alertname: HorologNotReady, exp_alerts: [] }
+  - name: HorologDeliveriesStopped
+    interval: 1m
+    input_series:
+      - { series: 'horolog_oldest_runnable_task_age_seconds{instance="n1"}', values: '0+60x9 0x20' }
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: HorologDeliveriesStopped
+        exp_alerts:
+          - exp_labels: { instance: n1, severity: critical }
+            exp_annotations:
+              summary: 'A task that could run has waited over 10 s, according to n1'
+              description: '`horolog cluster status` shows nodes that make no progress, and `horolog task explain` what a task waits for.'
+      - { eval_time: 25m, alertname: HorologDeliveriesStopped, exp_alerts: [] }
+  - name: HorologNodeImpaired
+    interval: 1m
+    input_series:
+      - { series: 'horolog_node_impaired{instance="n1",node="2",reason="unreachable"}', values: '0 1x9 0x20' }
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: HorologNodeImpaired
+        exp_alerts:
+          - exp_labels: { instance: n1, node: "2", reason: unreachable, severity: warning }
+            exp_annotations:
+              summary: 'Node 2 gets no shards: unreachable'
+              description: 'It makes no progress or cannot be reached, so the other nodes deliver its tasks. Check its disk, network and log.'
+      - { eval_time: 25m, alertname: HorologNodeImpaired, exp_alerts: [] }
+  - name: HorologDeliveriesRerouted
+    interval: 1m
+    input_series:
+      - { series: 'horolog_deliveries_rerouted_total{instance="n1"}', values: '0 0 9x30' }
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: HorologDeliveriesRerouted
+        exp_alerts:
+          - exp_labels: { instance: n1, severity: warning }
+            exp_annotations:
+              summary: 'n1 cannot send deliveries that other nodes can'
+              description: 'Compare its routes, DNS, firewall and `callbacks.allow` with those of the other nodes.'
+      - { eval_time: 25m, alertname: HorologDeliveriesRerouted, exp_alerts: [] }

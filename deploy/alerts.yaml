@@ -199,3 +199,31 @@ groups:
         annotations:
           summary: "Peers reject the credentials that {{ $labels.instance }} reloaded"
           description: "The cluster works only while its connections stay open. Give all nodes a common cluster secret and CA. The node's log names the peers."
+      - alert: HorologNotReady
+        # Most of the delay is measured on readiness, because `for` restarts when the reason changes.
+        expr: horolog_unready > 0 unless ignoring (reason) max_over_time(horolog_ready[30s]) == 1
+        for: 15s
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} is not ready: {{ $labels.reason }}"
+          description: "Its `/readyz` and `horolog cluster status` give the details."
+      - alert: HorologDeliveriesStopped
+        expr: horolog_oldest_runnable_task_age_seconds > 10
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "A task that could run has waited over 10 s, according to {{ $labels.instance }}"
+          description: "`horolog cluster status` shows nodes that make no progress, and `horolog task explain` what a task waits for."
+      - alert: HorologNodeImpaired
+        expr: horolog_node_impaired > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Node {{ $labels.node }} gets no shards: {{ $labels.reason }}"
+          description: "It makes no progress or cannot be reached, so the other nodes deliver its tasks. Check its disk, network and log."
+      - alert: HorologDeliveriesRerouted
+        expr: increase(horolog_deliveries_rerouted_total[10m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot send deliveries that other nodes can"
+          description: "Compare its routes, DNS, firewall and `callbacks.allow` with those of the other nodes."

@@ -63,6 +63,10 @@ fn alerts_and_dashboard_use_exported_metrics() {
     exported.insert(("horolog_api_certificate_end_seconds", String::new()));
     // Only a node with periodic backups exports this metric. `tests/nodes/backup.rs` checks it.
     exported.insert(("horolog_backup_overdue", String::new()));
+    // A healthy cluster has no samples with these labels.
+    exported.insert(("horolog_unready", "reason=stalled".into()));
+    exported.insert(("horolog_node_impaired", "node=2".into()));
+    exported.insert(("horolog_node_impaired", "reason=unreachable".into()));
     for (file, text) in [
         ("alerts.yaml", ALERTS),
         ("alerts.test.yaml", ALERT_TESTS),
