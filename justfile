@@ -21,7 +21,7 @@ test *args:
     tests/all {{args}}
 
 # Runs the long tests: full-scale process tests, 300 simulator seeds, the fault harness and the seeded bugs.
-soak: && (simulate "--seeds 300 --seconds 20 --jobs 2") crash-points same-bytes (jepsen "--minutes 10") seeded-bugs
+soak: && (simulate "--seeds 300 --seconds 20 --jobs 2") (simulate "--seeds 300 --seconds 20 --jobs 2 --progress") crash-points same-bytes (jepsen "--minutes 10") seeded-bugs
     cargo build --release --features bridges,otlp,s3,sled
     TEST_BINARY=$PWD/target/release/horolog tests/all --tests -- --ignored soak --test-threads=1
 

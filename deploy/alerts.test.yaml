@@ -398,14 +398,14 @@ tests:
     interval: 1m
     input_series:
       - { series: 'horolog_ready{instance="n1"}', values: '1 0x9 1x20' }
-      - { series: 'horolog_unready{instance="n1",reason="stalled"}', values: '0 1x9 0x20' }
+      - { series: 'horolog_unready{instance="n1",reason="network"}', values: '0 1x9 0x20' }
     alert_rule_test:
       - eval_time: 8m
         alertname: HorologNotReady
         exp_alerts:
-          - exp_labels: { instance: n1, reason: stalled, severity: critical }
+          - exp_labels: { instance: n1, reason: network, severity: critical }
             exp_annotations:
-              summary: 'n1 is not ready: stalled'
+              summary: 'n1 is not ready: network'
               description: 'Its `/readyz` and `horolog cluster status` give the details.'
       - { eval_time: 25m, alertname: HorologNotReady, exp_alerts: [] }
   - name: HorologDeliveriesStopped

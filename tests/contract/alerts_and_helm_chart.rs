@@ -64,7 +64,7 @@ fn alerts_and_dashboard_use_exported_metrics() {
     // Only a node with periodic backups exports this metric. `tests/nodes/backup.rs` checks it.
     exported.insert(("horolog_backup_overdue", String::new()));
     // A healthy cluster has no samples with these labels.
-    exported.insert(("horolog_unready", "reason=stalled".into()));
+    exported.insert(("horolog_unready", "reason=network".into()));
     exported.insert(("horolog_node_impaired", "node=2".into()));
     exported.insert(("horolog_node_impaired", "reason=unreachable".into()));
     for (file, text) in [
