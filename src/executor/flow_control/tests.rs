@@ -20,6 +20,7 @@ const SUCCESS: TargetFeedback = TargetFeedback {
     },
     took: Duration::from_millis(5),
     unreachable: false,
+    unacknowledged: false,
 };
 const FAILURE: TargetFeedback = TargetFeedback {
     health: TargetHealth {
@@ -28,6 +29,7 @@ const FAILURE: TargetFeedback = TargetFeedback {
     },
     took: Duration::from_millis(5),
     unreachable: false,
+    unacknowledged: false,
 };
 
 fn reference(seq: u64) -> AttemptRef {
