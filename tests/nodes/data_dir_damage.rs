@@ -135,11 +135,18 @@ impl Fixture {
                 Delete => remove(&path),
                 Revert => copy(&self.old.join(name), &path),
                 Empty | Truncate => {
+                    // Cut before the checkpoint's entry. Without the high-water marks, nothing
+                    // could reveal a later cut. sled packs its entries most densely.
+                    let kept_max = if path.is_dir() { 2_048 } else { 4_096 };
                     let path = if path.is_dir() { path.join("db") } else { path };
                     let file = fs::File::options().write(true).open(path).unwrap();
                     let half = file.metadata().unwrap().len() / 2;
-                    file.set_len(if damage == Empty { 0 } else { half.min(4_096) })
-                        .unwrap();
+                    file.set_len(if damage == Empty {
+                        0
+                    } else {
+                        half.min(kept_max)
+                    })
+                    .unwrap();
                 }
             }
         }

@@ -15,12 +15,10 @@ impl State {
     /// The store cannot be read; the node must stop.
     pub(crate) fn oldest_untriggered(&self, now: Time) -> StoreResult<Option<Time>> {
         let flows = &self.table.flows;
-        let unreached = if !self.has_flows() {
-            self.next_due_and_deadline()?.0
-        } else if flows.next_uncounted.is_some_and(|at| at < now) {
-            self.table.first_due_after(flows.watermark)?
+        let unreached = if self.has_flows() {
+            self.table.first_uncounted(now)?
         } else {
-            None
+            self.next_due_and_deadline()?.0
         };
         let starved = flows.flows.iter().filter(|(_, flow)| {
             let group = &flow.descriptor.group;

@@ -217,6 +217,25 @@ impl Table {
         Ok(first.first().map(|((at, _), _)| *at))
     }
 
+    /// Returns the due time of the first task up to `until` that is in no backlog yet. Tasks that were
+    /// overdue on arrival are in one, even beyond the watermark.
+    pub(crate) fn first_uncounted(&self, until: Time) -> StoreResult<Option<Time>> {
+        /// Bounds the time under the state lock.
+        const ENTRIES_MAX: usize = 256;
+        let Some(bound) = self.flows.next_uncounted.filter(|at| *at <= until) else {
+            return Ok(None);
+        };
+        let from = next_position(self.flows.watermark).max((bound, Seq(0)));
+        if from.0 > until {
+            return Ok(None);
+        }
+        let entries = self.scan_flow(FlowId::BY_TIME, from, until, ENTRIES_MAX)?;
+        let first = entries
+            .into_iter()
+            .find(|(_, value)| !DueEntry::unpack(*value).overdue);
+        Ok(first.map(|((at, _), _)| at))
+    }
+
     pub(crate) fn move_watermark(&mut self, step: WatermarkStep) {
         for run in step.passed.chunk_by(|a, b| a == b) {
             let DueEntry { flow, retrying, .. } = run[0];
