@@ -251,8 +251,10 @@ fn parse(text: &str) -> BTreeMap<String, Family> {
 }
 
 fn check(name: &str, family: &Family) {
+    // These have one sample per problem.
+    let may_be_empty = matches!(name, "horolog_unready" | "horolog_node_impaired");
     assert!(
-        family.has_help && !family.samples.is_empty(),
+        family.has_help && (may_be_empty || !family.samples.is_empty()),
         "{name}: {family:?}"
     );
     let suffixes: &[&str] = match family.kind.as_str() {
