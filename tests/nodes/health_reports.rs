@@ -45,7 +45,7 @@ fn metrics_show_tasks_that_wait_for_a_leader_but_not_paused_ones() {
     let mut cluster = Cluster::new(3).start();
     let node = cluster.node(1);
     node.post("/v1/apps/paused/pause", &json!({})).expect(200);
-    let mut paused = task("old", now_ms() - 3_600_000, &closed_url());
+    let mut paused = task("old", now_ms() - 3_600_000, closed_url());
     paused["app"] = json!("paused");
     node.post("/v1/tasks", &paused).expect(201);
     wait_for("no runnable task", || {
@@ -55,7 +55,7 @@ fn metrics_show_tasks_that_wait_for_a_leader_but_not_paused_ones() {
     for n in (1..30).rev() {
         node.post(
             "/v1/tasks",
-            &task(&n.to_string(), now_ms() + n * 2_000, &closed_url()),
+            &task(&n.to_string(), now_ms() + n * 2_000, closed_url()),
         )
         .expect(201);
     }
