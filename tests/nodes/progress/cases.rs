@@ -61,7 +61,7 @@ full_cases! {
     soak_follower_receiver_dropped: Follower, [Packets(ReceiverDropped)];
     soak_follower_stale_allow_list: Follower, [StaleAllowList];
     soak_follower_log_and_disk: Follower, [BlockedLog, HUNG_DISK];
-    soak_follower_inbound_and_disk: Follower, [Packets(Inbound), SlowDisk(1_500)];
+    soak_follower_outbound_and_disk: Follower, [Packets(Outbound), SlowDisk(1_500)];
 }
 
 #[test]
