@@ -125,7 +125,12 @@ test("drains, undrains and adds nodes", async () => {
     await until("the node to own shards", async () => (await owned(id)) > 0);
     await node.getByRole("button", { name: "Drain" }).click();
     await confirm(page, /will move its shards to the other nodes/);
-    await page.getByText("draining").waitFor();
+    await page.getByRole("button", { name: "Undrain" }).waitFor();
+    // The reason arrives with the node's next health report.
+    await until("the page to give the reason", async () => {
+      await page.reload();
+      return page.getByText(`Node ${String(id)} is drained`).isVisible();
+    });
     assert.equal(await owned(id), 0);
     await page.getByRole("button", { name: "Undrain" }).click();
     await until("the node to own shards again", async () => (await owned(id)) > 0);
