@@ -16,11 +16,11 @@ impl Model {
         task.is_some_and(|task| task.stage == "scheduled" && task.attempt == 0)
     }
 
-    /// Returns whether the occurrence's due time has already passed and lies within a pause of its
-    /// schedule. Creating its task now would then run it despite the pause.
+    /// Returns whether the occurrence would be triggered at once, although it is due within a pause of
+    /// its schedule. Tasks are triggered shortly before they are due.
     pub(super) fn would_run_during_pause(&self, schedule: &Schedule, due: u64, now: u64) -> bool {
         self.level >= WITHDRAWAL_LEVEL
-            && due <= now
+            && due <= now.max(self.triggered_until)
             && schedule.paused.is_some_and(|since| due > since)
     }
 
