@@ -437,9 +437,9 @@ tests:
   - name: HorologDeliveriesRerouted
     interval: 1m
     input_series:
-      - { series: 'horolog_deliveries_rerouted_total{instance="n1"}', values: '0 0 9x30' }
+      - { series: 'horolog_deliveries_rerouted_total{instance="n1"}', values: '0+9x9 81x30' }
     alert_rule_test:
-      - eval_time: 8m
+      - eval_time: 15m
         alertname: HorologDeliveriesRerouted
         exp_alerts:
           - exp_labels: { instance: n1, severity: warning }
@@ -447,3 +447,17 @@ tests:
               summary: 'n1 cannot send deliveries that other nodes can'
               description: 'Compare its routes, DNS, firewall and `callbacks.allow` with those of the other nodes.'
       - { eval_time: 25m, alertname: HorologDeliveriesRerouted, exp_alerts: [] }
+  - name: a node that is cut off, or one rerouted request, raises no false alert
+    interval: 1m
+    input_series:
+      - { series: 'horolog_ready{instance="n1"}', values: '0x30' }
+      - { series: 'horolog_ready{instance="n2"}', values: '1x15 0x14' }
+      - { series: 'horolog_oldest_runnable_task_age_seconds{instance="n1"}', values: '0+60x30' }
+      - { series: 'horolog_schedules_behind_seconds{instance="n1"}', values: '0+60x30' }
+      - { series: 'horolog_schedules_behind_seconds{instance="n2"}', values: '0x30' }
+      - { series: 'horolog_deliveries_rerouted_total{instance="n2"}', values: '0 0 1x28' }
+    promql_expr_test:
+      - { eval_time: 15m, expr: 'count_over_time(ALERTS{alertstate="firing"}[15m])', exp_samples: [] }
+      - eval_time: 20m
+        expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        exp_samples: [{ labels: '{alertname="HorologDeliveriesStopped"}', value: 1 }]

@@ -114,7 +114,8 @@ groups:
           summary: "A circuit breaker on {{ $labels.instance }} has been open for 10 minutes"
           description: "Deliveries to a receiver keep failing, so its tasks are waiting. `GET /v1/targets` on that node shows which receiver. See `When work is blocked` in docs/operating.md."
       - alert: HorologPlannerBehind
-        expr: max by (raft_cluster) (horolog_schedules_behind_seconds) > 10
+        # The lowest value is that of the node with the most recent state.
+        expr: min by (raft_cluster) (horolog_schedules_behind_seconds) > 10
         for: 1m
         labels: { severity: critical }
         annotations:
@@ -208,7 +209,8 @@ groups:
           summary: "{{ $labels.instance }} is not ready: {{ $labels.reason }}"
           description: "Its `/readyz` and `horolog cluster status` give the details."
       - alert: HorologDeliveriesStopped
-        expr: horolog_oldest_runnable_task_age_seconds > 10
+        # An unready node may have stale state, so it counts only if no node is ready.
+        expr: horolog_oldest_runnable_task_age_seconds > 10 unless (horolog_ready == 0 and on (raft_cluster) horolog_ready == 1)
         for: 30s
         labels: { severity: critical }
         annotations:
@@ -222,7 +224,9 @@ groups:
           summary: "Node {{ $labels.node }} gets no shards: {{ $labels.reason }}"
           description: "It makes no progress or cannot be reached, so the other nodes deliver its tasks. Check its disk, network and log."
       - alert: HorologDeliveriesRerouted
+        # `for` exceeds the window, because a receiver that restarts can refuse one node and accept the next.
         expr: increase(horolog_deliveries_rerouted_total[10m]) > 0
+        for: 12m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot send deliveries that other nodes can"
