@@ -212,6 +212,12 @@ bugs! {
     ReleaseAwaitedForever = "release-awaited-forever",
     /// Seeded bug: an attempt that one node cannot send is not tried from another.
     RerouteSkipped = "reroute-skipped",
+    /// Seeded bug: a request that one node's network loses spends a retry.
+    LostRequestCounted = "lost-request-counted",
+    /// Seeded bug: a node that cannot report the outcomes of its attempts keeps its lease.
+    LeaseOutlivesOutcomes = "lease-outlives-outcomes",
+    /// Seeded bug: a stalled node campaigns as early as the healthy ones.
+    HeadStartSkipped = "head-start-skipped",
 
     // The executor and the rest of the I/O layer.
     /// Seeded bug: replaying the log after a restart dispatches old attempts again.

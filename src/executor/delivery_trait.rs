@@ -42,13 +42,16 @@ pub enum RouteError {
     /// The request may have arrived, if only the acknowledgements were lost.
     #[error("the receiver's host did not acknowledge the request")]
     Unacknowledged,
+    /// The request may have arrived, if it was the receiver and not a firewall that reset the connection.
+    #[error("the connection was reset, and no new one can be made")]
+    Severed,
 }
 
 impl From<RouteError> for DeliveryResult {
     fn from(error: RouteError) -> DeliveryResult {
         let kind = match error {
             RouteError::ConnectTimeout => FailureKind::Connect,
-            RouteError::Unacknowledged => FailureKind::Broken,
+            RouteError::Unacknowledged | RouteError::Severed => FailureKind::Broken,
         };
         DeliveryResult::failed(kind, error.to_string())
     }

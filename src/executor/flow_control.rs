@@ -93,8 +93,8 @@ pub(super) struct TargetFeedback {
     pub took: Duration,
     /// No connection could be made, so the failure concerns the whole origin and not one path.
     pub unreachable: bool,
-    /// The request was written, but its packets were not acknowledged.
-    pub unacknowledged: bool,
+    /// The request was written, but probably did not reach the receiver.
+    pub lost: bool,
 }
 
 impl TargetFeedback {
@@ -113,7 +113,7 @@ impl TargetFeedback {
             health,
             took,
             unreachable: false,
-            unacknowledged: false,
+            lost: false,
         }
     }
 
@@ -124,10 +124,18 @@ impl TargetFeedback {
         has_capacity: Some(false),
     };
 
+    /// How a node tells an attempt's owner that the request was lost. No response has this effect.
+    const LOST: TargetHealth = TargetHealth {
+        succeeded: Some(false),
+        has_capacity: Some(true),
+    };
+
     /// Returns what to report to the attempt's owner.
     pub fn to_remote(self) -> TargetHealth {
         if self.unreachable {
             Self::UNREACHABLE
+        } else if self.lost {
+            Self::LOST
         } else {
             self.health
         }
@@ -136,11 +144,14 @@ impl TargetFeedback {
     /// The inverse of [`TargetFeedback::to_remote`].
     pub fn from_remote(mut health: TargetHealth, took: Duration) -> TargetFeedback {
         let unreachable = health == Self::UNREACHABLE;
-        if unreachable {
+        let lost = health == Self::LOST;
+        if unreachable || lost {
             health.succeeded = Some(false);
+            health.has_capacity = Some(false);
         }
         TargetFeedback {
             unreachable,
+            lost,
             ..TargetFeedback::new(health, took)
         }
     }

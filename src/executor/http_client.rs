@@ -45,7 +45,7 @@ use ack_deadline::is_unacknowledged;
 use connector::{ConnectError, find_cause};
 use credential_cache::{CredentialCache, RequestCredentials};
 use request_builder::{RequestBody, RequestContent};
-use resend::Resends;
+use resend::{Resends, is_reset_at_once};
 use response_reader::read_response;
 
 pub(crate) use connector::Connector;
@@ -211,6 +211,7 @@ impl Transport {
                 request.headers_mut().extend(credentials.headers.clone());
             }
             let method = request.method().clone();
+            let uri = request.uri().clone();
             // Only a proxy and HTTP/2 need `check_connection`: with HTTP/1, a timeout closes the
             // connection anyway.
             let needs_check = proxy.is_some() || request.uri().scheme() == Some(&Scheme::HTTPS);
@@ -242,6 +243,13 @@ impl Transport {
                     continue;
                 }
                 Ok(Err(error)) => {
+                    // A receiver that resets one request accepts further connections. A firewall does not.
+                    if connect_timeout.is_some() && is_reset_at_once(&error, sent_at.elapsed()) {
+                        let probe = Box::pin(timeout_at(connect_by, self.connector.probe(&uri)));
+                        if !matches!(probe.await, Ok(Ok(()))) {
+                            return Err(RouteError::Severed);
+                        }
+                    }
                     let mut failure = describe_error(&error);
                     if resends.may_have_been_processed()
                         && failure.kind == FailureKind::ResourceExhausted

@@ -112,7 +112,10 @@ impl Inner {
         let sent_at = self.clock.steady();
         // Catch a panic in the delivery. Otherwise the attempt would never get an outcome.
         let delivered = AssertUnwindSafe(in_flight.future).catch_unwind().await;
-        let unacknowledged = matches!(delivered, Ok(Err(RouteError::Unacknowledged)));
+        let lost = matches!(
+            delivered,
+            Ok(Err(RouteError::Unacknowledged | RouteError::Severed))
+        );
         let delivered = delivered.map(|sent| sent.unwrap_or_else(DeliveryResult::from));
         let delivered = delivered.unwrap_or_else(|_| {
             DeliveryResult::failed(
@@ -133,7 +136,7 @@ impl Inner {
         let rules = endpoint.as_ref().map_or(&no_rules, |e| &e.policy.statuses);
         let took = self.clock.steady().saturating_sub(sent_at);
         let feedback = TargetFeedback {
-            unacknowledged,
+            lost,
             ..classify_response::feedback(&delivered, rules, took)
         };
         let event = report.delivered(delivered, rules, self.clock.wall(), &self.metrics);

@@ -3,6 +3,9 @@
 //! A failure to connect may be this node's fault: a missing route, a stale allow list, no free
 //! descriptors. It costs a retry, and counts against the receiver, only once most live nodes have
 //! failed. Nothing was sent by the earlier tries, so they all use the same fencing token and permit.
+//!
+//! A request that is lost on an open connection may have arrived, so it is repeated with a new token,
+//! from another node. The result of that repeat counts, even if it is lost too.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +13,7 @@ use std::time::Duration;
 use super::delivery_trait::{DeliveryFailure, FailureKind};
 use super::flow_control::{AttemptRef, FlowKey, TargetFeedback};
 use super::local_delivery::{UNSENT_CAUSE, redispatch};
+use super::locked_state::NodeChoice;
 use super::prepare_attempt::PreparedAttempt;
 use super::run_attempt::AttemptSlot;
 use super::shared_state::Inner;
@@ -56,7 +60,7 @@ impl From<Result<(LogEvent, TargetFeedback), DeliveryFailure>> for Try {
 
 impl Try {
     pub fn reached_receiver(&self) -> bool {
-        matches!(self, Try::Ended(_, feedback) if feedback.was_sent() && !feedback.unreachable && !feedback.unacknowledged)
+        matches!(self, Try::Ended(_, feedback) if feedback.was_sent() && !feedback.unreachable && !feedback.lost)
     }
 
     /// If the node could not connect or was not allowed to, returns how long it tried.
@@ -101,10 +105,18 @@ pub(super) struct Route<'a> {
 }
 
 impl Route<'_> {
-    /// Returns whether to skip this node, because it has recently failed to reach the target.
-    pub fn takes_detour(&self) -> bool {
+    /// Returns the node to try last: the one that lost the task's previous request, or this one if it was
+    /// chosen but has recently failed to reach the target.
+    pub fn suspect(&self, choice: &NodeChoice) -> Option<NodeId> {
+        if self.routing == Routing::Fixed || *choice == NodeChoice::Unavailable {
+            return None;
+        }
         let now = self.inner.clock.steady();
-        self.routing != Routing::Fixed && self.inner.lock().detours.applies(&self.key.target, now)
+        let detours = &mut self.inner.lock().detours;
+        detours.lost_by(self.reference.id).or_else(|| {
+            let applies = *choice == NodeChoice::Local && detours.applies(&self.key.target, now);
+            applies.then_some(self.inner.settings.node)
+        })
     }
 
     /// Completes the attempt after `node` has made the first try.
@@ -115,11 +127,18 @@ impl Route<'_> {
         slot: &mut AttemptSlot,
     ) -> Option<LogEvent> {
         if self.routing != Routing::Fixed && self.may_work_elsewhere(&first) {
-            return Box::pin(self.try_other_nodes(Some((node, first)), slot)).await;
+            return Box::pin(self.try_other_nodes(node, Some(first), slot)).await;
         }
-        if matches!(first, Try::Ended(_, feedback) if feedback.unacknowledged) {
-            // The request may have arrived, so another try needs a new fencing token.
-            self.start_detour();
+        let is_lost = matches!(first, Try::Ended(_, feedback) if feedback.lost);
+        if is_lost && !bugs::on(Bug::LostRequestCounted) {
+            let now = self.inner.clock.steady();
+            self.inner
+                .lock()
+                .detours
+                .record_loss(self.reference.id, node, now);
+            if node == self.inner.settings.node {
+                self.start_detour();
+            }
             return Some(redispatch(self.reference.id, UNSENT_CAUSE));
         }
         self.settle(first, slot)
@@ -149,22 +168,23 @@ impl Route<'_> {
         is_stuck && !self.inner.lock().detours.was_declined(&self.key.target)
     }
 
-    /// Tries the nodes in turn, apart from the one that has made the `first` try.
+    /// Tries the nodes in turn. The `suspect` comes last, unless it has already made the `first` try.
     pub async fn try_other_nodes(
         &self,
-        first: Option<(NodeId, Try)>,
+        suspect: NodeId,
+        first: Option<Try>,
         slot: &mut AttemptSlot,
     ) -> Option<LogEvent> {
         let me = self.inner.settings.node;
-        let (tried, mut last) = first.unzip();
+        let mut last = first;
         let Some(prepared) = self.read() else {
             return self.put_back();
         };
-        let avoids_me = tried.is_none_or(|node| node == me);
+        let avoids_me = suspect == me;
         let mut nodes = self.candidates(&prepared);
         let majority = nodes.len() / 2 + 1;
-        nodes.retain(|node| Some(*node) != tried);
-        nodes.sort_by_key(|node| (*node == me) == avoids_me);
+        nodes.retain(|node| *node != suspect || last.is_none());
+        nodes.sort_by_key(|node| (*node == suspect, *node != me));
         let mut failures = Vec::from_iter(last.as_ref().and_then(Try::failed_to_connect));
         let mut was_declined = false;
         for node in nodes {

@@ -116,7 +116,7 @@ impl Inner {
                 decision,
                 waited_for,
                 core.lease_expiry(),
-                core.detours.contains(&key.target),
+                core.detours.contains(&key.target) || core.detours.lost_by(reference.id).is_some(),
             )
         };
         match decision {
@@ -135,7 +135,9 @@ impl Inner {
             routing,
         };
         // The rare paths are boxed, because their futures are large.
-        let event = if slot.is_remote() {
+        let event = if has_detour && let Some(suspect) = route.suspect(&slot.choice) {
+            Box::pin(route.try_other_nodes(suspect, None, slot)).await
+        } else if slot.is_remote() {
             let event = Box::pin(self.execute_remotely(prepared, start, lease_expiry, slot)).await;
             match (event, &slot.choice) {
                 (Some(event), &NodeChoice::Remote(node)) => {
@@ -145,8 +147,6 @@ impl Inner {
                 }
                 (event, _) => event,
             }
-        } else if has_detour && route.takes_detour() {
-            Box::pin(route.try_other_nodes(None, slot)).await
         } else {
             let due_us = prepared.reference.at.0.saturating_mul(1000);
             let record = || self.metrics.record_lateness(wall_us.saturating_sub(due_us));

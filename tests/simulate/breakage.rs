@@ -47,7 +47,9 @@ impl Defect {
         all.extend(directions.map(Defect::DropsLargePackets));
         all.extend(directions.map(Defect::DropsConnections));
         all.extend([700, 2_500, 4_000].map(|sync_ms| Defect::SlowDisk { sync_ms }));
-        all.extend([RouteFault::Refused, RouteFault::Dropped].map(Defect::NoRoute));
+        all.extend(
+            [RouteFault::Refused, RouteFault::Dropped, RouteFault::Lossy].map(Defect::NoRoute),
+        );
         all.extend(ControlLoop::ALL.iter().copied().map(Defect::HungLoop));
         all
     }

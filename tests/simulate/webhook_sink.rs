@@ -15,6 +15,9 @@ use serde_json::{Value, json};
 
 use crate::machine::{EPOCH_US, TrueTime};
 
+/// How long the real client waits for a request to be acknowledged.
+const ACK_TIMEOUT: Duration = Duration::from_secs(4);
+
 /// A delivery that a receiver got.
 #[derive(Clone, Debug)]
 pub struct ReceivedDelivery {
@@ -39,12 +42,14 @@ impl ReceivedDelivery {
     }
 }
 
-/// How a node fails to connect to the receivers.
+/// How a node fails to reach the receivers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RouteFault {
     Refused,
     /// Packets vanish, so connecting never ends.
     Dropped,
+    /// Connections open, but requests vanish.
+    Lossy,
 }
 
 struct SinkState {
@@ -140,12 +145,14 @@ impl Delivery for SinkClient {
         call: DeliveryRequest,
         connect_timeout: Duration,
     ) -> BoxFuture<'static, Result<DeliveryResult, RouteError>> {
-        if self.0.route_fault(self.1) != Some(RouteFault::Dropped) {
-            return self.deliver(call).map(Ok).boxed();
-        }
+        let (timeout, error) = match self.0.route_fault(self.1) {
+            Some(RouteFault::Dropped) => (connect_timeout, RouteError::ConnectTimeout),
+            Some(RouteFault::Lossy) => (ACK_TIMEOUT, RouteError::Unacknowledged),
+            _ => return self.deliver(call).map(Ok).boxed(),
+        };
         #[allow(clippy::disallowed_methods)] // Simulates the timeout.
-        let connecting = tokio::time::sleep(connect_timeout.min(call.timeout.std()));
-        connecting.map(|()| Err(RouteError::ConnectTimeout)).boxed()
+        let waiting = tokio::time::sleep(timeout.min(call.timeout.std()));
+        waiting.map(move |()| Err(error)).boxed()
     }
 
     fn deliver(&self, call: DeliveryRequest) -> BoxFuture<'static, DeliveryResult> {
@@ -155,7 +162,7 @@ impl Delivery for SinkClient {
                 Some(RouteFault::Refused) => {
                     return DeliveryResult::failed(FailureKind::Connect, "connection refused");
                 }
-                Some(RouteFault::Dropped) => {
+                Some(RouteFault::Dropped | RouteFault::Lossy) => {
                     #[allow(clippy::disallowed_methods)] // Simulates the timeout.
                     tokio::time::sleep(call.timeout.std()).await;
                     return DeliveryResult::failed(FailureKind::Timeout, "timed out");

@@ -20,7 +20,7 @@ const SUCCESS: TargetFeedback = TargetFeedback {
     },
     took: Duration::from_millis(5),
     unreachable: false,
-    unacknowledged: false,
+    lost: false,
 };
 const FAILURE: TargetFeedback = TargetFeedback {
     health: TargetHealth {
@@ -29,7 +29,7 @@ const FAILURE: TargetFeedback = TargetFeedback {
     },
     took: Duration::from_millis(5),
     unreachable: false,
-    unacknowledged: false,
+    lost: false,
 };
 
 fn reference(seq: u64) -> AttemptRef {

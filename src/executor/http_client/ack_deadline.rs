@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use super::connector::find_cause;
+use super::connector::socket_error;
 
 /// How long sent bytes may remain unacknowledged.
 const ACK_TIMEOUT: Duration = Duration::from_secs(4);
@@ -24,17 +24,23 @@ const ARMED_FOR: Duration = Duration::from_secs(10);
 /// The deadline is lifted after this many bytes without a response.
 const UNANSWERED_BYTES_MAX: usize = 32 << 10;
 
-/// Returns whether a request that was sent `elapsed` ago has failed because of the deadline.
+/// Returns whether a request that was sent `elapsed` ago has failed because of the deadline. The
+/// kernel then reports the last ICMP error, if there was one.
 pub(super) fn is_unacknowledged(error: &Error, elapsed: Duration) -> bool {
-    use io::ErrorKind::{HostUnreachable, NetworkUnreachable, TimedOut};
-    let cause = find_cause::<io::Error>(error).or_else(|| find_cause::<h2::Error>(error)?.get_io());
-    let is_lost = |cause: &io::Error| {
-        matches!(
-            cause.kind(),
-            TimedOut | HostUnreachable | NetworkUnreachable
-        )
+    use io::ErrorKind::{
+        ConnectionRefused, HostUnreachable, NetworkUnreachable, PermissionDenied, TimedOut,
     };
-    !error.is_connect() && elapsed < ARMED_FOR && cause.is_some_and(is_lost)
+    elapsed < ARMED_FOR
+        && matches!(
+            socket_error(error),
+            Some(
+                TimedOut
+                    | HostUnreachable
+                    | NetworkUnreachable
+                    | ConnectionRefused
+                    | PermissionDenied
+            )
+        )
 }
 
 /// A TCP stream whose small writes must be acknowledged within [`ACK_TIMEOUT`].

@@ -89,6 +89,20 @@ pub(super) fn find_cause<'a, E: Error + 'static>(
     causes.filter_map(|error| error.downcast_ref()).next()
 }
 
+/// Returns how an established connection has failed, if the operating system reported that.
+pub(super) fn socket_error(error: &hyper_util::client::legacy::Error) -> Option<io::ErrorKind> {
+    let cause =
+        find_cause::<io::Error>(error).or_else(|| find_cause::<h2::Error>(error)?.get_io())?;
+    (!error.is_connect()).then(|| cause.kind())
+}
+
+/// Returns the host and the port of a URL, and whether it uses TLS.
+fn destination(uri: &http::Uri) -> (&str, u16, bool) {
+    let tls = uri.scheme_str() == Some("https");
+    let port = uri.port_u16().unwrap_or(if tls { 443 } else { 80 });
+    (uri.host().unwrap_or_default(), port, tls)
+}
+
 /// A hyper connector that enforces the SSRF guard and handles proxies and TLS.
 #[derive(Clone)]
 pub(crate) struct Connector {
@@ -125,10 +139,18 @@ impl Connector {
         self.has_ack_deadline.store(true, Ordering::Relaxed);
     }
 
+    /// Opens and closes a TCP connection to the host of `uri`, or to its proxy.
+    pub(super) async fn probe(&self, uri: &http::Uri) -> Result<(), ConnectError> {
+        let (host, port, _) = destination(uri);
+        match self.proxy.as_ref().filter(|proxy| proxy.applies_to(host)) {
+            Some(proxy) => self.connect_to_proxy(proxy).await?,
+            None => connect_to_any(&self.allowed_addresses(host).await?, port).await?,
+        };
+        Ok(())
+    }
+
     async fn connect(self, uri: http::Uri) -> Result<TokioIo<Stream>, ConnectError> {
-        let host = uri.host().unwrap_or_default();
-        let tls = uri.scheme_str() == Some("https");
-        let port = uri.port_u16().unwrap_or(if tls { 443 } else { 80 });
+        let (host, port, tls) = destination(&uri);
         let proxy = self.proxy.as_ref().filter(|proxy| proxy.applies_to(host));
         let stream = match proxy {
             None => connect_to_any(&self.allowed_addresses(host).await?, port).await?,

@@ -16,7 +16,7 @@ use h2::Reason;
 use http::{Extensions, Method};
 use hyper_util::client::legacy::Error;
 
-use super::connector::{HasResponded, find_cause};
+use super::connector::{HasResponded, find_cause, socket_error};
 
 /// Maximum number of resends of an unprocessed request. After that the attempt fails and normal
 /// back-off applies.
@@ -56,6 +56,12 @@ impl Resends {
     pub fn may_have_been_processed(&self) -> bool {
         self.lost
     }
+}
+
+/// Returns whether the connection was reset in response to a request that was sent `elapsed` ago.
+pub(super) fn is_reset_at_once(error: &Error, elapsed: Duration) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset};
+    elapsed < CLOSE_RACE_WINDOW && matches!(socket_error(error), Some(ConnectionReset | BrokenPipe))
 }
 
 /// Returns whether the server guarantees that the request was not processed, or it was never sent.

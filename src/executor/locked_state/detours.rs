@@ -1,19 +1,26 @@
-//! Remembers the targets that this node cannot reach, so that not every attempt has to find out.
+//! Remembers the routes that have failed, so that not every attempt has to find out.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::executor::AttemptId;
+use crate::model::{NodeId, Seq};
+
 /// While a target has a detour, one attempt per interval still tries the direct route.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// After the other nodes have declined to help with a target, they are not asked for this long.
 const DECLINED_FOR: Duration = Duration::from_secs(2);
+/// How long the repeat of a lost request avoids the node that lost it. The repeat may have to queue.
+const LOSS_MEMORY: Duration = Duration::from_secs(600);
 
-/// Each map holds only the targets of the last seconds' attempts. Times are on the monotonic clock.
+/// The maps hold only recent failures. Times are on the monotonic clock.
 #[derive(Default)]
 pub struct Detours {
     next_recheck: BTreeMap<Arc<str>, Duration>,
     declined_until: BTreeMap<Arc<str>, Duration>,
+    /// By task and attempt number, which node lost the previous request, and when.
+    losses: BTreeMap<(Seq, u32), (NodeId, Duration)>,
 }
 
 impl Detours {
@@ -56,11 +63,25 @@ impl Detours {
         self.declined_until.contains_key(target)
     }
 
+    /// Records that `node` has lost the request of an attempt.
+    pub fn record_loss(&mut self, (seq, fence): AttemptId, node: NodeId, now: Duration) {
+        self.losses
+            .insert((seq, fence.attempt.saturating_add(1)), (node, now));
+    }
+
+    /// If this attempt repeats a lost request, returns the node that lost it.
+    pub fn lost_by(&self, (seq, fence): AttemptId) -> Option<NodeId> {
+        self.losses
+            .get(&(seq, fence.attempt))
+            .map(|(node, _)| *node)
+    }
+
     /// Forgets what has expired or is no longer used.
     pub fn sweep(&mut self, now: Duration) {
         self.next_recheck
             .retain(|_, at| now < *at + RECHECK_INTERVAL);
         self.declined_until.retain(|_, until| now < *until);
+        self.losses.retain(|_, (_, at)| now < *at + LOSS_MEMORY);
     }
 }
 
