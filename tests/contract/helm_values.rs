@@ -171,3 +171,28 @@ fn scrapes_with_a_separate_token() {
     let pod = release.pod().to_string();
     assert!(pod.contains("/etc/horolog-secret/scrape"), "{pod}");
 }
+
+#[test]
+fn values_are_not_misread() {
+    if !has_helm() {
+        return;
+    }
+    for values in [
+        "image: { tag: 1.10 }",
+        "image: { pullPolicy: always }",
+        "nodeIds: { horolog-2: 102 }",
+        "storage: { size: 10 }",
+        "storage: { size: 10GB }",
+        "resources: { limit: { memory: 1Gi } }",
+        "imagePullSecrets: [registry]",
+    ] {
+        assert!(Release::render("jobs", values).is_err(), "{values}");
+    }
+    let release = Release::render(
+        "jobs",
+        "{ image: { tag: 20261228 }, serviceAccountName: '123' }",
+    )
+    .unwrap();
+    assert_eq!(release.pod()["containers"][0]["image"], "horolog:20261228");
+    assert_eq!(release.pod()["serviceAccountName"], "123");
+}

@@ -48,7 +48,8 @@ spec:
       {{- end }}
       containers:
         - name: horolog
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          {{- $tag := .Values.image.tag | default .Chart.AppVersion }}
+          image: "{{ .Values.image.repository }}:{{ kindIs "string" $tag | ternary $tag (int64 $tag) }}"
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           {{- /* A variable cannot map a pod's number to another id, so with nodeIds each pod has its own file. */}}
           args: [serve, --config, /etc/horolog/{{ if .Values.nodeIds }}pod-$(POD_INDEX){{ else }}horolog{{ end }}.toml]
@@ -70,7 +71,7 @@ spec:
             {{- end }}
             # For CLI commands run inside the pod.
             - name: HOROLOG_TOKEN
-              valueFrom: { secretKeyRef: { name: {{ .Values.existingSecret }}, key: api-token } }
+              valueFrom: { secretKeyRef: { name: {{ .Values.existingSecret | quote }}, key: api-token } }
             {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
           {{- with .Values.extraEnvFrom }}
           envFrom: {{- toYaml . | nindent 12 }}
@@ -100,7 +101,7 @@ spec:
           configMap: { name: {{ $name }} }
         - name: secret
           secret:
-            secretName: {{ required "existingSecret: name a secret with the keys cluster-secret and api-token" .Values.existingSecret }}
+            secretName: {{ required "existingSecret: name a secret with the keys cluster-secret and api-token" .Values.existingSecret | quote }}
             defaultMode: 0440
         {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
       topologySpreadConstraints:
@@ -129,7 +130,7 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         {{- with .Values.storage.className }}
-        storageClassName: {{ . }}
+        storageClassName: {{ quote . }}
         {{- end }}
         resources: { requests: { storage: {{ .Values.storage.size }} } }
 ---

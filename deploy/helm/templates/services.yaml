@@ -41,7 +41,7 @@ spec:
       tlsConfig: {{- toYaml . | nindent 8 }}
       {{- end }}
       authorization:
-        credentials: { name: {{ .Values.existingSecret }}, key: {{ .Values.metricsTokenKey | default "api-token" }} }
+        credentials: { name: {{ .Values.existingSecret | quote }}, key: {{ .Values.metricsTokenKey | default "api-token" }} }
       relabelings:
         # The alert rules expect this job name.
         - { targetLabel: job, replacement: horolog }
