@@ -130,10 +130,12 @@ fn elapsed(since: Option<Instant>) -> Duration {
     since.map_or(Duration::ZERO, |since| since.elapsed())
 }
 
-/// Detects a full pipe or socket even while nothing is logged. Never returns.
+/// Detects a full pipe or socket even while nothing is logged, and logs how many lines were dropped
+/// once there is room again. Never returns.
 pub(crate) async fn probe() {
     let mut ticks = tokio::time::interval(PROBE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut reported = 0;
     loop {
         ticks.tick().await;
         // Readiness is edge-triggered, so only a new registration reports the current state. A
@@ -144,6 +146,14 @@ pub(crate) async fn probe() {
             BUFFER.lock().full_since = Some(Instant::now());
             drop(output.writable().await);
             BUFFER.lock().full_since = None;
+        }
+        let lines = dropped_lines() - reported;
+        if lines > 0 {
+            tracing::warn!(
+                lines,
+                "log lines were dropped because standard error was blocked"
+            );
+            reported += lines;
         }
     }
 }

@@ -92,7 +92,14 @@ fn check_directives(text: &str) -> Result<(), String> {
 
 fn filter(text: &str) -> Result<EnvFilter, String> {
     check_directives(text)?;
-    EnvFilter::try_new(text).map_err(|error| format!("telemetry.filter: {text:?}: {error}"))
+    // openraft logs an error for each membership change that it declines, which the node then repeats.
+    let quiet = if text == Telemetry::default().filter {
+        ",openraft::raft::api::management=off"
+    } else {
+        ""
+    };
+    EnvFilter::try_new(format!("{text}{quiet}"))
+        .map_err(|error| format!("telemetry.filter: {text:?}: {error}"))
 }
 
 #[cfg(test)]

@@ -96,7 +96,7 @@ impl RpcService {
                 encode_response(&notice.ok_or("the caller is not a member of this cluster")?)
             }
             _ if !caller.allows(kind) => Err(format!(
-                "node {} is not a member of this cluster",
+                "node {} is not a member of this cluster, as far as this peer knows yet",
                 hello.from
             )),
             rpc_kind::STATUS => encode_response(&members.bootstrap_status()),

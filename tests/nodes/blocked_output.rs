@@ -48,7 +48,7 @@ fn blocked_seconds(node: &Node) -> f64 {
 
 #[test]
 fn drops_lines_and_keeps_serving() {
-    let (mut cluster, _pipe) = blocked_node("trace");
+    let (mut cluster, mut pipe) = blocked_node("trace");
     let mut client = cluster.client(1);
     let mut ids = 0..;
     wait_for("dropped lines", || {
@@ -58,6 +58,15 @@ fn drops_lines_and_keeps_serving() {
         }
         (metric(&mut client, "horolog_stderr_lines_dropped_total") > 0).then_some(())
     });
+    let mut output = Vec::new();
+    wait_for("the notice in the log", || {
+        pipe.read_to_end(&mut output)
+            .expect_err("the pipe stays open");
+        String::from_utf8_lossy(&output)
+            .contains("log lines were dropped")
+            .then_some(())
+    });
+    while pipe.write(b"\n").is_ok() {}
     assert!(cluster.node(1).terminate().success());
 }
 
