@@ -49,3 +49,28 @@ pub(super) async fn choose(dir: &Path, listed: Option<&str>, listen: SocketAddr)
     );
     listed.to_owned()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn listed_address_is_used_if_the_lookup_does_not_end() {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_time()
+            .max_blocking_threads(1)
+            .build()
+            .unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let listed = "localhost:1";
+        std::fs::write(dir.path().join(FILE), listed).unwrap();
+        let chosen =
+            || runtime.block_on(choose(dir.path(), Some(listed), ([127, 0, 0, 1], 2).into()));
+        assert_eq!(chosen(), "127.0.0.1:2");
+
+        // A lookup needs the only blocking thread.
+        let (_release, released) = std::sync::mpsc::channel::<()>();
+        runtime.spawn_blocking(move || released.recv());
+        assert_eq!(chosen(), listed);
+    }
+}

@@ -6,6 +6,7 @@
 //! ```
 
 mod api_latency_tests;
+mod health_tests;
 mod progress;
 mod timing_switch_tests;
 mod workload_and_fault_timing;

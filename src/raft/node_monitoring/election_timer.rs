@@ -134,7 +134,10 @@ impl Nodes {
         let is_unwell = self.local.stall().is_some() || self.local.is_on_probation();
         let deadline = self.replica.vote_hold.election_lease_end() + HEALTHY_HEAD_START;
         self.local.is_stopping()
-            || (is_unwell && self.ctx.now() < deadline && self.can_be_replaced())
+            || (is_unwell
+                && self.ctx.now() < deadline
+                && self.can_be_replaced()
+                && !bugs::on(Bug::HeadStartSkipped))
     }
 
     fn may_campaign(&self) -> bool {

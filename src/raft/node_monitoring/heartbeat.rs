@@ -16,6 +16,7 @@ use super::cluster_timing::TimedHeartbeat;
 
 use super::status_report::NodeReport;
 use super::up_down_logging::LivenessLog;
+use crate::bugs::{self, Bug};
 use crate::model::{Level, NodeId};
 use crate::raft::common::control_loops::ticker;
 use crate::raft::common::timing_profiles::TimingProfile;
@@ -181,7 +182,9 @@ impl Nodes {
     /// A node that cannot report outcomes lets its lease expire, so that the leader redispatches the
     /// attempts that it has started instead of waiting for their results.
     fn wants_lease(&self) -> bool {
-        let loses_outcomes = self.local.are_outcomes_stuck() && self.can_be_replaced();
+        let loses_outcomes = self.local.are_outcomes_stuck()
+            && self.can_be_replaced()
+            && !bugs::on(Bug::LeaseOutlivesOutcomes);
         !self.local.is_clock_skewed() && !loses_outcomes
     }
 

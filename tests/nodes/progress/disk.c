@@ -1,9 +1,12 @@
 // A preloaded library that delays fsync and fdatasync while the file $SYNC_DELAY_FILE exists. The file holds the
 // delay in milliseconds. A delayed call creates $SYNC_DELAYED_FILE, as evidence that the fault had an effect.
+// If $SYNC_DELAY_PATH is set, only the files whose path contains it are affected.
 
 #include <errno.h>
 #include <fcntl.h>
+#include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
@@ -19,9 +22,17 @@ static long delay_ms(void) {
     return length > 0 ? atol(text) : 0;
 }
 
-static void delay(void) {
+static int is_affected(int file) {
+    const char *part = getenv("SYNC_DELAY_PATH");
+    char link[32];
+    char path[4096] = {0};
+    snprintf(link, sizeof link, "/proc/self/fd/%d", file);
+    return part == NULL || (readlink(link, path, sizeof path - 1) > 0 && strstr(path, part) != NULL);
+}
+
+static void delay(int file) {
     long ms = delay_ms();
-    if (ms == 0) {
+    if (ms == 0 || !is_affected(file)) {
         return;
     }
     close(open(getenv("SYNC_DELAYED_FILE"), O_WRONLY | O_CREAT | O_CLOEXEC, 0600));
@@ -31,11 +42,11 @@ static void delay(void) {
 }
 
 int fsync(int file) {
-    delay();
+    delay(file);
     return syscall(SYS_fsync, file);
 }
 
 int fdatasync(int file) {
-    delay();
+    delay(file);
     return syscall(SYS_fdatasync, file);
 }

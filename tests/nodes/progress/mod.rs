@@ -5,6 +5,7 @@
 //! risk: a cluster that is only slow, distant or busy must keep working.
 
 mod cases;
+mod deadlines;
 mod disk;
 mod elections;
 mod fault;
@@ -13,6 +14,7 @@ mod log_pipe;
 mod long_link;
 mod network;
 mod prometheus;
+mod routes;
 mod stability;
 mod trial;
 mod workload;

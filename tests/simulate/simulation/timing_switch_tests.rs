@@ -13,7 +13,7 @@ impl World {
     }
 
     /// Returns the leader according to `node`, without advancing the simulation.
-    fn leader_seen_by(&self, node: u64) -> Option<u64> {
+    pub(super) fn leader_seen_by(&self, node: u64) -> Option<u64> {
         let process = self.machines[node as usize - 1].process.as_ref()?;
         lock(&process.handles.part).as_ref()?.cluster().leader()
     }

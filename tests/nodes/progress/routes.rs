@@ -1,0 +1,178 @@
+//! A request that one node cannot send is sent by another, and spends no retry.
+
+use rustix::process::{Pid, Resource, Rlimit, prlimit};
+use serde_json::{Value, json};
+
+use super::fault::{Fault, Injector};
+use super::network::{DIALLED, Network};
+use super::workload::incompressible;
+use super::{BROKEN, HEALTHY, wait_balanced};
+use crate::support::cluster::Cluster;
+use crate::support::mock_webhook_receiver::{Receiver, Reply};
+use crate::support::task_helpers::{APP, stages, submit_all, task};
+use crate::support::{now_ms, wait_for};
+
+/// Enough tasks for every node to own some.
+const TASKS: u64 = 24;
+
+/// Runs [`TASKS`] large tasks with one attempt each, and returns how many tasks are dead afterwards.
+fn run(cluster: &Cluster, name: &str, url: impl Fn(u64) -> String, placement: Value) -> u64 {
+    let build = |n| {
+        let mut task = task(&format!("{name}-{n}"), now_ms(), &url(n));
+        task["retry"] = json!({ "attempts": 1 });
+        task["placement"] = placement.clone();
+        task["target"]["http"]["body"] = json!({ "data": incompressible(name) });
+        task
+    };
+    let client = &mut cluster.client(HEALTHY[0]);
+    submit_all(client, &Vec::from_iter((0..TASKS).map(build)));
+    wait_for("the tasks to finish", || {
+        let mut stages = stages(client);
+        stages.remove("done");
+        let dead = stages.remove("dead").unwrap_or(0);
+        stages.values().all(|count| *count == 0).then_some(dead)
+    })
+}
+
+/// Filters the packets to the receiver while connections to it are pooled.
+fn assert_dead_after_filter(packets: &str, verdict: &str, placement: &str, dead: u64) {
+    let mut cluster = Cluster::new(3).set("HOROLOG_CALLBACKS_BREAKER_CALLS", 1_000);
+    let Some(network) = Network::enter() else {
+        return;
+    };
+    network.mark(cluster.node(BROKEN));
+    let receiver = Receiver::start();
+    let cluster = cluster.start();
+    wait_balanced(&cluster);
+    let url = |_| receiver.url.clone();
+    assert_eq!(run(&cluster, "before", url, json!(placement)), 0);
+    network.filter(
+        &format!("{packets} tcp dport {}", receiver.address.port()),
+        verdict,
+    );
+    assert_eq!(run(&cluster, "after", url, json!(placement)), dead);
+    assert!(network.has_filtered());
+}
+
+#[test]
+fn reset_by_a_firewall_spends_no_retry() {
+    // Let bare acknowledgements pass, so that it is a request that gets the reset.
+    let packets = format!("{DIALLED} tcp flags != ack");
+    assert_dead_after_filter(&packets, "reject with tcp reset", "owner", 0);
+}
+
+#[test]
+fn icmp_rejection_spends_no_retry() {
+    assert_dead_after_filter(DIALLED, "reject", "owner", 0);
+}
+
+#[test]
+fn request_lost_on_behalf_of_another_node_spends_no_retry() {
+    assert_dead_after_filter(&format!("{DIALLED} meta length > 1400"), "drop", "hash", 0);
+}
+
+#[test]
+fn request_that_every_node_loses_is_not_repeated_forever() {
+    assert_dead_after_filter("meta length > 1400", "drop", "round_robin", TASKS);
+}
+
+#[test]
+fn only_nodes_with_the_label_stand_in() {
+    let mut cluster = Cluster::new(3);
+    Injector::attach(&mut cluster, &[Fault::StaleAllowList]).unwrap();
+    for id in [BROKEN, HEALTHY[0]] {
+        cluster
+            .node(id)
+            .env
+            .push(("HOROLOG_NODE_LABELS".into(), "zone=a".into()));
+    }
+    let receiver = Receiver::start();
+    let cluster = cluster.start();
+    wait_balanced(&cluster);
+    wait_for("all nodes to know the labels", || {
+        let knows = |id| {
+            cluster.view(id)["nodes"]
+                .to_string()
+                .matches("zone")
+                .count()
+                == 2
+        };
+        (1..=3).all(knows).then_some(())
+    });
+    assert_eq!(
+        run(
+            &cluster,
+            "zoned",
+            |_| receiver.url.clone(),
+            json!({ "label": "zone=a" })
+        ),
+        0
+    );
+    assert!(
+        receiver
+            .arrivals()
+            .iter()
+            .all(|arrival| arrival.node == HEALTHY[0])
+    );
+}
+
+#[test]
+fn node_that_gets_no_access_token_has_others_deliver() {
+    let mut cluster = Cluster::new(3);
+    Injector::attach(&mut cluster, &[Fault::StaleAllowList]).unwrap();
+    let receiver = Receiver::at("127.0.0.2:0");
+    let provider = Receiver::start();
+    let token = br#"{"access_token":"token-1","token_type":"Bearer"}"#;
+    let token_url = provider.on("/token", |_| Reply::Body(200, token.to_vec()));
+    let mut cluster = cluster.start();
+    wait_balanced(&cluster);
+    let url = |n| receiver.url(&format!("/{n}/"));
+    for n in 0..TASKS {
+        let client = json!({ "token_url": token_url, "client_id": "a", "client_secret": "s3cret" });
+        let endpoint = json!({ "url": url(n), "credentials": { "oauth2": client } });
+        let path = format!("/v1/apps/{APP}/endpoints/api-{n}");
+        wait_for("the feature level of endpoints", || {
+            cluster
+                .node(HEALTHY[0])
+                .send("PUT", &path, &[], &endpoint)
+                .is_ok()
+                .then_some(())
+        });
+    }
+    assert_eq!(run(&cluster, "oauth", url, json!("owner")), 0);
+    wait_for("the warning", || {
+        cluster
+            .node(BROKEN)
+            .logs()
+            .contains("other nodes send its requests")
+            .then_some(())
+    });
+}
+
+#[test]
+fn node_without_descriptors_has_others_deliver() {
+    let receiver = Receiver::start();
+    let mut cluster = Cluster::new(3).start();
+    wait_balanced(&cluster);
+    let pid = Pid::from_raw(cluster.node(BROKEN).pid() as i32);
+    let limit = Rlimit {
+        current: Some(3),
+        maximum: Some(3),
+    };
+    prlimit(pid, Resource::Nofile, limit).unwrap();
+    assert_eq!(
+        run(
+            &cluster,
+            "starved",
+            |_| receiver.url.clone(),
+            json!("owner")
+        ),
+        0
+    );
+    assert!(
+        receiver
+            .arrivals()
+            .iter()
+            .all(|arrival| arrival.node != BROKEN)
+    );
+}

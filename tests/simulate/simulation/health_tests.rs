@@ -1,0 +1,83 @@
+//! How stalled and slow nodes behave in elections, and what they report, in simulated time.
+
+use horolog::raft::ControlLoop;
+
+use super::api_latency_tests::SECOND_US;
+use super::*;
+
+const FOREVER_US: u64 = 3_600 * SECOND_US;
+
+#[test]
+fn readiness_status_and_explain_give_the_same_reason() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut world = World::settled_with(&dir, TimingProfile::Balanced);
+    for node in 1..=3 {
+        world.begin_fault(Fault::HungLoop(node, ControlLoop::Trigger), FOREVER_US);
+        world.begin_fault(Fault::HungLoop(node, ControlLoop::Delivery), FOREVER_US);
+    }
+    world.advance(2 * SECOND_US);
+    let mut task = crate::workload::healthy_task((EPOCH_US + world.now_us()) / 1_000 + 1_000);
+    task["id"] = json!("stuck");
+    assert_eq!(world.request(1, "/v1/tasks", Some(task)).status, 201);
+    world.advance(8 * SECOND_US);
+
+    let readiness = world.request(world.leader().unwrap(), "/readyz", None).body;
+    let reason = readiness["detail"]
+        .as_str()
+        .unwrap()
+        .strip_prefix("this node ")
+        .unwrap();
+    assert!(reason.starts_with("is stalled: "), "{reason}");
+    for node in 1..=3 {
+        for path in ["/v1/cluster", "/v1/tasks/calm/stuck/explain"] {
+            let text = world.request(node, path, None).body.to_string();
+            assert!(text.contains(reason), "{path} lacks {reason:?}: {text}");
+        }
+    }
+}
+
+/// A vote takes two syncs, and a candidate waits for it for 30 s.
+#[test]
+fn election_goes_on_after_the_wait_for_a_vote_has_ended() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut world = World::settled_with(&dir, TimingProfile::Balanced);
+    let old = world.leader().unwrap();
+    for node in 1..=3 {
+        world.begin_fault(Fault::SlowDisk(node, 16 * SECOND_US), FOREVER_US);
+    }
+    world.begin_fault(Fault::Terminate(Termination::Killed, vec![old]), FOREVER_US);
+    world.advance(32 * SECOND_US);
+    assert!(world.leader().is_none_or(|leader| leader == old));
+    for (_, fault) in std::mem::take(&mut world.active) {
+        if matches!(fault, Fault::SlowDisk(..)) {
+            world.end_fault(&fault);
+        }
+    }
+    world.within(20, |world| {
+        world.leader().is_some_and(|leader| leader != old)
+    });
+}
+
+#[test]
+fn stalled_follower_does_not_start_an_election_at_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut world = World::settled_with(&dir, TimingProfile::Balanced);
+    let stalled = world.leader().unwrap() % 3 + 1;
+    world.begin_fault(Fault::HungLoop(stalled, ControlLoop::Delivery), FOREVER_US);
+    world.within(8, |world| {
+        world.request(stalled, "/readyz", None).status == 503
+    });
+    // Without the rule, chance would decide each of these elections.
+    for _ in 0..5 {
+        let leader = world.leader().unwrap();
+        world.begin_fault(Fault::Pause(leader, false), 1_500_000);
+        world.within(8, |world| {
+            world
+                .leader_seen_by(stalled)
+                .is_some_and(|new| new != leader)
+        });
+        assert_ne!(world.leader_seen_by(stalled), Some(stalled));
+
+        world.advance(3 * SECOND_US);
+    }
+}
