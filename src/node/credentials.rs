@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::MissedTickBehavior;
 
 use super::Config;
-use super::secret_files::{check_master_keys, read};
+use super::secret_files::{check_master_keys, check_not_weaker, read};
 use crate::api::ServerTls;
 use crate::api::metric_export_helpers::{Metric, gauge, gauges};
 use crate::executor::HttpDelivery;
@@ -45,7 +45,7 @@ pub(super) struct Credentials {
 struct Credential {
     setting: &'static str,
     files: Vec<PathBuf>,
-    load: Box<dyn Fn() -> LoadResult + Send + Sync>,
+    load: Box<dyn Fn(Cause) -> LoadResult + Send + Sync>,
     /// Locked during a load, so that older content cannot replace newer.
     seen: Mutex<Seen>,
     has_failed: AtomicBool,
@@ -67,7 +67,7 @@ impl Credentials {
         &mut self,
         setting: &'static str,
         files: Vec<PathBuf>,
-        load: impl Fn() -> LoadResult + Send + Sync + 'static,
+        load: impl Fn(Cause) -> LoadResult + Send + Sync + 'static,
     ) {
         let current = fingerprint(&files);
         self.all.push(Credential {
@@ -95,9 +95,9 @@ impl Credentials {
             self.add(
                 CLUSTER_TLS,
                 vec![files.ca, files.cert, files.key],
-                move || {
+                move |_| {
                     let ends_at = tls.reload(clock.wall())?;
-                    tracing::info!(%ends_at, "new connections use the new certificates");
+                    tracing::info!(%ends_at, "reloaded {CLUSTER_TLS}; new connections use the new certificates");
                     Ok(())
                 },
             );
@@ -105,7 +105,7 @@ impl Credentials {
         self.api_tls = api_tls.clone();
         if let Some((tls, files)) = api_tls.zip(config.api_tls.clone()) {
             let clock = clock.clone();
-            self.add("api.tls", vec![files.cert, files.key], move || {
+            self.add("api.tls", vec![files.cert, files.key], move |_| {
                 tls.reload(clock.wall())?;
                 tracing::info!("reloaded the API certificate");
                 Ok(())
@@ -113,7 +113,7 @@ impl Credentials {
         }
         // Without a file, a requested reload still reads the system's certificates.
         let files = config.ca_file.iter().cloned().collect();
-        self.add("callbacks.ca_file", files, move || {
+        self.add("callbacks.ca_file", files, move |_| {
             delivery.load_ca_certificates()?;
             tracing::info!("reloaded the CA certificates for https receivers");
             Ok(())
@@ -137,8 +137,11 @@ impl Credentials {
                 continue;
             };
             let cluster = cluster.clone();
-            self.add(key, vec![file.clone()], move || {
+            self.add(key, vec![file.clone()], move |cause| {
                 let text = read(key, &file)?;
+                if cause == Cause::Poll {
+                    check_not_weaker(&text, &secret)?;
+                }
                 secret.renew(&text);
                 if key == CLUSTER_SECRET
                     && let Some(cluster) = cluster.get()
@@ -153,7 +156,7 @@ impl Credentials {
         if let Some(file) = files.master_key {
             let key = "callbacks.master_key";
             let keyring = config.keyring.clone();
-            self.add(key, vec![file.clone()], move || {
+            self.add(key, vec![file.clone()], move |_| {
                 let text = read(key, &file)?;
                 check_master_keys(&text)?;
                 keyring.renew(&text);
@@ -262,7 +265,7 @@ impl Credential {
             return false;
         }
         seen.last_load = current;
-        let result = (self.load)();
+        let result = (self.load)(cause);
         self.has_failed.store(result.is_err(), Relaxed);
         if let Err(error) = &result
             && (is_new || cause == Cause::Request)

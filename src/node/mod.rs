@@ -86,6 +86,7 @@ pub use options::Options;
 use peer_transport_setup::PeerNetwork;
 pub use replication_and_executor_startup::Part;
 pub use secret_files::SecretFiles;
+pub(crate) use secret_files::credential_values;
 pub use settings::{keys as settings_keys, load as settings_load};
 pub use system_clock::SystemClock;
 

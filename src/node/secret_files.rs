@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::Config;
-use crate::api::is_loopback;
+use crate::api::{Credential, is_loopback};
 use crate::executor::signing::MASTER_CHARS_MIN;
 use crate::log::Identity;
 use crate::model::utf8;
@@ -41,6 +41,10 @@ pub(super) enum CredentialError {
          generate one with `openssl rand -hex 32`"
     )]
     WeakMasterKey,
+    #[error(
+        "a value has only {chars} characters, so the file may be incomplete; send SIGHUP to load it anyway"
+    )]
+    Weaker { chars: usize },
 }
 
 /// What is wrong with a credential file.
@@ -77,11 +81,37 @@ pub(super) fn read(key: &str, file: &Path) -> Result<String, CredentialError> {
     };
     let bytes = std::fs::read(file).map_err(|e| invalid(FileProblem::Unreadable(e)))?;
     let text = utf8(&bytes).map_err(|reason| invalid(FileProblem::Encoding(reason)))?;
-    let text = text.trim();
-    match is_credential(text) {
-        true => Ok(text.to_owned()),
-        false => Err(invalid(FileProblem::Format)),
+    let text = credential_values(text).collect::<Vec<_>>().join("\n");
+    if !is_credential(&text) {
+        return Err(invalid(FileProblem::Format));
     }
+    Ok(text)
+}
+
+/// Returns the values in the text of a credential file.
+pub(crate) fn credential_values(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().flat_map(values_in)
+}
+
+/// Returns the words of a line that come before its comment. A generated password can start with `#`,
+/// so a single word such as `#x7Kq` is no comment.
+fn values_in(line: &str) -> impl Iterator<Item = &str> {
+    let words = line.split_ascii_whitespace();
+    let count = words.clone().count();
+    let is_value = move |word: &&str| {
+        !word.starts_with('#') || (count == 1 && !word.trim_matches('#').is_empty())
+    };
+    words.take_while(is_value)
+}
+
+/// Checks that `text` has no guessable value that is shorter than all `current` ones, as a file has
+/// whose writer has failed halfway.
+pub(super) fn check_not_weaker(text: &str, current: &Credential) -> Result<(), CredentialError> {
+    let chars = Credential::new(text).shortest_chars();
+    if chars < current.shortest_chars().min(SECRET_CHARS_RECOMMENDED) {
+        return Err(CredentialError::Weaker { chars });
+    }
+    Ok(())
 }
 
 /// The part of an error message that describes the valid format of a credential. It follows the
@@ -142,7 +172,13 @@ mod tests {
         let file = dir.path().join("token");
         for (bytes, read_as) in [
             (&b"abc\n"[..], Some("abc")),
-            (b"old\r\nnew\r\n", Some("old\r\nnew")),
+            (b"old\r\nnew\r\n", Some("old\nnew")),
+            (
+                b"# rotated by ops\nnew # for ci\n# old\n###\n#see the wiki\n",
+                Some("new"),
+            ),
+            (b"#x7Kq\na#b c\n", Some("#x7Kq\na#b\nc")),
+            (b"# no value\n", None),
             (b"\xef\xbb\xbfabc\n", Some("abc")),
             (b" \n", None),
             ("größe".as_bytes(), None),

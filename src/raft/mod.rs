@@ -84,6 +84,7 @@ pub use peer_rpc::{
     TlsFileError, TlsFiles, TransportAcceptor, add_ca_certificates, certificate_expiry,
     load_certified_key,
 };
+pub(crate) use peer_rpc::{chain_expiry, check_validity_start};
 pub use proposal::priority_queue::ProposalClass;
 pub use proposal::result::{Busy, CommittedEvent};
 pub(crate) use readiness::Unready;

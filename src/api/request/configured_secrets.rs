@@ -1,5 +1,6 @@
 //! Configured tokens and secrets, with constant-time comparison and rotation.
 
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, PoisonError, RwLock};
 use subtle::ConstantTimeEq;
 use tokio::sync::Notify;
@@ -13,6 +14,7 @@ pub struct Credential(Arc<Shared>);
 
 struct Shared {
     values: RwLock<Vec<blake3::Hash>>,
+    shortest_chars: AtomicUsize,
     renewals: Notify,
 }
 
@@ -21,6 +23,7 @@ impl Credential {
     pub fn new(text: &str) -> Credential {
         Credential(Arc::new(Shared {
             values: RwLock::new(hashes(text)),
+            shortest_chars: shortest_chars(text).into(),
             renewals: Notify::new(),
         }))
     }
@@ -35,6 +38,7 @@ impl Credential {
                 .values
                 .write()
                 .unwrap_or_else(PoisonError::into_inner) = hashes;
+            self.0.shortest_chars.store(shortest_chars(text), Relaxed);
             self.0.renewals.notify_waiters();
         }
     }
@@ -42,6 +46,11 @@ impl Credential {
     /// Returns whether `offered` is a valid value, in constant time.
     pub fn matches(&self, offered: &str) -> bool {
         self.contains(&blake3::hash(offered.as_bytes()))
+    }
+
+    /// Returns the length of the shortest valid value.
+    pub(crate) fn shortest_chars(&self) -> usize {
+        self.0.shortest_chars.load(Relaxed)
     }
 
     /// Notified whenever the values are replaced.
@@ -57,6 +66,13 @@ impl Credential {
         });
         found.into()
     }
+}
+
+fn shortest_chars(text: &str) -> usize {
+    text.split_ascii_whitespace()
+        .map(str::len)
+        .min()
+        .unwrap_or(0)
 }
 
 fn hashes(text: &str) -> Vec<blake3::Hash> {

@@ -1,5 +1,6 @@
 //! TLS for the HTTP API, with a certificate and key that can be reloaded at run time.
 
+use rustls::pki_types::CertificateDer;
 use rustls::{Error, ServerConfig};
 use std::io;
 use std::path::PathBuf;
@@ -9,7 +10,9 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use crate::model::{Span, Time};
-use crate::raft::{TlsFileError, certificate_expiry, load_certified_key};
+use crate::raft::{
+    TlsFileError, certificate_expiry, chain_expiry, check_validity_start, load_certified_key,
+};
 
 /// Setting names, for error messages.
 const CERT_SETTING: &str = "api.tls.cert";
@@ -37,6 +40,7 @@ pub struct ServerTls {
 
 struct LoadedConfig {
     server: Arc<ServerConfig>,
+    certificate: Option<CertificateDer<'static>>,
     expires: Option<Time>,
 }
 
@@ -75,9 +79,12 @@ impl ServerTls {
     /// Reloads the files. New connections use the new certificate.
     ///
     /// # Errors
-    /// As for [`ServerTls::load`]. The previous certificate stays in use.
+    /// As for [`ServerTls::load`], or the certificate is not valid yet. The previous one stays in use.
     pub fn reload(&self, now: Time) -> Result<(), ServerTlsError> {
         let config = load_config(&self.files, now)?;
+        if let Some(certificate) = &config.certificate {
+            check_validity_start((CERT_SETTING, &self.files.cert), certificate, now)?;
+        }
         *self.config.write().unwrap_or_else(PoisonError::into_inner) = config;
         Ok(())
     }
@@ -97,7 +104,7 @@ impl ServerTls {
         config.server.clone()
     }
 
-    /// Returns when the certificate in use expires.
+    /// Returns when the certificate in use, or an intermediate one, expires.
     pub(crate) fn expires_at(&self) -> Option<Time> {
         let config = self.config.read().unwrap_or_else(PoisonError::into_inner);
         config.expires
@@ -116,6 +123,8 @@ fn load_config(files: &ServerTlsFiles, now: Time) -> Result<LoadedConfig, Server
         let path = files.cert.clone();
         return Err(ServerTlsError::Expired { path, at });
     }
+    let expires = Some(chain_expiry(&chain, now));
+    let certificate = chain.first().cloned();
     let unusable = |cause| {
         let path = files.key.clone();
         match cause {
@@ -139,6 +148,7 @@ fn load_config(files: &ServerTlsFiles, now: Time) -> Result<LoadedConfig, Server
     }
     Ok(LoadedConfig {
         server: Arc::new(config),
+        certificate,
         expires,
     })
 }

@@ -13,6 +13,7 @@ use super::ApiClient;
 use super::response::{ApiResponse, BodyStream, LineStream, problem_to_error, read_body};
 use crate::cli::flag_and_file_input::parse_label_filter;
 use crate::model::Span;
+use crate::node::credential_values;
 
 /// Request timeout, excluding any time that the request asks the server to wait.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -123,7 +124,12 @@ impl<'a> ApiRequest<'a> {
         let mut request = http::Request::builder()
             .method(self.method)
             .uri(&self.target);
-        if let Some(token) = &server.token {
+        // During a rotation, the server's token file holds several values. All are valid.
+        if let Some(token) = server
+            .token
+            .as_deref()
+            .and_then(|text| credential_values(text).next())
+        {
             request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
         }
         if let Some(key) = self.idempotency_key {

@@ -49,6 +49,7 @@ pub use tls::{
     CertificateAuthority, IssueError, IssuedCertificate, PeerTls, PeerTlsError, TlsFileError,
     TlsFiles, add_ca_certificates, certificate_expiry, load_certified_key,
 };
+pub(crate) use tls::{chain_expiry, check_validity_start};
 
 /// The kind of traffic on a connection. Separate connections avoid head-of-line blocking.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

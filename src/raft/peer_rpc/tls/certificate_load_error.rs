@@ -71,6 +71,8 @@ pub(super) enum FileProblem {
     Empty,
     #[error("is malformed: {0}")]
     Malformed(pem::Error),
+    #[error("is malformed: an END line is missing, so the file may be incomplete")]
+    Truncated,
     #[error("is encrypted: `openssl pkey -in FILE` writes the key without its password")]
     Encrypted,
     #[error(

@@ -43,6 +43,7 @@ pub use certificate_authority::{CertificateAuthority, IssueError, IssuedCertific
 pub use certificate_load_error::{PeerTlsError, TlsFileError};
 pub(crate) use handshake_error_messages::explain_tls_error;
 pub use pem_files::{TlsFiles, add_ca_certificates, certificate_expiry, load_certified_key};
+pub(crate) use pem_files::{chain_expiry, check_validity_start};
 
 /// Warn when the certificate expires within this time.
 const EXPIRY_WARNING: Span = Span::days(14);

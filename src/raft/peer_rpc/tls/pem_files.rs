@@ -1,6 +1,6 @@
 //! Loads and validates PEM certificates and keys, for `cluster.tls.*` and for the API.
 
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
@@ -45,7 +45,7 @@ impl TlsMaterial {
         Ok(TlsMaterial { roots, chain, key })
     }
 
-    /// Verifies this node's certificate as its peers will, and returns its expiry time.
+    /// Verifies this node's certificate as its peers will, and returns when its chain expires.
     pub fn check(&self, files: &TlsFiles, node: NodeId, now: Time) -> Result<Time, TlsFileError> {
         let bad = |problem| TlsFileError::new("cluster.tls.cert", &files.cert, problem);
         let (first, intermediates) = self
@@ -78,7 +78,7 @@ impl TlsMaterial {
         as_server(at).map_err(|e| bad(FileProblem::InvalidForServer(e)))?;
         let client = as_client.verify_client_cert(first, intermediates, at);
         client.map_err(|e| bad(FileProblem::InvalidForClient(e)))?;
-        certificate_expiry(first).map_err(|e| bad(FileProblem::Unparsable(e)))
+        Ok(chain_expiry(&self.chain, now))
     }
 }
 
@@ -90,19 +90,52 @@ impl TlsMaterial {
 /// The certificate cannot be parsed.
 pub fn certificate_expiry(certificate: &CertificateDer<'_>) -> Result<Time, Error> {
     let parsed = ParsedCertificate::try_from(certificate)?;
-    let last = UnixTime::since_unix_epoch(Duration::from_millis(Time::MAX.0));
-    let (no_roots, provider) = (
-        RootCertStore::empty(),
-        rustls::crypto::ring::default_provider(),
-    );
-    let all = provider.signature_verification_algorithms.all;
-    let verify = rustls::client::verify_server_cert_signed_by_trust_anchor;
-    match verify(&parsed, &no_roots, &[], last, all) {
+    match verify_without_roots(&parsed, Time::MAX) {
         Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
             Ok(Time(not_after.as_secs().saturating_mul(1000)))
         }
         _ => Ok(Time::MAX),
     }
+}
+
+/// Returns when the next certificate of a chain expires. One that has expired already is a leftover,
+/// such as an old cross-signature, that clients do without.
+pub(crate) fn chain_expiry(chain: &[CertificateDer<'_>], now: Time) -> Time {
+    let expiries = chain
+        .iter()
+        .filter_map(|certificate| certificate_expiry(certificate).ok());
+    expiries.filter(|at| *at >= now).min().unwrap_or(now)
+}
+
+/// Checks that the validity of a certificate, which was read from `path`, has begun.
+pub(crate) fn check_validity_start(
+    (setting, path): (&str, &Path),
+    certificate: &CertificateDer<'_>,
+    now: Time,
+) -> Result<(), TlsFileError> {
+    match ParsedCertificate::try_from(certificate)
+        .and_then(|parsed| verify_without_roots(&parsed, now))
+    {
+        Err(error @ Error::InvalidCertificate(CertificateError::NotValidYetContext { .. })) => Err(
+            TlsFileError::new(setting, path, FileProblem::InvalidForServer(error)),
+        ),
+        _ => Ok(()),
+    }
+}
+
+/// Always fails. The error says whether the certificate's dates cover `at`.
+fn verify_without_roots(certificate: &ParsedCertificate<'_>, at: Time) -> Result<(), Error> {
+    let at = UnixTime::since_unix_epoch(Duration::from_millis(at.0));
+    let algorithms = rustls::crypto::ring::default_provider()
+        .signature_verification_algorithms
+        .all;
+    rustls::client::verify_server_cert_signed_by_trust_anchor(
+        certificate,
+        &RootCertStore::empty(),
+        &[],
+        at,
+        algorithms,
+    )
 }
 
 /// Reads a PEM file, trimming the whitespace that copy and paste leaves around lines.
@@ -129,6 +162,9 @@ fn read_certificates(key: &str, path: &Path) -> Result<Vec<CertificateDer<'stati
             path,
             diagnose_content(&pem, PemItem::Certificate),
         )),
+        Err(pem::Error::MissingSectionEnd { .. }) => {
+            Err(TlsFileError::new(key, path, FileProblem::Truncated))
+        }
         Err(e) => Err(TlsFileError::new(key, path, FileProblem::Malformed(e))),
     }
 }
