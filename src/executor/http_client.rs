@@ -17,6 +17,7 @@ mod request_builder;
 mod resend;
 mod resource_exhaustion;
 mod response_reader;
+mod send_queue;
 mod ssrf_guard;
 mod token_request;
 mod trust_store;
@@ -232,7 +233,7 @@ impl Transport {
                 response = timeout_at(deadline, &mut exchange).await;
             }
             let delivered = match response {
-                Ok(Err(error)) if is_unacknowledged(&error, sent_at.elapsed()) => {
+                Ok(Err(error)) if is_unacknowledged(&error) => {
                     return Err(RouteError::Unacknowledged);
                 }
                 Err(_) => DeliveryResult {

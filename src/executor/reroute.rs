@@ -298,7 +298,7 @@ impl Route<'_> {
         let now = self.inner.clock.steady();
         let is_new = self.inner.lock().detours.start(target, now);
         if is_new {
-            tracing::warn!("this node cannot reach {target}; other nodes send its requests");
+            tracing::warn!("this node cannot deliver to {target}; other nodes send its requests");
         }
     }
 

@@ -1,110 +1,109 @@
 //! Fails a connection soon if its packets stop reaching the receiver's host. Otherwise a request on
 //! a pooled connection would wait for its whole timeout, and look like a slow receiver.
-//!
-//! This uses Linux's `TCP_USER_TIMEOUT`, which also ends a connection whose peer is slow to read or
-//! misses one keep-alive probe. So it is set only just after a write that fits into any receive
-//! buffer.
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Once;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hyper_util::client::legacy::Error;
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::time::{Instant, Sleep, sleep_until};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 use super::connector::socket_error;
+use super::resource_exhaustion::is_exhaustion;
+use super::send_queue::SendQueue;
 
-/// How long sent bytes may remain unacknowledged.
-const ACK_TIMEOUT: Duration = Duration::from_secs(4);
-/// The deadline is lifted this long after the last write, before keep-alive probes begin.
-const ARMED_FOR: Duration = Duration::from_secs(10);
-/// The deadline is lifted after this many bytes without a response.
-const UNANSWERED_BYTES_MAX: usize = 32 << 10;
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A connection fails once this many checks in a row have found it retransmitting.
+const STUCK_CHECKS_MAX: u32 = 4;
+/// It must also have retransmitted this often in a row, which takes longer on a slow link.
+const RETRIES_MIN: u8 = 3;
+/// How the connection fails. HTTP/2 passes on only the kind of an error.
+const UNACKNOWLEDGED: io::ErrorKind = io::ErrorKind::NetworkDown;
 
-/// Returns whether a request that was sent `elapsed` ago has failed because of the deadline. The
-/// kernel then reports the last ICMP error, if there was one.
-pub(super) fn is_unacknowledged(error: &Error, elapsed: Duration) -> bool {
-    use io::ErrorKind::{
-        ConnectionRefused, HostUnreachable, NetworkUnreachable, PermissionDenied, TimedOut,
-    };
-    elapsed < ARMED_FOR
-        && matches!(
-            socket_error(error),
-            Some(
-                TimedOut
-                    | HostUnreachable
-                    | NetworkUnreachable
-                    | ConnectionRefused
-                    | PermissionDenied
-            )
-        )
+/// Returns whether a request has failed because of the deadline.
+pub(super) fn is_unacknowledged(error: &Error) -> bool {
+    socket_error(error) == Some(UNACKNOWLEDGED)
 }
 
-/// A TCP stream whose small writes must be acknowledged within [`ACK_TIMEOUT`].
+/// A TCP stream whose packets must be acknowledged. Its peer may still be slow to read or respond.
 pub(crate) struct AckDeadline {
     stream: TcpStream,
     is_enabled: bool,
-    unanswered_bytes: usize,
-    /// Set while the deadline applies. Fires when it is to be lifted.
-    armed: Option<Pin<Box<Sleep>>>,
+    /// Runs from a write until the send queue is found empty.
+    checks: Option<Interval>,
+    stuck_checks: u32,
 }
 
 impl AckDeadline {
     pub(super) fn new(stream: TcpStream, is_enabled: bool) -> AckDeadline {
         AckDeadline {
             stream,
-            is_enabled,
-            unanswered_bytes: 0,
-            armed: None,
+            is_enabled: is_enabled && cfg!(target_os = "linux"),
+            checks: None,
+            stuck_checks: 0,
         }
     }
 
-    fn record_write(&mut self, cx: &mut Context<'_>, result: &Poll<io::Result<usize>>) {
-        let Poll::Ready(Ok(bytes)) = result else {
-            return;
-        };
-        self.unanswered_bytes += bytes;
-        if !self.is_enabled || self.unanswered_bytes > UNANSWERED_BYTES_MAX {
-            return self.disarm();
+    fn before_write(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        self.check(cx)?;
+        if self.is_enabled && self.checks.is_none() {
+            let mut checks = interval_at(Instant::now() + CHECK_INTERVAL, CHECK_INTERVAL);
+            checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            self.checks = Some(checks);
+            self.stuck_checks = 0;
+            self.check(cx)?;
         }
-        let until = Instant::now() + ARMED_FOR;
-        if let Some(timer) = &mut self.armed {
-            timer.as_mut().reset(until);
-        } else {
-            set_user_timeout(&self.stream, Some(ACK_TIMEOUT));
-            self.armed = Some(Box::pin(sleep_until(until)));
-        }
-        self.poll_timer(cx);
+        Ok(())
     }
 
-    fn poll_timer(&mut self, cx: &mut Context<'_>) {
-        if self
-            .armed
-            .as_mut()
-            .is_some_and(|timer| timer.as_mut().poll(cx).is_ready())
+    /// Runs the check if it is due, and has the task woken for the next.
+    fn check(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        while let Some(checks) = &mut self.checks
+            && checks.poll_tick(cx).is_ready()
         {
-            self.disarm();
+            let Some(queue) = self.send_queue().filter(|queue| !queue.is_empty) else {
+                self.checks = None;
+                break;
+            };
+            self.stuck_checks = if queue.retries > 0 {
+                self.stuck_checks + 1
+            } else {
+                0
+            };
+            if self.stuck_checks >= STUCK_CHECKS_MAX && queue.retries >= RETRIES_MIN {
+                // Otherwise the kernel would go on sending the request after the close.
+                SockRef::from(&self.stream).set_linger(Some(Duration::ZERO))?;
+                return Err(io::Error::new(
+                    UNACKNOWLEDGED,
+                    "packets are not acknowledged",
+                ));
+            }
         }
+        Ok(())
     }
 
-    fn disarm(&mut self) {
-        if self.armed.take().is_some() {
-            set_user_timeout(&self.stream, None);
+    fn send_queue(&self) -> Option<SendQueue> {
+        static WARNING: Once = Once::new();
+        let queue = SendQueue::of(&self.stream);
+        if let Err(error) = &queue
+            && !is_exhaustion(error)
+            && self.stream.peer_addr().is_ok()
+        {
+            WARNING.call_once(|| {
+                tracing::warn!(
+                    "cannot inspect connections to receivers: {error}; a lost request waits for its \
+                     timeout unless AF_NETLINK and the module tcp_diag are available"
+                );
+            });
         }
+        queue.ok()
     }
 }
-
-#[cfg(target_os = "linux")]
-fn set_user_timeout(stream: &TcpStream, timeout: Option<Duration>) {
-    // Without the option, the request's timeout still applies.
-    let _ = socket2::SockRef::from(stream).set_tcp_user_timeout(timeout);
-}
-
-#[cfg(not(target_os = "linux"))]
-fn set_user_timeout(_: &TcpStream, _: Option<Duration>) {}
 
 impl AsyncRead for AckDeadline {
     fn poll_read(
@@ -113,10 +112,8 @@ impl AsyncRead for AckDeadline {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let result = Pin::new(&mut self.stream).poll_read(cx, buf);
-        if result.is_ready() {
-            self.unanswered_bytes = 0;
-        } else {
-            self.poll_timer(cx);
+        if result.is_pending() {
+            self.check(cx)?;
         }
         result
     }
@@ -128,9 +125,8 @@ impl AsyncWrite for AckDeadline {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let result = Pin::new(&mut self.stream).poll_write(cx, buf);
-        self.record_write(cx, &result);
-        result
+        self.before_write(cx)?;
+        Pin::new(&mut self.stream).poll_write(cx, buf)
     }
 
     fn poll_write_vectored(
@@ -138,9 +134,8 @@ impl AsyncWrite for AckDeadline {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let result = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
-        self.record_write(cx, &result);
-        result
+        self.before_write(cx)?;
+        Pin::new(&mut self.stream).poll_write_vectored(cx, bufs)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -158,35 +153,21 @@ impl AsyncWrite for AckDeadline {
 
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
     use tokio::net::TcpListener;
 
     use super::*;
 
     #[tokio::test]
-    async fn deadline_is_lifted_for_long_waits_and_large_requests() {
+    async fn peer_that_does_not_read_keeps_its_connection() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).await;
         let mut stream = AckDeadline::new(stream.unwrap(), true);
-        let deadline = |of: &AckDeadline| {
-            socket2::SockRef::from(&of.stream)
-                .tcp_user_timeout()
-                .unwrap()
-        };
-        stream.write_all(b"a").await.unwrap();
-        assert_eq!(deadline(&stream), Some(ACK_TIMEOUT));
-        tokio::time::pause();
-        tokio::time::timeout(ARMED_FOR * 2, stream.read_u8())
-            .await
-            .unwrap_err();
-        tokio::time::resume();
-        assert_eq!(deadline(&stream), None);
-        stream.write_all(b"b").await.unwrap();
-        assert_eq!(deadline(&stream), Some(ACK_TIMEOUT));
-        stream
-            .write_all(&vec![0; UNANSWERED_BYTES_MAX])
-            .await
-            .unwrap();
-        assert_eq!(deadline(&stream), None);
+        assert!(stream.send_queue().unwrap().is_empty);
+        let mut endless = tokio::io::repeat(0);
+        let writing = tokio::io::copy(&mut endless, &mut stream);
+        let result = tokio::time::timeout(CHECK_INTERVAL * (STUCK_CHECKS_MAX + 2), writing).await;
+        assert!(result.is_err(), "{result:?}");
+        assert!(!stream.send_queue().unwrap().is_empty);
     }
 }

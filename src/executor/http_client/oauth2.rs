@@ -21,6 +21,8 @@ const FAILURE_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration:
 /// Bounds of how long an attempt is deferred while a fetch is in flight. Within them the delay
 /// equals the age of the fetch, so a slow one causes few extra starts.
 const PENDING_DELAY: (Duration, Duration) = (Duration::from_millis(25), Duration::from_secs(1));
+/// A fetch that takes this long is reported, and other nodes are asked to deliver meanwhile.
+const SLOW_FETCH: Duration = Duration::from_secs(2);
 /// A token is used for at least this long after it arrives, whatever its `expires_in`. Exceeds
 /// `PENDING_DELAY`, so that deferred attempts find it valid.
 const LIFETIME_MIN: Duration = Duration::from_secs(2);
@@ -128,12 +130,21 @@ impl TokenSource {
         Some(missing.map_or(Duration::ZERO, |missing| missing.retry_in))
     }
 
-    /// Returns why the last fetch failed, unless a valid token remains.
+    /// Returns why the last fetch failed, or that this one is slow, unless a valid token remains.
     pub fn error(&self) -> Option<String> {
         let (state, now) = (self.lock(), Instant::now());
         let has_token = (state.token.as_ref()).is_some_and(|token| now < token.expires_at);
-        let failure = state.failure.as_ref().filter(|_| !has_token);
-        failure.map(|failure| failure.error.clone())
+        let is_slow = state
+            .fetch
+            .as_ref()
+            .is_some_and(|(_, since)| now >= *since + SLOW_FETCH);
+        let failure = state.failure.as_ref().map(|failure| failure.error.clone());
+        failure
+            .or_else(|| {
+                is_slow
+                    .then(|| format!("the OAuth2 token URL has not responded for {SLOW_FETCH:?}"))
+            })
+            .filter(|_| !has_token)
     }
 
     /// The task is aborted when this source is dropped.
