@@ -424,15 +424,16 @@ tests:
   - name: HorologNodeImpaired
     interval: 1m
     input_series:
-      - { series: 'horolog_node_impaired{instance="n1",node="2",reason="unreachable"}', values: '0 1x9 0x20' }
+      - { series: 'horolog_node_impaired{instance="n1",node="2",reason="unreachable"}', values: '0 1 0 1 0 1 0 1 0x20' }
+      - { series: 'horolog_node_impaired{instance="n3",node="2",reason="recovering"}', values: '0 0 1 0 1 0 1 0 1 0x20' }
     alert_rule_test:
       - eval_time: 8m
         alertname: HorologNodeImpaired
         exp_alerts:
-          - exp_labels: { instance: n1, node: "2", reason: unreachable, severity: warning }
+          - exp_labels: { node: "2", severity: warning }
             exp_annotations:
-              summary: 'Node 2 gets no shards: unreachable'
-              description: 'It makes no progress or cannot be reached, so the other nodes deliver its tasks. Check its disk, network and log.'
+              summary: 'Node 2 gets no shards'
+              description: 'It makes no progress or cannot be reached, so the other nodes deliver its tasks. `horolog cluster status` says why.'
       - { eval_time: 25m, alertname: HorologNodeImpaired, exp_alerts: [] }
   - name: HorologDeliveriesRerouted
     interval: 1m

@@ -217,12 +217,13 @@ groups:
           summary: "A task that could run has waited over 10 s, according to {{ $labels.instance }}"
           description: "`horolog cluster status` shows nodes that make no progress, and `horolog task explain` what a task waits for."
       - alert: HorologNodeImpaired
-        expr: horolog_node_impaired > 0
-        for: 1m
+        # The reason and the reporting leader can change, and the node can look healthy in between.
+        expr: max by (raft_cluster, node) (max_over_time(horolog_node_impaired[1m])) > 0
+        for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "Node {{ $labels.node }} gets no shards: {{ $labels.reason }}"
-          description: "It makes no progress or cannot be reached, so the other nodes deliver its tasks. Check its disk, network and log."
+          summary: "Node {{ $labels.node }} gets no shards"
+          description: "It makes no progress or cannot be reached, so the other nodes deliver its tasks. `horolog cluster status` says why."
       - alert: HorologDeliveriesRerouted
         # `for` exceeds the window, because a receiver that restarts can refuse one node and accept the next.
         expr: increase(horolog_deliveries_rerouted_total[10m]) > 0

@@ -206,6 +206,8 @@ bugs! {
     SlownessNotShared = "slowness-not-shared",
     /// Seeded bug: links are probed with small packets only.
     ProbeTooSmall = "probe-too-small",
+    /// Seeded bug: a node whose links are much slower than the others' counts as healthy.
+    SlowLinkIgnored = "slow-link-ignored",
     /// Seeded bug: a stalled leader that cannot transfer leadership keeps sending heartbeats.
     ResignationSkipped = "resignation-skipped",
     /// Seeded bug: an owner that does not release its shards keeps getting leases.

@@ -1,13 +1,18 @@
 //! Process statistics from the operating system.
 
+use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 
 /// Returns the number of open file descriptors (0 if unknown) and their limit.
 pub(super) fn open_files() -> (u64, u64) {
-    // Subtract one, because reading the directory uses a file descriptor itself.
-    let open = std::fs::read_dir("/dev/fd").map_or(0, |all| all.count().saturating_sub(1) as u64);
     // Report "unlimited" as the maximum value.
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let open = match std::fs::read_dir("/dev/fd") {
+        // Reading the directory uses a file descriptor itself.
+        Ok(all) => all.count().saturating_sub(1) as u64,
+        Err(error) if Errno::from_io_error(&error) == Some(Errno::MFILE) => limit,
+        Err(_) => 0,
+    };
     (open, limit)
 }
 

@@ -31,6 +31,8 @@ pub enum Defect {
     /// the fault.
     DropsLargeEntries,
     DropsConnections(Direction),
+    /// Packets queue for most of an election lease.
+    Congested(Direction),
     SlowDisk {
         sync_ms: u64,
     },
@@ -46,6 +48,7 @@ impl Defect {
         all.extend(directions.map(Defect::DropsPackets));
         all.extend(directions.map(Defect::DropsLargePackets));
         all.extend(directions.map(Defect::DropsConnections));
+        all.extend(directions.map(Defect::Congested));
         all.extend([700, 2_500, 4_000].map(|sync_ms| Defect::SlowDisk { sync_ms }));
         all.extend(
             [RouteFault::Refused, RouteFault::Dropped, RouteFault::Lossy].map(Defect::NoRoute),
@@ -66,6 +69,7 @@ impl Defect {
             Defect::DropsLargePackets(direction) => Fault::WrongMtu(links(direction), 1_400),
             Defect::DropsLargeEntries => Fault::WrongMtu(links(Direction::Outbound), 4_000),
             Defect::DropsConnections(direction) => Fault::Firewall(links(direction)),
+            Defect::Congested(direction) => Fault::Distance(links(direction), 700_000),
             Defect::SlowDisk { sync_ms } => Fault::SlowDisk(node, sync_ms * 1_000),
             Defect::HungLoop(which) => Fault::HungLoop(node, which),
             Defect::HungDisk => Fault::DiskStall(node),

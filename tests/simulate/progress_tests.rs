@@ -53,3 +53,8 @@ fn progress_despite_a_hung_loop() {
 fn progress_despite_lost_entries() {
     assert_progress(|defect| *defect == Defect::DropsLargeEntries);
 }
+
+#[test]
+fn progress_despite_congestion() {
+    assert_progress(|defect| matches!(defect, Defect::Congested(_)));
+}

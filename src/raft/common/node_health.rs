@@ -40,7 +40,7 @@ pub(crate) enum Stall {
     SlowDisk,
     #[error(
         "it cannot exchange full-size packets with a majority of the nodes in both \
-         directions; check firewalls and the MTU"
+         directions and in time; check firewalls, the MTU and congestion"
     )]
     Network { is_log_stuck: bool },
     #[error("{} makes no progress", .0.name())]

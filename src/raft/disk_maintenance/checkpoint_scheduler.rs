@@ -18,6 +18,8 @@ use crate::raft::proposal::result::Busy;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A requested checkpoint that has not started within this time is requested again.
 const START_TIMEOUT: Duration = Duration::from_millis(100);
+/// A checkpoint that has not ended is logged at this interval.
+const SLOW_CHECKPOINT: Duration = Duration::from_secs(60);
 /// How long to wait for an on-demand checkpoint. The checkpoint continues after the timeout.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -32,6 +34,7 @@ impl DiskManager {
         let mut last_started = self.ctx.now();
         let mut retention = LogRetention::new(self.cadence.kept, self.cadence.kept_bytes);
         let mut purging = 0;
+        let mut last_warned = Duration::ZERO;
         let mut ticks = tokio::time::interval(CHECK_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -74,6 +77,14 @@ impl DiskManager {
                 let _ = raft.trigger().purge_log(upto).await;
             }
             if dirty.is_checkpointing() {
+                let now = self.ctx.now();
+                if now >= last_started.max(last_warned) + SLOW_CHECKPOINT {
+                    last_warned = now;
+                    let running_for = now.saturating_sub(last_started);
+                    tracing::warn!(
+                        "a checkpoint has been running for {running_for:.0?}; check the disk"
+                    );
+                }
                 continue;
             }
             let Cadence { entries, age, .. } = self.cadence;

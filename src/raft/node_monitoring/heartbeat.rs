@@ -169,20 +169,20 @@ impl Nodes {
             self.leader_tracker
                 .record_progress(response.report.applied, applied, now);
         }
-        let middle_us = sent_us as i64 + (now.saturating_sub(sent).as_micros() / 2) as i64;
-        self.registry.record(
-            response.report.clone(),
-            now,
-            response.wall_us as i64 - middle_us,
-        );
+        let round_trip = now.saturating_sub(sent);
+        let measured_us =
+            response.wall_us as i64 - sent_us as i64 - (round_trip.as_micros() / 2) as i64;
+        let offset_us = self.registry.revised_offset_us(id, measured_us, round_trip);
+        self.registry
+            .record(response.report.clone(), now, offset_us);
         self.send_high_water_mark(&member, &response.report).await;
         self.refresh_profile(id, &response).await;
     }
 
-    /// A node that cannot report outcomes lets its lease expire, so that the leader redispatches the
+    /// A node that cannot report outcomes in time lets its lease expire, so that the leader redispatches the
     /// attempts that it has started instead of waiting for their results.
     fn wants_lease(&self) -> bool {
-        let loses_outcomes = self.local.are_outcomes_stuck()
+        let loses_outcomes = (self.local.are_outcomes_stuck() || self.has_poorest_links())
             && self.can_be_replaced()
             && !bugs::on(Bug::LeaseOutlivesOutcomes);
         !self.local.is_clock_skewed() && !loses_outcomes

@@ -5,6 +5,7 @@ use bincode::{Decode, Encode};
 use std::fmt;
 
 use super::Nodes;
+use super::link::LinkState;
 use crate::model::NodeId;
 use crate::raft::common::node_health::Stall;
 
@@ -115,6 +116,23 @@ impl Nodes {
             self.blames_link_on(id)
                 .then_some(Impairment::BrokenLink { to })
         };
-        self.reported_impairment(id).or_else(link)
+        self.reported_impairment(id)
+            .or_else(link)
+            .or_else(|| self.broken_link_to_leader(id))
+    }
+
+    /// A node that this one hears still gets no work if the leader cannot reach it.
+    fn broken_link_to_leader(&self, id: NodeId) -> Option<Impairment> {
+        let to = self
+            .replica
+            .leader()
+            .filter(|leader| *leader != self.ctx.node)?;
+        let report = self
+            .health_of(to)
+            .filter(|report| report.impairment.is_none())?;
+        // A node of an earlier release sends no reports, so its links always look down.
+        let is_down =
+            report.links.get(&id) == Some(&LinkState::Down) && self.health_of(id).is_some();
+        is_down.then_some(Impairment::BrokenLink { to })
     }
 }

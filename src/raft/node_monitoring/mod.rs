@@ -31,6 +31,7 @@ pub(crate) mod heartbeat;
 pub(crate) mod impairment;
 pub(crate) mod leader_lease;
 pub(crate) mod leader_tracking;
+mod link;
 pub(crate) mod peer_authorization;
 pub(crate) mod peer_health;
 pub(crate) mod peer_profile_exchange;

@@ -1,9 +1,5 @@
 //! Exchanges health reports with every peer, and probes the links to them.
 //!
-//! A heartbeat is small, and proves only that one of two nodes can dial the other. A *link* works if
-//! each node can dial the other and send it more than one full packet. It is *broken* if that fails
-//! while reports still arrive; a silent peer is merely down.
-//!
 //! Earlier releases answer neither request, so their links never count as broken.
 
 use bincode::{Decode, Encode};
@@ -16,6 +12,7 @@ use std::time::Duration;
 
 use super::Nodes;
 use super::impairment::Impairment;
+use super::link::{Link, LinkState};
 use crate::bugs::{self, Bug};
 use crate::model::NodeId;
 use crate::raft::common::control_loops::ticker;
@@ -25,8 +22,8 @@ use crate::raft::peer_rpc::{ConnectionClass, rpc_kind};
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout of a report or probe, and the age at which a report is ignored.
 const TIMEOUT: Duration = Duration::from_millis(1_500);
-/// A link is broken after this many intervals without a probe in one of its directions.
-const MISSED_PROBES_MAX: u32 = 6;
+/// A probe is late if it takes this much longer than the longest round trip of the timing.
+const PROBE_SLACK: Duration = Duration::from_millis(250);
 /// Larger than an Ethernet frame.
 static PROBE: [u8; 2_048] = [0; 2_048];
 /// A warning is logged after this many consecutive round trips that are too long for the timing.
@@ -37,8 +34,8 @@ const SLOW_ROUND_TRIPS_MAX: u32 = 10;
 pub(crate) struct HealthReport {
     pub(crate) impairment: Option<Impairment>,
     pub(crate) pace: LogPace,
-    /// The peers that it probes. A node that is joining or lags may not know all members yet.
-    peers: Vec<NodeId>,
+    /// The links that it probes. A node that is joining or lags may not know all members yet.
+    pub(super) links: BTreeMap<NodeId, LinkState>,
 }
 
 /// How fast a node's log moves, by which its peers tell a slow cluster from a fault of their own.
@@ -54,8 +51,7 @@ pub(crate) struct LogPace {
 struct Peer {
     /// The latest report, and when it arrived.
     report: Option<(HealthReport, Duration)>,
-    missed_inbound: u32,
-    missed_outbound: u32,
+    link: Link,
     slow_round_trips: u32,
 }
 
@@ -129,14 +125,8 @@ impl Nodes {
     fn expect_probes(&self, id: NodeId) -> bool {
         self.health.update(id, |peer| {
             let report = peer.fresh_report(self.ctx.now());
-            let is_heard = report.is_some_and(|report| report.peers.contains(&self.ctx.node));
-            for missed in [&mut peer.missed_inbound, &mut peer.missed_outbound] {
-                *missed = if is_heard {
-                    missed.saturating_add(1)
-                } else {
-                    0
-                };
-            }
+            let is_heard = report.is_some_and(|report| report.links.contains_key(&self.ctx.node));
+            peer.link.begin_interval(is_heard);
             is_heard
         })
     }
@@ -185,8 +175,11 @@ impl Nodes {
             body,
             TIMEOUT,
         );
+        let deadline = self.ctx.now() + self.ctx.timing.leases().round_trip_max() + PROBE_SLACK;
         if call.await.is_ok() {
-            self.health.update(id, |peer| peer.missed_outbound = 0);
+            let is_timely = self.ctx.now() <= deadline || bugs::on(Bug::SlowLinkIgnored);
+            self.health
+                .update(id, |peer| peer.link.record_outbound(is_timely));
         }
     }
 
@@ -197,7 +190,7 @@ impl Nodes {
     }
 
     pub(crate) fn handle_probe(&self, from: NodeId) {
-        self.health.update(from, |peer| peer.missed_inbound = 0);
+        self.health.update(from, |peer| peer.link.record_inbound());
     }
 
     pub(crate) fn set_log_pace(&self, pace: LogPace) {
@@ -206,11 +199,18 @@ impl Nodes {
 
     fn own_health(&self) -> HealthReport {
         let pace = self.health.lock().own_pace;
-        let peers = self.replica.members().into_keys().collect();
+        let peers = self
+            .replica
+            .members()
+            .into_keys()
+            .filter(|id| *id != self.ctx.node);
+        let links = peers
+            .map(|id| (id, self.health.update(id, |peer| peer.link.state())))
+            .collect();
         HealthReport {
             impairment: self.own_impairment(),
             pace,
-            peers,
+            links,
         }
     }
 
@@ -227,18 +227,42 @@ impl Nodes {
         !self.health.lock().peers.is_empty()
     }
 
-    pub(crate) fn is_link_broken(&self, id: NodeId) -> bool {
-        let inner = self.health.lock();
-        let missed = |peer: &Peer| peer.missed_inbound.max(peer.missed_outbound);
-        inner
+    fn link_is(&self, id: NodeId, condition: fn(&Link) -> bool) -> bool {
+        self.health
+            .lock()
             .peers
             .get(&id)
-            .is_some_and(|peer| missed(peer) >= MISSED_PROBES_MAX)
+            .is_some_and(|peer| condition(&peer.link))
     }
 
-    /// Returns whether broken links alone keep this node from working with a majority.
+    pub(crate) fn is_link_broken(&self, id: NodeId) -> bool {
+        self.link_is(id, Link::is_broken)
+    }
+
+    /// Returns whether its links alone keep this node from working with a majority.
     pub(crate) fn is_cut_off(&self) -> bool {
-        !self.is_majority(|id| !self.is_link_broken(id)) && !self.replica.voters().is_empty()
+        let is_connected = self.is_majority(|id| !self.is_link_broken(id));
+        (!is_connected && !self.replica.voters().is_empty()) || self.has_poorest_links()
+    }
+
+    /// Returns whether this node needs poor links to reach a majority, while a peer reaches one over good
+    /// links. If all links are poor, no node is to blame.
+    pub(super) fn has_poorest_links(&self) -> bool {
+        if self.is_majority(|id| !self.link_is(id, Link::is_poor)) {
+            return false;
+        }
+        let is_well_connected = |peer: NodeId| {
+            // Over a poor link, reports are late too, so the last one has to do.
+            let report = self.health.update(peer, |peer| peer.report.clone());
+            let links = report.unwrap_or_default().0.links;
+            self.is_majority(|id| {
+                id == peer || (id != self.ctx.node && links.get(&id) == Some(&LinkState::Good))
+            })
+        };
+        let voters = self.replica.voters();
+        voters
+            .iter()
+            .any(|id| self.link_is(*id, Link::is_poor) && is_well_connected(*id))
     }
 
     /// Returns whether the other voters are a healthy majority, so that this node is not needed.

@@ -11,6 +11,9 @@ use crate::raft::common::executor_hooks::HandlerNames;
 use crate::raft::common::node_health::ScrubStats;
 use crate::state::StateHash;
 
+/// The largest clock offset that a delayed heartbeat can feign.
+const OFFSET_ERROR_MAX: Duration = Duration::from_millis(200);
+
 /// A node's status, as sent in heartbeats. Its wire format must not change, because other releases
 /// decode it.
 #[derive(Clone, Debug, Default, PartialEq, Encode, Decode)]
@@ -74,6 +77,24 @@ impl PeerRegistry {
                 offset_us,
             },
         );
+    }
+
+    /// Returns the estimate of a peer's clock offset after a new measurement. That can be wrong by half its
+    /// round trip, so a slow one moves the estimate no further than it proves.
+    pub(super) fn revised_offset_us(
+        &self,
+        node: NodeId,
+        measured_us: i64,
+        round_trip: Duration,
+    ) -> i64 {
+        let doubt_us = (round_trip / 2)
+            .saturating_sub(OFFSET_ERROR_MAX)
+            .as_micros() as i64;
+        let previous_us = self
+            .lock()
+            .get(&node)
+            .map_or(0, |received| received.offset_us);
+        previous_us.clamp(measured_us - doubt_us, measured_us + doubt_us)
     }
 
     pub(crate) fn report(&self, node: NodeId) -> Option<(NodeReport, i64)> {
@@ -195,6 +216,18 @@ mod tests {
             );
         }
         registry
+    }
+
+    #[test]
+    fn delayed_heartbeat_neither_feigns_nor_hides_skew() {
+        let registry = registry(&[(2, 0), (3, 900_000)]);
+        let slow = Duration::from_secs(2);
+        assert_eq!(registry.revised_offset_us(2, 1_000_000, slow), 200_000);
+        assert_eq!(registry.revised_offset_us(3, -100_000, slow), 700_000);
+        assert_eq!(
+            registry.revised_offset_us(2, 600_000, Duration::from_millis(400)),
+            600_000
+        );
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use super::fault::Fault::{self, BlockedLog, Drain, Hung, Packets, SlowDisk, StaleAllowList};
 use super::fault::Loss::{
-    Inbound, LargeFromPeers, LargeToPeers, LargeToReceiver, Outbound, ReceiverDropped,
+    Congestion, Inbound, LargeFromPeers, LargeToPeers, LargeToReceiver, Outbound, ReceiverDropped,
     ReceiverRejected,
 };
 use super::trial::Role::{Follower, Leader};
@@ -32,6 +32,7 @@ full_cases! {
     soak_leader_outbound_dropped: Leader, [Packets(Outbound)];
     soak_leader_large_packets_in: Leader, [Packets(LargeFromPeers)];
     soak_leader_large_packets_out: Leader, [Packets(LargeToPeers)];
+    soak_leader_congested: Leader, [Packets(Congestion)];
     soak_leader_wrong_mtu: Leader, WRONG_MTU;
     soak_leader_disk_1500ms: Leader, [SlowDisk(1_500)];
     soak_leader_disk_4s: Leader, [SlowDisk(4_000)];
@@ -51,6 +52,7 @@ full_cases! {
     soak_follower_outbound_dropped: Follower, [Packets(Outbound)];
     soak_follower_large_packets_in: Follower, [Packets(LargeFromPeers)];
     soak_follower_large_packets_out: Follower, [Packets(LargeToPeers)];
+    soak_follower_congested: Follower, [Packets(Congestion)];
     soak_follower_wrong_mtu: Follower, WRONG_MTU;
     soak_follower_disk_1500ms: Follower, [SlowDisk(1_500)];
     soak_follower_disk_4s: Follower, [SlowDisk(4_000)];

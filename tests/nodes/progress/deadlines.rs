@@ -79,7 +79,12 @@ fn soak_request_for_a_hung_checkpoint_ends() {
         .post("/v1/lifecycle/checkpoint", &json!({}))
         .unwrap()
         .expect(504);
-    assert!(disk.has_delayed());
+    assert!(
+        cluster
+            .node(1)
+            .logs()
+            .contains("a checkpoint has been running for")
+    );
 }
 
 #[test]

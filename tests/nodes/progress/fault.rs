@@ -38,6 +38,8 @@ pub enum Loss {
     Inbound,
     /// The node cannot dial its peers, but they can dial it.
     Outbound,
+    /// The node can send its peers only 16 kB per second.
+    Congestion,
     LargeFromPeers,
     LargeToPeers,
     LargeToReceiver,
@@ -56,6 +58,11 @@ impl Loss {
         match self {
             Loss::Inbound => discard(format!("tcp dport {own}")),
             Loss::Outbound => discard(format!("{DIALLED} tcp dport {peers}")),
+            Loss::Congestion => {
+                let excess = "limit rate over 8 kbytes/second";
+                discard(format!("tcp sport {own} {excess}"));
+                discard(format!("{DIALLED} tcp dport {peers} {excess}"));
+            }
             Loss::LargeFromPeers => {
                 discard(format!("{LARGE} tcp dport {own}"));
                 discard(format!("{LARGE} {DIALLED} tcp sport {peers}"));

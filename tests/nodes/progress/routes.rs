@@ -9,7 +9,7 @@ use super::workload::incompressible;
 use super::{BROKEN, HEALTHY, wait_balanced};
 use crate::support::cluster::Cluster;
 use crate::support::mock_webhook_receiver::{Receiver, Reply};
-use crate::support::task_helpers::{APP, stages, submit_all, task};
+use crate::support::task_helpers::{APP, metric, stages, submit_all, task};
 use crate::support::{now_ms, wait_for};
 
 /// Enough tasks for every node to own some.
@@ -21,7 +21,7 @@ fn run(cluster: &Cluster, name: &str, url: impl Fn(u64) -> String, placement: Va
         let mut task = task(&format!("{name}-{n}"), now_ms(), &url(n));
         task["retry"] = json!({ "attempts": 1 });
         task["placement"] = placement.clone();
-        task["target"]["http"]["body"] = json!({ "data": incompressible(name) });
+        task["target"]["http"]["body"] = json!({ "data": incompressible(name).repeat(10) });
         task
     };
     let client = &mut cluster.client(HEALTHY[0]);
@@ -117,11 +117,18 @@ fn only_nodes_with_the_label_stand_in() {
 }
 
 #[test]
-fn node_that_gets_no_access_token_has_others_deliver() {
+fn node_that_waits_for_an_access_token_has_others_deliver() {
     let mut cluster = Cluster::new(3);
-    Injector::attach(&mut cluster, &[Fault::StaleAllowList]).unwrap();
-    let receiver = Receiver::at("127.0.0.2:0");
+    let Some(network) = Network::enter() else {
+        return;
+    };
+    network.mark(cluster.node(BROKEN));
+    let receiver = Receiver::start();
     let provider = Receiver::start();
+    network.filter(
+        &format!("{DIALLED} tcp dport {}", provider.address.port()),
+        "drop",
+    );
     let token = br#"{"access_token":"token-1","token_type":"Bearer"}"#;
     let token_url = provider.on("/token", |_| Reply::Body(200, token.to_vec()));
     let mut cluster = cluster.start();
@@ -159,7 +166,10 @@ fn node_without_descriptors_has_others_deliver() {
         current: Some(3),
         maximum: Some(3),
     };
+    let mut scraper = cluster.client(BROKEN);
+    assert!(metric(&mut scraper, "process_open_fds") > 3);
     prlimit(pid, Resource::Nofile, limit).unwrap();
+    assert!(metric(&mut scraper, "process_open_fds") >= metric(&mut scraper, "process_max_fds"));
     assert_eq!(
         run(
             &cluster,

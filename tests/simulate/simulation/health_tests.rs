@@ -81,3 +81,21 @@ fn stalled_follower_does_not_start_an_election_at_once() {
         world.advance(3 * SECOND_US);
     }
 }
+
+#[test]
+fn bystander_reports_a_node_that_the_leader_cannot_reach() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut world = World::settled_with(&dir, TimingProfile::Balanced);
+    let leader = world.leader().unwrap();
+    let parted = leader % 3 + 1;
+    let bystander = parted % 3 + 1;
+    world.begin_fault(
+        Fault::Partition(vec![(leader, parted), (parted, leader)], "parted"),
+        FOREVER_US,
+    );
+    world.within(7, |world| {
+        let status = world.request(bystander, "/v1/cluster", None).body;
+        let problem = status["nodes"][parted as usize - 1]["problem"].to_string();
+        problem.contains(&format!("with node {leader}"))
+    });
+}

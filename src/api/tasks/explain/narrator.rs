@@ -219,7 +219,10 @@ impl<'a> Narrator<'a> {
                 RedispatchCause::Unsent,
                 "Its node could not send the request",
             ),
-            RELEASE_CAUSE => (RedispatchCause::Released, "Its worker released the lease"),
+            RELEASE_CAUSE => (
+                RedispatchCause::Released,
+                "Its worker released the lease or never received it",
+            ),
             crate::state::State::RESTORE_ACTOR => {
                 (RedispatchCause::ShardMoved, "It was restored from a backup")
             }
