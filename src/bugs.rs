@@ -216,6 +216,8 @@ bugs! {
     RerouteSkipped = "reroute-skipped",
     /// Seeded bug: a request that one node's network loses spends a retry.
     LostRequestCounted = "lost-request-counted",
+    /// Seeded bug: an unsent attempt is queued again although the log shows it as running.
+    RunningRequeued = "running-requeued",
     /// Seeded bug: a node that cannot report the outcomes of its attempts keeps its lease.
     LeaseOutlivesOutcomes = "lease-outlives-outcomes",
     /// Seeded bug: a stalled node campaigns as early as the healthy ones.

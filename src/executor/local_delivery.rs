@@ -209,9 +209,8 @@ impl Inner {
 
     /// Schedules another try for an attempt that lacks local resources or credentials.
     ///
-    /// If the task's shard is being moved to another node, this node has already reported the
-    /// attempt as started and cannot hold it back. In that case, returns an event that asks the
-    /// cluster to dispatch the attempt again.
+    /// If this node has already reported the attempt as started, it cannot hold it back. In that case,
+    /// returns an event that asks the cluster to dispatch the attempt again.
     pub fn defer_start(
         &self,
         key: &FlowKey,

@@ -17,7 +17,6 @@ use super::locked_state::NodeChoice;
 use super::prepare_attempt::PreparedAttempt;
 use super::run_attempt::AttemptSlot;
 use super::shared_state::Inner;
-use super::start_reporter_and_sweeper::REPORT_AGE;
 use crate::bugs::{self, Bug};
 use crate::model::{LogEvent, NodeId, Placement, Time, Verdict, Wait};
 use crate::raft::random_below;
@@ -304,10 +303,6 @@ impl Route<'_> {
 
     /// Starts the attempt again later, at no cost in retries.
     fn put_back(&self) -> Option<LogEvent> {
-        // Once the log may show the attempt as running, only the log can take that back.
-        if self.inner.clock.wall().since(self.start.0).std() >= REPORT_AGE {
-            return Some(redispatch(self.reference.id, UNSENT_CAUSE));
-        }
         self.inner
             .start_again_after(self.key, self.reference, RETRY_DELAY)
     }

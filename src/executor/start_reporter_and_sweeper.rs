@@ -13,7 +13,7 @@ use super::shared_state::{Inner, LOOKUP_BATCH_SIZE};
 use crate::model::{Fence, NodeId, Seq, Started, Time};
 
 /// How long an attempt must run before its start is recorded in the log.
-pub(super) const REPORT_AGE: Duration = Duration::from_secs(1);
+const REPORT_AGE: Duration = Duration::from_secs(1);
 /// Interval between checks for long-running attempts, while any start is not yet recorded in the
 /// log.
 const REPORT_EVERY: Duration = Duration::from_millis(250);

@@ -109,7 +109,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         Bug::HungLoopIgnored | Bug::LeaseOutlivesOutcomes => &[Scenario("despite_a_hung_loop")],
         Bug::SlowDiskIgnored => &[Scenario("despite_a_bad_disk")],
         Bug::LagIgnored | Bug::SlownessNotShared => &[Tests("raft::health")],
-        Bug::SlowLinkIgnored => &[Scenario("despite_congestion")],
+        Bug::SlowLinkIgnored | Bug::RunningRequeued => &[Scenario("despite_congestion")],
         Bug::ProbeTooSmall => &[Scenario("despite_a_wrong_mtu")],
         Bug::ReleaseAwaitedForever => &[Scenario("despite_a_firewall")],
         Bug::RerouteSkipped | Bug::LostRequestCounted => &[Scenario("despite_no_route")],

@@ -50,6 +50,8 @@ pub struct TrackedAttempt {
     pub waited_for_node: bool,
     /// Whether the attempt may have been in a queue already.
     pub was_queued: bool,
+    /// Whether its start has been sent to the log, which then shows it as running.
+    pub is_reported: bool,
 }
 
 /// Records that an attempt is held back from starting because cancels or updates of its task are
@@ -88,6 +90,7 @@ impl AttemptTable {
                     phase: AttemptPhase::Held,
                     waited_for_node: false,
                     was_queued: false,
+                    is_reported: false,
                 }
             });
         new
@@ -254,7 +257,8 @@ impl AttemptTable {
                 break;
             }
             self.unreported.pop_front();
-            if open {
+            if open && let Some(entry) = self.entries.get_mut(&id) {
+                entry.is_reported = true;
                 long_running.push((id.0, id.1, wall));
             }
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::attempt_phases::AttemptPhase;
 use super::node_placement::{NodeChoice, PlacementContext};
 use super::{AttemptRef, Core, FlowKey};
+use crate::bugs::{self, Bug};
 use crate::executor::flow_control::FlowHash;
 use crate::model::{NodeId, Placement, Time};
 use crate::raft::{LiveNode, LiveNodes, random_below};
@@ -131,9 +132,8 @@ impl Core {
 
     /// Marks a started attempt as waiting again, when it certainly was not delivered.
     ///
-    /// Returns false if the attempt's shard is being moved to another node. This node has then
-    /// already reported the attempt as started, so the caller must propose an event that dispatches
-    /// it again.
+    /// Returns false if this node has reported the attempt as started, because it took long or its shard
+    /// is being moved. The caller must then propose an event that dispatches it again.
     pub fn revert_start(
         &mut self,
         key: &FlowKey,
@@ -144,9 +144,12 @@ impl Core {
         let Some(entry) = self.attempts.get(id) else {
             return true;
         };
+        let is_reported = entry.is_reported && !bugs::on(Bug::RunningRequeued);
         match entry.phase {
             AttemptPhase::Started { closed: true } => self.attempts.remove(id),
-            AttemptPhase::Started { closed: false } if self.released.contains(id, entry.hash) => {
+            AttemptPhase::Started { closed: false }
+                if is_reported || self.released.contains(id, entry.hash) =>
+            {
                 return false;
             }
             AttemptPhase::Started { closed: false } => match until {

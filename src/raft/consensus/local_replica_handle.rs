@@ -100,6 +100,16 @@ impl Replica {
             .collect()
     }
 
+    pub(crate) fn member_count(&self) -> usize {
+        self.raft().map_or(0, |raft| {
+            raft.server_metrics()
+                .borrow_watched()
+                .membership_config
+                .nodes()
+                .count()
+        })
+    }
+
     pub(crate) fn voters(&self) -> Vec<NodeId> {
         let Some(raft) = self.raft() else {
             return Vec::new();

@@ -224,7 +224,7 @@ impl Nodes {
     }
 
     pub(crate) fn has_peers(&self) -> bool {
-        !self.health.lock().peers.is_empty()
+        self.replica.member_count() > 1
     }
 
     fn link_is(&self, id: NodeId, condition: fn(&Link) -> bool) -> bool {

@@ -47,14 +47,20 @@ fn election_goes_on_after_the_wait_for_a_vote_has_ended() {
     }
     world.begin_fault(Fault::Terminate(Termination::Killed, vec![old]), FOREVER_US);
     world.advance(32 * SECOND_US);
-    assert!(world.leader().is_none_or(|leader| leader == old));
+    assert!(
+        world
+            .leader_seen_by(old % 3 + 1)
+            .is_none_or(|leader| leader == old)
+    );
     for (_, fault) in std::mem::take(&mut world.active) {
         if matches!(fault, Fault::SlowDisk(..)) {
             world.end_fault(&fault);
         }
     }
     world.within(20, |world| {
-        world.leader().is_some_and(|leader| leader != old)
+        world
+            .leader_seen_by(old % 3 + 1)
+            .is_some_and(|leader| leader != old)
     });
 }
 
