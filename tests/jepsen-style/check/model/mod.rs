@@ -379,7 +379,9 @@ impl Model {
                 && task.owner == former_owner(task)
                 && !kept.contains(&(**seq, task.fence))
         });
-        let open: Vec<u64> = open.map(|(seq, _)| *seq).collect();
+        let mut open: Vec<u64> = open.map(|(seq, _)| *seq).collect();
+        // The order decides which task gets a limited endpoint's credit.
+        open.sort_by_key(|seq| self.tasks[seq].at);
         let node = event["node"].as_u64().unwrap_or(0);
         for number in &shards {
             self.epochs.insert(*number, self.epoch);
