@@ -110,6 +110,10 @@ impl Breakage {
             choices.retain(|other| discriminant(other) != discriminant(&defect));
             defects.push(defect);
         }
+        // A link has one MTU, and the larger one must not replace the smaller.
+        if defects.contains(&Defect::DropsLargePackets(Direction::Outbound)) {
+            defects.retain(|defect| *defect != Defect::DropsLargeEntries);
+        }
         Breakage { role, defects }
     }
 }
