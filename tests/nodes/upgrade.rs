@@ -12,7 +12,7 @@ use crate::support::mock_webhook_receiver::Receiver;
 use crate::support::node_process::binary;
 use crate::support::ports::closed_url;
 use crate::support::redelivery_checks::assert_redeliveries_explained;
-use crate::support::replica_consistency::assert_same_state;
+use crate::support::replica_consistency::{assert_same_state, assert_same_state_under_load};
 use crate::support::schedule_helpers::{
     counts, create, definition, ok, planned_runs, wait_clean_audit,
 };
@@ -301,7 +301,7 @@ fn upgrade(cluster: &mut Cluster) {
         cluster.wait_ready();
         sleep_for(PHASE_DURATION);
         let leader = cluster.wait_ready();
-        let compared = assert_same_state(cluster);
+        let compared = assert_same_state_under_load(cluster);
         println!("node {id} is new, node {leader} leads, hashes equal at {compared} indexes");
         if id < 3 {
             assert_new_features_gated(cluster);

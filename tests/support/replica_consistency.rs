@@ -11,6 +11,20 @@ use super::wait_for;
 /// compared on all nodes.
 #[track_caller]
 pub fn assert_same_state(cluster: &Cluster) -> usize {
+    compare_states(cluster, |last| last)
+}
+
+/// Like [`assert_same_state`], for nodes that may never be seen at the same last index. Waits until all
+/// have a hash that covers the writes so far.
+#[track_caller]
+pub fn assert_same_state_under_load(cluster: &Cluster) -> usize {
+    let mut first = None;
+    compare_states(cluster, |last| *first.get_or_insert(last))
+}
+
+/// `required` maps the highest index of any node to the one that the comparison must reach.
+#[track_caller]
+fn compare_states(cluster: &Cluster, mut required: impl FnMut(u64) -> u64) -> usize {
     let running: Vec<&Node> = cluster
         .nodes
         .iter()
@@ -33,9 +47,10 @@ pub fn assert_same_state(cluster: &Cluster) -> usize {
         }
         let on_all = |hashes: &&Vec<(u64, String)>| hashes.len() == running.len();
         common = seen.values().filter(on_all).count();
-        let last = views.iter().map(|hashes| hashes.keys().next_back());
-        let last: Vec<Option<&u64>> = last.collect();
-        (last.iter().all(|at| *at == last[0]) && common > 0).then_some(())
+        let from = required(*seen.keys().next_back()?);
+        seen.range(from..)
+            .any(|(_, hashes)| on_all(&hashes))
+            .then_some(())
     });
     common
 }
