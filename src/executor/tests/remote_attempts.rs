@@ -99,7 +99,7 @@ fn ended(event: LogEvent, healthy: bool) -> RemoteResult {
         event,
         health: TargetHealth {
             succeeded: Some(healthy),
-            has_capacity: Some(true),
+            has_capacity: healthy.then_some(true),
         },
     })
 }
