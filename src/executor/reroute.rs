@@ -318,6 +318,8 @@ impl Route<'_> {
                 if let FailureKind::AwaitingCredentials { was_sent: true, .. } = failure.kind {
                     // The rejected request counts against the endpoint's rate.
                     slot.feedback.health.succeeded = Some(true);
+                    // The resend with a new token belongs to the same attempt.
+                    self.inner.lock().attempts.allow_resend(self.reference.id);
                 }
                 self.inner.defer_start(self.key, self.reference, &failure)
             }

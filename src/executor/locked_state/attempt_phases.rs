@@ -122,6 +122,13 @@ impl AttemptTable {
         }
     }
 
+    /// Lets an attempt be queued again although its start was reported.
+    pub fn allow_resend(&mut self, id: AttemptId) {
+        if let Some(entry) = self.entries.get_mut(&id) {
+            entry.is_reported = false;
+        }
+    }
+
     /// Stops tracking an attempt.
     pub fn remove(&mut self, id: AttemptId) {
         self.remote_executors.remove(&id);
