@@ -425,7 +425,7 @@ tests:
     interval: 1m
     input_series:
       - { series: 'horolog_node_impaired{instance="n1",node="2",reason="unreachable"}', values: '0 1 0 1 0 1 0 1 0x20' }
-      - { series: 'horolog_node_impaired{instance="n3",node="2",reason="recovering"}', values: '0 0 1 0 1 0 1 0 1 0x20' }
+      - { series: 'horolog_node_impaired{instance="n3",node="2",reason="unreachable"}', values: '0 0 1 0 1 0 1 0 1 0x20' }
     alert_rule_test:
       - eval_time: 8m
         alertname: HorologNodeImpaired
