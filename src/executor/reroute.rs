@@ -5,7 +5,8 @@
 //! failed. Nothing was sent by the earlier tries, so they all use the same fencing token and permit.
 //!
 //! A request that is lost on an open connection may have arrived, so it is repeated with a new token,
-//! from another node. The result of that repeat counts, even if it is lost too.
+//! from another node. If the other nodes are busy, the repeat waits for them for a short time. Its
+//! result counts, even if it is lost too.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -137,8 +138,14 @@ impl Route<'_> {
         if self.routing != Routing::Fixed && self.may_work_elsewhere(&first) {
             return Box::pin(self.try_other_nodes(node, Some(first), slot)).await;
         }
-        let is_lost = matches!(first, Try::Ended(_, feedback) if feedback.lost);
-        if is_lost && !bugs::on(Bug::LostRequestCounted) {
+        self.conclude(node, first, slot)
+    }
+
+    /// Repeats the request if `node` has lost it and it was not a repeat already. Otherwise makes
+    /// `result` the attempt's result.
+    fn conclude(&self, node: NodeId, result: Try, slot: &mut AttemptSlot) -> Option<LogEvent> {
+        let is_lost = matches!(result, Try::Ended(_, feedback) if feedback.lost);
+        if is_lost && !self.is_repeat() && !bugs::on(Bug::LostRequestCounted) {
             let now = self.inner.clock.steady();
             self.inner
                 .lock()
@@ -149,7 +156,19 @@ impl Route<'_> {
             }
             return Some(redispatch(self.reference.id, UNSENT_CAUSE));
         }
-        self.settle(first, slot)
+        self.settle(result, slot)
+    }
+
+    fn is_repeat(&self) -> bool {
+        let core = self.inner.lock();
+        core.detours.lost_by(self.reference.id).is_some()
+    }
+
+    /// Returns whether a repeat that the other nodes have declined should ask them again.
+    fn may_wait_for_peers(&self) -> bool {
+        let now = self.inner.clock.steady();
+        let mut core = self.inner.lock();
+        core.detours.may_wait_for_peers(self.reference.id, now)
     }
 
     fn may_work_elsewhere(&self, result: &Try) -> bool {
@@ -197,6 +216,9 @@ impl Route<'_> {
         let mut failures = Vec::from_iter(last.as_ref().and_then(Try::failed_to_connect));
         let mut was_declined = false;
         for node in nodes {
+            if node == suspect && was_declined && self.may_wait_for_peers() {
+                return self.put_back();
+            }
             let Some(result) = self.try_on(node, &prepared, slot).await else {
                 was_declined = true;
                 continue;
@@ -206,7 +228,7 @@ impl Route<'_> {
                     self.inner.metrics.rerouted.inc();
                     self.start_detour(cause.as_deref());
                 }
-                return self.settle(result, slot);
+                return self.conclude(node, result, slot);
             };
             failures.push(took);
             last = Some(result);

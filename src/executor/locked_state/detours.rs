@@ -13,14 +13,24 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 const DECLINED_FOR: Duration = Duration::from_secs(2);
 /// How long the repeat of a lost request avoids the node that lost it. The repeat may have to queue.
 const LOSS_MEMORY: Duration = Duration::from_secs(600);
+/// How long that repeat waits for other nodes that decline it, before it uses the node that lost it.
+const PEER_WAIT: Duration = Duration::from_secs(2);
+
+/// A request that was lost on an open connection.
+struct Loss {
+    node: NodeId,
+    at: Duration,
+    /// When the other nodes first declined the repeat.
+    declined_at: Option<Duration>,
+}
 
 /// The maps hold only recent failures. Times are on the monotonic clock.
 #[derive(Default)]
 pub struct Detours {
     next_recheck: BTreeMap<Arc<str>, Duration>,
     declined_until: BTreeMap<Arc<str>, Duration>,
-    /// By task and attempt number, which node lost the previous request, and when.
-    losses: BTreeMap<(Seq, u32), (NodeId, Duration)>,
+    /// By task and the attempt number of the repeat.
+    losses: BTreeMap<(Seq, u32), Loss>,
 }
 
 impl Detours {
@@ -65,15 +75,26 @@ impl Detours {
 
     /// Records that `node` has lost the request of an attempt.
     pub fn record_loss(&mut self, (seq, fence): AttemptId, node: NodeId, now: Duration) {
+        let loss = Loss {
+            node,
+            at: now,
+            declined_at: None,
+        };
         self.losses
-            .insert((seq, fence.attempt.saturating_add(1)), (node, now));
+            .insert((seq, fence.attempt.saturating_add(1)), loss);
     }
 
     /// If this attempt repeats a lost request, returns the node that lost it.
     pub fn lost_by(&self, (seq, fence): AttemptId) -> Option<NodeId> {
+        self.losses.get(&(seq, fence.attempt)).map(|loss| loss.node)
+    }
+
+    /// Records that the other nodes have declined an attempt. Returns whether it repeats a lost request
+    /// and may still wait for them.
+    pub fn may_wait_for_peers(&mut self, (seq, fence): AttemptId, now: Duration) -> bool {
         self.losses
-            .get(&(seq, fence.attempt))
-            .map(|(node, _)| *node)
+            .get_mut(&(seq, fence.attempt))
+            .is_some_and(|loss| now < *loss.declined_at.get_or_insert(now) + PEER_WAIT)
     }
 
     /// Forgets what has expired or is no longer used.
@@ -81,7 +102,7 @@ impl Detours {
         self.next_recheck
             .retain(|_, at| now < *at + RECHECK_INTERVAL);
         self.declined_until.retain(|_, until| now < *until);
-        self.losses.retain(|_, (_, at)| now < *at + LOSS_MEMORY);
+        self.losses.retain(|_, loss| now < loss.at + LOSS_MEMORY);
     }
 }
 

@@ -102,7 +102,8 @@ impl Forwarder {
             leader_only: remote_attempt.leader_only,
             has_permit: remote_attempt.has_permit,
             timeout: remote_attempt.timeout,
-            index: self.replica.applied(),
+            // The executor hears of an attempt before `Replica::applied` includes its entry.
+            index: self.replica.state.read(|state| state.applied()),
         };
         let lease_left = remote_attempt.lease_end.saturating_sub(self.ctx.now());
         let timeout = lease_left + remote_attempt.timeout.std() + RESPONSE_GRACE;
