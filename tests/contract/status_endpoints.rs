@@ -251,8 +251,20 @@ fn parse(text: &str) -> BTreeMap<String, Family> {
 }
 
 fn check(name: &str, family: &Family) {
-    // A family with one sample per calendar, queue or problem may be empty.
-    assert!(family.has_help, "{name}: {family:?}");
+    // These have one sample per problem, calendar, queue or endpoint.
+    let may_be_empty = [
+        "unready",
+        "node_impaired",
+        "calendar_",
+        "queue_",
+        "endpoint_",
+    ]
+    .iter()
+    .any(|prefix| name.starts_with(&format!("horolog_{prefix}")));
+    assert!(
+        family.has_help && (may_be_empty || !family.samples.is_empty()),
+        "{name}: {family:?}"
+    );
     let suffixes: &[&str] = match family.kind.as_str() {
         "gauge" => &[""],
         "counter" => &["_total"],

@@ -124,7 +124,10 @@ fn assert_work_resumes(client: &mut Client, receiver: &Receiver) {
     };
     // Raising the feature level recalls the second attempt if that has not started yet.
     let attempt = wait_delivered("running").attempt;
-    assert!(attempt >= 2, "the first attempt was interrupted");
+    assert!(
+        (2..=3).contains(&attempt),
+        "attempt {attempt} follows the interrupted one"
+    );
     (0..5).for_each(|n| drop(wait_delivered(&format!("overdue-{n}"))));
 
     let mut post = |path: &str, body: Value| ok(client.post(path, &body));
