@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! serve (accept, timeouts) ─► access log ─► auth ─► route ─► body, params (400, 413, 415, 422)
-//!    ─► DTO ─► model event ─► Cluster::decide ─► problem | view
+//!    ─► DTO ─► model event ─► Cluster::propose ─► problem | view
 //! ```
 //!
 //! Handlers are thin. Requests are validated by pure, separately tested functions before anything

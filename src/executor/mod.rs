@@ -74,7 +74,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::model::{Clock, Fence, LogEvent, NodeId, Placement, Seq, Time};
-use crate::raft::Pulse;
+use crate::raft::LoopMonitor;
 use crate::state::OpenAttempt;
 use crate::supervisor::{essential, guarded_blocking};
 
@@ -250,9 +250,9 @@ impl Executor {
     }
 
     /// Makes the timer loop report its rounds.
-    pub(crate) fn watch_timer(&self, pulse: Pulse) {
+    pub(crate) fn watch_timer(&self, monitor: LoopMonitor) {
         // Called only once, like `set_remote_nodes`.
-        let _ = self.inner.timer_pulse.set(pulse);
+        let _ = self.inner.timer_monitor.set(monitor);
     }
 
     /// Returns the number of deliveries that are in flight, or have finished and are waiting to
@@ -306,7 +306,10 @@ impl Executor {
     pub async fn stop(&self, grace: Duration) {
         let inner = &self.inner;
         inner.lock().stopping = true;
-        inner.timer_pulse.get().inspect(|pulse| pulse.finish());
+        inner
+            .timer_monitor
+            .get()
+            .inspect(|monitor| monitor.finish());
         inner.timer.wake();
         if let Some(thread) = take_handle(&inner.timer_thread) {
             // A panic in the thread has already been reported.

@@ -134,9 +134,9 @@ impl ExecutorHooks for Executor {
 
     fn remote_attempt(
         &self,
-        errand: RemoteAttempt,
+        attempt: RemoteAttempt,
     ) -> BoxFuture<'static, Result<Option<RemoteOutcome>, AttemptRejection>> {
-        self.inner.clone().attempt(errand).boxed()
+        self.inner.clone().attempt(attempt).boxed()
     }
 
     fn load(&self) -> f64 {

@@ -14,7 +14,7 @@ use super::locked_state::Core;
 use super::metrics::Metrics;
 use super::{Settings, StateReader};
 use crate::model::{Clock, LogEvent, NodeId};
-use crate::raft::{LiveNodes, Pulse, RemoteAttempt, RemoteResult};
+use crate::raft::{LiveNodes, LoopMonitor, RemoteAttempt, RemoteResult};
 
 /// Maximum number of attempts looked up per acquisition of the state lock.
 pub(super) const LOOKUP_BATCH_SIZE: usize = 256;
@@ -64,7 +64,7 @@ pub(super) struct Inner {
     /// Set once, after the node has joined the cluster.
     pub remote_nodes: OnceLock<Arc<dyn RemoteNodes>>,
     /// Set once, after the node has joined the cluster.
-    pub timer_pulse: OnceLock<Pulse>,
+    pub timer_monitor: OnceLock<LoopMonitor>,
     pub attempt_started: Notify,
     pub timer_thread: Mutex<Option<std::thread::JoinHandle<()>>>,
     pub timer_task: Mutex<Option<JoinHandle<()>>>,
@@ -92,7 +92,7 @@ impl Inner {
             deliveries: TaskTracker::new(),
             abandon: CancellationToken::new(),
             remote_nodes: OnceLock::new(),
-            timer_pulse: OnceLock::new(),
+            timer_monitor: OnceLock::new(),
             attempt_started: Notify::new(),
             timer_thread: Mutex::new(None),
             timer_task: Mutex::new(None),

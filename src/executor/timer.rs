@@ -43,8 +43,8 @@ impl Inner {
     pub fn run_timer_thread(self: Arc<Self>) {
         let mut busy = 0u32;
         loop {
-            if let Some(pulse) = self.timer_pulse.get() {
-                pulse.beat_on_thread();
+            if let Some(monitor) = self.timer_monitor.get() {
+                monitor.beat_on_thread();
             }
             busy = busy.wrapping_add(1);
             let mut core = self.lock();
@@ -71,8 +71,8 @@ impl Inner {
     pub async fn run_timer_task(self: Arc<Self>) {
         let mut busy = 0u32;
         loop {
-            if let Some(pulse) = self.timer_pulse.get() {
-                pulse.beat().await;
+            if let Some(monitor) = self.timer_monitor.get() {
+                monitor.beat().await;
             }
             busy = busy.wrapping_add(1);
             let sleep = {

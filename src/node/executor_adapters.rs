@@ -55,7 +55,7 @@ impl RemoteNodes for ClusterRemoteNodes {
     fn cluster_view(&self) -> LiveNodes {
         self.0
             .upgrade()
-            .map_or_else(LiveNodes::default, |c| c.picture())
+            .map_or_else(LiveNodes::default, |c| c.live_nodes())
     }
     fn has_peers(&self) -> bool {
         self.0.upgrade().is_some_and(|cluster| cluster.has_peers())
@@ -68,7 +68,7 @@ impl RemoteNodes for ClusterRemoteNodes {
         let cluster = self.0.upgrade();
         async move {
             match cluster {
-                Some(cluster) => cluster.errand(node, attempt).await,
+                Some(cluster) => cluster.remote_attempt(node, attempt).await,
                 None => RemoteResult::Rejected("this node is stopping".into()),
             }
         }

@@ -146,12 +146,12 @@ fn task_metrics(cluster: &Cluster, executor: &Executor) -> Vec<Metric> {
         (
             "horolog_fold_wait_seconds",
             "Time that a committed log entry waits for the state lock",
-            Box::new(cluster.fold_waits()),
+            Box::new(cluster.apply_wait_latency()),
         ),
         (
             "horolog_fold_seconds",
             "Time to apply a log entry, including reads from the store",
-            Box::new(cluster.folds()),
+            Box::new(cluster.apply_latency()),
         ),
         (
             "horolog_tasks",
@@ -259,20 +259,20 @@ fn storage_metrics(cluster: &Cluster) -> Vec<Metric> {
 }
 
 fn maintenance_metrics(cluster: &Cluster) -> Vec<Metric> {
-    let tallies = MaintenanceJob::ALL.map(|duty| ([("duty", duty.name())], cluster.tally(duty)));
-    let ages = tallies
+    let jobs = MaintenanceJob::ALL.map(|job| ([("duty", job.name())], cluster.job_stats(job)));
+    let ages = jobs
         .iter()
-        .filter_map(|(duty, tally)| Some((*duty, tally.age()?.as_secs_f64())));
+        .filter_map(|(labels, stats)| Some((*labels, stats.age()?.as_secs_f64())));
     vec![
         (
             "horolog_lifecycle_runs",
             "Runs of a maintenance job on this node, automatic or manual",
-            counters(tallies.map(|(duty, tally)| (duty, tally.runs))),
+            counters(jobs.map(|(labels, stats)| (labels, stats.runs))),
         ),
         (
             "horolog_lifecycle_tasks",
             "Tasks that a maintenance job loaded, redispatched, deleted or wrote to the store",
-            counters(tallies.map(|(duty, tally)| (duty, tally.processed))),
+            counters(jobs.map(|(labels, stats)| (labels, stats.processed))),
         ),
         (
             "horolog_lifecycle_last_age_seconds",
@@ -282,7 +282,7 @@ fn maintenance_metrics(cluster: &Cluster) -> Vec<Metric> {
         (
             "horolog_lifecycle_last_run_seconds",
             "Duration of the last run of a maintenance job",
-            gauges(tallies.map(|(duty, tally)| (duty, tally.took.as_secs_f64()))),
+            gauges(jobs.map(|(labels, stats)| (labels, stats.took.as_secs_f64()))),
         ),
     ]
 }

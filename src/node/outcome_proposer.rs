@@ -32,11 +32,11 @@ pub(super) async fn run(
     stop: CancellationToken,
 ) {
     let mut in_flight = FuturesUnordered::new();
-    let pulse = cluster.loops().watch(ControlLoop::Outcomes);
+    let monitor = cluster.loops().watch(ControlLoop::Outcomes);
     let mut idle = ticker(BEAT_INTERVAL);
     loop {
         if in_flight.is_empty() {
-            pulse.beat().await;
+            monitor.beat().await;
         }
         let mut events = Vec::new();
         let has_room = in_flight.len() < MAX_BATCHES_IN_FLIGHT;
@@ -45,7 +45,7 @@ pub(super) async fn run(
         tokio::select! {
             biased;
             Some(()) = in_flight.next() => {
-                pulse.beat().await;
+                monitor.beat().await;
                 continue;
             }
             received = inbox.recv_many(&mut events, MAX_BATCH_SIZE), if may_start => {
@@ -60,7 +60,7 @@ pub(super) async fn run(
         let cluster = &cluster;
         in_flight.push(async move {
             commit_all(&mut events, |events| {
-                cluster.decide(ProposalClass::Outcome, events)
+                cluster.propose(ProposalClass::Outcome, events)
             })
             .await;
         });

@@ -51,7 +51,7 @@ pub fn release_event(attempts: Vec<AttemptId>) -> LogEvent {
 impl Inner {
     pub(super) async fn grant(&self, cluster: &Cluster, grants: Vec<LeaseGrant>) {
         let events = grants.iter().map(|grant| self.lease_event(grant)).collect();
-        let results = cluster.decide(ProposalClass::Cancel, events).await;
+        let results = cluster.propose(ProposalClass::Cancel, events).await;
         let grants = grants.into_iter().zip(results);
         futures::future::join_all(
             grants.map(|(grant, result)| self.finish(cluster, grant, result)),
@@ -83,16 +83,16 @@ impl Inner {
             sleep(RETRY_DELAY).await;
             return self.unreserve(&grant.chosen);
         };
-        let applied = tokio::time::timeout(APPLY_TIMEOUT, cluster.folded(decided.index));
+        let applied = tokio::time::timeout(APPLY_TIMEOUT, cluster.wait_applied(decided.index));
         let leased_all = matches!(decided.outcome, Outcome::Counted { count, .. } if count as usize == grant.chosen.len());
         if applied.await.is_err() && leased_all {
             drop(grant.poll);
             self.release(cluster, grant.chosen.iter().map(SelectedTask::id).collect())
                 .await;
-            cluster.folded(decided.index).await;
+            cluster.wait_applied(decided.index).await;
             return self.unreserve(&grant.chosen);
         }
-        cluster.folded(decided.index).await;
+        cluster.wait_applied(decided.index).await;
         self.unreserve(&grant.chosen);
         let due = grant.chosen.iter().map(|choice| choice.ready.at).max();
         self.wait_until(due.unwrap_or_default()).await;
@@ -225,7 +225,7 @@ impl Inner {
         let deadline = self.clock.steady() + PROPOSAL_TIMEOUT;
         loop {
             match cluster
-                .decide(ProposalClass::Cancel, vec![event.clone()])
+                .propose(ProposalClass::Cancel, vec![event.clone()])
                 .await
                 .pop()?
             {

@@ -60,7 +60,7 @@ impl Inner {
             .iter()
             .map(|event| self.traced_expiry(cluster, event))
             .collect();
-        let results = cluster.decide(ProposalClass::Cancel, events).await;
+        let results = cluster.propose(ProposalClass::Cancel, events).await;
         for (result, traced) in results.iter().zip(traced) {
             if let Some((tracer, (task, failed))) = self.tracer.as_ref().zip(traced)
                 && result
@@ -122,7 +122,7 @@ impl Inner {
     pub(super) async fn store_progress(&self, cluster: &Cluster, reports: Vec<Progress>) {
         for batch in reports.chunks(BATCH_MAX) {
             let events = batch.iter().cloned().map(LogEvent::from).collect();
-            let results = cluster.decide(ProposalClass::Cancel, events).await;
+            let results = cluster.propose(ProposalClass::Cancel, events).await;
             let (now, mut owner_state) = (self.clock.steady(), self.lock());
             for (report, _) in batch
                 .iter()

@@ -146,12 +146,12 @@ pub fn start_owner(
         grants: TaskTracker::new(),
         abort: CancellationToken::new(),
     });
-    let pulse = cluster.loops().watch(ControlLoop::Queue);
-    cluster.open_desk(Arc::new(owner_rpc_handlers::OwnerRpcHandler(inner.clone())));
+    let monitor = cluster.loops().watch(ControlLoop::Queue);
+    cluster.set_query_handler(Arc::new(owner_rpc_handlers::OwnerRpcHandler(inner.clone())));
     async move {
         tokio::select! {
             () = stop.cancelled() => {}
-            () = inner.run_rounds(pulse) => {}
+            () = inner.run_rounds(monitor) => {}
             () = inner.run_expiry() => {}
         }
         // Limit the wait, because without a quorum nothing can commit and shutdown would hang. The

@@ -146,7 +146,7 @@ pub(super) async fn call_owner(
     wait: Duration,
 ) -> Result<OwnerResponse, OwnerUnavailable> {
     let request = crate::model::encode(&request);
-    let response = cluster.ask(node, request, wait + RESPONSE_TIMEOUT).await;
+    let response = cluster.query(node, request, wait + RESPONSE_TIMEOUT).await;
     let response = response.map_err(|reason| OwnerUnavailable { node, reason })?;
     crate::model::decode(&response).map_err(|_| OwnerUnavailable::unexpected(node))
 }

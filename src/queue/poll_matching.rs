@@ -12,7 +12,7 @@ use super::task_selection::{NextRound, Round};
 use super::worker_registry::Workers;
 use super::{Inner, RETRY_DELAY, sleep};
 use crate::bugs::{self, Bug};
-use crate::raft::{Cluster, Pulse};
+use crate::raft::{Cluster, LoopMonitor};
 use crate::state::FairnessGroup;
 use crate::supervisor::guarded;
 
@@ -125,9 +125,9 @@ impl WaitingPolls {
 }
 
 impl Inner {
-    pub(super) async fn run_rounds(self: &Arc<Self>, pulse: Pulse) {
+    pub(super) async fn run_rounds(self: &Arc<Self>, monitor: LoopMonitor) {
         while let Some(cluster) = self.cluster.upgrade() {
-            pulse.beat().await;
+            monitor.beat().await;
 
             // Lease nothing until this node has caught up with the log once. Before that, a
             // restarted node may see tasks as ready that it had already leased.

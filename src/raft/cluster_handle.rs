@@ -179,7 +179,7 @@ impl Cluster {
     ///
     /// # Errors
     /// See [`Cluster::read`].
-    pub fn around(
+    pub fn scan_time_window(
         &self,
         scan: &mut TimeWindowScan,
         each: &mut dyn FnMut(&TaskHistory),
@@ -191,14 +191,18 @@ impl Cluster {
     /// Returns this node's record of cluster events, such as leader changes and shard moves, as a
     /// pair: the time since which the record is complete (`None` if no log entry has been applied
     /// yet), and the events between `from` and `to`.
-    pub fn happened(&self, from: Time, to: Time) -> (Option<Time>, Vec<(Time, ClusterEvent)>) {
+    pub fn events_between(
+        &self,
+        from: Time,
+        to: Time,
+    ) -> (Option<Time>, Vec<(Time, ClusterEvent)>) {
         self.0.replica.apply_ctx.history.between(from, to)
     }
 
     /// Proposes events through the leader and returns one result per event, in order. If an event
     /// cancels, changes or completes a task that is already dispatched, the shard's owner is first
     /// asked to withdraw the attempt, so that it cannot start.
-    pub async fn decide(
+    pub async fn propose(
         &self,
         class: ProposalClass,
         events: Vec<LogEvent>,
@@ -223,7 +227,7 @@ impl Cluster {
 
     /// Returns the current leader and the nodes that are available to deliver task attempts on
     /// behalf of other nodes.
-    pub fn picture(&self) -> LiveNodes {
+    pub fn live_nodes(&self) -> LiveNodes {
         self.0.nodes.live_nodes()
     }
 
@@ -234,17 +238,17 @@ impl Cluster {
 
     /// Asks `node` to deliver a task attempt on behalf of this node, which owns the task's shard
     /// and has already started the attempt.
-    pub async fn errand(&self, node: NodeId, attempt: RemoteAttempt) -> RemoteResult {
+    pub async fn remote_attempt(&self, node: NodeId, attempt: RemoteAttempt) -> RemoteResult {
         self.0.forward.remote_attempt(node, attempt).await
     }
 
-    /// Registers the handler for [`Cluster::ask`] queries from any node, including this one.
-    pub fn open_desk(&self, handler: Arc<dyn QueryHandler>) {
+    /// Registers the handler for [`Cluster::query`] queries from any node, including this one.
+    pub fn set_query_handler(&self, handler: Arc<dyn QueryHandler>) {
         self.0.forward.set_query_handler(handler);
     }
 
     /// Sends an opaque query to the [`QueryHandler`] of `node` and returns its response.
-    pub async fn ask(
+    pub async fn query(
         &self,
         node: NodeId,
         request: Vec<u8>,
@@ -259,7 +263,7 @@ impl Cluster {
         &self,
         query: &ProblemQuery,
     ) -> BTreeMap<NodeId, DeliveryProblems> {
-        let live = self.picture().live.into_iter().map(|node| node.node);
+        let live = self.live_nodes().live.into_iter().map(|node| node.node);
         // A node that is draining or cut off is not live, but may still deliver.
         let nodes: BTreeSet<NodeId> = live.chain([self.node()]).collect();
         (self.0.forward)
@@ -279,7 +283,7 @@ impl Cluster {
     }
 
     /// Waits until this node has applied the log up to `index`.
-    pub async fn folded(&self, index: u64) {
+    pub async fn wait_applied(&self, index: u64) {
         let mut applied = self.0.replica.apply_ctx.applied.subscribe();
         // The wait fails only at shutdown, so the error is ignored.
         let _ = applied.wait_for(|at| *at >= index).await;
@@ -342,7 +346,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Returns a message for the operator.
-    pub async fn move_lead(&self, to: Option<NodeId>) -> Result<NodeId, String> {
+    pub async fn transfer_leadership(&self, to: Option<NodeId>) -> Result<NodeId, String> {
         let result = self.0.members.transfer_leadership(to).await;
         result.map_err(|e| e.to_string())
     }

@@ -276,13 +276,13 @@ impl Cluster {
 
     /// Returns a histogram of how long committed log entries waited before they were applied.
     /// Readers of the state, task prefetching and checkpoints can all cause such waits.
-    pub fn fold_waits(&self) -> Histogram {
+    pub fn apply_wait_latency(&self) -> Histogram {
         self.0.replica.apply_ctx.wait_latency.clone()
     }
 
     /// Returns the histogram of the time to apply an entry, including reading its records from
     /// disk.
-    pub fn folds(&self) -> Histogram {
+    pub fn apply_latency(&self) -> Histogram {
         self.0.replica.apply_ctx.apply_latency.clone()
     }
 
@@ -318,7 +318,7 @@ impl Cluster {
     }
 
     /// Returns a maintenance job's statistics since this process started.
-    pub fn tally(&self, job: MaintenanceJob) -> JobStats {
+    pub fn job_stats(&self, job: MaintenanceJob) -> JobStats {
         self.0.replica.apply_ctx.jobs.get(job)
     }
 }

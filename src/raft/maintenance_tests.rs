@@ -37,7 +37,7 @@ async fn watchdog_redispatches_only_lost_attempts() {
 
     let result = node
         .cluster
-        .run_duty(MaintenanceJob::Watchdog)
+        .run_job(MaintenanceJob::Watchdog)
         .await
         .unwrap();
     assert_eq!(
@@ -66,7 +66,7 @@ async fn watchdog_redispatches_only_lost_attempts() {
     let index = node.applied();
     let result = node
         .cluster
-        .run_duty(MaintenanceJob::Watchdog)
+        .run_job(MaintenanceJob::Watchdog)
         .await
         .unwrap();
     assert_eq!((result.examined, result.processed), (COUNT, 0));
@@ -75,7 +75,7 @@ async fn watchdog_redispatches_only_lost_attempts() {
         index,
         "no log entry is written when nothing is lost"
     );
-    let stats = node.cluster.tally(MaintenanceJob::Watchdog);
+    let stats = node.cluster.job_stats(MaintenanceJob::Watchdog);
     assert!(stats.runs >= 3 && stats.processed == 10, "{stats:?}");
     // Redispatched attempts complete normally.
     for n in 0..COUNT {
@@ -83,7 +83,7 @@ async fn watchdog_redispatches_only_lost_attempts() {
     }
     assert_eq!(
         node.cluster
-            .run_duty(MaintenanceJob::Watchdog)
+            .run_job(MaintenanceJob::Watchdog)
             .await
             .unwrap()
             .examined,
@@ -132,7 +132,7 @@ async fn failures_only_purges_successful_tasks() {
         .await;
     assert!(node.task("b").is_some());
     node.wait_until("the purge is counted", |node| {
-        node.cluster.tally(MaintenanceJob::Retire).processed == 1
+        node.cluster.job_stats(MaintenanceJob::Retire).processed == 1
     })
     .await;
     node.stop().await;
@@ -160,15 +160,15 @@ async fn manual_checkpoint_covers_applied_entries() {
     assert!(node.cluster.checkpoint() < index);
     let result = node
         .cluster
-        .run_duty(MaintenanceJob::Checkpoint)
+        .run_job(MaintenanceJob::Checkpoint)
         .await
         .unwrap();
     assert!(result.index >= index, "{result:?}");
     assert_eq!(result.processed, COUNT);
-    assert_eq!(node.cluster.tally(MaintenanceJob::Checkpoint).runs, 1);
+    assert_eq!(node.cluster.job_stats(MaintenanceJob::Checkpoint).runs, 1);
     let second = node
         .cluster
-        .run_duty(MaintenanceJob::Checkpoint)
+        .run_job(MaintenanceJob::Checkpoint)
         .await
         .unwrap();
     assert!(

@@ -25,6 +25,7 @@ mod cluster_handle;
 mod cluster_status;
 mod common;
 mod consensus;
+mod deprecated;
 mod disk_maintenance;
 mod forwarding;
 mod health;
@@ -47,7 +48,7 @@ pub use cluster_handle::{Cluster, WeakCluster};
 pub use cluster_status::{ClusterView, NodeView, ShardView};
 pub use common::blocking_runner::{BlockingRunner, TokioRunner};
 pub use common::checkpoint_settings::Cadence;
-pub(crate) use common::control_loops::{BEAT_INTERVAL, Pulse, ticker};
+pub(crate) use common::control_loops::{BEAT_INTERVAL, LoopMonitor, ticker};
 pub use common::control_loops::{ControlLoop, ControlLoops};
 pub use common::executor_hooks::{
     AttemptRejection, ExecutorHooks, HandlerNames, RemoteAttempt, RemoteOutcome, TargetHealth,

@@ -38,7 +38,7 @@ impl Cluster {
     /// # Errors
     /// [`Busy::NoLeader`] if there is no leader; [`Busy::Unknown`] if the job did not finish in
     /// time.
-    pub async fn run_duty(&self, job: MaintenanceJob) -> Result<JobResult, Busy> {
+    pub async fn run_job(&self, job: MaintenanceJob) -> Result<JobResult, Busy> {
         let retry = RetryTimer::start();
         loop {
             let result = self.try_run_job(job).await;
@@ -57,7 +57,7 @@ impl Cluster {
     pub async fn backup(&self, version: &str) -> Result<BackupEncoder, Busy> {
         self.barrier().await?;
         if !(bugs::on(Bug::BackupStale) && self.read(|state| state.image())?.is_some()) {
-            self.run_duty(MaintenanceJob::Checkpoint).await?;
+            self.run_job(MaintenanceJob::Checkpoint).await?;
         }
         let cluster = format!("{:032x}", self.id());
         let backup = self.read(|state| match state.image()? {

@@ -210,7 +210,7 @@ impl TestNode {
     }
 
     pub(crate) async fn commit(&self, class: ProposalClass, event: LogEvent) -> Outcome {
-        let mut results = self.cluster.decide(class, vec![event]).await;
+        let mut results = self.cluster.propose(class, vec![event]).await;
         results.pop().unwrap().unwrap().outcome
     }
 

@@ -235,11 +235,11 @@ fn spawn_loops(tasks: &TaskTracker, components: &Components, raft: Raft, origin:
         components.replica.state.clone(),
         components.replica.ctx.stop.clone(),
     );
-    let pulse = components.replica.ctx.loops.watch(ControlLoop::Proposer);
+    let monitor = components.replica.ctx.loops.watch(ControlLoop::Proposer);
     let proposer = components
         .proposer
         .clone()
-        .run(raft.clone(), state, stop.clone(), pulse);
+        .run(raft.clone(), state, stop.clone(), monitor);
     tasks.spawn(essential("the proposer", proposer));
     tasks.spawn(essential("the heartbeat loop", nodes.clone().run()));
     let election_timer = nodes.clone().run_election_timer(raft.clone());

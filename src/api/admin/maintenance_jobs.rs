@@ -66,7 +66,7 @@ pub async fn run(State(api): State<Arc<Api>>, Path(duty): Path<String>) -> ApiRe
         let detail = format!("unknown maintenance job {duty:?}; expected one of {names}");
         Problem::new(Kind::NoRoute, detail)
     })?;
-    let report = api.cluster()?.run_duty(duty).await?;
+    let report = api.cluster()?.run_job(duty).await?;
     Ok(with_index_header(
         report.index,
         json(&MaintenanceRunView::new(duty, report)),

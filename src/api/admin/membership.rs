@@ -114,7 +114,7 @@ pub async fn transfer_leadership(
     Json(NewLeader { node }): Json<NewLeader>,
 ) -> ApiResult {
     let cluster = api.cluster()?;
-    change_response(cluster, cluster.move_lead(node).await.map(drop)).await
+    change_response(cluster, cluster.transfer_leadership(node).await.map(drop)).await
 }
 
 /// Drains a node, moving its shards to the other nodes.

@@ -111,7 +111,7 @@ impl FeedStream {
                     // to them first, so that a revocation of the reader's token is noticed before
                     // they are sent.
                     if let Some((last, _)) = page.events.last() {
-                        self.cluster.folded(last.index()).await;
+                        self.cluster.wait_applied(last.index()).await;
                     }
                     let shards = self.include_task.then(|| {
                         let shards = |state: &crate::state::State| state.shard_total();

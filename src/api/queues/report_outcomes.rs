@@ -311,7 +311,7 @@ impl Api {
             .collect();
         // Propose the outcomes in the `Cancel` class instead of `ProposalClass::Outcome`. That
         // class delays events briefly to batch them, and here a worker is waiting for the response.
-        let mut decided = cluster.decide(ProposalClass::Cancel, events).await;
+        let mut decided = cluster.propose(ProposalClass::Cancel, events).await;
         let (mut unsure, mut last_index) = (Vec::new(), 0);
         for (position, event, lease, traced) in positions {
             let result = std::mem::replace(&mut decided[event], Err(Busy::Unknown));
@@ -334,7 +334,9 @@ impl Api {
         if unsure.is_empty() {
             return Ok(settled);
         }
-        let applied = cluster.unless_blocked(cluster.folded(last_index)).await;
+        let applied = cluster
+            .unless_blocked(cluster.wait_applied(last_index))
+            .await;
         applied.ok_or(Busy::Unknown)?;
         let unsure_leases: Vec<_> = unsure.iter().map(|(.., lease)| Some(*lease)).collect();
         for ((position, took_effect, is_failure, lease), task) in unsure

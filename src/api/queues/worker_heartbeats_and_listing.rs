@@ -172,7 +172,7 @@ pub async fn deregister(
     let cluster = api.cluster()?;
     let worker: Arc<str> = worker.as_str().into();
     let mut attempts = Vec::new();
-    for node in cluster.picture().live {
+    for node in cluster.live_nodes().live {
         // Deregister the worker on each node, and collect the leases that the node granted to it.
         // Ignore errors, because the leases of an unreachable node expire on their own.
         let leases = queue::deregister(cluster, node.node, worker.clone(), apps.clone()).await;
@@ -248,7 +248,7 @@ impl Api {
         &self,
     ) -> Result<(Vec<RecentWorker>, Vec<OwnedQueueStatus>), Problem> {
         let cluster = self.cluster()?;
-        let nodes = cluster.picture().live.into_iter().map(|node| node.node);
+        let nodes = cluster.live_nodes().live.into_iter().map(|node| node.node);
         let queries = nodes.map(|node| queue::owner_status(cluster, node));
         let responses = futures::future::join_all(queries).await;
         let (workers, queues): (Vec<_>, Vec<_>) = responses.into_iter().flatten().unzip();

@@ -60,7 +60,7 @@ impl Api {
     ) -> Result<(u64, Outcome), Problem> {
         events.iter().try_for_each(|event| self.authorize(event))?;
         let cluster = self.cluster()?;
-        let mut results = cluster.decide(class, events).await;
+        let mut results = cluster.propose(class, events).await;
         into_outcome(results.pop().unwrap_or(Err(Busy::Unknown)))
     }
 
@@ -300,7 +300,7 @@ pub async fn write_memo(
         text: text.map(Into::into),
     };
     let mut results = cluster
-        .decide(ProposalClass::Outcome, vec![memo.into()])
+        .propose(ProposalClass::Outcome, vec![memo.into()])
         .await;
     let committed = results.pop().unwrap_or(Err(Busy::Unknown))?;
     if committed.outcome != Outcome::Refused(Refusal::MemosFull) {
@@ -308,7 +308,7 @@ pub async fn write_memo(
     }
     // The rejection does not say which limit was reached, but the state at that index does.
     cluster
-        .unless_blocked(cluster.folded(committed.index))
+        .unless_blocked(cluster.wait_applied(committed.index))
         .await;
     let state = cluster.state();
     let detail = state.read(|state| write.describe(state.level(), state.memo_count(write.kind)));

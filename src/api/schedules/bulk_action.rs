@@ -189,7 +189,7 @@ async fn apply_batch(
     if request.dry_run {
         progress.changed += events.len();
     } else if !events.is_empty() {
-        let results = api.cluster()?.decide(ProposalClass::Cancel, events).await;
+        let results = api.cluster()?.propose(ProposalClass::Cancel, events).await;
         for (decided, id) in all_decided(results)?.into_iter().zip(ids) {
             index = index.max(decided.index);
             match decided.outcome {

@@ -376,7 +376,7 @@ impl BulkScan<'_> {
             return results;
         }
         let decisions = match self.api.cluster() {
-            Ok(cluster) => cluster.decide(self.action.class(), events).await,
+            Ok(cluster) => cluster.propose(self.action.class(), events).await,
             Err(problem) => return tasks.iter().map(|_| Err(problem.clone())).collect(),
         };
         let mut decisions = decisions.into_iter();

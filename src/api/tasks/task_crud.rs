@@ -192,7 +192,7 @@ impl Api {
         let stage = written.task.as_ref().map(|task| task.stage);
         if stage.is_some_and(|stage| stage != Stage::Scheduled && !stage.is_final())
             && cluster
-                .unless_blocked(cluster.folded(written.index))
+                .unless_blocked(cluster.wait_applied(written.index))
                 .await
                 .is_some()
             && let Some((task, successor)) = cluster.read(|state| state.task_with_successor(key))?

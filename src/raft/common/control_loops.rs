@@ -1,6 +1,6 @@
 //! Counts the rounds of the loops that deliveries depend on, so that a hung one is noticed.
 //!
-//! A watched loop calls [`Pulse::beat`] at least every [`BEAT_INTERVAL`], also when it is idle.
+//! A watched loop calls [`LoopMonitor::beat`] at least every [`BEAT_INTERVAL`], also when it is idle.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -64,10 +64,10 @@ pub struct ControlLoops([Arc<Counter>; ControlLoop::ALL.len()]);
 
 impl ControlLoops {
     /// Watches a loop until the returned value is dropped.
-    pub(crate) fn watch(&self, which: ControlLoop) -> Pulse {
+    pub(crate) fn watch(&self, which: ControlLoop) -> LoopMonitor {
         let counter = self.0[which as usize].clone();
         counter.is_running.store(true, Relaxed);
-        Pulse { which, counter }
+        LoopMonitor { which, counter }
     }
 
     /// Records progress within a round that has many steps.
@@ -94,12 +94,12 @@ impl ControlLoops {
 }
 
 /// A running loop's handle to its counter.
-pub(crate) struct Pulse {
+pub(crate) struct LoopMonitor {
     which: ControlLoop,
     counter: Arc<Counter>,
 }
 
-impl Pulse {
+impl LoopMonitor {
     /// Records a round of an async loop.
     pub(crate) async fn beat(&self) {
         self.beat_on_thread();
@@ -122,7 +122,7 @@ impl Pulse {
     }
 }
 
-impl Drop for Pulse {
+impl Drop for LoopMonitor {
     fn drop(&mut self) {
         self.finish();
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 use super::{Leader, notifier, schedule_planner};
-use crate::raft::common::control_loops::{BEAT_INTERVAL, ControlLoop, Pulse};
+use crate::raft::common::control_loops::{BEAT_INTERVAL, ControlLoop, LoopMonitor};
 use crate::raft::common::maintenance_jobs::{MaintenanceJob, run_periodically};
 use crate::raft::node_monitoring::clock_skew::SKEW_MAX_US;
 use crate::raft::proposal::term_scoped_proposer::{LeaderTerm, RETRY_DELAY};
@@ -19,18 +19,18 @@ impl Leader {
             return;
         };
         let mut metrics = raft.server_metrics();
-        let pulse = self.ctx.loops.watch(ControlLoop::Leader);
+        let monitor = self.ctx.loops.watch(ControlLoop::Leader);
         let terms = async {
             loop {
-                pulse.beat().await;
+                monitor.beat().await;
                 if let Some(term) = LeaderTerm::current(&self.replica, &self.proposer)
-                    && !self.transfer.has_abdicated(&term)
+                    && !self.transfer.has_abandoned_term(&term)
                 {
                     tokio::select! {
                         biased;
                         () = term.ended() => {}
-                        () = self.transfer.abdicated(&term) => {}
-                        () = self.lead(&term, &pulse) => {}
+                        () = self.transfer.term_abandoned(&term) => {}
+                        () = self.lead(&term, &monitor) => {}
                     }
                     self.proposer.open(0);
                     self.nodes.leases.clear();
@@ -47,9 +47,9 @@ impl Leader {
     }
 
     /// Runs the leader's tasks until the term ends or the clock is skewed.
-    async fn lead(&self, term: &LeaderTerm, pulse: &Pulse) {
+    async fn lead(&self, term: &LeaderTerm, monitor: &LoopMonitor) {
         let assigner = ShardAssigner::new(&self.shards, term);
-        if !self.prepare_term(term, pulse).await {
+        if !self.prepare_term(term, monitor).await {
             return;
         }
         self.proposer.open(term.number);
@@ -65,7 +65,7 @@ impl Leader {
         };
         // Run concurrently, so that a large purge does not delay triggers.
         tokio::select! {
-            () = self.run_assigner(assigner, term, &settled, pulse) => {}
+            () = self.run_assigner(assigner, term, &settled, monitor) => {}
             () = triggers => {}
             () = schedule_planner::run(term) => {}
             () = notifier::run(term) => {}
@@ -83,11 +83,11 @@ impl Leader {
         mut assigner: ShardAssigner<'_>,
         term: &LeaderTerm,
         settled: &Notify,
-        pulse: &Pulse,
+        monitor: &LoopMonitor,
     ) {
         let mut notified = false;
         while term.is_current() {
-            pulse.beat().await;
+            monitor.beat().await;
             assigner.run_once().await;
             self.raise_feature_level(term).await;
             if !notified && assigner.is_settled() {
@@ -100,7 +100,7 @@ impl Leader {
 
     /// Waits until the term's first entry is applied and this node's clock agrees with a majority.
     /// Returns `false` if the term ends first.
-    async fn prepare_term(&self, term: &LeaderTerm, pulse: &Pulse) -> bool {
+    async fn prepare_term(&self, term: &LeaderTerm, monitor: &LoopMonitor) -> bool {
         let Some(raft) = self.replica.raft() else {
             return false;
         };
@@ -108,7 +108,7 @@ impl Leader {
         // state machine. So it must also wake up when the metrics change.
         let mut changes = raft.metrics();
         while term.is_current() {
-            pulse.beat().await;
+            monitor.beat().await;
             let applied = term.has_applied_entry();
             let fresh = self.ctx.timing.waits().heartbeat() * 8;
             // Compute the clock skew directly, because the clock-skew flag is updated only after a

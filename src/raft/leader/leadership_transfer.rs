@@ -46,7 +46,7 @@ pub(crate) struct LeadershipTransfer {
     nodes: Arc<Nodes>,
     disk: Arc<DiskManager>,
     /// The term that this node is giving up, or 0.
-    abdicated_term: watch::Sender<u64>,
+    abandoned_term: watch::Sender<u64>,
 }
 
 /// A transfer did not start, because the successor does not have the whole log.
@@ -74,7 +74,7 @@ impl LeadershipTransfer {
             proposer,
             nodes,
             disk,
-            abdicated_term: watch::Sender::new(0),
+            abandoned_term: watch::Sender::new(0),
         }
     }
 
@@ -152,7 +152,7 @@ impl LeadershipTransfer {
     /// Ends an unfit leader's term: by a transfer if a successor has the whole log, and otherwise by
     /// falling silent, which needs neither the disk nor the network. Resumes leading if no other node
     /// is elected in time.
-    pub(super) async fn abdicate(&self, term: &LeaderTerm) {
+    pub(super) async fn abandon_term(&self, term: &LeaderTerm) {
         let can_be_replaced = self.nodes.can_be_replaced();
         let successor = self.successor();
         let permit = match successor {
@@ -161,7 +161,7 @@ impl LeadershipTransfer {
             None => return,
         };
         self.proposer.open(0);
-        self.abdicated_term.send_replace(term.number);
+        self.abandoned_term.send_replace(term.number);
         // A transfer that fails delays the election, because the voters withhold their votes.
         let has_log = |to: &NodeId| self.wait_until_replicated(*to).now_or_never() == Some(true);
         if let Some(to) = successor.filter(|to| !can_be_replaced || has_log(to)) {
@@ -180,18 +180,18 @@ impl LeadershipTransfer {
             && self.nodes.remote_leader().is_some()
         {}
         self.replica.resigned_term.store(0, Ordering::SeqCst);
-        self.abdicated_term.send_replace(0);
+        self.abandoned_term.send_replace(0);
     }
 
-    pub(super) fn has_abdicated(&self, term: &LeaderTerm) -> bool {
-        *self.abdicated_term.borrow() == term.number
+    pub(super) fn has_abandoned_term(&self, term: &LeaderTerm) -> bool {
+        *self.abandoned_term.borrow() == term.number
     }
 
     /// Waits until this node begins to give up `term`.
-    pub(super) async fn abdicated(&self, term: &LeaderTerm) {
+    pub(super) async fn term_abandoned(&self, term: &LeaderTerm) {
         // Cannot fail: `self` holds the sender.
         let _ = self
-            .abdicated_term
+            .abandoned_term
             .subscribe()
             .wait_for(|number| *number == term.number)
             .await;

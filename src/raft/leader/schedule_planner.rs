@@ -82,9 +82,9 @@ pub(super) async fn run(term: &LeaderTerm) {
         started: term.replica.ctx.clock.wall(),
         state,
     };
-    let pulse = term.replica.ctx.loops.watch(ControlLoop::Planner);
+    let monitor = term.replica.ctx.loops.watch(ControlLoop::Planner);
     while term.is_current() {
-        pulse.beat().await;
+        monitor.beat().await;
         planner.step(term).await;
     }
 }

@@ -38,7 +38,7 @@ impl Leader {
                     .stall()
                     .map_or(Duration::ZERO, |_| stalled_for + CHECK_INTERVAL);
                 if self.is_unfit(&term, stalled_for) {
-                    self.transfer.abdicate(&term).await;
+                    self.transfer.abandon_term(&term).await;
                     stalled_for = Duration::ZERO;
                 } else if self.proposer.is_open() && self.ctx.now() >= next_disk_check {
                     self.transfer.transfer_if_disk_low().await;

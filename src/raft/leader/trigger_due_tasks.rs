@@ -23,9 +23,9 @@ impl Leader {
     /// Triggers due tasks until the term ends or the clock is skewed.
     pub(super) async fn run_triggers(&self, term: &LeaderTerm) {
         let mut more = false;
-        let pulse = self.ctx.loops.watch(ControlLoop::Trigger);
+        let monitor = self.ctx.loops.watch(ControlLoop::Trigger);
         while term.is_current() && !self.local.is_clock_skewed() {
-            pulse.beat().await;
+            monitor.beat().await;
             // Put a short timeout on the backpressure wait, so that the loop still notices clock
             // skew or the end of the term.
             let capacity = self.replica.apply_ctx.dirty.wait_to_trigger();

@@ -23,9 +23,9 @@ impl Nodes {
     /// too recent.
     pub(crate) async fn renew_leader_lease(self: Arc<Self>) {
         let mut suspensions = SuspendDetector::new(self.ctx.now());
-        let pulse = self.ctx.loops.watch(ControlLoop::Lease);
+        let monitor = self.ctx.loops.watch(ControlLoop::Lease);
         loop {
-            pulse.beat().await;
+            monitor.beat().await;
             let period = self.ctx.timing.leases().owner_lease() / RENEWALS_PER_LEASE;
             #[allow(clippy::disallowed_methods)] // Acknowledgements are too frequent to wait for.
             let pause = tokio::time::sleep(period);

@@ -20,7 +20,7 @@ use super::priority_queue::{Proposal, ProposalClass, ProposalQueue, group_by_app
 use super::result::ProposalResult;
 use crate::bugs::{self, Bug};
 use crate::model::{Clock, LogBatch, LogEvent, Time};
-use crate::raft::common::control_loops::{BEAT_INTERVAL, Pulse, ticker};
+use crate::raft::common::control_loops::{BEAT_INTERVAL, LoopMonitor, ticker};
 use crate::raft::common::node_health::LocalStatus;
 use crate::raft::common::replication_latency_buckets::latency_histogram;
 use crate::raft::consensus::apply_context::ApplyContext;
@@ -197,7 +197,7 @@ impl Proposer {
         raft: Raft,
         state: SharedState,
         stop: CancellationToken,
-        pulse: Pulse,
+        monitor: LoopMonitor,
     ) {
         let mut idle = ticker(BEAT_INTERVAL);
         let mut checkpoints = self.apply_ctx.dirty.subscribe();
@@ -215,7 +215,7 @@ impl Proposer {
                 Ok(()) = checkpoints.changed() => {}
             }
             loop {
-                pulse.beat().await;
+                monitor.beat().await;
                 let permit = stop.run_until_cancelled(self.in_flight.clone().acquire_owned());
                 let Some(Ok(permit)) = permit.await else {
                     return;

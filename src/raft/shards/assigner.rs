@@ -188,8 +188,8 @@ impl<'a> ShardAssigner<'a> {
             // First redispatch the node's unfinished attempts in shards that it no longer owns.
             // Doing so before the new assignment ensures that none of them belongs to the restarted
             // process.
-            self.redispatch_strays(node, cause::START).await;
-        } else if before.is_none() && !self.redispatch_abandoned_strays(node).await {
+            self.redispatch_unowned_attempts(node, cause::START).await;
+        } else if before.is_none() && !self.redispatch_abandoned_attempts(node).await {
             // Ask again in the next run.
             self.boots.remove(&node);
         }
@@ -239,7 +239,7 @@ impl<'a> ShardAssigner<'a> {
         let dead: Vec<NodeId> = dead.map(|(node, _)| *node).collect();
         for node in dead {
             if !candidates.is_empty() && !self.redispatched.contains(&node) {
-                self.redispatch_strays(node, cause::LEASE).await;
+                self.redispatch_unowned_attempts(node, cause::LEASE).await;
                 self.redispatched.insert(node);
                 self.removed.remove(&node);
             }

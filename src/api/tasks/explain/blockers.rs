@@ -90,7 +90,7 @@ impl Api {
     ) -> Result<Option<String>, Problem> {
         let cluster = self.cluster()?;
         let handler = spec.and_then(|spec| spec.target.handler());
-        let missing_handler = handler.and_then(|name| explain_handler(name, &cluster.picture()));
+        let missing_handler = handler.and_then(|name| explain_handler(name, &cluster.live_nodes()));
         if let Some(cause) = missing_handler.or_else(|| explain_endpoint_pause(endpoint?)) {
             return Ok(Some(cause));
         }

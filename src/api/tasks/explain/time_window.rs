@@ -242,7 +242,7 @@ impl ExplainQuery {
             return Ok((found, true));
         }
         let mut scan = TimeWindowScan::new(self.from, self.to, self.filter.app.as_deref());
-        cluster.around(&mut scan, &mut |history| {
+        cluster.scan_time_window(&mut scan, &mut |history| {
             if found.len() < PAGE_MAX && self.filter.matches(&history.task) {
                 found.push(history.clone());
             }
@@ -311,7 +311,7 @@ impl ExplainQuery {
         let (tally, scan) = loop {
             let mut tally = IncidentCollector::new(self.from, self.to);
             let mut scan = TimeWindowScan::new(self.from, self.to, self.filter.app.as_deref());
-            cluster.around(&mut scan, &mut |history| tally.add(history))?;
+            cluster.scan_time_window(&mut scan, &mut |history| tally.add(history))?;
             let missed = scan.truncated_at.is_some_and(|reached| reached < self.at);
             if !missed || self.within <= MIN_WINDOW {
                 break (tally, scan);
@@ -354,7 +354,7 @@ impl ExplainQuery {
 
     /// Describes cluster events, paused applications, and how far back the history goes.
     fn describe_cluster(&self, cluster: &Cluster) -> Result<Vec<String>, Busy> {
-        let (since, events) = cluster.happened(self.from, self.to);
+        let (since, events) = cluster.events_between(self.from, self.to);
         let mut sentences = match self.scope.is_isolated() {
             true => Vec::new(),
             false => describe_cluster_events(&events),

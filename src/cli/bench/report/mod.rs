@@ -37,7 +37,7 @@ pub struct BenchReport {
     pub problems: Vec<String>,
     /// Rendered histograms, each with its title.
     #[serde(skip)]
-    drawings: Vec<(String, Vec<String>)>,
+    charts: Vec<(String, Vec<String>)>,
 }
 
 /// One result: a row of the report's table.
@@ -180,7 +180,7 @@ impl BenchReport {
             reference: None,
             books: Vec::new(),
             problems: Vec::new(),
-            drawings: Vec::new(),
+            charts: Vec::new(),
         }
     }
 
@@ -220,7 +220,7 @@ impl BenchReport {
     }
 
     pub fn add_chart(&mut self, title: impl Into<String>, histogram: &LatencyHistogram) {
-        self.drawings.push((title.into(), render_chart(histogram)));
+        self.charts.push((title.into(), render_chart(histogram)));
     }
 
     /// Serialises the report as JSON.
@@ -243,7 +243,7 @@ impl BenchReport {
         if let Some(reference) = &self.reference {
             reference.print();
         }
-        for (title, lines) in &self.drawings {
+        for (title, lines) in &self.charts {
             print_line(&format!("\n{title}"));
             lines.iter().for_each(|text| print_line(text));
         }

@@ -73,31 +73,31 @@ impl WakeQueue {
                     .is_none_or(|(at, _)| *at > now)
             });
         }
-        let (mut taken, mut prefer_punctual) = (Vec::new(), true);
+        let (mut taken, mut prefer_on_time) = (Vec::new(), true);
         while !apps.is_empty() && taken.len() < max {
             apps.retain(|app| {
                 if taken.len() == max {
                     return false;
                 }
-                let wake = self.edit(app, |wakes| pop_due(wakes, now, prefer_punctual));
+                let wake = self.edit(app, |wakes| pop_due(wakes, now, prefer_on_time));
                 self.last_served = Some(app.clone());
                 wake.map(|wake| taken.push(wake)).is_some()
             });
-            prefer_punctual = !prefer_punctual;
+            prefer_on_time = !prefer_on_time;
         }
         taken
     }
 }
 
-fn pop_due(wakes: &mut BTreeSet<Wake>, now: Time, prefer_punctual: bool) -> Option<Wake> {
+fn pop_due(wakes: &mut BTreeSet<Wake>, now: Time, prefer_on_time: bool) -> Option<Wake> {
     let is_due = |wake: &&Wake| wake.0 <= now;
     let first = wakes.first().filter(is_due)?;
     let behind = Time(now.0.saturating_sub(CATCH_UP_THRESHOLD.0));
-    let punctual = (prefer_punctual && first.0 < behind).then(|| {
+    let on_time = (prefer_on_time && first.0 < behind).then(|| {
         let from = Bound::Included((behind, Arc::from("")));
         wakes.range((from, Bound::Unbounded)).next().filter(is_due)
     });
-    let wake = punctual.flatten().unwrap_or(first).clone();
+    let wake = on_time.flatten().unwrap_or(first).clone();
     wakes.take(&wake)
 }
 

@@ -141,12 +141,12 @@ impl ShardAssigner<'_> {
         }
     }
 
-    /// Like [`Self::redispatch_strays`], but spares the attempts that `node` is still running.
+    /// Like [`Self::redispatch_unowned_attempts`], but spares the attempts that `node` is still running.
     /// Returns `false` if it does not respond.
     ///
     /// The log records a node's boot only with its shards. So a new leader cannot tell whether a
     /// node has restarted since it gave up a shard, as when the whole cluster was shut down.
-    pub(super) async fn redispatch_abandoned_strays(&self, node: NodeId) -> bool {
+    pub(super) async fn redispatch_abandoned_attempts(&self, node: NodeId) -> bool {
         loop {
             let (mut attempts, foreign) = self.deps.replica.state.read(|state| {
                 let foreign = state.shards().filter(|(_, owner)| owner.node != node);
@@ -174,7 +174,7 @@ impl ShardAssigner<'_> {
     }
 
     /// Redispatches the attempts that `node` still has open in shards that it no longer owns.
-    pub(super) async fn redispatch_strays(&self, node: NodeId, cause: &str) {
+    pub(super) async fn redispatch_unowned_attempts(&self, node: NodeId, cause: &str) {
         loop {
             let attempts = self
                 .deps

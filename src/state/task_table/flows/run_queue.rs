@@ -63,7 +63,7 @@ impl Flow {
 /// The flows that may have work now, and the timers of the others.
 pub(crate) struct RunQueue {
     /// The flows that are on time, in round-robin order. They go first.
-    punctual: VecDeque<FlowId>,
+    on_time: VecDeque<FlowId>,
     /// The flows that work off a backlog, or whose attempts do not start.
     behind: VecDeque<FlowId>,
     pub failing: FailingFlows,
@@ -75,7 +75,7 @@ pub(crate) struct RunQueue {
 impl Default for RunQueue {
     fn default() -> RunQueue {
         RunQueue {
-            punctual: VecDeque::new(),
+            on_time: VecDeque::new(),
             behind: VecDeque::new(),
             failing: FailingFlows::default(),
             turns: 0,
@@ -87,7 +87,7 @@ impl Default for RunQueue {
 impl RunQueue {
     /// Returns the number of flows in line for [`RunQueue::pop`].
     pub fn len(&self) -> usize {
-        self.punctual.len() + self.behind.len()
+        self.on_time.len() + self.behind.len()
     }
 
     /// Changes what a flow waits for. A flow stays in the run queue until it is taken from it.
@@ -101,7 +101,7 @@ impl RunQueue {
         match wakeup {
             Wakeup::Turn if flow.is_failing() => self.failing.push(&flow.descriptor.group.app, id),
             Wakeup::Turn if flow.history.is_behind => self.behind.push_back(id),
-            Wakeup::Turn => self.punctual.push_back(id),
+            Wakeup::Turn => self.on_time.push_back(id),
             Wakeup::Time(at) => self.timers.insert(at.0, id.0),
             Wakeup::Task | Wakeup::Load(_) | Wakeup::Resume => {}
         }
@@ -140,8 +140,8 @@ impl RunQueue {
     pub fn pop(&mut self, flows: &mut BTreeMap<FlowId, Flow>) -> Option<FlowId> {
         self.turns = self.turns.wrapping_add(1);
         let (first, second) = match self.turns.is_multiple_of(BEHIND_SHARE) {
-            true => (&mut self.behind, &mut self.punctual),
-            false => (&mut self.punctual, &mut self.behind),
+            true => (&mut self.behind, &mut self.on_time),
+            false => (&mut self.on_time, &mut self.behind),
         };
         while let Some(id) = first.pop_front().or_else(|| second.pop_front()) {
             match flows.get_mut(&id) {
@@ -182,7 +182,7 @@ impl RunQueue {
     /// Frees the entries of deleted flows if there are many. Followers never consume them.
     pub fn sweep(&mut self, flows: &BTreeMap<FlowId, Flow>) {
         if self.len() + self.failing.len() > 2 * flows.len() + GARBAGE_MAX {
-            self.punctual.retain(|id| flows.contains_key(id));
+            self.on_time.retain(|id| flows.contains_key(id));
             self.behind.retain(|id| flows.contains_key(id));
             self.failing.retain(|id| flows.contains_key(id));
         }
