@@ -7,8 +7,8 @@
 //! ```
 //!
 //! Every node has the same bridges in its settings. A bridge runs on the owner of the shard that
-//! its name hashes to, and moves with that shard. Its offsets are stored in a replicated metadata
-//! entry (`ownership_and_offsets.rs`). A new owner first writes that entry by compare-and-swap,
+//! its name hashes to, and moves with that shard. Its offsets are stored in a replicated memo
+//! (`ownership_and_offsets.rs`). A new owner first writes that memo by compare-and-swap,
 //! which fences the previous owner: that node's next write fails and it stops.
 //!
 //! Delivery is at least once. Work in flight is repeated as the same idempotent submit, or as an

@@ -1,7 +1,7 @@
 //! A node's claim to run a bridge, and the bridge's replicated status and offsets.
 //!
-//! The status is a metadata entry in the cluster state, written by compare-and-swap. Its version
-//! acts as a fencing token: once another node has written the entry, the previous owner's writes
+//! The status is a memo in the cluster state, written by compare-and-swap. Its version
+//! acts as a fencing token: once another node has written the memo, the previous owner's writes
 //! fail.
 
 use std::time::Duration;

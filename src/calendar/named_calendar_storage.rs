@@ -1,4 +1,4 @@
-//! Stores each named calendar and its earlier versions as JSON in one metadata entry.
+//! Stores each named calendar and its earlier versions as JSON in one memo.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -8,7 +8,7 @@ use super::named_calendar::{Calendar, CalendarExtras, CalendarSpec};
 use crate::model::Time;
 use crate::model::limits::{MEMO_BYTES_MAX, VERSIONS_KEPT};
 
-/// Name prefix of the metadata entries that hold calendars.
+/// Name prefix of the memos that hold calendars.
 const MEMO_PREFIX: &str = crate::model::MemoKind::Calendar.prefix();
 
 /// One version of a named calendar.
@@ -39,17 +39,17 @@ impl StoredCalendar {
     }
 }
 
-/// Returns the name of the metadata entry that stores the calendar `name`.
+/// Returns the name of the memo that stores the calendar `name`.
 pub fn calendar_memo(name: &str) -> String {
     format!("{MEMO_PREFIX}{name}")
 }
 
-/// Returns the calendar name for a metadata entry's name, or `None` if the entry is not a calendar.
+/// Returns the calendar name for a memo's name, or `None` if the memo is not a calendar.
 pub fn calendar_of(memo: &str) -> Option<&str> {
     memo.strip_prefix(MEMO_PREFIX)
 }
 
-/// Parses the text of a calendar's metadata entry. Returns at least one version, newest first.
+/// Parses the text of a calendar's memo. Returns at least one version, newest first.
 ///
 /// # Errors
 /// Returns a message if the text is invalid or has no versions.
@@ -65,7 +65,7 @@ pub(crate) fn decode_versions<T: DeserializeOwned>(text: &str) -> Result<Vec<T>,
     }
 }
 
-/// Parses the current version from the text of a calendar's metadata entry.
+/// Parses the current version from the text of a calendar's memo.
 ///
 /// # Errors
 /// Returns a message if the text is invalid or not supported by this version.
@@ -74,7 +74,7 @@ pub fn current(text: &str) -> Result<Calendar, String> {
     versions[0].parse().map_err(|e| e.to_string())
 }
 
-/// Serialises `versions`, newest first, for a metadata entry. Drops the oldest versions that exceed
+/// Serialises `versions`, newest first, for a memo. Drops the oldest versions that exceed
 /// the count or size limit.
 pub fn calendar_text(versions: Vec<CalendarVersion>) -> String {
     encode_versions(versions)

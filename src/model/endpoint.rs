@@ -1,6 +1,6 @@
 //! Endpoints: delivery policies for all of an application's tasks under a URL prefix.
 //!
-//! An endpoint is stored as JSON in a metadata entry. The state machine reads it to assign tasks to
+//! An endpoint is stored as JSON in a memo. The state machine reads it to assign tasks to
 //! flows, so the field names are frozen.
 
 use serde::{Deserialize, Serialize};
@@ -76,10 +76,10 @@ pub struct StatusRules {
 }
 
 impl Endpoint {
-    /// The prefix of the metadata entries that hold endpoints.
+    /// The prefix of the memos that hold endpoints.
     pub const MEMO_PREFIX: &str = ENDPOINT_MEMO_PREFIX;
 
-    /// Returns the name of the metadata entry that holds an endpoint.
+    /// Returns the name of the memo that holds an endpoint.
     pub fn memo_name(app: &str, name: &str) -> String {
         format!("{}{app}/{name}", Endpoint::MEMO_PREFIX)
     }

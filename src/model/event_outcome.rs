@@ -23,7 +23,7 @@ pub enum Outcome {
     /// The task that a client reported as complete does not exist yet. The report was stored, and
     /// takes effect when the task is submitted.
     Marked,
-    /// The event was applied and has no result to return, as with an attempt's report or a metadata
+    /// The event was applied and has no result to return, as with an attempt's report or a memo
     /// write.
     Folded,
     /// The event affected `count` items: tasks, schedules, shard sets or repairs, by kind of event.
@@ -126,7 +126,7 @@ pub enum Refusal {
          \"final\" (CLI: --replace) to replace it, or use another id"
     )]
     Ended { stage: Stage },
-    /// Compare-and-swap failed: the metadata entry was written after the caller read it.
+    /// Compare-and-swap failed: the memo was written after the caller read it.
     #[error("the resource was modified since it was read; read it again")]
     MemoChanged,
     #[error(

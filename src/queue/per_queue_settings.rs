@@ -1,5 +1,5 @@
 //! User-configured queue settings: lease duration, concurrency and rate limits, and pauses. Stored
-//! as one replicated metadata entry per queue.
+//! as one replicated memo per queue.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ const FIRST_LEASE_MIN: Span = Span::seconds(10);
 const LEASE_MIN: Span = Span::seconds(5);
 const LEASE_MAX: Span = Span::hours(1);
 /// The most fairness keys in one queue that may have their own limits, and the most that may be
-/// paused. Limited because all of a queue's settings must fit into a single metadata entry.
+/// paused. Limited because all of a queue's settings must fit into a single memo.
 const KEYS_MAX: usize = 500;
 const WEIGHT_MAX: u32 = 1_000;
 
@@ -249,7 +249,7 @@ impl QueueSettings {
     }
 }
 
-/// Returns the name of the metadata entry that holds a queue's settings.
+/// Returns the name of the memo that holds a queue's settings.
 pub fn memo_of(queue: &str) -> String {
     format!("{QUEUE_MEMO_PREFIX}{queue}")
 }

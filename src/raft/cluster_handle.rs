@@ -276,7 +276,7 @@ impl Cluster {
         self.0.replica.apply_ctx.fetchable.notified().await;
     }
 
-    /// Returns a notifier that fires when a replicated metadata entry, such as an API token, may
+    /// Returns a notifier that fires when a replicated memo, such as an API token, may
     /// have been deleted from this node's state.
     pub(crate) fn memo_removals(&self) -> &tokio::sync::Notify {
         &self.0.replica.apply_ctx.memo_removals

@@ -64,7 +64,7 @@ const GOLDEN_BACKUP: &[u8] = include_bytes!("fixtures/backup-1.bin");
 ///
 /// * `shop/accepted`, on its last attempt, with follow-up tasks in `ops` and then `audit`;
 /// * `shop/leased` (on its last attempt), `shop/ready` and `shop/later`, in the queue `mail`;
-/// * a metadata entry with that queue's settings;
+/// * a memo with that queue's settings;
 /// * the paused schedule `reports.daily`, with a follow-up task in `pager`;
 /// * the paused application `bank`.
 pub(super) fn golden_state() -> State {

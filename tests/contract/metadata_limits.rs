@@ -1,4 +1,4 @@
-//! Tokens, queue settings and the other kinds of metadata have separate limits.
+//! Tokens, queue settings and the other kinds of memo have separate limits.
 
 use serde_json::{Map, json};
 

@@ -2,7 +2,7 @@
 //!
 //! An application has up to four signing keys, so that keys can be rotated without interruption:
 //! every unexpired key signs each request. An application's keys are stored in one replicated
-//! metadata entry.
+//! memo.
 //!
 //! * `hmac_secret.rs`: HMAC signing and verification.
 //! * `encryption_at_rest.rs`: encryption of secrets with the master keys.

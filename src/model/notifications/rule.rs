@@ -1,4 +1,4 @@
-//! A notification rule, in the form in which a metadata entry stores it.
+//! A notification rule, in the form in which a memo stores it.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! The replicated state of a notification rule. It is stored as JSON in metadata entries and hashed,
+//! The replicated state of a notification rule. It is stored as JSON in memos and hashed,
 //! so any change to its serialised form needs a new feature level.
 
 use bincode::{Decode, Encode};
@@ -68,7 +68,7 @@ impl RuleId {
         format!("{}{self}/{schedule}", RuleId::STATE_PREFIX)
     }
 
-    /// Parses the name of a metadata entry with `prefix`. Also returns a streak's schedule.
+    /// Parses the name of a memo with `prefix`. Also returns a streak's schedule.
     pub(crate) fn of_memo<'a>(name: &'a str, prefix: &str) -> Option<(RuleId, Option<&'a str>)> {
         let mut parts = name.strip_prefix(prefix)?.splitn(3, '/');
         let (app, name) = (parts.next()?.into(), parts.next()?.into());

@@ -167,10 +167,10 @@ pub const PROGRESS_BUCKET_BITS: u32 = 10;
 /// Maximum number of buckets in which a shard's unfinished tasks are counted by log index. Keeps
 /// the counts of 64 shards within 100 kB, which hashes in well under a millisecond.
 pub const PROGRESS_BUCKETS_MAX: usize = 64;
-/// Maximum number of metadata entries (small replicated key-value records) in the cluster. From
-/// feature level 10, it covers only the entries that have no limit of their own below.
+/// Maximum number of memos (small replicated key-value records) in the cluster. From
+/// feature level 10, it covers only the memos that have no limit of their own below.
 pub const MEMOS_MAX: usize = 1_000;
-/// Maximum total size of the metadata entries, as the sum of the limits for each kind. They travel
+/// Maximum total size of the memos, as the sum of the limits for each kind. They travel
 /// in the header frame of a snapshot, which also lists flows and applications.
 pub const ALL_MEMOS_BYTES_MAX: usize = 56 << 20;
 /// Maximum number of API tokens.
@@ -195,9 +195,9 @@ pub const CALENDARS_BYTES_MAX: usize = 13 << 20;
 pub const BRIDGES_MAX: usize = 1_000;
 /// Maximum total size of the offsets and statuses of all bridges.
 pub const BRIDGES_BYTES_MAX: usize = 2 << 20;
-/// Maximum total size of the cluster's own metadata entries, of which there are only a few.
+/// Maximum total size of the cluster's own memos, of which there are only a few.
 pub const OTHER_MEMOS_BYTES_MAX: usize = 1 << 20;
-/// Maximum size of a metadata entry (a small replicated key-value record), in bytes. Enough for a
+/// Maximum size of a memo (a small replicated key-value record), in bytes. Enough for a
 /// message broker bridge to store its offsets for several hundred partitions.
 pub const MEMO_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of paused applications. Every node keeps the set in memory, hashes it, and sends
@@ -213,8 +213,8 @@ pub const EXPRESSIONS_MAX: usize = 32;
 pub const EXCLUDED_DATES_MAX: usize = 2_000;
 /// Maximum number of named calendars in the cluster.
 pub const CALENDARS_MAX: usize = 200;
-/// Maximum size of a calendar, in bytes. Only half of [`MEMO_BYTES_MAX`], because the metadata
-/// entry that stores the calendar also holds a few of its earlier versions.
+/// Maximum size of a calendar, in bytes. Only half of [`MEMO_BYTES_MAX`], because the memo
+/// that stores the calendar also holds a few of its earlier versions.
 pub const CALENDAR_BYTES_MAX: usize = MEMO_BYTES_MAX / 2;
 /// Maximum number of excluded time-of-day ranges in one calendar, and likewise of its freeze
 /// periods (one-off intervals in which nothing runs). Limited because each is checked for every

@@ -26,10 +26,10 @@ impl Default for ScheduleLimits {
 }
 
 impl ScheduleLimits {
-    /// The metadata entry that stores the limits as JSON.
+    /// The memo that stores the limits as JSON.
     pub const MEMO: &str = "schedule-limits";
 
-    /// Parses the text of the metadata entry, if there is one.
+    /// Parses the text of the memo, if there is one.
     pub fn parse(text: Option<&str>) -> ScheduleLimits {
         let limits = text.and_then(|text| serde_json::from_str(text).ok());
         limits.unwrap_or_default()

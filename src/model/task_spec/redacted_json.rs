@@ -66,7 +66,7 @@ pub fn is_secret(name: &str) -> bool {
 /// The prefix of webhook signing secrets. Lets secret scanners detect a leaked one.
 pub const SIGNING_SECRET: &str = "whsec_";
 
-/// Returns the text of a metadata entry with signing secrets masked.
+/// Returns the text of a memo with signing secrets masked.
 pub(crate) fn mask_signing_secrets(text: &str) -> String {
     let mut parts = text.split(SIGNING_SECRET);
     let first = parts.next().unwrap_or_default().to_owned();
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn masks_signing_secrets_in_metadata() {
+    fn masks_signing_secrets_in_memos() {
         let keys = r#"[{"kept":"whsec_ab+/c="},{"kept":"whsec_d","by":"x"}]"#;
         let masked = r#"[{"kept":"whsec_***"},{"kept":"whsec_***","by":"x"}]"#;
         assert_eq!(mask_signing_secrets(keys), masked);

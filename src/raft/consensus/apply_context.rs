@@ -33,7 +33,7 @@ pub(crate) struct ApplyContext {
     pub(crate) fetchable: Notify,
     /// Notified when attempts may have to be recalled.
     pub(crate) may_need_recall: Notify,
-    /// Notified when a replicated metadata entry, such as an API token, may have been deleted.
+    /// Notified when a replicated memo, such as an API token, may have been deleted.
     pub(crate) memo_removals: Notify,
     /// Wakes the planner, which turns recurring schedules into tasks, when it must reload a
     /// schedule.

@@ -30,7 +30,7 @@ pub struct RestoreSummary {
     /// For each application, the number of tasks that a receiver had accepted or a worker had
     /// leased, but not finished, when the backup was taken.
     pub in_flight: BTreeMap<Arc<str>, u64>,
-    /// The text of each metadata entry, by name.
+    /// The text of each memo, by name.
     pub memos: BTreeMap<Arc<str>, Arc<str>>,
 }
 

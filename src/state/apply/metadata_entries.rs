@@ -1,6 +1,6 @@
-//! Small replicated metadata entries (`Memo`), such as a bridge's offset.
+//! Small replicated values (`Memo`), such as a bridge's offset.
 //!
-//! Writes are compare-and-swap on the entry's version, which is the log index of its last change.
+//! Writes are compare-and-swap on the memo's version, which is the log index of its last change.
 //! The text is opaque, except for notification rules and the policies that decide the flows of tasks.
 
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::state::records::{EntryContext, Memo};
 pub const SIGNING_KEYS_MEMO_PREFIX: &str = MemoKind::SigningKeys.prefix();
 
 impl State {
-    /// Writes or deletes a metadata entry if its version equals `if_version` (0 if it must not
+    /// Writes or deletes a memo if its version equals `if_version` (0 if it must not
     /// exist yet). The new version is the current log index.
     pub(super) fn write_memo(&mut self, entry: EntryContext, event: KeepMemo) -> Outcome {
         let existing = self.memos.get(&event.name);
@@ -43,7 +43,7 @@ impl State {
         Outcome::Folded
     }
 
-    /// Returns whether writing `text` keeps the metadata entries within their limits. An entry that
+    /// Returns whether writing `text` keeps the memos within their limits. A memo that
     /// does not grow always fits, even if its kind was over the limit when the feature level rose.
     pub(super) fn memo_fits(&self, name: &str, text: &str) -> bool {
         if text.len() > MEMO_BYTES_MAX {
@@ -77,12 +77,12 @@ impl State {
         self.reconfigured_apps.extend(app.map(Arc::from));
     }
 
-    /// Returns all metadata entries, sorted by name.
+    /// Returns all memos, sorted by name.
     pub fn memos(&self) -> impl Iterator<Item = (&Arc<str>, &Memo)> {
         self.memos.iter()
     }
 
-    /// Returns the metadata entries of one kind, sorted by name.
+    /// Returns the memos of one kind, sorted by name.
     pub(crate) fn memos_of(&self, kind: MemoKind) -> impl Iterator<Item = (&Arc<str>, &Memo)> {
         self.memos.with_prefix(kind.prefix())
     }
@@ -91,7 +91,7 @@ impl State {
         self.memos.usage(kind).count
     }
 
-    /// Returns the metadata entries that store an API token called `name`.
+    /// Returns the memos that store an API token called `name`.
     pub(crate) fn token_memos(&self, name: &str) -> impl Iterator<Item = (&Arc<str>, &Memo)> {
         self.memos.tokens_named(name)
     }

@@ -31,7 +31,7 @@
 //! purged_ids.rs                   what a reused id takes over from a purged task
 //! consistency_repairs.rs          repairs proposed by the consistency check
 //! app_pauses.rs                   pausing and resuming applications
-//! metadata_entries.rs             compare-and-swap metadata entries
+//! metadata_entries.rs             compare-and-swap memos
 //! failure_streaks.rs              the outcomes that notification rules count
 //! notifications.rs                the alerts of notification rules
 //! worker_leases.rs                worker leases
@@ -243,7 +243,7 @@ impl State {
                     let mut schedules = e.schedules.iter();
                     schedules.try_for_each(|ahead| self.table.prefetch_schedule(&ahead.id))?;
                 }
-                // Metadata entries are always in memory.
+                // Memos are always in memory.
                 LogEvent::KeepMemo(_) => {}
             }
         }

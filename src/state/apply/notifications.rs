@@ -4,7 +4,7 @@
 //! clock and reads from disk. Its event changes the alert and submits the task together, and carries
 //! the rule's next number. A repeated or outdated proposal therefore has no effect.
 //!
-//! A rule's state is written without checking the limits on metadata entries, because the limits on
+//! A rule's state is written without checking the limits on memos, because the limits on
 //! rules, alerts and streaks bound it.
 
 use serde::Serialize;

@@ -1,12 +1,12 @@
 //! After a restore from backup, every application is *held*: it is paused, and its tasks do not
 //! time out until it is resumed.
 //!
-//! A restore pauses every application and records its own log index in a metadata entry. An
+//! A restore pauses every application and records its own log index in a memo. An
 //! application is held while its pause began at or before that index. This includes pauses from
 //! before the backup. Pausing again does not lift the hold, because a pause keeps its log index.
 //!
-//! Only a restore writes the metadata entry, and it raises the feature level to `Level::SAFETY` at
-//! the same time, so versions that do not implement the hold never see it. The entry is removed
+//! Only a restore writes the memo, and it raises the feature level to `Level::SAFETY` at
+//! the same time, so versions that do not implement the hold never see it. The memo is removed
 //! when the last held application is resumed.
 
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use crate::model::{LogBatch, LogEvent};
 use crate::state::apply::State;
 
-/// Name of the metadata entry that records a restore from backup. Its version is the log index of
+/// Name of the memo that records a restore from backup. Its version is the log index of
 /// the restore.
 pub(in crate::state) const RESTORE_MEMO: &str = "restore";
 

@@ -2,7 +2,7 @@
 //! backups.
 //!
 //! ```text
-//! "HSNP" | format u8 = 5, 6 with metadata entries, 7 with flows, 8 with schedule totals,
+//! "HSNP" | format u8 = 5, 6 with memos, 7 with flows, 8 with schedule totals,
 //!          or 9 with work items
 //!        | header frame | task frames, by seq
 //!        | frames of completions that arrived before their task | schedule frames
@@ -24,7 +24,7 @@ use crate::state::records::task_record::Record;
 use crate::state::store::{CheckpointMeta, StoreFault, StoreImage};
 
 pub(crate) const MAGIC: &[u8; 5] = b"HSNP\x05";
-/// Magic bytes of snapshot format 6, which adds metadata entries to the header. Older versions
+/// Magic bytes of snapshot format 6, which adds memos to the header. Older versions
 /// cannot read it.
 pub(crate) const MAGIC_WITH_MEMOS: &[u8; 5] = b"HSNP\x06";
 /// Magic bytes of snapshot format 7, from feature level 10. It adds flows to the header and extras

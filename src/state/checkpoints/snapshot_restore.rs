@@ -28,7 +28,7 @@ use crate::state::store::{CheckpointMeta, Store};
 
 /// Maximum size of a snapshot frame. A frame must fit one task (at most 1 MiB) plus its history.
 const FRAME_BYTES_MAX: usize = 64 << 20;
-/// The same for the header, which has all metadata entries and flows, and each application's counts.
+/// The same for the header, which has all memos and flows, and each application's counts.
 const HEADER_FRAME_BYTES_MAX: usize = 1 << 30;
 /// Size of a frame's kind, length and checksum fields.
 const FRAME_HEADER_BYTES: usize = 9;

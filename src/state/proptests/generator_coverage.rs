@@ -38,7 +38,7 @@ impl Coverage {
 
     pub(super) fn assert_complete(&self) {
         assert_eq!(self.stages.len(), Stage::ALL.len(), "{:?}", self.stages);
-        // Exclude schedule, metadata and notification events, which have their own tests.
+        // Exclude schedule, memo and notification events, which have their own tests.
         let of_tasks = LogEvent::KINDS.iter().map(|(kind, _)| kind);
         for kind in of_tasks.filter(|kind| !matches!(kind, 40..60 | 74 | 75 | 80 | 100)) {
             assert!(

@@ -1,6 +1,6 @@
-//! The metadata entries, with what is derived from them: their hash, the usage of each kind, an
+//! The memos, with what is derived from them: their hash, the usage of each kind, an
 //! index of tokens by name, and the notification rules. A write updates all of these without
-//! visiting other entries.
+//! visiting other memos.
 
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};

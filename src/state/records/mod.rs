@@ -51,14 +51,14 @@ pub struct CompletionMark {
     pub(crate) by: By,
 }
 
-/// A replicated metadata entry. Its version is the log index of its last change.
+/// A replicated memo. Its version is the log index of its last change.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Memo {
     pub version: u64,
     pub text: Arc<str>,
 }
 
-/// All metadata entries by name.
+/// All memos by name.
 pub(crate) type Memos = BTreeMap<Arc<str>, Memo>;
 
 /// The part of the state that is not stored per task. Always in memory.
@@ -139,7 +139,7 @@ impl RetentionClass {
     }
 }
 
-/// Combines the summed record hashes `rows` with the flows, core state and metadata entries. The
+/// Combines the summed record hashes `rows` with the flows, core state and memos. The
 /// applied index is included, so hashes can match only at the same log position.
 pub(crate) fn full_state_hash(
     rows: StateHash,
@@ -153,7 +153,7 @@ pub(crate) fn full_state_hash(
         sum.add(flows);
         sum.add(memos.hash());
     } else if !memos.is_empty() {
-        // Without metadata entries, the hash must equal that of versions that do not support them.
+        // Without memos, the hash must equal that of versions that do not support them.
         sum.add(StateHash::of(&encode(&**memos)));
     }
     sum

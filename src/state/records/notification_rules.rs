@@ -1,4 +1,4 @@
-//! The parsed notification rules and their state, derived from the metadata entries.
+//! The parsed notification rules and their state, derived from the memos.
 
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -61,7 +61,7 @@ impl RuleTable {
         self.of_app(app).chain(self.of_app(RuleId::ALL_APPS))
     }
 
-    /// Applies a written or deleted metadata entry. A rule's entries may come in any order.
+    /// Applies a written or deleted memo. A rule's memos may come in any order.
     pub fn update(&mut self, name: &str, memo: Option<&Memo>) {
         if let Some((id, _)) = RuleId::of_memo(name, RuleId::RULE_PREFIX) {
             self.edit(&id, |active| {

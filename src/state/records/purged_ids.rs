@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{CompletionMark, Memo};
 use crate::model::{Stage, Time};
 
-/// Bounds on the tasks that have been purged. Stored as JSON in a metadata entry.
+/// Bounds on the tasks that have been purged. Stored as JSON in a memo.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PurgeFloor {
     /// The lowest epoch of a new fencing token: above that of every purged task without a tombstone.

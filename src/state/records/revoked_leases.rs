@@ -5,7 +5,7 @@
 //! the worker reports or the lease expires.
 //!
 //! A revoked lease cannot be stored in the task's record, because the task may be rerun or replaced
-//! meanwhile. The state machine stores it as a separate metadata entry instead.
+//! meanwhile. The state machine stores it as a separate memo instead.
 
 use serde::{Deserialize, Serialize};
 use std::ops::Bound;
@@ -47,7 +47,7 @@ pub(crate) fn memo_name(seq: Seq, fence: Fence) -> String {
     format!("{PREFIX}{}.{}", seq.0, fence.number())
 }
 
-/// Returns the metadata entries that store revoked leases.
+/// Returns the memos that store revoked leases.
 pub(crate) fn entries(memos: &Memos) -> impl Iterator<Item = &Memo> {
     memos
         .range::<str, _>((Bound::Included(PREFIX), Bound::Unbounded))

@@ -106,7 +106,7 @@ impl Encode for CheckpointMeta {
         if self.core.level >= Level::FLOWS {
             return (META_FLOWS_FORMAT, &self.memos, &self.flows).encode(encoder);
         }
-        // Omit the trailing section if there are no metadata entries (`memos`), so that older
+        // Omit the trailing section if there are no memos, so that older
         // horolog versions can still read such a checkpoint.
         if !self.memos.is_empty() {
             META_EXTENSION_FORMAT.encode(encoder)?;

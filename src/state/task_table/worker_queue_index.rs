@@ -188,7 +188,7 @@ impl WorkerQueues {
     }
 
     /// Rebuilds the in-memory index of revoked worker leases after the state is loaded. Such leases
-    /// are persisted as metadata entries in `memos`.
+    /// are persisted as memos in `memos`.
     pub(crate) fn load_revoked(&mut self, memos: &Memos) {
         let leases = revoked_leases::entries(memos).filter_map(RevokedLease::parse);
         leases.for_each(|lease| self.insert_revoked(lease));

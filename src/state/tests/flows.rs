@@ -12,7 +12,7 @@ pub(crate) fn raise() -> Raise {
     }
 }
 
-/// Builds the event that writes or deletes a metadata entry, whatever its version.
+/// Builds the event that writes or deletes a memo, whatever its version.
 pub(crate) fn put_memo(state: &State, name: &str, text: Option<&str>) -> KeepMemo {
     KeepMemo {
         name: name.into(),

@@ -1,4 +1,4 @@
-//! Tests for compare-and-swap writes, limits and persistence of metadata entries.
+//! Tests for compare-and-swap writes, limits and persistence of memos.
 
 use super::*;
 use crate::model::limits::{MEMO_BYTES_MAX, MEMOS_MAX};

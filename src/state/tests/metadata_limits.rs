@@ -1,4 +1,4 @@
-//! Tests for the separate limits, the incremental hash and the token index of metadata entries.
+//! Tests for the separate limits, the incremental hash and the token index of memos.
 
 use super::upsert::fixture;
 use super::*;

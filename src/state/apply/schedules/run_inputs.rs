@@ -1,7 +1,7 @@
 //! Manual runs with parameters of their own.
 //!
 //! A run that waits for an earlier one has no task yet, and `Queued` has no field for its input. The
-//! input is therefore kept in a metadata entry, which exists exactly as long as the run is queued.
+//! input is therefore kept in a memo, which exists exactly as long as the run is queued.
 
 use std::sync::Arc;
 

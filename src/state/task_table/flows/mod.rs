@@ -298,7 +298,7 @@ impl FlowTable {
         self.run_queue.sweep(&self.flows);
     }
 
-    /// Applies a written or deleted metadata entry, if it holds a policy.
+    /// Applies a written or deleted memo, if it holds a policy.
     pub fn update_policy(&mut self, name: &str, memo: Option<&Memo>) {
         for outdated in self.policies.update(name, memo) {
             for id in self.outdated_flows(&outdated) {

@@ -10,7 +10,7 @@ use crate::model::{Destination, Endpoint, NormalizedUrl, Placement, RoutingField
 use crate::state::records::Memo;
 use crate::state::records::flow_descriptors::{GroupKey, GroupKind};
 
-/// The prefix of the metadata entries that hold queue settings.
+/// The prefix of the memos that hold queue settings.
 pub const QUEUE_MEMO_PREFIX: &str = "queue.";
 
 /// An endpoint that is in effect.
@@ -86,7 +86,7 @@ struct KeyOrder {
     block_on_dead: bool,
 }
 
-/// Derived from the metadata entries.
+/// Derived from the memos.
 #[derive(Default)]
 pub(crate) struct Policies {
     endpoints: BTreeMap<Arc<str>, AppEndpoints>,
@@ -130,7 +130,7 @@ impl Policies {
         endpoints.by_name.get(names.first()?)
     }
 
-    /// Takes note of a written or deleted metadata entry.
+    /// Takes note of a written or deleted memo.
     pub(super) fn update(&mut self, name: &str, memo: Option<&Memo>) -> Vec<Outdated> {
         if let Some((app, name)) = Endpoint::parse_memo_name(name) {
             let parse = |memo: &Memo| {

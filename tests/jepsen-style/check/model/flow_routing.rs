@@ -109,7 +109,7 @@ pub struct Policies {
 }
 
 impl Policies {
-    /// Applies a written or deleted (`None`) metadata entry.
+    /// Applies a written or deleted (`None`) memo.
     pub fn update(&mut self, memo: &str, policy: Option<Value>) -> Vec<Outdated> {
         if let Some(queue) = memo.strip_prefix("queue.") {
             let changed = match policy.is_some_and(|p| p["per_key"]["ordered"] == true) {

@@ -153,7 +153,7 @@ impl Model {
         );
     }
 
-    /// Applies a written or deleted metadata entry, if it holds an endpoint or a queue's settings.
+    /// Applies a written or deleted memo, if it holds an endpoint or a queue's settings.
     pub(super) fn update_policy(&mut self, name: &str, policy: Option<Value>) {
         for outdated in self.policies.update(name, policy) {
             let is_covered = |task: &ModelTask| {

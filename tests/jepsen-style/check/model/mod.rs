@@ -315,9 +315,9 @@ pub struct Model {
     /// withdrawal, such as `cancel`).
     pub withdrawal_requests: BTreeSet<(TaskKey, &'static str)>,
     pub schedules: BTreeMap<String, Schedule>,
-    /// The current version number of each named metadata entry, such as a calendar. Writes are
+    /// The current version number of each named memo, such as a calendar. Writes are
     /// compare-and-swap on this number.
-    metadata_versions: BTreeMap<String, u64>,
+    memo_versions: BTreeMap<String, u64>,
     /// Maps the sequence number of each unfinished task that a schedule created to that schedule's
     /// id.
     runs: BTreeMap<u64, String>,
@@ -367,7 +367,7 @@ impl Model {
                 self.apply_schedule_event(kind, at, event);
             }
             "keepmemo" => {
-                self.write_metadata(at, event);
+                self.write_memo(at, event);
                 self.forget_deleted_rule();
             }
             "notify" => self.notify(at, event),

@@ -42,14 +42,14 @@ impl Streak {
 
 impl Model {
     pub(super) fn forget_deleted_rule(&mut self) {
-        if !self.metadata_versions.contains_key(RULE_MEMO) {
+        if !self.memo_versions.contains_key(RULE_MEMO) {
             self.rule = RuleState::default();
         }
     }
 
     pub(super) fn count_outcome(&mut self, seq: u64, stage: &str) {
         let ModelTask { key, policy, .. } = &self.tasks[&seq];
-        if key.0 != APP || is_notification(key) || !self.metadata_versions.contains_key(RULE_MEMO) {
+        if key.0 != APP || is_notification(key) || !self.memo_versions.contains_key(RULE_MEMO) {
             return;
         }
         // A failure counts for all tasks only while its target is below the threshold.
@@ -65,7 +65,7 @@ impl Model {
 
     pub(super) fn notify(&mut self, at: EntryInfo, event: &Value) {
         let rule = &mut self.rule;
-        let is_current = self.metadata_versions.get(RULE_MEMO) == Some(&number(&event["version"]));
+        let is_current = self.memo_versions.get(RULE_MEMO) == Some(&number(&event["version"]));
         if !is_current || event["number"] != rule.sent {
             return;
         }

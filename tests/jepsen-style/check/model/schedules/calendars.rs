@@ -12,9 +12,7 @@ impl Model {
         for observed in event["stretches"].as_array().into_iter().flatten() {
             let mut memos = observed["memos"].as_array().into_iter().flatten();
             let is_current = |memo: &Value| {
-                let known = self
-                    .metadata_versions
-                    .get(memo[0].as_str().unwrap_or_default());
+                let known = self.memo_versions.get(memo[0].as_str().unwrap_or_default());
                 memo[1].as_u64() == Some(known.copied().unwrap_or(0))
             };
             if memos.all(is_current) {
@@ -23,17 +21,17 @@ impl Model {
         }
     }
 
-    /// Applies a write to a named metadata entry, such as a calendar. It takes effect only if the
-    /// entry has the version number that the event expects.
-    pub(in super::super) fn write_metadata(&mut self, at: EntryInfo, event: &Value) {
+    /// Applies a write to a named memo, such as a calendar. It takes effect only if the
+    /// memo has the version number that the event expects.
+    pub(in super::super) fn write_memo(&mut self, at: EntryInfo, event: &Value) {
         let name = event["name"].as_str().unwrap_or_default();
-        let known = self.metadata_versions.get(name).copied().unwrap_or(0);
+        let known = self.memo_versions.get(name).copied().unwrap_or(0);
         if event["if_version"].as_u64() != Some(known) {
             return;
         }
         match event["text"].is_null() {
-            true => self.metadata_versions.remove(name),
-            false => self.metadata_versions.insert(name.to_owned(), at.index),
+            true => self.memo_versions.remove(name),
+            false => self.memo_versions.insert(name.to_owned(), at.index),
         };
         let text = event["text"].as_str();
         self.update_policy(name, text.and_then(|text| serde_json::from_str(text).ok()));
