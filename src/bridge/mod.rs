@@ -43,6 +43,7 @@ mod record_template;
 mod record_to_task;
 #[cfg(feature = "redis")]
 mod redis;
+mod seek;
 pub mod settings;
 mod sink;
 mod sink_loop;

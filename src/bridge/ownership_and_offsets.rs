@@ -17,6 +17,23 @@ pub const OWNERSHIP_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Delay before retrying a status write while the cluster is unavailable.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
+/// Whether a bridge reads from an external system or writes to one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BridgeKind {
+    Source,
+    Sink,
+}
+
+impl BridgeKind {
+    /// Returns the `kind` that is stored in the bridge's status.
+    fn name(self) -> &'static str {
+        match self {
+            BridgeKind::Source => "source",
+            BridgeKind::Sink => "sink",
+        }
+    }
+}
+
 /// The reason why a bridge stopped.
 #[derive(Debug)]
 pub enum StopReason {
@@ -52,14 +69,14 @@ impl BridgeClaim {
     pub async fn acquire(
         context: &BridgeContext,
         name: &str,
-        kind: &str,
+        kind: BridgeKind,
         system: &str,
     ) -> Result<BridgeClaim, StopReason> {
         context.cluster.barrier().await?;
         let (version, mut status) =
             bridges::read_status(&context.cluster, name).unwrap_or_default();
         let has_new_ids = context.cluster.is_at(Level::IMPORTS);
-        if version == 0 && has_new_ids && kind == "source" {
+        if version == 0 && has_new_ids && kind == BridgeKind::Source {
             status.reader.generation = Some(context.clock.wall().0);
         }
         let mut claim = BridgeClaim {
@@ -67,7 +84,7 @@ impl BridgeClaim {
             name: name.to_owned(),
             version,
             status: BridgeStatus {
-                kind: kind.to_owned(),
+                kind: kind.name().to_owned(),
                 r#type: system.to_owned(),
                 node: context.cluster.node(),
                 boot: context.cluster.starts(),

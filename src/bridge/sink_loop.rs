@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::error::{BridgeError, ConfigError};
 use super::mirror_audit::{AUDIT_INTERVAL, MirrorAudit};
 use super::ownership_and_offsets::{BridgeClaim, StopReason};
+use super::seek::Seek;
 use super::settings::{Begin, Events};
 use super::sink::{Sink, SinkEvent};
 use crate::api::FeedEvent;
@@ -41,7 +42,7 @@ pub async fn run<S: Sink>(
         ..TaskFilter::default()
     };
     let mut audit = MirrorAudit::new(tasks.clone());
-    let is_rebuild = S::MIRRORS_TASKS && claim.status.from.as_deref() == Some("oldest");
+    let is_rebuild = S::MIRRORS_TASKS && Seek::pending(&claim.status) == Some(Seek::Oldest);
     let mut after = match start_position(claim, feed, selection.begin)?.filter(|_| !is_rebuild) {
         Some(after) if !S::MIRRORS_TASKS || cluster.follow(after).await.is_ok() => after,
         _ => copy_all(&cluster, sink, &tasks).await?,
@@ -147,10 +148,11 @@ fn start_position(
     begin: Option<Begin>,
 ) -> Result<Option<FeedPosition>, BridgeError> {
     let status = &claim.status;
-    let position = match (&status.from, status.places.get(OFFSET_KEY), begin) {
-        (Some(from), ..) if from == "oldest" => feed.oldest(),
-        (Some(from), ..) if from == "newest" => feed.end_position(),
-        (Some(position), ..) | (None, Some(position), _) => {
+    let seek = Seek::pending(status);
+    let position = match (&seek, status.places.get(OFFSET_KEY), begin) {
+        (Some(Seek::Oldest), ..) => feed.oldest(),
+        (Some(Seek::Newest), ..) => feed.end_position(),
+        (Some(Seek::To(position)), ..) | (None, Some(position), _) => {
             let parsed = position.parse::<FeedPosition>();
             parsed.map_err(|error| BridgeError::InvalidPosition(error.into()))?
         }

@@ -9,9 +9,12 @@ use super::error::ConfigError;
 #[cfg(feature = "kafka")]
 use super::kafka;
 use super::node_services::BridgeContext;
-use super::ownership_and_offsets::{BridgeClaim, OWNERSHIP_POLL_INTERVAL, StopReason, poll_delay};
+use super::ownership_and_offsets::{
+    BridgeClaim, BridgeKind, OWNERSHIP_POLL_INTERVAL, StopReason, poll_delay,
+};
 #[cfg(feature = "redis")]
 use super::redis;
+use super::seek::Seek;
 use super::settings::{Destination, Origin, SinkSettings, SourceSettings};
 use super::source_options::{SourceOptions, earlier_consumer};
 #[cfg(feature = "sql")]
@@ -128,9 +131,9 @@ async fn supervise(context: BridgeContext, name: String, settings: BridgeSetting
 async fn run(context: &BridgeContext, name: &str, settings: &BridgeSettings) -> (StopReason, bool) {
     let (kind, system) = match settings {
         BridgeSettings::Source(source, _) | BridgeSettings::Shared(source, _) => {
-            ("source", source.origin.name())
+            (BridgeKind::Source, source.origin.name())
         }
-        BridgeSettings::Sink(sink) => ("sink", sink.target.name()),
+        BridgeSettings::Sink(sink) => (BridgeKind::Sink, sink.target.name()),
     };
     let mut claim = match BridgeClaim::acquire(context, name, kind, system).await {
         Ok(claim) => claim,
@@ -138,7 +141,7 @@ async fn run(context: &BridgeContext, name: &str, settings: &BridgeSettings) -> 
     };
     let watch = claim.watch();
     // A paused bridge still opens to find its newest position, which would be later on resume.
-    if claim.status.paused.is_some() && claim.status.from.as_deref() != Some("newest") {
+    if claim.status.paused.is_some() && Seek::pending(&claim.status) != Some(Seek::Newest) {
         watch.invalidated().await;
         return (StopReason::ClaimLost, false);
     }

@@ -7,6 +7,7 @@ use super::AttemptId;
 use super::delivery_trait::{DeliveryFailure, DeliveryResult, FailureKind};
 use super::flow_control::TargetFeedback;
 use super::metrics::{AttemptResult, Metrics};
+use super::pushback::SNOOZE_STATUS;
 use crate::model::limits::ERROR_BYTES_MAX;
 use crate::model::{
     Accepted, AttemptEnd, Done, Failed, LogEvent, NodeId, Snooze, Span, StatusRules, Time, Verdict,
@@ -75,13 +76,13 @@ fn classify(delivered: &DeliveryResult, rules: &StatusRules, now: Time) -> Class
     }
 }
 
-/// Returns the delay if the response is a valid snooze. Its status is 503, so that versions without
-/// snoozing retry the task.
+/// Returns the delay if the response is a valid snooze.
 fn snooze_delay(delivered: &DeliveryResult) -> Option<Span> {
     // A bare number would be milliseconds, although in `Retry-After` it is seconds.
     let has_unit = |value: &&str| value.contains(char::is_alphabetic);
     let delay = Span::parse(delivered.snooze.as_deref().filter(has_unit)?).ok()?;
-    (delivered.status == 503 && delivered.failure.is_none()).then(|| delay.min(RETRY_AFTER_MAX))
+    (delivered.status == SNOOZE_STATUS && delivered.failure.is_none())
+        .then(|| delay.min(RETRY_AFTER_MAX))
 }
 
 /// Derives the feedback for the target's circuit breaker and concurrency limit. A 4xx or a snooze

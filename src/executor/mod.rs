@@ -55,6 +55,7 @@ mod metrics;
 mod outbound_remote_attempts;
 mod pick_next_attempt;
 mod prepare_attempt;
+mod pushback;
 mod raft_hooks;
 mod reroute;
 pub(crate) mod rule_secrets;

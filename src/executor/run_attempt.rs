@@ -7,6 +7,7 @@ use super::AttemptId;
 use super::flow_control::{DeliveryPermit, FlowKey, TargetFeedback};
 use super::locked_state::{NodeChoice, StartDecision};
 use super::prepare_attempt::PreparedAttempt;
+use super::pushback::Pushback;
 use super::reroute::{Route, Try};
 use super::shared_state::Inner;
 use crate::model::{Level, LogEvent, RetryUncounted, Snooze, Time, Verdict};
@@ -183,12 +184,14 @@ impl Inner {
             return event;
         };
         let status = failed.end.status;
+        let pushback = Pushback::of(&failed.end);
         let is_uncounted = || {
             key.policy()
                 .is_some_and(|policy| policy.statuses.retry_uncounted.contains(&status))
-                || (status == 429 && self.lock().flows.makes_progress(key, self.clock.steady()))
+                || (pushback == Some(Pushback::TooManyRequests)
+                    && self.lock().flows.makes_progress(key, self.clock.steady()))
         };
-        let is_snooze = status == 503 && failed.end.error.as_deref() == Some(Snooze::CAUSE);
+        let is_snooze = pushback == Some(Pushback::Snoozed);
         match failed.verdict {
             Verdict::Retry { not_before } if level >= Level::SNOOZE && is_snooze => Snooze::new(
                 failed.seq,

@@ -15,6 +15,7 @@ use super::start_offsets::{Start, TopicPosition, locate};
 use crate::bridge::error::KafkaBridgeError;
 use crate::bridge::ownership_and_offsets::{BridgeClaim, StopReason};
 use crate::bridge::record_ids::{Record, SourceRecord};
+use crate::bridge::seek::Seek;
 use crate::bridge::settings::KafkaTopics;
 use crate::bridge::source_loop::{self, BATCH_BYTES, DeadLetter};
 
@@ -66,8 +67,8 @@ impl KafkaSource {
     }
 
     async fn start_of(&self, topic: &str, claim: &BridgeClaim) -> Result<Start, StopReason> {
-        if let Some(from) = &claim.status.from {
-            return Ok(Start::Requested(from.clone()));
+        if let Some(seek) = Seek::pending(&claim.status) {
+            return Ok(Start::Requested(seek));
         }
         let saved = claim.status.places.iter().filter_map(|(name, offset)| {
             let partition = name.strip_prefix(topic)?.strip_prefix('/')?;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::probe::{Probe, Watermarks};
 use crate::api::bridges::TopicAnchor;
 use crate::bridge::error::KafkaBridgeError;
+use crate::bridge::seek::Seek;
 use crate::bridge::settings::Begin;
 use crate::model::Time;
 
@@ -15,7 +16,7 @@ pub enum Start {
     /// inherit them.
     First { begin: Begin, inherit: bool },
     /// An operator asked for `oldest`, `newest` or a time.
-    Requested(String),
+    Requested(Seek),
     /// The next offset in each partition that the source knows.
     Saved(BTreeMap<i32, i64>),
 }
@@ -46,8 +47,9 @@ pub fn locate(
             begin,
             inherit: false,
         } => (BTreeMap::new(), *begin),
-        Start::Requested(from) if from == "oldest" => (BTreeMap::new(), Begin::Oldest),
-        Start::Requested(from) => match Time::parse(from) {
+        Start::Requested(Seek::Oldest) => (BTreeMap::new(), Begin::Oldest),
+        Start::Requested(Seek::Newest) => (BTreeMap::new(), Begin::Newest),
+        Start::Requested(Seek::To(from)) => match Time::parse(from) {
             Ok(time) => (probe.offsets_at(topic, &marks, time)?, Begin::Newest),
             Err(_) => (BTreeMap::new(), Begin::Newest),
         },

@@ -13,6 +13,7 @@ use crate::api::bridges::ReaderState;
 use crate::bridge::error::RedisBridgeError;
 use crate::bridge::ownership_and_offsets::{BridgeClaim, StopReason};
 use crate::bridge::record_ids::{Record, SourceRecord};
+use crate::bridge::seek::Seek;
 use crate::bridge::settings::{Begin, RedisStream};
 use crate::bridge::source_loop::{self, DeadLetter, FIRST_BATCH, next_batch_size};
 use crate::model::Time;
@@ -91,18 +92,18 @@ impl StreamSource {
                 .map_or(group.delivered, |first| first.previous())
         });
         source.cursor = match (
-            claim.status.from.as_deref(),
+            Seek::pending(&claim.status),
             inherited,
             saved,
             settings.begin,
         ) {
-            (Some("oldest"), ..) | (None, None, None, Begin::Oldest) => EntryId::default(),
-            (Some(from), ..) => {
-                Time::parse(from).map_or(info.last, |time| EntryId(time.0, 0).previous())
+            (Some(Seek::Oldest), ..) | (None, None, None, Begin::Oldest) => EntryId::default(),
+            (Some(Seek::To(from)), ..) => {
+                Time::parse(&from).map_or(info.last, |time| EntryId(time.0, 0).previous())
             }
             (None, Some(inherited), ..) => inherited,
             (None, None, Some(saved), _) => source.resume_from(saved, &info, claim).await?,
-            (None, None, None, Begin::Newest) => info.last,
+            (Some(Seek::Newest), ..) | (None, None, None, Begin::Newest) => info.last,
         };
         source.read = info
             .group

@@ -15,11 +15,7 @@ use crate::model::{Boot, Level, NodeId};
 use crate::raft::common::node_health::Stall;
 use crate::raft::common::timing_profiles::{Timing, TimingProfile};
 use crate::raft::common::timing_switch::NodeTiming;
-use crate::raft::peer_rpc::{CallError, rpc_kind};
-
-/// The suffix of the error that every released version returns for an RPC kind that it does not
-/// implement. Must not change.
-const UNKNOWN_KIND: &str = "is unknown here";
+use crate::raft::peer_rpc::rpc_kind;
 
 /// A node's timing setting and stall state. The response to [`rpc_kind::PROFILE`].
 #[derive(Clone, Copy, Debug, Default, Encode, Decode)]
@@ -145,12 +141,10 @@ impl Nodes {
             .await
         {
             Ok(profile) => Some(profile),
-            Err(CallError::Failed { reason: why, .. }) if why.ends_with(UNKNOWN_KIND) => {
-                Some(NodeProfile {
-                    boot,
-                    ..NodeProfile::default()
-                })
-            }
+            Err(error) if error.is_unsupported() => Some(NodeProfile {
+                boot,
+                ..NodeProfile::default()
+            }),
             Err(_) => None,
         }
     }

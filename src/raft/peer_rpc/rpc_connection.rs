@@ -23,6 +23,10 @@ const OUTBOX_CAPACITY: usize = 256;
 /// works immediately. The value exceeds the longest silence of a peer that is merely busy.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The suffix of the error that every released version returns for an RPC kind that it does not
+/// implement. Must not change.
+pub(crate) const UNKNOWN_KIND: &str = "is unknown here";
+
 /// Why a peer request failed, and whether it may have taken effect.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum CallError {
@@ -50,6 +54,11 @@ impl CallError {
     /// Returns whether the request may have taken effect.
     pub(crate) fn is_lost(&self) -> bool {
         matches!(self, CallError::Lost { .. })
+    }
+
+    /// Returns whether the peer runs a release that does not implement the request's kind.
+    pub(crate) fn is_unsupported(&self) -> bool {
+        matches!(self, CallError::Failed { reason, .. } if reason.ends_with(UNKNOWN_KIND))
     }
 
     pub(super) fn rejected(address: &str, rejection: PeerRejection) -> CallError {

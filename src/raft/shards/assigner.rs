@@ -30,12 +30,27 @@ use owner_eligibility::OwnerStatus;
 /// How many times shard ownership is re-evaluated within the duration of one dispatch lease.
 const RUNS_PER_LEASE: u32 = 5;
 
-/// The causes recorded in shard assignment (`Assign`) and redispatch (`Again`) events.
-mod cause {
-    pub(super) const START: &str = "start";
-    pub(super) const LEASE: &str = "lease";
-    pub(super) const DRAIN: &str = "drain";
-    pub(super) const BALANCE: &str = "balance";
+/// The cause recorded in a shard assignment (`Assign`) or redispatch (`Again`) event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum MoveCause {
+    /// The owner has started or restarted.
+    Start,
+    /// The owner's dispatch lease has expired.
+    Lease,
+    Drain,
+    Balance,
+}
+
+impl MoveCause {
+    /// Returns the text that is stored in the log. Must not change.
+    fn name(self) -> &'static str {
+        match self {
+            MoveCause::Start => "start",
+            MoveCause::Lease => "lease",
+            MoveCause::Drain => "drain",
+            MoveCause::Balance => "balance",
+        }
+    }
 }
 
 /// Assigns shards during one term of leadership.
@@ -188,7 +203,8 @@ impl<'a> ShardAssigner<'a> {
             // First redispatch the node's unfinished attempts in shards that it no longer owns.
             // Doing so before the new assignment ensures that none of them belongs to the restarted
             // process.
-            self.redispatch_unowned_attempts(node, cause::START).await;
+            self.redispatch_unowned_attempts(node, MoveCause::Start)
+                .await;
         } else if before.is_none() && !self.redispatch_abandoned_attempts(node).await {
             // Ask again in the next run.
             self.boots.remove(&node);
@@ -199,7 +215,8 @@ impl<'a> ShardAssigner<'a> {
         let shards = with_numbers(owned).filter(|(_, ownership)| older(ownership));
         let shards: Vec<Shard> = shards.map(|(shard, _)| shard).collect();
         tracing::info!(node, boot, count = shards.len(), "an owner has restarted");
-        self.assign((node, boot), shards, cause::START, &[]).await;
+        self.assign((node, boot), shards, MoveCause::Start, &[])
+            .await;
     }
 
     /// Reassigns shards that have no owner or whose owner's lease has expired. Returns whether
@@ -239,7 +256,8 @@ impl<'a> ShardAssigner<'a> {
         let dead: Vec<NodeId> = dead.map(|(node, _)| *node).collect();
         for node in dead {
             if !candidates.is_empty() && !self.redispatched.contains(&node) {
-                self.redispatch_unowned_attempts(node, cause::LEASE).await;
+                self.redispatch_unowned_attempts(node, MoveCause::Lease)
+                    .await;
                 self.redispatched.insert(node);
                 self.removed.remove(&node);
             }
@@ -268,7 +286,7 @@ impl<'a> ShardAssigner<'a> {
                 .iter()
                 .any(|candidate| candidate.node == to);
             let to = if eligible { to } else { from };
-            self.hand_off(from, to, shards, cause::BALANCE, statuses)
+            self.hand_off(from, to, shards, MoveCause::Balance, statuses)
                 .await;
         }
         !moves.is_empty()
@@ -289,7 +307,7 @@ impl<'a> ShardAssigner<'a> {
         };
         let moves = plan_shard_moves::reassign_orphans(&owners, is_draining, &candidates);
         for (from, to, shards) in grouped(&moves) {
-            self.hand_off(from, to, shards, cause::DRAIN, statuses)
+            self.hand_off(from, to, shards, MoveCause::Drain, statuses)
                 .await;
         }
     }
@@ -326,7 +344,7 @@ impl<'a> ShardAssigner<'a> {
         }
         moves.truncate(self.budget.take(moves.len(), now));
         for (from, to, shards) in grouped(&moves) {
-            self.hand_off(from, to, shards, cause::BALANCE, statuses)
+            self.hand_off(from, to, shards, MoveCause::Balance, statuses)
                 .await;
         }
     }

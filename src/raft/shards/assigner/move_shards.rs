@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::owner_eligibility::OwnerStatus;
-use super::{ShardAssigner, cause};
+use super::{MoveCause, ShardAssigner};
 use crate::model::limits::ASSIGN_MAX;
 use crate::model::{Again, Assign, Boot, Fence, NodeId, Seq, Shard};
 use crate::raft::common::control_loops::ControlLoop;
@@ -17,7 +17,7 @@ impl ShardAssigner<'_> {
     pub(super) async fn revoke(&self, from: NodeId, to: (NodeId, Boot), shards: Vec<Shard>) {
         let (nodes, ctx) = (&self.deps.nodes, &self.deps.ctx);
         if from == 0 {
-            return self.assign(to, shards, cause::START, &[]).await;
+            return self.assign(to, shards, MoveCause::Start, &[]).await;
         }
         // The old owner may come back at any moment, so refuse to renew its dispatch lease until
         // the new assignment is committed. From then on, it gets no lease until it has applied that
@@ -43,7 +43,8 @@ impl ShardAssigner<'_> {
                 true => self.release_shards(from, &shards).await.unwrap_or_default(),
                 false => Vec::new(),
             };
-        self.assign(to, shards, cause::LEASE, &still_running).await;
+        self.assign(to, shards, MoveCause::Lease, &still_running)
+            .await;
         nodes.leases.allow(from);
     }
 
@@ -53,7 +54,7 @@ impl ShardAssigner<'_> {
         from: NodeId,
         to: NodeId,
         shards: Vec<Shard>,
-        cause: &str,
+        cause: MoveCause,
         statuses: &BTreeMap<NodeId, OwnerStatus>,
     ) {
         let Some(boot) = statuses.get(&to).and_then(|status| status.boot) else {
@@ -73,7 +74,13 @@ impl ShardAssigner<'_> {
             self.unfinished.extend(moves);
             return;
         };
-        tracing::info!(from, to, count = shards.len(), cause, "moving shards");
+        tracing::info!(
+            from,
+            to,
+            count = shards.len(),
+            cause = cause.name(),
+            "moving shards"
+        );
         self.assign((to, boot), shards, cause, &still_running).await;
     }
 
@@ -110,7 +117,7 @@ impl ShardAssigner<'_> {
         &self,
         (node, boot): (NodeId, Boot),
         shards: Vec<Shard>,
-        cause: &str,
+        cause: MoveCause,
         still_running: &[(Seq, Fence)],
     ) {
         let open = self.deps.replica.state.read(|state| state.open_by_shard());
@@ -132,7 +139,7 @@ impl ShardAssigner<'_> {
                 shards,
                 node,
                 boot,
-                cause: cause.into(),
+                cause: cause.name().into(),
                 kept: still_running.to_vec(),
             };
             if !self.term.commit(event.into()).await {
@@ -166,7 +173,7 @@ impl ShardAssigner<'_> {
             if attempts.is_empty() {
                 return true;
             }
-            let cause = cause::START.into();
+            let cause = MoveCause::Start.name().into();
             if !self.term.commit(Again { attempts, cause }.into()).await {
                 return false;
             }
@@ -174,7 +181,7 @@ impl ShardAssigner<'_> {
     }
 
     /// Redispatches the attempts that `node` still has open in shards that it no longer owns.
-    pub(super) async fn redispatch_unowned_attempts(&self, node: NodeId, cause: &str) {
+    pub(super) async fn redispatch_unowned_attempts(&self, node: NodeId, cause: MoveCause) {
         loop {
             let attempts = self
                 .deps
@@ -187,7 +194,7 @@ impl ShardAssigner<'_> {
             }
             let event = Again {
                 attempts,
-                cause: cause.into(),
+                cause: cause.name().into(),
             };
             if !self.term.commit(event.into()).await || !more {
                 return;
