@@ -38,6 +38,7 @@ mod on_demand_maintenance;
 mod peer_rpc;
 mod proposal;
 mod readiness;
+mod rpc_error;
 mod rpc_service;
 mod shards;
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Handles RPCs from peers: checks that the caller is allowed, then routes by request kind.
 
-use bincode::{Decode, Encode};
+use bincode::Encode;
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use super::membership::error::WipedNode;
 use super::node_monitoring::peer_authorization::CallerStatus;
 use super::peer_rpc::{Hello, NodeIdentity, PeerRejection, ResponseFuture, RpcHandler, rpc_kind};
 use super::proposal::result::to_wire;
+use super::rpc_error::RpcError;
 use crate::model::{decode, encode};
 use crate::state::ShardRelease;
 
@@ -54,26 +55,18 @@ impl RpcHandler for RpcService {
             let result = tokio::select! {
                 biased;
                 // Raft logs an error for each call that is pending when it stops.
-                () = stop.cancelled(), if is_for_raft => Err("this node is stopping".into()),
+                () = stop.cancelled(), if is_for_raft => Err(RpcError::Stopping),
                 result = self.route(&hello, kind, &body) => result,
             };
             if let Err(e) = &result {
                 tracing::debug!(from = hello.from, kind, "peer request failed: {e}");
             }
-            result.map(Bytes::from)
+            Ok(Bytes::from(result?))
         })
     }
 }
 
-type RpcResult = Result<Vec<u8>, String>;
-
-fn to_message(e: impl ToString) -> String {
-    e.to_string()
-}
-
-fn decode_body<T: Decode<()>>(body: &[u8]) -> Result<T, String> {
-    decode(body).map_err(to_message)
-}
+type RpcResult = Result<Vec<u8>, RpcError>;
 
 fn encode_response(response: &impl Encode) -> RpcResult {
     Ok(encode(response))
@@ -82,7 +75,7 @@ fn encode_response(response: &impl Encode) -> RpcResult {
 /// Encodes a handler's result as a successful RPC response. A handler error travels inside that
 /// response, as text, instead of failing the RPC.
 fn encode_result(result: Result<impl Encode, impl std::error::Error>) -> RpcResult {
-    encode_response(&result.map_err(to_message))
+    encode_response(&result.map_err(|error| error.to_string()))
 }
 
 impl RpcService {
@@ -93,29 +86,22 @@ impl RpcService {
             rpc_kind::PING if caller == CallerStatus::NonMember => {
                 let same_cluster = hello.cluster != 0 && hello.cluster == self.me().cluster;
                 let notice = nodes.removal_notice().filter(|_| same_cluster);
-                encode_response(&notice.ok_or("the caller is not a member of this cluster")?)
+                encode_response(&notice.ok_or(RpcError::UnknownCaller)?)
             }
-            _ if !caller.allows(kind) => Err(format!(
-                "node {} is not a member of this cluster, as far as this peer knows yet",
-                hello.from
-            )),
+            _ if !caller.allows(kind) => Err(RpcError::NotMember(hello.from)),
             rpc_kind::STATUS => encode_response(&members.bootstrap_status()),
-            rpc_kind::JOIN => encode_result(members.join(decode_body(body)?).await),
-            rpc_kind::PING => {
-                encode_response(&nodes.handle_heartbeat(hello.from, decode_body(body)?))
-            }
+            rpc_kind::JOIN => encode_result(members.join(decode(body)?).await),
+            rpc_kind::PING => encode_response(&nodes.handle_heartbeat(hello.from, decode(body)?)),
             rpc_kind::TIMED_PING => {
-                encode_response(&nodes.handle_timed_heartbeat(hello.from, decode_body(body)?))
+                encode_response(&nodes.handle_timed_heartbeat(hello.from, decode(body)?))
             }
-            rpc_kind::HEALTH => {
-                encode_response(&nodes.handle_health(hello.from, decode_body(body)?))
-            }
+            rpc_kind::HEALTH => encode_response(&nodes.handle_health(hello.from, decode(body)?)),
             rpc_kind::PROBE => {
                 nodes.handle_probe(hello.from);
                 Ok(Vec::new())
             }
             rpc_kind::HIGH_WATER_MARK => {
-                nodes.check_high_water_mark(hello.from, decode_body(body)?);
+                nodes.check_high_water_mark(hello.from, decode(body)?);
                 Ok(Vec::new())
             }
             rpc_kind::APPEND
@@ -125,17 +111,11 @@ impl RpcService {
             | rpc_kind::SNAPSHOT
                 if !nodes.trusts(hello.from) =>
             {
-                Err(
-                    "this node has just started and is waiting for its peers to verify its data \
-                     directory"
-                        .into(),
-                )
+                Err(RpcError::Unverified)
             }
-            rpc_kind::ADDRESS_CHANGE => encode_result(
-                members
-                    .handle_address_change(hello, decode_body(body)?)
-                    .await,
-            ),
+            rpc_kind::ADDRESS_CHANGE => {
+                encode_result(members.handle_address_change(hello, decode(body)?).await)
+            }
             _ => self.route_with_raft(caller, kind, body).await,
         }
     }
@@ -149,18 +129,18 @@ impl RpcService {
             members,
             ..
         } = &*self.cluster.0;
-        let raft = replica.raft().ok_or("Raft is not running yet")?;
+        let raft = replica.raft().ok_or(RpcError::NotRunning)?;
         match kind {
             // Log entries or a heartbeat from the leader. Nothing may be awaited before the request
             // is passed to Raft, or pipelined appends could overtake each other.
             rpc_kind::APPEND => {
-                let request = rpc_encoding::read_append_request(body).map_err(to_message)?;
+                let request = rpc_encoding::read_append_request(body)?;
                 if let Err(diverged) = detect_lost_commits::check(&replica.log, &request) {
                     replica.ctx.fail(&diverged);
-                    return Err(to_message(diverged));
+                    return Err(diverged.into());
                 }
                 replica.record_append(&request.vote);
-                let result = raft.append_entries(request).await.map_err(to_message)?;
+                let result = raft.append_entries(request).await.map_err(Box::new)?;
                 let response = AppendResponse::from(&result);
                 let accepted_leader = !matches!(response, AppendResponse::HigherVote(_));
                 if accepted_leader && caller == CallerStatus::Member {
@@ -169,64 +149,58 @@ impl RpcService {
                 encode_response(&response)
             }
             rpc_kind::VOTE => {
-                let request = rpc_encoding::read_vote_request(body).map_err(to_message)?;
+                let request = rpc_encoding::read_vote_request(body)?;
                 let response = nodes.handle_vote(raft, request).await;
-                Ok(rpc_encoding::vote_response(&response.map_err(to_message)?).to_vec())
+                Ok(rpc_encoding::vote_response(&response.map_err(Box::new)?).to_vec())
             }
             rpc_kind::PRE_VOTE => {
-                let request = rpc_encoding::read_vote_request(body).map_err(to_message)?;
+                let request = rpc_encoding::read_vote_request(body)?;
                 let response = nodes.handle_pre_vote(raft, request).await;
-                Ok(rpc_encoding::vote_response(&response.map_err(to_message)?).to_vec())
+                Ok(rpc_encoding::vote_response(&response.map_err(Box::new)?).to_vec())
             }
             rpc_kind::TRANSFER => {
-                let request = rpc_encoding::read_transfer_request(body).map_err(to_message)?;
+                let request = rpc_encoding::read_transfer_request(body)?;
                 nodes.hold_votes();
                 let result = raft.handle_transfer_leader(request).await;
-                result.map_err(to_message)?.map_err(to_message)?;
+                result.map_err(Box::new)?.map_err(Box::new)?;
                 Ok(Vec::new())
             }
-            rpc_kind::SNAPSHOT => encode_response(
-                &self
-                    .snapshot_receiver
-                    .receive_chunk(decode_body(body)?)
-                    .await,
-            ),
+            rpc_kind::SNAPSHOT => {
+                encode_response(&self.snapshot_receiver.receive_chunk(decode(body)?).await)
+            }
             rpc_kind::REPORT => encode_response(&nodes.full_report()),
             rpc_kind::PROFILE => encode_response(&nodes.own_profile()),
             rpc_kind::OWNERS => encode_response(&nodes.applied_owners()),
             rpc_kind::PROPOSE => {
-                let result = forward.handle_propose(decode_body(body)?).await;
-                encode_response(&result.map_err(to_message)?)
+                let result = forward.handle_propose(decode(body)?).await;
+                encode_response(&result?)
             }
             rpc_kind::READ_INDEX => encode_response(&forward.read_index().await),
             rpc_kind::WITHDRAW => {
-                let result = forward.handle_withdraw(decode_body(body)?).await;
-                encode_response(&result.map_err(to_message)?)
+                let result = forward.handle_withdraw(decode(body)?).await;
+                encode_response(&result?)
             }
             rpc_kind::REMOTE_ATTEMPT => {
-                encode_result(forward.handle_remote_attempt(decode_body(body)?).await)
+                encode_result(forward.handle_remote_attempt(decode(body)?).await)
             }
             rpc_kind::RELEASE => {
-                encode_response(&self.executor.release(&decode_body::<ShardRelease>(body)?))
+                encode_response(&self.executor.release(&decode::<ShardRelease>(body)?))
             }
-            rpc_kind::QUERY => encode_result(forward.handle_query(decode_body(body)?).await),
+            rpc_kind::QUERY => encode_result(forward.handle_query(decode(body)?).await),
             rpc_kind::DELIVERY_PROBLEMS => {
-                encode_response(&forward.local_delivery_problems(&decode_body(body)?))
+                encode_response(&forward.local_delivery_problems(&decode(body)?))
             }
-            rpc_kind::FEED => encode_response(&forward.read_local_feed(decode_body(body)?).await),
-            rpc_kind::ADMIN_COMMAND => encode_result(members.execute(decode_body(body)?).await),
-            rpc_kind::DRAIN => encode_result(members.drain_local(decode_body(body)?).await),
-            rpc_kind::RUN_JOB => encode_response(&to_wire(
-                self.cluster.run_job_detached(decode_body(body)?).await,
-            )),
+            rpc_kind::FEED => encode_response(&forward.read_local_feed(decode(body)?).await),
+            rpc_kind::ADMIN_COMMAND => encode_result(members.execute(decode(body)?).await),
+            rpc_kind::DRAIN => encode_result(members.drain_local(decode(body)?).await),
+            rpc_kind::RUN_JOB => {
+                encode_response(&to_wire(self.cluster.run_job_detached(decode(body)?).await))
+            }
             rpc_kind::WATCHDOG_SCAN => {
                 let counts = leader.watchdog.scan_local().await;
                 encode_response(&to_wire(counts.map(|h| (h.examined, h.processed))))
             }
-            // Do not change the end of this message: peers, including older releases, match it to
-            // detect that a request is not supported (see
-            // `node_monitoring/peer_profile_exchange.rs`).
-            _ => Err(format!("request kind {kind} is unknown here")),
+            _ => Err(RpcError::UnknownKind(kind)),
         }
     }
 }

@@ -5,17 +5,19 @@
 //! disk is slow. After the last chunk, the sender polls with empty chunks until the snapshot is
 //! installed.
 
+use openraft::errors::Fatal;
+use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 
 use super::local_replica_handle::Replica;
-use super::openraft_types::{Vote, VoteBytes};
+use super::openraft_types::{Types, Vote, VoteBytes};
 use super::rpc_encoding::{ChunkResponse, SnapshotChunk};
 use super::snapshot_sender::{CHUNK_BYTES, CHUNK_TIMEOUT};
 use super::stage_and_install_snapshots::{IncomingSnapshot, SnapshotData, SnapshotStore};
-use crate::raft::common::blocking_runner::blocking;
+use crate::raft::common::blocking_runner::{WorkAborted, blocking};
 use crate::raft::common::node_health::LocalStatus;
 
 /// The response to a chunk is delayed while more bytes than this are waiting to be written.
@@ -64,6 +66,23 @@ enum WriteProgress {
     /// Number of bytes written.
     Bytes(u64),
     Installed(VoteBytes),
+}
+
+/// Why a snapshot was not installed. The sender starts the transfer again.
+#[derive(Debug, thiserror::Error)]
+enum ReceiveError {
+    #[error("the sender abandoned the transfer after {written} bytes")]
+    Abandoned { written: u64 },
+    #[error("checksum mismatch")]
+    Checksum,
+    #[error("Raft is not running yet")]
+    NotRunning,
+    #[error(transparent)]
+    Store(#[from] io::Error),
+    #[error(transparent)]
+    Aborted(#[from] WorkAborted),
+    #[error(transparent)]
+    Raft(#[from] Box<Fatal<Types>>),
 }
 
 impl SnapshotReceiver {
@@ -169,32 +188,27 @@ impl SnapshotReceiver {
         from: Vote,
         mut chunks: mpsc::Receiver<QueuedChunk>,
         progress_tx: &watch::Sender<WriteProgress>,
-    ) -> Result<(), String> {
+    ) -> Result<(), ReceiveError> {
         let (runner, snapshots) = (&*self.replica.ctx.runner, self.snapshots.clone());
         let created = blocking(runner, INSTALLING, move || snapshots.receive()).await;
-        let mut incoming: IncomingSnapshot = created.map_err(to_message)?.map_err(to_message)?;
+        let mut incoming: IncomingSnapshot = created??;
         let (mut hasher, mut written) = (blake3::Hasher::new(), 0);
         let mut last_logged = Instant::now();
         loop {
             let Ok(Some(QueuedChunk { bytes, last })) = timeout(IDLE_TIMEOUT, chunks.recv()).await
             else {
                 let _ = blocking(runner, "dropping a snapshot", move || drop(incoming)).await;
-                return Err(format!(
-                    "the sender abandoned the transfer after {written} bytes"
-                ));
+                return Err(ReceiveError::Abandoned { written });
             };
             hasher.update(&bytes);
             written += bytes.len() as u64;
             if last.is_some_and(|hash| hasher.finalize().as_bytes() != &hash) {
                 let _ = blocking(runner, "dropping a snapshot", move || drop(incoming)).await;
-                return Err("checksum mismatch".into());
+                return Err(ReceiveError::Checksum);
             }
             self.wait_for_space().await;
             let write_chunk = move || incoming.write_chunk(&bytes).map(|()| incoming);
-            incoming = blocking(runner, INSTALLING, write_chunk)
-                .await
-                .map_err(to_message)?
-                .map_err(to_message)?;
+            incoming = blocking(runner, INSTALLING, write_chunk).await??;
             if last.is_some() {
                 break;
             }
@@ -222,11 +236,15 @@ impl SnapshotReceiver {
         }
     }
 
-    async fn install(&self, from: Vote, incoming: IncomingSnapshot) -> Result<VoteBytes, String> {
-        let raft = self.replica.raft().ok_or("Raft is not running yet")?;
+    async fn install(
+        &self,
+        from: Vote,
+        incoming: IncomingSnapshot,
+    ) -> Result<VoteBytes, ReceiveError> {
+        let raft = self.replica.raft().ok_or(ReceiveError::NotRunning)?;
         let runner = &*self.replica.ctx.runner;
         let finished = blocking(runner, INSTALLING, move || incoming.finish()).await;
-        let (received, metadata) = finished.map_err(to_message)?.map_err(to_message)?;
+        let (received, metadata) = finished??;
         let snapshot = openraft::storage::Snapshot {
             meta: openraft::storage::SnapshotMeta {
                 last_log_id: metadata.applied(),
@@ -238,10 +256,6 @@ impl SnapshotReceiver {
         // Dropping the received snapshot deletes its file if Raft did not install it, so do that on
         // a blocking thread.
         let _ = blocking(runner, "dropping a snapshot", move || drop(received)).await;
-        Ok((&installed.map_err(to_message)?.vote).into())
+        Ok((&installed.map_err(Box::new)?.vote).into())
     }
-}
-
-fn to_message(e: impl ToString) -> String {
-    e.to_string()
 }

@@ -110,7 +110,17 @@ async fn sleep_for(wait: Duration) {
     }
 }
 
-type ScanStart = Result<Option<ScrubScan>, String>;
+type ScanStart = Result<Option<ScrubScan>, ScanError>;
+
+/// Why a scan could not start. It is reported as a finding.
+#[derive(Debug, thiserror::Error)]
+enum ScanError {
+    // Without the fault's prefix, because the report already names the store.
+    #[error("{}", (.0).0)]
+    Store(#[from] StoreFault),
+    #[error(transparent)]
+    Log(#[from] LogFault),
+}
 
 impl DiskManager {
     /// Scans this node's files for corruption, periodically and on demand, until shutdown.
@@ -157,7 +167,7 @@ impl DiskManager {
             let mut scan = match part(self) {
                 Ok(Some(scan)) => scan,
                 Ok(None) => continue,
-                Err(reason) => return self.report_corruption(vec![reason]),
+                Err(error) => return self.report_corruption(vec![error.to_string()]),
             };
             loop {
                 self.scrub.set_position(scan.position());
@@ -226,8 +236,7 @@ impl DiskManager {
     }
 
     fn scan_store(&self) -> ScanStart {
-        let scan = self.replica.state.read(|state| state.scrub());
-        let scan = scan.map_err(|StoreFault(reason)| reason)?;
+        let scan = self.replica.state.read(|state| state.scrub())?;
         Ok(scan.map(|scrub| ScrubScan::Store(Box::new(scrub))))
     }
 
@@ -237,7 +246,7 @@ impl DiskManager {
             // There is nothing to scan or report: the log is closed, or a write to it has failed
             // and that was already reported.
             Err(LogFault::Closed | LogFault::Poisoned { .. }) => Ok(None),
-            Err(e) => Err(e.to_string()),
+            Err(fault) => Err(fault.into()),
         }
     }
 

@@ -40,7 +40,7 @@ mod shard_owner_report;
 pub(crate) mod stale_data_dir;
 pub(crate) mod status_report;
 pub(crate) mod up_down_logging;
-mod vote_requests;
+pub(crate) mod vote_requests;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64};

@@ -43,7 +43,7 @@ pub(crate) use client_pool::PeerClient;
 pub(crate) use cluster_secret::ClusterSecret;
 pub(crate) use connection_rejection::PeerRejection;
 pub(crate) use handshake::{Hello, NodeIdentity};
-pub(crate) use rpc_connection::CallError;
+pub(crate) use rpc_connection::{CallError, UNKNOWN_KIND};
 pub(crate) use server::{ResponseFuture, RpcHandler, serve};
 pub use tls::{
     CertificateAuthority, IssueError, IssuedCertificate, PeerTls, PeerTlsError, TlsFileError,

@@ -28,7 +28,10 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The future that produces the response to a peer's request. If it fails, the error is sent back
 /// as the response, so that the peer does not wait for its timeout.
-pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = Result<Bytes, String>> + Send>>;
+pub(crate) type ResponseFuture = Pin<Box<dyn Future<Output = Result<Bytes, BoxError>> + Send>>;
+
+/// An error of the handler. Only its message reaches the peer.
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Handles requests from authenticated peers.
 pub(crate) trait RpcHandler: Send + Sync + 'static {
@@ -142,7 +145,7 @@ async fn serve_connection(
             tokio::spawn(async move {
                 let (kind, body) = match response.await {
                     Ok(body) => (frame.kind, body),
-                    Err(reason) => (FAILED, reason.into()),
+                    Err(error) => (FAILED, error.to_string().into()),
                 };
                 let id = frame.id;
                 // Ignore a send error: the connection may have closed while the request was being

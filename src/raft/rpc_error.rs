@@ -1,0 +1,43 @@
+//! Why this node declined a peer's request. The message is sent to the peer.
+
+use openraft::errors::{Fatal, RaftError};
+use openraft::raft::TransferLeaderError;
+
+use super::consensus::detect_lost_commits::Diverged;
+use super::consensus::openraft_types::Types;
+use super::forwarding::MalformedRequest;
+use super::node_monitoring::vote_requests::NoVote;
+use super::peer_rpc::UNKNOWN_KIND;
+use crate::model::{CodecError, NodeId};
+
+/// A failed RPC. openraft's errors are boxed, because they are large.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RpcError {
+    #[error("this node is stopping")]
+    Stopping,
+    #[error("Raft is not running yet")]
+    NotRunning,
+    /// A heartbeat came from a non-member, and this node has no removal notice for it.
+    #[error("the caller is not a member of this cluster")]
+    UnknownCaller,
+    #[error("node {0} is not a member of this cluster, as far as this peer knows yet")]
+    NotMember(NodeId),
+    #[error("this node has just started and is waiting for its peers to verify its data directory")]
+    Unverified,
+    #[error("request kind {0} {UNKNOWN_KIND}")]
+    UnknownKind(u8),
+    #[error(transparent)]
+    Codec(#[from] CodecError),
+    #[error(transparent)]
+    Malformed(#[from] MalformedRequest),
+    #[error(transparent)]
+    Diverged(#[from] Diverged),
+    #[error(transparent)]
+    Append(#[from] Box<RaftError<Types>>),
+    #[error(transparent)]
+    Vote(#[from] Box<NoVote>),
+    #[error(transparent)]
+    Transfer(#[from] Box<TransferLeaderError<Types>>),
+    #[error(transparent)]
+    Fatal(#[from] Box<Fatal<Types>>),
+}
