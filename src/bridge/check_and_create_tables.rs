@@ -26,7 +26,7 @@ impl SourceSettings {
     /// # Errors
     /// The external system is unreachable, or the topic, key or table does not exist.
     pub async fn check(&self, compat: &Compat) -> Result<Option<RecordPreview>, String> {
-        let record = self.preview("").await?;
+        let record = self.preview("").await.map_err(|error| error.to_string())?;
         Ok(record.map(|Record { data, .. }| RecordPreview {
             action: self.records.read(&data, compat),
             record: data,
@@ -34,8 +34,8 @@ impl SourceSettings {
     }
 
     /// Tests the permissions and objects that the source `name` needs, and returns one of its records.
-    pub(crate) async fn preview(&self, name: &str) -> Result<Option<Record>, String> {
-        peek(self, name).await.map_err(|error| error.to_string())
+    pub(crate) async fn preview(&self, name: &str) -> Result<Option<Record>, BridgeError> {
+        peek(self, name).await
     }
 
     /// Returns the SQL statements that create this source's tables, if it has any.

@@ -7,8 +7,10 @@ use std::io;
 use std::path::PathBuf;
 
 use crate::api::Problem;
+use crate::calendar::PlanError;
 use crate::executor::RegisterError;
 use crate::feed::FeedPosition;
+use crate::model::InvalidTime;
 use crate::model::limits::{TASK_BYTES_MAX, TEMPLATES_MAX};
 use crate::raft::Busy;
 
@@ -96,6 +98,40 @@ pub enum ConfigError {
     },
 }
 
+/// Why a section of the settings does not describe a source, sink or target.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidSection {
+    #[error("{}", .0.message())]
+    Toml(#[from] toml::de::Error),
+    #[error("type = {name:?} is not supported by this build; rebuild with --features {feature}")]
+    MissingFeature { name: String, feature: String },
+    #[error("partitioner: expected \"java\" or \"crc32\", not {0}")]
+    UnknownPartitioner(toml::Value),
+    #[error("set either `partitioner` or `client.partitioner`, not both")]
+    TwoPartitioners,
+    #[error("map.{field}: {source}")]
+    TimeTemplate {
+        field: String,
+        source: serde_json::Error,
+    },
+    #[error("map.{field}: {source}")]
+    TimeZone {
+        field: String,
+        source: Box<PlanError>,
+    },
+    #[error("sources.{name}.due_from: {source}")]
+    DueFrom { name: String, source: InvalidTime },
+    #[error("sources.{name}.due_from: cannot be combined with format = \"cron\"")]
+    DueFromWithCron { name: String },
+}
+
+/// Converts the error into its message, because the public settings types return errors as strings.
+impl From<InvalidSection> for String {
+    fn from(error: InvalidSection) -> String {
+        error.to_string()
+    }
+}
+
 /// Why a task target cannot be registered.
 #[derive(Debug, thiserror::Error)]
 pub enum TargetError {
@@ -137,7 +173,7 @@ pub enum RecordError {
     #[error("`id` must be a string or a number, not {0}")]
     InvalidId(String),
     #[error("`{field}`: {reason}")]
-    InvalidTime { field: String, reason: String },
+    InvalidTime { field: String, reason: BoxError },
     #[error("the task has more than {TEMPLATES_MAX} follow-up tasks")]
     ChainTooLong,
     #[error("the task is larger than {TASK_BYTES_MAX} bytes")]

@@ -5,7 +5,7 @@ use jiff::tz::TimeZone;
 use serde::Deserialize;
 
 use crate::calendar::{PlanError, time_zone};
-use crate::model::Time;
+use crate::model::{InvalidTime, Time};
 
 /// The unit of a time that is given as a number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -33,7 +33,7 @@ impl TimeFormat {
 
     /// Parses a number, an RFC 3339 timestamp or an SQL timestamp. A local time that a DST
     /// transition repeats is its first occurrence, and one that it skips moves forward.
-    pub fn parse(&self, text: &str) -> Result<Time, String> {
+    pub fn parse(&self, text: &str) -> Result<Time, InvalidTime> {
         let text = text.trim();
         let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
         if let Ok(number) = whole.parse::<u128>()
@@ -46,14 +46,14 @@ impl TimeFormat {
                 TimeUnit::Us => number / 1_000,
                 TimeUnit::Ns => number / 1_000_000,
             };
-            return Time::parse(&millis.to_string());
+            return Time::from_text(&millis.to_string());
         }
-        Time::parse(text).or_else(|error| {
+        Time::from_text(text).or_else(|error| {
             let local = text.parse::<DateTime>().ok();
             let at = local
                 .zip(self.zone.as_ref())
                 .and_then(|(local, zone)| zone.to_timestamp(local).ok());
-            Time::parse(&at.ok_or(error)?.to_string())
+            Time::from_text(&at.ok_or(error)?.to_string())
         })
     }
 }

@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
-use super::error::RecordError;
+use super::error::{InvalidSection, RecordError};
 use super::foreign_time::{TimeFormat, TimeUnit};
 use super::record_ids::{SourceRecord, to_id};
 use super::record_json::raw;
@@ -24,14 +24,23 @@ struct TimeTemplate {
 }
 
 /// Returns the placeholder and format of the field `name`, if its template is a [`TimeTemplate`].
-pub fn time_format(name: &str, template: &Value) -> Result<Option<(String, TimeFormat)>, String> {
+pub fn time_format(
+    name: &str,
+    template: &Value,
+) -> Result<Option<(String, TimeFormat)>, InvalidSection> {
     if !TIME_FIELDS.contains(&name) || !template.is_object() {
         return Ok(None);
     }
     let TimeTemplate { from, zone, unit } =
-        TimeTemplate::deserialize(template).map_err(|error| format!("map.{name}: {error}"))?;
+        TimeTemplate::deserialize(template).map_err(|source| InvalidSection::TimeTemplate {
+            field: name.to_owned(),
+            source,
+        })?;
     let format =
-        TimeFormat::new(zone.as_deref(), unit).map_err(|error| format!("map.{name}: {error}"))?;
+        TimeFormat::new(zone.as_deref(), unit).map_err(|error| InvalidSection::TimeZone {
+            field: name.to_owned(),
+            source: Box::new(error),
+        })?;
     Ok(Some((from, format)))
 }
 
@@ -47,12 +56,13 @@ pub fn fill_template(
             field: name.clone(),
             reason,
         };
-        let filled = match time_format(name, template).map_err(invalid)? {
+        let filled = match time_format(name, template).map_err(|error| invalid(error.into()))? {
             None => fill(template, record, value)?,
             Some((from, format)) => {
                 let found = fill(&from.into(), record, value)?;
                 let time = found.map(|found| format.parse(found.get().trim_matches('"')));
-                time.transpose().map_err(invalid)?.map(|time| raw(&time))
+                let time = time.transpose().map_err(|error| invalid(error.into()))?;
+                time.map(|time| raw(&time))
             }
         };
         fields.extend(filled.map(|filled| (name.clone(), filled)));

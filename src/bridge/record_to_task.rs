@@ -84,8 +84,10 @@ impl Records {
         if !map.contains_key("app") || !map.contains_key("target") {
             return Err("`map` must contain `app` and `target`".to_owned());
         }
-        map.iter()
-            .try_for_each(|(name, value)| time_format(name, value).map(drop))
+        for (name, value) in map {
+            time_format(name, value)?;
+        }
+        Ok(())
     }
 
     /// Parses a record into an action. `compat` supplies the legacy format's field names.
@@ -98,7 +100,10 @@ impl Records {
             .request(&record, compat, None)
             .map_err(|error| error.to_string())?;
         Ok(match request {
-            Request::Submit(fields) => RecordAction::Submit(to_value(&fields)?),
+            Request::Submit(fields) => {
+                let body = serde_json::to_value(fields).map_err(|error| error.to_string())?;
+                RecordAction::Submit(body)
+            }
             Request::Run(run) => RecordAction::Run(run.job),
             Request::Skip(_) => RecordAction::Skip,
         })
@@ -111,7 +116,8 @@ impl Records {
     pub fn submission(&self, record: &SourceRecord, compat: &Compat) -> Result<Value, String> {
         let fields = self.fields(&Record::named(record.clone()), compat);
         let fields = fields.and_then(|fields| self.check_targets(&fields).map(|()| fields));
-        to_value(&fields.map_err(|error| error.to_string())?)
+        let fields = fields.map_err(|error| error.to_string())?;
+        serde_json::to_value(fields).map_err(|error| error.to_string())
     }
 
     /// Converts a record. Tasks that are due before `due_from` are skipped.
@@ -203,10 +209,6 @@ impl Records {
         }
         Ok(())
     }
-}
-
-fn to_value(fields: &RawFields) -> Result<Value, String> {
-    serde_json::to_value(fields).map_err(|error| error.to_string())
 }
 
 /// Returns whether `url` is `prefix` or a location below it. A plain string prefix is not enough:

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
-use super::error::ConfigError;
+use super::error::{ConfigError, InvalidSection};
 use super::record_to_task::{Format, Records};
 use crate::api::FeedFilter;
 use crate::model::Span;
@@ -77,7 +77,7 @@ pub struct SourceSettings {
 }
 
 /// Replaces the `partitioner` of a Kafka sink or target with the client setting that selects it.
-fn lower_partitioner(table: &mut toml::Table) -> Result<(), String> {
+fn lower_partitioner(table: &mut toml::Table) -> Result<(), InvalidSection> {
     if table.get("type").and_then(toml::Value::as_str) != Some("kafka") {
         return Ok(());
     }
@@ -87,18 +87,14 @@ fn lower_partitioner(table: &mut toml::Table) -> Result<(), String> {
     let name = match partitioner.as_str() {
         Some("java") => "murmur2_random",
         Some("crc32") => "consistent_random",
-        _ => {
-            return Err(format!(
-                "partitioner: expected \"java\" or \"crc32\", not {partitioner}"
-            ));
-        }
+        _ => return Err(InvalidSection::UnknownPartitioner(partitioner)),
     };
     let client = table
         .entry("client")
         .or_insert(toml::Table::new().into())
         .as_table_mut();
     match client.and_then(|client| client.insert("partitioner".to_owned(), name.into())) {
-        Some(_) => Err("set either `partitioner` or `client.partitioner`, not both".to_owned()),
+        Some(_) => Err(InvalidSection::TwoPartitioners),
         None => Ok(()),
     }
 }
@@ -169,13 +165,14 @@ const FEATURES: &[(&str, bool)] = &[
 ];
 
 /// Checks that this build supports a bridge type.
-fn require_feature(name: &str) -> Result<(), String> {
+fn require_feature(name: &str) -> Result<(), InvalidSection> {
     let feature = name.split('-').next().unwrap_or(name);
     match FEATURES.iter().find(|(built, _)| *built == feature) {
         Some((_, true)) => Ok(()),
-        _ => Err(format!(
-            "type = {name:?} is not supported by this build; rebuild with --features {feature}"
-        )),
+        _ => Err(InvalidSection::MissingFeature {
+            name: name.to_owned(),
+            feature: feature.to_owned(),
+        }),
     }
 }
 
@@ -205,7 +202,8 @@ impl TryFrom<toml::Table> for TargetSettings {
             RawTargetSettings::Kafka(topic) => ("kafka", TargetSettings::Kafka(topic)),
             RawTargetSettings::RedisList(list) => ("redis", TargetSettings::RedisList(list)),
         };
-        require_feature(name).map(|()| target)
+        require_feature(name)?;
+        Ok(target)
     }
 }
 
@@ -422,20 +420,16 @@ impl Events {
 fn take_fields<T: serde::de::DeserializeOwned>(
     table: &mut toml::Table,
     names: &[&str],
-) -> Result<T, String> {
+) -> Result<T, InvalidSection> {
     let fields = names
         .iter()
         .filter_map(|name| Some(((*name).to_owned(), table.remove(*name)?)));
     let fields: toml::Table = fields.collect();
-    fields
-        .try_into()
-        .map_err(|error: toml::de::Error| error.message().to_owned())
+    Ok(fields.try_into()?)
 }
 
-fn parse_table<T: serde::de::DeserializeOwned>(table: toml::Table) -> Result<T, String> {
-    table
-        .try_into()
-        .map_err(|error: toml::de::Error| error.message().to_owned())
+fn parse_table<T: serde::de::DeserializeOwned>(table: toml::Table) -> Result<T, InvalidSection> {
+    Ok(table.try_into()?)
 }
 
 impl TryFrom<toml::Table> for SourceSettings {

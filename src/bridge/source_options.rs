@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::error::InvalidSection;
 use super::settings::{Origin, SourceSettings};
 use crate::model::Time;
 
@@ -18,7 +19,7 @@ impl SourceOptions {
     /// omitted from the result.
     pub(crate) fn take_all(
         settings: &mut toml::Table,
-    ) -> Result<BTreeMap<String, SourceOptions>, String> {
+    ) -> Result<BTreeMap<String, SourceOptions>, InvalidSection> {
         let mut all = BTreeMap::new();
         let sources = settings
             .get_mut("sources")
@@ -30,16 +31,17 @@ impl SourceOptions {
             else {
                 continue;
             };
-            let due_from = match source.get("format").and_then(toml::Value::as_str) {
-                Some("cron") => Err("cannot be combined with format = \"cron\"".to_owned()),
-                _ => Time::parse(
-                    &value
-                        .as_str()
-                        .map_or_else(|| value.to_string(), str::to_owned),
-                ),
+            if source.get("format").and_then(toml::Value::as_str) == Some("cron") {
+                return Err(InvalidSection::DueFromWithCron { name: name.clone() });
+            }
+            let text = value
+                .as_str()
+                .map_or_else(|| value.to_string(), str::to_owned);
+            let invalid = |source| InvalidSection::DueFrom {
+                name: name.clone(),
+                source,
             };
-            let due_from =
-                Some(due_from.map_err(|reason| format!("sources.{name}.due_from: {reason}"))?);
+            let due_from = Some(Time::from_text(&text).map_err(invalid)?);
             all.insert(name.clone(), SourceOptions { due_from });
         }
         Ok(all)

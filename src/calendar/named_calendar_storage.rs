@@ -54,15 +54,24 @@ pub fn calendar_of(memo: &str) -> Option<&str> {
 /// # Errors
 /// Returns a message if the text is invalid or has no versions.
 pub fn calendar_versions(text: &str) -> Result<Vec<CalendarVersion>, String> {
-    decode_versions(text)
+    decode_versions(text).map_err(|error| error.to_string())
 }
 
-pub(crate) fn decode_versions<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
-    let versions: Vec<T> = serde_json::from_str(text).map_err(|e| e.to_string())?;
-    match versions.is_empty() {
-        true => Err("the calendar has no versions".to_owned()),
-        false => Ok(versions),
+/// Why the text of a calendar's memo is unreadable.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DecodeError {
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("the calendar has no versions")]
+    NoVersions,
+}
+
+pub(crate) fn decode_versions<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, DecodeError> {
+    let versions: Vec<T> = serde_json::from_str(text)?;
+    if versions.is_empty() {
+        return Err(DecodeError::NoVersions);
     }
+    Ok(versions)
 }
 
 /// Parses the current version from the text of a calendar's memo.
@@ -70,7 +79,7 @@ pub(crate) fn decode_versions<T: DeserializeOwned>(text: &str) -> Result<Vec<T>,
 /// # Errors
 /// Returns a message if the text is invalid or not supported by this version.
 pub fn current(text: &str) -> Result<Calendar, String> {
-    let versions: Vec<StoredCalendar> = decode_versions(text)?;
+    let versions: Vec<StoredCalendar> = decode_versions(text).map_err(|e| e.to_string())?;
     versions[0].parse().map_err(|e| e.to_string())
 }
 

@@ -160,7 +160,7 @@ async fn check(bridges: &BridgeSections) -> Result<()> {
     for (name, source) in &bridges.sources {
         match check_source(bridges, name, source).await {
             Ok(preview) => print_line(&format!("{name}: {preview}")),
-            Err(reason) => results.push((name, Err(reason))),
+            Err(error) => results.push((name, Err(error.to_string()))),
         }
     }
     for (name, sink) in &bridges.sinks {
@@ -185,9 +185,9 @@ async fn check_source(
     bridges: &BridgeSections,
     name: &str,
     source: &SourceSettings,
-) -> Result<String, String> {
+) -> Result<String> {
     if let Some(other) = earlier_consumer(&bridges.sources, name).cloned() {
-        return Err(ConfigError::SharedOrigin { other }.to_string());
+        bail!(ConfigError::SharedOrigin { other });
     }
     let Some(record) = source.preview(name).await? else {
         return Ok("connected; no records yet".to_owned());
@@ -198,7 +198,7 @@ async fn check_source(
         .and_then(|options| options.due_from);
     let action = match source.records.request(&record, &bridges.compat, due_from) {
         Ok(Request::Submit(fields)) => {
-            let body = serde_json::to_string_pretty(&fields).map_err(|error| error.to_string())?;
+            let body = serde_json::to_string_pretty(&fields)?;
             match check_submission(body.as_bytes()) {
                 Ok(()) => format!("be submitted as\n{body}"),
                 Err(problem) => format!(

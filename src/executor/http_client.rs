@@ -52,8 +52,10 @@ use resend::{Resends, is_reset_at_once};
 use response_reader::read_response;
 
 pub(crate) use connector::Connector;
+pub(crate) use proxy::InvalidProxy;
 pub use proxy::Proxy;
 pub use ssrf_guard::{Guard, Rule};
+use trust_store::TrustError;
 pub(crate) use trust_store::TrustStore;
 
 /// Idle timeout for pooled connections. Below the five seconds after which common servers close an
@@ -118,8 +120,8 @@ impl HttpDelivery {
     /// # Errors
     /// The error names the setting, the file and the problem. The previous certificates stay in
     /// use.
-    pub fn load_ca_certificates(&self) -> Result<(), String> {
-        self.trust.reload().map_err(|e| e.to_string())
+    pub(crate) fn load_ca_certificates(&self) -> Result<(), TrustError> {
+        self.trust.reload()
     }
 }
 
@@ -208,10 +210,10 @@ impl Transport {
         let mut resends = Resends::default();
         let content = match RequestContent::signed(call, &self.keyring) {
             Ok(content) => content,
-            Err(reason) => {
+            Err(error) => {
                 return Ok(DeliveryResult::failed(
                     FailureKind::ResourceExhausted,
-                    reason,
+                    error.to_string(),
                 ));
             }
         };

@@ -19,7 +19,9 @@ use tokio::task::JoinHandle;
 use super::classify_response::truncate;
 use super::delivery_trait::{DeliveryFailure, DeliveryResult, FailureKind};
 use crate::model::limits::{ANSWER_KEPT_BYTES, ERROR_BYTES_MAX, HANDLER_BYTES_MAX, HANDLERS_MAX};
-use crate::model::{Argument, Fence, Group, Handled, Invoke, Key, NodeId, RunOf, Span, Time};
+use crate::model::{
+    Argument, Fence, Group, Handled, Invoke, InvokeError, Key, NodeId, RunOf, Span, Time,
+};
 use crate::raft::HandlerNames;
 
 /// The arguments and attempt context passed to a handler.
@@ -319,7 +321,7 @@ impl Handlers {
     pub(super) async fn call(&self, handled: Handled, attempt: AttemptContext) -> DeliveryResult {
         let call = match invocation(handled, attempt) {
             Ok(call) => call,
-            Err(reason) => return failed(410, &reason),
+            Err(error) => return failed(410, &format!("the target cannot be read: {error}")),
         };
         let Some(run) = self.0.get(&call.handler) else {
             let text = format!("this node has no handler {}", call.handler);
@@ -367,11 +369,8 @@ pub(super) struct AttemptContext {
     pub timeout: Span,
 }
 
-fn invocation(handled: Handled, attempt: AttemptContext) -> Result<Invocation, String> {
-    let parsed: Invoke = handled
-        .invoke
-        .parse()
-        .map_err(|e| format!("the target cannot be read: {e}"))?;
+fn invocation(handled: Handled, attempt: AttemptContext) -> Result<Invocation, InvokeError> {
+    let parsed: Invoke = handled.invoke.parse()?;
     Ok(Invocation {
         handler: parsed.name().to_owned(),
         arguments: parsed.arguments().to_vec(),

@@ -84,6 +84,7 @@ pub use delivery_trait::{
 };
 pub(crate) use flow_control::reachable_concurrency;
 pub use flow_control::{BreakerSettings, BreakerState, TargetView};
+pub(crate) use http_client::InvalidProxy;
 pub(crate) use http_client::{Connector, TrustStore};
 pub use http_client::{Guard, HttpDelivery, Proxy, Rule};
 pub use in_process_handlers::{

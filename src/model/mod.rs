@@ -69,6 +69,7 @@ pub(crate) use primitives::json_line::json_line;
 pub use primitives::limits;
 #[doc(hidden)]
 pub use primitives::rate::{InvalidRate, Rate};
+pub(crate) use primitives::time::InvalidTime;
 pub use primitives::time::Time;
 pub(crate) use schedules::count_limits::ScheduleLimits;
 pub use schedules::definition::{CatchUp, Definition, OverlapPolicy, Version, proof_with};

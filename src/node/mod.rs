@@ -242,7 +242,7 @@ impl Node {
         if config.ca_file.is_some() {
             delivery
                 .load_ca_certificates()
-                .map_err(|e| anyhow::anyhow!(e))?;
+                .map_err(anyhow::Error::msg)?;
         }
         let log = LogStore::open_for_boot(&config.dir, config.engine, identity.boot)?;
         let api_tls = config.api_tls.clone();
@@ -444,7 +444,7 @@ async fn listen(address: SocketAddr) -> anyhow::Result<TcpListener> {
         .with_context(|| format!("cannot listen on {address}"))
 }
 
-fn executor_settings(config: &Config) -> Result<ExecutorSettings, String> {
+fn executor_settings(config: &Config) -> Result<ExecutorSettings, settings::InvalidSetting> {
     Ok(ExecutorSettings {
         per_target: config.per_target,
         total: config.total,
@@ -457,7 +457,9 @@ fn executor_settings(config: &Config) -> Result<ExecutorSettings, String> {
         ca_file: config.ca_file.clone(),
         keyring: config.keyring.clone(),
         #[cfg(feature = "otlp")]
-        spans: config.otlp.start(config.id, config.ca_file.clone())?,
+        spans: config
+            .otlp
+            .start_exporter(config.id, config.ca_file.clone())?,
         ..ExecutorSettings::new(config.id, config.guard.clone())
     })
 }

@@ -7,7 +7,7 @@ use super::Config;
 use super::file_permissions::ACCESS_LOG_DIR;
 use super::secret_files::SecretFiles;
 use super::settings::validate::listen_addresses;
-use super::settings::{Keep, Settings};
+use super::settings::{InvalidSetting, Keep, Settings};
 use crate::api::AccessRotation;
 use crate::executor::{Guard, Handlers, Rule};
 use crate::log::check_directory;
@@ -156,16 +156,18 @@ fn access_log(settings: &Settings) -> Option<(PathBuf, usize, AccessRotation)> {
 }
 
 /// Builds the SSRF guard for deliveries.
-fn guard(settings: &Settings) -> Result<Guard, String> {
-    let rules = |key: &str, texts: &[String]| -> Result<Vec<Rule>, String> {
+fn guard(settings: &Settings) -> Result<Guard, InvalidSetting> {
+    let rules = |key: &'static str, texts: &[String]| -> Result<Vec<Rule>, InvalidSetting> {
         texts
             .iter()
-            .map(|text| Rule::parse(text).map_err(|e| format!("{key}: {e}")))
+            .map(|text| {
+                Rule::parse(text).map_err(|reason| InvalidSetting::GuardRule { key, reason })
+            })
             .collect()
     };
     Ok(Guard {
         allow: rules("callbacks.allow", &settings.callbacks.allow)?,
         deny: rules("callbacks.deny", &settings.callbacks.deny)?,
-        open: settings.calls_private()?,
+        open: settings.allows_private_targets()?,
     })
 }

@@ -7,7 +7,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use super::log_rate_limit::LogRateLimiter;
-use super::settings::{Format, Telemetry};
+use super::settings::{Format, InvalidSetting, Telemetry};
 use crate::api::metric_export_helpers::{Metric, counter, gauge};
 use crate::stderr::{self, Stderr};
 
@@ -73,9 +73,9 @@ pub(super) fn metrics() -> Vec<Metric> {
 
 /// Rejects bare words that are not log levels. `EnvFilter` would take one for a module name and
 /// disable everything else, so a typo such as `warning` would silence the node.
-fn check_directives(text: &str) -> Result<(), String> {
+fn check_directives(text: &str) -> Result<(), InvalidSetting> {
     if text.trim().is_empty() {
-        return Err("telemetry.filter: must not be empty; omit it, or set it to off".into());
+        return Err(InvalidSetting::EmptyLogFilter);
     }
     let words = text.split(',').map(str::trim);
     let is_module = |word: &str| word.contains(['=', '[', ':']) || word == "horolog";
@@ -83,14 +83,13 @@ fn check_directives(text: &str) -> Result<(), String> {
         |word: &&str| !word.is_empty() && !is_module(word) && word.parse::<LevelFilter>().is_err();
     match words.clone().find(is_invalid) {
         None => Ok(()),
-        Some(word) => Err(format!(
-            "telemetry.filter: {word:?} is not a log level: use error, warn, info, debug, trace \
-             or off, or {word}=info for a single module"
-        )),
+        Some(word) => Err(InvalidSetting::LogLevel {
+            word: word.to_owned(),
+        }),
     }
 }
 
-fn filter(text: &str) -> Result<EnvFilter, String> {
+fn filter(text: &str) -> Result<EnvFilter, InvalidSetting> {
     check_directives(text)?;
     // openraft logs an error for each membership change that it declines, which the node then repeats.
     let quiet = if text == Telemetry::default().filter {
@@ -98,8 +97,10 @@ fn filter(text: &str) -> Result<EnvFilter, String> {
     } else {
         ""
     };
-    EnvFilter::try_new(format!("{text}{quiet}"))
-        .map_err(|error| format!("telemetry.filter: {text:?}: {error}"))
+    EnvFilter::try_new(format!("{text}{quiet}")).map_err(|source| InvalidSetting::LogFilter {
+        text: text.to_owned(),
+        source,
+    })
 }
 
 #[cfg(test)]
@@ -109,7 +110,7 @@ mod tests {
     #[test]
     fn validates_filter_syntax() {
         assert!(filter("info").is_ok() && filter("horolog=debug,warn").is_ok());
-        let error = filter("horolog=loud").unwrap_err();
+        let error = filter("horolog=loud").unwrap_err().to_string();
         assert!(error.starts_with("telemetry.filter"), "{error}");
     }
 
@@ -121,7 +122,7 @@ mod tests {
             ("", "empty"),
             (" ", "empty"),
         ] {
-            let error = filter(text).unwrap_err();
+            let error = filter(text).unwrap_err().to_string();
             assert!(error.contains(expected), "{text}: {error}");
         }
         for text in [

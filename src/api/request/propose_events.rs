@@ -240,7 +240,8 @@ impl Api {
 
     /// Applies the same address checks as to a task's URL.
     pub(crate) fn check_target_url(&self, field: &str, url: &str) -> Result<(), Problem> {
-        let checked = check_url(url).and_then(|uri| (self.check_target)(&uri));
+        let checked = check_url(url).map_err(|error| error.to_string());
+        let checked = checked.and_then(|uri| (self.check_target)(&uri));
         checked.map_err(|reason| Problem::invalid(format!("`{field}`: {reason}")))
     }
 

@@ -249,16 +249,16 @@ impl Scenario {
     }
 }
 
-fn parse_rate(text: &str) -> Result<f64, String> {
+fn parse_rate(text: &str) -> Result<f64> {
     match text.parse() {
         Ok(rate) if rate > 0.0 && rate < 1e9 => Ok(rate),
-        _ => Err("expected a number greater than 0 and less than 1e9".into()),
+        _ => bail!("expected a number greater than 0 and less than 1e9"),
     }
 }
 
-fn parse_peer_delay(text: &str) -> Result<Span, String> {
+fn parse_peer_delay(text: &str) -> Result<Span> {
     match Span::parse(text) {
         Ok(delay) if delay <= PEER_DELAY_MAX => Ok(delay),
-        _ => Err(format!("expected a duration of at most {PEER_DELAY_MAX}")),
+        _ => bail!("expected a duration of at most {PEER_DELAY_MAX}"),
     }
 }

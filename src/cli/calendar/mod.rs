@@ -3,7 +3,7 @@
 mod edit;
 mod holiday_file;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
 use http::{Method, StatusCode};
 use serde::Serialize;
@@ -130,10 +130,10 @@ pub struct CalendarArgs {
     note: Option<String>,
 }
 
-fn parse_freeze(text: &str) -> Result<(Time, Time), String> {
+fn parse_freeze(text: &str) -> Result<(Time, Time)> {
     let parts = text.split_once('/');
-    let (from, to) = parts.ok_or("expected two times separated by /")?;
-    Ok((Time::parse(from)?, Time::parse(to)?))
+    let (from, to) = parts.context("expected two times separated by /")?;
+    Ok((Time::from_text(from)?, Time::from_text(to)?))
 }
 
 impl CalendarArgs {

@@ -107,13 +107,15 @@ enum CredentialKind {
     ClientCert,
 }
 
-fn parse_statuses(text: &str) -> Result<Value, String> {
+fn parse_statuses(text: &str) -> Result<Value> {
     if text == "none" {
         return Ok(json!([]));
     }
     let parse = |status: &str| status.trim().parse::<u16>();
     let statuses: Result<Vec<u16>, _> = text.split(',').map(parse).collect();
-    let statuses = statuses.map_err(|_| "expected statuses such as 202,409, or none")?;
+    let statuses = statuses
+        .ok()
+        .context("expected statuses such as 202,409, or none")?;
     Ok(statuses.into())
 }
 

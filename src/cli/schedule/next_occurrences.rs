@@ -1,6 +1,6 @@
 //! `horolog schedule next`: computes the next occurrences of cron expressions without a server.
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -42,12 +42,12 @@ pub struct NextArgs {
     name: String,
 }
 
-fn parse_dialect(text: &str) -> Result<SixFields, String> {
-    serde_json::from_value(json!(text)).map_err(|e| e.to_string())
+fn parse_dialect(text: &str) -> Result<SixFields> {
+    Ok(serde_json::from_value(json!(text))?)
 }
 
 /// Parses a DST policy such as `gap=after,overlap=twice`.
-pub fn parse_dst(text: &str) -> Result<DstPolicy, String> {
+pub fn parse_dst(text: &str) -> Result<DstPolicy> {
     let mut dst = DstPolicy::default();
     for part in text.split(',') {
         match part.trim() {
@@ -57,10 +57,10 @@ pub fn parse_dst(text: &str) -> Result<DstPolicy, String> {
             "overlap=last" => dst.overlap = OverlapRule::Last,
             "overlap=twice" => dst.overlap = OverlapRule::Twice,
             other => {
-                return Err(format!(
+                bail!(
                     "invalid policy {other:?}: expected gap=skip, gap=after, overlap=once, \
                      overlap=last or overlap=twice"
-                ));
+                );
             }
         }
     }
@@ -176,15 +176,18 @@ mod tests {
             gap: Gap::After,
             overlap: OverlapRule::Once,
         };
-        assert_eq!(parse_dst("gap=after"), Ok(after));
+        assert_eq!(parse_dst("gap=after").unwrap(), after);
         let both = DstPolicy {
             gap: Gap::After,
             overlap: OverlapRule::Twice,
         };
-        assert_eq!(parse_dst("overlap=twice, gap=after"), Ok(both));
+        assert_eq!(parse_dst("overlap=twice, gap=after").unwrap(), both);
         for bad in ["", "gap", "gap=twice", "gap=skip,", "overlap=never"] {
             assert!(
-                parse_dst(bad).unwrap_err().contains("expected gap=skip"),
+                parse_dst(bad)
+                    .unwrap_err()
+                    .to_string()
+                    .contains("expected gap=skip"),
                 "{bad}"
             );
         }

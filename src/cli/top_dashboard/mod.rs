@@ -8,7 +8,7 @@ mod sampler;
 mod statistics;
 mod terminal;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use clap::Args;
 use std::collections::VecDeque;
 use std::io::{IsTerminal as _, stdout};
@@ -42,9 +42,9 @@ pub struct TopArgs {
     remote: ClientArgs,
 }
 
-fn parse_interval(text: &str) -> Result<Span, String> {
-    match Span::parse(text)? {
-        span if span < INTERVAL_MIN => Err(format!("must be at least {INTERVAL_MIN}")),
+fn parse_interval(text: &str) -> Result<Span> {
+    match Span::from_text(text)? {
+        span if span < INTERVAL_MIN => bail!("must be at least {INTERVAL_MIN}"),
         span => Ok(span),
     }
 }

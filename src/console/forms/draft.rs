@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::definition::{Clear, Field, Form, Kind};
+use super::field_error::FieldError;
 use super::{field_text, json_paths};
 use crate::api::same_origin;
 use crate::console::layout::json_text::text_or_json;
@@ -126,7 +127,7 @@ impl Draft {
         for field in fields.filter(|field| !matches!(field.kind, Kind::Variant(_))) {
             let is_written = self.is_changed(field) || is_new_variant && !field.variants.is_empty();
             match self.value(field) {
-                Err(error) => drop(errors.insert(field.path, error)),
+                Err(error) => drop(errors.insert(field.path, error.to_string())),
                 Ok(value) if is_written && !self.form.is_in_url(field) => {
                     body = self.write(&body, field, value);
                 }
@@ -137,17 +138,16 @@ impl Draft {
     }
 
     /// Validates a field as far as the API cannot, and returns its JSON value.
-    fn value(&self, field: &Field) -> Result<Option<String>, String> {
+    fn value(&self, field: &Field) -> Result<Option<String>, FieldError> {
         let value = field_text::parse(field, &self.text(field))?;
         match &value {
-            None if field.is_required => Err("This field is required".to_owned()),
+            None if field.is_required => Err(FieldError::Required),
             None if field.clear == Clear::Never && !self.stored_text(field).is_empty() => {
-                Err("This value can be changed, but not removed".to_owned())
+                Err(FieldError::NotRemovable)
             }
-            Some(headers) if self.would_lose_secrets(field, headers) => Err(format!(
-                "A stored secret is not sent to another host. Replace {MASK} with the value, or \
-                 remove the line"
-            )),
+            Some(headers) if self.would_lose_secrets(field, headers) => {
+                Err(FieldError::SecretToOtherHost)
+            }
             _ => Ok(value),
         }
     }

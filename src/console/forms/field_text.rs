@@ -4,6 +4,7 @@ use serde_json::value::RawValue;
 use serde_json::{Map, Number, Value};
 
 use super::definition::{Field, Kind};
+use super::field_error::FieldError;
 use super::json_paths;
 use crate::console::layout::json_text::text_or_json;
 
@@ -51,7 +52,7 @@ pub fn normalize(field: &Field, text: &str) -> String {
 }
 
 /// Returns the JSON value of a field's text, or `None` if it is blank.
-pub fn parse(field: &Field, typed: &str) -> Result<Option<String>, String> {
+pub fn parse(field: &Field, typed: &str) -> Result<Option<String>, FieldError> {
     let text = typed.trim();
     if text.is_empty() {
         return Ok(None);
@@ -63,7 +64,7 @@ pub fn parse(field: &Field, typed: &str) -> Result<Option<String>, String> {
     };
     let number = |text: &str| {
         let number = text.parse::<Number>().map(Value::Number);
-        number.map_err(|_| format!("{text:?} is not a number"))
+        number.map_err(|_| FieldError::NotANumber(text.to_owned()))
     };
     let looks_like_json = text.starts_with(['{', '[']);
     let value = match field.kind {
@@ -71,29 +72,31 @@ pub fn parse(field: &Field, typed: &str) -> Result<Option<String>, String> {
         Kind::Number => number(text)?,
         Kind::Flag => true.into(),
         Kind::JsonOrText if !looks_like_json && json().is_err() => typed.into(),
-        Kind::JsonOrText => {
-            let advice = "To send it as text, write it as a JSON string, in double quotes";
-            let explain = |error| format!("Invalid JSON: {error}. {advice}");
-            return json().map(Some).map_err(explain);
-        }
+        Kind::JsonOrText => return json().map(Some).map_err(FieldError::JsonOrText),
         Kind::Lines if !looks_like_json => items(&['\n']).collect(),
         Kind::Words if !looks_like_json => items(&[',', '\n']).collect(),
         Kind::Numbers if !looks_like_json => items(&[',']).map(number).collect::<Result<_, _>>()?,
         Kind::Pairs(separator) if !looks_like_json => parse_pairs(items(&['\n']), separator)?,
-        _ => return (json().map(Some)).map_err(|error| format!("Invalid JSON: {error}")),
+        _ => return json().map(Some).map_err(FieldError::Json),
     };
     Ok(Some(Value::to_string(&value)))
 }
 
-fn parse_pairs<'a>(lines: impl Iterator<Item = &'a str>, separator: &str) -> Result<Value, String> {
+fn parse_pairs<'a>(
+    lines: impl Iterator<Item = &'a str>,
+    separator: &str,
+) -> Result<Value, FieldError> {
     let mut pairs = Map::new();
     for line in lines {
         let Some((name, value)) = line.split_once(separator.trim()) else {
-            return Err(format!("{line:?} is not of the form name{separator}value"));
+            return Err(FieldError::NotAPair {
+                line: line.to_owned(),
+                separator: separator.to_owned(),
+            });
         };
         let name = name.trim();
         if pairs.insert(name.into(), value.trim().into()).is_some() {
-            return Err(format!("{name:?} appears twice"));
+            return Err(FieldError::DuplicateName(name.to_owned()));
         }
     }
     Ok(pairs.into())

@@ -19,6 +19,7 @@ mod catalog;
 mod definition;
 mod draft;
 mod error_location;
+mod field_error;
 mod field_text;
 mod json_paths;
 mod preview;

@@ -6,8 +6,9 @@ use serde_json::json;
 
 use super::Editor;
 use super::definition::{Section, Style};
+use super::draft::FieldErrors;
 use super::error_location::without_position;
-use crate::console::api_client::parse_response;
+use crate::console::api_client::{ApiFailure, parse_response};
 use crate::console::layout::components::relative_time;
 use crate::model::Time;
 
@@ -20,6 +21,15 @@ struct NextRuns {
     next: Vec<Time>,
     next_local: Vec<String>,
     notes: Vec<String>,
+}
+
+/// Why there are no runs to show.
+#[derive(Debug, thiserror::Error)]
+enum PreviewError {
+    #[error("{}", Vec::from_iter(.0.values().map(String::as_str)).join("; "))]
+    Fields(FieldErrors),
+    #[error("{}", .0.detail)]
+    Api(ApiFailure),
 }
 
 /// Renders the preview, or nothing if the form has no timing rules.
@@ -39,12 +49,12 @@ pub async fn render(editor: &Editor<'_>) -> Markup {
             } }
             @for note in &runs.notes { p.hint { (note) } }
         },
-        Err(reason) => html! { p.bad { (without_position(&reason)) } },
+        Err(error) => html! { p.bad { (without_position(&error.to_string())) } },
     }
 }
 
 /// Leaves out the other fields, so that the preview works before they are filled in.
-async fn dry_run(editor: &Editor<'_>, timing: &Section) -> Result<NextRuns, String> {
+async fn dry_run(editor: &Editor<'_>, timing: &Section) -> Result<NextRuns, PreviewError> {
     let Editor { visitor, draft, .. } = editor;
     let start = match draft.form.source {
         Some(_) => draft.stored.json.clone(),
@@ -56,12 +66,12 @@ async fn dry_run(editor: &Editor<'_>, timing: &Section) -> Result<NextRuns, Stri
         }
     };
     let body = draft.apply(start, timing.fields.iter());
-    let body = body.map_err(|errors| Vec::from_iter(errors.into_values()).join("; "))?;
+    let body = body.map_err(PreviewError::Fields)?;
     let (method, path) = editor.call();
     let path = format!("{path}?dry_run=true");
     let response = visitor.client.versioned(method, &path, Some(body), None);
     let runs = response.await.and_then(|(body, _)| parse_response(&body));
-    runs.map_err(|failure| failure.detail)
+    runs.map_err(PreviewError::Api)
 }
 
 /// Shortens `Tue 2030-01-01T09:00:00+01:00[Europe/Berlin]` to `Tue 2030-01-01 09:00:00+01:00`.

@@ -4,7 +4,7 @@ use axum::extract::Query;
 use axum::response::Response;
 use maud::{Markup, html};
 
-use crate::calendar::{DayRule, Effect, Plan, PlanSpec, Reading, preview, zone_names};
+use crate::calendar::{DayRule, Effect, Plan, PlanError, PlanSpec, Reading, preview, zone_names};
 use crate::console::api_client::Visitor;
 use crate::console::charts::run_calendar::{CalendarData, ZoneClock, render_calendar};
 use crate::console::layout::components::{error_message, panel, table, time_with_relative};
@@ -34,27 +34,27 @@ pub async fn show(visitor: Visitor, Query(params): Query<FormFields>) -> Respons
             @if cron.is_empty() {
                 p.hint { "Use five fields for cron, six or seven for Quartz, or shortcuts such as " code { "@every 90s" } " and " code { "@daily" } "." }
             } @else {
-                @match render_preview(cron, zone, now) { Ok(markup) => (markup), Err(reason) => (error_message(&reason)) }
+                @match render_preview(cron, zone, now) { Ok(markup) => (markup), Err(error) => (error_message(&error.to_string())) }
             }
         }
     };
     page(&visitor, "Cron preview", Ok(body))
 }
 
-fn render_preview(cron: &str, zone: &str, now: Time) -> Result<Markup, String> {
+fn render_preview(cron: &str, zone: &str, now: Time) -> Result<Markup, PlanError> {
     let spec = PlanSpec {
         crons: vec![cron.to_owned()],
         ..PlanSpec::default()
     };
     let zone_name = Some(zone).filter(|zone| !zone.is_empty());
-    let resolved = spec.kept(zone_name).map_err(|error| error.to_string())?;
+    let resolved = spec.kept(zone_name)?;
     // Interpret the expression with the cron dialect options that a newly created schedule would
     // get.
     let reading = Reading {
         day_rule: DayRule::Cron,
         ..Reading::default()
     };
-    let plan = Plan::read("", &resolved, reading).map_err(|error| error.to_string())?;
+    let plan = Plan::read("", &resolved, reading)?;
     let fires: Vec<Time> = plan.after(now).take(CALENDAR_OCCURRENCES).collect();
     let rows = fires.iter().take(TABLE_OCCURRENCES).map(|at| {
         vec![

@@ -31,6 +31,26 @@ pub struct Proxy {
     pub(super) resolves: bool,
 }
 
+const URL_ADVICE: &str = "use http://HOST:PORT or http://USER:PASSWORD@HOST:PORT, and \
+     percent-encode special characters in the password (%40 for @)";
+
+/// Why the proxy settings are unusable. Never includes credentials.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidProxy {
+    #[error("callbacks.proxy: not a valid URL; {URL_ADVICE}")]
+    Url,
+    #[error("callbacks.proxy: unsupported proxy scheme {0}; {URL_ADVICE}")]
+    Scheme(String),
+    #[error("callbacks.proxy: missing http://; {URL_ADVICE}")]
+    NoScheme,
+    #[error("callbacks.proxy: missing host; {URL_ADVICE}")]
+    NoHost,
+    #[error("callbacks.proxy: missing port; {URL_ADVICE}")]
+    NoPort,
+    #[error("callbacks.no_proxy: {0:?} is not an address, a CIDR range or a domain")]
+    Bypass(String),
+}
+
 /// Why the proxy did not relay a request. `proxy` is its URL without credentials.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ProxyError {
@@ -73,26 +93,22 @@ impl Proxy {
     /// # Errors
     /// The error names the setting and the expected format, and never includes credentials.
     pub fn parse(url: &str, bypass: &[String], resolves: bool) -> Result<Proxy, String> {
-        let invalid = |reason: &str| {
-            format!(
-                "callbacks.proxy: {reason}; use http://HOST:PORT or \
-                 http://USER:PASSWORD@HOST:PORT, and percent-encode special characters in the \
-                 password (%40 for @)"
-            )
-        };
-        let uri: Uri = url.trim().parse().map_err(|_| invalid("not a valid URL"))?;
+        Proxy::new(url, bypass, resolves).map_err(|error| error.to_string())
+    }
+
+    /// Like [`Proxy::parse`], with a typed error.
+    pub(crate) fn new(url: &str, bypass: &[String], resolves: bool) -> Result<Proxy, InvalidProxy> {
+        let uri: Uri = url.trim().parse().map_err(|_| InvalidProxy::Url)?;
         match uri.scheme_str() {
             Some("http") => {}
-            Some(scheme) => return Err(invalid(&format!("unsupported proxy scheme {scheme}"))),
-            None => return Err(invalid("missing http://")),
+            Some(scheme) => return Err(InvalidProxy::Scheme(scheme.to_owned())),
+            None => return Err(InvalidProxy::NoScheme),
         }
-        let authority = uri.authority().ok_or_else(|| invalid("missing host"))?;
+        let authority = uri.authority().ok_or(InvalidProxy::NoHost)?;
         let credentials = authority.as_str().rsplit_once('@').map(|(user, _)| user);
         Ok(Proxy {
             host: authority.host().to_owned(),
-            port: authority
-                .port_u16()
-                .ok_or_else(|| invalid("missing port"))?,
+            port: authority.port_u16().ok_or(InvalidProxy::NoPort)?,
             authorization: credentials.map(basic_auth),
             bypass: parse_bypass_rules(bypass)?,
             resolves,
@@ -189,13 +205,11 @@ pub(super) fn is_local_address(ip: IpAddr) -> bool {
 }
 
 /// Parses the bypass list. As in `NO_PROXY`, a name also matches its subdomains.
-fn parse_bypass_rules(texts: &[String]) -> Result<Vec<Rule>, String> {
+fn parse_bypass_rules(texts: &[String]) -> Result<Vec<Rule>, InvalidProxy> {
     let mut rules = Vec::new();
     for text in texts {
         let bare = text.trim().trim_start_matches('*').trim_start_matches('.');
-        let rule = Rule::parse(bare).map_err(|_| {
-            format!("callbacks.no_proxy: {text:?} is not an address, a CIDR range or a domain")
-        })?;
+        let rule = Rule::parse(bare).map_err(|_| InvalidProxy::Bypass(text.clone()))?;
         if let Rule::Host(name) = &rule {
             rules.push(Rule::Below(name.clone()));
         }

@@ -15,7 +15,7 @@ use hyper::body::{Body as HttpBody, Frame, SizeHint};
 
 use super::proxy::Proxy;
 use crate::executor::delivery_trait::DeliveryRequest;
-use crate::executor::signing::Keyring;
+use crate::executor::signing::{KeyError, Keyring};
 use crate::model::Body;
 
 /// The headers that every request has, in the order of [`RequestContent::header_values`].
@@ -48,7 +48,7 @@ pub(super) struct RequestContent {
 impl RequestContent {
     /// # Errors
     /// Fails if the application has signing keys that this node cannot use.
-    pub fn signed(call: &DeliveryRequest, keyring: &Keyring) -> Result<RequestContent, String> {
+    pub fn signed(call: &DeliveryRequest, keyring: &Keyring) -> Result<RequestContent, KeyError> {
         let (url, key) = (call.http.called_url(), &call.key);
         let body = match &call.http.body {
             Body::Empty => &[],
@@ -76,7 +76,7 @@ impl RequestContent {
             append(&call.node),
         ];
         let text = |n: usize| String::from_utf8_lossy(&bytes[header_values[n].clone()]);
-        let signatures = keyring.sign(&key.app, call.started, (&text(0), &text(1)), body)?;
+        let signatures = keyring.signatures(&key.app, call.started, (&text(0), &text(1)), body)?;
         Ok(RequestContent {
             bytes: bytes.freeze(),
             url,

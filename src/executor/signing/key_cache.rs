@@ -29,10 +29,25 @@ pub struct Keyring {
 struct CachedKeys {
     version: u64,
     /// Each secret with its expiry time, or the reason why the keys are unusable.
-    keys: Result<Arc<[DecryptedKey]>, String>,
+    keys: Result<Arc<[DecryptedKey]>, KeyError>,
 }
 
 type DecryptedKey = (Secret, Option<Time>);
+
+/// Why this node cannot use an application's signing keys.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) enum KeyError {
+    #[error("the signing keys of {app} cannot be read: {source}")]
+    Unreadable {
+        app: Arc<str>,
+        source: Arc<serde_json::Error>,
+    },
+    #[error(
+        "callbacks.master_key does not open the signing key {id} of {app}; it must be the same on \
+         all nodes"
+    )]
+    Undecryptable { app: Arc<str>, id: String },
+}
 
 impl Keyring {
     /// Replaces the master keys.
@@ -83,6 +98,18 @@ impl Keyring {
         (id, timestamp): (&str, &str),
         body: &[u8],
     ) -> Result<Option<String>, String> {
+        let signatures = self.signatures(app, now, (id, timestamp), body);
+        signatures.map_err(|error| error.to_string())
+    }
+
+    /// Like [`Keyring::sign`], with a typed error.
+    pub(crate) fn signatures(
+        &self,
+        app: &str,
+        now: Time,
+        (id, timestamp): (&str, &str),
+        body: &[u8],
+    ) -> Result<Option<String>, KeyError> {
         if !self.has_keys.load(Relaxed) {
             return Ok(None);
         }
@@ -112,17 +139,19 @@ impl Keyring {
     fn load(&self, app: &Arc<str>, memo: &Memo) {
         let master_keys = self.seal();
         let decrypt = |key: Key| {
-            let secret = key.secret(app, &master_keys).ok_or_else(|| {
-                format!(
-                    "callbacks.master_key does not open the signing key {} of {app}; it must be \
-                     the same on all nodes",
-                    key.id
-                )
-            })?;
+            let secret = key
+                .secret(app, &master_keys)
+                .ok_or_else(|| KeyError::Undecryptable {
+                    app: app.clone(),
+                    id: key.id.clone(),
+                })?;
             Ok((secret, key.ends))
         };
         let keys = parse_keys(&memo.text)
-            .map_err(|error| format!("the signing keys of {app} cannot be read: {error}"))
+            .map_err(|error| KeyError::Unreadable {
+                app: app.clone(),
+                source: Arc::new(error),
+            })
             .and_then(|keys| keys.into_iter().map(decrypt).collect());
         let version = memo.version;
         write_lock(&self.apps).insert(app.clone(), CachedKeys { version, keys });

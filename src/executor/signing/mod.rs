@@ -16,5 +16,6 @@ mod stored_keys;
 
 pub use encryption_at_rest::{MASTER_CHARS_MIN, MasterKeys};
 pub use hmac_secret::{InvalidSecret, Secret};
+pub(crate) use key_cache::KeyError;
 pub use key_cache::Keyring;
 pub use stored_keys::{KEYS_MAX, Key, memo_of, parse_keys, serialize_keys};

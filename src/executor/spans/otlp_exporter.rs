@@ -62,6 +62,8 @@ pub enum InvalidCollector {
 }
 
 /// A failed export request.
+#[derive(Debug, thiserror::Error)]
+#[error("{reason}")]
 struct ExportError {
     reason: String,
     /// `Some` if the request may be retried. The inner value is the collector's `Retry-After`.
@@ -145,8 +147,8 @@ impl Collector {
             spans.clear();
             let rejected = match self.post_with_retries(body, &stop).await {
                 Ok(rejected) => rejected.min(total),
-                Err(reason) => {
-                    tracing::warn!("dropping spans: {}: {reason}", self.traces);
+                Err(error) => {
+                    tracing::warn!("dropping spans: {}: {error}", self.traces);
                     total
                 }
             };
@@ -160,7 +162,7 @@ impl Collector {
         &self,
         body: Bytes,
         stop: &CancellationToken,
-    ) -> Result<u64, String> {
+    ) -> Result<u64, ExportError> {
         let mut waits = RETRY_DELAYS.into_iter().map(Duration::from_secs);
         loop {
             let tried = timeout(REQUEST_TIMEOUT, self.post(body.clone())).await;
@@ -168,14 +170,15 @@ impl Collector {
                 reason: format!("no response within {REQUEST_TIMEOUT:?}"),
                 retry: Some(None),
             };
-            let ExportError { reason, retry } = match tried.unwrap_or_else(|_| Err(timed_out())) {
+            let error = match tried.unwrap_or_else(|_| Err(timed_out())) {
                 Ok(rejected) => return Ok(rejected),
                 Err(error) => error,
             };
-            let wait = retry
+            let wait = error
+                .retry
                 .and_then(|retry_after| Some(waits.next()?.max(retry_after.unwrap_or_default())));
             let Some(wait) = wait.filter(|_| !stop.is_cancelled()) else {
-                return Err(reason);
+                return Err(error);
             };
             // Wait before retrying. This delays no deliveries, and the queue of spans that builds
             // up meanwhile is bounded.

@@ -19,6 +19,17 @@ const UNITS: [(&str, u64); 5] = [
     ("ms", 1),
 ];
 
+/// Why a text or a number is not a usable duration.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidSpan {
+    #[error("{0:?} is not a duration; expected a value such as 250ms, 10s, 5m, 1h30m or 1d")]
+    Syntax(String),
+    #[error("{0:?} is ambiguous: M could mean minutes or months; use 1m or 30d")]
+    AmbiguousUnit(String),
+    #[error("{0} ms exceeds the maximum duration of {SPAN_MAX}")]
+    TooLong(u64),
+}
+
 impl Span {
     pub const ZERO: Span = Span(0);
 
@@ -48,12 +59,13 @@ impl Span {
     /// # Errors
     /// Returns a message for the user if the text is invalid or ambiguous.
     pub fn parse(text: &str) -> Result<Span, String> {
+        Span::from_text(text).map_err(|error| error.to_string())
+    }
+
+    /// Like [`Span::parse`], with a typed error.
+    pub(crate) fn from_text(text: &str) -> Result<Span, InvalidSpan> {
         let text = text.trim();
-        let invalid = || {
-            format!(
-                "{text:?} is not a duration; expected a value such as 250ms, 10s, 5m, 1h30m or 1d"
-            )
-        };
+        let invalid = || InvalidSpan::Syntax(text.to_owned());
         if let Ok(millis) = text.parse::<u64>() {
             return Span(millis).check_range();
         }
@@ -73,11 +85,7 @@ impl Span {
                 .find(|c: char| !c.is_ascii_alphabetic())
                 .unwrap_or(rest.len());
             let unit = match &rest[..letters] {
-                "M" => {
-                    return Err(format!(
-                        "{text:?} is ambiguous: M could mean minutes or months; use 1m or 30d"
-                    ));
-                }
+                "M" => return Err(InvalidSpan::AmbiguousUnit(text.to_owned())),
                 name => UNITS
                     .iter()
                     .find(|unit| unit.0 == name)
@@ -107,12 +115,9 @@ impl Span {
         u64::try_from(duration.ok()?.as_millis()).ok().map(Span)
     }
 
-    fn check_range(self) -> Result<Span, String> {
+    fn check_range(self) -> Result<Span, InvalidSpan> {
         if self > SPAN_MAX {
-            return Err(format!(
-                "{} ms exceeds the maximum duration of {SPAN_MAX}",
-                self.0
-            ));
+            return Err(InvalidSpan::TooLong(self.0));
         }
         Ok(self)
     }

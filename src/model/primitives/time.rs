@@ -1,6 +1,7 @@
 //! The `Time` timestamp type, with parsing and formatting.
 
 use bincode::{Decode, Encode};
+use jiff::civil::DateTime;
 use jiff::fmt::temporal::Pieces;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::fmt;
@@ -21,6 +22,32 @@ const MIN_EPOCH_MILLIS: u64 = 978_307_200_000;
 const NEVER_SENTINEL: u64 = 253_402_300_799_999;
 /// The latest timestamp that can be formatted at every UTC offset.
 const LATEST_FORMATTABLE: Time = Time(253_402_207_200_000);
+
+/// Why a text or a number is not a usable time.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidTime {
+    #[error("{0:?} is not a timestamp; expected a value such as 2026-01-31T09:30:00Z")]
+    Syntax(String),
+    #[error("{0:?} is before 1970")]
+    BeforeEpoch(String),
+    #[error(
+        "{text:?} has no UTC offset; use {local}Z for UTC, or {local}+01:00 for one hour ahead of \
+         UTC"
+    )]
+    NoOffset { text: String, local: DateTime },
+    #[error(
+        "{number} looks like seconds, but milliseconds are expected: {number} is {} and {} is {}",
+        Time(*number),
+        number * 1_000,
+        Time(number * 1_000)
+    )]
+    Seconds { number: u64 },
+    #[error(
+        "{0} is after the year 9999; milliseconds are expected, such as 1893456000000 for \
+         2030-01-01T00:00:00Z"
+    )]
+    TooLate(u64),
+}
 
 impl Time {
     /// The maximum timestamp: the end of the RFC 3339 range (9999-12-31T23:59:59.999Z) minus a
@@ -43,6 +70,11 @@ impl Time {
     /// # Errors
     /// Returns a message for the user if the text is invalid or ambiguous.
     pub fn parse(text: &str) -> Result<Time, String> {
+        Time::from_text(text).map_err(|error| error.to_string())
+    }
+
+    /// Like [`Time::parse`], with a typed error.
+    pub(crate) fn from_text(text: &str) -> Result<Time, InvalidTime> {
         let text = text.trim();
         if let Ok(millis) = text.parse() {
             return Time::from_user_millis(millis);
@@ -50,41 +82,30 @@ impl Time {
         if let Ok(timestamp) = text.parse::<jiff::Timestamp>() {
             return u64::try_from(timestamp.as_millisecond())
                 .map(|millis| Time(millis).min(LATEST_FORMATTABLE))
-                .map_err(|_| format!("{text:?} is before 1970"));
+                .map_err(|_| InvalidTime::BeforeEpoch(text.to_owned()));
         }
-        let invalid = || {
-            format!("{text:?} is not a timestamp; expected a value such as 2026-01-31T09:30:00Z")
-        };
+        let invalid = || InvalidTime::Syntax(text.to_owned());
         let pieces = Pieces::parse(text).map_err(|_| invalid())?;
         match pieces.offset() {
             Some(_) if pieces.date().year() == 9999 => Ok(LATEST_FORMATTABLE),
             Some(_) => Err(invalid()),
             None => {
                 let local = pieces.date().to_datetime(pieces.time().unwrap_or_default());
-                Err(format!(
-                    "{text:?} has no UTC offset; use {local}Z for UTC, or {local}+01:00 for one \
-                     hour ahead of UTC"
-                ))
+                Err(InvalidTime::NoOffset {
+                    text: text.to_owned(),
+                    local,
+                })
             }
         }
     }
 
     /// Validates epoch milliseconds from a client. Accepts 0, which clients send to mean "no
     /// particular time".
-    fn from_user_millis(millis: u64) -> Result<Time, String> {
+    fn from_user_millis(millis: u64) -> Result<Time, InvalidTime> {
         match millis {
             0 | MIN_EPOCH_MILLIS..=NEVER_SENTINEL => Ok(Time(millis).min(LATEST_FORMATTABLE)),
-            1..MIN_EPOCH_MILLIS => Err(format!(
-                "{millis} looks like seconds, but milliseconds are expected: {millis} is {} and \
-                 {} is {}",
-                Time(millis),
-                millis * 1_000,
-                Time(millis * 1_000)
-            )),
-            _ => Err(format!(
-                "{millis} is after the year 9999; milliseconds are expected, such as \
-                 1893456000000 for 2030-01-01T00:00:00Z"
-            )),
+            1..MIN_EPOCH_MILLIS => Err(InvalidTime::Seconds { number: millis }),
+            _ => Err(InvalidTime::TooLate(millis)),
         }
     }
 }

@@ -98,7 +98,7 @@ impl Http {
                 ),
             );
         }
-        let uri = url::check(&self.url).or_else(|reason| invalid("url", reason))?;
+        let uri = url::check(&self.url).or_else(|error| invalid("url", error.to_string()))?;
         match http::Method::from_bytes(self.method().as_bytes()) {
             Ok(method) if method != http::Method::CONNECT && self.method().len() <= 32 => {}
             _ => {
@@ -108,12 +108,12 @@ impl Http {
                 );
             }
         }
-        check_timeout(self.timeout).or_else(|reason| invalid("timeout", reason))?;
+        check_timeout(self.timeout).or_else(|error| invalid("timeout", error.to_string()))?;
         if self.headers.len() > HEADERS_MAX {
             return invalid("headers", format!("at most {HEADERS_MAX} are allowed"));
         }
         for (name, value) in &self.headers {
-            check_header(name, value).or_else(|reason| invalid("headers", reason))?;
+            check_header(name, value).or_else(|error| invalid("headers", error.to_string()))?;
         }
         Ok(uri)
     }
@@ -126,29 +126,43 @@ impl Http {
     }
 }
 
-/// Validates a request header. The error does not quote its value.
-pub(crate) fn check_header(name: &str, value: &str) -> Result<(), String> {
+/// Why a request header is rejected. Never includes its value.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InvalidHeader {
+    #[error("{0:?} is not a valid header name")]
+    Name(String),
+    #[error("{0:?} is reserved: the scheduler sets it")]
+    Reserved(String),
+    #[error("{name:?} has {bytes} bytes, at most {HEADER_BYTES_MAX} are allowed")]
+    TooLong { name: String, bytes: usize },
+    #[error("the value of {name:?} contains {found:?}, which is not allowed in a header")]
+    Character { name: String, found: char },
+}
+
+/// Validates a request header.
+pub(crate) fn check_header(name: &str, value: &str) -> Result<(), InvalidHeader> {
     let lower = name.to_ascii_lowercase();
     if http::HeaderName::from_bytes(name.as_bytes()).is_err() {
-        return Err(format!("{name:?} is not a valid header name"));
+        return Err(InvalidHeader::Name(name.to_owned()));
     }
     if RESERVED_HEADERS.contains(&lower.as_str())
         || lower.starts_with("horolog-")
         || lower.starts_with("webhook-")
     {
-        return Err(format!("{name:?} is reserved: the scheduler sets it"));
+        return Err(InvalidHeader::Reserved(name.to_owned()));
     }
     if value.len() > HEADER_BYTES_MAX {
-        return Err(format!(
-            "{name:?} has {} bytes, at most {HEADER_BYTES_MAX} are allowed",
-            value.len()
-        ));
+        return Err(InvalidHeader::TooLong {
+            name: name.to_owned(),
+            bytes: value.len(),
+        });
     }
     let found = value.chars().find(|c| c.is_ascii_control() && *c != '\t');
     match found {
-        Some(found) => Err(format!(
-            "the value of {name:?} contains {found:?}, which is not allowed in a header"
-        )),
+        Some(found) => Err(InvalidHeader::Character {
+            name: name.to_owned(),
+            found,
+        }),
         None => Ok(()),
     }
 }

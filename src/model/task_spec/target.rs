@@ -120,13 +120,18 @@ impl Handled {
         let invalid = |field: &str, reason: String| SpecError::new(field, reason);
         let parsed = self.invoke.parse::<Invoke>();
         parsed.map_err(|e| invalid("target.invoke", e.to_string()))?;
-        check_timeout(self.timeout).map_err(|reason| invalid("target.timeout", reason))
+        check_timeout(self.timeout).map_err(|e| invalid("target.timeout", e.to_string()))
     }
 }
 
-pub(super) fn check_timeout(timeout: Option<Span>) -> Result<(), String> {
+/// A target's timeout is out of range.
+#[derive(Debug, thiserror::Error)]
+#[error("{0} is not between 1ms and {TIMEOUT_MAX}")]
+pub(super) struct InvalidTimeout(Span);
+
+pub(super) fn check_timeout(timeout: Option<Span>) -> Result<(), InvalidTimeout> {
     match timeout.filter(|timeout| !(Span(1)..=TIMEOUT_MAX).contains(timeout)) {
-        Some(timeout) => Err(format!("{timeout} is not between 1ms and {TIMEOUT_MAX}")),
+        Some(timeout) => Err(InvalidTimeout(timeout)),
         None => Ok(()),
     }
 }

@@ -37,31 +37,61 @@ pub(super) fn percent_encode(url: &str) -> Cow<'_, str> {
     Cow::Owned(out)
 }
 
-/// Checks that `url` is a usable HTTP or HTTPS URL, and parses it. The error is a message for the user.
-pub(crate) fn check(url: &str) -> Result<http::Uri, String> {
-    let invalid = |reason: &str| {
-        Err(format!(
-            "{url:?} {reason}; expected http://host/path or https://…"
-        ))
+const EXPECTED: &str = "expected http://host/path or https://…";
+
+/// A URL that cannot be a target.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{url:?} {problem}")]
+pub(crate) struct InvalidUrl {
+    url: String,
+    problem: UrlProblem,
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum UrlProblem {
+    /// The description of a character that must be encoded or removed.
+    #[error("{0}")]
+    Character(String),
+    #[error("is not a URL; {EXPECTED}")]
+    Syntax,
+    #[error("has no http or https scheme; {EXPECTED}")]
+    Scheme,
+    #[error("has no host; {EXPECTED}")]
+    NoHost,
+    #[error("contains credentials; {EXPECTED}")]
+    Credentials,
+    #[error("has an empty port; {EXPECTED}")]
+    EmptyPort,
+    #[error("has the port {0}, but the maximum is 65535; {EXPECTED}")]
+    Port(String),
+}
+
+/// Checks that `url` is a usable HTTP or HTTPS URL, and parses it.
+pub(crate) fn check(url: &str) -> Result<http::Uri, InvalidUrl> {
+    let invalid = |problem| {
+        Err(InvalidUrl {
+            url: url.to_owned(),
+            problem,
+        })
     };
     let Ok(uri) = url.parse::<http::Uri>() else {
         return match describe_invalid_char(url) {
-            Some(reason) => Err(format!("{url:?} {reason}")),
-            None => invalid("is not a URL"),
+            Some(reason) => invalid(UrlProblem::Character(reason)),
+            None => invalid(UrlProblem::Syntax),
         };
     };
     if !matches!(uri.scheme_str(), Some("http" | "https")) {
-        return invalid("has no http or https scheme");
+        return invalid(UrlProblem::Scheme);
     }
     let Some(authority) = uri.authority().filter(|a| !a.host().is_empty()) else {
-        return invalid("has no host");
+        return invalid(UrlProblem::NoHost);
     };
     let authority = authority.as_str();
     match authority.rsplit_once(':') {
-        _ if authority.contains('@') => invalid("contains credentials"),
-        Some((_, "")) => invalid("has an empty port"),
+        _ if authority.contains('@') => invalid(UrlProblem::Credentials),
+        Some((_, "")) => invalid(UrlProblem::EmptyPort),
         Some((_, port)) if !port.ends_with(']') && port.parse::<u16>().is_err() => {
-            invalid(&format!("has the port {port}, but the maximum is 65535"))
+            invalid(UrlProblem::Port(port.to_owned()))
         }
         _ => Ok(uri),
     }
@@ -150,7 +180,7 @@ mod tests {
             ("http://a/\n", "white space"),
             ("http://a/b\tc", "encode it as %09"),
         ] {
-            let error = check(bad).unwrap_err();
+            let error = check(bad).unwrap_err().to_string();
             assert!(error.contains(expected), "{bad}: {error}");
         }
     }

@@ -34,17 +34,26 @@ pub struct Object {
     key: Path,
 }
 
-impl FromStr for Object {
-    type Err = String;
+/// Why the text after `s3://` names no object.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidObject {
+    #[error("expected s3://BUCKET/NAME")]
+    NoBucket,
+    #[error(transparent)]
+    Key(#[from] object_store::path::Error),
+}
 
-    fn from_str(text: &str) -> Result<Object, String> {
+impl FromStr for Object {
+    type Err = InvalidObject;
+
+    fn from_str(text: &str) -> Result<Object, InvalidObject> {
         let (bucket, key) = text.split_once('/').unwrap_or((text, ""));
         if bucket.is_empty() {
-            return Err("expected s3://BUCKET/NAME".into());
+            return Err(InvalidObject::NoBucket);
         }
         Ok(Object {
             bucket: bucket.to_owned(),
-            key: Path::parse(key).map_err(|error| error.to_string())?,
+            key: Path::parse(key)?,
         })
     }
 }

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
+use super::error::InvalidSetting;
 use super::{Hidden, Settings};
 use crate::api::{ApiSettings, Credential, ServerTlsFiles, serve};
 use crate::model::Span;
@@ -51,6 +52,11 @@ impl ApiTls {
     /// # Errors
     /// Fails if only one is set, and names the missing one.
     pub fn files(&self) -> Result<Option<ServerTlsFiles>, String> {
+        Ok(self.resolve_files()?)
+    }
+
+    /// Like [`ApiTls::files`], with a typed error.
+    pub(super) fn resolve_files(&self) -> Result<Option<ServerTlsFiles>, InvalidSetting> {
         let missing = match (&self.cert, &self.key) {
             (None, None) => return Ok(None),
             (Some(cert), Some(key)) => {
@@ -60,9 +66,7 @@ impl ApiTls {
             (None, _) => "api.tls.cert",
             (_, None) => "api.tls.key",
         };
-        Err(format!(
-            "{missing}: must be set as well: TLS needs api.tls.cert and api.tls.key"
-        ))
+        Err(InvalidSetting::IncompleteApiTls { missing })
     }
 }
 

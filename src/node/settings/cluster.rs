@@ -73,14 +73,15 @@ impl Cluster {
     /// # Errors
     /// Fails if the configured level is newer than this version supports.
     pub fn level(&self) -> Result<Level, String> {
+        Ok(self.resolve_level()?)
+    }
+
+    /// Like [`Cluster::level`], with a typed error.
+    pub(super) fn resolve_level(&self) -> Result<Level, InvalidSetting> {
         match Level(self.feature_level) {
             Level(0) => Ok(Level::NEWEST),
             level if level <= Level::NEWEST => Ok(level),
-            level => Err(format!(
-                "cluster.feature_level: this version supports no level above {}, but {level} is \
-                 set; lower it or omit it",
-                Level::NEWEST
-            )),
+            level => Err(InvalidSetting::FeatureLevel(level)),
         }
     }
 }
@@ -100,6 +101,11 @@ impl ClusterTls {
     /// # Errors
     /// Fails if only some are set, and names the missing ones.
     pub fn files(&self) -> Result<Option<TlsFiles>, String> {
+        Ok(self.resolve_files()?)
+    }
+
+    /// Like [`ClusterTls::files`], with a typed error.
+    pub(super) fn resolve_files(&self) -> Result<Option<TlsFiles>, InvalidSetting> {
         match (&self.ca, &self.cert, &self.key) {
             (None, None, None) => Ok(None),
             (Some(ca), Some(cert), Some(key)) => Ok(Some(TlsFiles {
@@ -114,11 +120,7 @@ impl ClusterTls {
                     .filter(|(_, path)| path.is_none())
                     .map(|(name, _)| format!("cluster.tls.{name}"))
                     .collect();
-                Err(format!(
-                    "{}: must be set as well: TLS between nodes needs cluster.tls.ca, \
-                     cluster.tls.cert and cluster.tls.key",
-                    missing.join(" and ")
-                ))
+                Err(InvalidSetting::IncompleteClusterTls { missing })
             }
         }
     }

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
 use super::Hidden;
+use super::error::InvalidSetting;
 use crate::executor::signing::Keyring;
 use crate::executor::{BreakerSettings, Proxy};
 use crate::model::{Placement, Span};
@@ -59,9 +60,14 @@ impl Callbacks {
     /// # Errors
     /// The error names the setting and the expected format.
     pub fn proxy(&self) -> Result<Option<Proxy>, String> {
+        Ok(self.resolve_proxy()?)
+    }
+
+    /// Like [`Callbacks::proxy`], with a typed error.
+    pub(super) fn resolve_proxy(&self) -> Result<Option<Proxy>, InvalidSetting> {
         let url = self.proxy.as_ref().filter(|url| !url.0.is_empty());
-        let parse = |url: &Hidden| Proxy::parse(&url.0, &self.no_proxy, self.proxy_resolves);
-        url.map(parse).transpose()
+        let parse = |url: &Hidden| Proxy::new(&url.0, &self.no_proxy, self.proxy_resolves);
+        Ok(url.map(parse).transpose()?)
     }
 
     /// Creates the keyring for webhook signing keys, with the configured master keys.
@@ -139,8 +145,12 @@ impl PlacementSettings {
     /// # Errors
     /// Fails if the setting is invalid. The error lists the valid forms.
     pub fn placement(&self) -> Result<Placement, String> {
-        let placement = self.default.parse();
-        placement.map_err(|e| format!("placement.default: {e}"))
+        Ok(self.resolve_placement()?)
+    }
+
+    /// Like [`PlacementSettings::placement`], with a typed error.
+    pub(super) fn resolve_placement(&self) -> Result<Placement, InvalidSetting> {
+        Ok(self.default.parse()?)
     }
 }
 

@@ -110,7 +110,8 @@ impl Settings {
             merged.set(key, key.flag, &value)?;
         }
         let timing = merged.take_timing()?;
-        let sources = SourceOptions::take_all(&mut merged.table).map_err(SettingsError)?;
+        let sources = SourceOptions::take_all(&mut merged.table)
+            .map_err(|error| SettingsError(error.to_string()))?;
         Ok((merged.settings()?, Options { timing, sources }))
     }
 }
@@ -350,27 +351,41 @@ fn unknown_setting_error(given: &str, name: impl Fn(&Key) -> String) -> String {
     }
 }
 
-fn parse(kind: Kind, text: &str) -> Result<Value, String> {
+/// Why the text of a flag or an environment variable does not fit its setting's type.
+#[derive(Debug, thiserror::Error)]
+enum InvalidValue {
+    #[error("{0:?} is not a number")]
+    Number(String),
+    #[error("{0:?} is not true or false")]
+    Flag(String),
+    #[error("{0:?} is not of the form name=value")]
+    Pair(String),
+    // The parser's full text quotes the input, which may contain secrets.
+    #[error("{}", .0.message())]
+    Tables(toml::de::Error),
+}
+
+fn parse(kind: Kind, text: &str) -> Result<Value, InvalidValue> {
     match kind {
         Kind::Text | Kind::Span => Ok(Value::String(text.to_owned())),
         Kind::Number => text
             .trim()
             .parse()
             .map(Value::Integer)
-            .map_err(|_| format!("{text:?} is not a number")),
+            .map_err(|_| InvalidValue::Number(text.to_owned())),
         Kind::Fraction => text
             .trim()
             .parse()
             .map(Value::Float)
-            .map_err(|_| format!("{text:?} is not a number")),
+            .map_err(|_| InvalidValue::Number(text.to_owned())),
         Kind::Flag => text
             .trim()
             .parse()
             .map(Value::Boolean)
-            .map_err(|_| format!("{text:?} is not true or false")),
+            .map_err(|_| InvalidValue::Flag(text.to_owned())),
         Kind::Tables => match text.parse::<Table>() {
             Ok(tables) => Ok(Value::Table(tables)),
-            Err(error) => Err(error.message().to_owned()),
+            Err(error) => Err(InvalidValue::Tables(error)),
         },
         Kind::List => Ok(Value::Array(
             split_list(text).map(|part| part.into()).collect(),
@@ -378,7 +393,7 @@ fn parse(kind: Kind, text: &str) -> Result<Value, String> {
         Kind::Pairs => split_list(text)
             .map(|pair| match pair.split_once('=') {
                 Some((name, value)) => Ok((name.trim().to_owned(), value.trim().into())),
-                None => Err(format!("{pair:?} is not of the form name=value")),
+                None => Err(InvalidValue::Pair(pair.to_owned())),
             })
             .collect::<Result<Table, _>>()
             .map(Value::Table),

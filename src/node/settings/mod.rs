@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
+pub(super) use self::error::InvalidSetting;
 use crate::api::Compat;
 use crate::bridge::{SinkSettings, SourceSettings, TargetSettings};
 

@@ -43,6 +43,16 @@ impl Otlp {
         node: NodeId,
         ca_file: Option<PathBuf>,
     ) -> Result<Option<Arc<Spans>>, String> {
+        Ok(self.start_exporter(node, ca_file)?)
+    }
+
+    /// Like [`Otlp::start`], with a typed error.
+    #[cfg(feature = "otlp")]
+    pub(in crate::node) fn start_exporter(
+        &self,
+        node: NodeId,
+        ca_file: Option<PathBuf>,
+    ) -> Result<Option<Arc<Spans>>, InvalidSetting> {
         let collector = self.collector(ca_file)?;
         Ok(collector.map(|collector| Spans::start(collector, node, self.share)))
     }

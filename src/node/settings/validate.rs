@@ -7,7 +7,7 @@ use super::error::InvalidSetting;
 use crate::api::is_loopback;
 use crate::model::Span;
 use crate::model::limits::{LABEL_BYTES_MAX, LABELS_MAX};
-use crate::node::secret_files::{CREDENTIAL_FORMAT, is_credential};
+use crate::node::secret_files::is_credential;
 use crate::raft::SCRUB_BYTES_PER_SECOND_MIN;
 
 impl Settings {
@@ -18,25 +18,25 @@ impl Settings {
         self.check_cluster()?;
         self.check_bounds()?;
         self.compat.check()?;
-        self.check_loopback()
+        Ok(self.check_loopback()?)
     }
 
-    fn check_cluster(&self) -> Result<(), String> {
+    fn check_cluster(&self) -> Result<(), InvalidSetting> {
         let nodes = &self.cluster.nodes;
         if !nodes.is_empty() && self.cluster.join.is_some() {
-            return Err("cluster.nodes and cluster.join: set only one of them".into());
+            return Err(InvalidSetting::NodesAndJoin);
         }
-        self.cluster.tls.files()?;
-        self.cluster.level()?;
+        self.cluster.tls.resolve_files()?;
+        self.cluster.resolve_level()?;
         match self.node.id {
-            Some(id) if !nodes.is_empty() && !nodes.contains_key(&id) => Err(format!(
-                "cluster.nodes: this node, {id}, is missing from the list"
-            )),
+            Some(id) if !nodes.is_empty() && !nodes.contains_key(&id) => {
+                Err(InvalidSetting::UnlistedNode(id))
+            }
             _ => Ok(()),
         }
     }
 
-    fn check_bounds(&self) -> Result<(), String> {
+    fn check_bounds(&self) -> Result<(), InvalidSetting> {
         for (key, is_zero) in [
             ("callbacks.per_target", self.callbacks.per_target == 0),
             ("callbacks.total", self.callbacks.total == 0),
@@ -73,44 +73,29 @@ impl Settings {
             ),
         ] {
             if is_zero {
-                return Err(format!("{key}: must be greater than 0"));
+                return Err(InvalidSetting::Zero { key });
             }
         }
-        self.placement.placement()?;
+        self.placement.resolve_placement()?;
         self.backup.backups()?;
         if !(self.placement.threshold > 0.0 && self.placement.threshold <= 1.0) {
-            return Err(
-                "placement.threshold: must be greater than 0 and at most 1 (a fraction of the \
-                 node's capacity)"
-                    .into(),
-            );
+            return Err(InvalidSetting::PlacementThreshold);
         }
         let fits = |text: &String| (1..=LABEL_BYTES_MAX).contains(&text.len());
         let labels = &self.node.labels;
         if labels.len() > LABELS_MAX || !labels.iter().all(|(n, v)| fits(n) && fits(v)) {
-            return Err(format!(
-                "node.labels: at most {LABELS_MAX} labels are allowed, with names and values of 1 to \
-                 {LABEL_BYTES_MAX} bytes"
-            ));
+            return Err(InvalidSetting::Labels);
         }
         if self.callbacks.breaker.percent > 100 {
-            return Err(
-                "callbacks.breaker.percent: must be 100 or less; 0 turns the circuit breaker off"
-                    .into(),
-            );
+            return Err(InvalidSetting::BreakerPercent);
         }
         self.disk.watermark()?;
         if self.scrub.bytes_per_second < SCRUB_BYTES_PER_SECOND_MIN {
-            return Err(format!(
-                "scrub.bytes_per_second: must be {SCRUB_BYTES_PER_SECOND_MIN} or more; to turn scrubs \
-                 off, set scrub.every = \"0s\""
-            ));
+            return Err(InvalidSetting::ScrubRate);
         }
         if self.limits.idle_timeout <= self.api.wait_max {
-            let min = self.api.wait_max;
-            return Err(format!(
-                "limits.idle_timeout: must be longer than api.wait_max ({min})"
-            ));
+            let wait_max = self.api.wait_max;
+            return Err(InvalidSetting::IdleTimeout { wait_max });
         }
         for (key, secret) in [
             ("cluster.secret", &self.cluster.secret),
@@ -120,20 +105,20 @@ impl Settings {
             ("callbacks.master_key", &self.callbacks.master_key),
         ] {
             if secret.as_ref().is_some_and(|s| !is_credential(&s.0)) {
-                return Err(format!("{key}: {CREDENTIAL_FORMAT}"));
+                return Err(InvalidSetting::CredentialFormat { key });
             }
         }
-        self.api.tls.files()?;
-        self.callbacks.proxy()?;
+        self.api.tls.resolve_files()?;
+        self.callbacks.resolve_proxy()?;
         self.telemetry.otlp.check()?;
-        self.callbacks.check_master_key().map_err(|e| e.to_string())
+        Ok(self.callbacks.check_master_key()?)
     }
 
     /// Requires both `cluster.secret` and `api.token` if the node listens on an address that other
     /// machines can reach. They have no defaults, so that a default credential cannot be left in
     /// use.
-    fn check_loopback(&self) -> Result<(), String> {
-        if self.is_loopback()? {
+    fn check_loopback(&self) -> Result<(), InvalidSetting> {
+        if self.listens_only_on_loopback()? {
             return Ok(());
         }
         let missing: Vec<&str> = [
@@ -146,26 +131,35 @@ impl Settings {
         if missing.is_empty() {
             return Ok(());
         }
-        Err(format!(
-            "{}: must be set, because other machines can reach `http` ({}) or `peer` ({})",
-            missing.join(" and "),
-            self.http,
-            self.peer
-        ))
+        Err(InvalidSetting::MissingCredentials {
+            missing,
+            http: self.http.clone(),
+            peer: self.peer.clone(),
+        })
     }
 
     /// Returns whether deliveries may go to loopback and private addresses. By default they may not
     /// if an API token is set: that implies remote clients even if all listeners are on loopback,
     /// for example behind a TLS proxy.
     pub fn calls_private(&self) -> Result<bool, String> {
+        Ok(self.allows_private_targets()?)
+    }
+
+    /// Like [`Settings::calls_private`], with a typed error.
+    pub(in crate::node) fn allows_private_targets(&self) -> Result<bool, InvalidSetting> {
         match self.callbacks.private {
             Some(private) => Ok(private),
-            None => Ok(self.is_loopback()? && self.api.token.is_none()),
+            None => Ok(self.listens_only_on_loopback()? && self.api.token.is_none()),
         }
     }
 
     /// Returns whether every listener is reachable only from this machine.
     pub fn is_loopback(&self) -> Result<bool, String> {
+        Ok(self.listens_only_on_loopback()?)
+    }
+
+    /// Like [`Settings::is_loopback`], with a typed error.
+    fn listens_only_on_loopback(&self) -> Result<bool, InvalidSetting> {
         let mut all = listen_addresses("http", &self.http)?;
         all.extend(listen_addresses("peer", &self.peer)?);
         Ok(all.iter().all(|address| is_loopback(address.ip())))

@@ -189,7 +189,7 @@ impl SecretWriter {
         }
         let mut headers = BTreeMap::new();
         for (name, value) in given {
-            check_header(&name, &value).map_err(error)?;
+            check_header(&name, &value).map_err(|reason| error(reason.to_string()))?;
             let name = name.to_ascii_lowercase();
             let field = format!("credentials.headers.{name}");
             let secret = self.secret(&field, Some(value.trim()), self.stored.headers.get(&name))?;

@@ -323,7 +323,7 @@ fn full_schedule_id(app: &str, text: &str) -> Result<String, Problem> {
 /// Returns the console's address without `/ui`.
 fn console_base(url: Option<&str>) -> Result<String, String> {
     let url = url.ok_or("is required")?.trim_end_matches('/');
-    let has_path = check_url(url)?.path() != "/";
+    let has_path = check_url(url).map_err(|error| error.to_string())?.path() != "/";
     if url.len() > CONSOLE_URL_BYTES_MAX || url.contains(['?', '#']) {
         return Err(format!(
             "must have no query or fragment, and at most {CONSOLE_URL_BYTES_MAX} bytes"

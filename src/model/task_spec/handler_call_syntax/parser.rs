@@ -154,7 +154,7 @@ impl<'a> InvokeParser<'a> {
             let message = format!("found {}, expected an argument", self.describe_next());
             return Err(self.error(message));
         }
-        parse_literal(word).map_err(|message| self.error_at(start, message))
+        parse_literal(word).map_err(|error| self.error_at(start, error.to_string()))
     }
 
     /// Parses a string literal, starting at its opening quote.
@@ -223,8 +223,23 @@ impl<'a> InvokeParser<'a> {
     }
 }
 
+/// Why an unquoted word is not an argument.
+#[derive(Debug, thiserror::Error)]
+enum InvalidLiteral<'a> {
+    #[error("{0} does not fit into 32 bits; use {0}L for 64 bits")]
+    IntOverflow(&'a str),
+    #[error("{0} does not fit into 64 bits; pass it as a string")]
+    LongOverflow(&'a str),
+    #[error("{0} is larger than the largest double, 1.7976931348623157e308D")]
+    DoubleOverflow(&'a str),
+    #[error("{0} has no type suffix; use {0}D")]
+    NoSuffix(&'a str),
+    #[error("{0:?} is not a valid argument; expected \"text\", true, false, 4, 4L or 4D")]
+    Unknown(&'a str),
+}
+
 /// Parses an unquoted argument: a boolean or a number.
-fn parse_literal(word: &str) -> Result<Argument, String> {
+fn parse_literal(word: &str) -> Result<Argument, InvalidLiteral<'_>> {
     if word.eq_ignore_ascii_case("true") || word.eq_ignore_ascii_case("false") {
         return Ok(Argument::Bool(word.eq_ignore_ascii_case("true")));
     }
@@ -234,12 +249,11 @@ fn parse_literal(word: &str) -> Result<Argument, String> {
     };
     if let Some(number) = word.strip_suffix('L').filter(|number| digits(number)) {
         let long = number.parse().map(Argument::Long);
-        return long.map_err(|_| format!("{word} does not fit into 64 bits; pass it as a string"));
+        return long.map_err(|_| InvalidLiteral::LongOverflow(word));
     }
     if digits(word) {
         let int = word.parse().map(Argument::Int);
-        return int
-            .map_err(|_| format!("{word} does not fit into 32 bits; use {word}L for 64 bits"));
+        return int.map_err(|_| InvalidLiteral::IntOverflow(word));
     }
     // Exclude words such as `NaN` and `inf`, which `f64::from_str` would accept.
     let numeric = |text: &str| {
@@ -254,15 +268,11 @@ fn parse_literal(word: &str) -> Result<Argument, String> {
     {
         return match double.is_finite() {
             true => Ok(Argument::Double(double)),
-            false => Err(format!(
-                "{word} is larger than the largest double, 1.7976931348623157e308D"
-            )),
+            false => Err(InvalidLiteral::DoubleOverflow(word)),
         };
     }
     if numeric(word) && word.parse::<f64>().is_ok() {
-        return Err(format!("{word} has no type suffix; use {word}D"));
+        return Err(InvalidLiteral::NoSuffix(word));
     }
-    Err(format!(
-        "{word:?} is not a valid argument; expected \"text\", true, false, 4, 4L or 4D"
-    ))
+    Err(InvalidLiteral::Unknown(word))
 }
