@@ -42,6 +42,7 @@ pub use events::flows::{FlowAction, Recall, RetryUncounted, TriggerFlows};
 pub(crate) use events::format_tests;
 #[doc(hidden)]
 pub use events::notify::Notify;
+pub(crate) use events::properties::{Access, Handling, Repeat};
 #[doc(hidden)]
 pub use events::schedule_options::{CreateSchedule, RunWithInput, StopSchedule};
 #[doc(hidden)]

@@ -2,22 +2,19 @@
 
 use super::Api;
 use crate::api::wire_format::error_response::Problem;
-use crate::model::{Http, LogEvent, NormalizedUrl, Replace, SubmitIf, Ticket, Upsert};
+use crate::model::{Handling, Http, LogEvent, NormalizedUrl, Ticket};
 
 impl Api {
     /// Fails with 429 if a submit would add a task to a queue that has reached its `waiting` limit.
     /// It reads only this node's state.
     pub(crate) fn admit(&self, event: &LogEvent) -> Result<(), Problem> {
-        let (submit, may_replace, request) = match event {
-            LogEvent::Submit(submit) => (submit, false, None),
-            LogEvent::Replace(Replace { submit }) => (submit, true, None),
-            LogEvent::Upsert(Upsert {
-                submit, request, ..
-            })
-            | LogEvent::SubmitIf(SubmitIf {
-                submit, request, ..
-            }) => (submit, true, *request),
-            _ => return Ok(()),
+        let Handling::NewTask {
+            submit,
+            may_replace,
+            request,
+        } = event.properties().handling
+        else {
+            return Ok(());
         };
         let Some(ticket) = Ticket::of(&submit.spec) else {
             return Ok(());

@@ -82,7 +82,7 @@ fn check_route(token: &Token, method: &Method, route: &str, path: &str) -> Resul
         Some(percent_decode_str(value).decode_utf8_lossy())
     };
     if let Some(app) = parameter("{app}") {
-        return token.check_apps(&[app.into()]);
+        return token.check_app(&app);
     }
     if let Some(queue) = parameter("{queue}") {
         return token.check_queue(&queue);

@@ -13,10 +13,7 @@ use utoipa::ToSchema;
 
 use super::Api;
 use crate::api::wire_format::error_response::{Kind, Problem};
-use crate::model::{
-    By, CreateSchedule, LogEvent, MemoKind, Replace, RunWithInput, Spec, SubmitIf, Time, Upsert,
-    split_schedule_id,
-};
+use crate::model::{Access, By, LogEvent, MemoKind, Spec, Time};
 use crate::state::Memo;
 
 /// API tokens are stored in the replicated state under names that start with this prefix.
@@ -130,28 +127,64 @@ impl Token {
         Err(Problem::new(Kind::Forbidden, detail))
     }
 
-    /// Checks the queues of the task that `event` defines, and of its follow-up tasks.
-    fn check_queues(&self, event: &LogEvent) -> Result<(), Problem> {
-        let spec = event_subject(event).filter(|_| self.isolated);
-        let Some(Ok(spec)) = spec.map(|(_, spec)| Spec::decode(spec)) else {
+    pub(super) fn check_app(&self, app: &str) -> Result<(), Problem> {
+        if self.covers_app(app) {
+            return Ok(());
+        }
+        Err(self.out_of_scope(app))
+    }
+
+    fn check_cluster_wide(&self) -> Result<(), Problem> {
+        if self.apps.is_empty() {
+            return Ok(());
+        }
+        Err(self.out_of_scope("the whole cluster"))
+    }
+
+    fn out_of_scope(&self, affected: &str) -> Problem {
+        let scope = self.describe_scope();
+        let detail = format!("{scope}, but this request affects {affected}");
+        Problem::new(Kind::Forbidden, detail)
+    }
+
+    /// Checks the applications and queues that an encoded spec names.
+    fn check_spec(&self, spec: &[u8]) -> Result<(), Problem> {
+        let Ok(spec) = Spec::decode(spec) else {
             return Ok(());
         };
+        self.check_follow_up_apps(&spec)?;
+        if !self.isolated {
+            return Ok(());
+        }
         spec.each_target(&mut |target| {
             (target.work()).map_or(Ok(()), |work| self.check_queue(&work.queue))
         })
     }
 
-    pub(super) fn check_apps(&self, apps: &[Arc<str>]) -> Result<(), Problem> {
-        if self.apps.is_empty() {
-            return Ok(());
+    /// Checks the applications of the tasks that are submitted when a task succeeds or fails,
+    /// recursively.
+    fn check_follow_up_apps(&self, spec: &Spec) -> Result<(), Problem> {
+        let next = [&spec.next.on_success, &spec.next.on_failure];
+        for template in next.into_iter().flatten() {
+            if let Some(app) = &template.app {
+                self.check_app(app)?;
+            }
+            if let Ok(spec) = Spec::decode(&template.spec) {
+                self.check_follow_up_apps(&spec)?;
+            }
         }
-        let scope = self.describe_scope();
-        let detail = match (apps, apps.iter().find(|app| !self.covers_app(app))) {
-            ([], _) => format!("{scope}, but this request affects the whole cluster"),
-            (_, Some(app)) => format!("{scope}, but this request affects {app}"),
-            (_, None) => return Ok(()),
-        };
-        Err(Problem::new(Kind::Forbidden, detail))
+        Ok(())
+    }
+
+    fn check_access(&self, access: Access<'_>) -> Result<(), Problem> {
+        match access {
+            Access::Unchecked => Ok(()),
+            Access::Cluster { .. } => self.check_cluster_wide(),
+            Access::App { app, spec, .. } => {
+                self.check_app(app)?;
+                spec.map_or(Ok(()), |spec| self.check_spec(spec))
+            }
+        }
     }
 }
 
@@ -227,25 +260,25 @@ impl Api {
     /// # Errors
     /// 403 if it may not; 401 if the token has been revoked.
     pub(crate) fn authorize(&self, event: &LogEvent) -> Result<(), Problem> {
-        let token = event_principal(event).map(|by| self.token_of(by));
-        let Some(token) = token.transpose()?.flatten() else {
-            return Ok(());
+        let access = event.properties().access;
+        let token = match access {
+            Access::Unchecked => None,
+            Access::Cluster { by } | Access::App { by, .. } => self.token_of(by)?,
         };
-        token.check_apps(&affected_apps(event))?;
-        token.check_queues(event)
+        token.map_or(Ok(()), |token| token.check_access(access))
     }
 
     /// Checks that the caller `by` may write to the application `app`. Use it for changes whose
     /// event does not name the application, which `authorize` therefore cannot check.
-    pub(crate) fn authorize_app(&self, by: &By, app: &Arc<str>) -> Result<(), Problem> {
+    pub(crate) fn authorize_app(&self, by: &By, app: &str) -> Result<(), Problem> {
         self.token_of(by)?
-            .map_or(Ok(()), |token| token.check_apps(std::slice::from_ref(app)))
+            .map_or(Ok(()), |token| token.check_app(app))
     }
 
     /// Checks that the principal is not restricted to particular applications.
     pub(crate) fn authorize_cluster_wide(&self, by: &By) -> Result<(), Problem> {
         self.token_of(by)?
-            .map_or(Ok(()), |token| token.check_apps(&[]))
+            .map_or(Ok(()), |token| token.check_cluster_wide())
     }
 
     /// Returns the applications that the principal is restricted to. Empty means all.
@@ -253,88 +286,6 @@ impl Api {
         let apps = self.token_of(by)?.map(|token| token.apps);
         let apps = apps.unwrap_or_default().into_iter();
         Ok(apps.map(Into::into).collect())
-    }
-}
-
-/// Returns the authenticated caller that requested the event, or `None` for kinds of event that do
-/// not record one.
-fn event_principal(event: &LogEvent) -> Option<&By> {
-    Some(match event {
-        LogEvent::Submit(e)
-        | LogEvent::Replace(Replace { submit: e })
-        | LogEvent::Upsert(Upsert { submit: e, .. })
-        | LogEvent::SubmitIf(SubmitIf { submit: e, .. }) => &e.by,
-        LogEvent::Change(e) => &e.by,
-        LogEvent::Cancel(e) => &e.by,
-        LogEvent::Run(e) => &e.by,
-        LogEvent::RetryDead(e) => &e.by,
-        LogEvent::PurgeTask(e) => &e.by,
-        LogEvent::Complete(e) => &e.by,
-        LogEvent::Pause(e) => &e.by,
-        LogEvent::Resume(e) => &e.by,
-        LogEvent::PutSchedule(e) | LogEvent::CreateSchedule(CreateSchedule { put: e, .. }) => &e.by,
-        LogEvent::PauseSchedule(e) => &e.by,
-        LogEvent::DeleteSchedule(e) => &e.by,
-        LogEvent::StopSchedule(e) => &e.by,
-        LogEvent::RunSchedule(e) | LogEvent::RunWithInput(RunWithInput { run: e, .. }) => &e.by,
-        LogEvent::MakeSet(e) => &e.by,
-        LogEvent::FillSets(e) => &e.by,
-        LogEvent::PopShard(e) => &e.by,
-        _ => return None,
-    })
-}
-
-/// Returns the applications that an event affects; empty for a cluster-wide event.
-fn affected_apps(event: &LogEvent) -> Vec<Arc<str>> {
-    let Some((app, spec)) = event_subject(event) else {
-        return Vec::new();
-    };
-    let mut apps = vec![app];
-    collect_follow_up_apps(spec, &mut apps);
-    apps
-}
-
-/// Returns the application that an event addresses and the encoded spec that it writes, which is
-/// empty if there is none. Returns `None` for a cluster-wide event.
-fn event_subject(event: &LogEvent) -> Option<(Arc<str>, &[u8])> {
-    let group = |id: &str| -> Arc<str> { split_schedule_id(id).0.into() };
-    let (app, spec): (Arc<str>, &[u8]) = match event {
-        LogEvent::Submit(e)
-        | LogEvent::Replace(Replace { submit: e })
-        | LogEvent::Upsert(Upsert { submit: e, .. })
-        | LogEvent::SubmitIf(SubmitIf { submit: e, .. }) => (e.key.app.clone(), &e.spec),
-        LogEvent::Change(e) => (e.key.app.clone(), e.spec.as_deref().unwrap_or_default()),
-        LogEvent::Cancel(e) => (e.key.app.clone(), &[]),
-        LogEvent::Run(e) => (e.key.app.clone(), &[]),
-        LogEvent::RetryDead(e) => (e.key.app.clone(), e.spec.as_deref().unwrap_or_default()),
-        LogEvent::PurgeTask(e) => (e.key.app.clone(), &[]),
-        LogEvent::Complete(e) => (e.key.app.clone(), &[]),
-        LogEvent::Pause(e) => (e.app.clone(), &[]),
-        LogEvent::Resume(e) => (e.app.clone(), &[]),
-        LogEvent::PutSchedule(e) | LogEvent::CreateSchedule(CreateSchedule { put: e, .. }) => {
-            (group(&e.id), &e.definition.task)
-        }
-        LogEvent::PauseSchedule(e) => (group(&e.id), &[]),
-        LogEvent::DeleteSchedule(e) => (group(&e.id), &[]),
-        LogEvent::StopSchedule(e) => (group(&e.id), &[]),
-        LogEvent::RunSchedule(e) | LogEvent::RunWithInput(RunWithInput { run: e, .. }) => {
-            (group(&e.id), &[])
-        }
-        _ => return None,
-    };
-    Some((app, spec))
-}
-
-/// Adds to `apps` the applications of a task's follow-up tasks (those submitted when it succeeds or
-/// fails), recursively. `spec` is the task's encoded definition.
-fn collect_follow_up_apps(spec: &[u8], apps: &mut Vec<Arc<str>>) {
-    let Ok(spec) = Spec::decode(spec) else {
-        return;
-    };
-    let next = [&spec.next.on_success, &spec.next.on_failure];
-    for template in next.into_iter().flatten() {
-        apps.extend(template.app.as_deref().map(Into::into));
-        collect_follow_up_apps(&template.spec, apps);
     }
 }
 
@@ -403,10 +354,13 @@ mod tests {
             (cancel("bank"), false),
             (set, false),
         ] {
-            let apps = affected_apps(&event);
-            assert_eq!(event_principal(&event), Some(&shop.principal()));
-            assert_eq!(shop.check_apps(&apps).is_ok(), covered, "{event:?}");
-            assert!(any.check_apps(&apps).is_ok());
+            let access = event.properties().access;
+            let (Access::Cluster { by } | Access::App { by, .. }) = access else {
+                panic!("{event:?} names no principal");
+            };
+            assert_eq!(*by, shop.principal());
+            assert_eq!(shop.check_access(access).is_ok(), covered, "{event:?}");
+            assert!(any.check_access(access).is_ok());
         }
     }
 }

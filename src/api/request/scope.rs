@@ -58,7 +58,7 @@ impl Scope {
 
     /// Fails with 403 if `app` is outside the scope.
     pub fn check_app(&self, app: &str) -> Result<(), Problem> {
-        (self.0.as_ref()).map_or(Ok(()), |token| token.check_apps(&[app.into()]))
+        (self.0.as_ref()).map_or(Ok(()), |token| token.check_app(app))
     }
 
     /// Fails with 403 if `queue` is outside the scope.

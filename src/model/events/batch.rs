@@ -12,6 +12,7 @@
 use std::sync::Arc;
 
 use super::event::{Event, LogEvent, Submit};
+use super::properties::Handling;
 use crate::model::primitives::codec::{self, CodecError};
 use crate::model::primitives::ids::{Digest, Key};
 use crate::model::primitives::time::Time;
@@ -101,10 +102,8 @@ impl EncodedEvents {
 /// Estimates the encoded size of an event, so that the buffer seldom has to grow.
 fn estimated_size(event: &LogEvent) -> usize {
     const SMALL: usize = 160;
-    match event {
-        LogEvent::Submit(submit) => submit.spec.len() + SMALL,
-        LogEvent::Upsert(upsert) => upsert.submit.spec.len() + SMALL,
-        LogEvent::SubmitIf(event) => event.submit.spec.len() + SMALL,
+    match event.properties().handling {
+        Handling::NewTask { submit, .. } => submit.spec.len() + SMALL,
         _ => SMALL,
     }
 }

@@ -7,6 +7,8 @@
 //! enum's order. To change an event's shape, add a `…V2` with a new number; old versions must stay
 //! readable forever. A node stops on an unknown number: a newer version wrote it, and guessing
 //! would make replicas diverge.
+//!
+//! `properties.rs` says how nodes authorise, queue and repeat each event.
 
 use serde::Serialize;
 

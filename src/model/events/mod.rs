@@ -10,6 +10,7 @@ pub(crate) mod flows;
 #[cfg(test)]
 pub(crate) mod format_tests;
 pub(crate) mod notify;
+pub(crate) mod properties;
 pub(crate) mod schedule_options;
 mod schedules;
 pub(crate) mod snooze;

@@ -20,7 +20,7 @@ use super::openraft_types::{CheckpointMetadata, Entry, LogId, RaftMembership, Re
 use super::stage_and_install_snapshots::{SnapshotData, SnapshotStore};
 use crate::bugs::{self, Bug};
 use crate::log::LogStore;
-use crate::model::{Boot, Change, Epoch, LogBatch, LogEvent, NodeId, decode, encode};
+use crate::model::{Boot, Change, Epoch, Handling, LogBatch, NodeId, decode, encode};
 use crate::raft::common::blocking_runner::{BlockingRunner, block_in_place, blocking};
 use crate::raft::common::executor_hooks::{ExecutorHooks, NoopHooks};
 use crate::raft::common::maintenance_jobs::MaintenanceJob;
@@ -31,24 +31,9 @@ type Meta = SnapshotMetaOf<Types>;
 /// An entry of this size takes milliseconds to apply, so it does not run on a runtime worker.
 const LARGE_ENTRY_BYTES: usize = 64 << 10;
 
-/// The same for a trigger with this many tasks.
-const LARGE_TRIGGER_TASKS: usize = 512;
-
-/// The same for the occurrences of this many schedules.
-const LARGE_FIRE_SCHEDULES: usize = 64;
-
-/// Returns whether a batch may take long to apply even if it is small.
-fn touches_many_tasks(batch: &LogBatch) -> bool {
-    let is_bulk = |event: &LogEvent| match event {
-        LogEvent::TriggerFlows(trigger) => trigger.tasks.len() >= LARGE_TRIGGER_TASKS,
-        LogEvent::Fire(fire) => fire.stretches.len() >= LARGE_FIRE_SCHEDULES,
-        LogEvent::FireObserved(fire) => fire.stretches.len() >= LARGE_FIRE_SCHEDULES,
-        LogEvent::Assign(_) | LogEvent::Again(_) | LogEvent::Recall(_) | LogEvent::Retire(_) => {
-            true
-        }
-        _ => false,
-    };
-    batch.events.iter().any(is_bulk)
+fn has_event(batch: &LogBatch, handling: Handling<'_>) -> bool {
+    let mut events = batch.events.iter();
+    events.any(|event| event.properties().handling == handling)
 }
 
 /// The replicated state machine of one node.
@@ -156,11 +141,10 @@ impl StateMachine {
                     self.state.read(owners)
                 });
                 let removes_memo = batch.removes_memo();
-                let changes_policy =
-                    |event: &LogEvent| matches!(event, LogEvent::KeepMemo(_) | LogEvent::Raise(_));
-                let may_change_policy = batch.events.iter().any(changes_policy);
+                let may_change_policy = has_event(&batch, Handling::Policy);
                 let (changes, apply_ctx) = (&mut self.changes, &self.apply_ctx);
-                let is_slow = payload.0.len() >= LARGE_ENTRY_BYTES || touches_many_tasks(&batch);
+                let is_slow =
+                    payload.0.len() >= LARGE_ENTRY_BYTES || has_event(&batch, Handling::Slow);
                 let apply = |state: &mut State| {
                     let started = Instant::now();
                     apply_ctx

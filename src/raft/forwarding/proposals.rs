@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::reply_detail::{ReplyDetail, restore_specs};
 use super::{Forwarder, MalformedRequest, encode_events};
 use crate::bugs::{self, Bug};
-use crate::model::{Level, LogBatch, LogEvent, NodeId, Outcome, Refusal, Span};
+use crate::model::{Handling, Level, LogBatch, LogEvent, NodeId, Outcome, Refusal, Repeat, Span};
 use crate::raft::common::retry_until_deadline::{OUTCOME_TIMEOUT, RetryTimer};
 use crate::raft::peer_rpc::rpc_kind;
 use crate::raft::proposal::priority_queue::ProposalClass;
@@ -36,12 +36,9 @@ impl Forwarder {
         class: ProposalClass,
         events: Vec<LogEvent>,
     ) -> Vec<Result<CommittedEvent, Busy>> {
-        let may_need_owner = events.iter().any(|e| {
-            matches!(
-                e,
-                LogEvent::Cancel(_) | LogEvent::Change(_) | LogEvent::Complete(_)
-            )
-        });
+        let may_need_owner = events
+            .iter()
+            .any(|event| event.properties().handling == Handling::Withdraw);
         let originals = if may_need_owner {
             events.clone()
         } else {
@@ -211,38 +208,8 @@ impl Forwarder {
 }
 
 /// Returns whether an event may safely be proposed again after its outcome was unknown.
-///
-/// * A submit is safe, because repeats are deduplicated; see [`LogEvent::into_repeat`].
-/// * An upsert is safe only with a request id. Otherwise a repeat is new work.
-/// * An executor's report is safe, because a repeat is ignored as stale.
-/// * An externally reported failure is not safe. A task awaiting its retry keeps its fencing token,
-///   so the repeat would be accepted too, and would end the task.
-/// * A success without a fencing token is not safe. If the task is run again, the repeat could
-///   complete the later attempt.
 fn is_idempotent(event: &LogEvent) -> bool {
-    match event {
-        _ if bugs::on(Bug::BlindRepeat) => true,
-        LogEvent::Cancel(_) | LogEvent::Change(_) | LogEvent::Run(_) | LogEvent::Replace(_) => {
-            false
-        }
-        LogEvent::RetryDead(_) | LogEvent::PurgeTask(_) => false,
-        // These events dispatch tasks to consumers, so they are not safe to repeat: a repeat would
-        // dispatch tasks that no consumer receives, or that a consumer already holds.
-        LogEvent::PopShard(_) | LogEvent::FillSets(_) => false,
-        // Repeating a pause or resume could undo the opposite request that another client made in
-        // between.
-        LogEvent::Pause(_) | LogEvent::Resume(_) => false,
-        LogEvent::DeleteSchedule(_) | LogEvent::PauseSchedule(_) | LogEvent::StopSchedule(_) => {
-            false
-        }
-        // A repeat would bring back what another client has deleted or overwritten in between.
-        LogEvent::PutSchedule(_) | LogEvent::CreateSchedule(_) | LogEvent::MakeSet(_) => false,
-        LogEvent::RunSchedule(_) | LogEvent::RunWithInput(_) | LogEvent::KeepMemo(_) => false,
-        LogEvent::SubmitIf(_) => false,
-        LogEvent::Upsert(upsert) => upsert.request.is_some(),
-        LogEvent::Complete(complete) => complete.ok && complete.fence.is_some(),
-        _ => true,
-    }
+    bugs::on(Bug::BlindRepeat) || event.properties().repeat == Repeat::Safe
 }
 
 /// Turns a rejection into `Unknown` if an earlier try may have been committed.

@@ -3,7 +3,7 @@
 //! From `Level::SCALE` on, the high four bits of the class byte of a `ProposeRequest` say how much
 //! detail the reply must have. Earlier releases leave them at zero and get the full reply.
 
-use crate::model::{LogEvent, Outcome, Replace, SubmitIf, Upsert};
+use crate::model::{Handling, LogEvent, Outcome};
 use crate::raft::proposal::priority_queue::ProposalClass;
 use crate::raft::proposal::result::ProposalResult;
 
@@ -61,10 +61,7 @@ pub(super) fn restore_specs(
     for (result, event) in results.iter_mut().zip(events) {
         if let ProposalResult::Committed { outcome, .. } = result
             && let Outcome::Task { new: true, task } = outcome
-            && let LogEvent::Submit(submit)
-            | LogEvent::Replace(Replace { submit })
-            | LogEvent::Upsert(Upsert { submit, .. })
-            | LogEvent::SubmitIf(SubmitIf { submit, .. }) = event
+            && let Handling::NewTask { submit, .. } = event.properties().handling
         {
             task.spec = submit.spec.clone();
         }

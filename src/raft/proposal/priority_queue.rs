@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use super::fair_queue::{FairQueue, PushError, RequestSize};
 use super::result::ProposalResult;
 use crate::model::limits::{BATCH_BYTES_MAX, BATCH_EVENTS_MAX};
-use crate::model::{EncodedEvents, LogEvent, Span, split_schedule_id};
+use crate::model::{EncodedEvents, Handling, LogEvent, Span};
 use crate::raft::consensus::dirty_state_backpressure::Throttle;
 
 /// The priority of a proposal, highest first.
@@ -82,7 +82,9 @@ impl Proposal {
         now: Duration,
     ) -> (Proposal, oneshot::Receiver<Vec<ProposalResult>>) {
         let (reply, receiver) = oneshot::channel();
-        let may_linger = events.clone().all(is_report);
+        let may_linger = events
+            .clone()
+            .all(|event| event.properties().handling == Handling::Report);
         let events = EncodedEvents::new(events);
         let size = RequestSize {
             events: events.count(),
@@ -284,16 +286,8 @@ pub(crate) fn group_by_app(
     class: ProposalClass,
     events: &[LogEvent],
 ) -> BTreeMap<Arc<str>, Vec<usize>> {
-    let app_of = |position: usize| match &events[position] {
-        _ if class != ProposalClass::Submit => None,
-        LogEvent::Submit(submit) => Some(&*submit.key.app),
-        LogEvent::Replace(replace) => Some(&*replace.submit.key.app),
-        LogEvent::Upsert(upsert) => Some(&*upsert.submit.key.app),
-        LogEvent::SubmitIf(event) => Some(&*event.submit.key.app),
-        LogEvent::Run(run) => Some(&*run.key.app),
-        LogEvent::RetryDead(retry) => Some(&*retry.key.app),
-        LogEvent::PutSchedule(put) => Some(split_schedule_id(&put.id).0),
-        LogEvent::CreateSchedule(create) => Some(split_schedule_id(&create.put.id).0),
+    let app_of = |position: usize| match class {
+        ProposalClass::Submit => events[position].properties().fair_share_app(),
         _ => None,
     };
     let mut parts: BTreeMap<Arc<str>, Vec<usize>> = BTreeMap::new();
@@ -307,19 +301,6 @@ pub(crate) fn group_by_app(
         start = end;
     }
     parts
-}
-
-/// Returns whether the event is an executor's report on an attempt.
-fn is_report(event: &LogEvent) -> bool {
-    matches!(
-        event,
-        LogEvent::Started(_)
-            | LogEvent::Accepted(_)
-            | LogEvent::Done(_)
-            | LogEvent::Failed(_)
-            | LogEvent::RetryUncounted(_)
-            | LogEvent::Snooze(_)
-    )
 }
 
 #[cfg(test)]
