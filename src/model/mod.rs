@@ -68,6 +68,7 @@ pub use primitives::ids::{Boot, By, Digest, Epoch, Fence, IdError, Key, NodeId, 
 pub use primitives::input_file_cleanup::{unmarked, utf8, without_comma};
 pub(crate) use primitives::json_line::json_line;
 pub use primitives::limits;
+pub(crate) use primitives::name_kind::{InvalidName, NameKind};
 #[doc(hidden)]
 pub use primitives::rate::{InvalidRate, Rate};
 pub(crate) use primitives::time::InvalidTime;

@@ -10,10 +10,10 @@ use crate::api::request::auth::Principal;
 use crate::api::request::propose_events::{json, unexpected_outcome, with_index_header};
 use crate::api::request::scope::Scope;
 use crate::api::wire_format::bounded_body_reader::JsonOrDefault;
-use crate::api::wire_format::error_response::{ApiResult, Problem};
+use crate::api::wire_format::error_response::ApiResult;
 use crate::api::wire_format::task_request::PauseRequest;
 use crate::api::wire_format::url_params::{Params, Path};
-use crate::model::{Key, LogEvent, Outcome, PauseApp, Paused, ResumeApp, Time};
+use crate::model::{LogEvent, NameKind, Outcome, PauseApp, Paused, ResumeApp, Time};
 use crate::raft::ProposalClass;
 
 /// An application and whether its deliveries are paused.
@@ -68,7 +68,7 @@ pub async fn pause(
     Path(app): Path<String>,
     JsonOrDefault(request): JsonOrDefault<PauseRequest>,
 ) -> ApiResult {
-    let app = parse_app_name(&app)?;
+    let app = NameKind::App.parse(&app)?;
     let event = PauseApp {
         app: app.clone(),
         reason: request.into_reason()?.filter(|reason| !reason.is_empty()),
@@ -86,7 +86,7 @@ pub async fn resume(
     Principal(by): Principal,
     Path(app): Path<String>,
 ) -> ApiResult {
-    let app = parse_app_name(&app)?;
+    let app = NameKind::App.parse(&app)?;
     let event = ResumeApp {
         app: app.clone(),
         by,
@@ -106,10 +106,6 @@ pub async fn list(State(api): State<Arc<Api>>, scope: Scope, params: Params) -> 
         visible.map(view).collect()
     });
     Ok(json(&Apps { apps }))
-}
-
-fn parse_app_name(app: &str) -> Result<Arc<str>, Problem> {
-    Ok(Key::new(app, "any")?.app)
 }
 
 impl Api {

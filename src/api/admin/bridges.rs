@@ -11,7 +11,8 @@ use utoipa::ToSchema;
 
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
-use crate::api::request::propose_events::{json, write_memo};
+use crate::api::request::memo_write::{MemoWrite, OnConflict};
+use crate::api::request::propose_events::json;
 use crate::api::wire_format::bounded_body_reader::{Json, JsonOrDefault};
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
 use crate::api::wire_format::task_request::PauseRequest;
@@ -24,8 +25,6 @@ use crate::state::Memo;
 /// Each bridge's status is stored in the replicated state as a metadata entry whose name starts
 /// with this prefix.
 const STATUS_ENTRY_PREFIX: &str = MemoKind::Bridge.prefix();
-/// Maximum compare-and-swap attempts for a status update. After that, the caller has to retry.
-const MAX_CAS_ATTEMPTS: usize = 5;
 
 /// The status of a bridge (a connector to another system).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -283,36 +282,25 @@ pub async fn write_status(
     version: u64,
     status: Option<&BridgeStatus>,
 ) -> Result<u64, Problem> {
+    status_write(name, version, status).commit(cluster).await
+}
+
+fn status_write(name: &str, version: u64, status: Option<&BridgeStatus>) -> MemoWrite {
     let text = status.map(|status| serde_json::to_string(status).unwrap_or_default());
-    write_memo(
-        cluster,
-        format!("{STATUS_ENTRY_PREFIX}{name}"),
-        version,
-        text,
-    )
-    .await
+    MemoWrite::new(format!("{STATUS_ENTRY_PREFIX}{name}"), version, text)
 }
 
 impl Api {
     async fn update_bridge(&self, name: &str, change: impl Fn(&mut BridgeStatus)) -> ApiResult {
-        let mut attempts = 0;
-        loop {
+        let prepare = || async {
             let cluster = self.read_barrier(false).await?;
             let (version, mut status) =
                 read_status(cluster, name).ok_or_else(|| bridge_not_found(name))?;
             change(&mut status);
-            attempts += 1;
-            match write_status(cluster, name, version, Some(&status)).await {
-                Err(problem) if problem.kind == Kind::Contended && attempts < MAX_CAS_ATTEMPTS => {}
-                result => {
-                    result?;
-                    let name = name.to_owned();
-                    return Ok(json(&NamedBridge {
-                        name,
-                        standing: status,
-                    }));
-                }
-            }
-        }
+            Ok((Some(status_write(name, version, Some(&status))), status))
+        };
+        let (_, standing) = self.update_memo(OnConflict::Retry, prepare).await?;
+        let name = name.to_owned();
+        Ok(json(&NamedBridge { name, standing }))
     }
 }

@@ -7,14 +7,12 @@ use utoipa::ToSchema;
 
 use super::cluster_status::ClusterDto;
 use crate::api::request::Api;
-use crate::api::request::propose_events::{json, write_memo};
+use crate::api::request::memo_write::{MemoWrite, OnConflict};
+use crate::api::request::propose_events::json;
 use crate::api::wire_format::bounded_body_reader::Json;
-use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
+use crate::api::wire_format::error_response::{ApiResult, Problem};
 use crate::model::{Level, TIMING_MEMO};
 use crate::raft::{Busy, TimingProfile};
-
-/// How many times a change is tried while other requests change the timing too.
-const MAX_CAS_ATTEMPTS: u32 = 5;
 
 /// The cluster's new timing.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -36,25 +34,23 @@ pub async fn put(State(api): State<Arc<Api>>, Json(request): Json<NewTiming>) ->
     let timing = TimingProfile::parse(&request.timing)
         .ok_or_else(|| Problem::invalid("`timing` must be fast, balanced or steady"))?;
     let (cluster, name) = (api.cluster()?, timing.name());
-    for attempt in 1.. {
+    let prepare = || async {
         cluster.barrier().await?;
         api.require_level(Level::SCALE)?;
         let current = cluster
             .state()
             .read(|state| state.memo(TIMING_MEMO).cloned());
         if current.as_ref().is_some_and(|memo| &*memo.text == name) {
-            break;
+            return Ok((None, ()));
         }
         let version = current.map_or(0, |memo| memo.version);
-        match write_memo(cluster, TIMING_MEMO.into(), version, Some(name.into())).await {
-            Ok(_) => {
-                // The response is built from this node's state, which must include the change.
-                cluster.barrier().await.map_err(|_| Busy::Unknown)?;
-                break;
-            }
-            Err(problem) if problem.kind == Kind::Contended && attempt < MAX_CAS_ATTEMPTS => {}
-            Err(problem) => return Err(problem),
-        }
+        let write = MemoWrite::new(TIMING_MEMO, version, Some(name.into()));
+        Ok((Some(write), ()))
+    };
+    let (index, ()) = api.update_memo(OnConflict::Retry, prepare).await?;
+    if index > 0 {
+        // The response is built from this node's state, which must include the change.
+        cluster.barrier().await.map_err(|_| Busy::Unknown)?;
     }
     Ok(json(&ClusterDto::from_cluster(cluster).await))
 }

@@ -9,13 +9,14 @@ use utoipa::ToSchema;
 
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
-use crate::api::request::propose_events::{json, write_memo};
+use crate::api::request::memo_write::{MemoWrite, OnConflict};
+use crate::api::request::propose_events::json;
 use crate::api::wire_format::bounded_body_reader::JsonOrDefault;
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
 use crate::api::wire_format::forward_compatible_parsing::OpenEnum;
 use crate::api::wire_format::url_params::{Params, Path};
 use crate::executor::signing::{KEYS_MAX, Key, Secret, memo_of, parse_keys, serialize_keys};
-use crate::model::{self, Span, Time};
+use crate::model::{By, NameKind, Span, Time};
 
 /// Maximum time for which an old signing key may keep signing deliveries alongside the key that
 /// replaces it.
@@ -84,8 +85,8 @@ pub struct Keys {
     responses((status = 200, description = "The unexpired keys, oldest first", body = Keys)))]
 pub async fn list(State(api): State<Arc<Api>>, Path(app): Path<String>) -> ApiResult {
     api.read_barrier(false).await?;
-    let stored = api.load_keys(&app)?;
-    let keys = stored.keys.iter().map(|key| api.key_view(&stored.app, key));
+    let (_, keys) = api.load_keys(&app)?;
+    let keys = keys.iter().map(|key| api.key_view(&app, key));
     Ok(json(&Keys {
         keys: keys.collect(),
     }))
@@ -116,39 +117,39 @@ pub async fn create(
         })?,
         None => Secret::new().map_err(rng_error)?,
     };
-    api.read_barrier(false).await?;
-    let mut stored = api.load_keys(&app)?;
-    api.authorize_app(&by, &stored.app)?;
-    let now = api.clock.wall();
-    let (id, expiry) = (
-        secret.fingerprint(),
-        request.retire.map(|span| now.plus(span)),
-    );
-    for key in &mut stored.keys {
-        match key.id == id {
-            true => key.ends = None,
-            // Give each older signing key the requested expiry, unless it already expires earlier.
-            false => key.ends = key.ends.into_iter().chain(expiry).min(),
+    let add = |keys: &mut Vec<Key>| {
+        let now = api.clock.wall();
+        let (id, expiry) = (
+            secret.fingerprint(),
+            request.retire.map(|span| now.plus(span)),
+        );
+        for key in keys.iter_mut() {
+            match key.id == id {
+                true => key.ends = None,
+                // Give each older signing key the requested expiry, unless it already expires earlier.
+                false => key.ends = key.ends.into_iter().chain(expiry).min(),
+            }
         }
-    }
-    stored.keys.retain(|key| key.is_active(now));
-    let existing = stored.keys.iter().position(|key| key.id == id);
-    let status = existing.map_or(StatusCode::CREATED, |_| StatusCode::OK);
-    let position = match existing {
-        Some(position) => position,
-        None if stored.keys.len() == KEYS_MAX => {
-            let detail =
-                format!("{app} has reached the limit of {KEYS_MAX} keys; revoke one first");
-            return Err(Problem::new(Kind::KeysFull, detail));
-        }
-        None => {
-            let seal = api.keyring.seal();
-            let key = Key::new(&secret, (&stored.app, &seal), (now, by.to_string()));
-            stored.keys.push(key.map_err(rng_error)?);
-            stored.keys.len() - 1
-        }
+        keys.retain(|key| key.is_active(now));
+        let existing = keys.iter().position(|key| key.id == id);
+        let status = existing.map_or(StatusCode::CREATED, |_| StatusCode::OK);
+        let position = match existing {
+            Some(position) => position,
+            None if keys.len() == KEYS_MAX => {
+                let detail =
+                    format!("{app} has reached the limit of {KEYS_MAX} keys; revoke one first");
+                return Err(Problem::new(Kind::KeysFull, detail));
+            }
+            None => {
+                let seal = api.keyring.seal();
+                let key = Key::new(&secret, (&app, &seal), (now, by.to_string()));
+                keys.push(key.map_err(rng_error)?);
+                keys.len() - 1
+            }
+        };
+        Ok((status, position))
     };
-    let keys = api.store_keys(stored).await?;
+    let (keys, (status, position)) = api.update_keys(&app, &by, add).await?;
     let created = CreatedKey {
         key: api.key_view(&app, &keys[position]),
         secret: secret.text().to_owned(),
@@ -167,24 +168,23 @@ pub async fn revoke(
     params: Params,
 ) -> ApiResult {
     let after = params.span("after", MAX_GRACE_PERIOD)?.unwrap_or_default();
-    api.read_barrier(false).await?;
-    let mut stored = api.load_keys(&app)?;
-    api.authorize_app(&by, &stored.app)?;
-    let position = stored.keys.iter().position(|key| key.id == id);
-    let position = position.ok_or_else(|| {
-        let detail = format!(
-            "{app} has no key {id:?}; see `horolog app key list {app}` or GET /v1/apps/{app}/keys"
-        );
-        Problem::new(Kind::NoKey, detail)
-    })?;
-    if after == Span::ZERO {
-        let revoked = api.key_view(&app, &stored.keys.remove(position));
-        api.store_keys(stored).await?;
-        return Ok(json(&revoked));
-    }
-    stored.keys[position].ends = Some(api.clock.wall().plus(after));
-    let keys = api.store_keys(stored).await?;
-    Ok(json(&api.key_view(&app, &keys[position])))
+    let end = |keys: &mut Vec<Key>| {
+        let position = keys.iter().position(|key| key.id == id);
+        let position = position.ok_or_else(|| {
+            let detail = format!(
+                "{app} has no key {id:?}; see `horolog app key list {app}` or GET /v1/apps/{app}/keys"
+            );
+            Problem::new(Kind::NoKey, detail)
+        })?;
+        if after == Span::ZERO {
+            return Ok((position, Some(keys.remove(position))));
+        }
+        keys[position].ends = Some(api.clock.wall().plus(after));
+        Ok((position, None))
+    };
+    let (keys, (position, removed)) = api.update_keys(&app, &by, end).await?;
+    let key = removed.as_ref().unwrap_or_else(|| &keys[position]);
+    Ok(json(&api.key_view(&app, key)))
 }
 
 fn rng_error(error: getrandom::Error) -> Problem {
@@ -194,22 +194,13 @@ fn rng_error(error: getrandom::Error) -> Problem {
     )
 }
 
-/// An application's unexpired signing keys as read from the replicated state, with the version
-/// needed to write them back by compare-and-swap.
-struct StoredKeys {
-    app: Arc<str>,
-    version: u64,
-    keys: Vec<Key>,
-}
-
 impl Api {
-    fn load_keys(&self, app: &str) -> Result<StoredKeys, Problem> {
-        let app = model::Key::new(app, "any")?.app;
+    /// Returns the version of an application's metadata entry, and its unexpired signing keys.
+    fn load_keys(&self, app: &str) -> Result<(u64, Vec<Key>), Problem> {
+        NameKind::App.check(app)?;
         let state = self.cluster()?.state();
-        let memo = state.read(|state| state.memo(&memo_of(&app)).cloned());
-        let Some(memo) = memo else {
-            let (version, keys) = (0, Vec::new());
-            return Ok(StoredKeys { app, version, keys });
+        let Some(memo) = state.read(|state| state.memo(&memo_of(app)).cloned()) else {
+            return Ok((0, Vec::new()));
         };
         let mut keys = parse_keys(&memo.text).map_err(|error| {
             let detail = format!("cannot decode the keys of {app}: {error}");
@@ -217,27 +208,31 @@ impl Api {
         })?;
         let now = self.clock.wall();
         keys.retain(|key| key.is_active(now));
-        let version = memo.version;
-        Ok(StoredKeys { app, version, keys })
+        Ok((memo.version, keys))
     }
 
-    /// Writes an application's signing keys to the replicated state by compare-and-swap. All of
-    /// them are re-encrypted with the current master key, so that an old master key can be removed.
-    async fn store_keys(
+    /// Changes an application's signing keys, and returns them as stored, with the result of
+    /// `change`. All of them are re-encrypted with the current master key, so that an old master
+    /// key can be removed.
+    async fn update_keys<T>(
         &self,
-        StoredKeys { app, version, keys }: StoredKeys,
-    ) -> Result<Vec<Key>, Problem> {
-        let seal = self.keyring.seal();
-        let keys = keys.into_iter().map(|key| key.reencrypt(&app, &seal));
-        let keys: Vec<Key> = keys.collect::<Result<_, _>>().map_err(rng_error)?;
-        write_memo(
-            self.cluster()?,
-            memo_of(&app),
-            version,
-            serialize_keys(&keys),
-        )
-        .await?;
-        Ok(keys)
+        app: &str,
+        by: &By,
+        change: impl Fn(&mut Vec<Key>) -> Result<T, Problem>,
+    ) -> Result<(Vec<Key>, T), Problem> {
+        let prepare = || async {
+            self.read_barrier(false).await?;
+            let (version, mut keys) = self.load_keys(app)?;
+            self.authorize_app(by, app)?;
+            let result = change(&mut keys)?;
+            let seal = self.keyring.seal();
+            let keys = keys.into_iter().map(|key| key.reencrypt(app, &seal));
+            let keys: Vec<Key> = keys.collect::<Result<_, _>>().map_err(rng_error)?;
+            let write = MemoWrite::new(memo_of(app), version, serialize_keys(&keys));
+            Ok((Some(write), (keys, result)))
+        };
+        let (_, stored) = self.update_memo(OnConflict::Fail, prepare).await?;
+        Ok(stored)
     }
 
     fn key_view(&self, app: &str, key: &Key) -> KeyView {

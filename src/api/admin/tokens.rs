@@ -11,13 +11,14 @@ use utoipa::ToSchema;
 
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
+use crate::api::request::memo_write::MemoWrite;
 use crate::api::request::permissions::{Role, Token, token_memo_name};
-use crate::api::request::propose_events::{json, write_memo};
+use crate::api::request::propose_events::json;
 use crate::api::wire_format::bounded_body_reader::Json;
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
 use crate::api::wire_format::forward_compatible_parsing::OpenEnum;
 use crate::api::wire_format::url_params::{Params, Path};
-use crate::model::{Key, Level, Time, check_queue};
+use crate::model::{Level, NameKind, Time, check_queue};
 use crate::raft::Busy;
 
 /// Prefix of every token, so that secret scanners can detect a leaked one.
@@ -46,10 +47,9 @@ pub struct NewToken {
 
 impl NewToken {
     fn validate(&self) -> Result<(), Problem> {
-        // A token's name follows the rules for task IDs. `any` is a placeholder.
-        Key::new("any", &self.name)?;
+        NameKind::Token.check(&self.name)?;
         for app in &self.apps {
-            Key::new(app, "any")?;
+            NameKind::App.check(app)?;
         }
         for pattern in &self.queues {
             check_queue(
@@ -203,13 +203,13 @@ pub async fn create(
     };
     let text = serde_json::to_string(&about).unwrap_or_default();
     let memo = token_memo_name(&token);
-    let version = write_memo(cluster, memo.clone(), 0, Some(text)).await?;
+    let version = MemoWrite::new(&memo, 0, Some(text)).commit(cluster).await?;
     // Permissions are looked up by token name, so the name must be unique. If concurrent requests
     // created the same name, only the oldest token survives.
     cluster.barrier().await.map_err(|_| Busy::Unknown)?;
     let named = api.tokens_named(&about.name)?;
     if named.first().is_some_and(|(oldest, ..)| *oldest != memo) {
-        write_memo(cluster, memo, version, None).await?;
+        MemoWrite::new(memo, version, None).commit(cluster).await?;
         return Err(name_taken(&about.name));
     }
     let about = about.into();
@@ -233,7 +233,7 @@ pub async fn revoke(State(api): State<Arc<Api>>, Path(name): Path<String>) -> Ap
         Problem::new(Kind::NoToken, detail)
     })?;
     for (memo, version, _) in named.iter().rev() {
-        write_memo(cluster, memo.clone(), *version, None).await?;
+        MemoWrite::new(memo, *version, None).commit(cluster).await?;
     }
     Ok(json(token))
 }

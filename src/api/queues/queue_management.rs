@@ -1,7 +1,7 @@
 //! Routes to inspect, configure, pause and resume queues.
 
 use axum::extract::State;
-use axum::http::{HeaderMap, header};
+use axum::http::HeaderMap;
 use axum::response::IntoResponse;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,9 @@ use utoipa::ToSchema;
 
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
-use crate::api::request::propose_events::{json, write_memo};
+use crate::api::request::if_match::{Precondition, etag_header};
+use crate::api::request::memo_write::{MemoWrite, OnConflict};
+use crate::api::request::propose_events::json;
 use crate::api::request::scope::Scope;
 use crate::api::wire_format::bounded_body_reader::{Json, JsonOrDefault};
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
@@ -23,8 +25,6 @@ use crate::queue::{OwnedQueueStatus, QueuePause, QueueSettings, memo_of, setting
 use crate::raft::Busy;
 use crate::state::{QueueIndex, State as StateMachine, StoreFault};
 
-/// Maximum compare-and-swap attempts for a settings update. After that, the caller has to retry.
-const MAX_CAS_ATTEMPTS: usize = 5;
 /// Number of queues that a list describes before it releases the state lock.
 const QUEUES_PER_READ: usize = 128;
 
@@ -128,10 +128,6 @@ pub async fn put(
     if request.per_key.block_on_dead {
         api.require_level(Level::WORK_ITEMS)?;
     }
-    let if_match = headers
-        .get(header::IF_MATCH)
-        .map(|tag| tag.to_str().unwrap_or_default());
-    let if_match = if_match.filter(|tag| *tag != "*").map(str::to_owned);
     let change = |settings: &mut QueueSettings| {
         let (paused, paused_keys) = (settings.paused.take(), settings.paused_keys.clone());
         *settings = QueueSettings {
@@ -139,9 +135,9 @@ pub async fn put(
             paused_keys,
             ..request.clone()
         };
-        Ok(())
     };
-    api.update_queue(&queue, if_match, change).await
+    api.update_queue(&queue, Precondition::single_tag(&headers), change)
+        .await
 }
 
 /// Pauses a queue, or only its tasks with one fairness key (such as a tenant). Waiting tasks keep
@@ -169,14 +165,11 @@ pub async fn pause(
         reason: request.reason,
         by: by.to_string(),
     };
-    let change = |settings: &mut QueueSettings| {
-        match &request.key {
-            Some(key) => drop(settings.paused_keys.insert(key.clone(), hold.clone())),
-            None => settings.paused = Some(hold.clone()),
-        }
-        Ok(())
+    let change = |settings: &mut QueueSettings| match &request.key {
+        Some(key) => drop(settings.paused_keys.insert(key.clone(), hold.clone())),
+        None => settings.paused = Some(hold.clone()),
     };
-    api.update_queue(&queue, None, change).await
+    api.update_queue(&queue, Precondition::Any, change).await
 }
 
 /// Resumes a paused queue, or a paused fairness key (such as a tenant) within it.
@@ -188,63 +181,46 @@ pub async fn resume(
     Path(queue): Path<String>,
     JsonOrDefault(request): JsonOrDefault<QueuePauseRequest>,
 ) -> ApiResult {
-    let change = |settings: &mut QueueSettings| {
-        match &request.key {
-            Some(key) => drop(settings.paused_keys.remove(key)),
-            None => settings.paused = None,
-        }
-        Ok(())
+    let change = |settings: &mut QueueSettings| match &request.key {
+        Some(key) => drop(settings.paused_keys.remove(key)),
+        None => settings.paused = None,
     };
-    api.update_queue(&queue, None, change).await
+    api.update_queue(&queue, Precondition::Any, change).await
 }
 
 fn validate_queue_name(queue: &str) -> Result<(), Problem> {
     check_queue(queue).map_err(|reason| Problem::invalid(format!("`queue`: {reason}")))
 }
 
-fn etag(version: u64) -> String {
-    format!("\"{version}\"")
-}
-
 impl Api {
-    /// Updates a queue's settings by compare-and-swap, retrying on conflict. If `if_match` is set,
-    /// it must equal the current ETag.
     async fn update_queue(
         &self,
         queue: &str,
-        if_match: Option<String>,
-        change: impl Fn(&mut QueueSettings) -> Result<(), Problem>,
+        precondition: Precondition,
+        change: impl Fn(&mut QueueSettings),
     ) -> ApiResult {
         validate_queue_name(queue)?;
         self.require_queue_support()?;
-        for _ in 0..MAX_CAS_ATTEMPTS {
+        let prepare = || async {
             let cluster = self.read_barrier(false).await?;
             let (mut settings, version) = cluster.state().read(|state| settings_of(state, queue));
-            if if_match
-                .as_ref()
-                .is_some_and(|if_match| *if_match != etag(version))
-            {
-                let detail = format!("the settings of {queue} have changed; read them again");
-                return Err(Problem::new(Kind::Changed, detail));
-            }
-            change(&mut settings)?;
+            let detail = || format!("the settings of {queue} have changed; read them again");
+            precondition.check(version, Kind::Changed, detail)?;
+            change(&mut settings);
             settings
                 .check()
                 .map_err(|e| Problem::invalid(e.to_string()))?;
             let text = (settings != QueueSettings::default())
                 .then(|| serde_json::to_string(&settings).unwrap_or_default());
-            if text.is_some() || version > 0 {
-                match write_memo(cluster, memo_of(queue), version, text).await {
-                    Err(problem) if problem.kind == Kind::Contended => continue,
-                    result => drop(result?),
-                }
-            }
-            self.read_barrier(false).await?;
-            // Only operators change queues, and their tokens cannot be isolated.
-            return self.queue_response(queue, &Scope::default()).await;
-        }
-        let detail = "too many concurrent updates to this queue; try again later";
-        Err(Problem::new(Kind::Contended, detail))
+            let is_needed = text.is_some() || version > 0;
+            let write = MemoWrite::new(memo_of(queue), version, text);
+            Ok((is_needed.then_some(write), ()))
+        };
+        self.update_memo(OnConflict::RetryAs("queue"), prepare)
+            .await?;
+        self.read_barrier(false).await?;
+        // Only operators change queues, and their tokens cannot be isolated.
+        self.queue_response(queue, &Scope::default()).await
     }
 
     /// Builds the response for one queue, with the ETag of its settings.
@@ -254,7 +230,7 @@ impl Api {
             .state()
             .read(|state| settings_of(state, queue).1);
         let view = self.queue_views(Some(queue), scope).await?.pop();
-        Ok(([(header::ETAG, etag(version))], json(&view)).into_response())
+        Ok((etag_header(version), json(&view)).into_response())
     }
 
     /// Returns all known queues, or just the queue `only`.

@@ -4,10 +4,10 @@
 //! one. In that case, the task or schedule is read first, and the listed version that equals its
 //! current one is used.
 
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, HeaderName, header};
 
 use super::Api;
-use crate::api::wire_format::error_response::Problem;
+use crate::api::wire_format::error_response::{Kind, Problem};
 use crate::model::{IfMatch, Key, Seq, SubmitCondition, Task};
 
 /// A version that never matches any task or schedule.
@@ -45,17 +45,76 @@ pub fn submit_condition(headers: &HeaderMap) -> Result<SubmitCondition, Problem>
     }
 }
 
-/// Returns the entity tag of a resource that is stored in a metadata entry.
-pub fn version_tag(version: u64) -> String {
+/// Returns the `ETag` header of a resource with a version number.
+pub fn etag_header(version: impl Into<u64>) -> [(HeaderName, String); 1] {
+    [(header::ETAG, version_tag(version.into()))]
+}
+
+fn version_tag(version: u64) -> String {
     format!("\"{version}\"")
 }
 
-/// Checks `If-Match` against the version of such a resource, which is 0 if it does not exist.
-pub fn matches_version(headers: &HeaderMap, version: u64) -> Result<bool, Problem> {
-    Ok(match entity_tags(headers)? {
-        Some(tags) => tags.contains(&&*version_tag(version)),
-        None => version > 0 || !headers.contains_key(header::IF_MATCH),
-    })
+/// The versions that a write to a resource accepts. A missing resource has version 0.
+#[derive(Clone, Debug)]
+pub enum Precondition {
+    Any,
+    Exists,
+    /// The resource has one of these entity tags.
+    Tags(Vec<String>),
+}
+
+impl Precondition {
+    /// Parses `If-Match` as RFC 9110 defines it.
+    pub fn parse(headers: &HeaderMap) -> Result<Precondition, Problem> {
+        Ok(match entity_tags(headers)? {
+            Some(tags) => Precondition::Tags(tags.into_iter().map(str::to_owned).collect()),
+            None if headers.contains_key(header::IF_MATCH) => Precondition::Exists,
+            None => Precondition::Any,
+        })
+    }
+
+    /// Takes the whole first `If-Match` header as one tag, and `*` as no condition.
+    pub fn single_tag(headers: &HeaderMap) -> Precondition {
+        match headers
+            .get(header::IF_MATCH)
+            .map(|tag| tag.to_str().unwrap_or_default())
+        {
+            None | Some("*") => Precondition::Any,
+            Some(tag) => Precondition::Tags(vec![tag.to_owned()]),
+        }
+    }
+
+    /// Accepts the result of [`expected_versions`].
+    pub fn versions(versions: Option<Vec<u32>>) -> Precondition {
+        versions.map_or(Precondition::Any, |versions| {
+            Precondition::Tags(
+                versions
+                    .into_iter()
+                    .map(u64::from)
+                    .map(version_tag)
+                    .collect(),
+            )
+        })
+    }
+
+    /// Fails with `kind` and the message from `detail` unless `version` is accepted.
+    pub fn check(
+        &self,
+        version: u64,
+        kind: Kind,
+        detail: impl FnOnce() -> String,
+    ) -> Result<(), Problem> {
+        let holds = match self {
+            Precondition::Any => true,
+            Precondition::Exists => version > 0,
+            Precondition::Tags(tags) => tags.contains(&version_tag(version)),
+        };
+        if holds {
+            Ok(())
+        } else {
+            Err(Problem::new(kind, detail()))
+        }
+    }
 }
 
 /// Parses `If-Match` as schedule or calendar version numbers, with or without quotes.

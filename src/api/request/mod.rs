@@ -11,6 +11,7 @@ pub(crate) mod if_match;
 mod isolated_routes;
 pub(crate) mod legacy_route_config;
 mod memo_limits;
+pub(crate) mod memo_write;
 pub(crate) mod permissions;
 pub(crate) mod principal_and_trace_context;
 pub(crate) mod propose_events;

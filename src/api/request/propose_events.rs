@@ -7,7 +7,6 @@ use serde::Serialize;
 use std::sync::Arc;
 
 use super::Api;
-use super::memo_limits::RejectedWrite;
 use super::principal_and_trace_context::Submitter;
 use super::replace_options::{IdempotencyKey, ReplaceOptions};
 use crate::api::wire_format::error_response::{ApiResult, INDEX_HEADER, Kind, Problem};
@@ -15,14 +14,9 @@ use crate::api::wire_format::task_request::{ReplacePolicy, Submission};
 use crate::api::wire_format::task_response::{SuccessorView, TaskView};
 use crate::model::limits::ATTEMPTS_NEW;
 use crate::model::{Definition, Http, Spec, Target, check_url};
-use crate::model::{
-    KeepMemo, Key, Level, LogEvent, MemoKind, Outcome, Refusal, Submit, Task, Version, When,
-};
-use crate::raft::{Busy, Cluster, CommittedEvent, ProposalClass};
+use crate::model::{Key, Level, LogEvent, Outcome, Submit, Task, Version, When};
+use crate::raft::{Busy, CommittedEvent, ProposalClass};
 use crate::state::Successor;
-
-/// Maximum compare-and-swap attempts for an update. After that, the caller has to retry.
-pub const MAX_CAS_ATTEMPTS: usize = 5;
 
 /// A validated submit event that is ready to be proposed.
 #[derive(Clone)]
@@ -275,48 +269,6 @@ impl Api {
         view.successor = successor.map(SuccessorView::new).transpose()?.map(Box::new);
         Ok(([(header::ETAG, task.etag())], json(&view)).into_response())
     }
-}
-
-/// Writes a named value (metadata entry) to the replicated state by compare-and-swap, or deletes it
-/// if `text` is `None`. `version` is the version that was read, or 0 if there was none. Returns the
-/// new version.
-///
-/// # Errors
-/// [`Kind::Contended`] if the entry has been written since it was read, and [`Kind::Invalid`] if
-/// the write would exceed a limit.
-pub async fn write_memo(
-    cluster: &Cluster,
-    name: String,
-    version: u64,
-    text: Option<String>,
-) -> Result<u64, Problem> {
-    let write = RejectedWrite {
-        kind: MemoKind::of(&name),
-        bytes: text.as_ref().map_or(0, String::len),
-        is_new: version == 0,
-    };
-    let memo = KeepMemo {
-        name: name.into(),
-        if_version: version,
-        text: text.map(Into::into),
-    };
-    let mut results = cluster
-        .propose(ProposalClass::Outcome, vec![memo.into()])
-        .await;
-    let committed = results.pop().unwrap_or(Err(Busy::Unknown))?;
-    if committed.outcome != Outcome::Refused(Refusal::MemosFull) {
-        return into_outcome(Ok(committed)).map(|(index, _)| index);
-    }
-    // The rejection does not say which limit was reached, but the state at that index does.
-    cluster
-        .unless_blocked(cluster.wait_applied(committed.index))
-        .await;
-    let state = cluster.state();
-    let detail = state.read(|state| write.describe(state.level(), state.memo_count(write.kind)));
-    Err(Problem {
-        detail,
-        ..Problem::from_refusal(&Refusal::MemosFull, committed.index)
-    })
 }
 
 /// Returns the log index and outcome of a Raft proposal. If the proposal failed or the state

@@ -10,7 +10,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
 use super::Api;
-use super::propose_events::write_memo;
+use super::memo_write::MemoWrite;
 use crate::api::wire_format::error_response::{Kind, Problem};
 use crate::model::{MEMOS_HIDDEN, Span, Time};
 
@@ -54,7 +54,8 @@ impl Api {
             let mut key = SessionKey::default();
             getrandom::fill(&mut key).map_err(rng_error)?;
             let name = format!("{MEMOS_HIDDEN}{KEY_MEMO_NAME}");
-            match write_memo(cluster, name, 0, Some(URL_SAFE_NO_PAD.encode(key))).await {
+            let write = MemoWrite::new(name, 0, Some(URL_SAFE_NO_PAD.encode(key)));
+            match write.commit(cluster).await {
                 // Ignore a compare-and-swap conflict: it means that another node has just created
                 // the encryption key.
                 Err(problem) if problem.kind != Kind::Contended => return Err(problem),

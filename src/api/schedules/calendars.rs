@@ -1,7 +1,7 @@
 //! Routes for named calendars: holidays and change freezes that several schedules can share.
 
 use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode, header};
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse as _;
 use std::sync::Arc;
 
@@ -12,8 +12,9 @@ use super::scans::first_ids;
 use super::schedule_crud::RevertDto;
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
-use crate::api::request::if_match::expected_versions;
-use crate::api::request::propose_events::{json, with_index_header, write_memo};
+use crate::api::request::if_match::{Precondition, etag_header, expected_versions};
+use crate::api::request::memo_write::{MemoWrite, OnConflict};
+use crate::api::request::propose_events::{json, with_index_header};
 use crate::api::request::scope::Scope;
 use crate::api::wire_format::bounded_body_reader::Json;
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
@@ -24,12 +25,10 @@ use crate::calendar::{
 };
 use crate::model::limits::SCHEDULES_MAX;
 use crate::model::limits::{CALENDAR_BYTES_MAX, CALENDARS_MAX};
-use crate::model::{By, Key, Level, MemoKind, Time};
+use crate::model::{By, Level, MemoKind, NameKind, Time};
 use crate::raft::Cluster;
 use crate::state::ScheduleSet;
 
-/// Maximum compare-and-swap attempts for a calendar update. After that, the caller has to retry.
-const MAX_CAS_ATTEMPTS: usize = 5;
 /// Maximum number of schedules named in a "calendar in use" error.
 const MAX_LISTED_SCHEDULES: usize = 5;
 
@@ -69,7 +68,7 @@ pub async fn read(
     let (_, mut versions) = require_versions(cluster, &name)?;
     let now = api.clock.wall();
     let view = calendar_view(cluster, &name, versions.swap_remove(0), now).within(&scope);
-    let etag = [(header::ETAG, format!("\"{}\"", view.version.version))];
+    let etag = etag_header(view.version.version);
     Ok((etag, with_index_header(0, json(&view))).into_response())
 }
 
@@ -87,9 +86,7 @@ pub async fn put(
     headers: HeaderMap,
     Json(dto): Json<CalendarDto>,
 ) -> ApiResult {
-    // Validate the calendar name with the rules for task IDs. The application name `any` is a
-    // placeholder.
-    Key::new("any", &name)?;
+    NameKind::Calendar.check(&name)?;
     let expected = expected_versions(&headers)?.or(dto.version.map(|version| vec![version]));
     let (spec, extras) = dto.normalised().into_parts();
     Calendar::with_extras(&spec, &extras).map_err(|e| Problem::invalid(e.to_string()))?;
@@ -103,7 +100,7 @@ pub async fn put(
         return Err(Problem::new(Kind::TooLarge, detail));
     }
     let next = |_: &[StoredCalendar]| Ok(((spec.clone(), extras.clone()), None));
-    api.update_calendar(&name, &by, expected.as_deref(), next)
+    api.update_calendar(&name, &by, Precondition::versions(expected), next)
         .await
 }
 
@@ -120,10 +117,10 @@ pub async fn delete(
     headers: HeaderMap,
 ) -> ApiResult {
     api.authorize_cluster_wide(&by)?;
-    let expected = expected_versions(&headers)?;
+    let precondition = Precondition::versions(expected_versions(&headers)?);
     let cluster = api.read_barrier(false).await?;
     let (memo, mut all) = require_versions(cluster, &name)?;
-    check_version(expected.as_deref(), all[0].base.version)?;
+    check_version(&precondition, all[0].base.version)?;
     let users = schedules_using(cluster, &name)?;
     if !users.is_empty() {
         let named = users.iter().take(MAX_LISTED_SCHEDULES).map(|id| &**id);
@@ -136,7 +133,8 @@ pub async fn delete(
         let detail = format!("used by {named}{more}; update or delete these schedules first");
         return Err(Problem::new(Kind::CalendarUsed, detail));
     }
-    let index = write_memo(cluster, calendar_memo(&name), memo, None).await?;
+    let write = MemoWrite::new(calendar_memo(&name), memo, None);
+    let index = write.commit(cluster).await?;
     Ok(api.calendar_response(cluster, &name, all.swap_remove(0), index))
 }
 
@@ -177,7 +175,8 @@ pub async fn revert(
         let contents = (earlier.base.calendar, earlier.extras);
         Ok((contents, Some(format!("reverted to {version}"))))
     };
-    api.update_calendar(&name, &by, None, next).await
+    api.update_calendar(&name, &by, Precondition::Any, next)
+        .await
 }
 
 impl Api {
@@ -187,22 +186,22 @@ impl Api {
         &self,
         name: &str,
         by: &By,
-        expected: Option<&[u32]>,
+        precondition: Precondition,
         next: impl Fn(&[StoredCalendar]) -> Result<(Contents, Option<String>), Problem>,
     ) -> ApiResult {
         self.authorize_cluster_wide(by)?;
         self.require_level(Level::CALENDARS)?;
-        for attempt in 1.. {
+        let prepare = || async {
             let cluster = self.read_barrier(false).await?;
             let (memo, mut all) = load_versions(cluster, name)?.unwrap_or_default();
             let number = all.first().map_or(0, |last| last.base.version);
-            check_version(expected, number)?;
+            check_version(&precondition, number)?;
             let ((calendar, extras), change_type) = next(&all)?;
             self.require_level(required_level(&calendar, &extras))?;
             let is_same =
                 |last: &StoredCalendar| last.base.calendar == calendar && last.extras == extras;
             if all.first().is_some_and(is_same) {
-                return Ok(self.calendar_response(cluster, name, all.swap_remove(0), 0));
+                return Ok((None, (StatusCode::OK, all.swap_remove(0))));
             }
             if all.is_empty() && calendar_names(cluster).len() >= CALENDARS_MAX {
                 let detail =
@@ -219,22 +218,17 @@ impl Api {
             };
             let version = StoredCalendar { base, extras };
             all.insert(0, version.clone());
-            let text = encode_versions(all);
-            match write_memo(cluster, calendar_memo(name), memo, Some(text)).await {
-                Err(problem) if problem.kind == Kind::Contended && attempt < MAX_CAS_ATTEMPTS => {}
-                index => {
-                    let mut response = self.calendar_response(cluster, name, version, index?);
-                    if number == 0 {
-                        *response.status_mut() = StatusCode::CREATED;
-                    }
-                    return Ok(response);
-                }
-            }
-        }
-        Err(Problem::new(
-            Kind::Contended,
-            "too many concurrent updates to this calendar; try again later",
-        ))
+            let write = MemoWrite::new(calendar_memo(name), memo, Some(encode_versions(all)));
+            let status = if number == 0 {
+                StatusCode::CREATED
+            } else {
+                StatusCode::OK
+            };
+            Ok((Some(write), (status, version)))
+        };
+        let (index, (status, version)) = self.update_memo(OnConflict::Retry, prepare).await?;
+        let response = self.calendar_response(self.cluster()?, name, version, index);
+        Ok((status, response).into_response())
     }
 
     fn calendar_response(
@@ -244,7 +238,7 @@ impl Api {
         version: StoredCalendar,
         index: u64,
     ) -> axum::response::Response {
-        let etag = [(header::ETAG, format!("\"{}\"", version.base.version))];
+        let etag = etag_header(version.base.version);
         let response = json(&calendar_view(cluster, name, version, self.clock.wall()));
         (etag, with_index_header(index, response)).into_response()
     }
@@ -263,15 +257,11 @@ fn required_level(spec: &CalendarSpec, extras: &CalendarExtras) -> Level {
     }
 }
 
-fn check_version(expected: Option<&[u32]>, current: u32) -> Result<(), Problem> {
-    if expected.is_none_or(|versions| versions.contains(&current)) {
-        return Ok(());
-    }
-    let detail = match current {
+fn check_version(precondition: &Precondition, current: u32) -> Result<(), Problem> {
+    precondition.check(current.into(), Kind::CalendarChanged, || match current {
         0 => "the calendar does not exist yet".to_owned(),
         current => format!("the calendar is now at version {current}; read it again"),
-    };
-    Err(Problem::new(Kind::CalendarChanged, detail))
+    })
 }
 
 fn calendar_names(cluster: &Cluster) -> Vec<String> {

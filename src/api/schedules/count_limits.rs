@@ -8,14 +8,13 @@ use utoipa::ToSchema;
 
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
-use crate::api::request::propose_events::{
-    json, unexpected_outcome, with_index_header, write_memo,
-};
+use crate::api::request::memo_write::{MemoWrite, OnConflict};
+use crate::api::request::propose_events::{json, unexpected_outcome, with_index_header};
 use crate::api::request::scope::Scope;
 use crate::api::wire_format::bounded_body_reader::Json;
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
 use crate::model::limits::SCHEDULES_MAX;
-use crate::model::{Key, Level, ScheduleLimits, split_schedule_id};
+use crate::model::{Level, NameKind, ScheduleLimits, split_schedule_id};
 
 /// The limits on the number of schedules. Deleted schedules do not count.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
@@ -86,30 +85,36 @@ pub async fn change(
     Json(change): Json<ScheduleLimitsChange>,
 ) -> ApiResult {
     api.authorize_cluster_wide(&by)?;
-    let cluster = api.read_barrier(false).await?;
-    api.require_level(Level::OPERATIONS)?;
-    let (mut limits, version, schedules) = cluster.state().read(|state| {
-        let version = state
-            .memo(ScheduleLimits::MEMO)
-            .map_or(0, |memo| memo.version);
-        (
-            state.schedule_limits().clone(),
-            version,
-            state.schedule_stats().counts.live,
-        )
-    });
-    limits.total = change.total.unwrap_or(limits.total);
-    limits.per_app = change.per_app.unwrap_or(limits.per_app);
-    for (app, limit) in change.apps {
-        Key::new(&app, "-").map_err(|e| Problem::invalid(format!("`apps`: {e}")))?;
-        match limit {
-            Some(limit) => limits.apps.insert(app, limit),
-            None => limits.apps.remove(&app),
-        };
-    }
-    let text = serde_json::to_string(&limits).map_err(|_| unexpected_outcome())?;
-    let index = write_memo(cluster, ScheduleLimits::MEMO.into(), version, Some(text)).await?;
-    Ok(with_index_header(index, json(&view(limits, schedules))))
+    let prepare = || async {
+        let cluster = api.read_barrier(false).await?;
+        api.require_level(Level::OPERATIONS)?;
+        let (mut limits, version, schedules) = cluster.state().read(|state| {
+            let version = state
+                .memo(ScheduleLimits::MEMO)
+                .map_or(0, |memo| memo.version);
+            (
+                state.schedule_limits().clone(),
+                version,
+                state.schedule_stats().counts.live,
+            )
+        });
+        limits.total = change.total.unwrap_or(limits.total);
+        limits.per_app = change.per_app.unwrap_or(limits.per_app);
+        for (app, limit) in &change.apps {
+            NameKind::App
+                .check(app)
+                .map_err(|e| Problem::invalid(format!("`apps`: {e}")))?;
+            match limit {
+                Some(limit) => limits.apps.insert(app.clone(), *limit),
+                None => limits.apps.remove(app),
+            };
+        }
+        let text = serde_json::to_string(&limits).map_err(|_| unexpected_outcome())?;
+        let write = MemoWrite::new(ScheduleLimits::MEMO, version, Some(text));
+        Ok((Some(write), view(limits, schedules)))
+    };
+    let (index, view) = api.update_memo(OnConflict::Fail, prepare).await?;
+    Ok(with_index_header(index, json(&view)))
 }
 
 impl Api {

@@ -17,6 +17,7 @@ use super::schedule_response::{ScheduleView, VersionList, schedule_view, version
 use super::timing_rules_conversion::parse_plan;
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
+use crate::api::request::if_match::etag_header;
 use crate::api::request::propose_events::{json, unexpected_outcome, with_index_header};
 use crate::api::request::scope::Scope;
 use crate::api::wire_format::bounded_body_reader::{Json, JsonOrDefault};
@@ -405,7 +406,7 @@ impl Api {
 
     fn schedule_response(&self, schedule: &Schedule, index: u64) -> ApiResult {
         let version = schedule.version().map_or(0, |v| v.number);
-        let etag = [(header::ETAG, format!("\"{version}\""))];
+        let etag = etag_header(version);
         let calendars = CalendarSet::snapshot(self.cluster()?.state());
         let response = json(&schedule_view(schedule, self.clock.wall(), &calendars)?);
         Ok((etag, with_index_header(index, response)).into_response())

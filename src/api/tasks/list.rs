@@ -16,7 +16,7 @@ use crate::api::wire_format::error_response::{ApiResult, INDEX_HEADER, Problem};
 use crate::api::wire_format::task_response::{TaskPage, TaskView};
 use crate::api::wire_format::url_params::Params;
 use crate::model::limits::{LABELS_MAX, PAGE_MAX};
-use crate::model::{Key, Stage, Time, check_label, check_queue};
+use crate::model::{Key, NameKind, Stage, Time, check_label, check_queue};
 use crate::raft::Cluster;
 use crate::state::TaskFilter;
 
@@ -207,7 +207,7 @@ impl TaskFilterDto {
     /// Validates the filter and converts it into the state's filter type.
     pub fn validate(self) -> Result<TaskFilter, Problem> {
         if let Some(app) = &self.app {
-            Key::new(app, "any")?;
+            NameKind::App.check(app)?;
         }
         if let Some(queue) = &self.queue {
             check_queue(queue).map_err(|reason| Problem::invalid(format!("`queue`: {reason}")))?;

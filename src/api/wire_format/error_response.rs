@@ -13,7 +13,7 @@ use std::borrow::Cow;
 
 use super::stored_error_wording::display_text;
 use crate::model::limits::PROBLEM_DETAIL_CHARS_MAX;
-use crate::model::{IdError, Key, Refusal, SpecError, json_line};
+use crate::model::{IdError, InvalidName, Key, Refusal, SpecError, json_line};
 use crate::raft::Busy;
 
 /// The media type of every error under `/v1`.
@@ -267,6 +267,12 @@ impl From<Busy> for Problem {
 
 impl From<IdError> for Problem {
     fn from(error: IdError) -> Problem {
+        Problem::invalid(error.to_string())
+    }
+}
+
+impl From<InvalidName> for Problem {
+    fn from(error: InvalidName) -> Problem {
         Problem::invalid(error.to_string())
     }
 }

@@ -6,6 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::limits::{APP_BYTES_MAX, ID_BYTES_MAX};
+use super::name_kind::{Flaw, check_name};
 
 /// A node id, as set by `--id`. Never reused after a node's data is wiped. 0 means no node.
 pub type NodeId = u64;
@@ -90,18 +91,15 @@ pub struct Key {
 /// An invalid application name or task id.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdError {
-    #[error("`{field}` must not be empty")]
+    #[error("`{field}` {}", Flaw::Empty)]
     Empty { field: &'static str },
-    #[error("`{field}` has {len} bytes, at most {max} are allowed")]
+    #[error("`{field}` {}", Flaw::Long(*.len, *.max))]
     Long {
         field: &'static str,
         len: usize,
         max: usize,
     },
-    #[error(
-        "`{field}` contains the invalid character {found:?}; allowed characters are A-Z a-z 0-9 \
-         . _ ~ : -"
-    )]
+    #[error("`{field}` {}", Flaw::Character(*.found))]
     Character { field: &'static str, found: char },
 }
 
@@ -135,21 +133,11 @@ impl fmt::Display for Key {
 }
 
 fn validate_id(field: &'static str, text: &str, max: usize) -> Result<(), IdError> {
-    let allowed = |c: char| c.is_ascii_alphanumeric() || "._~:-".contains(c);
-    if text.is_empty() {
-        return Err(IdError::Empty { field });
-    }
-    if let Some(found) = text.chars().find(|c| !allowed(*c)) {
-        return Err(IdError::Character { field, found });
-    }
-    if text.len() > max {
-        return Err(IdError::Long {
-            field,
-            len: text.len(),
-            max,
-        });
-    }
-    Ok(())
+    check_name(text, max).map_err(|flaw| match flaw {
+        Flaw::Empty => IdError::Empty { field },
+        Flaw::Long(len, max) => IdError::Long { field, len, max },
+        Flaw::Character(found) => IdError::Character { field, found },
+    })
 }
 
 #[cfg(test)]

@@ -7,5 +7,6 @@ pub(crate) mod ids;
 pub(crate) mod input_file_cleanup;
 pub(crate) mod json_line;
 pub mod limits;
+pub(crate) mod name_kind;
 pub(crate) mod rate;
 pub(crate) mod time;

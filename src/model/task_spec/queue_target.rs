@@ -8,10 +8,10 @@ use super::spec::SpecError;
 use super::target::RunOf;
 use crate::model::primitives::codec;
 use crate::model::primitives::duration::Span;
-use crate::model::primitives::ids::Key;
 use crate::model::primitives::limits::{
     LABEL_BYTES_MAX, PRIORITY_DEFAULT, PRIORITY_MAX, WORK_TIMEOUT_DEFAULT, WORK_TIMEOUT_MAX,
 };
+use crate::model::primitives::name_kind::NameKind;
 
 /// Flag in the last byte of an encoded spec: the target is a queue.
 pub(super) const FLAG_QUEUE_TARGET: u8 = 4;
@@ -87,10 +87,9 @@ impl Work {
 /// Validates a queue name. The rules for application names apply, because queue names also appear
 /// in URL paths and metric labels.
 pub fn check_queue(name: &str) -> Result<(), String> {
-    match Key::new(name, "any") {
-        Ok(_) => Ok(()),
-        Err(e) => Err(e.to_string().replace("`app`", "the queue name")),
-    }
+    NameKind::Queue
+        .check(name)
+        .map_err(|error| error.to_string())
 }
 
 /// Validates the fairness key of a queue task.

@@ -6,7 +6,7 @@ pub(crate) mod settings;
 pub(crate) mod view;
 
 use axum::extract::State;
-use axum::http::{HeaderMap, header};
+use axum::http::HeaderMap;
 use axum::response::IntoResponse as _;
 use std::sync::Arc;
 
@@ -15,15 +15,16 @@ use self::settings::EndpointSettings;
 use self::view::{EndpointPage, EndpointView};
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
-use crate::api::request::if_match::{matches_version, version_tag};
-use crate::api::request::propose_events::{MAX_CAS_ATTEMPTS, json, with_index_header, write_memo};
+use crate::api::request::if_match::{Precondition, etag_header};
+use crate::api::request::memo_write::{MemoWrite, OnConflict};
+use crate::api::request::propose_events::{json, with_index_header};
 use crate::api::wire_format::bounded_body_reader::{Json, JsonOrDefault};
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
 use crate::api::wire_format::task_request::PauseRequest;
 use crate::api::wire_format::url_params::{Params, Path};
 use crate::executor::endpoint_credentials::{Credentials, SecretCipher};
 use crate::model::limits::MEMO_BYTES_MAX;
-use crate::model::{By, Endpoint, EndpointPause, Key, Level, NormalizedUrl};
+use crate::model::{By, Endpoint, EndpointPause, Level, NameKind, NormalizedUrl};
 use crate::state::ActiveEndpoint;
 
 /// Maximum size of a stored endpoint without its pause. The rest of its metadata entry is left for
@@ -39,9 +40,10 @@ pub async fn list(
     Path(app): Path<String>,
     params: Params,
 ) -> ApiResult {
-    let (app, limit) = (Key::new(&app, "any")?.app, params.limit()?);
+    let app = NameKind::App.parse(&app)?;
+    let limit = params.limit()?;
     let after = params.get("cursor");
-    if after.is_some_and(|name| Key::new(name, "any").is_err()) {
+    if after.is_some_and(|name| NameKind::Endpoint.check(name).is_err()) {
         let detail = "invalid `cursor`; pass the `next` value of the previous page unchanged";
         return Err(Problem::invalid(detail));
     }
@@ -157,15 +159,10 @@ struct EndpointId {
 }
 
 impl EndpointId {
-    /// Endpoint names follow the same rules as application names.
     fn parse((app, name): &(String, String)) -> Result<EndpointId, Problem> {
-        let app = Key::new(app, "any")?.app;
-        let name = Key::new(name, "any").map_err(|error| {
-            Problem::invalid(error.to_string().replace("`app`", "the endpoint name"))
-        })?;
         Ok(EndpointId {
-            app,
-            name: name.app,
+            app: NameKind::App.parse(app)?,
+            name: NameKind::Endpoint.parse(name)?,
         })
     }
 
@@ -179,16 +176,6 @@ impl EndpointId {
     }
 }
 
-/// Checks `If-Match` against an endpoint's version, which is 0 if it does not exist.
-fn check_version(headers: &HeaderMap, id: &EndpointId, version: u64) -> Result<(), Problem> {
-    matches_version(headers, version)?
-        .then_some(())
-        .ok_or_else(|| {
-            let detail = format!("the endpoint {} has changed; read it again", id.name);
-            Problem::new(Kind::EndpointChanged, detail)
-        })
-}
-
 impl Api {
     /// Replaces an endpoint by compare-and-swap, retrying on conflict. `change` maps the current
     /// policy to the new one; `None` means that there is none.
@@ -200,7 +187,7 @@ impl Api {
         change: impl Fn(Option<&Endpoint>) -> Result<Option<Endpoint>, Problem>,
     ) -> ApiResult {
         let memo_name = Endpoint::memo_name(&id.app, &id.name);
-        for _ in 0..MAX_CAS_ATTEMPTS {
+        let prepare = || async {
             let cluster = self.read_barrier(false).await?;
             self.authorize_app(by, &id.app)?;
             self.require_level(Level::FLOWS)?;
@@ -208,31 +195,28 @@ impl Api {
                 let version = state.memo(&memo_name).map_or(0, |memo| memo.version);
                 (state.endpoint(&id.app, &id.name).cloned(), version)
             });
-            check_version(headers, id, version)?;
-            let policy = match (change(current.as_ref().map(|c| &c.policy))?, &current) {
-                (None, None) => return Err(id.not_found()),
-                (Some(policy), Some(current)) if policy == current.policy => {
-                    return self.endpoint_response(id, current).await;
-                }
-                (policy, _) => policy,
-            };
-            let text = policy.as_ref().map(|p| serde_json::json!(p).to_string());
-            let index = match write_memo(cluster, memo_name.clone(), version, text).await {
-                Err(problem) if problem.kind == Kind::Contended => continue,
-                result => result?,
-            };
+            let detail = || format!("the endpoint {} has changed; read it again", id.name);
+            Precondition::parse(headers)?.check(version, Kind::EndpointChanged, detail)?;
+            let old = current.as_ref().map(|current| &current.policy);
+            let new = change(old)?;
+            if new.as_ref() == old {
+                return Ok((None, (current, None)));
+            }
+            let text = new.as_ref().map(|p| serde_json::json!(p).to_string());
+            let write = MemoWrite::new(&memo_name, version, text);
+            Ok((Some(write), (current, new)))
+        };
+        let on_conflict = OnConflict::RetryAs("endpoint");
+        let (index, (current, new)) = self.update_memo(on_conflict, prepare).await?;
+        if index > 0 {
             // The write has succeeded either way. Without the barrier, only the backlog in the
             // response may be stale.
             let _ = self.read_barrier(false).await;
-            let written = policy.map(|p| Arc::new(ActiveEndpoint::new(&id.name, index, p)));
-            let shown = written.or(current).ok_or_else(|| id.not_found())?;
-            return Ok(with_index_header(
-                index,
-                self.endpoint_response(id, &shown).await?,
-            ));
         }
-        let detail = "too many concurrent updates to this endpoint; try again later";
-        Err(Problem::new(Kind::Contended, detail))
+        let written = new.map(|p| Arc::new(ActiveEndpoint::new(&id.name, index, p)));
+        let shown = written.or(current).ok_or_else(|| id.not_found())?;
+        let response = self.endpoint_response(id, &shown).await?;
+        Ok(with_index_header(index, response))
     }
 
     /// Validates `settings` and returns the policy that replaces `current`.
@@ -320,6 +304,6 @@ impl Api {
             let shared = self.shared_client_warning(&id.app, endpoint)?;
             view.warning = shared.or(view.warning.take());
         }
-        Ok(([(header::ETAG, version_tag(endpoint.version))], json(&view)).into_response())
+        Ok((etag_header(endpoint.version), json(&view)).into_response())
     }
 }

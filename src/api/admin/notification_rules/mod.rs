@@ -5,7 +5,7 @@ pub(crate) mod settings;
 pub(crate) mod view;
 
 use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode, Uri, header};
+use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::IntoResponse as _;
 use std::sync::Arc;
 
@@ -13,8 +13,9 @@ use self::settings::{RuleSettings, SaveContext, invalid};
 use self::view::{RuleList, RuleView};
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
-use crate::api::request::if_match::{matches_version, version_tag};
-use crate::api::request::propose_events::{MAX_CAS_ATTEMPTS, json, with_index_header, write_memo};
+use crate::api::request::if_match::{Precondition, etag_header};
+use crate::api::request::memo_write::{MemoWrite, OnConflict};
+use crate::api::request::propose_events::{json, with_index_header};
 use crate::api::request::scope::Scope;
 use crate::api::wire_format::bounded_body_reader::Json;
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
@@ -23,7 +24,9 @@ use crate::api::wire_format::url_params::{Params, Path};
 use crate::executor::endpoint_credentials::SecretCipher;
 use crate::executor::rule_secrets::RuleSecrets;
 use crate::model::limits::APP_RULES_MAX;
-use crate::model::{By, Key, Level, Message, NotificationRule, RuleId, Spec, Submit, When};
+use crate::model::{
+    By, Key, Level, Message, NameKind, NotificationRule, RuleId, Spec, Submit, When,
+};
 use crate::raft::ProposalClass;
 use crate::state::ActiveRule;
 
@@ -146,17 +149,13 @@ pub async fn send_test(
     api.write_response(StatusCode::CREATED, &written)
 }
 
-/// Rule names follow the same rules as application names.
 fn parse_id((app, name): &(String, String)) -> Result<RuleId, Problem> {
-    let reword = |error: &dyn ToString| error.to_string().replace("`app`", "the rule name");
     Ok(RuleId {
         app: match app.as_str() {
             RuleId::ALL_APPS => RuleId::ALL_APPS.into(),
-            app => Key::new(app, "any")?.app,
+            app => NameKind::App.parse(app)?,
         },
-        name: Key::new(name, "any")
-            .map_err(|e| Problem::invalid(reword(&e)))?
-            .app,
+        name: NameKind::NotificationRule.parse(name)?,
     })
 }
 
@@ -197,39 +196,35 @@ impl Api {
         headers: &HeaderMap,
         change: impl Fn(Option<&NotificationRule>) -> Result<Option<NotificationRule>, Problem>,
     ) -> ApiResult {
-        for _ in 0..MAX_CAS_ATTEMPTS {
+        let prepare = || async {
             let current = self.find_rule(id).await?;
             self.authorize_app(by, &id.app)?;
             self.require_level(Level::NOTIFICATIONS)?;
             let version = current.as_ref().map_or(0, |current| current.version);
-            if !matches_version(headers, version)? {
-                let detail = format!("the notification rule {id} has changed; read it again");
-                return Err(Problem::new(Kind::RuleChanged, detail));
-            }
+            let detail = || format!("the notification rule {id} has changed; read it again");
+            Precondition::parse(headers)?.check(version, Kind::RuleChanged, detail)?;
             let old = current.as_ref().map(|current| &*current.rule);
             let new = change(old)?;
             if new.as_ref() == old {
-                return self.rule_response(id, &current.ok_or_else(|| not_found(id))?);
+                return Ok((None, (current.ok_or_else(|| not_found(id))?, None)));
             }
             let text = new.as_ref().map(|rule| serde_json::json!(rule).to_string());
-            let index = match write_memo(self.cluster()?, id.rule_memo(), version, text).await {
-                Err(problem) if problem.kind == Kind::Contended => continue,
-                result => result?,
-            };
-            let mut shown = current.unwrap_or_default();
-            if let Some(rule) = new {
-                // The write has succeeded either way. If this read fails, only the status is stale.
-                shown = self.find_rule(id).await.ok().flatten().unwrap_or(shown);
-                (shown.version, shown.rule) = (index, Arc::new(rule));
-            }
-            return Ok(with_index_header(index, self.rule_response(id, &shown)?));
+            let write = MemoWrite::new(id.rule_memo(), version, text);
+            Ok((Some(write), (current.unwrap_or_default(), new)))
+        };
+        let on_conflict = OnConflict::RetryAs("rule");
+        let (index, (mut shown, new)) = self.update_memo(on_conflict, prepare).await?;
+        if let Some(rule) = new {
+            // The write has succeeded either way. If this read fails, only the status is stale.
+            shown = self.find_rule(id).await.ok().flatten().unwrap_or(shown);
+            shown.version = index;
+            shown.rule = Arc::new(rule);
         }
-        let detail = "too many concurrent updates to this rule; try again later";
-        Err(Problem::new(Kind::Contended, detail))
+        Ok(with_index_header(index, self.rule_response(id, &shown)?))
     }
 
     fn rule_response(&self, id: &RuleId, active: &ActiveRule) -> ApiResult {
         let body = json(&self.rule_view(id, active)?);
-        Ok(([(header::ETAG, version_tag(active.version))], body).into_response())
+        Ok((etag_header(active.version), body).into_response())
     }
 }
