@@ -12,7 +12,7 @@ use crate::api::request::propose_events::unexpected_outcome;
 use crate::api::request::read_state::stalled;
 use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
 use crate::model::Clock;
-use crate::state::BackupEncoder;
+use crate::state::{BackupEncoder, SnapshotError};
 
 /// Time limit for downloading a backup. Downloads are limited because, while one runs, the database
 /// must retain every page that it would otherwise overwrite.
@@ -20,6 +20,16 @@ const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// A backup needs a checkpoint, which a stalled node may be unable to write. The request fails if the
 /// node is stalled at a multiple of this interval.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+#[derive(Debug, thiserror::Error)]
+enum DownloadError {
+    #[error("the backup download timed out")]
+    TimedOut,
+    #[error(transparent)]
+    Encode(#[from] SnapshotError),
+    #[error(transparent)]
+    Join(#[from] tokio::task::JoinError),
+}
 
 /// Downloads a backup of all acknowledged writes, for use with `horolog backup restore`.
 ///
@@ -73,14 +83,13 @@ async fn next_chunk(
     mut backup: BackupEncoder,
     clock: Arc<dyn Clock>,
     deadline: Duration,
-) -> Result<Option<(Bytes, BackupEncoder)>, String> {
+) -> Result<Option<(Bytes, BackupEncoder)>, DownloadError> {
     if clock.steady() > deadline {
-        return Err("the backup download timed out".into());
+        return Err(DownloadError::TimedOut);
     }
     let chunk = move || {
-        let chunk = backup.next_chunk().map_err(|e| e.to_string())?;
+        let chunk = backup.next_chunk()?;
         Ok(chunk.map(|bytes| (bytes.into(), backup)))
     };
-    let chunk = tokio::task::spawn_blocking(chunk).await;
-    chunk.map_err(|e| e.to_string())?
+    tokio::task::spawn_blocking(chunk).await?
 }

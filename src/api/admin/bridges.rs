@@ -192,21 +192,19 @@ pub async fn seek(
 ) -> ApiResult {
     let cluster = api.read_barrier(false).await?;
     let (_, status) = read_status(cluster, &name).ok_or_else(|| bridge_not_found(&name))?;
-    status.check_seek(&request.from).map_err(Problem::invalid)?;
+    status.check_seek(&request.from)?;
     let change = |status: &mut BridgeStatus| status.from = Some(request.from.clone());
     api.update_bridge(&name, change).await
 }
 
 impl BridgeStatus {
     /// Checks that the bridge can seek to `from`. The error lists the accepted values.
-    fn check_seek(&self, from: &str) -> Result<(), String> {
+    fn check_seek(&self, from: &str) -> Result<(), Problem> {
         if self.kind == "source" && !["kafka", "redis-stream"].contains(&self.r#type.as_str()) {
             let reason =
                 "consumed records are removed, and all remaining records are consumed anyway";
-            return Err(format!(
-                "`from`: {} does not support seeking: {reason}",
-                self.r#type
-            ));
+            let detail = format!("`from`: {} does not support seeking: {reason}", self.r#type);
+            return Err(Problem::invalid(detail));
         }
         let (parsed, expected) = match self.kind.as_str() {
             "sink" => (
@@ -219,9 +217,8 @@ impl BridgeStatus {
             ("oldest" | "newest", _) | (_, Ok(())) => Ok(()),
             (_, Err(error)) => {
                 let expected = format!("`oldest`, `newest` or {expected}");
-                Err(format!(
-                    "`from`: expected {expected}; got {from:?}: {error}"
-                ))
+                let detail = format!("`from`: expected {expected}; got {from:?}: {error}");
+                Err(Problem::invalid(detail))
             }
         }
     }

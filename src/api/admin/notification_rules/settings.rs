@@ -203,8 +203,7 @@ impl RuleSettings {
             body: self.body.as_ref().map(|body| body.get().to_owned()),
             // Differs from the versions of a deleted rule with the same name.
             webhook_version: now.0,
-            console_url: console_base(console_url.or(origin))
-                .map_err(|e| invalid("console_url", e))?,
+            console_url: console_base(console_url.or(origin))?,
         };
         if rule
             .body
@@ -321,13 +320,16 @@ fn full_schedule_id(app: &str, text: &str) -> Result<String, Problem> {
 }
 
 /// Returns the console's address without `/ui`.
-fn console_base(url: Option<&str>) -> Result<String, String> {
-    let url = url.ok_or("is required")?.trim_end_matches('/');
-    let has_path = check_url(url).map_err(|error| error.to_string())?.path() != "/";
+fn console_base(url: Option<&str>) -> Result<String, Problem> {
+    const FIELD: &str = "console_url";
+    let url = url.ok_or_else(|| invalid(FIELD, "is required"))?;
+    let url = url.trim_end_matches('/');
+    let parsed = check_url(url).map_err(|reason| invalid(FIELD, reason))?;
+    let has_path = parsed.path() != "/";
     if url.len() > CONSOLE_URL_BYTES_MAX || url.contains(['?', '#']) {
-        return Err(format!(
-            "must have no query or fragment, and at most {CONSOLE_URL_BYTES_MAX} bytes"
-        ));
+        let reason =
+            format!("must have no query or fragment, and at most {CONSOLE_URL_BYTES_MAX} bytes");
+        return Err(invalid(FIELD, reason));
     }
     Ok(url
         .strip_suffix("/ui")
