@@ -47,16 +47,21 @@ impl Part {
         let (outcomes, inbox) = tokio::sync::mpsc::channel(outcome_proposer::CHANNEL_CAPACITY);
         let (clock, fault) = (options.clock.clone(), options.fault.clone());
         let (queue_clock, tracer) = (clock.clone(), executor_adapters::attempt_tracer(&settings));
-        let running = raft::start(options, |state| {
-            let source = executor_adapters::state_reader(
-                state,
-                settings.node,
-                settings.keyring.clone(),
-                fault,
-            );
-            let start_executor = || Executor::start(settings, clock, source, delivery, outcomes);
-            Arc::new(slot.get_or_init(start_executor).clone())
-        })
+        let running = raft::start(
+            options,
+            |state| {
+                let source = executor_adapters::state_reader(
+                    state,
+                    settings.node,
+                    settings.keyring.clone(),
+                    fault,
+                );
+                let start_executor =
+                    || Executor::start(settings, clock, source, delivery, outcomes);
+                Arc::new(slot.get_or_init(start_executor).clone())
+            },
+            raft::scheduler::new,
+        )
         .await?;
         let cluster = running.cluster.clone();
         let stop_reporter = CancellationToken::new();

@@ -16,7 +16,8 @@ use super::forwarding::delivery_problems::{DeliveryProblems, ProblemQuery};
 use super::forwarding::opaque_peer_queries::QueryHandler;
 use super::forwarding::remote_attempt::RemoteResult;
 use super::leader::Leader;
-use super::leader::consistency_check::CheckReport;
+use super::leader::check_report::CheckReport;
+use super::leader::scheduler_hooks::SchedulerHooks;
 use super::membership::MembershipManager;
 use super::node_monitoring::Nodes;
 use super::node_monitoring::available_delivery_nodes::LiveNodes;
@@ -39,6 +40,7 @@ pub(super) struct Components {
     pub(super) disk: Arc<DiskManager>,
     pub(super) forward: Arc<Forwarder>,
     pub(super) leader: Arc<Leader>,
+    pub(super) scheduler: Arc<dyn SchedulerHooks>,
     pub(super) members: Arc<MembershipManager>,
     /// A node that has missed heartbeats for this long is reported as dead.
     pub(super) node_timeout: Duration,
@@ -311,7 +313,7 @@ impl Cluster {
     /// # Errors
     /// [`Busy::NoLeader`] if no leader is known; [`Busy::Fault`] if the store is unreadable.
     pub async fn check(&self) -> Result<CheckReport, Busy> {
-        self.0.leader.check().await
+        self.0.scheduler.check().await
     }
 
     /// Adds the node listening at `peer` to the cluster, as a voter or a learner.

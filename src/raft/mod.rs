@@ -55,6 +55,8 @@ pub use common::executor_hooks::{
     AttemptRejection, ExecutorHooks, HandlerNames, RemoteAttempt, RemoteOutcome, TargetHealth,
     TargetProblem,
 };
+pub use common::job_settings::{Retention, Watch};
+pub(crate) use common::maintenance_jobs::{JobCounts, run_periodically};
 pub use common::maintenance_jobs::{JobStats, MaintenanceJob};
 pub use common::node_health::ScrubStats;
 pub use common::seedable_openraft_runtime::{random_below, seed_rng};
@@ -68,9 +70,11 @@ pub use disk_maintenance::free_space::Watermark;
 pub(crate) use forwarding::delivery_problems::ProblemQuery;
 pub use forwarding::opaque_peer_queries::QueryHandler;
 pub use forwarding::remote_attempt::{CAUSE as REMOTE_ATTEMPT_CAUSE, RemoteResult};
-pub use leader::consistency_check::{CheckFinding, CheckReport, FINDINGS_MAX};
-pub use leader::lost_attempt_watchdog::{CAUSE as WATCHDOG, Watch};
-pub use leader::purge_finished_tasks::Retention;
+pub use leader::check_report::{CheckFinding, CheckReport, FINDINGS_MAX};
+pub(crate) use leader::lost_attempt_watchdog::CAUSE as WATCHDOG;
+pub(crate) use leader::scheduler;
+pub(crate) use leader::scheduler_context::SchedulerContext;
+pub(crate) use leader::scheduler_hooks::SchedulerHooks;
 pub use membership::bootstrap_or_join::Origin;
 pub use membership::error::{BootstrapError, WipedNode};
 pub use membership::offline_backup::{BackupCoverage, backup_offline};
@@ -88,8 +92,11 @@ pub use peer_rpc::{
 };
 pub(crate) use peer_rpc::{chain_expiry, check_validity_start};
 pub use proposal::priority_queue::ProposalClass;
+pub(crate) use proposal::result::ProposalResult;
 pub use proposal::result::{Busy, CommittedEvent};
+pub(crate) use proposal::term_scoped_proposer::{LeaderTerm, RETRY_DELAY};
 pub(crate) use readiness::Unready;
 #[cfg(any(test, fuzzing))]
 pub(crate) use rpc_service::fuzz_decoders;
-pub use startup_and_shutdown::{RaftOptions, RunningRaft, StartError, start};
+pub(crate) use startup_and_shutdown::start;
+pub use startup_and_shutdown::{RaftOptions, RunningRaft, StartError};

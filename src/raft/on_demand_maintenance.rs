@@ -98,7 +98,7 @@ impl Cluster {
             replica,
             proposer,
             disk,
-            leader,
+            scheduler,
             ..
         } = &*self.0;
         if job.is_leader_only() && !proposer.is_open() {
@@ -110,8 +110,8 @@ impl Cluster {
             processed,
         } = match job {
             MaintenanceJob::Load => disk.prefetch().await?,
-            MaintenanceJob::Watchdog => leader.watchdog.scan().await?,
-            MaintenanceJob::Retire => leader.purger.purge().await?,
+            MaintenanceJob::Watchdog => scheduler.scan_cluster().await?,
+            MaintenanceJob::Retire => scheduler.purge().await?,
             MaintenanceJob::Checkpoint => disk.checkpoint().await?,
         };
         let index = match job {

@@ -125,7 +125,6 @@ impl RpcService {
             replica,
             nodes,
             forward,
-            leader,
             members,
             ..
         } = &*self.cluster.0;
@@ -197,7 +196,7 @@ impl RpcService {
                 encode_response(&to_wire(self.cluster.run_job_detached(decode(body)?).await))
             }
             rpc_kind::WATCHDOG_SCAN => {
-                let counts = leader.watchdog.scan_local().await;
+                let counts = self.cluster.0.scheduler.scan_local().await;
                 encode_response(&to_wire(counts.map(|h| (h.examined, h.processed))))
             }
             _ => Err(RpcError::UnknownKind(kind)),

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant, SystemTime};
 
 use super::AttemptRejection;
 use super::Watermark;
-use super::startup_and_shutdown;
 use super::{
     Cadence, Cluster, ExecutorHooks, FsStoreDir, Origin, PeerListener, ProposalClass, RaftOptions,
     RemoteAttempt, RemoteOutcome, Retention, RunningRaft, ScrubPace, Tcp, TimingProfile,
@@ -173,7 +172,7 @@ impl TestNode {
             fault: Arc::new(|reason| panic!("{reason}")),
         };
         let hooks = executor.clone();
-        let running = startup_and_shutdown::start(options, move |_| hooks)
+        let running = super::start(options, move |_| hooks, super::scheduler::new)
             .await
             .unwrap();
         let node = TestNode {

@@ -1,5 +1,6 @@
 //! Startup and shutdown of the replication layer.
 
+use futures::FutureExt;
 use openraft::async_runtime::WatchReceiver;
 use openraft::storage::RaftStateMachine;
 use std::collections::BTreeMap;
@@ -14,6 +15,7 @@ use super::common::blocking_runner::{BlockingRunner, blocking};
 use super::common::checkpoint_settings::Cadence;
 use super::common::control_loops::{ControlLoop, ControlLoops};
 use super::common::executor_hooks::{ExecutorHooks, HandlerNames};
+use super::common::job_settings::{Retention, Watch};
 use super::common::node_context::NodeContext;
 use super::common::node_health::LocalStatus;
 use super::common::store_directory_trait::StoreDir;
@@ -35,8 +37,8 @@ use super::forwarding::Forwarder;
 use super::health::HealthMonitor;
 use super::leader::Leader;
 use super::leader::leadership_transfer::LeadershipTransfer;
-use super::leader::lost_attempt_watchdog::{Watch, Watchdog};
-use super::leader::purge_finished_tasks::{Purger, Retention};
+use super::leader::scheduler_context::SchedulerContext;
+use super::leader::scheduler_hooks::NewScheduler;
 use super::membership::MembershipManager;
 use super::membership::bootstrap_or_join::{BootstrapResult, Origin};
 use super::membership::error::BootstrapError;
@@ -128,9 +130,10 @@ pub struct RunningRaft {
 ///
 /// # Errors
 /// See [`StartError`].
-pub async fn start(
+pub(crate) async fn start(
     options: RaftOptions,
     hooks: impl FnOnce(&SharedState) -> Arc<dyn ExecutorHooks>,
+    new_scheduler: NewScheduler,
 ) -> Result<RunningRaft, StartError> {
     let tasks = TaskTracker::new();
     let apply_ctx = Arc::new(ApplyContext::new(
@@ -167,6 +170,7 @@ pub async fn start(
         options,
         (state, apply_ctx, snapshots.clone()),
         hooks,
+        new_scheduler,
         &secret,
     );
     let (service, transfer, listener, origin) = built;
@@ -252,10 +256,11 @@ fn spawn_loops(tasks: &TaskTracker, components: &Components, raft: Raft, origin:
         "the lease loop",
         nodes.clone().renew_leader_lease(),
     ));
-    tasks.spawn(essential(
-        "the recall loop",
-        components.leader.clone().run_recalls(),
-    ));
+    let scheduler = components.scheduler.clone();
+    let recalls = stop
+        .clone()
+        .run_until_cancelled_owned(async move { scheduler.run_recalls().await });
+    tasks.spawn(essential("the recall loop", recalls.map(drop)));
     tasks.spawn(essential("the task loader", disk.clone().run_prefetcher()));
     tasks.spawn(essential(
         "the checkpoint loop",
@@ -307,6 +312,7 @@ fn build(
     options: RaftOptions,
     (state, apply_ctx, snapshots): (SharedState, Arc<ApplyContext>, SnapshotStore),
     hooks: Arc<dyn ExecutorHooks>,
+    new_scheduler: NewScheduler,
     secret: &ClusterSecret,
 ) -> (
     RpcService,
@@ -373,26 +379,27 @@ fn build(
         disk.clone(),
         hooks.clone(),
     ));
+    let context = SchedulerContext {
+        local: local.clone(),
+        replica: replica.clone(),
+        proposer: proposer.clone(),
+        forward: forward.clone(),
+        executor: hooks.clone(),
+    };
+    let scheduler = new_scheduler(context, options.retention, options.watchdog);
     let transfer = Arc::new(LeadershipTransfer::new(
         local.clone(),
         replica.clone(),
         proposer.clone(),
         nodes.clone(),
         disk.clone(),
+        scheduler.clone(),
     ));
     let leader = Leader::new(
         local.clone(),
         nodes.clone(),
-        forward.clone(),
         ShardContext::new(local.clone(), replica.clone(), nodes.clone(), hooks.clone()),
         transfer.clone(),
-        Purger::new(replica.clone(), proposer.clone(), options.retention),
-        Watchdog::new(
-            replica.clone(),
-            forward.clone(),
-            hooks.clone(),
-            options.watchdog,
-        ),
     );
     let members = MembershipManager::new(
         local.clone(),
@@ -410,6 +417,7 @@ fn build(
         disk,
         forward,
         leader: Arc::new(leader),
+        scheduler,
         members: Arc::new(members),
         node_timeout: options.node_timeout,
         shard_total: Default::default(),

@@ -5,6 +5,7 @@ pub(crate) mod blocking_runner;
 pub(crate) mod checkpoint_settings;
 pub(crate) mod control_loops;
 pub(crate) mod executor_hooks;
+pub(crate) mod job_settings;
 pub(crate) mod maintenance_jobs;
 pub(crate) mod node_context;
 pub(crate) mod node_health;

@@ -5,12 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-use super::Leader;
 use crate::calendar::Plan;
 use crate::model::limits::SCHEDULES_MAX;
-use crate::model::{Mend, NodeId, Outcome, Schedule};
-use crate::raft::proposal::priority_queue::ProposalClass;
-use crate::raft::proposal::result::Busy;
+use crate::model::{Mend, Outcome, Schedule};
+use crate::raft::{Busy, CheckFinding, CheckReport, FINDINGS_MAX, ProposalClass, SchedulerContext};
 use crate::state::{CheckBatch, Inconsistency, SharedState, State, StoreFault};
 
 /// How many schedules are checked each time the state lock is taken. Small enough to block the
@@ -20,126 +18,91 @@ const SCHEDULES_PER_CHUNK: usize = 16;
 /// check, and the leader has occurrences to catch up on.
 const BACKGROUND_PAUSE: Duration = Duration::from_millis(5);
 const TASKS_PER_CHUNK: usize = 256;
-/// A check stops after this many findings and leaves the rest to the next one.
-pub const FINDINGS_MAX: usize = 1_000;
 
-/// The result of a consistency check.
-#[derive(Clone, Debug, Default)]
-pub struct CheckReport {
-    /// The node whose state was checked, as of the applied index `index`.
-    pub node: NodeId,
-    pub index: u64,
-    pub schedules: u64,
-    pub tasks: u64,
-    pub findings: Vec<CheckFinding>,
-    /// The check stopped early at [`FINDINGS_MAX`] findings.
-    pub more: bool,
-    pub took: Duration,
+/// Checks the local state and commits repairs where possible. A problem with one schedule or
+/// task does not block the others. Sleeps for `pause` between chunks of schedules.
+///
+/// # Errors
+/// [`Busy::NoLeader`] if no leader is known; [`Busy::Fault`] if the store is unreadable.
+pub(super) async fn check(
+    ctx: &SchedulerContext,
+    pause: Option<Duration>,
+) -> Result<CheckReport, Busy> {
+    ctx.barrier().await?;
+    let started = Instant::now();
+    let mut report = CheckReport {
+        node: ctx.node(),
+        index: ctx.applied(),
+        ..CheckReport::default()
+    };
+    let (state, mut findings) = (ctx.state(), Vec::new());
+    report.schedules = scan(
+        state,
+        &mut findings,
+        pause,
+        |state, after: &Option<Arc<str>>| {
+            state.check_schedules(after.as_deref(), SCHEDULES_PER_CHUNK, check_parsable)
+        },
+    )
+    .await?;
+    report.tasks = scan(state, &mut findings, None, |state, after| {
+        state.check_stored(*after, TASKS_PER_CHUNK)
+    })
+    .await?;
+    report.tasks += scan(state, &mut findings, None, |state, after| {
+        Ok(state.check_in_memory(*after, TASKS_PER_CHUNK))
+    })
+    .await?;
+    report.more = findings.len() >= FINDINGS_MAX;
+    for finding in findings {
+        let repaired = commit_repair(ctx, &finding).await?;
+        tracing::warn!(
+            repaired,
+            "consistency check finding: {}",
+            finding.description
+        );
+        let description = finding.description;
+        report.findings.push(CheckFinding {
+            description,
+            repaired,
+        });
+    }
+    report.took = started.elapsed();
+    Ok(report)
 }
 
-/// One inconsistency found by a check.
-#[derive(Clone, Debug)]
-pub struct CheckFinding {
-    /// A human-readable description.
-    pub description: String,
-    /// Whether a repair was committed.
-    pub repaired: bool,
+async fn commit_repair(ctx: &SchedulerContext, finding: &Inconsistency) -> Result<bool, Busy> {
+    let Some(repair) = finding.repair.clone() else {
+        return Ok(false);
+    };
+    let event = Mend {
+        repairs: vec![repair],
+    };
+    let committed = ctx.commit(ProposalClass::Retire, event.into()).await?;
+    Ok(matches!(
+        committed.outcome,
+        Outcome::Counted { count: 1, .. }
+    ))
 }
 
-impl Leader {
-    /// Checks the local state and commits repairs where possible. A problem with one schedule or
-    /// task does not block the others.
-    ///
-    /// # Errors
-    /// [`Busy::NoLeader`] if no leader is known; [`Busy::Fault`] if the store is unreadable.
-    pub(crate) async fn check(&self) -> Result<CheckReport, Busy> {
-        self.check_with_pause(None).await
+/// Runs one consistency check at the start of a leader's term, then stays pending forever,
+/// because the leader's loop ends when any of its tasks returns.
+pub(super) async fn check_once(ctx: &SchedulerContext) {
+    let schedules = ctx.state().read(|state| state.schedule_stats().counts.live);
+    let pause = (schedules > SCHEDULES_MAX as u64).then_some(BACKGROUND_PAUSE);
+    match check(ctx, pause).await {
+        Ok(report) => tracing::debug!(
+            schedules = report.schedules,
+            tasks = report.tasks,
+            findings = report.findings.len(),
+            took = ?report.took,
+            "consistency check finished"
+        ),
+        // Only log the failure: the next leader checks again, and operators can request a
+        // check.
+        Err(error) => tracing::warn!("consistency check failed: {error}"),
     }
-
-    async fn check_with_pause(&self, pause: Option<Duration>) -> Result<CheckReport, Busy> {
-        self.forward.read_barrier().await?;
-        let started = Instant::now();
-        let mut report = CheckReport {
-            node: self.ctx.node,
-            index: self.replica.applied(),
-            ..CheckReport::default()
-        };
-        let (state, mut findings) = (&self.replica.state, Vec::new());
-        report.schedules = scan(
-            state,
-            &mut findings,
-            pause,
-            |state, after: &Option<Arc<str>>| {
-                state.check_schedules(after.as_deref(), SCHEDULES_PER_CHUNK, check_parsable)
-            },
-        )
-        .await?;
-        report.tasks = scan(state, &mut findings, None, |state, after| {
-            state.check_stored(*after, TASKS_PER_CHUNK)
-        })
-        .await?;
-        report.tasks += scan(state, &mut findings, None, |state, after| {
-            Ok(state.check_in_memory(*after, TASKS_PER_CHUNK))
-        })
-        .await?;
-        report.more = findings.len() >= FINDINGS_MAX;
-        for finding in findings {
-            let repaired = self.commit_repair(&finding).await?;
-            tracing::warn!(
-                repaired,
-                "consistency check finding: {}",
-                finding.description
-            );
-            let description = finding.description;
-            report.findings.push(CheckFinding {
-                description,
-                repaired,
-            });
-        }
-        report.took = started.elapsed();
-        Ok(report)
-    }
-
-    async fn commit_repair(&self, finding: &Inconsistency) -> Result<bool, Busy> {
-        let Some(repair) = finding.repair.clone() else {
-            return Ok(false);
-        };
-        let event = Mend {
-            repairs: vec![repair],
-        };
-        let mut results = self
-            .forward
-            .commit(ProposalClass::Retire, vec![event.into()])
-            .await;
-        let committed = results.pop().unwrap_or(Err(Busy::Unknown))?;
-        Ok(matches!(
-            committed.outcome,
-            Outcome::Counted { count: 1, .. }
-        ))
-    }
-
-    /// Runs one consistency check at the start of a leader's term, then stays pending forever,
-    /// because the leader's loop ends when any of its tasks returns.
-    pub(super) async fn check_once(&self) {
-        let schedules = self
-            .replica
-            .state
-            .read(|state| state.schedule_stats().counts.live);
-        let pause = (schedules > SCHEDULES_MAX as u64).then_some(BACKGROUND_PAUSE);
-        match self.check_with_pause(pause).await {
-            Ok(report) => tracing::debug!(
-                schedules = report.schedules,
-                tasks = report.tasks,
-                findings = report.findings.len(),
-                took = ?report.took,
-                "consistency check finished"
-            ),
-            // Only log the failure: the next leader checks again, and operators can request a
-            // check.
-            Err(error) => tracing::warn!("consistency check failed: {error}"),
-        }
-        std::future::pending().await
-    }
+    std::future::pending().await
 }
 
 /// Scans in chunks and releases the state lock between them. Returns the number of items examined.

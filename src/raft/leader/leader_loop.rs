@@ -5,9 +5,8 @@ use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-use super::{Leader, notifier, schedule_planner};
+use super::Leader;
 use crate::raft::common::control_loops::{BEAT_INTERVAL, ControlLoop, LoopMonitor};
-use crate::raft::common::maintenance_jobs::{MaintenanceJob, run_periodically};
 use crate::raft::node_monitoring::clock_skew::SKEW_MAX_US;
 use crate::raft::proposal::term_scoped_proposer::{LeaderTerm, RETRY_DELAY};
 use crate::raft::shards::assigner::ShardAssigner;
@@ -56,22 +55,10 @@ impl Leader {
         self.nodes.start_leases();
         tracing::info!(term = term.number, "this node is now the leader");
         self.init_feature_level(term).await;
-        let purge_period = self.purger.retention.period.std();
-        let watchdog_period = self.watchdog.settings.period.std();
         let settled = Notify::new();
-        let triggers = async {
-            settled.notified().await;
-            self.run_triggers(term).await;
-        };
-        // Run concurrently, so that a large purge does not delay triggers.
         tokio::select! {
             () = self.run_assigner(assigner, term, &settled, monitor) => {}
-            () = triggers => {}
-            () = schedule_planner::run(term) => {}
-            () = notifier::run(term) => {}
-            () = self.check_once() => {}
-            () = run_periodically(MaintenanceJob::Retire, purge_period, || self.purger.purge()) => {}
-            () = run_periodically(MaintenanceJob::Watchdog, watchdog_period, || self.watchdog.scan()) => {}
+            () = self.scheduler.lead(term, &settled) => {}
         }
     }
 

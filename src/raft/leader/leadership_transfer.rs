@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::timeout;
 
-use super::trigger_due_tasks::plan_trigger;
+use super::scheduler_hooks::SchedulerHooks;
 use crate::bugs::{self, Bug};
 use crate::model::NodeId;
 use crate::raft::common::node_context::NodeContext;
@@ -47,6 +47,7 @@ pub(crate) struct LeadershipTransfer {
     disk: Arc<DiskManager>,
     /// The term that this node is giving up, or 0.
     abandoned_term: watch::Sender<u64>,
+    pub(super) scheduler: Arc<dyn SchedulerHooks>,
 }
 
 /// A transfer did not start, because the successor does not have the whole log.
@@ -66,6 +67,7 @@ impl LeadershipTransfer {
         proposer: Arc<Proposer>,
         nodes: Arc<Nodes>,
         disk: Arc<DiskManager>,
+        scheduler: Arc<dyn SchedulerHooks>,
     ) -> LeadershipTransfer {
         LeadershipTransfer {
             ctx: replica.ctx.clone(),
@@ -75,6 +77,7 @@ impl LeadershipTransfer {
             nodes,
             disk,
             abandoned_term: watch::Sender::new(0),
+            scheduler,
         }
     }
 
@@ -250,7 +253,7 @@ impl LeadershipTransfer {
     /// there is no leader.
     async fn trigger_ahead(&self) {
         while self.proposer.is_open()
-            && let Some(event) = plan_trigger(&self.replica)
+            && let Some(event) = self.scheduler.plan_trigger()
         {
             let proposal = self.proposer.propose(ProposalClass::Trigger, [event]);
             if !matches!(

@@ -8,20 +8,13 @@
 //! awaiting the commit of its outcome is known, and so is never dispatched twice. Lost attempts are
 //! redispatched by an `Again` event; a scan that finds none writes nothing.
 
-use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::model::limits::ASSIGN_MAX;
-use crate::model::{Again, NodeId, Outcome, Seq, Span, Time};
-use crate::raft::common::executor_hooks::ExecutorHooks;
-use crate::raft::common::maintenance_jobs::{JobCounts, MaintenanceJob};
-use crate::raft::common::node_context::NodeContext;
-use crate::raft::consensus::local_replica_handle::Replica;
-use crate::raft::forwarding::Forwarder;
-use crate::raft::peer_rpc::rpc_kind;
-use crate::raft::proposal::priority_queue::ProposalClass;
-use crate::raft::proposal::result::{Busy, from_wire};
+use crate::model::{Again, NodeId, Outcome, Seq, Time};
+use crate::raft::{
+    Busy, JobCounts, MaintenanceJob, ProposalClass, SchedulerContext, Watch, run_periodically,
+};
 use crate::state::OpenAttempt;
 
 /// The reason stored in the event that dispatches a lost attempt again, when it was this watchdog
@@ -32,51 +25,23 @@ const CHUNK_SIZE: usize = 4_096;
 /// Timeout for a peer's scan.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Settings of the watchdog that recovers lost attempts: how often it scans, and how overdue an
-/// attempt must be before it is checked.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct Watch {
-    pub period: Span,
-    /// Only attempts overdue by at least this long are checked.
-    pub after: Span,
-}
-
-impl Default for Watch {
-    /// Scans every 10 s, which is cheap: a millisecond per ten thousand overdue attempts. Checks
-    /// only attempts that are at least 30 s overdue, because a more recent one may still be in
-    /// transit between two threads of a node.
-    fn default() -> Watch {
-        Watch {
-            period: Span::seconds(10),
-            after: Span::seconds(30),
-        }
-    }
-}
-
 /// The maintenance job that recovers lost attempts.
-pub(crate) struct Watchdog {
-    ctx: Arc<NodeContext>,
-    replica: Arc<Replica>,
-    forward: Arc<Forwarder>,
-    pub(super) executor: Arc<dyn ExecutorHooks>,
-    pub(super) settings: Watch,
+pub(super) struct Watchdog {
+    ctx: SchedulerContext,
+    settings: Watch,
 }
 
 impl Watchdog {
-    pub(crate) fn new(
-        replica: Arc<Replica>,
-        forward: Arc<Forwarder>,
-        executor: Arc<dyn ExecutorHooks>,
-        settings: Watch,
-    ) -> Watchdog {
-        Watchdog {
-            ctx: replica.ctx.clone(),
-            replica,
-            forward,
-            executor,
-            settings,
-        }
+    pub(super) fn new(ctx: SchedulerContext, settings: Watch) -> Watchdog {
+        Watchdog { ctx, settings }
+    }
+
+    /// Scans periodically, forever.
+    pub(super) async fn run(&self) {
+        run_periodically(MaintenanceJob::Watchdog, self.settings.period.std(), || {
+            self.scan()
+        })
+        .await;
     }
 
     /// Asks every member to look for lost attempts among those assigned to it, and to dispatch them
@@ -84,15 +49,15 @@ impl Watchdog {
     ///
     /// # Errors
     /// No node could scan, or a redispatch could not be committed.
-    pub(crate) async fn scan(&self) -> Result<JobCounts, Busy> {
-        let jobs = &self.replica.apply_ctx.jobs;
-        jobs.run(MaintenanceJob::Watchdog, self.scan_all_nodes())
+    pub(super) async fn scan(&self) -> Result<JobCounts, Busy> {
+        self.ctx
+            .run_job(MaintenanceJob::Watchdog, self.scan_all_nodes())
             .await
     }
 
     async fn scan_all_nodes(&self) -> Result<JobCounts, Busy> {
-        let members = self.replica.members();
-        let scans = members.keys().map(|id| self.scan_node(*id));
+        let members = self.ctx.members();
+        let scans = members.iter().map(|id| self.scan_node(*id));
         let results = futures::future::join_all(scans).await;
         let mut sum = JobCounts::default();
         let mut failed = None;
@@ -114,25 +79,18 @@ impl Watchdog {
     }
 
     async fn scan_node(&self, node: NodeId) -> Result<JobCounts, Busy> {
-        if node == self.ctx.node {
+        if node == self.ctx.node() {
             return self.scan_local().await;
         }
-        let response = self
-            .replica
-            .request(node, rpc_kind::WATCHDOG_SCAN, &(), SCAN_TIMEOUT);
-        let (examined, processed) = from_wire(response.await)?;
-        Ok(JobCounts {
-            examined,
-            processed,
-        })
+        self.ctx.request_scan(node, SCAN_TIMEOUT).await
     }
 
     /// Scans this node's open attempts and redispatches the lost ones.
     ///
     /// # Errors
     /// The redispatch could not be committed.
-    pub(crate) async fn scan_local(&self) -> Result<JobCounts, Busy> {
-        let until = self.ctx.clock.wall().since(Time(self.settings.after.0));
+    pub(super) async fn scan_local(&self) -> Result<JobCounts, Busy> {
+        let until = self.ctx.wall().since(Time(self.settings.after.0));
         let mut counts = JobCounts::default();
         let mut lost = Vec::new();
         let mut after = None;
@@ -160,23 +118,23 @@ impl Watchdog {
         after: Option<(Time, Seq)>,
         until: Time,
     ) -> Result<Vec<OpenAttempt>, Busy> {
-        let (chunk, index) = self.replica.state.read(|state| {
-            let chunk = state.overdue(self.ctx.node, after, until, CHUNK_SIZE);
+        let (chunk, index) = self.ctx.state().read(|state| {
+            let chunk = state.overdue(self.ctx.node(), after, until, CHUNK_SIZE);
             (chunk, state.applied())
         });
-        let mut applied = self.replica.apply_ctx.applied.subscribe();
-        let caught_up = applied.wait_for(|at| *at >= index).await;
-        caught_up.map_err(|_| Busy::NoLeader)?;
+        if !self.ctx.wait_applied(index).await {
+            return Err(Busy::NoLeader);
+        }
         Ok(chunk)
     }
 
     /// Returns the attempts that are still open but unknown to the executor.
     fn find_lost(&self, chunk: &[OpenAttempt]) -> Vec<OpenAttempt> {
-        let known = self.executor.tracks(chunk);
+        let known = self.ctx.executor.tracks(chunk);
         let unknown = chunk.iter().zip(known).filter(|(_, known)| !known);
         let unknown: Vec<OpenAttempt> = unknown.map(|(open, _)| *open).collect();
-        let me = (self.ctx.node, self.ctx.boot);
-        self.replica.state.read(|state| {
+        let me = (self.ctx.node(), self.ctx.boot());
+        self.ctx.state().read(|state| {
             // An attempt unknown to the executor may simply have just finished, so check that the
             // state still shows it as open. This is reliable because the state is updated before
             // the executor forgets an attempt.
@@ -202,11 +160,12 @@ impl Watchdog {
             attempts: lost.iter().map(|open| (open.seq, open.fence)).collect(),
             cause: CAUSE.into(),
         };
-        let mut results = self
-            .forward
-            .commit(ProposalClass::Trigger, vec![event.into()])
-            .await;
-        match results.pop().unwrap_or(Err(Busy::Unknown))?.outcome {
+        match self
+            .ctx
+            .commit(ProposalClass::Trigger, event.into())
+            .await?
+            .outcome
+        {
             Outcome::Counted { count, .. } => Ok(u64::from(count)),
             _ => Ok(0),
         }

@@ -11,43 +11,42 @@ use crate::model::limits::RULE_EVALUATION_INTERVAL;
 use crate::model::{
     Alert, AlertState, Key, LogEvent, Message, Notify, RuleId, Span, Spec, Submit, When,
 };
-use crate::raft::consensus::local_replica_handle::Replica;
-use crate::raft::proposal::priority_queue::ProposalClass;
-use crate::raft::proposal::term_scoped_proposer::LeaderTerm;
+use crate::raft::{LeaderTerm, ProposalClass, SchedulerContext};
 use crate::state::ActiveRule;
 use evaluation::{BacklogSample, BacklogSamples, evaluate};
 use pacing::Pacer;
 
 /// Runs until the term ends.
-pub(super) async fn run(term: &LeaderTerm) {
-    let replica = &term.replica;
+pub(super) async fn run(ctx: &SchedulerContext, term: &LeaderTerm) {
     let mut ticks = tokio::time::interval(RULE_EVALUATION_INTERVAL.std());
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut backlogs = BacklogSamples::new();
     let mut pacer = Pacer::default();
     while term.is_current() {
         ticks.tick().await;
-        let rules = (replica.state).read(|s| s.notification_rules(|app| !s.are_rules_held(app)));
-        let now = replica.ctx.clock.wall();
-        backlogs = sample_backlogs(replica, &rules, &backlogs).await;
+        let rules = ctx
+            .state()
+            .read(|s| s.notification_rules(|app| !s.are_rules_held(app)));
+        let now = ctx.wall();
+        backlogs = sample_backlogs(ctx, &rules, &backlogs).await;
         pacer.expire(now);
         for (id, active) in &rules {
             let messages = evaluate(id, active, &backlogs, now);
             let numbered = messages.into_iter().zip(active.status.sent..);
             let events: Vec<LogEvent> = numbered
                 .take_while(|_| pacer.admit(&active.rule.url, active.rule.rate, now))
-                .map_while(|(message, number)| to_event(replica, (id, active), message, number))
+                .map_while(|(message, number)| to_event(ctx, (id, active), message, number))
                 .collect();
             if !events.is_empty() {
                 // If this fails, the next evaluation finds the same changes.
-                term.proposer.propose(ProposalClass::Trigger, events).await;
+                ctx.propose(ProposalClass::Trigger, events).await;
             }
         }
     }
 }
 
 async fn sample_backlogs(
-    replica: &Replica,
+    ctx: &SchedulerContext,
     rules: &[(RuleId, ActiveRule)],
     previous: &BacklogSamples,
 ) -> BacklogSamples {
@@ -59,10 +58,10 @@ async fn sample_backlogs(
     if apps.is_empty() {
         return samples;
     }
-    let now = replica.ctx.clock.wall();
+    let now = ctx.wall();
     let watches_all = apps.remove(RuleId::ALL_APPS);
     let is_wanted = |app: &str| watches_all || apps.contains(app);
-    let mut backlogs = replica.state.read(|state| state.app_backlogs(is_wanted));
+    let mut backlogs = ctx.state().read(|state| state.app_backlogs(is_wanted));
     apps.extend(backlogs.keys().cloned());
     // An alert ends only with samples, also if its application no longer has a backlog.
     let firing = rules.iter().flat_map(|(_, active)| &active.status.firing);
@@ -73,12 +72,12 @@ async fn sample_backlogs(
     for app in apps {
         let backlog = backlogs.remove(&app).unwrap_or_default();
         let tasks = backlog.tasks;
-        let (oldest, is_paused) =
-            (replica.state).read(|state| (state.oldest_due(backlog), state.paused(&app).is_some()));
+        let (oldest, is_paused) = ctx
+            .state()
+            .read(|state| (state.oldest_due(backlog), state.paused(&app).is_some()));
         let sample = BacklogSample {
             tasks,
-            age: replica
-                .ctx
+            age: ctx
                 .value_or_fail(oldest)
                 .map_or(Span::ZERO, |at| now.since(at)),
             previous_age: previous.get(&app).map(|sample| sample.age),
@@ -92,21 +91,21 @@ async fn sample_backlogs(
 }
 
 fn to_event(
-    replica: &Replica,
+    ctx: &SchedulerContext,
     (id, active): (&RuleId, &ActiveRule),
     mut message: Message,
     number: u64,
 ) -> Option<LogEvent> {
     if let Some(schedule) = message.schedule(id, &active.rule) {
-        let description = replica
-            .state
+        let description = ctx
+            .state()
             .read(|state| state.schedule_description(&schedule));
-        message.description = replica.ctx.value_or_fail(description);
+        message.description = ctx.value_or_fail(description);
     }
     if let Some(failure) = &message.failure {
         let key = Key::new(failure.app.as_deref().unwrap_or(&id.app), &failure.task).ok()?;
-        let task = replica.state.read(|state| state.failed_task(&key));
-        message.failed_task = replica.ctx.value_or_fail(task);
+        let task = ctx.state().read(|state| state.failed_task(&key));
+        message.failed_task = ctx.value_or_fail(task);
     }
     let spec = message.to_spec(id, &active.rule);
     let report = |error: &_| tracing::error!(rule = %id, %error, "cannot render a notification");

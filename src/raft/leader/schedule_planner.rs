@@ -25,11 +25,10 @@ use crate::bugs::{self, Bug};
 use crate::calendar::Plan;
 use crate::model::limits::FIRE_MAX;
 use crate::model::{DeleteSchedule, LogEvent, Stretch, Time};
-use crate::raft::common::control_loops::{BEAT_INTERVAL, ControlLoop};
-use crate::raft::proposal::priority_queue::ProposalClass;
-use crate::raft::proposal::result::ProposalResult;
-use crate::raft::proposal::term_scoped_proposer::LeaderTerm;
-use crate::state::{IndexedAs, PlannerInput, SharedState};
+use crate::raft::{
+    BEAT_INTERVAL, ControlLoop, LeaderTerm, ProposalClass, ProposalResult, SchedulerContext,
+};
+use crate::state::{IndexedAs, PlannerInput};
 use burst_pacer::{BatchLoad, BurstPacer};
 use exclusion_calendars::CalendarCache;
 use full_scan::FullScan;
@@ -52,7 +51,7 @@ const DELETION_ACTOR: &str = "schedule";
 
 /// The in-memory state of the planner. It lasts for one Raft term on the leader.
 struct Planner {
-    state: SharedState,
+    ctx: SchedulerContext,
     queue: WakeQueue,
     pacer: BurstPacer,
     index: IndexReader,
@@ -71,53 +70,53 @@ struct Proposals {
 
 /// Proposes each schedule's occurrences shortly before they are due, until this node's term as
 /// leader ends.
-pub(super) async fn run(term: &LeaderTerm) {
-    let state = term.replica.state.clone();
+pub(super) async fn run(ctx: &SchedulerContext, term: &LeaderTerm) {
     let mut planner = Planner {
         queue: WakeQueue::default(),
         pacer: BurstPacer::default(),
         index: IndexReader::default(),
-        scan: state.read(FullScan::new),
+        scan: ctx.state().read(FullScan::new),
         calendars: CalendarCache::default(),
-        started: term.replica.ctx.clock.wall(),
-        state,
+        started: ctx.wall(),
+        ctx: ctx.clone(),
     };
-    let monitor = term.replica.ctx.loops.watch(ControlLoop::Planner);
+    let monitor = ctx.watch_loop(ControlLoop::Planner);
     while term.is_current() {
         monitor.beat().await;
-        planner.step(term).await;
+        planner.step().await;
     }
 }
 
 impl Drop for Planner {
     fn drop(&mut self) {
-        self.state.write(|state| state.watch_schedules(None));
+        self.ctx.state().write(|state| state.watch_schedules(None));
     }
 }
 
 impl Planner {
-    async fn step(&mut self, term: &LeaderTerm) {
-        let is_read = self.read_index(term).await;
-        let is_scanned = self.continue_scan(term).await;
-        let now = term.replica.ctx.clock.wall();
-        let is_throttled = term.replica.apply_ctx.dirty.throttles_triggers()
-            || term.proposer.waits_for_follower()
-            || self.pacer.remaining(term.replica.ctx.now()).is_some();
+    async fn step(&mut self) {
+        let is_read = self.read_index().await;
+        let is_scanned = self.continue_scan().await;
+        let now = self.ctx.wall();
+        let is_throttled = self.ctx.is_throttled()
+            || self.ctx.waits_for_follower()
+            || self.pacer.remaining(self.ctx.steady()).is_some();
         let due = self.queue.take_due(now, SCHEDULES_PER_EVENT, is_throttled);
         if !due.is_empty() {
-            self.plan(term, due, now).await;
+            self.plan(due, now).await;
         } else if is_read && is_scanned {
-            self.wait(term, now).await;
+            self.wait(now).await;
         }
     }
 
     /// Returns whether the queue has all the schedules that are due soon.
-    async fn read_index(&mut self, term: &LeaderTerm) -> bool {
-        let ctx = &term.replica.ctx;
+    async fn read_index(&mut self) -> bool {
+        let ctx = &self.ctx;
         for _ in 0..INDEX_BATCHES_PER_STEP {
-            let now = ctx.clock.wall();
+            let now = ctx.wall();
             let read = self
-                .state
+                .ctx
+                .state()
                 .write(|state| self.index.read(state, &mut self.queue, now));
             if ctx.ok_or_fail(read).unwrap_or(true) {
                 return true;
@@ -131,8 +130,8 @@ impl Planner {
     ///
     /// The state machine reports when a committed event leaves a schedule due soon, so only a failure
     /// returns the schedules to the queue.
-    async fn plan(&mut self, term: &LeaderTerm, wakes: Vec<Wake>, now: Time) -> bool {
-        let started = term.replica.ctx.now();
+    async fn plan(&mut self, wakes: Vec<Wake>, now: Time) -> bool {
+        let started = self.ctx.steady();
         let ids: BTreeSet<&Arc<str>> = wakes.iter().map(|(_, id)| id).collect();
         let max = (FIRE_MAX / ids.len().max(1)).max(1);
         let mut proposals = Proposals::default();
@@ -140,8 +139,8 @@ impl Planner {
             if n % YIELD_EVERY == YIELD_EVERY - 1 {
                 tokio::task::yield_now().await;
             }
-            let input = self.state.write(|state| state.planner_input(id));
-            if let Some(input) = term.replica.ctx.value_or_fail(input) {
+            let input = self.ctx.state().write(|state| state.planner_input(id));
+            if let Some(input) = self.ctx.value_or_fail(input) {
                 self.plan_schedule(input, now, max, &mut proposals);
             }
         }
@@ -150,16 +149,16 @@ impl Planner {
             let tz = self.scan.tz_version();
             events.push(
                 self.calendars
-                    .fire_event(now, tz, proposals.ranges, &self.state),
+                    .fire_event(now, tz, proposals.ranges, self.ctx.state()),
             );
         }
         if events.is_empty() {
             return true;
         }
-        let is_committed = commit(term, events).await;
+        let is_committed = commit(&self.ctx, events).await;
         if is_committed {
             self.pacer
-                .record(proposals.load, started, term.replica.ctx.now());
+                .record(proposals.load, started, self.ctx.steady());
         } else {
             wakes
                 .into_iter()
@@ -203,10 +202,10 @@ impl Planner {
         }
     }
 
-    async fn wait(&self, term: &LeaderTerm, now: Time) {
+    async fn wait(&self, now: Time) {
         let pause = match self.queue.next() {
             Some(at) if at <= now => {
-                let paced = self.pacer.remaining(term.replica.ctx.now());
+                let paced = self.pacer.remaining(self.ctx.steady());
                 paced.unwrap_or(RETRY_DELAY).min(RETRY_DELAY)
             }
             Some(at) => at.since(now).std().min(MAX_SLEEP),
@@ -215,15 +214,15 @@ impl Planner {
         #[allow(clippy::disallowed_methods)] // Sleeps until the next occurrence is to be planned.
         let sleep = tokio::time::sleep(pause);
         tokio::select! {
-            () = term.replica.apply_ctx.plan.notified() => {}
+            () = self.ctx.schedule_changed() => {}
             () = sleep => {}
         }
     }
 }
 
 /// Returns whether the events were committed. If not, or if that is unknown, backs off first.
-async fn commit(term: &LeaderTerm, events: Vec<LogEvent>) -> bool {
-    let results = term.proposer.propose(ProposalClass::Trigger, events).await;
+async fn commit(ctx: &SchedulerContext, events: Vec<LogEvent>) -> bool {
+    let results = ctx.propose(ProposalClass::Trigger, events).await;
     let is_committed = |result: &ProposalResult| matches!(result, ProposalResult::Committed { .. });
     if !results.is_empty() && results.iter().all(is_committed) {
         return true;

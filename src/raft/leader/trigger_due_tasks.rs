@@ -1,17 +1,14 @@
 //! Triggers tasks, that is, dispatches them to their shard's owner, slightly ahead of their due
 //! time. Only one trigger is in flight at a time.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::Leader;
 use crate::model::limits::{TRIGGER_LEAD, TRIGGER_STEP};
 use crate::model::{LogEvent, Outcome, Time, Trigger};
-use crate::raft::common::control_loops::{BEAT_INTERVAL, ControlLoop};
-use crate::raft::consensus::local_replica_handle::Replica;
-use crate::raft::proposal::priority_queue::ProposalClass;
-use crate::raft::proposal::result::ProposalResult;
-use crate::raft::proposal::term_scoped_proposer::{LeaderTerm, RETRY_DELAY};
+use crate::raft::{
+    BEAT_INTERVAL, ControlLoop, LeaderTerm, ProposalClass, ProposalResult, RETRY_DELAY,
+    SchedulerContext,
+};
 use crate::state::{State, StoreFault, TriggerLimits};
 
 /// The longest sleep while nothing is due, in case the wall clock jumps.
@@ -19,31 +16,29 @@ const MAX_SLEEP: Duration = BEAT_INTERVAL;
 /// The shortest sleep, so that planning never spins.
 const MIN_SLEEP: Duration = Duration::from_micros(500);
 
-impl Leader {
-    /// Triggers due tasks until the term ends or the clock is skewed.
-    pub(super) async fn run_triggers(&self, term: &LeaderTerm) {
-        let mut more = false;
-        let monitor = self.ctx.loops.watch(ControlLoop::Trigger);
-        while term.is_current() && !self.local.is_clock_skewed() {
-            monitor.beat().await;
-            // Put a short timeout on the backpressure wait, so that the loop still notices clock
-            // skew or the end of the term.
-            let capacity = self.replica.apply_ctx.dirty.wait_to_trigger();
-            if more && tokio::time::timeout(RETRY_DELAY, capacity).await.is_err() {
-                continue;
-            }
-            more = trigger(term).await;
+/// Triggers due tasks until the term ends or the clock is skewed.
+pub(super) async fn run(ctx: &SchedulerContext, term: &LeaderTerm) {
+    let mut more = false;
+    let monitor = ctx.watch_loop(ControlLoop::Trigger);
+    while term.is_current() && !ctx.is_clock_skewed() {
+        monitor.beat().await;
+        // Put a short timeout on the backpressure wait, so that the loop still notices clock
+        // skew or the end of the term.
+        let capacity = ctx.wait_for_capacity();
+        if more && tokio::time::timeout(RETRY_DELAY, capacity).await.is_err() {
+            continue;
         }
+        more = trigger(ctx).await;
     }
 }
 
 /// Returns the event that triggers the tasks that are about to fall due, if there are any.
-pub(super) fn plan_trigger(replica: &Replica) -> Option<LogEvent> {
-    let (now, dirty) = (replica.ctx.clock.wall(), &replica.apply_ctx.dirty);
+pub(super) fn plan(ctx: &SchedulerContext) -> Option<LogEvent> {
+    let now = ctx.wall();
     let limits = TriggerLimits {
         now,
-        max: dirty.max_batch_size(),
-        throttled: dirty.throttles_triggers(),
+        max: ctx.max_batch_size(),
+        throttled: ctx.is_throttled(),
     };
     let plan = |state: &mut State| -> Result<_, StoreFault> {
         if state.has_flows() {
@@ -56,18 +51,16 @@ pub(super) fn plan_trigger(replica: &Replica) -> Option<LogEvent> {
         let has_due = state.has_due(now.plus(TRIGGER_LEAD), now)?;
         Ok(has_due.then(|| event.into()))
     };
-    replica.ctx.value_or_fail(replica.state.write(plan))
+    ctx.value_or_fail(ctx.state().write(plan))
 }
 
 /// Proposes one trigger or, if there is nothing to do, sleeps until there may be. Returns whether
 /// more was due than one event may handle, apart from the backlogs of flows, whose planner applies
 /// backpressure itself.
-async fn trigger(term: &LeaderTerm) -> bool {
-    let (ctx, state) = (&term.replica.ctx, &term.replica.state);
-    let apply_ctx = &term.replica.apply_ctx;
-    apply_ctx.trigger_wakeup.store(u64::MAX, Ordering::SeqCst);
-    if let Some(event) = plan_trigger(&term.replica) {
-        let results = term.proposer.propose(ProposalClass::Trigger, [event]).await;
+async fn trigger(ctx: &SchedulerContext) -> bool {
+    ctx.set_trigger_wakeup(Time(u64::MAX));
+    if let Some(event) = plan(ctx) {
+        let results = ctx.propose(ProposalClass::Trigger, vec![event]).await;
         let Some(ProposalResult::Committed { outcome, .. }) = results.first() else {
             #[allow(clippy::disallowed_methods)] // Retry delay.
             tokio::time::sleep(RETRY_DELAY).await;
@@ -76,15 +69,14 @@ async fn trigger(term: &LeaderTerm) -> bool {
         return matches!(outcome, Outcome::Counted { more: true, .. });
     }
 
-    let next = ctx.value_or_fail(state.read(next_trigger_at));
-    let now = ctx.clock.wall();
+    let next = ctx.value_or_fail(ctx.state().read(next_trigger_at));
+    let now = ctx.wall();
     let pause = next.map_or(MAX_SLEEP, |at| at.since(now).std().min(MAX_SLEEP));
-    let wakeup = now.0 + pause.as_millis() as u64;
-    apply_ctx.trigger_wakeup.store(wakeup, Ordering::SeqCst);
+    ctx.set_trigger_wakeup(Time(now.0 + pause.as_millis() as u64));
     #[allow(clippy::disallowed_methods)] // Sleeps until the next task or deadline is due.
     let sleep = tokio::time::sleep(pause.max(MIN_SLEEP));
     tokio::select! {
-        () = apply_ctx.due.notified() => {}
+        () = ctx.task_due_earlier() => {}
         () = sleep => {}
     }
     false

@@ -18,8 +18,8 @@ pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// A term in which this node is, or was, the leader.
 pub(crate) struct LeaderTerm {
     pub(crate) number: u64,
-    pub(crate) replica: Arc<Replica>,
-    pub(crate) proposer: Arc<Proposer>,
+    pub(in crate::raft) replica: Arc<Replica>,
+    pub(in crate::raft) proposer: Arc<Proposer>,
 }
 
 impl LeaderTerm {

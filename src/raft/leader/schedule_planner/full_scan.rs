@@ -8,7 +8,6 @@ use super::next_step::{LOOKAHEAD, next_after};
 use super::{Planner, commit};
 use crate::calendar::{Plan, tz_version};
 use crate::model::{Level, Rewind, Schedule, Time};
-use crate::raft::proposal::term_scoped_proposer::LeaderTerm;
 use crate::state::State;
 
 /// Number of schedules examined between two steps of the planner.
@@ -76,10 +75,10 @@ impl FullScan {
 
 impl Planner {
     /// Examines the next batch of schedules if a scan is needed. Returns whether none is.
-    pub(super) async fn continue_scan(&mut self, term: &LeaderTerm) -> bool {
-        let (ctx, scan) = (&term.replica.ctx, &mut self.scan);
-        let now = ctx.clock.wall();
-        let may_rewind = term.replica.apply_ctx.levels.allows(Level::GUARDED);
+    pub(super) async fn continue_scan(&mut self) -> bool {
+        let (ctx, scan) = (&self.ctx, &mut self.scan);
+        let now = ctx.wall();
+        let may_rewind = ctx.is_at(Level::GUARDED);
         if scan.latest.plus(LOOKAHEAD) > now.plus(MAX_PLANNED_AHEAD) && may_rewind {
             (scan.position, scan.latest) = (Some(None), now);
         }
@@ -88,7 +87,8 @@ impl Planner {
             return true;
         };
         let page = self
-            .state
+            .ctx
+            .state()
             .read(|state| state.schedules_after(after.as_deref(), BATCH_SIZE));
         let page = ctx.value_or_fail(page);
         let ahead = page.items.iter().filter(|_| may_rewind);
@@ -100,12 +100,12 @@ impl Planner {
             );
             // The next step examines this batch again, because a schedule that has changed meanwhile
             // is not rewound.
-            commit(term, vec![Rewind { to: now, schedules }.into()]).await;
+            commit(&self.ctx, vec![Rewind { to: now, schedules }.into()]).await;
             return false;
         }
         let moved = page.items.iter().filter(|s| scan.has_moved(s));
         let moved = moved.map(|s| (now, s.id.clone())).collect();
-        if self.plan(term, moved, now).await {
+        if self.plan(moved, now).await {
             self.scan.position = page.next.map(Some);
         }
         if self.scan.position.is_none()

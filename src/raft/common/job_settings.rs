@@ -1,0 +1,61 @@
+//! Settings of the maintenance jobs that purge finished tasks and recover lost attempts.
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::Span;
+
+/// Retention periods for finished tasks and their history.
+#[derive(Clone, Copy, Debug)]
+pub struct Retention {
+    /// Retention of done and cancelled tasks.
+    pub finished: Span,
+    pub dead: Span,
+    /// How long to retain a completion that arrived before its task was submitted.
+    pub marks: Span,
+    /// If set, only dead-lettered tasks are kept for their normal retention period; done and
+    /// cancelled tasks are purged after at most a minute.
+    pub failures_only: bool,
+    /// Interval between purge runs.
+    pub period: Span,
+    /// Retention of a task's history, counted from the end of the task. Zero purges it with the
+    /// task.
+    pub history: Span,
+    /// Size limit of the archived history. The oldest is evicted first.
+    pub history_bytes: u64,
+}
+
+/// The retention of done and cancelled tasks under `failures_only`. It is not zero, because a
+/// client may be waiting for the outcome or retrying a submit whose response was lost.
+const FAILURES_ONLY_RETENTION: Span = Span::minutes(1);
+
+impl Retention {
+    /// Returns the effective retention of done and cancelled tasks.
+    pub(crate) fn finished(&self) -> Span {
+        match self.failures_only {
+            true => self.finished.min(FAILURES_ONLY_RETENTION),
+            false => self.finished,
+        }
+    }
+}
+
+/// Settings of the watchdog that recovers lost attempts: how often it scans, and how overdue an
+/// attempt must be before it is checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Watch {
+    pub period: Span,
+    /// Only attempts overdue by at least this long are checked.
+    pub after: Span,
+}
+
+impl Default for Watch {
+    /// Scans every 10 s, which is cheap: a millisecond per ten thousand overdue attempts. Checks
+    /// only attempts that are at least 30 s overdue, because a more recent one may still be in
+    /// transit between two threads of a node.
+    fn default() -> Watch {
+        Watch {
+            period: Span::seconds(10),
+            after: Span::seconds(30),
+        }
+    }
+}
