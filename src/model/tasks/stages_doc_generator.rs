@@ -1,12 +1,13 @@
-//! Generates `docs/stages.md` from [`Stage::decide`] and checks that the page is up to date.
+//! Generates `docs/reference/stages.md` from [`Stage::decide`] and checks that the page is up to date.
 
 use std::fmt::Write;
 
 use super::stage::{Decision, Stage, Verb};
 
-const PAGE_HEADER: &str = "# Task state transitions\n\nThis page is generated from `Stage::decide` in \
-     `src/model/tasks/stage.rs`. Do not edit it. To regenerate it, run\n`UPDATE_DOCS=1 cargo \
-     test --lib stages_doc`.\n\nEach row is an event and each column is the task's current \
+const PAGE_HEADER: &str = "# Task state transitions\n\n<!-- Generated; to update it, run \
+     `UPDATE_DOCS=1 cargo test --lib stages_doc`. -->\n\nA task normally goes from `scheduled` \
+     through `triggered` and `running` to `done`.\n\n\
+     Each row is an event and each column is the task's current \
      stage. The cells mean:\n\n* a stage name: the task moves to that stage\n* `same`: the \
      request succeeds and changes nothing\n* `withdraw: …`: the task moves to that stage once \
      the owner has withdrawn the attempt, which must not have started\n* `ask owner: …`: like \
@@ -71,7 +72,7 @@ fn stage_table() -> String {
 
 #[test]
 fn stages_doc_is_up_to_date() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/stages.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/stages.md");
     let page = stage_table();
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(path, &page).unwrap();
@@ -79,6 +80,6 @@ fn stages_doc_is_up_to_date() {
     let on_disk = std::fs::read_to_string(path).unwrap_or_default();
     assert!(
         on_disk == page,
-        "docs/stages.md differs from Stage::decide; run: UPDATE_DOCS=1 cargo test --lib stages_doc"
+        "docs/reference/stages.md differs from Stage::decide; run: UPDATE_DOCS=1 cargo test --lib stages_doc"
     );
 }

@@ -84,7 +84,7 @@ pub const KEYS: &[Key] = &[
         "maximum duration of `?wait=` and of synchronous execution"),
 
     key("raft.timing", Text, "",
-        "the cluster's initial [timing](operating.md#failover-timing): `fast`, `balanced` or \
+        "the cluster's initial [timing](../guides/operating.md#failover-timing): `fast`, `balanced` or \
          `steady`; if unset, `balanced` for a new cluster and `steady` for an upgraded one. Change \
          it later with `horolog cluster timing`"),
     key("raft.snapshot_entries", Number, "",
@@ -132,7 +132,7 @@ pub const KEYS: &[Key] = &[
         "CA certificates (PEM) trusted for HTTPS callbacks besides the public and system ones; \
          reloaded on change"),
     key("callbacks.master_key", Text, "",
-        "encrypts the [signing keys](security.md#webhook-signatures) and endpoint credentials in \
+        "encrypts the [signing keys](../guides/securing.md#webhook-signatures) and endpoint credentials in \
          log, store and backups: 32 or more characters, identical on all nodes; of several \
          whitespace-separated values, the first encrypts and all decrypt"),
     key("callbacks.master_key_file", Text, "",
@@ -193,17 +193,17 @@ pub const KEYS: &[Key] = &[
         "maximum change feed bytes on disk; the oldest events are removed first"),
     key("backup.dir", Text, "",
         "directory or `s3://BUCKET/PREFIX` for this node's [scheduled \
-         backups](operating.md#backups); unset: none"),
+         backups](../guides/backup.md#periodic-backups); unset: none"),
     key("backup.every", Span, "",
         "interval between backups"),
     key("backup.keep", Number, "",
         "backups retained; the oldest are removed first"),
     key("targets", Tables, "",
-        "[topics and lists](bridges.md#delivering-to-a-topic-or-list) that can receive due tasks; one table each"),
+        "[topics and lists](../guides/bridges.md#delivering-to-a-topic-or-list) that can receive due tasks; one table each"),
     key("sources", Tables, "",
-        "[bridges](bridges.md) that turn external records into tasks; one table each"),
+        "[bridges](../guides/bridges.md) that turn external records into tasks; one table each"),
     key("sinks", Tables, "",
-        "[bridges](bridges.md) that publish task events to external systems; one table each"),
+        "[bridges](../guides/bridges.md) that publish task events to external systems; one table each"),
 
     key("compat.status", Text, "",
         "how legacy routes report errors: `http` (by HTTP status) or `always_200` (only by `code`)"),
@@ -231,7 +231,7 @@ pub const KEYS: &[Key] = &[
         "log level, overall or by module: `info`, `horolog=debug,warn`"),
 
     key("telemetry.otlp.url", Text, "",
-        "OTLP/HTTP collector for [attempt spans](operating.md#tracing): `http://127.0.0.1:4318`; \
+        "OTLP/HTTP collector for [attempt spans](metrics.md#tracing): `http://127.0.0.1:4318`; \
          needs the build feature `otlp`"),
     key("telemetry.otlp.headers", Pairs, "",
         "headers for the collector: `authorization=Bearer …`"),

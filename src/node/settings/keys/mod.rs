@@ -1,5 +1,5 @@
 //! Metadata of the setting keys, which drives the parsing of file and environment, and generates
-//! `docs/settings.md`.
+//! `docs/reference/settings.md`.
 
 mod all_settings;
 
@@ -51,13 +51,14 @@ pub fn find(path: &str) -> Option<&'static Key> {
     KEYS.iter().find(|key| key.path == path)
 }
 
-/// The text of `docs/settings.md` above the table rows.
+/// The text of `docs/reference/settings.md` above the table rows.
 const PAGE_HEADER: &str = "\
 # Settings
 
 Settings come from a TOML file (`--config FILE`), from environment variables, which override the
-file, and from flags of `serve`, which override both. In the file, `section.name` is `name` in the
-table `[section]`. An unknown setting or `HOROLOG_…` variable is an error that names it.
+file, and from flags of `serve`, which override both. For example, `backup.keep` is `keep` in the
+table `[backup]`, or `HOROLOG_BACKUP_KEEP`. An unknown setting or `HOROLOG_…` variable is an error
+that names it.
 
 Lists are `a,b` and pairs are `a=1,b=2` in the environment; in the file they may also be TOML arrays
 and tables. Durations are `250ms`, `10s`, `1h30m` or `7d`; a number without a unit means
@@ -71,7 +72,7 @@ refuses to start without both.
 |---|---|---|---|---|
 ";
 
-/// Renders `docs/settings.md`. `defaults` is the serialised `Settings::default()`.
+/// Renders `docs/reference/settings.md`. `defaults` is the serialised `Settings::default()`.
 pub fn page(defaults: &serde_json::Value) -> String {
     let mut page = String::from(PAGE_HEADER);
     for key in KEYS {
@@ -137,7 +138,8 @@ mod tests {
     #[test]
     fn settings_page_is_up_to_date() {
         let page = page(&serde_json::to_value(Settings::default()).unwrap());
-        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/settings.md");
+        let path =
+            std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/settings.md");
         if std::env::var_os("HOROLOG_WRITE_DOCS").is_some() {
             std::fs::write(&path, &page).unwrap();
         }
