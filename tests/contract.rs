@@ -74,6 +74,7 @@ mod contract {
     mod token_revocation;
     mod tokens;
     mod trace_context;
+    mod tutorial;
     mod upsert;
     mod web_console;
     mod web_console_actions;

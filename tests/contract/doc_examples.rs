@@ -23,7 +23,7 @@ curl() { command curl -f "$@"; }
 "#;
 
 /// Returns the page's fenced code blocks in `language`.
-fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
+pub fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
     let parts: Vec<&str> = page.split("```").collect();
     let block = |pair: &[&'a str]| {
         let above = pair[0].lines().rfind(|line| !line.is_empty());
@@ -34,13 +34,10 @@ fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
 }
 
 /// Replaces the default ports in `text` with those of the test cluster.
-fn with_ports(text: &str, port: u16) -> String {
+pub fn with_ports(text: &str, port: u16) -> String {
     let ports = (0..=150).map(|n| (7_400 + n, port + n));
     ports.fold(text.to_owned(), |text, (documented, actual)| {
-        text.replace(
-            &format!("127.0.0.1:{documented}"),
-            &format!("127.0.0.1:{actual}"),
-        )
+        text.replace(&format!(":{documented}"), &format!(":{actual}"))
     })
 }
 
@@ -100,8 +97,9 @@ fn documented_examples_work() {
     };
     let pages = [
         include_str!("../../README.md"),
-        include_str!("../../docs/api.md"),
-        include_str!("../../docs/embedding.md"),
+        include_str!("../../docs/guides/tasks.md"),
+        include_str!("../../docs/reference/api.md"),
+        include_str!("../../docs/guides/embedding.md"),
     ];
     for page in pages {
         assert!(!blocks(page, "sh").is_empty());
@@ -128,4 +126,28 @@ fn documented_examples_work() {
     );
     let body = dev.lines.recv_timeout(deadline()).unwrap();
     assert_eq!(body.trim(), r#"{ "order": 17 }"#);
+}
+
+/// Later pages use what earlier ones have created, such as the schedule `shop.report`.
+#[test]
+fn commands_of_the_guides_succeed() {
+    let port = super::dev_cluster::port();
+    let _dev = DevCluster::start(port, &[]);
+    let pages = [
+        include_str!("../../docs/guides/schedules.md"),
+        include_str!("../../docs/guides/calendars.md"),
+        include_str!("../../docs/guides/queues.md"),
+        include_str!("../../docs/guides/endpoints.md"),
+        include_str!("../../docs/guides/notifications.md"),
+        include_str!("../../docs/guides/securing.md"),
+        include_str!("../../docs/guides/backup.md"),
+        include_str!("../../docs/guides/upgrading.md"),
+        include_str!("../../docs/reference/security.md"),
+        include_str!("../../docs/reference/metrics.md"),
+        include_str!("../../docs/guides/operating.md"),
+    ];
+    for page in pages {
+        assert!(!blocks(page, "sh").is_empty());
+        run(page, port);
+    }
 }
