@@ -15,17 +15,46 @@ fn read(path: impl AsRef<Path>) -> String {
     fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()))
 }
 
-/// Returns the Markdown files in the repository root and in `docs/`.
-fn pages() -> Vec<PathBuf> {
-    let mut pages: Vec<PathBuf> = [".", "docs"]
-        .iter()
-        .flat_map(|dir| fs::read_dir(root().join(dir)).unwrap())
+/// Returns the Markdown files directly in `dir`.
+fn pages_in(dir: &str) -> Vec<PathBuf> {
+    let mut pages: Vec<PathBuf> = fs::read_dir(root().join(dir))
+        .unwrap()
         .map(|entry| entry.unwrap().path())
         .filter(|path| path.extension().is_some_and(|ext| ext == "md"))
         .collect();
     pages.sort();
-    assert!(pages.len() >= 7, "the pages were found");
     pages
+}
+
+/// Returns the Markdown files in `dir` and in its subfolders.
+fn pages_below(dir: &str) -> Vec<PathBuf> {
+    let mut pages = pages_in(dir);
+    for entry in fs::read_dir(root().join(dir)).unwrap().map(Result::unwrap) {
+        if entry.path().is_dir() {
+            pages.extend(pages_below(entry.path().to_str().unwrap()));
+        }
+    }
+    pages
+}
+
+/// Returns the pages of the repository root, the manual, the deployment files and the clients.
+fn pages() -> Vec<PathBuf> {
+    let clients = fs::read_dir(root().join("clients"))
+        .unwrap()
+        .map(|entry| entry.unwrap().path().join("README.md"))
+        .filter(|path| path.exists());
+    let mut pages = [pages_in("."), pages_below("docs"), pages_in("deploy")].concat();
+    pages.extend(clients);
+    assert!(pages.len() >= 30, "the pages were found");
+    pages
+}
+
+/// Counts words as `wc -w` does.
+fn word_count(pages: &[PathBuf]) -> usize {
+    let counts = pages
+        .iter()
+        .map(|page| read(page).split_whitespace().count());
+    counts.sum()
 }
 
 /// Removes the fenced code blocks from a page.
@@ -70,10 +99,10 @@ fn embedding_page_matches_example() {
     let example = read("examples/embedded.rs");
     let first = example.find("\nuse ").unwrap() + 1;
     let code = &example[first..];
-    let page = read("docs/embedding.md");
+    let page = read("docs/guides/embedding.md");
     assert!(
         page.contains(&format!("```rust\n{code}```")),
-        "docs/embedding.md must contain examples/embedded.rs from its first `use` on"
+        "docs/guides/embedding.md must contain examples/embedded.rs from its first `use` on"
     );
 }
 
@@ -166,11 +195,69 @@ fn assert_rows(path: &str, expected: impl Iterator<Item = String>) {
 
 #[test]
 fn every_feature_links_to_its_documentation() {
-    let page = read("docs/features.md");
-    let features = &first_cells(&page)[1..];
+    let page = read("docs/README.md");
+    let mut features = first_cells(&page);
+    features.retain(|cell| *cell != "guide");
     assert!(features.len() > 15, "the features were found");
     for feature in features {
         assert!(feature.contains(".md"), "{feature} links to no page");
+    }
+}
+
+#[test]
+fn index_links_to_every_page() {
+    let index = read("docs/README.md");
+    for path in pages_below("docs") {
+        let page = path.strip_prefix(root().join("docs")).unwrap().display();
+        let link = format!("]({page})");
+        assert!(
+            path.ends_with("docs/README.md") || index.contains(&link),
+            "docs/README.md does not link to {page}"
+        );
+    }
+}
+
+/// The budgets keep the manual short enough to read. To meet them, remove what is said elsewhere.
+#[test]
+fn manual_stays_within_its_word_budgets() {
+    let mut guides = pages_below("docs/guides");
+    guides.push(root().join("docs/tutorial.md"));
+    let words = word_count(&guides);
+    assert!(words <= 12_000, "tutorial and guides have {words} words");
+    let words = word_count(&pages_below("docs"));
+    assert!(words <= 32_000, "docs/ has {words} words");
+}
+
+/// A new cluster has every feature level, so only those who upgrade or contribute need to know them.
+#[test]
+fn only_upgrade_pages_mention_feature_levels() {
+    let exempt = [
+        "ARCHITECTURE.md",
+        "CHANGELOG.md",
+        "CONTRIBUTING.md",
+        "docs/guides/upgrading.md",
+        "docs/internals",
+    ];
+    for path in pages() {
+        if exempt
+            .iter()
+            .any(|name| path.starts_with(root().join(name)))
+        {
+            continue;
+        }
+        let page = read(&path).to_lowercase();
+        // The table of settings is complete, so it has a row for the one that pins the level.
+        let words: Vec<&str> = page
+            .lines()
+            .filter(|line| !line.starts_with("| `cluster.feature_level` |"))
+            .flat_map(|line| line.split([' ', '-', '_']))
+            .filter(|word| !word.is_empty())
+            .collect();
+        assert!(
+            !words.join(" ").contains("feature level"),
+            "{} mentions feature levels",
+            path.display()
+        );
     }
 }
 
@@ -308,7 +395,8 @@ fn documented_limits_match_the_code() {
         ("`invoke` target", size(INVOKE_BYTES_MAX)),
         ("shards per set", SHARD_SET_TOTAL_MAX.to_string()),
     ];
-    let page = read("docs/limits.md");
+    // The limits of older feature levels are on the upgrade page.
+    let page = read("docs/reference/limits.md") + &read("docs/guides/upgrading.md");
     for (item, value) in expected {
         let prefix = format!("| {item} |");
         let row = page.lines().find(|line| line.starts_with(&prefix));
@@ -319,12 +407,15 @@ fn documented_limits_match_the_code() {
 
 #[test]
 fn every_invariant_is_documented() {
-    assert_rows("docs/testing.md", (1..=42).map(|n| format!("I-{n}")));
+    assert_rows(
+        "docs/internals/testing.md",
+        (1..=42).map(|n| format!("I-{n}")),
+    );
 }
 
 #[test]
 fn every_test_binary_and_nodes_module_is_documented() {
-    let page = read("docs/testing.md");
+    let page = read("docs/internals/testing.md");
     let cells = first_cells(&page);
     for (dir, main) in [("tests", "main.rs"), ("tests/nodes", "mod.rs")] {
         for entry in fs::read_dir(root().join(dir)).unwrap() {
@@ -336,7 +427,7 @@ fn every_test_binary_and_nodes_module_is_documented() {
             let name = format!("`{}`", path.file_stem().unwrap().to_str().unwrap());
             assert!(
                 cells.contains(&name.as_str()),
-                "docs/testing.md: no row for {name}"
+                "docs/internals/testing.md: no row for {name}"
             );
         }
     }
@@ -362,7 +453,7 @@ fn resolves(name: &str) -> bool {
 #[test]
 fn documented_test_names_exist() {
     let mut count = 0;
-    for page in ["ARCHITECTURE.md", "docs/testing.md"] {
+    for page in ["ARCHITECTURE.md", "docs/internals/testing.md"] {
         let text = read(page);
         let names = code_spans(&text).filter(|name| {
             name.contains("::")

@@ -19,10 +19,10 @@ const schema = (name: string): string => `components["schemas"]["${name}"]`;
 
 /** The type of a page's JSON blocks, unless they are tasks. */
 const BLOCK_TYPES: Record<string, string> = {
-  "docs/endpoints.md": schema("EndpointSettings"),
-  "docs/notifications.md": schema("NotificationRuleSettings"),
-  "docs/queues.md": `${schema("QueueSettings")} | paths["/v1/leases"]["post"]["responses"][200]["content"]["application/json"]`,
-  "docs/schedules.md": `Partial<${schema("ScheduleDto")}>`,
+  "docs/guides/endpoints.md": schema("EndpointSettings"),
+  "docs/reference/notifications.md": schema("NotificationRuleSettings"),
+  "docs/guides/queues.md": `${schema("QueueSettings")} | paths["/v1/leases"]["post"]["responses"][200]["content"]["application/json"]`,
+  "docs/reference/schedules.md": `Partial<${schema("ScheduleDto")}>`,
 };
 
 async function freeAddress(): Promise<string> {
@@ -83,7 +83,8 @@ function* examples(page: string, routes: string[]): Generator<[string, string]> 
 const document = await fetchDocument();
 const routes = Object.keys((JSON.parse(document) as { paths: object }).paths);
 const lines = ['import type { components, paths } from "./api.js";'];
-const pages = readdirSync(join(ROOT, "docs")).filter((name) => name.endsWith(".md"));
+const files = readdirSync(join(ROOT, "docs"), { encoding: "utf8", recursive: true });
+const pages = files.filter((name) => name.endsWith(".md"));
 for (const page of ["README.md", ...pages.map((name) => `docs/${name}`)]) {
   for (const [json, type] of examples(page, routes)) {
     lines.push(`// ${page}\n(${json}) satisfies ${type};`);
