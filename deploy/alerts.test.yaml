@@ -196,7 +196,7 @@ tests:
           - exp_labels: { instance: n1, severity: critical }
             exp_annotations:
               summary: 'The scrub found corruption on n1'
-              description: 'Follow `Corrupt files` in docs/operating.md.'
+              description: 'Follow `Corrupt files` in docs/guides/recovery.md.'
       - { eval_time: 20m, alertname: HorologDamage, exp_alerts: [] }
   - name: HorologNoScrub
     interval: 1h
@@ -223,7 +223,7 @@ tests:
           - exp_labels: { instance: n1, severity: warning }
             exp_annotations:
               summary: 'A circuit breaker on n1 has been open for 10 minutes'
-              description: 'Deliveries to a receiver keep failing, so its tasks are waiting. `GET /v1/targets` on that node shows which receiver. See `When work is blocked` in docs/operating.md.'
+              description: 'Deliveries to a receiver keep failing, so its tasks are waiting. `GET /v1/targets` on that node shows which receiver. See `When work is blocked` in docs/guides/operating.md.'
       - { eval_time: 30m, alertname: HorologBreakerOpen, exp_alerts: [] }
   - name: HorologPlannerBehind
     interval: 1m
@@ -288,7 +288,7 @@ tests:
           - exp_labels: { instance: n1, severity: critical }
             exp_annotations:
               summary: 'The disk of n1 is nearly full'
-              description: 'Submits are rejected (503 no-room) when no quorum has free space. See `When work is blocked` in docs/operating.md.'
+              description: 'Submits are rejected (503 no-room) when no quorum has free space. See `When work is blocked` in docs/guides/operating.md.'
       - { eval_time: 20m, alertname: HorologDiskLow, exp_alerts: [] }
   - name: HorologCalendarRunsOut
     interval: 1h
@@ -301,7 +301,7 @@ tests:
           - exp_labels: { calendar: alert-test, severity: warning }
             exp_annotations:
               summary: 'Calendar alert-test runs out of dates within 30 days, or has run out'
-              description: 'Its schedules will run on holidays that it does not list. Import the next year''s dates, or set `valid_until` if there are none. See docs/calendars.md.'
+              description: 'Its schedules will run on holidays that it does not list. Import the next year''s dates, or set `valid_until` if there are none. See docs/guides/calendars.md.'
       - { eval_time: 4h, alertname: HorologCalendarRunsOut, exp_alerts: [] }
   - name: HorologCertificateEnds
     interval: 1h

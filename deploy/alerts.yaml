@@ -1,4 +1,4 @@
-# Prometheus alert rules. Each description says what to check; docs/operating.md has the procedures.
+# Prometheus alert rules. Each description says what to check; docs/guides/ has the procedures.
 # alerts.test.yaml tests that each alert fires and resolves: promtool test rules deploy/alerts.test.yaml
 # To monitor several clusters, give the scrape targets of each a different `raft_cluster` label.
 groups:
@@ -99,7 +99,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The scrub found corruption on {{ $labels.instance }}"
-          description: "Follow `Corrupt files` in docs/operating.md."
+          description: "Follow `Corrupt files` in docs/guides/recovery.md."
       - alert: HorologNoScrub
         expr: horolog_scrub_age_seconds > 3 * 86400
         labels: { severity: info }
@@ -112,7 +112,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "A circuit breaker on {{ $labels.instance }} has been open for 10 minutes"
-          description: "Deliveries to a receiver keep failing, so its tasks are waiting. `GET /v1/targets` on that node shows which receiver. See `When work is blocked` in docs/operating.md."
+          description: "Deliveries to a receiver keep failing, so its tasks are waiting. `GET /v1/targets` on that node shows which receiver. See `When work is blocked` in docs/guides/operating.md."
       - alert: HorologPlannerBehind
         # The lowest value is that of the node with the most recent state.
         expr: min by (raft_cluster) (horolog_schedules_behind_seconds) > 10
@@ -126,7 +126,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Calendar {{ $labels.calendar }} runs out of dates within 30 days, or has run out"
-          description: "Its schedules will run on holidays that it does not list. Import the next year's dates, or set `valid_until` if there are none. See docs/calendars.md."
+          description: "Its schedules will run on holidays that it does not list. Import the next year's dates, or set `valid_until` if there are none. See docs/guides/calendars.md."
       - alert: HorologOccurrencesMissed
         expr: delta(max by (raft_cluster) (horolog_schedule_occurrences{outcome="missed"})[15m:1m]) > 0
         labels: { severity: warning }
@@ -153,7 +153,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The disk of {{ $labels.instance }} is nearly full"
-          description: "Submits are rejected (503 no-room) when no quorum has free space. See `When work is blocked` in docs/operating.md."
+          description: "Submits are rejected (503 no-room) when no quorum has free space. See `When work is blocked` in docs/guides/operating.md."
       - alert: HorologCertificateEnds
         expr: horolog_peer_certificate_end_seconds - time() < 7 * 86400
         labels: { severity: critical }

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Its settings are those of `horolog serve`, from the environment, or from a file that is named as
-//! its argument. `docs/embedding.md` prints all that follows, and says what there is to know.
+//! its argument. `docs/guides/embedding.md` prints all that follows, and says what there is to know.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -22,7 +22,7 @@ imagePullSecrets: []
 # nodes) and api-token (the bearer token for clients). Nodes reload both when the Secret changes: see deploy/README.md.
 existingSecret: ""
 
-# Contents of horolog.toml; see docs/settings.md. Receivers with private addresses, such as those inside
+# Contents of horolog.toml; see docs/reference/settings.md. Receivers with private addresses, such as those inside
 # Kubernetes, must be listed in callbacks.allow.
 config: |
   [callbacks]

@@ -1,7 +1,7 @@
 //! Parses cron expressions and finds the local times that match them, independently of any time
 //! zone.
 //!
-//! `docs/schedules.md` explains why this does not use an existing crate.
+//! `docs/reference/schedules.md` explains why this does not use an existing crate.
 
 use jiff::civil::DateTime;
 use jiff::tz::Offset;

@@ -38,7 +38,7 @@
 //! * `normalise_cron` cleans up user input.
 //! * `cron_dialect` selects the rules by which an expression is interpreted.
 //!
-//! `docs/schedules.md` describes the dialects and the DST behaviour.
+//! `docs/reference/schedules.md` describes the dialects and the DST behaviour.
 
 mod calendar_notes;
 mod compare_occurrences;

@@ -157,7 +157,7 @@ pub(super) fn check_strength(config: &Config, identity: &Identity) -> Result<(),
     }
     tracing::warn!(
         "cluster.secret: has fewer than {SECRET_CHARS_RECOMMENDED} characters and could be \
-         guessed: rotate it as described in docs/security.md"
+         guessed: rotate it as described in docs/guides/securing.md"
     );
     Ok(())
 }

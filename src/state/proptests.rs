@@ -168,7 +168,7 @@ proptest! {
     }
 
     /// Checks the state machine's invariants and task counts after every entry of a random log
-    /// (I-7, I-10, I-13, I-14, I-15, I-18 and I-19 in docs/testing.md).
+    /// (I-7, I-10, I-13, I-14, I-15, I-18 and I-19 in docs/internals/testing.md).
     #[test]
     fn invariants_hold_after_every_entry(steps in steps()) {
         let mut writer = LogBuilder::new();
@@ -177,7 +177,7 @@ proptest! {
     }
 
     /// The state depends only on the log, not on which records happen to be in memory (invariant
-    /// I-27 in docs/testing.md).
+    /// I-27 in docs/internals/testing.md).
     #[test]
     fn replicas_agree_despite_different_evictions(steps in any_steps(), seeds in any::<[u64; 2]>()) {
         let log = script_to_log::log(&steps);
@@ -192,7 +192,7 @@ proptest! {
     }
 
     /// Restoring a snapshot and applying the rest of the log gives the same state hashes as
-    /// replaying the whole log (invariants I-5 and I-27 in docs/testing.md).
+    /// replaying the whole log (invariants I-5 and I-27 in docs/internals/testing.md).
     #[test]
     fn snapshot_plus_log_tail_equals_replay(steps in any_steps(), cut in any::<prop::sample::Index>(), seed: u64) {
         let log = script_to_log::log(&steps);
@@ -223,7 +223,7 @@ proptest! {
     #![proptest_config(crate::test_config::cases(24))]
 
     /// Closing and reopening the store at any point, then applying the rest of the log, gives the
-    /// same result as replaying the whole log (invariants I-5, I-9 and I-27 in docs/testing.md).
+    /// same result as replaying the whole log (invariants I-5, I-9 and I-27 in docs/internals/testing.md).
     #[test]
     fn reopened_store_plus_log_tail_equals_replay(
         steps in any_steps(),

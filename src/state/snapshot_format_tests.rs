@@ -1,5 +1,5 @@
 //! Golden files for snapshot formats 5 and 6 and backup format 1, and tests that corruption is
-//! detected (invariant I-28 in docs/testing.md).
+//! detected (invariant I-28 in docs/internals/testing.md).
 //!
 //! `backup-1.bin` was saved from a released node at feature level 7, and `snapshot-6.hex` is the
 //! snapshot in it. Never regenerate them.

@@ -1,4 +1,4 @@
-//! Runs the configuration examples in `docs/bridges.md` against real servers.
+//! Runs the configuration examples in `docs/guides/bridges.md` against real servers.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,10 @@ fn documented_examples_work() {
     // ready.
     let url = format!("postgres://postgres@127.0.0.1:{}/postgres", postgres.port);
     drop(Database::connect(&url));
-    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/bridges.md"));
+    let page = std::fs::read_to_string(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/docs/guides/bridges.md"
+    ));
     let page = page.unwrap();
     let examples: Vec<&str> = page
         .split("```toml\n")

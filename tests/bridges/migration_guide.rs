@@ -1,10 +1,10 @@
-//! Runs the steps of `docs/migrating.md` as they are written there.
+//! Runs the steps of `docs/guides/migrating.md` as they are written there.
 
 use std::process::Command;
 
 use crate::support::node_process::{Node, program, without_settings};
 
-const GUIDE: &str = include_str!("../../docs/migrating.md");
+const GUIDE: &str = include_str!("../../docs/guides/migrating.md");
 
 /// Returns the code blocks in `language` below a heading.
 pub fn blocks(heading: &str, language: &str) -> Vec<String> {

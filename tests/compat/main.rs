@@ -1,5 +1,5 @@
 //! Checks that this build is compatible with earlier releases. See "Compatibility" in
-//! `docs/testing.md`.
+//! `docs/internals/testing.md`.
 
 #[path = "../support/mod.rs"]
 mod support;

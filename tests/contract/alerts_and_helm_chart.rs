@@ -13,7 +13,7 @@ use crate::support::skip;
 
 const ALERTS: &str = include_str!("../../deploy/alerts.yaml");
 const ALERT_TESTS: &str = include_str!("../../deploy/alerts.test.yaml");
-const SETTINGS: &str = include_str!("../../docs/settings.md");
+const SETTINGS: &str = include_str!("../../docs/reference/settings.md");
 const DASHBOARD: &str = include_str!("../../deploy/grafana/horolog.json");
 
 /// Labels that Prometheus adds when it scrapes a node.

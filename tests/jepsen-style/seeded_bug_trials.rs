@@ -3,7 +3,7 @@
 //! A finding counts only if the same command, with the same seed, does not report it without the
 //! bug. That baseline run must report nothing at all, or the trial fails at the end. Each bug lists
 //! suitable tests or faults, cheapest first; the checkers are not told which bug is enabled. `just
-//! seeded-bugs` prints the table in docs/testing.md.
+//! seeded-bugs` prints the table in docs/internals/testing.md.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -241,7 +241,7 @@ struct Finding {
 
 impl Finding {
     /// Returns the invariant that the message names, such as `I-9` (invariant I-9 in
-    /// docs/testing.md).
+    /// docs/internals/testing.md).
     fn invariant(&self) -> Option<&str> {
         let from = self.text.find("I-")?;
         let named = &self.text[from..];
@@ -529,13 +529,18 @@ fn truncate(line: &str) -> String {
 
 #[test]
 fn every_bug_has_a_detector_and_is_documented() {
-    let page = std::fs::read_to_string("docs/testing.md").unwrap();
+    let page = std::fs::read_to_string("docs/internals/testing.md").unwrap();
     for bug in Bug::ALL {
         assert!(!detectors(*bug).is_empty(), "{bug:?}");
         let rows = page.lines();
         let rows = rows
             .filter(|line| line.starts_with('|') && line.contains(&format!("`{}`", bug.name())));
-        assert_eq!(rows.count(), 1, "docs/testing.md: rows for {}", bug.name());
+        assert_eq!(
+            rows.count(),
+            1,
+            "docs/internals/testing.md: rows for {}",
+            bug.name()
+        );
     }
 }
 

@@ -1,4 +1,4 @@
-//! The procedures of `docs/operating.md` on a cluster under load: replacing and removing nodes,
+//! The procedures of `docs/guides/operating.md` on a cluster under load: replacing and removing nodes,
 //! transferring leadership, and recovering from quorum loss.
 //!
 //! Each test prints its measurements: `cargo test --test nodes admin_operations:: -- --nocapture`.
@@ -134,7 +134,7 @@ fn removal_requires_remaining_quorum() {
     receiver.wait_tasks(1);
 }
 
-/// Invariant I-16 in docs/testing.md: the attempts in flight on a removed node are redispatched
+/// Invariant I-16 in docs/internals/testing.md: the attempts in flight on a removed node are redispatched
 /// without waiting for their timeout.
 #[test]
 fn redispatches_attempts_of_removed_node() {

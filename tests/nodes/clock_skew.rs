@@ -1,5 +1,5 @@
 //! Tests with nodes whose wall clock is skewed or jumps (invariants I-7, I-11 and I-12 in
-//! docs/testing.md). The real binary runs under libfaketime, which leaves the monotonic clock
+//! docs/internals/testing.md). The real binary runs under libfaketime, which leaves the monotonic clock
 //! unaffected.
 
 use crate::support::cluster::Cluster;

@@ -1,4 +1,4 @@
-//! Tests for corruption in one node's files (invariant I-28 in docs/testing.md).
+//! Tests for corruption in one node's files (invariant I-28 in docs/internals/testing.md).
 //!
 //! Flipped bits, truncated files, stale blocks and missing records must be detected at startup or
 //! by the background scan (scrub). The node logs what is wrong, where, and how to recover, and
@@ -437,7 +437,7 @@ fn detects_missing_block() {
 }
 
 /// Replaying a real node's Raft log from the beginning, and from each checkpoint, must give the
-/// same state hash (invariant I-27 in docs/testing.md).
+/// same state hash (invariant I-27 in docs/internals/testing.md).
 #[test]
 fn replay_from_zero_and_from_checkpoint_agree() {
     let mut cluster = cluster();

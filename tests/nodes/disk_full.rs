@@ -196,7 +196,7 @@ fn try_submit(client: &mut Client, id: &str) -> Option<HttpResponse> {
     (response.status == 201).then_some(response)
 }
 
-/// Follows the recovery procedure in `docs/operating.md`.
+/// Follows the recovery procedure in `docs/guides/operating.md`.
 #[test]
 fn full_disk_recovers_after_cancel_and_purge() {
     let Some(disk) = LoopDisk::create(160) else {

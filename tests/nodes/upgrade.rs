@@ -281,7 +281,7 @@ fn assert_leases_follow_level(cluster: &Cluster, level: u64) {
     }
 }
 
-/// Upgrades each node in turn, following `docs/operating.md`.
+/// Upgrades each node in turn, following `docs/guides/upgrading.md`.
 fn upgrade(cluster: &mut Cluster) {
     let before = level(&cluster.view(1));
     for id in 1..=3 {

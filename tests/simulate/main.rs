@@ -13,7 +13,7 @@
 //! | `scripted_fault_tests.rs`, `delivery_delay_tests.rs` | tests with scripted faults |
 //!
 //! `just simulate --seeds 500 --seconds 60` starts a long run, and `just simulate --seed 7 --words`
-//! replays one seed with a trace. docs/testing.md says what is simulated and what is not.
+//! replays one seed with a trace. docs/internals/testing.md says what is simulated and what is not.
 //!
 //! The simulator does not use turmoil. The product already abstracts its streams, directories and
 //! clocks, and the remaining features (dropping a process at any point, pausing or suspending a
@@ -152,7 +152,7 @@ fn survives_disk_stall_during_snapshot_install() {
     assert!(installs.is_some(), "{:?}", outcome.stats.steps);
 }
 
-/// Short disk stalls must not delay deliveries (invariant I-8 in docs/testing.md). Tasks are
+/// Short disk stalls must not delay deliveries (invariant I-8 in docs/internals/testing.md). Tasks are
 /// triggered through the Raft log ahead of their due time, so the delivering node already has them
 /// if all disks stall at that moment. Real disks stall for 30 to 130 ms several times a minute.
 #[test]

@@ -45,10 +45,10 @@ const WARM_UP_US: u64 = 2_500_000;
 /// Time after which a client abandons a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// After the last fault, the cluster must have a leader and serve requests within this time
-/// (invariant I-32 in docs/testing.md).
+/// (invariant I-32 in docs/internals/testing.md).
 const SERVES_WITHIN_US: u64 = 15_000_000;
 /// After the last fault, all due tasks must finish within this time, including retries and timeouts
-/// (invariant I-32 in docs/testing.md).
+/// (invariant I-32 in docs/internals/testing.md).
 const DRAINED_WITHIN_US: u64 = 60_000_000;
 /// Minimum time that the simulation continues after all faults have ended. It covers the three
 /// seconds that a node needs to accept a corrected clock.
@@ -489,7 +489,7 @@ impl World {
     }
 
     /// Checks that nodes that have applied the same log index have the same state hash (invariant
-    /// I-27 in docs/testing.md).
+    /// I-27 in docs/internals/testing.md).
     fn compare_state_hashes(&mut self) {
         for machine in &self.machines {
             let Some(process) = &machine.process else {
@@ -521,7 +521,7 @@ impl World {
     }
 
     /// Ends all faults, then checks that the cluster serves requests and that all due tasks finish
-    /// (invariant I-32 in docs/testing.md).
+    /// (invariant I-32 in docs/internals/testing.md).
     fn heal(&mut self) {
         let start_us = self.now_us();
         self.trace.record(&format!("{start_us} recovery begins"));

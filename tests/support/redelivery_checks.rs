@@ -66,7 +66,7 @@ impl Redeliveries {
 
 /// Asserts that:
 /// * every duplicate delivery has its own redispatch or retry event (invariant I-17 in
-///   docs/testing.md);
+///   docs/internals/testing.md);
 /// * no task completed twice (I-15);
 /// * a task that moved in a planned shard transfer was delivered only once.
 #[track_caller]

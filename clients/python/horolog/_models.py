@@ -1,4 +1,4 @@
-"""Request and response types. Field names match the HTTP API; see docs/api.md."""
+"""Request and response types. Field names match the HTTP API; see docs/reference/api.md."""
 
 from __future__ import annotations
 
@@ -117,7 +117,7 @@ class Patch(TypedDict, total=False):
 
 
 class ScheduleDefinition(TaskOptions, total=False):
-    """The timing and options of a schedule; see docs/schedules.md."""
+    """The timing and options of a schedule; see docs/reference/schedules.md."""
 
     #: `group.name`
     id: Required[str]

@@ -1,4 +1,4 @@
-"""Brings the cluster's schedules in line with the declared ones; see docs/clients.md."""
+"""Brings the cluster's schedules in line with the declared ones; see docs/reference/clients.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-/** Request and response types. Field names match the HTTP API; see docs/api.md. */
+/** Request and response types. Field names match the HTTP API; see docs/reference/api.md. */
 
 /** A `Date`, a string with an offset (`2030-01-01T09:00:00+01:00`), or epoch milliseconds. */
 export type Instant = Date | string | number;
@@ -153,7 +153,7 @@ export interface Group {
   cancelled: number;
 }
 
-/** The timing and options of a schedule; see docs/schedules.md. */
+/** The timing and options of a schedule; see docs/reference/schedules.md. */
 export interface ScheduleDefinition extends TaskOptions {
   /** `group.name` */
   id: string;

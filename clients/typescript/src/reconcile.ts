@@ -1,4 +1,4 @@
-/** Brings the cluster's schedules in line with the declared ones; see docs/clients.md. */
+/** Brings the cluster's schedules in line with the declared ones; see docs/reference/clients.md. */
 
 import type { Client } from "./client.js";
 import { Conflict, HorologError, Invalid, NotFound } from "./errors.js";

@@ -4,7 +4,7 @@ use super::configured_secrets::Credential;
 use super::legacy_route_config::Compat;
 use crate::model::Span;
 
-/// API settings. `docs/settings.md` lists their keys and defaults.
+/// API settings. `docs/reference/settings.md` lists their keys and defaults.
 #[derive(Clone)]
 pub struct ApiSettings {
     /// If set, clients must present this token.

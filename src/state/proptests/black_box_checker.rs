@@ -244,7 +244,7 @@ impl InvariantChecker {
     }
 
     /// Records acknowledged cancels, to check that a cancelled task is never delivered (invariant
-    /// I-18 in docs/testing.md). Cancels that share a log entry with other events are checked
+    /// I-18 in docs/internals/testing.md). Cancels that share a log entry with other events are checked
     /// through the task histories instead.
     fn record_cancels(&mut self, batch: &LogBatch, outcomes: &[Outcome]) {
         for (event, outcome) in batch.events.iter().zip(outcomes) {
@@ -262,7 +262,7 @@ impl InvariantChecker {
     }
 
     /// Asserts that a report is accepted only for the task's current attempt, as the executor knows
-    /// it (invariant I-15 in docs/testing.md).
+    /// it (invariant I-15 in docs/internals/testing.md).
     fn check_fencing(&self, event: &LogEvent, outcome: &Outcome) {
         let (seq, fence) = match event {
             LogEvent::Accepted(e) => (e.seq, e.fence),

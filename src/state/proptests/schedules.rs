@@ -290,7 +290,7 @@ impl ScheduleLogBuilder {
         }
     }
 
-    /// Checks the schedule invariants (I-20, I-21, I-22 and I-25 in docs/testing.md) after the log
+    /// Checks the schedule invariants (I-20, I-21, I-22 and I-25 in docs/internals/testing.md) after the log
     /// entry at `index`.
     fn check(&self, index: u64) {
         for (n, id) in IDS.into_iter().enumerate() {

@@ -1,5 +1,5 @@
 //! Compares the state machine with a model of what a client and a deduplicating receiver observe,
-//! over random sequences in which features meet (invariant I-48 in docs/testing.md).
+//! over random sequences in which features meet (invariant I-48 in docs/internals/testing.md).
 //!
 //! `WORK_MODEL_SEQUENCES=100000 cargo test --lib work_model` runs more sequences.
 

@@ -36,7 +36,7 @@ export class Proxy {
     const [port, certificate] = [await freePort(), new Certificate()];
     const { dir, cert, key } = certificate;
     const temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map((name) => `${name}_temp_path ${dir}/${name};`);
-    // The location block is the one in docs/console.md.
+    // The location block is the one in docs/guides/console.md.
     const config = `
       daemon off; master_process off; pid ${dir}/pid;
       events {}

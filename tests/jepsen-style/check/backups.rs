@@ -1,4 +1,4 @@
-//! Checks backups (invariant I-41 in docs/testing.md). A backup must contain every write
+//! Checks backups (invariant I-41 in docs/internals/testing.md). A backup must contain every write
 //! acknowledged before it was requested. A cluster restored from it must have the state at the
 //! backup's log index, start with everything paused, and issue higher fencing tokens than the
 //! original.

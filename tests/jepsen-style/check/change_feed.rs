@@ -1,5 +1,5 @@
 //! Checks that a change-feed consumer sees every event once and in order, at whichever node it
-//! resumes (invariant I-40 in docs/testing.md).
+//! resumes (invariant I-40 in docs/internals/testing.md).
 //!
 //! Each response claims to hold all events in a range of positions. Responses must agree wherever
 //! their ranges overlap, and must match the changes that the model derives from the log.

@@ -1,5 +1,5 @@
 //! Checks the deliveries that the webhook sink recorded, which are the ground truth, against the
-//! Raft log. The invariants are numbered as in docs/testing.md:
+//! Raft log. The invariants are numbered as in docs/internals/testing.md:
 //!
 //! * I-7: no delivery arrives before it is due.
 //! * I-18: no delivery arrives after an acknowledged cancel.
@@ -20,7 +20,7 @@ const NAME: &str = "sink's ledger";
 /// How long a fault can have effects after it ends: the slowest election, lease expiry, and
 /// draining the backlog.
 const FAULT_RECOVERY_US: u64 = 15_000_000;
-/// A delivery at most this late counts as on time (invariant I-8 in docs/testing.md).
+/// A delivery at most this late counts as on time (invariant I-8 in docs/internals/testing.md).
 const ON_TIME_US: u64 = 250_000;
 /// No delivery may be later than this, in simulated time, unless an injected fault could have
 /// delayed it.
@@ -235,7 +235,7 @@ fn check_fences(run: &RecordedRun, deliveries: &[&Delivery], findings: &mut Find
     stale
 }
 
-/// Checks that attempts of a task do not overlap (invariant I-15 in docs/testing.md): if the log
+/// Checks that attempts of a task do not overlap (invariant I-15 in docs/internals/testing.md): if the log
 /// records the receiver's response to one attempt, the next attempt must have arrived after that
 /// response was sent.
 fn check_no_overlap(replayed: &ReplayedLog, deliveries: &[&Delivery], findings: &mut Findings) {
@@ -259,7 +259,7 @@ fn check_no_overlap(replayed: &ReplayedLog, deliveries: &[&Delivery], findings: 
 }
 
 /// Checks that once a cancel is acknowledged, no attempt that started before the cancel reaches the
-/// webhook receiver (invariant I-18 in docs/testing.md).
+/// webhook receiver (invariant I-18 in docs/internals/testing.md).
 fn check_cancels(
     run: &RecordedRun,
     by_key: &BTreeMap<&TaskKey, Vec<&Delivery>>,
@@ -372,7 +372,7 @@ fn check_outcomes_arrived(
 }
 
 /// Checks and summarises how late deliveries were, counting only attempts that no injected fault
-/// could have delayed (invariant I-8 in docs/testing.md).
+/// could have delayed (invariant I-8 in docs/internals/testing.md).
 fn check_lateness(
     run: &RecordedRun,
     replayed: &ReplayedLog,

@@ -1,5 +1,5 @@
 //! Checks that tasks are delivered while one node's disk stays full (invariant I-42 in
-//! docs/testing.md).
+//! docs/internals/testing.md).
 //!
 //! The check uses probe tasks, which nothing else delays: their receiver is healthy, no client
 //! pauses or cancels them, and they fall due while the full disk is the only fault.

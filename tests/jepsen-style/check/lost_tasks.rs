@@ -91,7 +91,7 @@ fn submits(run: &RecordedRun) -> BTreeMap<&TaskKey, Vec<&Op>> {
 }
 
 /// Checks that at most one of a task's submits was reported as having created it (invariants I-1,
-/// I-2 and I-3 in docs/testing.md).
+/// I-2 and I-3 in docs/internals/testing.md).
 fn check_created_once((app, id): &TaskKey, ops: &[&Op], findings: &mut Findings) {
     let created = ops.iter().filter(|op| op.is_ok() && op.status() == 201);
     let created: Vec<u64> = created.map(|op| op.n).collect();
@@ -101,7 +101,7 @@ fn check_created_once((app, id): &TaskKey, ops: &[&Op], findings: &mut Findings)
 }
 
 /// Checks that a task that exists was submitted by a request that was not rejected (invariants I-4
-/// and I-34 in docs/testing.md).
+/// and I-34 in docs/internals/testing.md).
 fn check_was_submitted(
     (app, id): &TaskKey,
     task: &FinalTask,
@@ -118,7 +118,7 @@ fn check_was_submitted(
     });
 }
 
-/// Checks a task's state at the end of the test (invariant I-16 in docs/testing.md). If the log
+/// Checks a task's state at the end of the test (invariant I-16 in docs/internals/testing.md). If the log
 /// records it as delivered, the test's webhook receiver must have seen it. If it is unfinished, it
 /// must not be long overdue.
 fn check_final_state(

@@ -1,9 +1,9 @@
 //! The checkers, which verify the files of a recorded run against the documented guarantees. Labels
-//! such as I-7 refer to the invariants in docs/testing.md.
+//! such as I-7 refer to the invariants in docs/internals/testing.md.
 //!
 //! Checking is a pure function from a run directory to verdicts. The checkers share no code with
-//! the product. `model/` is an independent reference model, written from docs/api.md and
-//! docs/stages.md.
+//! the product. `model/` is an independent reference model, written from docs/reference/api.md and
+//! docs/reference/stages.md.
 //!
 //! `load_recorded_run.rs` loads the directory, and `replay_logs_into_model.rs` applies the merged
 //! log to the reference model.

@@ -1,5 +1,5 @@
 //! Checks that no queue, and no fairness key within a queue, has more running tasks than its limit
-//! allows (invariant I-39 in docs/testing.md).
+//! allows (invariant I-39 in docs/internals/testing.md).
 //!
 //! Running tasks are counted in two ways: from the Raft log, and from the times at which workers
 //! recorded holding their leases. Only the second way includes a worker that has not yet learnt

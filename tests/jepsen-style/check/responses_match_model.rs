@@ -1,7 +1,7 @@
 //! The "replay" checker: every response must match the reference model at the log index that the
 //! response names.
 //!
-//! It detects the following (I-n is an invariant in docs/testing.md):
+//! It detects the following (I-n is an invariant in docs/internals/testing.md):
 //!
 //! * diverging logs (I-26) and decreasing log timestamps (I-10);
 //! * outcomes of attempts that the log never started (I-4, I-7, I-13, I-14, I-15, I-18, I-19);
@@ -198,7 +198,7 @@ fn check_write(op: &Op, replayed: &ReplayedLog, findings: &mut Findings) {
 }
 
 /// Checks that each request takes effect at most once, even if its response was lost, and that
-/// nothing takes effect without a request (invariant I-2 in docs/testing.md). Skips tasks that a
+/// nothing takes effect without a request (invariant I-2 in docs/internals/testing.md). Skips tasks that a
 /// bulk operation could have matched.
 fn check_at_most_once(run: &RecordedRun, replayed: &ReplayedLog, findings: &mut Findings) {
     let mut effects: BTreeMap<(&TaskKey, &str), Vec<u64>> = BTreeMap::new();
@@ -230,7 +230,7 @@ fn check_at_most_once(run: &RecordedRun, replayed: &ReplayedLog, findings: &mut 
 }
 
 /// Checks that a read that starts after a write was acknowledged returns the task as of that write
-/// or later (invariant I-31 in docs/testing.md).
+/// or later (invariant I-31 in docs/internals/testing.md).
 fn check_no_stale_reads(run: &RecordedRun, replayed: &ReplayedLog, findings: &mut Findings) {
     for (key, ops) in run.by_key() {
         // Maps the time at which an operation completed to the highest log index that any client

@@ -121,7 +121,7 @@ fn planned_entries(report: &Value) -> impl Iterator<Item = ((u64, u64), &Value)>
 }
 
 /// Checks that no occurrence appears twice in a schedule's run history (invariant I-22 in
-/// docs/testing.md).
+/// docs/internals/testing.md).
 fn check_no_duplicates(node: u64, id: &str, report: &Value, findings: &mut Findings) {
     let mut seen = BTreeSet::new();
     for (at, _) in planned_entries(report) {
@@ -135,7 +135,7 @@ fn check_no_duplicates(node: u64, id: &str, report: &Value, findings: &mut Findi
 }
 
 /// Checks that the run history that a node reports for a schedule has exactly the expected
-/// occurrences, each with the expected outcome (invariant I-25 in docs/testing.md).
+/// occurrences, each with the expected outcome (invariant I-25 in docs/internals/testing.md).
 fn check_run_history(
     node: u64,
     schedule: &Schedule,
@@ -302,7 +302,7 @@ fn check_entry(
 }
 
 /// Checks that each occurrence of a schedule was started or skipped on time, unless an injected
-/// fault could have delayed it (invariant I-8 in docs/testing.md).
+/// fault could have delayed it (invariant I-8 in docs/internals/testing.md).
 fn check_on_time(run: &RecordedRun, id: &str, schedule: &Schedule, findings: &mut Findings) {
     let entries = schedule
         .history
@@ -320,7 +320,7 @@ fn check_on_time(run: &RecordedRun, id: &str, schedule: &Schedule, findings: &mu
 }
 
 /// Checks that runs of a schedule that forbids overlap do not overlap at the receiver (invariant
-/// I-20 in docs/testing.md). Overlap is allowed if the log shows that the earlier attempt was
+/// I-20 in docs/internals/testing.md). Overlap is allowed if the log shows that the earlier attempt was
 /// redispatched, timed out or was replaced.
 fn check_no_overlap(
     run: &RecordedRun,
@@ -366,7 +366,7 @@ fn check_no_overlap(
 }
 
 /// Checks that every acknowledged schedule operation is in the Raft log, at the index given in its
-/// response (invariant I-1 in docs/testing.md).
+/// response (invariant I-1 in docs/internals/testing.md).
 fn check_acknowledged(run: &RecordedRun, replayed: &ReplayedLog, findings: &mut Findings) {
     for op in run.ops.iter().filter(|op| op.f == "schedule" && op.is_ok()) {
         let kind = match op.request["do"].as_str().unwrap_or_default() {
@@ -392,7 +392,7 @@ fn check_acknowledged(run: &RecordedRun, replayed: &ReplayedLog, findings: &mut 
 }
 
 /// Checks that each task created by a schedule is due at its occurrence's planned time, plus at
-/// most the schedule's jitter (invariants I-7 and I-24 in docs/testing.md).
+/// most the schedule's jitter (invariants I-7 and I-24 in docs/internals/testing.md).
 fn check_due_times(replayed: &ReplayedLog, findings: &mut Findings) {
     for (id, schedule) in &replayed.model.schedules {
         for line in schedule

@@ -1,4 +1,4 @@
-//! Checks that a task has one lease holder at a time (invariant I-38 in docs/testing.md).
+//! Checks that a task has one lease holder at a time (invariant I-38 in docs/internals/testing.md).
 //!
 //! The workers' records alone reveal a fencing token that was granted twice, or two workers that
 //! held a task at once. If the log is complete, it must also have granted each lease, and agree

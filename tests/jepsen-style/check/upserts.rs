@@ -1,5 +1,5 @@
 //! Checks what a receiver that deduplicates by `webhook-id` sees of replaced tasks. The invariants are
-//! numbered as in docs/testing.md:
+//! numbered as in docs/internals/testing.md:
 //!
 //! * I-45: after each submit with `"replace": "always"`, an attempt of its task begins.
 //! * I-48: a `webhook-id` stands for one body, and a request takes effect under one `webhook-id`.

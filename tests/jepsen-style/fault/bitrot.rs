@@ -2,7 +2,7 @@
 //!
 //! The node is then started on the corrupt file, isolated from its peers. It may detect the
 //! corruption and exit, or keep running if the corruption is harmless. Any state that it reports
-//! must be correct (invariant I-28 in docs/testing.md).
+//! must be correct (invariant I-28 in docs/internals/testing.md).
 //!
 //! Afterwards the original files are restored. No peer saw what the node did in between, so the
 //! restore does not act as a loss of durable data.

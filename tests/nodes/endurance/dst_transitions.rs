@@ -1,4 +1,4 @@
-//! DST transitions on real nodes. Schedules must fire as the tables in `docs/schedules.md` say,
+//! DST transitions on real nodes. Schedules must fire as the tables in `docs/reference/schedules.md` say,
 //! whether the nodes run through the transition or catch up afterwards.
 
 use serde_json::{Value, json};

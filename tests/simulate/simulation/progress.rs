@@ -1,5 +1,5 @@
 //! The progress mode: breaks one node for good, and checks while the fault lasts that every task
-//! starts in time (invariant I-47 in docs/testing.md).
+//! starts in time (invariant I-47 in docs/internals/testing.md).
 
 use std::collections::BTreeMap;
 

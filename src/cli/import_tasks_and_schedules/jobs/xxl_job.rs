@@ -35,7 +35,7 @@ pub async fn read(tables: &mut Tables, options: &ImportOptions) -> Result<Conver
             schedule: convert(row, group, &table, options),
         }
     });
-    let mut notes = vec!["XXL-JOB handlers need a small change to run here (docs/migrating.md). Routing strategies are dropped, and a run counts as missed after 1m instead of 5s".to_owned()];
+    let mut notes = vec!["XXL-JOB handlers need a small change to run here (docs/guides/migrating.md). Routing strategies are dropped, and a run counts as missed after 1m instead of 5s".to_owned()];
     if let JobRunner::Url(_) = options.runner {
         notes.push("warning: --call cannot drive an XXL-JOB executor. It would respond with 200 and run nothing, so every run would look successful".to_owned());
     }

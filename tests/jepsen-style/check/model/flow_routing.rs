@@ -1,5 +1,5 @@
-//! Reference model of which flow a task belongs to, written from docs/flow-control.md and
-//! docs/endpoints.md. It assumes normalised URLs, and so few flows that none overflows.
+//! Reference model of which flow a task belongs to, written from docs/reference/flow-control.md and
+//! docs/guides/endpoints.md. It assumes normalised URLs, and so few flows that none overflows.
 
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! Reference model of groups, written from docs/api.md.
+//! Reference model of groups, written from docs/guides/tasks.md.
 
 use super::{EntryInfo, Model, ModelTask};
 

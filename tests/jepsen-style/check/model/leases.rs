@@ -1,4 +1,4 @@
-//! Reference model of the leases of queue tasks, written from docs/queues.md.
+//! Reference model of the leases of queue tasks, written from docs/guides/queues.md.
 
 use serde_json::Value;
 

@@ -1,5 +1,5 @@
 //! The reference model: an independent implementation of the state machine, written from
-//! docs/api.md and docs/stages.md.
+//! docs/reference/api.md and docs/reference/stages.md.
 //!
 //! The model favours simplicity over speed, and shares no code with the product. It restates the
 //! internal rules that the public documentation leaves open but that affect the result: the number

@@ -1,4 +1,4 @@
-//! Reference model of schedules, written from docs/schedules.md: their versions, and the outcome of
+//! Reference model of schedules, written from docs/reference/schedules.md: their versions, and the outcome of
 //! each occurrence that the planner proposes. `../expected_occurrences.rs` computes which
 //! occurrences there should be.
 

@@ -1,4 +1,4 @@
-//! The task state transition table, transcribed from docs/stages.md.
+//! The task state transition table, transcribed from docs/reference/stages.md.
 
 pub const STAGES: [&str; 8] = [
     "scheduled",

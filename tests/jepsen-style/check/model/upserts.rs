@@ -1,5 +1,5 @@
 //! Reference model of submits that replace a task or have a condition, and of `on_success`, written
-//! from docs/api.md.
+//! from docs/reference/api.md.
 
 use serde_json::{Value, json};
 
