@@ -1,4 +1,4 @@
-# Tests that each alert in alerts.yaml fires and resolves. tests/contract/alerts_and_helm_chart.rs checks that a real node
+# Tests that each alert in alerts.yaml fires and resolves. tests/contract/monitoring.rs checks that a real node
 # exports the metrics and labels used here.
 rule_files: [alerts.yaml]
 evaluation_interval: 1m

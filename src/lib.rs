@@ -1,10 +1,10 @@
 //! horolog: an event-sourced scheduler for delayed tasks and cron.
 //!
 //! The modules are layered, and each depends only on lower layers: `model` → `wheel`, `calendar`,
-//! `log` → `state` → `feed` → `raft` → `executor`, `queue` → `api` → `bridge`, `console` → `node` →
-//! `cli`. Below all of them are `bugs`, the seeded bugs that only test builds contain, `rng`, a
-//! seedable random number generator, and `supervisor`, which fails the node when an essential task
-//! dies.
+//! `log` → `state` → `feed`, `rpc` → `raft` → `scheduler` → `executor`, `queue` → `api` → `bridge`,
+//! `console` → `node`. The command line is in the binary. Below all of them are `bugs`, the seeded
+//! bugs that only test builds contain, `rng`, a seedable random number generator, and `supervisor`,
+//! which fails the node when an essential task dies.
 //!
 //! The public API consists of `node`, `model`, `calendar` and `wheel`. The other modules are
 //! internal to the server, may change in any version, and are hidden from the documentation.
@@ -38,6 +38,9 @@ pub mod raft;
 #[doc(hidden)]
 pub mod rng;
 #[doc(hidden)]
+pub mod rpc;
+mod scheduler;
+#[doc(hidden)]
 pub mod state;
 mod stderr;
 mod supervisor;
@@ -45,3 +48,5 @@ pub mod wheel;
 
 #[cfg(test)]
 mod test_config;
+#[cfg(test)]
+mod test_node;

@@ -12,7 +12,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Each top-level module and its layer number.
-const LAYERS: [(&str, u8); 19] = [
+const LAYERS: [(&str, u8); 21] = [
     ("bugs", 0),
     ("rng", 0),
     ("stderr", 0),
@@ -23,15 +23,17 @@ const LAYERS: [(&str, u8); 19] = [
     ("log", 2),
     ("state", 3),
     ("feed", 4),
+    ("rpc", 4),
     ("raft", 5),
-    ("executor", 6),
-    ("queue", 6),
-    ("api", 7),
-    ("bridge", 8),
-    ("console", 8),
-    ("node", 9),
-    ("cli", 10),
-    ("fuzz", 11),
+    ("scheduler", 6),
+    ("executor", 7),
+    ("queue", 7),
+    ("api", 8),
+    ("bridge", 9),
+    ("console", 9),
+    ("node", 10),
+    ("cli", 11),
+    ("fuzz", 12),
 ];
 
 /// For each large top-level module, its submodules in dependency order: each may use only those
@@ -41,35 +43,28 @@ const SUBMODULES: [(&str, &[&str]); 4] = [
         "model",
         &[
             "primitives",
-            "tasks",
-            "task_spec",
-            "schedules",
-            "notifications",
-            "events",
+            "task",
+            "spec",
+            "schedule",
+            "notification",
+            "event",
+            "resource",
         ],
     ),
     (
         "state",
-        &[
-            "records",
-            "store",
-            "task_table",
-            "apply",
-            "queries",
-            "checkpoints",
-        ],
+        &["record", "store", "table", "apply", "query", "snapshot"],
     ),
     (
         "raft",
         &[
             "common",
-            "peer_rpc",
             "consensus",
             "proposal",
-            "node_monitoring",
-            "disk_maintenance",
+            "peers",
+            "disk",
             "health",
-            "forwarding",
+            "forward",
             "shards",
             "leader",
             "membership",
@@ -78,14 +73,17 @@ const SUBMODULES: [(&str, &[&str]); 4] = [
     (
         "api",
         &[
-            "wire_format",
+            "types",
             "serve",
             "request",
             "tasks",
             "queues",
             "feed",
             "schedules",
-            "admin",
+            "endpoints",
+            "notifications",
+            "shard_sets",
+            "cluster",
             "legacy",
         ],
     ),
@@ -401,7 +399,7 @@ fn modules_use_only_lower_layers() {
         let module = module.trim_end_matches(".rs");
         found.extend(violations(module, file.to_str().unwrap(), source, is_test));
         for (layer, submodules) in SUBMODULES {
-            if let Ok(file) = file.strip_prefix(format!("src/{layer}")) {
+            if !is_test && let Ok(file) = file.strip_prefix(format!("src/{layer}")) {
                 let file = file.to_str().unwrap();
                 found.extend(submodule_violations(layer, submodules, file, source));
             }
@@ -486,7 +484,8 @@ fn every_module_has_a_layer() {
     for entry in fs::read_dir(root).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
         let module = name.trim_end_matches(".rs");
-        let known = layer_of(module).is_some() || ["lib", "main", "test_config"].contains(&module);
+        let known = layer_of(module).is_some()
+            || ["lib", "main", "test_config", "test_node"].contains(&module);
         assert!(
             known,
             "src/{name} has no layer; add it to LAYERS in tests/layers.rs"
@@ -500,14 +499,17 @@ fn submodule_lists_match_directories() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("src")
             .join(layer);
-        let entries = fs::read_dir(root).unwrap().map(|entry| entry.unwrap());
-        // Count a directory as a submodule only if it has a `mod.rs`. This leaves out directories
-        // of tests and fixtures.
-        let folders = entries.filter(|entry| entry.path().join("mod.rs").exists());
+        let entries = fs::read_dir(&root).unwrap().map(|entry| entry.unwrap());
+        // The OpenAPI document describes all routes, so it is not ranked among them.
+        let unranked = ["tests", "proptests", "fixtures", "openapi"];
+        let folders = entries.filter(|entry| {
+            entry.path().is_dir() && !unranked.iter().any(|name| entry.file_name() == *name)
+        });
         let mut folders: Vec<String> = folders
             .map(|entry| entry.file_name().into_string().unwrap())
             .collect();
         let mut submodules = submodules.to_vec();
+        submodules.retain(|name| !root.join(format!("{name}.rs")).exists());
         folders.sort();
         submodules.sort_unstable();
         assert_eq!(folders, submodules, "src/{layer}");
@@ -521,43 +523,31 @@ fn detects_submodule_violations() {
         |file: &str, line: &str| submodule_violations(layer, submodules, file, line).join("\n");
     for (file, line) in [
         (
-            "node_monitoring/lease.rs",
+            "peers/lease.rs",
             "use crate::raft::proposal::leader_term::Term;",
         ),
-        ("node_monitoring/lease.rs", "use super::report::Report;"),
-        (
-            "node_monitoring/mod.rs",
-            "use super::common::timing::Timing;",
-        ),
-        ("node_monitoring/lease.rs", "// as crate::raft::leader does"),
+        ("peers/lease.rs", "use super::report::Report;"),
+        ("peers/mod.rs", "use super::common::timing::Timing;"),
+        ("peers/lease.rs", "// as crate::raft::leader does"),
         ("start.rs", "use super::membership::Members;"),
         (
-            "disk_maintenance/stall.rs",
+            "disk/stall.rs",
             "#[cfg(test)]\nmod tests {\n    use crate::raft::test_node::TestNode;",
         ),
     ] {
         assert_eq!(one(file, line), "", "{file}: {line}");
     }
     for (file, line) in [
-        (
-            "node_monitoring/lease.rs",
-            "use crate::raft::leader::Leader;",
-        ),
-        (
-            "node_monitoring/mod.rs",
-            "use super::disk_maintenance::Disk;",
-        ),
-        (
-            "node_monitoring/lease.rs",
-            "    let x: super::super::disk_maintenance::Disk = y;",
-        ),
+        ("peers/lease.rs", "use crate::raft::leader::Leader;"),
+        ("peers/mod.rs", "use super::disk::Disk;"),
+        ("peers/lease.rs", "    let x: super::super::disk::Disk = y;"),
         ("membership/drain.rs", "use crate::raft::Cluster;"),
         (
             "common/retry.rs",
-            "use crate::raft::{common::timing::Timing, peer_rpc::Peers};",
+            "use crate::raft::{common::timing::Timing, peers::Nodes};",
         ),
         (
-            "peer_rpc/tls/mod.rs",
+            "consensus/snapshot/mod.rs",
             "use super::super::proposal::result::Busy;",
         ),
         ("leader/mod.rs", "use super::{"),

@@ -15,8 +15,8 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 use crate::external_servers::Server;
-use crate::lateness_and_burst_drain::Executions;
-use crate::product_traits::{
+use crate::lateness::Executions;
+use crate::product::{
     Client, Product, ProductInfo, TaskBatch, launch, parse_version, retry_until_ready,
 };
 use crate::support::ports::free_port;

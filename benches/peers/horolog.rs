@@ -12,10 +12,10 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use crate::buffered_tcp_connection::BufferedConnection;
+use crate::connection::BufferedConnection;
 use crate::http_parser::{ResponseParser, head_end, header, parse_decimal};
-use crate::lateness_and_burst_drain::Executions;
-use crate::product_traits::{Client, Product, ProductInfo, TaskBatch, launch, parse_version};
+use crate::lateness::Executions;
+use crate::product::{Client, Product, ProductInfo, TaskBatch, launch, parse_version};
 use crate::request_template::{RequestSpec, RequestTemplate};
 use crate::support::cluster::Cluster;
 use crate::support::node_process;

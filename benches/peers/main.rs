@@ -8,40 +8,40 @@
 //! | module | purpose |
 //! |---|---|
 //! | `main` | options and rounds |
-//! | `product_traits` | the traits that each product implements |
+//! | `product` | the traits that each product implements |
 //! | `horolog`, `redis`, `postgresql`, `rabbitmq`, `etcd` | the products |
 //! | `submit_load` | submit throughput |
-//! | `lateness_and_burst_drain` | execution of due tasks |
+//! | `lateness` | execution of due tasks |
 //! | `report` | medians, ratios and the table |
 
 #![allow(clippy::disallowed_methods)] // Benchmarks read the real clock.
 
-mod buffered_tcp_connection;
+mod connection;
 mod etcd;
 #[allow(dead_code)]
 #[path = "../../tests/bridges/external_servers.rs"]
 mod external_servers;
 mod horolog;
 #[allow(dead_code, unused_imports)]
-#[path = "../../src/cli/bench/load_generator/http_parser.rs"]
+#[path = "../../src/cli/bench/load/http_parser.rs"]
 mod http_parser;
 #[allow(dead_code, unused_imports)] // The modules included by path are only partly used, and their tests run in their own crates.
-#[path = "../../src/cli/bench/latency_histogram.rs"]
+#[path = "../../src/cli/bench/histogram.rs"]
 mod latency_histogram;
-mod lateness_and_burst_drain;
+mod lateness;
 mod postgresql;
-mod product_traits;
+mod product;
 mod rabbitmq;
 mod redis;
 mod report;
 #[allow(dead_code, unused_imports)]
-#[path = "../../src/cli/bench/load_generator/request_template.rs"]
+#[path = "../../src/cli/bench/load/request_template.rs"]
 mod request_template;
 mod submit_load;
 #[path = "../../tests/support/mod.rs"]
 mod support;
 #[allow(dead_code, unused_imports)]
-#[path = "../../src/cli/bench/load_generator/workload.rs"]
+#[path = "../../src/cli/bench/load/workload.rs"]
 mod workload;
 
 use anyhow::{Context as _, Result, anyhow, bail};
@@ -54,8 +54,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use lateness_and_burst_drain::Executions;
-use product_traits::{ALL, Contender, ProductKind};
+use lateness::Executions;
+use product::{ALL, Contender, ProductKind};
 use report::{Benchmark, Report};
 use submit_load::TaskSource;
 use workload::Workload;
@@ -180,13 +180,13 @@ async fn measure_product(
     round: u32,
     report: &mut Report,
 ) -> Result<()> {
-    let Some(product) = product_traits::start(entry, options).await? else {
+    let Some(product) = product::start(entry, options).await? else {
         report.record_missing(entry);
         return Ok(());
     };
     report.record_info(entry, product.info());
     let mut record = |work, measurement| report.record(round, entry, work, measurement);
-    let product: &dyn product_traits::Product = &*product;
+    let product: &dyn product::Product = &*product;
     let timeout = options.duration() + TIMEOUT_MARGIN;
     let mut source = TaskSource::new(options.workload);
     if options.prefill > 0 {
@@ -217,14 +217,10 @@ async fn measure_product(
         return Ok(());
     }
     let due = async {
-        let measurement = lateness_and_burst_drain::measure_lateness(
-            product,
-            &executions,
-            options.duration(),
-            &mut source,
-        );
+        let measurement =
+            lateness::measure_lateness(product, &executions, options.duration(), &mut source);
         record(Benchmark::Late, with_timeout(timeout, measurement).await?)?;
-        let measurement = lateness_and_burst_drain::measure_burst(
+        let measurement = lateness::measure_burst(
             product,
             &executions,
             options.burst_size(),

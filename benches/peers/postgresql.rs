@@ -9,10 +9,10 @@ use std::io::Write as _;
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
-use crate::buffered_tcp_connection::BufferedConnection;
+use crate::connection::BufferedConnection;
 use crate::external_servers::{self, Server};
-use crate::lateness_and_burst_drain::Executions;
-use crate::product_traits::{
+use crate::lateness::Executions;
+use crate::product::{
     CLAIM_BATCH_SIZE, Client, Product, ProductInfo, TaskBatch, WORKER_POLL_INTERVAL, launch,
     parse_version, retry_until_ready,
 };

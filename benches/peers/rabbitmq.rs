@@ -13,10 +13,10 @@ use std::sync::Arc;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 
-use crate::buffered_tcp_connection::BufferedConnection;
+use crate::connection::BufferedConnection;
 use crate::external_servers::Server;
-use crate::lateness_and_burst_drain::Executions;
-use crate::product_traits::{
+use crate::lateness::Executions;
+use crate::product::{
     CLAIM_BATCH_SIZE, Client, Product, ProductInfo, TaskBatch, launch, parse_version,
 };
 use crate::support::now_ms;

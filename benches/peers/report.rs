@@ -10,8 +10,8 @@ use std::process::Command;
 
 use crate::Options;
 use crate::latency_histogram::Quantiles;
-use crate::lateness_and_burst_drain::RATE;
-use crate::product_traits::{ALL, Contender, ProductInfo};
+use crate::lateness::RATE;
+use crate::product::{ALL, Contender, ProductInfo};
 use crate::submit_load::BATCH;
 
 /// A kind of measurement: one column of the table.

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::latency_histogram::{LatencyHistogram, Quantiles, new_histogram, record_duration};
-use crate::product_traits::{Client, Due, Product, TaskBatch};
+use crate::product::{Client, Due, Product, TaskBatch};
 use crate::report::{Benchmark, Measurement};
 use crate::support::now_ms;
 use crate::workload::{BACKLOG_DELAY_MS, Workload};

@@ -11,37 +11,22 @@ use std::sync::Arc;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-use super::admin::{
-    app_pause, backup, bridges, browser_sessions, cluster_status, cluster_timing,
-    consistency_check, consumer_shard_sets, endpoints, health_and_metrics, maintenance_jobs,
-    membership, notification_rules, signing_keys, target_status, tokens,
-};
-use super::feed;
-use super::legacy::{self, task_routes};
-use super::openapi_document;
-use super::queues::{
-    lease_tasks, queue_management, report_outcomes, worker_heartbeats_and_listing,
-};
-use super::request::abort_on_revocation::Barrier;
 use super::request::auth::Principal;
+use super::request::auth::revocation::Barrier;
 use super::request::query_validation::{self, AllowedQueryParams};
 use super::request::{Api, access_log, auth};
-use super::schedules::{
-    self, calendars, manual_runs_and_backfills, next_occurrences_and_peaks, run_history,
-    schedule_crud, task_and_occurrence_forecast,
+use super::types::problem::{Kind, Problem};
+use super::{
+    apps, bridges, cluster, endpoints, feed, legacy, notifications, openapi, queues, schedules,
+    sessions, shard_sets, signing_keys, targets, tasks, tokens,
 };
-use super::tasks::{
-    batch_submit, bulk_action, dead_letters, error_groups, explain, history, lateness, list,
-    run_and_complete, task_crud,
-};
-use super::wire_format::error_response::{Kind, Problem};
 
 /// Builds the router for the whole API.
 pub fn router(api: impl Into<Arc<Api>>) -> Router {
     let api = api.into();
     let (routes, mut document) = routes_with_openapi();
-    let queries = Arc::new(openapi_document::allowed_query_params(&mut document));
-    openapi_document::publish(&document);
+    let queries = Arc::new(openapi::allowed_query_params(&mut document));
+    openapi::publish(&document);
     routes
         .fallback(route_not_found)
         .method_not_allowed_fallback(method_not_allowed)
@@ -60,7 +45,7 @@ async fn middleware(
     next: Next,
 ) -> Response {
     let log_entry = access_log::begin(&api, &request);
-    let is_legacy = task_routes::is_legacy_route(request.uri().path());
+    let is_legacy = legacy::tasks::is_legacy_route(request.uri().path());
     let mut response = match auth::authenticate(&api, &mut request) {
         Ok((principal, grant)) => {
             let barrier = Barrier::for_route(request.method(), request.uri().path());
@@ -75,7 +60,7 @@ async fn middleware(
         Err(problem) => problem.into_response(),
     };
     if is_legacy {
-        response = task_routes::wrap_error(&api, response);
+        response = legacy::tasks::wrap_error(&api, response);
     }
     access_log::end(&api, log_entry, &response);
     response
@@ -85,7 +70,7 @@ async fn middleware(
 /// principal of every request.
 pub fn internal_router(api: Arc<Api>, by: &str) -> Router {
     let (routes, mut document) = routes_with_openapi();
-    let queries = Arc::new(openapi_document::allowed_query_params(&mut document));
+    let queries = Arc::new(openapi::allowed_query_params(&mut document));
     let read = |State(queries): State<Arc<AllowedQueryParams>>, mut request, next| async move {
         query_validation::validate(&queries, &mut request, next).await
     };
@@ -97,85 +82,82 @@ pub fn internal_router(api: Arc<Api>, by: &str) -> Router {
 
 /// Builds the forecast route, the only route with a cache of its own.
 fn forecast_route() -> OpenApiRouter<Arc<Api>> {
-    let cache = Extension(Arc::<task_and_occurrence_forecast::ForecastCache>::default());
+    let cache = Extension(Arc::<schedules::forecast::ForecastCache>::default());
     OpenApiRouter::new()
-        .routes(routes!(task_and_occurrence_forecast::forecast))
+        .routes(routes!(schedules::forecast::forecast))
         .layer(cache)
 }
 
 /// Returns all routes and their OpenAPI document.
 pub(super) fn routes_with_openapi() -> (Router<Arc<Api>>, utoipa::openapi::OpenApi) {
     let (routes, mut document) = OpenApiRouter::new()
-        .routes(routes!(task_crud::submit, list::list))
+        .routes(routes!(tasks::crud::submit, tasks::list::list))
         .routes(routes!(
-            task_crud::read,
-            task_crud::cancel,
-            task_crud::update
+            tasks::crud::read,
+            tasks::crud::cancel,
+            tasks::crud::update
         ))
-        .routes(routes!(batch_submit::batch))
-        .routes(routes!(bulk_action::bulk))
-        .routes(routes!(run_and_complete::run))
-        .routes(routes!(run_and_complete::done))
-        .routes(routes!(dead_letters::retry))
-        .routes(routes!(dead_letters::purge))
-        .routes(routes!(history::events))
-        .routes(routes!(history::attempts))
-        .routes(routes!(history::explanation))
-        .routes(routes!(explain::time_window::explain_at))
-        .routes(routes!(list::stats))
-        .routes(routes!(lateness::late))
-        .routes(routes!(lateness::lateness))
-        .routes(routes!(error_groups::list))
+        .routes(routes!(tasks::batch::batch))
+        .routes(routes!(tasks::bulk::bulk))
+        .routes(routes!(tasks::actions::run))
+        .routes(routes!(tasks::actions::done))
+        .routes(routes!(tasks::dead_letters::retry))
+        .routes(routes!(tasks::dead_letters::purge))
+        .routes(routes!(tasks::history::events))
+        .routes(routes!(tasks::history::attempts))
+        .routes(routes!(tasks::history::explanation))
+        .routes(routes!(tasks::explain::time_window::explain_at))
+        .routes(routes!(tasks::list::stats))
+        .routes(routes!(tasks::lateness::late))
+        .routes(routes!(tasks::lateness::lateness))
+        .routes(routes!(tasks::error_groups::list))
         .merge(forecast_route())
         .routes(routes!(feed::feed))
-        .routes(routes!(cluster_status::status))
-        .routes(routes!(cluster_timing::put))
+        .routes(routes!(cluster::status::status))
+        .routes(routes!(cluster::timing::put))
+        .routes(routes!(schedules::limits::read, schedules::limits::change))
+        .routes(routes!(cluster::membership::add))
+        .routes(routes!(cluster::membership::remove))
+        .routes(routes!(cluster::membership::replace))
+        .routes(routes!(cluster::membership::transfer_leadership))
+        .routes(routes!(cluster::membership::drain))
+        .routes(routes!(cluster::maintenance::run))
+        .routes(routes!(cluster::backup::backup))
+        .routes(routes!(cluster::check::check))
+        .routes(routes!(shard_sets::list))
         .routes(routes!(
-            schedules::count_limits::read,
-            schedules::count_limits::change
+            shard_sets::get,
+            shard_sets::put,
+            shard_sets::remove
         ))
-        .routes(routes!(membership::add))
-        .routes(routes!(membership::remove))
-        .routes(routes!(membership::replace))
-        .routes(routes!(membership::transfer_leadership))
-        .routes(routes!(membership::drain))
-        .routes(routes!(maintenance_jobs::run))
-        .routes(routes!(backup::backup))
-        .routes(routes!(consistency_check::check))
-        .routes(routes!(consumer_shard_sets::list))
-        .routes(routes!(
-            consumer_shard_sets::get,
-            consumer_shard_sets::put,
-            consumer_shard_sets::remove
-        ))
-        .routes(routes!(consumer_shard_sets::fill))
-        .routes(routes!(consumer_shard_sets::pop))
-        .routes(routes!(app_pause::list))
-        .routes(routes!(app_pause::pause))
-        .routes(routes!(app_pause::resume))
+        .routes(routes!(shard_sets::fill))
+        .routes(routes!(shard_sets::pop))
+        .routes(routes!(apps::list))
+        .routes(routes!(apps::pause))
+        .routes(routes!(apps::resume))
         .routes(routes!(signing_keys::list, signing_keys::create))
         .routes(routes!(signing_keys::revoke))
         .routes(routes!(endpoints::list))
         .routes(routes!(endpoints::read, endpoints::put, endpoints::delete))
         .routes(routes!(endpoints::pause))
         .routes(routes!(endpoints::resume))
-        .routes(routes!(notification_rules::list))
+        .routes(routes!(notifications::list))
         .routes(routes!(
-            notification_rules::read,
-            notification_rules::put,
-            notification_rules::delete
+            notifications::read,
+            notifications::put,
+            notifications::delete
         ))
-        .routes(routes!(notification_rules::send_test))
-        .routes(routes!(target_status::list))
-        .routes(routes!(lease_tasks::fetch))
-        .routes(routes!(report_outcomes::settle))
-        .routes(routes!(worker_heartbeats_and_listing::extend))
-        .routes(routes!(worker_heartbeats_and_listing::list))
-        .routes(routes!(worker_heartbeats_and_listing::deregister))
-        .routes(routes!(queue_management::list))
-        .routes(routes!(queue_management::read, queue_management::put))
-        .routes(routes!(queue_management::pause))
-        .routes(routes!(queue_management::resume))
+        .routes(routes!(notifications::send_test))
+        .routes(routes!(targets::list))
+        .routes(routes!(queues::fetch::fetch))
+        .routes(routes!(queues::settle::settle))
+        .routes(routes!(queues::workers::extend))
+        .routes(routes!(queues::workers::list))
+        .routes(routes!(queues::workers::deregister))
+        .routes(routes!(queues::manage::list))
+        .routes(routes!(queues::manage::read, queues::manage::put))
+        .routes(routes!(queues::manage::pause))
+        .routes(routes!(queues::manage::resume))
         .routes(routes!(bridges::list))
         .routes(routes!(bridges::delete))
         .routes(routes!(bridges::pause))
@@ -184,45 +166,49 @@ pub(super) fn routes_with_openapi() -> (Router<Arc<Api>>, utoipa::openapi::OpenA
         .routes(routes!(tokens::list, tokens::create))
         .routes(routes!(tokens::revoke))
         .routes(routes!(tokens::me))
-        .routes(routes!(browser_sessions::create))
-        .routes(routes!(schedule_crud::create, schedule_crud::list))
+        .routes(routes!(sessions::create))
+        .routes(routes!(schedules::crud::create, schedules::crud::list))
         .routes(routes!(
-            schedule_crud::read,
-            schedule_crud::update,
+            schedules::crud::read,
+            schedules::crud::update,
             schedules::patch::patch,
-            schedule_crud::delete
+            schedules::crud::delete
         ))
-        .routes(routes!(schedules::bulk_action::bulk))
-        .routes(routes!(schedule_crud::pause))
-        .routes(routes!(schedule_crud::resume))
-        .routes(routes!(manual_runs_and_backfills::run))
-        .routes(routes!(manual_runs_and_backfills::backfill))
-        .routes(routes!(schedule_crud::revert))
-        .routes(routes!(schedule_crud::history))
-        .routes(routes!(run_history::list_occurrences))
-        .routes(routes!(run_history::list_runs))
-        .routes(routes!(run_history::audit_run_history))
-        .routes(routes!(next_occurrences_and_peaks::next))
-        .routes(routes!(next_occurrences_and_peaks::peaks))
-        .routes(routes!(calendars::list))
-        .routes(routes!(calendars::read, calendars::put, calendars::delete))
-        .routes(routes!(calendars::history))
-        .routes(routes!(calendars::revert))
-        .routes(routes!(task_routes::submit))
-        .routes(routes!(task_routes::inner_submit))
-        .routes(routes!(task_routes::uuid))
-        .routes(routes!(task_routes::task_done))
-        .routes(routes!(task_routes::inner_done))
-        .routes(routes!(task_routes::execute))
-        .routes(routes!(legacy::consumer_shard_sets_routes::create))
-        .routes(routes!(legacy::consumer_shard_sets_routes::fill))
-        .routes(routes!(legacy::consumer_shard_sets_routes::pop))
-        .routes(routes!(health_and_metrics::livez))
-        .routes(routes!(health_and_metrics::readyz))
-        .routes(routes!(health_and_metrics::metrics))
-        .routes(routes!(openapi_document::document))
+        .routes(routes!(schedules::bulk::bulk))
+        .routes(routes!(schedules::crud::pause))
+        .routes(routes!(schedules::crud::resume))
+        .routes(routes!(schedules::manual_runs::run))
+        .routes(routes!(schedules::manual_runs::backfill))
+        .routes(routes!(schedules::crud::revert))
+        .routes(routes!(schedules::crud::history))
+        .routes(routes!(schedules::history::list_occurrences))
+        .routes(routes!(schedules::history::list_runs))
+        .routes(routes!(schedules::history::audit_run_history))
+        .routes(routes!(schedules::occurrences::next))
+        .routes(routes!(schedules::occurrences::peaks))
+        .routes(routes!(schedules::calendars::list))
+        .routes(routes!(
+            schedules::calendars::read,
+            schedules::calendars::put,
+            schedules::calendars::delete
+        ))
+        .routes(routes!(schedules::calendars::history))
+        .routes(routes!(schedules::calendars::revert))
+        .routes(routes!(legacy::tasks::submit))
+        .routes(routes!(legacy::tasks::inner_submit))
+        .routes(routes!(legacy::tasks::uuid))
+        .routes(routes!(legacy::tasks::task_done))
+        .routes(routes!(legacy::tasks::inner_done))
+        .routes(routes!(legacy::tasks::execute))
+        .routes(routes!(legacy::shard_sets::create))
+        .routes(routes!(legacy::shard_sets::fill))
+        .routes(routes!(legacy::shard_sets::pop))
+        .routes(routes!(cluster::health::livez))
+        .routes(routes!(cluster::health::readyz))
+        .routes(routes!(cluster::health::metrics))
+        .routes(routes!(openapi::document))
         .split_for_parts();
-    openapi_document::complete(&mut document);
+    openapi::complete(&mut document);
     (routes, document)
 }
 

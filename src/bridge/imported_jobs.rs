@@ -1,7 +1,7 @@
 //! How the group and name of another scheduler's job map to a schedule.
 
 use super::error::RecordError;
-use super::record_ids::to_id_within;
+use super::record::id::to_id_within;
 use crate::model::limits::{APP_BYTES_MAX, LABEL_BYTES_MAX, SCHEDULE_NAME_BYTES_MAX};
 use crate::model::{schedule_id, split_schedule_id};
 use crate::raft::{Busy, Cluster};

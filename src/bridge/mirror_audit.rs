@@ -7,7 +7,7 @@
 use std::time::Duration;
 use tokio::time::Instant;
 
-use super::ownership_and_offsets::StopReason;
+use super::claim::StopReason;
 use super::sink::Sink;
 use crate::feed::FeedPosition;
 use crate::model::{Key, Task};

@@ -8,16 +8,16 @@
 //!
 //! Every node has the same bridges in its settings. A bridge runs on the owner of the shard that
 //! its name hashes to, and moves with that shard. Its offsets are stored in a replicated memo
-//! (`ownership_and_offsets.rs`). A new owner first writes that memo by compare-and-swap,
+//! (`claim.rs`). A new owner first writes that memo by compare-and-swap,
 //! which fences the previous owner: that node's next write fails and it stops.
 //!
 //! Delivery is at least once. Work in flight is repeated as the same idempotent submit, or as an
 //! event with the same id.
 //!
 //! A topic or list can also be a task's target instead of an HTTP endpoint; see
-//! `kafka_and_redis_targets.rs`.
+//! `targets.rs`.
 //!
-//! `settings.rs` has the configuration and `record_to_task.rs` maps records to submits.
+//! `settings.rs` has the configuration and `record/` maps records to submits.
 //! `source_loop.rs` and `sink_loop.rs` have the loops that all systems share. Each system is a
 //! Cargo feature.
 
@@ -27,24 +27,19 @@
     allow(dead_code, unused_imports, unused_variables, unreachable_code)
 )]
 
-mod check_and_create_tables;
+mod claim;
+mod context;
 mod error;
-mod foreign_time;
 mod imported_jobs;
 #[cfg(feature = "kafka")]
 mod kafka;
-mod kafka_and_redis_targets;
 mod mirror_audit;
-mod node_services;
-mod ownership_and_offsets;
-mod record_ids;
-mod record_json;
-mod record_template;
-mod record_to_task;
+pub(crate) mod record;
 #[cfg(feature = "redis")]
 mod redis;
 mod seek;
 pub mod settings;
+mod setup;
 mod sink;
 mod sink_loop;
 mod source_loop;
@@ -53,16 +48,18 @@ mod source_requests;
 #[cfg(feature = "sql")]
 pub mod sql;
 mod supervisor;
+mod targets;
+mod time_format;
 
+pub use context::{BRIDGE_ACTOR, BridgeContext};
 pub use error::{ConfigError, TargetError};
-pub(crate) use foreign_time::{TimeFormat, TimeUnit};
 pub(crate) use imported_jobs::{NAME_LABEL, imported_schedule_id, name_label};
-pub use kafka_and_redis_targets::add_targets;
-pub use node_services::{BRIDGE_ACTOR, BridgeContext};
-pub use record_ids::SourceRecord;
-pub(crate) use record_to_task::Request;
-pub use record_to_task::{RecordAction, Records};
+pub use record::id::SourceRecord;
+pub(crate) use record::mapping::Request;
+pub use record::mapping::{RecordAction, Records};
 pub use settings::{SinkSettings, SourceSettings, TargetSettings};
 pub use source_options::SourceOptions;
 pub(crate) use source_options::earlier_consumer;
 pub use supervisor::Bridges;
+pub use targets::add_targets;
+pub(crate) use time_format::{TimeFormat, TimeUnit};

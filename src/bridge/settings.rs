@@ -6,7 +6,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use super::error::{ConfigError, InvalidSection};
-use super::record_to_task::{Format, Records};
+use super::record::mapping::{Format, Records};
 use crate::api::FeedFilter;
 use crate::model::Span;
 

@@ -1,7 +1,7 @@
 //! The interface between the sink loop and an external system.
 
+use super::claim::StopReason;
 use super::error::BridgeError;
-use super::ownership_and_offsets::StopReason;
 use crate::model::{News, Task};
 use crate::raft::Cluster;
 

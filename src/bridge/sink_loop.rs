@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use super::claim::{BridgeClaim, StopReason};
 use super::error::{BridgeError, ConfigError};
 use super::mirror_audit::{AUDIT_INTERVAL, MirrorAudit};
-use super::ownership_and_offsets::{BridgeClaim, StopReason};
 use super::seek::Seek;
 use super::settings::{Begin, Events};
 use super::sink::{Sink, SinkEvent};

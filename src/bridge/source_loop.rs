@@ -4,10 +4,10 @@
 //! and only then is it acknowledged to the external system. Submits are idempotent, so repeating a
 //! batch after a crash creates no duplicate tasks.
 
+use super::claim::{BridgeClaim, StopReason};
 use super::error::RecordError;
-use super::ownership_and_offsets::{BridgeClaim, StopReason};
-use super::record_ids::{Record, SourceRecord};
-use super::record_to_task::{Records, Request};
+use super::record::id::{Record, SourceRecord};
+use super::record::mapping::{Records, Request};
 use super::source_options::SourceOptions;
 use super::source_requests::{REQUEST_BYTES, run_job, submit_tasks};
 

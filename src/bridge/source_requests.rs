@@ -10,12 +10,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tower::ServiceExt as _;
 
+use super::claim::{BridgeClaim, StopReason, poll_delay};
 use super::error::{ApiError, RecordError};
 use super::imported_jobs::find_schedule;
-use super::ownership_and_offsets::{BridgeClaim, StopReason, poll_delay};
-use super::record_ids::{Record, RecordId};
-use super::record_json::{field, raw};
-use super::record_to_task::RunRequest;
+use super::record::id::{Record, RecordId};
+use super::record::json::{field, raw};
+use super::record::mapping::RunRequest;
 
 use crate::api::{BatchDelimiter, RawFields};
 use crate::model::limits::TASK_BYTES_MAX;

@@ -5,13 +5,11 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::claim::{BridgeClaim, BridgeKind, OWNERSHIP_POLL_INTERVAL, StopReason, poll_delay};
+use super::context::BridgeContext;
 use super::error::ConfigError;
 #[cfg(feature = "kafka")]
 use super::kafka;
-use super::node_services::BridgeContext;
-use super::ownership_and_offsets::{
-    BridgeClaim, BridgeKind, OWNERSHIP_POLL_INTERVAL, StopReason, poll_delay,
-};
 #[cfg(feature = "redis")]
 use super::redis;
 use super::seek::Seek;

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::cron::{Cron, LocalSeconds, to_datetime};
-use super::occurrence_times::{Plan, PlanRule};
+use super::plan::{Plan, PlanRule};
 use super::time_zone::{Gap, OffsetPeriod, OverlapRule};
 use crate::model::limits::OCCURRENCES_LISTED_MAX;
 use crate::model::{Span, Time};

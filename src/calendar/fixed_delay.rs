@@ -3,7 +3,7 @@
 //! Only the next occurrence of such a plan can be known. Previews show it as an interval, as if runs
 //! took no time.
 
-use super::occurrence_times::{Plan, PlanRule};
+use super::plan::{Plan, PlanRule};
 use crate::model::{Span, Time};
 
 impl Plan {

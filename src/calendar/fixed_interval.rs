@@ -2,7 +2,7 @@
 //! drift.
 
 use super::error::PlanError;
-use super::schedule_name_hash;
+use super::name_hash;
 use crate::model::Span;
 use crate::model::limits::EVERY_MIN;
 
@@ -43,7 +43,7 @@ impl FixedInterval {
                 return Err(PlanError::invalid(json_path, text, allowed));
             }
             (Some("phase"), Some("H" | "h"), None) => {
-                schedule_name_hash::hash_below(schedule_name, "every", period.0)
+                name_hash::hash_below(schedule_name, "every", period.0)
             }
             (Some("phase"), Some(phase), None) => {
                 let phase = Span::parse(phase).map_err(|_| invalid(phase))?;

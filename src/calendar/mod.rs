@@ -29,62 +29,59 @@
 //!
 //! The main submodules, from the bottom up:
 //!
-//! * `cron_field` parses one field.
-//! * `cron_day_fields` selects the days of a month.
+//! * `cron::field` parses one field.
+//! * `cron::day_fields` selects the days of a month.
 //! * `cron` finds matching local times.
 //! * `time_zone` handles UTC offsets and daylight saving time (DST).
-//! * `occurrence_times` combines them into timestamps.
-//! * `named_calendar` implements calendars that several plans share.
-//! * `normalise_cron` cleans up user input.
-//! * `cron_dialect` selects the rules by which an expression is interpreted.
+//! * `plan` combines them into timestamps.
+//! * `named` implements calendars that several plans share.
+//! * `normalise` cleans up user input.
+//! * `cron::dialect` selects the rules by which an expression is interpreted.
 //!
 //! `docs/reference/schedules.md` describes the dialects and the DST behaviour.
 
-mod calendar_notes;
-mod compare_occurrences;
 mod cron;
-mod cron_day_fields;
-mod cron_dialect;
-mod cron_field;
 mod day_range;
+mod difference;
 mod dst_preview;
 mod error;
-mod excluded_days;
+mod exclusions;
 mod fixed_delay;
 mod fixed_interval;
-mod load_forecast;
+mod forecast;
 mod local_interval;
-mod named_calendar;
-mod named_calendar_storage;
-mod normalise_cron;
-mod occurrence_times;
-mod schedule_name_hash;
-mod stored_timing_rules;
+mod name_hash;
+mod named;
+pub(crate) mod normalise;
+mod plan;
+mod plan_spec;
+mod stored_calendar;
+mod stored_plan;
 #[cfg(test)]
 mod tests;
 mod time_zone;
-mod unparsed_timing_rules;
+mod warnings;
 
-pub use compare_occurrences::{Difference, Foreseen, Move, compare, moved};
 pub use cron::Dialect;
-pub use cron_dialect::{DayRule, Reading, SixFields};
-pub use cron_field::{YEAR_FIRST, YEAR_LAST};
+pub use cron::dialect::{DayRule, Reading, SixFields};
+pub use cron::field::{YEAR_FIRST, YEAR_LAST};
 pub(crate) use day_range::{DayRange, DaySet};
+pub use difference::{Difference, Foreseen, Move, compare, moved};
 pub use dst_preview::{Effect, Jump, preview};
 pub use error::PlanError;
-pub use excluded_days::ExclusionSpec;
-pub(crate) use load_forecast::PeakCounter;
-pub use load_forecast::{Forecast, forecast};
-pub(crate) use named_calendar::CalendarExtras;
-pub use named_calendar::{Calendar, CalendarSpec, CalendarsSpec, Freeze, Ruling, Then};
-pub use named_calendar_storage::{
+pub use exclusions::ExclusionSpec;
+pub(crate) use forecast::PeakCounter;
+pub use forecast::{Forecast, forecast};
+pub(crate) use named::CalendarExtras;
+pub use named::{Calendar, CalendarSpec, CalendarsSpec, Freeze, Ruling, Then};
+pub use plan::{Count, Occurrences, Plan};
+pub use plan_spec::PlanSpec;
+pub use stored_calendar::{
     CalendarVersion, calendar_memo, calendar_of, calendar_text, calendar_versions, current,
 };
-pub(crate) use named_calendar_storage::{StoredCalendar, decode_versions, encode_versions};
-pub use occurrence_times::{Count, Occurrences, Plan};
-pub(crate) use stored_timing_rules::with_extensions;
-pub(crate) use stored_timing_rules::with_options;
-pub use stored_timing_rules::{from_text, to_text};
+pub(crate) use stored_calendar::{StoredCalendar, decode_versions, encode_versions};
+pub(crate) use stored_plan::with_extensions;
+pub(crate) use stored_plan::with_options;
+pub use stored_plan::{from_text, to_text};
 pub use time_zone::{Dst, Gap, Overlap, tz_version, zone_names};
 pub(crate) use time_zone::{DstPolicy, OverlapRule, time_zone};
-pub use unparsed_timing_rules::PlanSpec;

@@ -10,9 +10,9 @@ use std::io::{IsTerminal as _, stderr, stdout};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-use super::spawn_local_nodes::{LocalCluster, LocalNodeHandle};
-use super::terminal_output::{StdoutError, plural, print_line, try_print_data};
-use super::test_receiver::{ReceivedRequest, format_micros};
+use super::local_cluster::{LocalCluster, LocalNodeHandle};
+use super::output::{StdoutError, plural, print_line, try_print_data};
+use super::receiver::{ReceivedRequest, format_micros};
 use crate::api::response_types::ClusterDto;
 use crate::model::{Clock, Span, Time};
 use crate::node::SystemClock;

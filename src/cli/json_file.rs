@@ -6,8 +6,8 @@ use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::api_client::RequestRejected;
-use super::flag_and_file_input::read_input;
+use super::client::RequestRejected;
+use super::input::read_input;
 use crate::api::RawObject;
 use crate::model::utf8;
 

@@ -3,42 +3,35 @@
 //! Results go to standard output; notes and errors go to standard error. `--json` prints the
 //! server's response unchanged. The exit status is 1 for a failure and 2 for a usage error.
 
-mod api_client;
-mod app_commands;
+mod app;
 mod backup;
 mod bench;
-mod bridge_commands;
-mod bulk_action_output;
+mod bridge;
 mod calendar;
-mod cluster_commands;
-mod consumer_shard_sets;
+mod client;
+mod cluster;
 mod demo;
-mod dev_cluster;
+mod dev;
 mod endpoint;
-mod flag_and_file_input;
-mod generate_certs;
-mod help_examples;
-mod import_tasks_and_schedules;
-mod inspect_log;
+mod examples;
+mod import;
+mod input;
 mod json_file;
+mod key;
+mod local_cluster;
+mod log;
 mod notification;
-mod print_table;
-mod problem_message;
-mod queue_commands;
+mod output;
+mod queue;
 mod read_back;
-mod recover_quorum;
-mod run_node;
+mod receiver;
 mod schedule;
-mod schedule_audit;
-mod schedule_limits;
-mod signing_keys;
-mod spawn_local_nodes;
+mod serve;
+mod shards;
+mod signature;
 mod task;
-mod terminal_output;
-mod test_receiver;
-mod token_commands;
-mod top_dashboard;
-mod webhook_signature;
+mod token;
+mod top;
 
 use anyhow::{Context, Result};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -46,12 +39,12 @@ use clap_complete::Shell;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-pub use inspect_log::lines as log_lines;
+pub use log::lines as log_lines;
 
-use api_client::RemoteCommand;
 use bench::BenchArgs;
-use dev_cluster::DevArgs;
-use run_node::ServeArgs;
+use client::RemoteCommand;
+use dev::DevArgs;
+use serve::ServeArgs;
 
 /// An event-sourced scheduler for delayed HTTP tasks. A single binary; three nodes form a cluster.
 #[derive(Debug, Parser)]
@@ -71,7 +64,7 @@ enum Command {
     /// defaults.
     Serve(Box<ServeArgs>),
     /// Starts a test HTTP endpoint that prints and responds to each request.
-    Receiver(test_receiver::ReceiverArgs),
+    Receiver(receiver::ReceiverArgs),
     /// Benchmarks a cluster and the machine that it runs on.
     ///
     /// Each result is shown next to its baseline: the best value possible on this machine, measured
@@ -81,7 +74,7 @@ enum Command {
     /// Submits, inspects and updates tasks.
     Task(RemoteCommand<task::TaskCommand>),
     /// Manages shard sets, which partition tasks among consumers.
-    Shards(RemoteCommand<consumer_shard_sets::ShardsCommand>),
+    Shards(RemoteCommand<shards::ShardsCommand>),
     /// Manages schedules and previews cron expressions.
     Schedule(RemoteCommand<schedule::ScheduleCommand>),
     /// Manages calendars: holidays and freeze periods shared by schedules.
@@ -90,43 +83,43 @@ enum Command {
     ///
     /// Recomputes all occurrences and compares them with the server's run history. The exit status
     /// is 1 if they differ.
-    Audit(schedule_audit::AuditArgs),
+    Audit(schedule::audit::AuditArgs),
     /// Shows a live dashboard of cluster activity.
     ///
     /// If the output is not a terminal, prints the dashboard once.
-    Top(top_dashboard::TopArgs),
+    Top(top::TopArgs),
     /// Shows cluster status; adds, removes and drains nodes.
-    Cluster(RemoteCommand<cluster_commands::ClusterCommand>),
+    Cluster(RemoteCommand<cluster::ClusterCommand>),
     /// Saves and verifies backups, and restores them as a new cluster.
     Backup(RemoteCommand<backup::BackupCommand>),
     /// Pauses and resumes applications, and manages their signing keys.
-    App(RemoteCommand<app_commands::AppCommand>),
+    App(RemoteCommand<app::AppCommand>),
     /// Manages endpoints: limits, status rules and credentials for the tasks under a URL prefix.
     Endpoint(RemoteCommand<endpoint::EndpointCommand>),
     /// Manages notification rules, which call a webhook when tasks fail or fall behind.
     Notification(RemoteCommand<notification::NotificationCommand>),
     /// Lists, pauses and checks bridges (connectors to other systems).
-    Bridge(RemoteCommand<bridge_commands::BridgeCommand>),
+    Bridge(RemoteCommand<bridge::BridgeCommand>),
     /// Lists queues and workers; sets queue limits; pauses and resumes queues.
-    Queue(RemoteCommand<queue_commands::QueueCommand>),
+    Queue(RemoteCommand<queue::QueueCommand>),
     /// Creates, lists and revokes API tokens.
-    Token(RemoteCommand<token_commands::TokenCommand>),
+    Token(RemoteCommand<token::TokenCommand>),
     /// Prints the headers of a signed webhook request, for testing a receiver.
-    Sign(webhook_signature::SignArgs),
+    Sign(signature::SignArgs),
     /// Verifies the signature of a received webhook request.
     ///
     /// If the signature is invalid, prints the reason and exits with status 1.
-    Verify(webhook_signature::VerifyArgs),
+    Verify(signature::VerifyArgs),
     /// Submits the tasks in a file.
     ///
     /// The import is idempotent: tasks that were already submitted are not created again.
-    Import(import_tasks_and_schedules::ImportArgs),
+    Import(import::ImportArgs),
     /// Inspects and verifies the data directory of a stopped node.
-    Log(inspect_log::LogArgs),
+    Log(log::LogArgs),
     /// Forms a new cluster from one surviving node after the quorum is permanently lost.
     ///
     /// Without --accept-loss, changes nothing and shows the state of the surviving node.
-    Recover(recover_quorum::RecoverArgs),
+    Recover(cluster::recover::RecoverArgs),
     /// Prints a completion script for a shell.
     Completions {
         /// Shell to generate the script for.
@@ -150,54 +143,52 @@ pub fn run() -> ExitCode {
     // install a hook that does not print their backtraces.
     crate::log::install_engine_panic_hook();
     // Exits with status 2 on a usage error.
-    let matches = help_examples::add_to_help(Cli::command()).get_matches();
+    let matches = examples::add_to_help(Cli::command()).get_matches();
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|e| e.exit());
     let result = match cli.command {
-        Command::Dev(args) => dev_cluster::run(&args),
-        Command::Serve(args) => run_node::run(&args),
-        Command::Receiver(args) => block_on(test_receiver::run(args)),
+        Command::Dev(args) => dev::run(&args),
+        Command::Serve(args) => serve::run(&args),
+        Command::Receiver(args) => block_on(receiver::run(args)),
         Command::Bench(args) => bench::run(&args),
         Command::Task(args) => block_on(task::run(args)),
-        Command::Shards(args) => block_on(consumer_shard_sets::run(args)),
+        Command::Shards(args) => block_on(shards::run(args)),
         Command::Schedule(args) => block_on(schedule::run(args)),
         Command::Calendar(args) => block_on(calendar::run(args)),
-        Command::Top(args) => block_on(top_dashboard::run(args)),
-        Command::Audit(args) => block_on(schedule_audit::run(args)),
-        Command::Cluster(args) => block_on(cluster_commands::run(args)),
+        Command::Top(args) => block_on(top::run(args)),
+        Command::Audit(args) => block_on(schedule::audit::run(args)),
+        Command::Cluster(args) => block_on(cluster::run(args)),
         Command::Backup(args) => block_on(backup::run(args)),
-        Command::App(args) => block_on(app_commands::run(args)),
+        Command::App(args) => block_on(app::run(args)),
         Command::Endpoint(args) => block_on(endpoint::run(args)),
         Command::Notification(args) => block_on(notification::run(args)),
-        Command::Bridge(args) => block_on(bridge_commands::run(args)),
-        Command::Queue(args) => block_on(queue_commands::run(args)),
-        Command::Token(args) => block_on(token_commands::run(args)),
-        Command::Sign(args) => webhook_signature::sign(&args),
-        Command::Verify(args) => webhook_signature::verify(&args),
-        Command::Import(args) => block_on(import_tasks_and_schedules::run(args)),
-        Command::Log(args) => inspect_log::run(&args),
-        Command::Recover(args) => recover_quorum::run(&args),
+        Command::Bridge(args) => block_on(bridge::run(args)),
+        Command::Queue(args) => block_on(queue::run(args)),
+        Command::Token(args) => block_on(token::run(args)),
+        Command::Sign(args) => signature::sign(&args),
+        Command::Verify(args) => signature::verify(&args),
+        Command::Import(args) => block_on(import::run(args)),
+        Command::Log(args) => log::run(&args),
+        Command::Recover(args) => cluster::recover::run(&args),
         Command::Completions { shell } => {
             // Generate into a buffer, because `generate` panics on a write error.
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "horolog", &mut script);
-            terminal_output::print_data(String::from_utf8_lossy(&script).trim_end());
+            output::print_data(String::from_utf8_lossy(&script).trim_end());
             Ok(())
         }
         Command::Manual { dir } => std::fs::create_dir_all(&dir)
-            .and_then(|()| {
-                clap_mangen::generate_to(help_examples::add_to_help(Cli::command()), &dir)
-            })
+            .and_then(|()| clap_mangen::generate_to(examples::add_to_help(Cli::command()), &dir))
             .with_context(|| dir.display().to_string()),
     };
     let is_broken_pipe = |error: &anyhow::Error| {
-        let stdout_error = error.downcast_ref::<terminal_output::StdoutError>();
-        stdout_error.is_some_and(terminal_output::StdoutError::is_broken_pipe)
+        let stdout_error = error.downcast_ref::<output::StdoutError>();
+        stdout_error.is_some_and(output::StdoutError::is_broken_pipe)
     };
-    match result.and_then(|()| terminal_output::check_stdout()) {
+    match result.and_then(|()| output::check_stdout()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
-            terminal_output::print_error(&error);
+            output::print_error(&error);
             match error.is::<UsageError>() {
                 true => ExitCode::from(2),
                 false => ExitCode::FAILURE,

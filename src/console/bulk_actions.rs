@@ -7,8 +7,8 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::api_client::{ConsoleClient, PageResult, Visitor, parse_response};
 use super::charts::plural;
+use super::client::{ConsoleClient, PageResult, Visitor, parse_response};
 use super::layout::components::format_count;
 use crate::api::response_types::{BulkProgress, ScheduleProgress};
 

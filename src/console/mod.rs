@@ -19,10 +19,10 @@
 //!
 //! An open page polls for changes, and polls less often the longer the page takes to render.
 
-mod api_client;
 mod bulk_actions;
-mod button_actions;
+mod buttons;
 mod charts;
+mod client;
 mod forms;
 mod layout;
 mod pages;
@@ -38,7 +38,6 @@ use axum::response::{Redirect, Response};
 use axum::routing::get;
 use std::sync::Arc;
 
-use self::api_client::ConsoleState;
 use self::pages::{
     applications, bridges, calendars, cluster, cron_preview, dead_letters, delivery_targets,
     endpoints, live_events, notifications, overview, queues, schedule_detail, schedule_list,
@@ -46,6 +45,7 @@ use self::pages::{
 };
 use crate::model::Clock;
 use crate::model::limits::CONSOLE_FORM_BYTES_MAX;
+use client::ConsoleState;
 
 /// Content Security Policy: same-origin resources and forms only, and no framing.
 const CSP: &str = "default-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'self'";
@@ -89,8 +89,8 @@ pub fn with_console(api: Router, clock: Arc<dyn Clock>, names: Vec<String>, http
             get(sign_in::sign_in_page).post(sign_in::sign_in),
         )
         .route("/ui/sign-out", home().post(sign_in::sign_out))
-        .route("/ui/sure", home().post(button_actions::confirm))
-        .route("/ui/do", home().post(button_actions::execute))
+        .route("/ui/sure", home().post(buttons::confirm))
+        .route("/ui/do", home().post(buttons::execute))
         .route("/ui/assets/{version}/{file}", get(layout::asset))
         .layer(DefaultBodyLimit::max(CONSOLE_FORM_BYTES_MAX))
         .layer(from_fn(relative_urls::rewrite))

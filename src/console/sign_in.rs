@@ -7,7 +7,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
 use std::sync::Arc;
 
-use super::api_client::{ConsoleClient, ConsoleState, SESSION_COOKIE, parse_response};
+use super::client::{ConsoleClient, ConsoleState, SESSION_COOKIE, parse_response};
 use super::layout::{asset_url, bare_page, error_page};
 use super::submission::{FormFields, check_origin, return_path};
 use crate::api::response_types::Session;

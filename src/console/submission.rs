@@ -7,7 +7,7 @@ use axum::response::Response;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::api_client::{ApiFailure, ConsoleState, Visitor};
+use super::client::{ApiFailure, ConsoleState, Visitor};
 use super::layout::error_page;
 use crate::api::is_listed_origin;
 

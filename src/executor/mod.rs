@@ -14,7 +14,7 @@
 //! * **Never early.** An attempt starts only if `clock.wall() ≥ at`, which is checked again
 //!   immediately before the start. The timer sleeps on a monotonic clock for at most a second, so a
 //!   wall-clock jump neither fires an attempt early nor stalls a due one.
-//! * **Started or withdrawn, never both.** Both are decided under one lock (`locked_state.rs`). A
+//! * **Started or withdrawn, never both.** Both are decided under one lock (`core/`). A
 //!   withdrawn attempt stays withdrawn until the log closes it or the withdrawal is undone.
 //! * **Only under the dispatch lease.** An attempt starts only before the lease ends on the
 //!   monotonic clock, a short time after the last contact with a leader that had a quorum. Due
@@ -23,17 +23,17 @@
 //!   from the state in order of due time.
 //! * **Isolation.** A slow or failing target delays only itself, and so does a busy application.
 //!   There is one queue per flow. Each passes limits and circuit breakers of its own, and permits are
-//!   granted round-robin (`flow_control.rs`).
+//!   granted round-robin (`flow/`).
 //! * **Backpressure.** A delivery keeps its permit until the outcome channel accepts its event, so
 //!   fewer deliveries start when the log is slow.
 //!
-//! Another node may execute an attempt for its owner (`locked_state/node_placement.rs`,
-//! `outbound_remote_attempts.rs`, `reroute.rs`). The owner still starts the attempt under its own
+//! Another node may execute an attempt for its owner (`core/placement.rs`,
+//! `remote/`). The owner still starts the attempt under its own
 //! lease and fencing token, and proposes the outcome.
 //!
-//! Layers, from the bottom: `http_client.rs` sends requests, `flow_control.rs` has the queues,
-//! `locked_state.rs` decides under the lock, and `shared_state.rs` ties them together.
-//! `run_attempt.rs` drives one attempt, `pick_next_attempt.rs` picks the next attempt and its node,
+//! Layers, from the bottom: `http/` sends requests, `flow/` has the queues,
+//! `core/` decides under the lock, and `inner.rs` ties them together.
+//! `attempt.rs` drives one attempt, `dispatch.rs` picks the next attempt and its node,
 //! and `timer.rs` waits for due times. Each uses only lower layers, except that a finished attempt
 //! passes its permit on.
 //!
@@ -41,33 +41,30 @@
 //! first byte on the wire, so each request carries a fencing token with which the receiver can
 //! reject stale attempts.
 
-mod broadcast_outcome;
-mod classify_response;
-mod delivery_trait;
-pub(crate) mod endpoint_credentials;
-mod flow_control;
-mod http_client;
-mod in_process_handlers;
-mod inbound_remote_attempts;
-mod local_delivery;
-mod locked_state;
+mod attempt;
+mod core;
+pub(crate) mod credentials;
+mod delivery;
+mod dispatch;
+mod flow;
+mod handlers;
+mod hooks;
+mod http;
+mod inner;
+mod local;
 mod metrics;
-mod outbound_remote_attempts;
-mod pick_next_attempt;
-mod prepare_attempt;
+mod outcome;
+mod prepare;
 mod pushback;
-mod raft_hooks;
-mod reroute;
+pub(crate) mod remote;
 pub(crate) mod rule_secrets;
-mod run_attempt;
-mod shared_state;
 pub mod signing;
 #[cfg(feature = "otlp")]
 pub mod spans;
-mod start_reporter_and_sweeper;
 #[cfg(test)]
 mod tests;
 mod timer;
+mod upkeep;
 
 use prometheus_client::metrics::histogram::Histogram;
 use std::path::PathBuf;
@@ -79,23 +76,21 @@ use crate::raft::LoopMonitor;
 use crate::state::OpenAttempt;
 use crate::supervisor::{essential, guarded_blocking};
 
-pub use delivery_trait::{
+pub use delivery::{
     Delivery, DeliveryFailure, DeliveryRequest, DeliveryResult, FailureKind, RouteError,
 };
-pub(crate) use flow_control::reachable_concurrency;
-pub use flow_control::{BreakerSettings, BreakerState, TargetView};
-pub(crate) use http_client::InvalidProxy;
-pub(crate) use http_client::{Connector, TrustStore};
-pub use http_client::{Guard, HttpDelivery, Proxy, Rule};
-pub use in_process_handlers::{
-    FromArgument, HandlerError, Handlers, Invocation, RegisterError, Reply,
-};
-pub(crate) use local_delivery::UNSENT_CAUSE;
+pub(crate) use flow::reachable_concurrency;
+pub use flow::{BreakerSettings, BreakerState, TargetView};
+pub use handlers::{FromArgument, HandlerError, Handlers, Invocation, RegisterError, Reply};
+pub(crate) use http::InvalidProxy;
+pub(crate) use http::{Connector, TrustStore};
+pub use http::{Guard, HttpDelivery, Proxy, Rule};
+pub use inner::RemoteNodes;
+pub(crate) use local::UNSENT_CAUSE;
 pub use metrics::AttemptResult;
-pub use prepare_attempt::target_of;
-pub use shared_state::RemoteNodes;
+pub use prepare::target_of;
 
-use shared_state::Inner;
+use inner::Inner;
 use signing::Keyring;
 
 /// Where the timer loop that waits for due times runs.

@@ -12,7 +12,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use ring::hmac;
 use serde::{Deserialize, Serialize};
 
-use super::endpoint_credentials::{CredentialsError, SecretCipher, StoredSecret};
+use super::credentials::{CredentialsError, SecretCipher, StoredSecret};
 use super::signing::MasterKeys;
 use crate::model::{Body, Http, Time};
 

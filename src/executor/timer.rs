@@ -9,9 +9,9 @@
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::flow_control::AttemptRef;
-use super::locked_state::Core;
-use super::shared_state::{Inner, LOOKUP_BATCH_SIZE};
+use super::core::Core;
+use super::flow::AttemptRef;
+use super::inner::{Inner, LOOKUP_BATCH_SIZE};
 use crate::model::Time;
 use crate::raft::BEAT_INTERVAL;
 

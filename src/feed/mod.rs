@@ -16,14 +16,14 @@
 //! * **Failures do not block the node.** If the files cannot be written, the feed drops old events
 //!   and logs an error. Slow readers are served from disk and pin no memory.
 //!
-//! `position` defines positions, `block_format` the on-disk format, `writer` the write path and
-//! retention, and `verify_files` the offline check.
+//! `position` defines positions, `block` the on-disk format, `writer` the write path and
+//! retention, and `verify` the offline check.
 
-mod block_format;
+mod block;
 mod position;
 #[cfg(test)]
 mod tests;
-mod verify_files;
+mod verify;
 mod writer;
 
 use bincode::{Decode, Encode};
@@ -38,11 +38,11 @@ use crate::bugs::{self, Bug};
 use crate::log::{RecordLocation, Segments};
 use crate::model::{News, Span};
 use crate::supervisor::guarded_blocking;
-use block_format::BlockHeader;
+use block::BlockHeader;
 use writer::FeedWriter;
 
 pub use position::FeedPosition;
-pub use verify_files::verify;
+pub use verify::verify;
 
 /// Maximum number of events per page read from memory.
 const PAGE_MAX: usize = 1_024;
@@ -262,8 +262,8 @@ impl Feed {
             FeedLookup::InMemory(page) => return Ok(page),
             FeedLookup::OnDisk(header, location) => (header, location),
         };
-        let read = location.read().map_err(block_format::BlockError::Io);
-        match read.and_then(|bytes| block_format::decode_block(&bytes)) {
+        let read = location.read().map_err(block::BlockError::Io);
+        match read.and_then(|bytes| block::decode_block(&bytes)) {
             Ok((header, mut events)) => {
                 events.retain(|(position, _)| *position > after);
                 Ok(FeedChunk {

@@ -237,15 +237,15 @@ fn block_encoding_matches_fixture() {
         at: Time(8_000),
     };
     let events = expected_events(8..=8);
-    let bytes = super::block_format::encode_block(header, &events);
+    let bytes = super::block::encode_block(header, &events);
     assert_eq!(
-        super::block_format::decode_block(&bytes).unwrap(),
+        super::block::decode_block(&bytes).unwrap(),
         (header, events)
     );
     let mut newer = bytes.clone();
     newer[0] += 1;
     assert!(
-        super::block_format::decode_block(&newer)
+        super::block::decode_block(&newer)
             .unwrap_err()
             .to_string()
             .contains("format 2")

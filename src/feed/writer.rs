@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::io;
 
-use super::block_format::{self, BlockError, BlockHeader, HEADER_BYTES};
+use super::block::{self, BlockError, BlockHeader, HEADER_BYTES};
 use super::position::FeedPosition;
 use super::{FeedIndex, FeedInner, Keep};
 use crate::log::{RecordLocation, Segments};
@@ -47,7 +47,7 @@ impl FeedWriter {
             let header = location
                 .read_prefix::<HEADER_BYTES>()
                 .map_err(BlockError::Io);
-            let header = header.and_then(|header| block_format::decode_header(&header));
+            let header = header.and_then(|header| block::decode_header(&header));
             // Check that each block starts where the previous one ends. Block headers are read here
             // without verifying their checksum, and a corrupt position would make readers skip
             // events.
@@ -183,7 +183,7 @@ impl FeedInner {
             };
             let location = writer
                 .segments
-                .append(&block_format::encode_block(pending.header, &pending.events))?;
+                .append(&block::encode_block(pending.header, &pending.events))?;
             {
                 let mut events = self.events();
                 events.blocks.push_back((pending.header, location));

@@ -25,28 +25,28 @@
 //! makes it durable. [`Identity`] records which node owns the data directory.
 //!
 //! Each submodule depends only on earlier ones in this list: `error`, `format`, `disk`, `engine`,
-//! `tail_cache`, `memory_state_and_queue`, `memory_state_lock`, `read`, `writer`, `store`,
-//! `open_and_select_engine`, `salvage`, `scrub`. The independent `segmented_record_store` module
+//! `tail_cache`, `state`, `shared_state`, `read`, `writer`, `store`,
+//! `open`, `salvage`, `scrub`. The independent `segments` module
 //! stores arbitrary records in append-only files.
 
 mod disk;
 mod engine;
 mod error;
 mod format;
-mod log_store_handle;
-mod memory_state_and_queue;
-mod memory_state_lock;
-mod open_and_select_engine;
-mod read_and_validate;
+mod open;
+mod read;
 mod salvage;
 mod scrub;
-mod segmented_record_store;
+mod segments;
+mod shared_state;
+mod state;
+mod store;
 mod tail_cache;
 #[cfg(test)]
 mod tests;
 mod writer;
 
-pub(crate) use disk::atomic_files::{remove_if_exists, rename_durably};
+pub(crate) use disk::atomic::{remove_if_exists, rename_durably};
 pub(crate) use disk::fail_when_disk_is_full;
 pub use disk::{
     BLOCK_BYTES, BlockChecker, ChecksummedFile, DirLock, EnginePanic, GuardedDatabase, Identity,
@@ -60,11 +60,11 @@ pub(crate) use error::RECOVERY_ADVICE;
 pub use format::{
     Entry, HEADER_BYTES, LogBounds, LogEntryKind, LogHead, LogPosition, PAYLOAD_BYTES_MAX,
 };
-pub use log_store_handle::{LogStatus, LogStore};
-pub use memory_state_and_queue::{QUEUE_BYTES_MAX, QUEUE_REQUESTS_MAX, WriteCallback};
-pub use open_and_select_engine::{EngineKind, check_directory};
+pub use open::{EngineKind, check_directory};
 pub(crate) use salvage::SalvagedLog;
 pub use scrub::{LogScrub, LogScrubStep};
-pub use segmented_record_store::{RecordLocation, SegmentScan, Segments};
+pub use segments::{RecordLocation, SegmentScan, Segments};
+pub use state::{QUEUE_BYTES_MAX, QUEUE_REQUESTS_MAX, WriteCallback};
+pub use store::{LogStatus, LogStore};
 pub use tail_cache::TAIL_BYTES_MAX;
 pub use writer::{LogWriter, WriterStep};

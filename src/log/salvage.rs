@@ -6,8 +6,8 @@ use std::path::Path;
 use super::engine::{AppendEngine, Engine};
 use super::error::LogFault;
 use super::format::Entry;
-use super::open_and_select_engine::{EngineKind, open_engine};
-use super::read_and_validate::read_entry;
+use super::open::{EngineKind, open_engine};
+use super::read::read_entry;
 
 /// A log opened without its consistency checks. Each entry is still verified by its checksum.
 #[derive(Default)]

@@ -12,8 +12,8 @@ use super::disk::BLOCK_BYTES;
 use super::engine::Engine;
 use super::error::LogFault;
 use super::format::LogHead;
-use super::log_store_handle::LogStore;
-use super::read_and_validate::decode_row;
+use super::read::decode_row;
+use super::store::LogStore;
 
 /// The result of one scrub step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -13,8 +13,8 @@ use super::disk::HighWaterMark;
 use super::engine::{Engine, Frame, RowOp};
 use super::error::LogFault;
 use super::format::{LogHead, LogPosition};
-use super::memory_state_and_queue::{LogMutation, LogWriteRequest, WriteCallback};
-use super::memory_state_lock::SharedLogState;
+use super::shared_state::SharedLogState;
+use super::state::{LogMutation, LogWriteRequest, WriteCallback};
 use super::tail_cache::TAIL_BYTES_MAX;
 
 /// The result of one writer step.

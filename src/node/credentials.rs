@@ -16,10 +16,11 @@ use tokio::time::MissedTickBehavior;
 use super::Config;
 use super::secret_files::{check_master_keys, check_not_weaker, read};
 use crate::api::ServerTls;
-use crate::api::metric_export_helpers::{Metric, gauge, gauges};
+use crate::api::metrics::{Metric, gauge, gauges};
 use crate::executor::HttpDelivery;
 use crate::model::Clock;
-use crate::raft::{Cluster, PeerTls};
+use crate::raft::Cluster;
+use crate::rpc::PeerTls;
 use crate::supervisor::guarded_blocking;
 
 /// How often the files are read.

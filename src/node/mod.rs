@@ -29,22 +29,19 @@
 //! # }
 //! ```
 
+mod adapters;
 mod advertised_address;
 pub(crate) mod backups;
 mod credentials;
 pub mod descriptors;
-mod endpoint_metrics;
-mod executor_adapters;
 mod file_permissions;
-mod health_metrics;
-mod log_rate_limit;
+mod log_limiter;
 mod metrics;
 mod options;
 mod outcome_proposer;
+mod part;
 mod peer_address;
-mod peer_transport_setup;
-mod process_stats;
-mod replication_and_executor_startup;
+mod peer_network;
 mod secret_files;
 pub mod settings;
 mod startup_config;
@@ -75,16 +72,15 @@ use crate::executor::{
 use crate::feed::{Feed, Keep};
 use crate::log::{DirLock, EngineKind, Identity, LogStore, check_directory};
 use crate::model::{Clock, Level, NodeId, Placement, Time};
-use crate::raft::{
-    self, Cadence, Cluster, Origin, Retention, ScrubPace, Timing, TlsFiles, Watch, Watermark,
-};
+use crate::raft::{self, Cadence, Cluster, Origin, Retention, ScrubPace, Timing, Watch, Watermark};
+use crate::rpc::TlsFiles;
 use crate::supervisor::{Supervisor, essential};
 
 pub use crate::executor::{FromArgument, HandlerError, Handlers, Invocation, RegisterError, Reply};
 pub use backups::Backups;
 pub use options::Options;
-use peer_transport_setup::PeerNetwork;
-pub use replication_and_executor_startup::Part;
+pub use part::Part;
+use peer_network::PeerNetwork;
 pub use secret_files::SecretFiles;
 pub(crate) use secret_files::credential_values;
 pub use settings::{keys as settings_keys, load as settings_load};
@@ -505,7 +501,7 @@ fn api_state(
         }
         list
     };
-    api::metric_export_helpers::register(&mut metrics, Box::new(source));
+    api::metrics::register(&mut metrics, Box::new(source));
     let guard = config.guard.clone();
     Ok(Arc::new(Api {
         cluster: cluster.clone(),
@@ -515,7 +511,7 @@ fn api_state(
         metrics: Arc::new(metrics),
         check_target: Arc::new(move |url| guard.check_url(url)),
         new_id: Arc::new(new_id),
-        tracer: executor_adapters::attempt_tracer(executor_settings),
+        tracer: adapters::attempt_tracer(executor_settings),
         delivery_permits: executor_settings.total,
         targets: Arc::new(move || {
             targets_executor

@@ -6,9 +6,9 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-use super::log_rate_limit::LogRateLimiter;
+use super::log_limiter::LogRateLimiter;
 use super::settings::{Format, InvalidSetting, Telemetry};
-use crate::api::metric_export_helpers::{Metric, counter, gauge};
+use crate::api::metrics::{Metric, counter, gauge};
 use crate::stderr::{self, Stderr};
 
 /// Installs the global tracing subscriber. Logs go to standard error, in colour only on a terminal,

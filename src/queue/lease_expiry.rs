@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use super::grant_leases::release_event;
-use super::lease_deadlines::Lease;
-use super::per_queue_settings::settings_of;
+use super::grant::release_event;
+use super::lease_table::Lease;
+use super::settings::settings_of;
 use super::{AttemptId, Inner, OwnerState, sleep};
 use crate::model::{
     AttemptEnd, Failed, LogEvent, NodeId, Outcome, Progress, Span, Spec, Stage, Task, Time,

@@ -14,27 +14,27 @@
 //!
 //! * `long_poll.rs`, `owner_client.rs`: requests to the owners, from the node that the worker is
 //!   connected to.
-//! * `rpc_messages.rs`, `owner_rpc_handlers.rs`: those messages, and their handlers.
-//! * `poll_matching.rs`, `task_selection.rs`, `rate_limit.rs`: matching polls with ready tasks,
-//!   within the limits in `per_queue_settings.rs`.
-//! * `grant_leases.rs`: committing leases, and why an attempt has only one holder.
-//! * `lease_deadlines.rs`, `lease_expiry.rs`: lease deadlines, and why a lease lasts as long as the
+//! * `messages.rs`, `owner_handler.rs`: those messages, and their handlers.
+//! * `waiting_polls.rs`, `selection.rs`, `rate_limiter.rs`: matching polls with ready tasks,
+//!   within the limits in `settings.rs`.
+//! * `grant.rs`: committing leases, and why an attempt has only one holder.
+//! * `lease_table.rs`, `lease_expiry.rs`: lease deadlines, and why a lease lasts as long as the
 //!   worker was promised.
-//! * `worker_registry.rs`: recently seen and deregistered workers.
+//! * `workers.rs`: recently seen and deregistered workers.
 
-mod attempt_tracer;
-mod grant_leases;
-mod lease_deadlines;
+mod grant;
 mod lease_expiry;
+mod lease_table;
 mod long_poll;
+mod messages;
 mod owner_client;
-mod owner_rpc_handlers;
-mod per_queue_settings;
-mod poll_matching;
-mod rate_limit;
-mod rpc_messages;
-mod task_selection;
-mod worker_registry;
+mod owner_handler;
+mod rate_limiter;
+mod selection;
+mod settings;
+mod tracer;
+mod waiting_polls;
+mod workers;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -44,22 +44,22 @@ use tokio_util::task::TaskTracker;
 
 use crate::model::{Clock, Fence, NodeId, Seq};
 use crate::raft::{Cluster, ControlLoop, WeakCluster};
-use lease_deadlines::LeaseTable;
-use poll_matching::WaitingPolls;
-use rate_limit::RateLimiter;
-use task_selection::PendingLeases;
-use worker_registry::Workers;
+use lease_table::LeaseTable;
+use rate_limiter::RateLimiter;
+use selection::PendingLeases;
+use waiting_polls::WaitingPolls;
+use workers::Workers;
 
 pub use crate::model::Rate;
-pub use attempt_tracer::AttemptTracer;
-pub use grant_leases::release_event;
+pub use grant::release_event;
 pub use long_poll::{ClaimedTasks, WorkerDeregistered, fetch};
+pub use messages::{ExtensionRequest, Fetch, GrantedTask, OwnedQueueStatus, RecentWorker};
 pub use owner_client::{OwnerUnavailable, deregister, extend, owner_status, save_progress};
-pub use per_queue_settings::{
+pub use settings::{
     InvalidQueueSettings, KeyLimits, PerKeyLimits, QueueLimits, QueuePause, QueueSettings, memo_of,
     settings_of,
 };
-pub use rpc_messages::{ExtensionRequest, Fetch, GrantedTask, OwnedQueueStatus, RecentWorker};
+pub use tracer::AttemptTracer;
 
 /// The reason recorded when a leased task is returned to its queue without using up an attempt.
 pub const RELEASE_CAUSE: &str = "given back";
@@ -147,7 +147,7 @@ pub fn start_owner(
         abort: CancellationToken::new(),
     });
     let monitor = cluster.loops().watch(ControlLoop::Queue);
-    cluster.set_query_handler(Arc::new(owner_rpc_handlers::OwnerRpcHandler(inner.clone())));
+    cluster.set_query_handler(Arc::new(owner_handler::OwnerRpcHandler(inner.clone())));
     async move {
         tokio::select! {
             () = stop.cancelled() => {}

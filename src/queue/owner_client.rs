@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-use super::rpc_messages::{
+use super::messages::{
     ExtensionRequest, OwnedQueueStatus, OwnerRequest, OwnerResponse, RecentWorker,
 };
 use super::{AttemptId, RETRY_DELAY, sleep};

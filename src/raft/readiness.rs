@@ -2,9 +2,9 @@
 
 use openraft::async_runtime::WatchReceiver;
 
-use super::cluster_handle::Cluster;
-use super::common::node_health::Stall;
-use super::node_monitoring::leader_tracking::{CatchingUp, NoLiveLeader};
+use super::cluster::Cluster;
+use super::common::local_status::Stall;
+use super::peers::leader_tracker::{CatchingUp, NoLiveLeader};
 use crate::model::Level;
 
 /// Why a node is not ready.

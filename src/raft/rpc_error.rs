@@ -3,12 +3,12 @@
 use openraft::errors::{Fatal, RaftError};
 use openraft::raft::TransferLeaderError;
 
-use super::consensus::detect_lost_commits::Diverged;
-use super::consensus::openraft_types::Types;
-use super::forwarding::MalformedRequest;
-use super::node_monitoring::vote_requests::NoVote;
-use super::peer_rpc::UNKNOWN_KIND;
+use super::consensus::diverged::Diverged;
+use super::consensus::types::Types;
+use super::forward::MalformedRequest;
+use super::peers::votes::NoVote;
 use crate::model::{CodecError, NodeId};
+use crate::rpc::UNKNOWN_KIND;
 
 /// A failed RPC. openraft's errors are boxed, because they are large.
 #[derive(Debug, thiserror::Error)]

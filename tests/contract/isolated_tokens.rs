@@ -4,8 +4,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
 
-use super::bearer_token_client_helper::{Caller, SETTINGS, queue_task};
 use super::task_helpers::with;
+use super::token_client::{Caller, SETTINGS, queue_task};
 use crate::support::mock_webhook_receiver::{Reply, receiver};
 use crate::support::node_process::Node;
 use crate::support::{now_ms, wait_for};

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::bearer_token_client_helper::queue_task;
 use super::task_helpers::{path, task, with};
+use super::token_client::queue_task;
 use super::webhook_signatures::{create_key, is_signed_by};
 use crate::support::http_client::HttpResponse;
 use crate::support::mock_webhook_receiver::{Reply, receiver};

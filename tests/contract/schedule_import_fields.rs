@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::bearer_token_client_helper::{Caller, SETTINGS};
 use super::task_helpers::{millis, with};
+use super::token_client::{Caller, SETTINGS};
 use crate::support::mock_webhook_receiver::receiver;
 use crate::support::node_process::{Node, shared};
 use crate::support::now_ms;

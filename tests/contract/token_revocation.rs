@@ -7,7 +7,7 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Instant;
 
-use super::bearer_token_client_helper::{Caller, SETTINGS, queue_task};
+use super::token_client::{Caller, SETTINGS, queue_task};
 use crate::support::cluster::Cluster;
 use crate::support::http_client::read;
 use crate::support::libfaketime::{faketime, set_fake_clock};

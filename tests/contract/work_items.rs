@@ -4,8 +4,8 @@
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-use super::bearer_token_client_helper::queue_task;
 use super::task_helpers::{path, task, with};
+use super::token_client::queue_task;
 use crate::support::mock_webhook_receiver::{Receiver, Reply};
 use crate::support::node_process::{Node, shared};
 use crate::support::task_helpers::{stages_of, submit_all};

@@ -29,7 +29,7 @@ fn embedded_node_reports_panic_and_stops_participating() {
     for (module, task) in [
         ("openraft::core::raft_core", "a Raft task"),
         ("openraft::core::sm::worker", "a Raft task"),
-        ("horolog::raft::leader::leader_loop", "the leader loop"),
+        ("horolog::raft::leader::term_loop", "the leader loop"),
     ] {
         let dir = tempfile::tempdir().unwrap();
         let flags = vec![

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use horolog::raft::TimingProfile;
 
-use crate::check::delivery_despite_full_disk;
+use crate::check::full_disk;
 use crate::disk::Termination;
 use crate::faults::{Fault, FaultScript};
 use crate::machine::EPOCH_US;
-use crate::plan_and_outcome::{Plan, RunOutcome, SETTLED_US};
+use crate::seed_plan::{Plan, RunOutcome, SETTLED_US};
 use crate::simulation::run;
 use crate::{assert_no_violations, links_of, workload};
 
@@ -182,13 +182,13 @@ fn full_disk_on_a_follower_delays_no_task_beyond_ten_seconds() {
     let delays = measure(steady(12, |leader| {
         permanent(Fault::DiskFull(follower(leader)))
     }));
-    assert!(delays.late_ms * 1_000 <= delivery_despite_full_disk::LATE_MAX_US);
+    assert!(delays.late_ms * 1_000 <= full_disk::LATE_MAX_US);
 }
 
 #[test]
 fn full_disk_on_the_leader_delays_no_task_beyond_ten_seconds() {
     let delays = measure(steady(12, |leader| permanent(Fault::DiskFull(leader))));
-    assert!(delays.late_ms * 1_000 <= delivery_despite_full_disk::LATE_MAX_US);
+    assert!(delays.late_ms * 1_000 <= full_disk::LATE_MAX_US);
 }
 
 #[test]

@@ -90,7 +90,7 @@ impl Fault {
             Fault::TransferLeadership(_) => "lead moved",
             Fault::SetTiming(_) => "timing changed",
             Fault::Drain(_) => "drained",
-            Fault::DiskFull(_) => crate::check::delivery_despite_full_disk::FAULT,
+            Fault::DiskFull(_) => crate::check::full_disk::FAULT,
             Fault::LoseFiles(..) => "files lost",
             Fault::KillAfterLease => "kill after a lease",
             Fault::Distance(..) => "distance",

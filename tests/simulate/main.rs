@@ -3,8 +3,8 @@
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `simulation.rs` | one run: ticks, clients and faults, then recovery, then the checkers of the fault harness |
-//! | `machine.rs` | a simulated machine: clocks, disks, and a node's process with its own runtime |
+//! | `simulation/` | one run: ticks, clients and faults, then recovery, then the checkers of the fault harness |
+//! | `machine/` | a simulated machine: clocks, disks, and a node's process with its own runtime |
 //! | `network.rs`, `disk.rs`, `webhook_sink.rs` | the simulated network, storage and receivers |
 //! | `workload.rs`, `faults.rs` | generators of client operations and of faults |
 //! | `breakage.rs`, `progress_tests.rs` | the progress mode: lasting faults of one node |
@@ -35,11 +35,11 @@ mod faults;
 mod machine;
 mod network;
 mod options;
-mod plan_and_outcome;
 mod progress_tests;
 #[path = "../support/schedule_workload.rs"]
 mod schedule_workload;
 mod scripted_fault_tests;
+mod seed_plan;
 mod simulation;
 mod stateful_client_driver;
 mod webhook_sink;
@@ -53,7 +53,7 @@ use breakage::Breakage;
 use faults::Fault;
 use machine::{CrashPoint, EPOCH_US, MAX_CLOCK_LAG_US, STEPS};
 use options::Options;
-use plan_and_outcome::{Plan, RunOutcome, RunStats};
+use seed_plan::{Plan, RunOutcome, RunStats};
 use simulation::run;
 
 /// Seeds of the default test run, few enough for an unoptimised build.

@@ -11,10 +11,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use horolog::raft::{
+use horolog::rng::SplitMix64;
+use horolog::rpc::{
     AcceptFuture, Connecting, InboundConnection, Listener, Network, PeerConnection,
 };
-use horolog::rng::SplitMix64;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Bytes that may be in flight in one direction before the writer blocks (backpressure).

@@ -1,7 +1,7 @@
 //! Checks the progress guarantee for each defect of one node, as the leader and as a follower.
 
 use crate::breakage::{Breakage, Defect, Role};
-use crate::plan_and_outcome::Plan;
+use crate::seed_plan::Plan;
 use crate::simulation::run;
 
 fn assert_progress(is_selected: fn(&Defect) -> bool) {

@@ -4,7 +4,7 @@ use horolog::raft::TimingProfile;
 
 use crate::faults::Fault;
 use crate::machine::LostFiles;
-use crate::plan_and_outcome::{Plan, SETTLED_US};
+use crate::seed_plan::{Plan, SETTLED_US};
 use crate::simulation::run;
 use crate::{assert_no_violations, links_of};
 

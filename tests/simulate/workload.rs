@@ -69,7 +69,7 @@ pub fn healthy_task(due_ms: u64) -> Value {
 /// Builds a task that must be delivered while a disk is full.
 pub fn probe(due_ms: u64) -> Value {
     basic_task(
-        crate::check::delivery_despite_full_disk::APP,
+        crate::check::full_disk::APP,
         &due_ms.to_string(),
         due_ms,
         "ok",

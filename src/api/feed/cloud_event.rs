@@ -7,8 +7,8 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 
 use crate::api::tasks::history::{EventView, event_view};
-use crate::api::wire_format::forward_compatible_parsing::FieldReader;
-use crate::api::wire_format::task_response::TaskView;
+use crate::api::types::lenient::FieldReader;
+use crate::api::types::task_view::TaskView;
 use crate::feed::FeedPosition;
 use crate::model::{News, Spec, Task, Time};
 use crate::raft::Cluster;

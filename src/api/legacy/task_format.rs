@@ -6,12 +6,12 @@ use serde_json::value::{RawValue, to_raw_value};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-use crate::api::request::legacy_route_config::Compat;
-use crate::api::wire_format::error_response::Problem;
-use crate::api::wire_format::forward_compatible_parsing::RawFields;
-use crate::api::wire_format::openapi_schemas::AnyJson;
-use crate::api::wire_format::task_request::parse_due_time;
-use crate::api::wire_format::task_target::parse_body;
+use crate::api::request::compat::Compat;
+use crate::api::types::lenient::RawFields;
+use crate::api::types::problem::Problem;
+use crate::api::types::schemas::AnyJson;
+use crate::api::types::submission::parse_due_time;
+use crate::api::types::target::parse_body;
 use crate::model::{Backoff, Body, Handled, Http, Key, Retry, Span, Spec, Target, Time, When};
 
 /// The handler method that forwards a task to an external system through a bridge. It is invoked as
@@ -267,8 +267,7 @@ mod tests {
             .parse(legacy.to_string().as_bytes())
             .unwrap();
         let new = to_v1(&Compat::default(), &legacy).unwrap();
-        let new: crate::api::wire_format::task_request::Submission =
-            serde_json::from_value(new).unwrap();
+        let new: crate::api::types::submission::Submission = serde_json::from_value(new).unwrap();
         assert_eq!(new.split().unwrap(), task.split().unwrap());
         let minimal = json!({ "appId": "shop", "url": "http://a" });
         let new = to_v1(&Compat::default(), &minimal).unwrap();

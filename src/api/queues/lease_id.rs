@@ -6,7 +6,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use crate::api::request::Api;
-use crate::api::wire_format::error_response::Problem;
+use crate::api::types::problem::Problem;
 use crate::model::{Fence, Seq, Stage, Task, Ticket, Time};
 
 /// Identifies a worker's lease on a task. Formatted as `<task sequence number>.<fencing

@@ -243,7 +243,7 @@ mod tests {
         use tower::ServiceExt as _;
         let dir = tempfile::tempdir().unwrap();
         let log = AccessLog::open(dir.path(), 1, AccessRotation::Daily).unwrap();
-        let router = crate::api::router_tests::router_with_access_log(log);
+        let router = crate::api::tests::router_with_access_log(log);
         for path in ["/uuid", "/nowhere?token=s3cret"] {
             let mut request = Request::get(path).body(Body::empty()).unwrap();
             let remote = RemoteAddr(SocketAddr::from(([127, 0, 0, 1], 9)));

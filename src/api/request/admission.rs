@@ -1,7 +1,7 @@
 //! Rejects submits that could not be delivered, or that would add to a full queue.
 
 use super::Api;
-use crate::api::wire_format::error_response::Problem;
+use crate::api::types::problem::Problem;
 use crate::model::{Handling, Http, LogEvent, NormalizedUrl, Ticket};
 
 impl Api {

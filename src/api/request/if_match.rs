@@ -7,7 +7,7 @@
 use axum::http::{HeaderMap, HeaderName, header};
 
 use super::Api;
-use crate::api::wire_format::error_response::{Kind, Problem};
+use crate::api::types::problem::{Kind, Problem};
 use crate::model::{IfMatch, Key, Seq, SubmitCondition, Task};
 
 /// A version that never matches any task or schedule.

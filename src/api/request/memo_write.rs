@@ -3,8 +3,8 @@
 
 use super::Api;
 use super::memo_limits::RejectedWrite;
-use super::propose_events::into_outcome;
-use crate::api::wire_format::error_response::{Kind, Problem};
+use super::propose::into_outcome;
+use crate::api::types::problem::{Kind, Problem};
 use crate::model::{KeepMemo, MemoKind, Outcome, Refusal};
 use crate::raft::{Busy, Cluster, ProposalClass};
 

@@ -1,26 +1,19 @@
 //! Request handling shared by all routes: authentication, authorisation, the access log, reading
 //! state and proposing events.
 
-pub(crate) mod abort_on_revocation;
 pub(crate) mod access_log;
 mod admission;
 pub(crate) mod auth;
-pub(crate) mod configured_secrets;
-pub(crate) mod cross_site;
+pub(crate) mod compat;
 pub(crate) mod if_match;
-mod isolated_routes;
-pub(crate) mod legacy_route_config;
 mod memo_limits;
 pub(crate) mod memo_write;
-pub(crate) mod permissions;
-pub(crate) mod principal_and_trace_context;
-pub(crate) mod propose_events;
+pub(crate) mod propose;
 pub(crate) mod query_validation;
-pub(crate) mod read_state;
+pub(crate) mod read;
 pub(crate) mod replace_options;
-pub(crate) mod scope;
-pub(crate) mod session_crypto;
 pub(crate) mod settings;
+pub(crate) mod submitter;
 
 use prometheus_client::registry::Registry;
 use std::sync::{Arc, OnceLock};
@@ -28,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::access_log::AccessLog;
 use self::settings::ApiSettings;
-use crate::api::wire_format::error_response::{Kind, Problem};
+use crate::api::types::problem::{Kind, Problem};
 use crate::executor::TargetView;
 use crate::executor::signing::Keyring;
 use crate::model::Clock;

@@ -7,7 +7,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use std::collections::BTreeMap;
 
-use crate::api::wire_format::url_params::Params;
+use crate::api::types::params::Params;
 
 /// Response header that marks a possibly stale local read.
 const READ_HEADER: &str = "horolog-read";

@@ -4,8 +4,8 @@ use axum::http::HeaderMap;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::if_match::submit_condition;
-use crate::api::wire_format::error_response::{Kind, Problem};
-use crate::api::wire_format::task_request::{ReplacePolicy, Submission};
+use crate::api::types::problem::{Kind, Problem};
+use crate::api::types::submission::{ReplacePolicy, Submission};
 use crate::model::{
     Level, LogEvent, Replace, RequestId, Span, Spec, Submit, SubmitCondition, SubmitIf, Upsert,
     UpsertMode, encode,

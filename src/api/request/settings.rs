@@ -1,7 +1,7 @@
 //! The API's startup configuration.
 
-use super::configured_secrets::Credential;
-use super::legacy_route_config::Compat;
+use super::auth::credential::Credential;
+use super::compat::Compat;
 use crate::model::Span;
 
 /// API settings. `docs/reference/settings.md` lists their keys and defaults.

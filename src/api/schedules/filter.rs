@@ -10,9 +10,9 @@ use tokio::time::Instant;
 use utoipa::ToSchema;
 
 use super::scans::ENTRIES_PER_BATCH;
-use super::schedule_response::schedule_status;
-use crate::api::request::scope::Scope;
-use crate::api::wire_format::error_response::Problem;
+use super::view::schedule_status;
+use crate::api::request::auth::scope::Scope;
+use crate::api::types::problem::Problem;
 use crate::model::limits::{SCHEDULE_SEARCH_TIME_MAX, SCHEDULES_READ_MAX, SCHEDULES_SEARCHED_MAX};
 use crate::model::{Schedule, Time, split_schedule_id};
 use crate::raft::Cluster;

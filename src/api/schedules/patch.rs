@@ -6,16 +6,16 @@ use axum::http::HeaderMap;
 use serde_json::value::RawValue;
 use std::sync::Arc;
 
-use super::definition_request::ScheduleDto;
-use super::resolve_id::ScheduleId;
-use super::schedule_response::{ScheduleView, definition_view};
+use super::id::ScheduleId;
+use super::request::ScheduleDto;
+use super::view::{ScheduleView, definition_view};
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
-use crate::api::request::propose_events::unexpected_outcome;
-use crate::api::wire_format::bounded_body_reader::{self, Json};
-use crate::api::wire_format::error_response::{ApiResult, Problem};
-use crate::api::wire_format::merge_patch::{MergeScope, RawObject, merge};
-use crate::api::wire_format::url_params::Params;
+use crate::api::request::propose::unexpected_outcome;
+use crate::api::types::body::{self, Json};
+use crate::api::types::merge_patch::{MergeScope, RawObject, merge};
+use crate::api::types::params::Params;
+use crate::api::types::problem::{ApiResult, Problem};
 use crate::model::{By, PutSchedule, Schedule};
 
 /// Updates the given fields of a schedule, creating a new version.
@@ -70,7 +70,7 @@ impl Api {
         let current = current.map_err(|_| unexpected_outcome())?;
         let current = RawObject::read(&current)?.without_nulls().to_string();
         let merged = merge(&current, patch.get(), MergeScope::Schedule)?;
-        let dto: ScheduleDto = bounded_body_reader::parse(merged.as_bytes())?;
+        let dto: ScheduleDto = body::parse(merged.as_bytes())?;
         let if_version = dto.version;
         let (mut definition, _) = self.validate_update(dto, &schedule.id, Some(schedule))?;
         if merged == current {

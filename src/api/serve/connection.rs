@@ -22,12 +22,12 @@ use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
 
-use super::connection_limit::{ConnectionLimiter, ConnectionPermit};
 use super::idle_timeout::{IdleBody, IdleStream};
+use super::limiter::{ConnectionLimiter, ConnectionPermit};
 use super::tls::{AcceptedStream, ServerTls};
 use crate::api::serve::Limits;
-use crate::api::wire_format::error_response::{Kind, Problem};
-use crate::raft::Duplex;
+use crate::api::types::problem::{Kind, Problem};
+use crate::rpc::Duplex;
 
 /// How long a connection may stay open if it was accepted for health checks only, because the
 /// connection limit was reached. Also how long a client gets to react to a graceful close.

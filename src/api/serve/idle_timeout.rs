@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
-use crate::api::wire_format::bounded_body_reader::BodyIdleTimeout;
+use crate::api::types::body::BodyIdleTimeout;
 
 /// Returns the Tokio runtime's time, because that is the clock that the timers use.
 #[allow(clippy::disallowed_methods)] // reason: must match the clock of Tokio's timers

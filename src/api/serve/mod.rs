@@ -4,12 +4,12 @@
 //! * Four timeouts guard against slow clients: for the first byte, the request head, the body, and
 //!   the whole connection (which also covers a client that never reads the response).
 //! * A connection that sends no requests is closed even if it sends other traffic (`connection`).
-//! * No client can take all connection slots (`connection_limit`).
+//! * No client can take all connection slots (`limiter`).
 //! * At shutdown the listener closes, and requests in flight get a grace period.
 
 mod connection;
-mod connection_limit;
 mod idle_timeout;
+mod limiter;
 pub(crate) mod tls;
 
 use axum::Router;
@@ -24,8 +24,8 @@ use tokio_util::sync::CancellationToken;
 
 use self::connection::ConnectionServer;
 pub(crate) use self::connection::RemoteAddr;
-use self::connection_limit::{ConnectionLimiter, ConnectionPermit};
 use self::tls::ServerTls;
+use limiter::{ConnectionLimiter, ConnectionPermit};
 
 /// A listening socket and its TLS configuration.
 pub struct HttpListener {
@@ -218,7 +218,7 @@ mod tests {
             "slow"
         });
         let read = post(|body: Body| async {
-            crate::api::wire_format::bounded_body_reader::read(body, 100)
+            crate::api::types::body::read(body, 100)
                 .await
                 .map(|bytes| bytes.len().to_string())
         });

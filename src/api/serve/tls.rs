@@ -10,7 +10,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use crate::model::{Span, Time};
-use crate::raft::{
+use crate::rpc::{
     TlsFileError, certificate_expiry, chain_expiry, check_validity_start, load_certified_key,
 };
 

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use super::patch::TaskPatch;
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
-use crate::api::request::propose_events::TaskWrite;
-use crate::api::wire_format::bounded_body_reader::JsonOrDefault;
-use crate::api::wire_format::error_response::{ApiResult, Kind, Problem};
-use crate::api::wire_format::task_response::TaskView;
-use crate::api::wire_format::url_params::{Params, TaskKey};
+use crate::api::request::propose::TaskWrite;
+use crate::api::types::body::JsonOrDefault;
+use crate::api::types::params::{Params, TaskKey};
+use crate::api::types::problem::{ApiResult, Kind, Problem};
+use crate::api::types::task_view::TaskView;
 use crate::model::{By, Http, Level, PurgeTask, RetryDead, Spec, Target, Task, When};
 use crate::raft::ProposalClass;
 

@@ -8,10 +8,10 @@ use utoipa::ToSchema;
 
 use super::explain::explain;
 use crate::api::request::Api;
-use crate::api::request::propose_events::json;
-use crate::api::request::read_state::task_not_found;
-use crate::api::wire_format::error_response::{ApiResult, Problem};
-use crate::api::wire_format::url_params::{Params, TaskKey};
+use crate::api::request::propose::json;
+use crate::api::request::read::task_not_found;
+use crate::api::types::params::{Params, TaskKey};
+use crate::api::types::problem::{ApiResult, Problem};
 use crate::model::{Key, NodeId, Row, RowKind, Time};
 use crate::state::TaskHistory;
 

@@ -7,11 +7,11 @@ use utoipa::ToSchema;
 
 use super::list::TaskFilterDto;
 use crate::api::request::Api;
-use crate::api::request::propose_events::json;
-use crate::api::request::scope::Scope;
-use crate::api::wire_format::error_response::ApiResult;
-use crate::api::wire_format::task_response::TaskView;
-use crate::api::wire_format::url_params::Params;
+use crate::api::request::auth::scope::Scope;
+use crate::api::request::propose::json;
+use crate::api::types::params::Params;
+use crate::api::types::problem::ApiResult;
+use crate::api::types::task_view::TaskView;
 use crate::model::limits::PAGE_MAX;
 use crate::model::{Span, Stage, Task, Time};
 use crate::state::{DELAY_BUCKETS_MS, MINUTES_KEPT, MinuteStats, TaskFilter, TimelineScan};

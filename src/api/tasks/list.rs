@@ -10,11 +10,11 @@ use utoipa::ToSchema;
 
 use super::pagination::{ListCursor, ListOrder, ListPage, list_page};
 use crate::api::request::Api;
-use crate::api::request::propose_events::json;
-use crate::api::request::scope::Scope;
-use crate::api::wire_format::error_response::{ApiResult, INDEX_HEADER, Problem};
-use crate::api::wire_format::task_response::{TaskPage, TaskView};
-use crate::api::wire_format::url_params::Params;
+use crate::api::request::auth::scope::Scope;
+use crate::api::request::propose::json;
+use crate::api::types::params::Params;
+use crate::api::types::problem::{ApiResult, INDEX_HEADER, Problem};
+use crate::api::types::task_view::{TaskPage, TaskView};
 use crate::model::limits::{LABELS_MAX, PAGE_MAX};
 use crate::model::{Key, NameKind, Stage, Time, check_label, check_queue};
 use crate::raft::Cluster;

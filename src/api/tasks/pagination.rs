@@ -3,7 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-use crate::api::wire_format::error_response::Problem;
+use crate::api::types::problem::Problem;
 use crate::model::{Key, Seq, Task, Time};
 use crate::raft::Cluster;
 use crate::state::{TaskFilter, TimelinePosition, TimelineScan};

@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 use super::patch_schema::TargetPatch;
-use crate::api::wire_format::bounded_body_reader::{self, object, optional_object};
-use crate::api::wire_format::error_response::{Kind, Problem};
-use crate::api::wire_format::merge_patch::{MergeScope, RawObject, merge};
-use crate::api::wire_format::secret_headers_on_update::unmask;
-use crate::api::wire_format::task_request::{RetryDto, parse_due_time};
-use crate::api::wire_format::task_response;
-use crate::api::wire_format::task_target::{HttpDto, TargetDto};
+use crate::api::types::body::{self, object, optional_object};
+use crate::api::types::merge_patch::{MergeScope, RawObject, merge};
+use crate::api::types::problem::{Kind, Problem};
+use crate::api::types::secret_headers::unmask;
+use crate::api::types::submission::{RetryDto, parse_due_time};
+use crate::api::types::target::{HttpDto, TargetDto};
+use crate::api::types::task_view;
 use crate::model::{Placement, Retry, Span, Spec, Target, Time, When};
 
 /// Deserialises a field as raw JSON, to distinguish `null` from an absent field.
@@ -109,7 +109,7 @@ impl TaskPatch {
         // the rest of the task's definition.
         let patch = serde_json::to_string(&self.without_due_time()).map_err(fault)?;
         let merged: PatchableSpec =
-            bounded_body_reader::parse(merge(&current, &patch, MergeScope::Task)?.as_bytes())?;
+            body::parse(merge(&current, &patch, MergeScope::Task)?.as_bytes())?;
         let mut new = Spec {
             target: merged.target.into_target()?,
             retry: merged.retry.map(RetryDto::into_retry).transpose()?,
@@ -138,17 +138,17 @@ impl PatchableSpec {
                 http: Some(HttpDto {
                     method: http.method.clone(),
                     timeout: http.timeout,
-                    ..task_response::http_dto(http.clone())?
+                    ..task_view::http_dto(http.clone())?
                 }),
                 ..TargetDto::default()
             },
             Target::Handler(handled) => TargetDto {
                 timeout: handled.timeout,
-                ..task_response::target_dto(spec.target.clone())?
+                ..task_view::target_dto(spec.target.clone())?
             },
             Target::Queue(work) => TargetDto {
                 timeout: work.timeout,
-                ..task_response::target_dto(spec.target.clone())?
+                ..task_view::target_dto(spec.target.clone())?
             },
         };
         Ok(PatchableSpec {
@@ -163,7 +163,7 @@ impl PatchableSpec {
 }
 
 fn explicit_retry(retry: &Retry) -> RetryDto {
-    let with_defaults = task_response::retry_dto(retry);
+    let with_defaults = task_view::retry_dto(retry);
     RetryDto {
         attempts: retry.attempts,
         backoff: with_defaults.backoff.filter(|_| retry.backoff.is_some()),
@@ -177,8 +177,8 @@ fn explicit_retry(retry: &Retry) -> RetryDto {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::wire_format::bounded_body_reader::parse;
-    use crate::api::wire_format::task_request::Submission;
+    use crate::api::types::body::parse;
+    use crate::api::types::submission::Submission;
     use crate::model::{Backoff, Body};
 
     fn patched(patch: &str) -> Spec {

@@ -8,7 +8,7 @@ use utoipa::openapi::schema::{Object, ObjectBuilder, OneOfBuilder, SchemaType, T
 use utoipa::openapi::{Ref, RefOr, Schema};
 use utoipa::{PartialSchema, ToSchema};
 
-use crate::api::wire_format::task_target::{HttpDto, TargetDto};
+use crate::api::types::target::{HttpDto, TargetDto};
 
 pub struct TargetPatch;
 

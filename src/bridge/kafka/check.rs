@@ -6,14 +6,14 @@ use rdkafka::consumer::BaseConsumer;
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use rdkafka::util::Timeout;
 
-use super::client_config_and_metadata::{
+use super::client::{
     Detached, PRODUCER_DEFAULTS, REQUEST_TIMEOUT, config, is_unacceptable, partitions,
 };
 use super::dead_letters::DeadLetterTopic;
 use super::probe::Probe;
 use super::source::to_record;
 use crate::bridge::error::KafkaBridgeError;
-use crate::bridge::record_ids::Record;
+use crate::bridge::record::id::Record;
 use crate::bridge::settings::{Client, KafkaTopic, KafkaTopics};
 
 /// How far from a partition's end to look for a record. The last offsets may be transaction markers.

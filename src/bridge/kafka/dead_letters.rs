@@ -8,12 +8,10 @@ use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use rdkafka::util::Timeout;
 
-use super::client_config_and_metadata::{
-    Detached, PRODUCER_DEFAULTS, REQUEST_TIMEOUT, config, is_unacceptable,
-};
+use super::client::{Detached, PRODUCER_DEFAULTS, REQUEST_TIMEOUT, config, is_unacceptable};
 use super::probe::Probe;
 use crate::bridge::error::{ConfigError, KafkaBridgeError};
-use crate::bridge::record_ids::SourceRecord;
+use crate::bridge::record::id::SourceRecord;
 use crate::bridge::settings::KafkaTopics;
 use crate::bridge::source_loop::DeadLetter;
 

@@ -6,13 +6,13 @@
 //! tools that monitor lag.
 
 mod check;
-mod client_config_and_metadata;
+mod client;
 mod dead_letters;
-mod feed_and_task_producers;
 mod probe;
+mod producers;
 mod source;
 mod start_offsets;
 
 pub use check::{check_destination, check_source, create_dead_letter_topic};
-pub use feed_and_task_producers::{KafkaSink, KafkaTarget};
+pub use producers::{KafkaSink, KafkaTarget};
 pub use source::KafkaSource;

@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use super::client_config_and_metadata::{CONSUMER_DEFAULTS, REQUEST_TIMEOUT, config, partitions};
+use super::client::{CONSUMER_DEFAULTS, REQUEST_TIMEOUT, config, partitions};
 use crate::api::bridges::TopicAnchor;
 use crate::bridge::error::KafkaBridgeError;
-use crate::bridge::record_ids::{SourceRecord, fingerprint};
+use crate::bridge::record::id::{SourceRecord, fingerprint};
 use crate::bridge::settings::KafkaTopics;
 use crate::model::Time;
 

@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-use super::client_config_and_metadata::{CONSUMER_DEFAULTS, Detached, config};
+use super::client::{CONSUMER_DEFAULTS, Detached, config};
 use super::dead_letters::DeadLetterTopic;
 use super::probe::{Probe, partition_name, to_source_record};
 use super::start_offsets::{Start, TopicPosition, locate};
+use crate::bridge::claim::{BridgeClaim, StopReason};
 use crate::bridge::error::KafkaBridgeError;
-use crate::bridge::ownership_and_offsets::{BridgeClaim, StopReason};
-use crate::bridge::record_ids::{Record, SourceRecord};
+use crate::bridge::record::id::{Record, SourceRecord};
 use crate::bridge::seek::Seek;
 use crate::bridge::settings::KafkaTopics;
 use crate::bridge::source_loop::{self, BATCH_BYTES, DeadLetter};

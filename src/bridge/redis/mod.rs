@@ -5,12 +5,12 @@
 //! * a target that pushes due tasks to a list.
 
 mod connection;
-mod list_source_and_target;
+mod list;
 mod sentinel;
 mod sinks;
-mod stream_commands;
+mod stream;
 mod stream_source;
 
-pub use list_source_and_target::{ListSource, ListTarget};
+pub use list::{ListSource, ListTarget};
 pub use sinks::{StageMirror, StreamSink};
 pub use stream_source::StreamSource;

@@ -8,11 +8,11 @@ use redis::cmd;
 use std::collections::BTreeMap;
 
 use super::connection::RedisConnection;
-use super::stream_commands::{Entry, EntryId, Stream, StreamInfo};
+use super::stream::{Entry, EntryId, Stream, StreamInfo};
 use crate::api::bridges::ReaderState;
+use crate::bridge::claim::{BridgeClaim, StopReason};
 use crate::bridge::error::RedisBridgeError;
-use crate::bridge::ownership_and_offsets::{BridgeClaim, StopReason};
-use crate::bridge::record_ids::{Record, SourceRecord};
+use crate::bridge::record::id::{Record, SourceRecord};
 use crate::bridge::seek::Seek;
 use crate::bridge::settings::{Begin, RedisStream};
 use crate::bridge::source_loop::{self, DeadLetter, FIRST_BATCH, next_batch_size};

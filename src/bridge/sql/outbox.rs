@@ -11,12 +11,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::connection::{SqlConnection, text_at};
+use super::dead_letters::{DeadLetterTable, Letter};
 use super::dialect::Dialect;
-use super::outbox_dead_letters::{DeadLetterTable, Letter};
 use super::outbox_table::{OutboxRow, OutboxTable};
+use crate::bridge::claim::{BridgeClaim, StopReason, poll_delay};
 use crate::bridge::error::SqlError;
-use crate::bridge::ownership_and_offsets::{BridgeClaim, StopReason, poll_delay};
-use crate::bridge::record_ids::{Record, SourceRecord};
+use crate::bridge::record::id::{Record, SourceRecord};
 use crate::bridge::settings::SqlOutbox;
 use crate::bridge::source_loop::{self, DeadLetter, FIRST_BATCH, next_batch_size};
 

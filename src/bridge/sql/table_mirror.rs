@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::connection::{Param, SqlConnection, text_at};
 use super::dialect::Dialect;
+use crate::bridge::claim::StopReason;
 use crate::bridge::error::SqlError;
-use crate::bridge::ownership_and_offsets::StopReason;
 use crate::bridge::settings::SqlTable;
 use crate::bridge::sink::{Sink, SinkEvent};
 use crate::model::{Key, News, Spec, Task, Time};

@@ -2,7 +2,7 @@
 
 mod ordered_backlogs;
 mod restore;
-mod resume_after_restore;
+mod resume;
 mod save;
 mod save_offline;
 
@@ -15,9 +15,9 @@ use tokio::runtime::Handle;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::spawn_blocking;
 
-use super::api_client::{ApiClient, RemoteCommand};
-use super::dev_cluster::WorkDir;
-use super::terminal_output::{plural, print_data, print_line, print_note};
+use super::client::{ApiClient, RemoteCommand};
+use super::dev::WorkDir;
+use super::output::{plural, print_data, print_line, print_note};
 use crate::node::backups::Place;
 use crate::state::{BackupHeader, BackupReader, RedbStore, State};
 
@@ -53,7 +53,7 @@ pub enum BackupCommand {
     /// All applications and schedules stay paused until you run `horolog backup resume`.
     Restore(restore::RestoreArgs),
     /// Resumes the tasks and schedules of a restored cluster.
-    Resume(resume_after_restore::ResumeArgs),
+    Resume(resume::ResumeArgs),
 }
 
 /// Runs a `backup` subcommand, removing its temporary files on SIGINT or SIGTERM.
@@ -94,9 +94,7 @@ async fn execute(RemoteCommand { verb, remote }: RemoteCommand<BackupCommand>) -
             )
         }
         BackupCommand::Restore(args) => restore::run(&args, json).await,
-        BackupCommand::Resume(args) => {
-            resume_after_restore::run(&ApiClient::new(&remote)?, &args).await
-        }
+        BackupCommand::Resume(args) => resume::run(&ApiClient::new(&remote)?, &args).await,
     }
 }
 

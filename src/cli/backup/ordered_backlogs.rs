@@ -5,7 +5,7 @@ use http::StatusCode;
 use serde_json::Value;
 
 use crate::api::response_types::{EndpointPage, Queues};
-use crate::cli::api_client::{ApiClient, RequestRejected, api_path};
+use crate::cli::client::{ApiClient, RequestRejected, api_path};
 use crate::model::limits::PAGE_MAX;
 
 /// Names an endpoint or a queue with ordered keys in which `app` has due tasks, if there is one.

@@ -8,8 +8,8 @@ use tokio::task::spawn_blocking;
 
 use super::{open, print_data, print_line, print_note};
 use crate::api::TOKEN_MEMO_PREFIX;
-use crate::cli::terminal_output::{plural, print_table};
-use crate::executor::endpoint_credentials::{Credentials, StoredSecret};
+use crate::cli::output::{plural, print_table};
+use crate::executor::credentials::{Credentials, StoredSecret};
 use crate::executor::signing::{self, MasterKeys};
 use crate::model::{Clock as _, Endpoint, NodeId, Time};
 use crate::node::backups::{Place, RestoreStaging};

@@ -11,9 +11,9 @@ use std::pin::pin;
 use tokio::task::spawn_blocking;
 
 use super::{check, is_stdio, print_contents, save_offline, scratch_dir, scratch_hint};
-use crate::cli::api_client::{ApiClient, BodyStream};
-use crate::cli::cluster_commands::JOB_TIMEOUT;
-use crate::cli::terminal_output::print_data;
+use crate::cli::client::{ApiClient, BodyStream};
+use crate::cli::cluster::JOB_TIMEOUT;
+use crate::cli::output::print_data;
 use crate::node::backups::{Place, backup_chunks, reader};
 use crate::state::{BackupHeader, BackupReader};
 

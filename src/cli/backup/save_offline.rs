@@ -7,7 +7,7 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::Path;
 
-use crate::cli::terminal_output::{plural, print_note};
+use crate::cli::output::{plural, print_note};
 use crate::log::{Identity, check_directory};
 use crate::raft::{self, BackupCoverage};
 use crate::state::BackupEncoder;

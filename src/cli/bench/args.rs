@@ -4,10 +4,10 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 
-use super::load_generator::workload::Workload;
+use super::load::workload::Workload;
 use super::scenarios::backlog_isolation::Obstacle;
 use super::scenarios::failover::LeaderFault;
-use super::scenarios::resource_usage_plateau;
+use super::scenarios::plateau;
 use crate::model::Span;
 
 /// Largest `--prefill`; task ids have room for ten times as many.
@@ -106,10 +106,10 @@ pub struct BenchArgs {
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub minutes: u32,
     /// How long nodes keep finished tasks in the `plateau` benchmark.
-    #[arg(long, value_name = "DURATION", default_value = resource_usage_plateau::RETENTION, value_parser = Span::parse)]
+    #[arg(long, value_name = "DURATION", default_value = plateau::RETENTION, value_parser = Span::parse)]
     pub retention: Span,
     /// How long nodes keep the histories of finished tasks in the `plateau` benchmark.
-    #[arg(long, value_name = "DURATION", default_value = resource_usage_plateau::HISTORY, value_parser = Span::parse)]
+    #[arg(long, value_name = "DURATION", default_value = plateau::HISTORY, value_parser = Span::parse)]
     pub history: Span,
     /// In `plateau`, cancel this percentage of the tasks halfway to their due time, like order
     /// timeouts.

@@ -12,9 +12,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
+use super::receiver::{OK_RESPONSE, request_length};
 use super::server_thread::ServerThread;
-use super::wait_until::sleep_until;
-use super::webhook_receiver::{OK_RESPONSE, request_length};
+use super::wait::sleep_until;
 
 const REJECTION: &[u8] = b"HTTP/1.1 429 Too Many Requests\r\ncontent-length: 0\r\n\r\n";
 

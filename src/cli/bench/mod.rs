@@ -20,37 +20,36 @@
 
 mod args;
 mod baselines;
-mod cluster_under_test;
+mod cluster;
 mod counting_receiver;
-mod latency_histogram;
-mod load_generator;
-mod metrics_parser;
-mod peer_delay_relay;
+mod histogram;
+mod load;
+mod metrics;
+mod receiver;
+mod relay;
 mod report;
 mod scenarios;
 mod server_thread;
-mod wait_until;
-mod webhook_receiver;
+mod wait;
 
 use anyhow::{Context as _, Result, bail};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::dev_cluster::WorkDir;
-use super::print_table::enable_wide;
-use super::terminal_output::{plural, print_data, print_note};
+use super::dev::WorkDir;
+use super::output::table::enable_wide;
+use super::output::{plural, print_data, print_note};
 use args::Scenario;
-use baselines::minimal_http_server;
-use cluster_under_test::BenchCluster;
-use load_generator::request_template::UNREACHABLE_URL;
-use load_generator::{Load, LoadStats};
-use report::progress_bar::BenchProgress;
-use report::task_accounting::TaskAccounting;
+use baselines::bare_server;
+use cluster::BenchCluster;
+use load::request_template::UNREACHABLE_URL;
+use load::{Load, LoadStats};
+use report::accounting::TaskAccounting;
+use report::progress::BenchProgress;
 use report::{BenchReport, Measurement};
 use scenarios::{
-    backlog_growth, backlog_isolation, batch_submit, crash_recovery, delivery_lateness,
-    delivery_limits, failover, fairness, load_distribution, many_schedules, resource_cost,
-    resource_usage_plateau, scale_out, single_submit, thundering_herd, worker_queue,
+    backlog_growth, backlog_isolation, batch, cost, failover, fairness, herd, lateness, limits,
+    plateau, queue, recover, scale_out, schedules, spread, submit,
 };
 
 pub use args::BenchArgs;
@@ -77,7 +76,7 @@ struct BenchRun {
 /// Fails if a measurement fails or the run is invalid.
 pub fn run(args: &BenchArgs) -> Result<()> {
     if args.what.contains(&Scenario::Answer) {
-        return minimal_http_server::serve();
+        return bare_server::serve();
     }
     args.validate()?;
     let parent = args.dir.clone().unwrap_or_else(std::env::temp_dir);
@@ -125,23 +124,23 @@ impl BenchRun {
     fn run_scenario(&mut self, what: Scenario) -> Result<()> {
         match what {
             Scenario::Floors => baselines::run(self),
-            Scenario::Submit => single_submit::run(self),
-            Scenario::Batch => batch_submit::run(self),
-            Scenario::Lateness => delivery_lateness::run(self),
-            Scenario::Cost => resource_cost::run(self),
+            Scenario::Submit => submit::run(self),
+            Scenario::Batch => batch::run(self),
+            Scenario::Lateness => lateness::run(self),
+            Scenario::Cost => cost::run(self),
             Scenario::Growth => backlog_growth::run(self, backlog_growth::BacklogMetric::Growth),
             Scenario::Memory => backlog_growth::run(self, backlog_growth::BacklogMetric::Memory),
-            Scenario::Recover => crash_recovery::run(self),
+            Scenario::Recover => recover::run(self),
             Scenario::Failover => failover::run(self),
-            Scenario::Plateau => resource_usage_plateau::run(self),
-            Scenario::Spread => load_distribution::run(self),
+            Scenario::Plateau => plateau::run(self),
+            Scenario::Spread => spread::run(self),
             Scenario::Fair => fairness::run(self),
             Scenario::Far => scale_out::run(self),
-            Scenario::Herd => thundering_herd::run(self),
-            Scenario::Queue => worker_queue::run(self),
+            Scenario::Herd => herd::run(self),
+            Scenario::Queue => queue::run(self),
             Scenario::Isolate => backlog_isolation::run(self),
-            Scenario::Limits => delivery_limits::run(self),
-            Scenario::Schedules => many_schedules::run(self),
+            Scenario::Limits => limits::run(self),
+            Scenario::Schedules => schedules::run(self),
             Scenario::Answer => Ok(()),
         }
     }

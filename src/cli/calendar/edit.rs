@@ -8,14 +8,14 @@ use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
-use super::holiday_file::{self, FormatArgs};
+use super::holidays::{self, FormatArgs};
 use super::{ABSENT_VERSION, print_warning, put};
 use crate::api::response_types::{CalendarDto, CalendarView};
 use crate::calendar::{Calendar, DayRange, DaySet};
-use crate::cli::api_client::{ApiClient, api_path, is_rejected};
-use crate::cli::flag_and_file_input::read_bytes;
+use crate::cli::client::{ApiClient, api_path, is_rejected};
+use crate::cli::input::read_bytes;
+use crate::cli::output::{cell, print_data, print_line, print_note};
 use crate::cli::read_back;
-use crate::cli::terminal_output::{cell, print_data, print_line, print_note};
 use crate::model::Clock as _;
 use crate::node::SystemClock;
 
@@ -54,7 +54,7 @@ pub async fn import(server: &ApiClient, args: ImportArgs) -> Result<()> {
     let today = TimeZone::UTC.to_datetime(now).date();
     let mut files = Vec::new();
     for path in &args.files {
-        let file = holiday_file::parse(&read_bytes(path)?, &args.format, zone.clone(), today);
+        let file = holidays::parse(&read_bytes(path)?, &args.format, zone.clone(), today);
         let mut file = file.with_context(|| path.display().to_string())?;
         for note in &file.notes {
             print_note(&format!("{}: {note}", path.display()));

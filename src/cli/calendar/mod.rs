@@ -1,7 +1,7 @@
 //! `horolog calendar`: manages holidays and freeze periods shared by schedules.
 
 mod edit;
-mod holiday_file;
+mod holidays;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
@@ -10,9 +10,9 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 use std::path::PathBuf;
 
-use super::api_client::{ApiClient, ApiRequest, ApiResponse, RemoteCommand, api_path, is_rejected};
+use super::client::{ApiClient, ApiRequest, ApiResponse, RemoteCommand, api_path, is_rejected};
 use super::json_file::{JsonFile, with_line};
-use super::terminal_output::{cell, print_fields, print_note, print_rows};
+use super::output::{cell, print_fields, print_note, print_rows};
 use super::{UsageError, read_back};
 use crate::api::response_types::{
     CalendarDto, CalendarList, CalendarVersions, CalendarView, FreezeDto,

@@ -1,6 +1,6 @@
 //! `horolog endpoint`: manages the delivery policies for URL prefixes.
 
-mod setting_flags;
+mod flags;
 
 use anyhow::{Result, bail};
 use clap::Subcommand;
@@ -8,10 +8,10 @@ use http::{Method, StatusCode};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::api_client::{ApiClient, ApiResponse, RemoteCommand, RequestRejected, api_path};
-use super::terminal_output::{cell, plural, print_fields, print_line, print_note, print_rows};
+use super::client::{ApiClient, ApiResponse, RemoteCommand, RequestRejected, api_path};
+use super::output::{cell, plural, print_fields, print_line, print_note, print_rows};
 use crate::api::response_types::{EndpointPage, EndpointView};
-use setting_flags::SettingFlags;
+use flags::SettingFlags;
 
 #[derive(Debug, Subcommand)]
 pub enum EndpointCommand {

@@ -1,6 +1,6 @@
 //! `horolog notification`: manages notification rules.
 
-mod setting_flags;
+mod flags;
 
 use anyhow::{Result, anyhow, bail};
 use clap::Subcommand;
@@ -9,12 +9,12 @@ use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::api_client::{ApiClient, ApiResponse, RemoteCommand, api_path, is_rejected};
+use super::client::{ApiClient, ApiResponse, RemoteCommand, api_path, is_rejected};
 use super::json_file::{JsonFile, child, with_line};
-use super::terminal_output::{cell, print_fields, print_line, print_note, print_rows};
+use super::output::{cell, print_fields, print_line, print_note, print_rows};
 use crate::api::RawObject;
 use crate::api::response_types::{RuleList, RuleView, TaskAttempts, TaskView};
-use setting_flags::SettingFlags;
+use flags::SettingFlags;
 
 const TEST_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Enough polls to outlast the timeout of the test's attempt.

@@ -1,7 +1,7 @@
 //! `horolog schedule update --dry-run`: summarises which occurrences would differ.
 
 use crate::api::response_types::{DifferenceView, ScheduleDryRun};
-use crate::cli::terminal_output::{plural, print_line, print_note};
+use crate::cli::output::{plural, print_line, print_note};
 use crate::model::Time;
 
 /// Maximum number of occurrences shown per list. `--json` has more.

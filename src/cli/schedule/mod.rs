@@ -1,13 +1,15 @@
 //! `horolog schedule`: creates, inspects and updates schedules.
 
-mod definition_flags;
+pub(crate) mod audit;
+mod definition;
 mod dry_run;
 mod files;
-mod list_and_bulk;
-mod next_occurrences;
-mod print_details_and_forecast;
-mod run_history;
-mod timezone_diff;
+mod history;
+pub(crate) mod limits;
+mod next;
+mod selection;
+mod show;
+mod tz_diff;
 
 use anyhow::Result;
 use clap::Subcommand;
@@ -15,18 +17,18 @@ use http::Method;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::api_client::{ApiClient, RemoteCommand, SCAN_TIMEOUT, api_path};
+use super::client::{ApiClient, RemoteCommand, SCAN_TIMEOUT, api_path};
 use super::json_file::child;
 use super::read_back::{self, check_masked_headers};
 use crate::api::response_types::ScheduleView;
 use crate::model::{Span, Time, schedule_id};
-use definition_flags::DefinitionArgs;
+use definition::DefinitionArgs;
 use dry_run::print_dry_run;
-use list_and_bulk::{ScheduleBulkArgs, ScheduleFilterArgs, bulk, list};
-use next_occurrences::{NextArgs, print_next_occurrences};
-use print_details_and_forecast::{print_forecast, print_schedule, print_versions};
-use run_history::{print_created_runs, show_run_history, show_runs};
-use timezone_diff::tz_diff;
+use history::{print_created_runs, show_run_history, show_runs};
+use next::{NextArgs, print_next_occurrences};
+use selection::{ScheduleBulkArgs, ScheduleFilterArgs, bulk, list};
+use show::{print_forecast, print_schedule, print_versions};
+use tz_diff::tz_diff;
 
 #[derive(Debug, Subcommand)]
 pub enum ScheduleCommand {

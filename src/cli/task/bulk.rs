@@ -8,11 +8,11 @@ use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
 use super::list::TaskFilterArgs;
-use super::update_and_retry::parse_set_flag;
+use super::update::parse_set_flag;
 use crate::api::response_types::BulkProgress;
-use crate::cli::api_client::ApiClient;
-use crate::cli::bulk_action_output::{api_action, print_counts, print_skipped};
-use crate::cli::terminal_output::print_note;
+use crate::cli::client::ApiClient;
+use crate::cli::output::bulk::{api_action, print_counts, print_skipped};
+use crate::cli::output::print_note;
 
 #[derive(Debug, Args)]
 pub struct TaskBulkArgs {

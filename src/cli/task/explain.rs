@@ -7,8 +7,8 @@ use super::TaskNameArgs;
 use super::history::print_purged_heading;
 use super::list::{ListArgs, TaskFilterArgs, fetch_page};
 use crate::api::response_types::{Explanation, WindowExplanation};
-use crate::cli::api_client::ApiClient;
-use crate::cli::terminal_output::{escape_inline, print_line, print_note};
+use crate::cli::client::ApiClient;
+use crate::cli::output::{escape_inline, print_line, print_note};
 use crate::model::Span;
 
 #[derive(Debug, Args)]

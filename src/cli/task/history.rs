@@ -1,7 +1,7 @@
 //! Prints the events and attempts of a task, and of earlier tasks with the same id.
 
 use crate::api::response_types::{PurgeInfo, TaskAttempts, TaskEvents};
-use crate::cli::terminal_output::{cell, print_line, print_rows, stored_cell};
+use crate::cli::output::{cell, print_line, print_rows, stored_cell};
 
 /// Prints the output of `task events`.
 pub fn print_events(history: &TaskEvents) {

@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 
 use super::show::describe_target;
 use crate::api::response_types::TaskView;
-use crate::cli::api_client::{ApiClient, ApiRequest};
-use crate::cli::flag_and_file_input::parse_label_filter;
-use crate::cli::terminal_output::{cell, plural, print_data, print_note, print_rows, stored_cell};
+use crate::cli::client::{ApiClient, ApiRequest};
+use crate::cli::input::parse_label_filter;
+use crate::cli::output::{cell, plural, print_data, print_note, print_rows, stored_cell};
 
 /// Filter that selects tasks.
 #[derive(Debug, Default, Args)]
@@ -159,7 +159,7 @@ pub async fn list(server: &ApiClient, args: ListArgs) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::api_client::ClientArgs;
+    use crate::cli::client::ClientArgs;
 
     #[test]
     fn builds_query_from_filters() {

@@ -6,16 +6,16 @@ mod history;
 mod list;
 mod show;
 mod submit;
-mod tail_events;
-mod update_and_retry;
+mod tail;
+mod update;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use http::Method;
 use serde_json::{Value, json};
 
-use super::api_client::{ApiClient, ApiRequest, RemoteCommand, api_path};
-use super::terminal_output::print_line;
+use super::client::{ApiClient, ApiRequest, RemoteCommand, api_path};
+use super::output::print_line;
 use crate::api::response_types::{TaskStats, TaskView};
 use crate::model::{Span, Stage};
 use bulk::{TaskBulkArgs, bulk};
@@ -23,8 +23,8 @@ use explain::{ExplainArgs, explain};
 use list::{ListArgs, list};
 use show::{parse_task, print_task};
 use submit::SubmitArgs;
-use tail_events::{TailArgs, tail};
-use update_and_retry::{RetryArgs, UpdateArgs};
+use tail::{TailArgs, tail};
+use update::{RetryArgs, UpdateArgs};
 
 #[derive(Debug, Subcommand)]
 pub enum TaskCommand {

@@ -6,8 +6,8 @@ use serde_json::value::RawValue;
 
 use crate::api::display_outcome;
 use crate::api::response_types::{TargetDto, TaskView};
-use crate::cli::api_client::ApiResponse;
-use crate::cli::terminal_output::{cell, escape_inline, print_fields, stored_cell};
+use crate::cli::client::ApiResponse;
+use crate::cli::output::{cell, escape_inline, print_fields, stored_cell};
 
 const NAME_WIDTH: usize = 12;
 

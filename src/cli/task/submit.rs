@@ -8,8 +8,8 @@ use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use crate::cli::api_client::{ApiClient, ApiResponse};
-use crate::cli::flag_and_file_input::parse_pairs;
+use crate::cli::client::{ApiClient, ApiResponse};
+use crate::cli::input::parse_pairs;
 use crate::cli::json_file::{JsonFile, with_line};
 use crate::cli::read_back;
 use crate::model::{Placement, Span, Time};

@@ -1,6 +1,6 @@
 //! The description of a form: its API request, and the fields of that request that it shows.
 
-use crate::console::api_client::{PageResult, VisitorRole};
+use crate::console::client::{PageResult, VisitorRole};
 
 /// A form. Its texts and paths may contain placeholders such as `{id}`, which are filled from the
 /// page's query and from the form's own fields.

@@ -35,7 +35,7 @@ use self::definition::Form;
 use self::draft::{Draft, FieldErrors, Stored, VERSION_FIELD};
 use self::error_location::{locate, without_position};
 use self::render::Feedback;
-use super::api_client::{ApiFailure, PageResult, Visitor};
+use super::client::{ApiFailure, PageResult, Visitor};
 use super::layout::components::{build_url, url_encode};
 use super::layout::json_text::text_or_json;
 use super::layout::page;

@@ -8,7 +8,7 @@ use super::Editor;
 use super::definition::{Section, Style};
 use super::draft::FieldErrors;
 use super::error_location::without_position;
-use crate::console::api_client::{ApiFailure, parse_response};
+use crate::console::client::{ApiFailure, parse_response};
 use crate::console::layout::components::relative_time;
 use crate::model::Time;
 

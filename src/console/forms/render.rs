@@ -5,7 +5,7 @@ use maud::{Markup, html};
 use super::definition::{Field, Form, Kind, Section, Style};
 use super::draft::{Draft, FieldErrors, SHOWN_PREFIX, VERSION_FIELD, text_hash};
 use crate::calendar::zone_names;
-use crate::console::api_client::Visitor;
+use crate::console::client::Visitor;
 use crate::console::layout::components::error_message;
 use crate::console::submission::FormFields;
 

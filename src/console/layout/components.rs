@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use super::asset_url;
 use super::json_text::indent;
-use crate::console::api_client::{Visitor, VisitorRole};
+use crate::console::client::{Visitor, VisitorRole};
 use crate::model::{Span, Time};
 
 pub fn error_message(detail: &str) -> Markup {

@@ -13,7 +13,7 @@ use axum::response::{Html, IntoResponse, Response};
 use maud::{DOCTYPE, Markup, html};
 
 use self::components::error_message;
-use super::api_client::{ApiFailure, PageResult, Visitor};
+use super::client::{ApiFailure, PageResult, Visitor};
 use crate::api::display_principal;
 use crate::model::Time;
 

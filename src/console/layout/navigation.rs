@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use crate::console::api_client::{Visitor, VisitorRole};
+use crate::console::client::{Visitor, VisitorRole};
 use crate::console::forms::parent_page;
 
 /// A page's label, path and required role.

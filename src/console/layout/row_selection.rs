@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 use super::components::build_url;
-use crate::console::api_client::Visitor;
+use crate::console::client::Visitor;
 use crate::console::submission::FormFields;
 
 /// Stands for a selected row's key in the path of an API request.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use crate::api::display_principal;
 use crate::api::response_types::{AppStats, AppView, Apps, TaskStats};
-use crate::console::api_client::{ConsoleClient, PageResult, Visitor, VisitorRole};
+use crate::console::client::{ConsoleClient, PageResult, Visitor, VisitorRole};
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
     ActionButton, build_url, count_cell, optional, status_badge, table, url_encode,

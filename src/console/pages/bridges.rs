@@ -4,7 +4,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 
 use crate::api::response_types::Bridges;
-use crate::console::api_client::{PageResult, Visitor, VisitorRole};
+use crate::console::client::{PageResult, Visitor, VisitorRole};
 use crate::console::layout::components::{
     ActionButton, count_cell, format_count, optional, status_badge, table, url_encode,
 };

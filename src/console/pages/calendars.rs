@@ -5,7 +5,7 @@ use maud::{Markup, html};
 
 use crate::api::display_principal;
 use crate::api::response_types::{CalendarDto, CalendarList, CalendarView};
-use crate::console::api_client::{PageResult, Visitor, VisitorRole};
+use crate::console::client::{PageResult, Visitor, VisitorRole};
 use crate::console::forms::form_link;
 use crate::console::layout::components::{ActionButton, table, time_with_relative, url_encode};
 use crate::console::layout::page;

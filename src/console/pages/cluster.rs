@@ -5,7 +5,7 @@ use maud::{Markup, html};
 use std::collections::BTreeMap;
 
 use crate::api::response_types::{ClusterDto, NodeDto};
-use crate::console::api_client::{PageResult, Visitor, VisitorRole};
+use crate::console::client::{PageResult, Visitor, VisitorRole};
 use crate::console::layout::components::{
     ActionButton, count_cell, format_duration, icon, panel, status_badge, summary_list, table,
 };

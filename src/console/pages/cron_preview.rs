@@ -5,8 +5,8 @@ use axum::response::Response;
 use maud::{Markup, html};
 
 use crate::calendar::{DayRule, Effect, Plan, PlanError, PlanSpec, Reading, preview, zone_names};
-use crate::console::api_client::Visitor;
 use crate::console::charts::run_calendar::{CalendarData, ZoneClock, render_calendar};
+use crate::console::client::Visitor;
 use crate::console::layout::components::{error_message, panel, table, time_with_relative};
 use crate::console::layout::page;
 use crate::console::submission::FormFields;

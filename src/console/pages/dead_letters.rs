@@ -9,7 +9,7 @@ use serde_json::json;
 use super::task_list::stage_count;
 use crate::api::display_text;
 use crate::api::response_types::{ErrorGroupList, ErrorGroupView, TaskStats};
-use crate::console::api_client::{PageResult, Visitor, VisitorRole};
+use crate::console::client::{PageResult, Visitor, VisitorRole};
 use crate::console::layout::components::{
     ActionButton, build_url, count_cell, format_count, relative_time, table, task_link,
 };

@@ -5,7 +5,7 @@ use maud::{Markup, html};
 use std::cmp::Reverse;
 
 use crate::api::response_types::Targets;
-use crate::console::api_client::{PageResult, Visitor};
+use crate::console::client::{PageResult, Visitor};
 use crate::console::layout::components::{count_cell, status_badge, table};
 use crate::console::layout::page;
 

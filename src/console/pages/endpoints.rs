@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use super::applications;
 use super::queues::format_limit;
 use crate::api::response_types::{EndpointPage, EndpointView};
-use crate::console::api_client::{PageResult, Visitor, VisitorRole};
+use crate::console::client::{PageResult, Visitor, VisitorRole};
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
     ActionButton, build_url, count_cell, error_message, format_duration, relative_time,

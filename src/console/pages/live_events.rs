@@ -9,7 +9,7 @@ use maud::{Markup, html};
 use std::time::Duration;
 
 use crate::api::response_types::TaskStats;
-use crate::console::api_client::{ApiFailure, PageResult, Visitor};
+use crate::console::client::{ApiFailure, PageResult, Visitor};
 use crate::console::layout::components::{build_url, error_message};
 use crate::console::layout::page;
 use crate::console::submission::FormFields;

@@ -5,7 +5,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 
 use crate::api::response_types::{RuleList, RuleView};
-use crate::console::api_client::{Visitor, VisitorRole};
+use crate::console::client::{Visitor, VisitorRole};
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
     ActionButton, build_url, error_message, relative_time, status_badge, table, task_link,

@@ -10,8 +10,8 @@ use crate::api::response_types::{
     AppView, Apps, ClusterDto, ErrorGroupList, ErrorGroupView, Explanation, ForecastView,
     LatenessHistogram, OverdueTasks, TargetStatusDto, Targets, TaskStats, TaskView,
 };
-use crate::console::api_client::{ConsoleClient, PageResult, Visitor};
 use crate::console::charts::{forecast, lateness_heat_map};
+use crate::console::client::{ConsoleClient, PageResult, Visitor};
 use crate::console::layout::components::{
     absolute_time, count_cell, explain_sentence, format_count, optional, panel, relative_time,
     status_badge, table, task_link, time_with_relative, url_encode,

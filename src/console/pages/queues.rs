@@ -4,7 +4,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 
 use crate::api::response_types::{BlockedBy, OpenEnum, QueueSettings, QueueView, Queues, Workers};
-use crate::console::api_client::{PageResult, Visitor, VisitorRole};
+use crate::console::client::{PageResult, Visitor, VisitorRole};
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
     ActionButton, build_url, count_cell, panel, status_badge, table, time_with_relative, url_encode,

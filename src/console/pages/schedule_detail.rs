@@ -11,10 +11,10 @@ use crate::api::response_types::{
     NextOccurrences, OccurrenceView, RunHistoryPage, ScheduleTargetView, ScheduleView, VersionList,
 };
 use crate::api::{display_principal, display_text};
-use crate::console::api_client::{ConsoleClient, PageResult, Visitor, VisitorRole, parse_response};
 use crate::console::charts::run_calendar::{
     CalendarData, CalendarScale, ZoneClock, render_calendar,
 };
+use crate::console::client::{ConsoleClient, PageResult, Visitor, VisitorRole, parse_response};
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
     ActionButton, absolute_time_text, build_url, format_count, panel, raw_json, status_badge,

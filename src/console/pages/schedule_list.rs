@@ -6,9 +6,9 @@ use maud::{Markup, html};
 use serde_json::Value;
 
 use crate::api::response_types::{ListedSchedule, SchedulePage, ScheduleView};
-use crate::console::api_client::{PageResult, Visitor, VisitorRole};
 use crate::console::bulk_actions::bulk_filter;
 use crate::console::charts::run_calendar::outcome_strip;
+use crate::console::client::{PageResult, Visitor, VisitorRole};
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
     ActionButton, build_url, error_message, format_count, optional, status_badge, table,

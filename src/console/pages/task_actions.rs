@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use serde_json::Value;
 
-use crate::console::api_client::{Visitor, VisitorRole};
+use crate::console::client::{Visitor, VisitorRole};
 use crate::console::layout::components::ActionButton;
 use crate::console::layout::row_selection::RowAction;
 

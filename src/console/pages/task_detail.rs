@@ -9,8 +9,8 @@ use crate::api::response_types::{
     AttemptView, EventView, Explanation, PurgedTaskView, TaskAttempts, TaskEvents, TaskView,
 };
 use crate::api::{display_outcome, display_principal, display_text};
-use crate::console::api_client::{PageResult, Visitor, VisitorRole, parse_response};
 use crate::console::charts::attempt_timeline::{AttemptTimeline, attempt_duration};
+use crate::console::client::{PageResult, Visitor, VisitorRole, parse_response};
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
     ActionButton, absolute_time, exact_time, explain_sentence, format_duration, optional, panel,

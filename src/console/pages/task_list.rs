@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use super::task_actions::{bulk_buttons, row_actions};
 use crate::api::display_text;
 use crate::api::response_types::{OverdueTasks, TargetDto, TaskPage, TaskStats, TaskView};
-use crate::console::api_client::{PageResult, Visitor, VisitorRole};
 use crate::console::bulk_actions::bulk_filter;
+use crate::console::client::{PageResult, Visitor, VisitorRole};
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
     build_url, error_message, format_count, status_badge, table, task_link, time_with_relative,

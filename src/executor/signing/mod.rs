@@ -4,18 +4,18 @@
 //! every unexpired key signs each request. An application's keys are stored in one replicated
 //! memo.
 //!
-//! * `hmac_secret.rs`: HMAC signing and verification.
-//! * `encryption_at_rest.rs`: encryption of secrets with the master keys.
-//! * `stored_keys.rs`: the stored format of the keys.
-//! * `key_cache.rs`: the cache of decrypted keys used by deliveries.
+//! * `secret.rs`: HMAC signing and verification.
+//! * `master_keys.rs`: encryption of secrets with the master keys.
+//! * `key.rs`: the stored format of the keys.
+//! * `keyring.rs`: the cache of decrypted keys used by deliveries.
 
-mod encryption_at_rest;
-mod hmac_secret;
-mod key_cache;
-mod stored_keys;
+mod key;
+mod keyring;
+mod master_keys;
+mod secret;
 
-pub use encryption_at_rest::{MASTER_CHARS_MIN, MasterKeys};
-pub use hmac_secret::{InvalidSecret, Secret};
-pub(crate) use key_cache::KeyError;
-pub use key_cache::Keyring;
-pub use stored_keys::{KEYS_MAX, Key, memo_of, parse_keys, serialize_keys};
+pub use key::{KEYS_MAX, Key, memo_of, parse_keys, serialize_keys};
+pub(crate) use keyring::KeyError;
+pub use keyring::Keyring;
+pub use master_keys::{MASTER_CHARS_MIN, MasterKeys};
+pub use secret::{InvalidSecret, Secret};

@@ -5,8 +5,8 @@
 //! attempts. Deliveries never wait for the collector: when the export queue is full, spans are
 //! dropped and counted.
 
-mod otlp_exporter;
-mod queue_attempts;
+mod exporter;
+mod queue_attempt;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -16,8 +16,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::delivery_trait::{DeliveryResult, FailureKind};
-use super::prepare_attempt::target_of;
+use super::delivery::{DeliveryResult, FailureKind};
+use super::prepare::target_of;
 use super::take_handle;
 use crate::model::{
     Fence, Key, NodeId, Seq, Spec, TRACEPARENT, TRACESTATE, Target, Time, TraceParent,
@@ -25,8 +25,8 @@ use crate::model::{
 use crate::state::Dispatch;
 use crate::supervisor::guarded;
 
-pub use otlp_exporter::{Collector, InvalidCollector};
-pub use queue_attempts::QueueAttempt;
+pub use exporter::{Collector, InvalidCollector};
+pub use queue_attempt::QueueAttempt;
 
 /// Capacity of the export queue: a few MiB at about 500 bytes per span.
 const QUEUE_CAPACITY: usize = 8_192;

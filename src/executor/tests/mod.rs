@@ -2,17 +2,17 @@
 //! the resulting deliveries and outcome events.
 #![allow(clippy::disallowed_methods)] // Real sockets and threads are waited for on the real clock.
 
-mod clock_and_owner_lease;
-mod expiry_and_metrics;
+mod clocks;
 mod fixture;
+mod handlers;
 mod http1;
 mod http2;
-mod in_process_handlers;
-mod limits_and_backpressure;
+mod limits;
+mod outcomes;
 mod proxy;
 mod remote_attempts;
 #[path = "../../../tests/support/shared_test_deadline.rs"]
 mod shared_test_deadline;
-mod start_and_withdraw;
+mod start;
 mod start_latency;
 mod tls;

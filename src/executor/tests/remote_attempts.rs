@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::fixture::*;
-use super::in_process_handlers::invokes;
+use super::handlers::invokes;
 use crate::executor::*;
 use crate::model::*;
 use crate::raft::{LiveNode, LiveNodes, RemoteAttempt, RemoteOutcome, RemoteResult, TargetHealth};
@@ -596,9 +596,9 @@ async fn first_loss_on_a_detour_spends_no_retry() {
         let RemoteResult::Finished(outcome) = done(attempt) else {
             unreachable!()
         };
-        let feedback = flow_control::TargetFeedback {
+        let feedback = flow::TargetFeedback {
             lost: true,
-            ..flow_control::TargetFeedback::NONE
+            ..flow::TargetFeedback::NONE
         };
         RemoteResult::Finished(RemoteOutcome {
             health: feedback.to_remote(),

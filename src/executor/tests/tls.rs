@@ -17,7 +17,7 @@ use tokio_rustls::TlsAcceptor;
 use super::fixture::*;
 use crate::executor::*;
 use crate::model::*;
-use crate::raft::CertificateAuthority;
+use crate::rpc::CertificateAuthority;
 
 /// Returns a client that trusts the test CA.
 pub fn trusting_client() -> HttpDelivery {
@@ -89,8 +89,8 @@ async fn server(alpn: &[&str]) -> (SocketAddr, Arc<AtomicUsize>) {
 }
 
 async fn echo(
-    request: http::Request<Incoming>,
-) -> Result<http::Response<Full<bytes::Bytes>>, hyper::Error> {
+    request: ::http::Request<Incoming>,
+) -> Result<::http::Response<Full<bytes::Bytes>>, hyper::Error> {
     let get = |name| {
         request
             .headers()
@@ -103,7 +103,7 @@ async fn echo(
     let body = request.into_body().collect().await?.to_bytes();
     assert_eq!(body.len(), length.parse().unwrap_or(0));
     let text = format!("{version:?} {length} {fence}");
-    Ok(http::Response::new(Full::new(text.into())))
+    Ok(::http::Response::new(Full::new(text.into())))
 }
 
 pub fn call(url: &str) -> DeliveryRequest {

@@ -1,21 +1,21 @@
 //! Low-level file I/O for the log and the state store: crash-safe file operations, block checksums,
 //! the ring file and the data directory's metadata files.
 
-pub(super) mod atomic_files;
-mod checksumming_storage_backend;
-mod disk_full_buffer;
-mod engine_panic_guard;
-mod identity_file_and_lock;
-mod last_durable_frame_marker;
+pub(super) mod atomic;
+mod checksummed_file;
+mod full_buffer;
+mod high_water;
+mod identity;
+mod panic_guard;
 mod ring_file;
 pub mod sim_disk;
 
-pub use checksumming_storage_backend::{BlockChecker, ChecksummedFile};
-pub use disk_full_buffer::BLOCK_BYTES;
-pub(crate) use disk_full_buffer::fail_when_disk_is_full;
-pub use engine_panic_guard::{
+pub use checksummed_file::{BlockChecker, ChecksummedFile};
+pub use full_buffer::BLOCK_BYTES;
+pub(crate) use full_buffer::fail_when_disk_is_full;
+pub(super) use high_water::HighWaterMark;
+pub use identity::{DirLock, Identity};
+pub use panic_guard::{
     EnginePanic, GuardedDatabase, catch_engine_panic, install_engine_panic_hook,
 };
-pub use identity_file_and_lock::{DirLock, Identity};
-pub(super) use last_durable_frame_marker::HighWaterMark;
 pub(super) use ring_file::Ring;

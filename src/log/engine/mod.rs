@@ -13,15 +13,15 @@ use super::disk::BlockChecker;
 use super::error::LogFault;
 use super::format::Entry;
 
-mod append_only;
+mod append;
 mod redb;
 #[cfg(feature = "sled")]
 mod sled;
 
-pub use self::append_only::AppendEngine;
 pub use self::redb::{RedbEngine, page_bytes};
 #[cfg(feature = "sled")]
 pub use self::sled::SledEngine;
+pub use append::AppendEngine;
 
 /// Purged entries are deleted from disk gradually, this many with each write. Small enough not to
 /// delay the new entries in the same write, and large enough to keep up with any append rate.

@@ -27,7 +27,7 @@ use redb::{
 
 use super::{Engine, Frame, RowOp};
 use crate::bugs::{self, Bug};
-use crate::log::disk::atomic_files::{self, REDB_FILE};
+use crate::log::disk::atomic::{self, REDB_FILE};
 use crate::log::disk::{BlockChecker, ChecksummedFile, GuardedDatabase, catch_engine_panic};
 use crate::log::error::LogFault;
 
@@ -55,12 +55,12 @@ impl RedbEngine {
         let path = dir.join(REDB_FILE);
         let temp_path = dir.join(TEMP_FILE);
         if !path.exists() {
-            atomic_files::remove_if_exists(&temp_path)?;
+            atomic::remove_if_exists(&temp_path)?;
             guarded("creating the log's file", || {
                 let db = builder().create(&temp_path).map_err(redb::Error::from)?;
                 create_tables(&db)
             })?;
-            atomic_files::rename_durably(&temp_path, &path)?;
+            atomic::rename_durably(&temp_path, &path)?;
         }
         let file = fs::File::open(&path)
             .map_err(|source| LogFault::io(format!("opening {}", path.display()), source))?;

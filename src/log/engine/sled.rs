@@ -24,7 +24,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{Engine, Frame, RowOp};
-use crate::log::disk::atomic_files::{self, SLED_FOLDER};
+use crate::log::disk::atomic::{self, SLED_FOLDER};
 use crate::log::disk::catch_engine_panic;
 use crate::log::error::LogFault;
 
@@ -57,7 +57,7 @@ impl SledEngine {
             false => fault,
         })?;
         let files = SledFiles::open(&folder)?;
-        atomic_files::sync_folder(dir)?;
+        atomic::sync_folder(dir)?;
         Ok(SledEngine { db, files })
     }
 }
@@ -196,7 +196,7 @@ impl SledFiles {
     fn open(folder: &Path) -> Result<SledFiles, LogFault> {
         let open = |name: &str| {
             let path = folder.join(name);
-            File::open(&path).map_err(|source| atomic_files::io_fault("opening", &path, source))
+            File::open(&path).map_err(|source| atomic::io_fault("opening", &path, source))
         };
         let files = SledFiles {
             db: open("db")?,
@@ -208,8 +208,8 @@ impl SledFiles {
         let conf = open("conf")?;
         conf.sync_all()
             .and_then(|()| files.sync())
-            .map_err(|source| atomic_files::io_fault("syncing", folder, source))?;
-        atomic_files::sync_folder(folder)?;
+            .map_err(|source| atomic::io_fault("syncing", folder, source))?;
+        atomic::sync_folder(folder)?;
         Ok(files)
     }
 

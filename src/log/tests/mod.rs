@@ -5,7 +5,7 @@ mod power_loss;
 mod reference_model;
 mod salvage;
 mod scrub;
-mod segmented_record_store;
+mod segments;
 
 use std::path::Path;
 use std::sync::mpsc::{self, Receiver};

@@ -1,6 +1,6 @@
 //! Limits and defaults, each with its rationale. Settings can lower some of the limits.
 
-use super::duration::Span;
+use super::span::Span;
 
 /// Maximum length of an application name, in bytes. The name is part of every key on disk and of
 /// metric labels.

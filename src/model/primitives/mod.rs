@@ -2,11 +2,11 @@
 
 pub(crate) mod clock;
 pub(crate) mod codec;
-pub(crate) mod duration;
 pub(crate) mod ids;
-pub(crate) mod input_file_cleanup;
 pub(crate) mod json_line;
 pub mod limits;
 pub(crate) mod name_kind;
 pub(crate) mod rate;
+pub(crate) mod span;
+pub(crate) mod text_input;
 pub(crate) mod time;

@@ -4,7 +4,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::str::FromStr;
 
-use super::duration::Span;
+use super::span::Span;
 
 /// A rate limit, spread evenly over its period: `500/s`, `30/m`, `10/h`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use jiff::fmt::temporal::Pieces;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::fmt;
 
-use super::duration::Span;
+use super::span::Span;
 
 /// A timestamp in milliseconds since 1970-01-01T00:00:00Z.
 ///

@@ -3,10 +3,10 @@
 //! The time of the last backup is taken from the backups already stored there, so a restart does
 //! not cause an extra one.
 
-mod atomic_file;
-mod list_backups;
+mod catalog;
+mod partial_file;
+mod place;
 mod restore_staging;
-mod storage_location;
 
 #[cfg(feature = "s3")]
 mod s3;
@@ -25,11 +25,11 @@ use tokio_util::sync::CancellationToken;
 use crate::model::{Clock, Span, Time};
 use crate::raft::Cluster;
 use crate::state::BackupEncoder;
-use list_backups::Catalog;
+use catalog::Catalog;
 
+pub use place::Place;
+pub(crate) use place::reader;
 pub(crate) use restore_staging::RestoreStaging;
-pub use storage_location::Place;
-pub(crate) use storage_location::reader;
 
 /// The longest time between two checks whether a backup is due.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(60);

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use super::Hidden;
 use super::error::InvalidSetting;
 use crate::model::{Level, NodeId, Span};
-use crate::raft::{Cadence, Timing, TlsFiles};
+use crate::raft::{Cadence, Timing};
+use crate::rpc::TlsFiles;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]

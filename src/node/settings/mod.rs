@@ -1,13 +1,13 @@
 //! All settings of a node, in one struct that defines the config file, environment variables, flags
 //! and documentation.
 //!
-//! Flags override the environment, which overrides the TOML file (`load.rs`). The keys, their types
-//! and their descriptions are in one table (`keys/all_settings.rs`), which a test compares with the
+//! Flags override the environment, which overrides the TOML file (`load`). The keys, their types
+//! and their descriptions are in one table (`keys/table.rs`), which a test compares with the
 //! struct.
 
-mod client_api;
+mod api;
+mod callbacks;
 mod cluster;
-mod deliveries;
 mod error;
 pub mod keys;
 pub mod load;
@@ -27,9 +27,9 @@ use crate::bridge::{SinkSettings, SourceSettings, TargetSettings};
 
 pub use crate::log::EngineKind as Engine;
 pub use crate::raft::{ScrubPace as Scrub, Timing, TimingProfile, Watch as Watchdog};
-pub use client_api::{Api, ApiTls, Limits};
+pub use api::{Api, ApiTls, Limits};
+pub use callbacks::{Breaker, Callbacks, PlacementSettings};
 pub use cluster::{Cluster, ClusterTls, Node, Raft};
-pub use deliveries::{Breaker, Callbacks, PlacementSettings};
 pub use logging::{AccessLog, Format, Telemetry};
 pub use otlp::Otlp;
 pub use storage::{Backup, Disk, Feed, History, Keep, Log, Retention, Store};

@@ -1,17 +1,17 @@
 //! Building blocks of the replication layer: timing, shared node state, and the traits through
 //! which the simulator replaces the disk, threads and randomness.
 
-pub(crate) mod blocking_runner;
-pub(crate) mod checkpoint_settings;
-pub(crate) mod control_loops;
+pub(crate) mod buckets;
+pub(crate) mod cadence;
+pub(crate) mod context;
+pub(crate) mod control_loop;
 pub(crate) mod executor_hooks;
 pub(crate) mod job_settings;
-pub(crate) mod maintenance_jobs;
-pub(crate) mod node_context;
-pub(crate) mod node_health;
-pub(crate) mod replication_latency_buckets;
-pub(crate) mod retry_until_deadline;
-pub(crate) mod seedable_openraft_runtime;
-pub(crate) mod store_directory_trait;
-pub(crate) mod timing_profiles;
-pub(crate) mod timing_switch;
+pub(crate) mod local_status;
+pub(crate) mod maintenance;
+pub(crate) mod node_timing;
+pub(crate) mod retry_timer;
+pub(crate) mod runner;
+pub(crate) mod runtime;
+pub(crate) mod store_dir;
+pub(crate) mod timing;

@@ -6,16 +6,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::cached_feature_level::FeatureLevels;
-use super::dirty_state_backpressure::DirtyState;
-use super::recent_cluster_events::ClusterHistory;
+use super::dirty_state::DirtyState;
+use super::feature_levels::FeatureLevels;
+use super::history::ClusterHistory;
 use super::removed_nodes::RemovedNodes;
 use super::state_summary::StateSummary;
 use crate::feed::Feed;
 use crate::model::{Fence, Level, Seq};
-use crate::raft::common::checkpoint_settings::Cadence;
-use crate::raft::common::maintenance_jobs::JobTracker;
-use crate::raft::common::replication_latency_buckets::latency_histogram;
+use crate::raft::common::buckets::latency_histogram;
+use crate::raft::common::cadence::Cadence;
+use crate::raft::common::maintenance::JobTracker;
 use crate::state::State;
 
 /// Notifications and counters that the state machine publishes to the other replication components.

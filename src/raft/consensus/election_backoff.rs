@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
-use crate::raft::common::timing_profiles::TimingProfile;
+use crate::raft::common::timing::TimingProfile;
 
 /// The wait after a vote that no campaign has announced, as in a leadership transfer.
 const DEFAULT_WAIT: Duration = Duration::from_millis(500);

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use tokio::sync::{oneshot, watch};
 
 use super::election_backoff::ElectionBackoff;
-use super::openraft_types::{
+use super::types::{
     Entry, LogId, Payload, Types, Vote, VoteBytes, from_log, log_id, position, to_log,
 };
 use crate::bugs::{self, Bug};

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::openraft_types::RaftMembership;
+use super::types::RaftMembership;
 use crate::model::NodeId;
 
 /// The node id and incarnation (data directory id) of each node removed by an entry applied since
@@ -36,8 +36,8 @@ impl RemovedNodes {
 
 #[cfg(test)]
 mod tests {
-    use super::super::openraft_types::Member;
     use super::*;
+    use crate::raft::consensus::types::Member;
     use openraft::Membership;
     use std::collections::BTreeMap;
 

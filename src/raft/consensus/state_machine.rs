@@ -14,16 +14,16 @@ use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
 
 use super::apply_context::ApplyContext;
-use super::dirty_state_backpressure::CheckpointGuard;
+use super::dirty_state::CheckpointGuard;
 use super::log_storage::load_payload;
-use super::openraft_types::{CheckpointMetadata, Entry, LogId, RaftMembership, Reply, Types};
-use super::stage_and_install_snapshots::{SnapshotData, SnapshotStore};
+use super::snapshot::store::{SnapshotData, SnapshotStore};
+use super::types::{CheckpointMetadata, Entry, LogId, RaftMembership, Reply, Types};
 use crate::bugs::{self, Bug};
 use crate::log::LogStore;
 use crate::model::{Boot, Change, Epoch, Handling, LogBatch, NodeId, decode, encode};
-use crate::raft::common::blocking_runner::{BlockingRunner, block_in_place, blocking};
 use crate::raft::common::executor_hooks::{ExecutorHooks, NoopHooks};
-use crate::raft::common::maintenance_jobs::MaintenanceJob;
+use crate::raft::common::maintenance::MaintenanceJob;
+use crate::raft::common::runner::{BlockingRunner, block_in_place, blocking};
 use crate::state::{Checkpoint, SharedState, State};
 
 type Meta = SnapshotMetaOf<Types>;

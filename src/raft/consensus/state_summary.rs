@@ -4,7 +4,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::model::{Boot, NodeId, TIMING_MEMO};
-use crate::raft::common::timing_profiles::TimingProfile;
+use crate::raft::common::timing::TimingProfile;
 use crate::state::{State, StateHash};
 
 /// Updated by the state machine after each entry and snapshot.

@@ -3,8 +3,8 @@
 //! A node that does not write, commit, apply, trigger or deliver what it should is *stalled*,
 //! whatever the cause. The consequences are the same for every stall:
 //!
-//! * it is not ready, and tells its peers why (`node_monitoring/impairment.rs`);
-//! * it declines shards, so the leader moves them (`shards/assigner.rs`);
+//! * it is not ready, and tells its peers why (`peers/impairment.rs`);
+//! * it declines shards, so the leader moves them (`shards/assigner`);
 //! * it steps down (`leader/step_down.rs`), and lets the others campaign first.
 //!
 //! The last two happen only if a healthier node can take over.
@@ -15,13 +15,13 @@ mod stall_detector;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::common::control_loops::{ControlLoop, ticker};
-use super::common::node_health::{LocalStatus, Stall};
-use super::consensus::dirty_state_backpressure::Throttle;
-use super::consensus::local_replica_handle::Replica;
-use super::disk_maintenance::DiskManager;
-use super::node_monitoring::Nodes;
-use super::node_monitoring::peer_health::LogPace;
+use super::common::control_loop::{ControlLoop, ticker};
+use super::common::local_status::{LocalStatus, Stall};
+use super::consensus::dirty_state::Throttle;
+use super::consensus::replica::Replica;
+use super::disk::DiskManager;
+use super::peers::Nodes;
+use super::peers::health::LogPace;
 use super::proposal::proposer::Proposer;
 use crate::bugs::{self, Bug};
 use probation::Probation;

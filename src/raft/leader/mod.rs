@@ -2,31 +2,23 @@
 //! by stepping down or transferring leadership.
 
 pub(crate) mod check_report;
-mod consistency_check;
-mod feature_level_upgrade;
-mod leader_loop;
-pub(crate) mod leadership_transfer;
-pub(crate) mod lost_attempt_watchdog;
-mod notifier;
-mod purge_finished_tasks;
-mod recall_outdated_attempts;
-mod schedule_planner;
-pub(crate) mod scheduler;
+mod feature_level;
 pub(crate) mod scheduler_context;
 pub(crate) mod scheduler_hooks;
 mod step_down;
-mod trigger_due_tasks;
+mod term_loop;
+pub(crate) mod transfer;
 
 use std::sync::Arc;
 
-use super::common::node_context::NodeContext;
-use super::common::node_health::LocalStatus;
-use super::consensus::local_replica_handle::Replica;
-use super::node_monitoring::Nodes;
+use super::common::context::NodeContext;
+use super::common::local_status::LocalStatus;
+use super::consensus::replica::Replica;
+use super::peers::Nodes;
 use super::proposal::proposer::Proposer;
 use super::shards::ShardContext;
-use leadership_transfer::LeadershipTransfer;
 use scheduler_hooks::SchedulerHooks;
+use transfer::LeadershipTransfer;
 
 /// The components that are active while this node is the leader.
 pub(crate) struct Leader {

@@ -5,17 +5,17 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::model::{Boot, Fence, Level, LogEvent, NodeId, Time};
-use crate::raft::common::blocking_runner::{WorkAborted, blocking};
-use crate::raft::common::control_loops::{ControlLoop, LoopMonitor};
+use crate::raft::common::control_loop::{ControlLoop, LoopMonitor};
 use crate::raft::common::executor_hooks::ExecutorHooks;
-use crate::raft::common::maintenance_jobs::{JobCounts, MaintenanceJob};
-use crate::raft::common::node_health::LocalStatus;
-use crate::raft::consensus::local_replica_handle::Replica;
-use crate::raft::forwarding::Forwarder;
-use crate::raft::peer_rpc::rpc_kind;
-use crate::raft::proposal::priority_queue::ProposalClass;
+use crate::raft::common::local_status::LocalStatus;
+use crate::raft::common::maintenance::{JobCounts, MaintenanceJob};
+use crate::raft::common::runner::{WorkAborted, blocking};
+use crate::raft::consensus::replica::Replica;
+use crate::raft::forward::Forwarder;
 use crate::raft::proposal::proposer::Proposer;
+use crate::raft::proposal::queue::ProposalClass;
 use crate::raft::proposal::result::{Busy, CommittedEvent, ProposalResult, from_wire};
+use crate::rpc::kind;
 use crate::state::{SharedState, StoreFault};
 
 /// Lets the scheduler read the state, propose events and wait for backpressure.
@@ -208,7 +208,7 @@ impl SchedulerContext {
     ) -> Result<JobCounts, Busy> {
         let response = self
             .replica
-            .request(node, rpc_kind::WATCHDOG_SCAN, &(), timeout);
+            .request(node, kind::WATCHDOG_SCAN, &(), timeout);
         let (examined, processed) = from_wire(response.await)?;
         Ok(JobCounts {
             examined,

@@ -8,9 +8,9 @@ use super::check_report::CheckReport;
 use super::scheduler_context::SchedulerContext;
 use crate::model::LogEvent;
 use crate::raft::common::job_settings::{Retention, Watch};
-use crate::raft::common::maintenance_jobs::JobCounts;
+use crate::raft::common::maintenance::JobCounts;
+use crate::raft::proposal::leader_term::LeaderTerm;
 use crate::raft::proposal::result::Busy;
-use crate::raft::proposal::term_scoped_proposer::LeaderTerm;
 
 /// Builds the scheduler once the components that it needs exist.
 pub(crate) type NewScheduler = fn(SchedulerContext, Retention, Watch) -> Arc<dyn SchedulerHooks>;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Leader;
-use crate::raft::common::control_loops::ticker;
-use crate::raft::common::node_health::Stall;
-use crate::raft::proposal::term_scoped_proposer::LeaderTerm;
+use crate::raft::common::control_loop::ticker;
+use crate::raft::common::local_status::Stall;
+use crate::raft::proposal::leader_term::LeaderTerm;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(125);
 /// A stalled leader waits this long to learn whether its peers are stalled too.

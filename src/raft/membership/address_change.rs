@@ -2,7 +2,7 @@
 //!
 //! A node is identified by its data directory, not by its address. After a move its peers still
 //! dial the old address, so the node hears from no leader. It therefore notifies every member that
-//! it knows until its own membership shows the new address. `address_discovery.rs` handles peers
+//! it knows until its own membership shows the new address. `discovery.rs` handles peers
 //! that have moved as well.
 
 use openraft::ChangeMembers;
@@ -12,13 +12,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::MembershipManager;
-use super::bootstrap_or_join::JoinRequest;
+use super::bootstrap::JoinRequest;
 use super::change::change_members;
 use super::error::{MembershipError, WipedNode};
 use crate::model::NodeId;
-use crate::raft::common::retry_until_deadline::OUTCOME_TIMEOUT;
-use crate::raft::consensus::openraft_types::Member;
-use crate::raft::peer_rpc::{Hello, rpc_kind};
+use crate::raft::common::retry_timer::OUTCOME_TIMEOUT;
+use crate::raft::consensus::types::Member;
+use crate::rpc::{Hello, kind};
 
 /// Delay between retries.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -67,7 +67,7 @@ impl MembershipManager {
     async fn send_address(&self, to: NodeId, join: &JoinRequest) -> Result<(), MembershipError> {
         let response = self
             .replica
-            .request(to, rpc_kind::ADDRESS_CHANGE, join, OUTCOME_TIMEOUT);
+            .request(to, kind::ADDRESS_CHANGE, join, OUTCOME_TIMEOUT);
         let result: Result<(), String> = response.await?;
         result.map_err(MembershipError::Remote)
     }

@@ -5,10 +5,10 @@ use openraft::ChangeMembers;
 use openraft::errors::{ChangeMembershipError, ClientWriteError};
 use std::time::Duration;
 
-use super::bootstrap_or_join::JoinRequest;
+use super::bootstrap::JoinRequest;
 use super::error::{ChangeError, MembershipError};
 use crate::model::NodeId;
-use crate::raft::consensus::openraft_types::{Member, Raft};
+use crate::raft::consensus::types::{Member, Raft};
 
 /// How long a membership change may take to commit. It needs up to two entries.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);

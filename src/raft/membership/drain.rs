@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::MembershipManager;
 use super::error::DrainError;
 use crate::model::NodeId;
-use crate::raft::peer_rpc::rpc_kind;
+use crate::rpc::kind;
 
 /// How long to wait for a drain. The node keeps draining after the timeout.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -23,7 +23,7 @@ impl MembershipManager {
             return Err(DrainError::NotMember(node));
         }
         let timeout = DRAIN_TIMEOUT + FORWARDING_GRACE;
-        let response = self.replica.request(node, rpc_kind::DRAIN, &drain, timeout);
+        let response = self.replica.request(node, kind::DRAIN, &drain, timeout);
         let drained: Result<(), String> = response.await?;
         drained.map_err(DrainError::Remote)?;
         if drain {

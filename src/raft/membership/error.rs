@@ -4,9 +4,9 @@ use openraft::errors::{ClientWriteError, RaftError};
 use tokio::task::JoinError;
 
 use crate::model::NodeId;
-use crate::raft::consensus::openraft_types::Types;
-use crate::raft::leader::leadership_transfer::SuccessorLagging;
-use crate::raft::peer_rpc::CallError;
+use crate::raft::consensus::types::Types;
+use crate::raft::leader::transfer::SuccessorLagging;
+use crate::rpc::CallError;
 
 /// openraft's error for a membership change.
 pub(super) type ChangeError = RaftError<Types, ClientWriteError<Types>>;

@@ -1,41 +1,27 @@
 //! Cluster membership: bootstrap, changes, addresses and disaster recovery.
-//!
-//! ```text
-//! bootstrap_or_join.rs  forms a new cluster or joins one
-//! learner_promotion.rs  promotes a learner to voter
-//! admin_commands.rs     adds, replaces and removes nodes; transfers leadership on request
-//! change.rs             proposes those changes to Raft
-//! drain.rs              moves all shards off a node
-//! address_change.rs     records a node's new address
-//! address_discovery.rs  finds members after all addresses have changed
-//! quorum_recovery.rs    restarts from one survivor after quorum loss
-//! restore_backup.rs     creates a new cluster from a backup
-//! offline_backup.rs     builds a backup from a stopped node's files
-//! error.rs              the errors of bootstrap, changes and draining
-//! ```
 
 pub(crate) mod address_change;
-pub(crate) mod address_discovery;
-pub(crate) mod admin_commands;
-pub(crate) mod bootstrap_or_join;
+pub(crate) mod bootstrap;
 pub(crate) mod change;
+pub(crate) mod command;
+pub(crate) mod discovery;
 pub(crate) mod drain;
 pub(crate) mod error;
-pub(crate) mod learner_promotion;
 pub(crate) mod offline_backup;
-pub(crate) mod quorum_recovery;
-pub(crate) mod restore_backup;
+pub(crate) mod promotion;
+pub(crate) mod recovery;
+pub(crate) mod restore;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::common::node_context::NodeContext;
-use super::common::node_health::LocalStatus;
-use super::consensus::local_replica_handle::Replica;
-use super::leader::leadership_transfer::LeadershipTransfer;
-use super::node_monitoring::Nodes;
-use super::peer_rpc::NodeIdentity;
+use super::common::context::NodeContext;
+use super::common::local_status::LocalStatus;
+use super::consensus::replica::Replica;
+use super::leader::transfer::LeadershipTransfer;
+use super::peers::Nodes;
 use crate::log::{Identity, LogFault};
-use learner_promotion::PendingPromotions;
+use crate::rpc::NodeIdentity;
+use promotion::PendingPromotions;
 
 /// Manages this node's membership and serves membership changes.
 pub(crate) struct MembershipManager {

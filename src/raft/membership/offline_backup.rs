@@ -11,13 +11,13 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
-use super::quorum_recovery::BoxError;
+use super::recovery::BoxError;
 use crate::log::{EngineKind, Entry, Identity, LogEntryKind, LogFault, LogStore, SalvagedLog};
 use crate::model::{Level, LogBatch, NodeId};
-use crate::raft::common::store_directory_trait::FsStoreDir;
-use crate::raft::consensus::data_dir_consistency;
-use crate::raft::consensus::openraft_types::position;
-use crate::raft::consensus::stage_and_install_snapshots::SnapshotStore;
+use crate::raft::common::store_dir::FsStoreDir;
+use crate::raft::consensus::data_dir;
+use crate::raft::consensus::snapshot::store::SnapshotStore;
+use crate::raft::consensus::types::position;
 use crate::state::{BackupEncoder, State};
 
 /// While the log is replayed for a backup, a checkpoint is written after every this many bytes,
@@ -79,7 +79,7 @@ pub fn backup_offline(
         OfflineLog::Salvaged(SalvagedLog::open(copy, first)?)
     } else {
         let log = LogStore::open(copy, EngineKind::Auto)?;
-        data_dir_consistency::check(&identity.ok_or(EMPTY)?, &log, &metadata)?;
+        data_dir::check(&identity.ok_or(EMPTY)?, &log, &metadata)?;
         if let Some(purged) = log.bounds().purged.filter(|at| at.index >= first) {
             return Err(format!(
                 "entries {first} to {} are in neither the checkpoint nor the log; use another node",

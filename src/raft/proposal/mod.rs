@@ -2,7 +2,7 @@
 //! batched into log entries.
 
 pub(crate) mod fair_queue;
-pub(crate) mod priority_queue;
+pub(crate) mod leader_term;
 pub(crate) mod proposer;
+pub(crate) mod queue;
 pub(crate) mod result;
-pub(crate) mod term_scoped_proposer;

@@ -1,7 +1,7 @@
 //! Batches proposed events into log entries: events that arrive while an entry is in flight share
 //! the next one.
 //!
-//! Only the leader's proposer appends. It fills each entry from the queue (`priority_queue.rs`) in
+//! Only the leader's proposer appends. It fills each entry from the queue (`queue.rs`) in
 //! priority order, and gives it one log timestamp. Events are encoded once, when they are queued. The
 //! write is conditional on the leader id, so an entry built in one term is never appended in another.
 
@@ -16,16 +16,16 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::priority_queue::{Proposal, ProposalClass, ProposalQueue, group_by_app};
+use super::queue::{Proposal, ProposalClass, ProposalQueue, group_by_app};
 use super::result::ProposalResult;
 use crate::bugs::{self, Bug};
 use crate::model::{Clock, LogBatch, LogEvent, Time};
-use crate::raft::common::control_loops::{BEAT_INTERVAL, LoopMonitor, ticker};
-use crate::raft::common::node_health::LocalStatus;
-use crate::raft::common::replication_latency_buckets::latency_histogram;
+use crate::raft::common::buckets::latency_histogram;
+use crate::raft::common::control_loop::{BEAT_INTERVAL, LoopMonitor, ticker};
+use crate::raft::common::local_status::LocalStatus;
 use crate::raft::consensus::apply_context::ApplyContext;
-use crate::raft::consensus::dirty_state_backpressure::Throttle;
-use crate::raft::consensus::openraft_types::{Payload, Raft, Reply, Types};
+use crate::raft::consensus::dirty_state::Throttle;
+use crate::raft::consensus::types::{Payload, Raft, Reply, Types};
 use crate::state::SharedState;
 
 /// Maximum number of entries in flight. Two keep the disk and the network busy at the same time.
@@ -358,7 +358,7 @@ fn send_results(requests: Vec<Proposal>, index: u64, reply: Reply) {
 mod tests {
     use super::*;
     use crate::model::Level;
-    use crate::raft::common::checkpoint_settings::Cadence;
+    use crate::raft::common::cadence::Cadence;
     use crate::state::{MemoryStore, State};
     use futures::FutureExt as _;
 

@@ -3,7 +3,7 @@
 use bincode::{Decode, Encode};
 
 use crate::model::{Level, Outcome, Span};
-use crate::raft::peer_rpc::CallError;
+use crate::rpc::CallError;
 
 /// The leader's result for one proposed event.
 #[derive(Clone, Debug, Encode, Decode)]

@@ -1,15 +1,15 @@
 //! Assigns shards to nodes and keeps them balanced.
 
 pub(crate) mod assigner;
-pub(crate) mod plan_shard_moves;
+pub(crate) mod plan;
 
 use std::sync::Arc;
 
+use super::common::context::NodeContext;
 use super::common::executor_hooks::ExecutorHooks;
-use super::common::node_context::NodeContext;
-use super::common::node_health::LocalStatus;
-use super::consensus::local_replica_handle::Replica;
-use super::node_monitoring::Nodes;
+use super::common::local_status::LocalStatus;
+use super::consensus::replica::Replica;
+use super::peers::Nodes;
 
 /// The components that shard assignment depends on.
 pub(crate) struct ShardContext {

@@ -13,7 +13,7 @@ use crate::model::{
     notification_sender,
 };
 use crate::state::apply::State;
-use crate::state::records::EntryContext;
+use crate::state::record::EntryContext;
 
 impl State {
     /// Pauses an application. Pausing again updates the reason and the actor but keeps the start

@@ -8,7 +8,7 @@ use crate::bugs::{self, Bug};
 use crate::model::limits::REQUEST_IDS_KEPT;
 use crate::model::{Outcome, Refusal, SubmitCondition, SubmitIf, Task, Upsert};
 use crate::state::apply::State;
-use crate::state::records::EntryContext;
+use crate::state::record::EntryContext;
 
 impl State {
     pub(super) fn submit_if(&mut self, entry: EntryContext, event: SubmitIf) -> Outcome {

@@ -8,9 +8,9 @@ use crate::bugs::{self, Bug};
 use crate::model::{IfMatch, Key, Outcome, PurgeTask, Refusal, RetryDead, RowKind, Seq, Stage};
 use crate::state::apply::State;
 use crate::state::apply::purged_ids::PurgeCause;
-use crate::state::apply::task_commands::set_spec;
-use crate::state::records::EntryContext;
-use crate::state::records::task_record::NewRow;
+use crate::state::apply::tasks::set_spec;
+use crate::state::record::EntryContext;
+use crate::state::record::task::NewRow;
 
 impl State {
     pub(super) fn retry_dead(&mut self, entry: EntryContext, event: RetryDead) -> Outcome {

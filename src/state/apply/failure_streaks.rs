@@ -14,7 +14,7 @@ use crate::model::{
     TEST_SUFFIX, Time, shorten, split_schedule_id, target_group,
 };
 use crate::state::apply::State;
-use crate::state::records::EntryContext;
+use crate::state::record::EntryContext;
 
 /// The streaks of one rule that an outcome counts for.
 struct Streaks {

@@ -13,52 +13,28 @@
 //!
 //! Strings that the handlers write to records are hashed. Changing them would make replicas
 //! diverge.
-//!
-//! ```text
-//! task_commands.rs                submit, cancel, change, run, complete
-//! upserts.rs                      submits that replace a task
-//! conditional_submits.rs          submits with `If-Match`, and repeats after a lost response
-//! dead_letters.rs                 retries with a correction, purges on request
-//! attempt_lifecycle.rs            trigger, started, accepted, done, failed, deadlines
-//! flow_triggers.rs                triggers by flow, expiry in a backlog, recalls
-//! task_chains.rs                  successor tasks
-//! task_groups.rs                  tasks that wait for other tasks
-//! schedules/                      definitions, occurrences, run history
-//! shard_ownership.rs              shard assignment and redispatch
-//! shard_completion_watermarks.rs  the log index up to which each shard's tasks have finished
-//! consumer_shard_sets.rs          shard sets, which divide tasks among external consumers
-//! retention.rs                    purging of finished tasks
-//! purged_ids.rs                   what a reused id takes over from a purged task
-//! consistency_repairs.rs          repairs proposed by the consistency check
-//! app_pauses.rs                   pausing and resuming applications
-//! metadata_entries.rs             compare-and-swap memos
-//! failure_streaks.rs              the outcomes that notification rules count
-//! notifications.rs                the alerts of notification rules
-//! worker_leases.rs                worker leases
-//! post_restore_pause.rs           applications that stay paused after a restore
-//! ```
 
 mod app_pauses;
-mod attempt_lifecycle;
+mod attempts;
+mod chains;
 mod conditional_submits;
-mod consistency_repairs;
-mod consumer_shard_sets;
 mod dead_letters;
 mod failure_streaks;
-pub(super) mod flow_triggers;
-pub(super) mod metadata_entries;
+pub(super) mod flows;
+mod groups;
+mod leases;
+pub(super) mod memos;
 mod notifications;
-pub(super) mod post_restore_pause;
 mod purged_ids;
+mod repairs;
+pub(super) mod restore_hold;
 mod retention;
 mod schedules;
-mod shard_completion_watermarks;
-pub mod shard_ownership;
-mod task_chains;
-mod task_commands;
-mod task_groups;
+mod shard_sets;
+pub mod shards;
+mod tasks;
 mod upserts;
-mod worker_leases;
+mod watermarks;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -69,17 +45,17 @@ use crate::model::{
     By, Change, Epoch, Fence, LogBatch, LogEvent, News, Notify, Outcome, Repair, Replace, RowKind,
     Seq, Shard, Stage, SubmitIf, Task, Ticket, Time, Upsert,
 };
-use crate::state::records::delay_stats::DelayStats;
-use crate::state::records::memo_table::MemoTable;
-use crate::state::records::state_hash::StateHash;
-use crate::state::records::task_record::NewRow;
-use crate::state::records::work_item::WorkItem;
-use crate::state::records::{
+use crate::state::record::delay_stats::DelayStats;
+use crate::state::record::memo_table::MemoTable;
+use crate::state::record::state_hash::StateHash;
+use crate::state::record::task::NewRow;
+use crate::state::record::work_item::WorkItem;
+use crate::state::record::{
     CoreState, EntryContext, Memos, Ownership, RetentionClass, full_state_hash,
 };
 use crate::state::store::{Store, StoreFault, StoreRewrite};
-use crate::state::task_table::Table;
-use crate::state::task_table::flows::WatermarkStep;
+use crate::state::table::Table;
+use crate::state::table::flows::WatermarkStep;
 
 /// The outcomes of a task that was completed externally without a result. They are hashed state.
 pub(super) const MARKED_DONE: &str = "marked done";

@@ -15,7 +15,7 @@ use crate::model::{
     Alert, Level, NotificationRule, Notify, Outcome, Refusal, RuleId, RuleStatus, Streak, Time,
 };
 use crate::state::apply::State;
-use crate::state::records::{EntryContext, Memo};
+use crate::state::record::{EntryContext, Memo};
 
 impl State {
     pub(super) fn notify(&mut self, entry: EntryContext, event: Notify) -> Outcome {

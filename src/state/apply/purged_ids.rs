@@ -3,8 +3,8 @@
 use crate::bugs::{self, Bug};
 use crate::model::{Epoch, Fence, Key, Level, Seq};
 use crate::state::apply::State;
-use crate::state::records::purged_ids::{PurgeFloor, Tombstone};
-use crate::state::records::{CompletionMark, EntryContext};
+use crate::state::record::purged_ids::{PurgeFloor, Tombstone};
+use crate::state::record::{CompletionMark, EntryContext};
 
 /// Why a task is purged.
 #[derive(Clone, Copy, PartialEq, Eq)]

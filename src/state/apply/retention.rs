@@ -5,7 +5,7 @@ use crate::model::limits::RETIRE_MAX;
 use crate::model::{Outcome, Retire};
 use crate::state::apply::State;
 use crate::state::apply::purged_ids::PurgeCause;
-use crate::state::records::{EntryContext, RetentionClass};
+use crate::state::record::{EntryContext, RetentionClass};
 use crate::state::store::StoreFault;
 
 impl State {

@@ -23,10 +23,10 @@ use crate::model::{
     Upsert, UpsertEffect, UpsertMode, When, is_fetched,
 };
 use crate::state::apply::State;
-use crate::state::records::EntryContext;
-use crate::state::records::task_record::NewRow;
-use crate::state::records::upsert_state::{Successor, UpsertState};
-use crate::state::records::work_item::{Origin, WorkItem};
+use crate::state::record::EntryContext;
+use crate::state::record::task::NewRow;
+use crate::state::record::upsert::{Successor, UpsertState};
+use crate::state::record::work_item::{Origin, WorkItem};
 
 impl State {
     /// Handles `"replace": "final"` without an idempotency key. A recent task with the same content

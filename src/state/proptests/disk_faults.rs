@@ -12,7 +12,7 @@ use std::sync::Mutex;
 
 use super::super::{LabelHash, RedbStore, Store as _, StoreFormat};
 use super::generators::ScriptStep;
-use super::script_to_log;
+use super::script;
 use super::{State, StateHash, empty, steps};
 use crate::log::sim_disk::SimDisk;
 use crate::model::{LogBatch, Time};
@@ -35,7 +35,7 @@ impl ReferenceLog {
     }
 
     fn of(script: Vec<ScriptStep>) -> ReferenceLog {
-        let log = script_to_log::log(&script);
+        let log = script::log(&script);
         let mut state = empty();
         let mut hashes = vec![state.hash()];
         for index in 1..=log.len() {

@@ -3,7 +3,7 @@
 
 use proptest::prelude::*;
 
-use super::{any_steps, pseudo_random, replay, script_to_log, snapshot};
+use super::{any_steps, pseudo_random, replay, script, snapshot};
 use crate::log::sim_disk::SimDisk;
 use crate::state::tests::Fixture;
 use crate::state::{Checkpoint, RedbStore, RewriteProgress, State, StoreFormat, StoreRewrite};
@@ -96,7 +96,7 @@ proptest! {
         from in prop::sample::select(&StoreFormat::ALL[..]),
         seed: u64,
     ) {
-        let log = script_to_log::log(&steps);
+        let log = script::log(&steps);
         let start = start.index(log.len() + 1);
         let mut node = Node::begin(from, &log[..start]);
         let mut installed = false;

@@ -6,13 +6,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::{CheckpointMeta, CheckpointWriter, Store, StoreImage, StoreResult, StoreScrub};
 use crate::model::{Key, Row, Schedule, Seq, Time};
-use crate::state::records::changes_between_checkpoints::{IndexEntry, Layer, TaskDelta};
-use crate::state::records::flow_index::{FlowId, FlowKey};
-use crate::state::records::label_index::LabelHash;
-use crate::state::records::purged_task_history::{ArchiveEntry, ArchiveSize, removal_limit};
-use crate::state::records::schedule_index::IndexRow;
-use crate::state::records::task_record::{self, Record};
-use crate::state::records::{CompletionMark, RetentionClass};
+use crate::state::record::archive::{ArchiveEntry, ArchiveSize, removal_limit};
+use crate::state::record::flow_index::{FlowId, FlowKey};
+use crate::state::record::label_index::LabelHash;
+use crate::state::record::layer::{IndexEntry, Layer, TaskDelta};
+use crate::state::record::schedule_index::IndexRow;
+use crate::state::record::task::{self, Record};
+use crate::state::record::{CompletionMark, RetentionClass};
 
 #[derive(Clone, Default)]
 struct MemoryTables {
@@ -86,7 +86,7 @@ impl MemoryTables {
             .remove(&seq)
             .map_or_else(Vec::new, |(_, rows)| rows);
         rows.extend(delta.rows.iter().cloned());
-        task_record::truncate_history(&mut rows);
+        task::truncate_history(&mut rows);
         self.records.insert(seq, ((**record).clone(), rows));
     }
 }
@@ -111,7 +111,7 @@ impl MemoryTables {
                     .into_iter()
                     .flat_map(|delta| delta.rows.iter().cloned()),
             );
-            task_record::truncate_history(&mut rows);
+            task::truncate_history(&mut rows);
             self.archived_ids
                 .insert((past.task.key.clone(), place.1), place.0);
             self.archived.insert(*place, (past.clone(), rows));

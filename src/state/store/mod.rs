@@ -15,16 +15,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::model::{Key, Level, Row, Schedule, Seq, Time};
-use crate::state::records::changes_between_checkpoints::Layer;
-use crate::state::records::flow_descriptors::StoredFlows;
-use crate::state::records::flow_index::FlowId;
-use crate::state::records::label_index::LabelHash;
-use crate::state::records::purged_task_history::{ArchiveEntry, ArchiveSize};
-use crate::state::records::schedule_index::IndexRow;
-use crate::state::records::schedule_stats::ScheduleStats;
-use crate::state::records::state_hash::StateHash;
-use crate::state::records::task_record::Record;
-use crate::state::records::{CompletionMark, CoreState, Memos, RetentionClass};
+use crate::state::record::archive::{ArchiveEntry, ArchiveSize};
+use crate::state::record::flow_descriptor::StoredFlows;
+use crate::state::record::flow_index::FlowId;
+use crate::state::record::label_index::LabelHash;
+use crate::state::record::layer::Layer;
+use crate::state::record::schedule_index::IndexRow;
+use crate::state::record::schedule_stats::ScheduleStats;
+use crate::state::record::state_hash::StateHash;
+use crate::state::record::task::Record;
+use crate::state::record::{CompletionMark, CoreState, Memos, RetentionClass};
 
 pub use self::redb::{RedbStore, StoreScrub, VerifyReport, verify_store};
 pub use memory::MemoryStore;

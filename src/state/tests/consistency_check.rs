@@ -2,7 +2,7 @@
 
 use super::schedules::{every, fire, planned_range, put};
 use super::*;
-use crate::state::task_table::timer_queue::TimerQueue;
+use crate::state::table::timer_queue::TimerQueue;
 use crate::state::{CheckBatch, Inconsistency};
 
 impl State {

@@ -4,9 +4,9 @@
 //! pause in the log, the node has applied the pause too, so it must not deliver until the
 //! application is resumed. This holds under any fault and any replication lag.
 
-use super::load_recorded_run::{Delivery, Op, RecordedRun};
 use super::model::Attempt;
-use super::replay_logs_into_model::ReplayedLog;
+use super::recorded_run::{Delivery, Op, RecordedRun};
+use super::replay::ReplayedLog;
 use super::{Findings, Verdict};
 
 const NAME: &str = "pauses";

@@ -7,8 +7,8 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::json_helpers::{items, number, task_key, text};
-use super::load_recorded_run::{RecordedRun, TaskKey, TaskVersion};
-use super::replay_logs_into_model::ReplayedLog;
+use super::recorded_run::{RecordedRun, TaskKey, TaskVersion};
+use super::replay::ReplayedLog;
 use super::{Findings, Verdict};
 
 const NAME: &str = "backups";

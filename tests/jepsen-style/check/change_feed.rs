@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included};
 
 use super::json_helpers::{items, number, task_key, text};
-use super::load_recorded_run::RecordedRun;
-use super::replay_logs_into_model::ReplayedLog;
+use super::recorded_run::RecordedRun;
+use super::replay::ReplayedLog;
 use super::{Findings, Verdict};
 
 const NAME: &str = "change feed";

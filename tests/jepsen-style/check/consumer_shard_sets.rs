@@ -5,9 +5,9 @@
 //! to exactly one consumer and contain only its own tasks. The workload resizes sets and starts new
 //! rounds concurrently; a round keeps the number of partitions that it started with.
 
-use super::load_recorded_run::{Op, RecordedRun};
 use super::model::{Popped, shard_of};
-use super::replay_logs_into_model::ReplayedLog;
+use super::recorded_run::{Op, RecordedRun};
+use super::replay::ReplayedLog;
 use super::{Findings, Verdict};
 
 const NAME: &str = "shard sets";

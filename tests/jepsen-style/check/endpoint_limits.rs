@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use super::json_helpers::{number, text};
-use super::load_recorded_run::{Delivery, RecordedRun};
-use super::replay_logs_into_model::ReplayedLog;
+use super::recorded_run::{Delivery, RecordedRun};
+use super::replay::ReplayedLog;
 use super::{Clock, Findings, Verdict};
 use crate::clients::endpoint_operator::APP;
 

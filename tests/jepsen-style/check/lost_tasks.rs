@@ -6,9 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use super::final_task_states_helper::{self, ExpectedDelivery, FinalTask};
-use super::load_recorded_run::{Delivery, Op, RecordedRun, TaskKey};
-use super::replay_logs_into_model::ReplayedLog;
+use super::final_states::{self, ExpectedDelivery, FinalTask};
+use super::recorded_run::{Delivery, Op, RecordedRun, TaskKey};
+use super::replay::ReplayedLog;
 use super::{Findings, Verdict, schedules};
 use crate::clients::is_submit_unrecorded;
 
@@ -18,7 +18,7 @@ const DRAIN_MS: u64 = 15_000;
 
 pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
     let mut findings = Findings::default();
-    let Some(final_state) = final_task_states_helper::determine(run, replayed) else {
+    let Some(final_state) = final_states::determine(run, replayed) else {
         findings.undecided(|| {
             "the final state is unknown: there is neither a complete log nor a complete listing"
                 .into()

@@ -5,12 +5,12 @@
 //! the product. `model/` is an independent reference model, written from docs/reference/api.md and
 //! docs/reference/stages.md.
 //!
-//! `load_recorded_run.rs` loads the directory, and `replay_logs_into_model.rs` applies the merged
+//! `recorded_run.rs` loads the directory, and `replay.rs` applies the merged
 //! log to the reference model.
 //!
 //! | checker | property |
 //! |---|---|
-//! | `responses_match_model.rs` | every response agrees with the log |
+//! | `responses.rs` | every response agrees with the log |
 //! | `linearizability/` | the operations on each task are linearizable |
 //! | `task_listings.rs` | a listing has each task exactly once |
 //! | `lost_tasks.rs` | no task is lost, and none appears from nowhere |
@@ -24,7 +24,7 @@
 //! | `upserts.rs` | a task runs after every submit that replaced it |
 //! | `change_feed.rs` | the change feed has no gap, duplicate or disagreement |
 //! | `backups.rs` | a restore yields the state at the backup's index |
-//! | `delivery_despite_full_disk.rs` | deliveries continue while one disk is full |
+//! | `full_disk.rs` | deliveries continue while one disk is full |
 //!
 //! # The run directory
 //!
@@ -60,20 +60,20 @@ mod backups;
 mod change_feed;
 mod consumer_shard_sets;
 mod deliveries;
-pub mod delivery_despite_full_disk;
 mod endpoint_limits;
 mod expected_occurrences;
 mod expected_retry_policy;
-mod final_task_states_helper;
+mod final_states;
+pub mod full_disk;
 mod json_helpers;
-mod lease_intervals_helper;
+mod lease_intervals;
 mod linearizability;
-mod load_recorded_run;
 mod lost_tasks;
 mod model;
 mod queue_limits;
-mod replay_logs_into_model;
-mod responses_match_model;
+mod recorded_run;
+mod replay;
+mod responses;
 mod schedules;
 mod single_lease_holder;
 mod task_listings;
@@ -170,11 +170,11 @@ impl Findings {
 
 /// Runs all applicable checkers on a run directory.
 pub fn check(dir: &Path, clock: Clock) -> Vec<Verdict> {
-    let (run, findings) = load_recorded_run::RecordedRun::load(dir);
-    let replayed = replay_logs_into_model::replay(&run);
+    let (run, findings) = recorded_run::RecordedRun::load(dir);
+    let replayed = replay::replay(&run);
     let mut verdicts = vec![
         findings.verdict("well-formed"),
-        responses_match_model::check(&run, &replayed),
+        responses::check(&run, &replayed),
         linearizability::check(&run),
         task_listings::check(&run, &replayed),
         lost_tasks::check(&run, &replayed),
@@ -206,8 +206,8 @@ pub fn check(dir: &Path, clock: Clock) -> Vec<Verdict> {
     if has("restore") {
         verdicts.push(backups::check(&run, &replayed));
     }
-    if delivery_despite_full_disk::probes(&run).next().is_some() {
-        verdicts.push(delivery_despite_full_disk::check(&run, clock));
+    if full_disk::probes(&run).next().is_some() {
+        verdicts.push(full_disk::check(&run, clock));
     }
     verdicts
 }

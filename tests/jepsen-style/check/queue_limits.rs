@@ -5,15 +5,15 @@
 //! recorded holding their leases. Only the second way includes a worker that has not yet learnt
 //! that its task was cancelled.
 
-use super::load_recorded_run::RecordedRun;
-use super::replay_logs_into_model::ReplayedLog;
-use super::{Findings, Verdict, lease_intervals_helper};
+use super::recorded_run::RecordedRun;
+use super::replay::ReplayedLog;
+use super::{Findings, Verdict, lease_intervals};
 
 const NAME: &str = "queue limits";
 
 pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
     let mut findings = Findings::default();
-    let settings = lease_intervals_helper::settings(run);
+    let settings = lease_intervals::settings(run);
     let limits = |queue: &str| {
         let scopes = [settings[queue], &settings[queue]["per_key"]];
         scopes.map(|scope| scope["concurrency"].as_u64().unwrap_or(u64::MAX))
@@ -34,16 +34,15 @@ pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
             },
         );
     }
-    lease_intervals_helper::sweep(&lease_intervals_helper::all(run), |hold, active| {
+    lease_intervals::sweep(&lease_intervals::all(run), |hold, active| {
         let [per_queue, per_key] = limits(hold.queue);
         let mut others = active.to_vec();
-        let mut check =
-            |scope: &str, limit: u64, others: &[&lease_intervals_helper::LeaseHold<'_>]| {
-                findings.check((others.len() as u64) < limit, || {
-                    let others: Vec<String> = others.iter().map(ToString::to_string).collect();
-                    format!("I-39: {scope} limit of {limit} exceeded: {hold}, while {others:?}")
-                });
-            };
+        let mut check = |scope: &str, limit: u64, others: &[&lease_intervals::LeaseHold<'_>]| {
+            findings.check((others.len() as u64) < limit, || {
+                let others: Vec<String> = others.iter().map(ToString::to_string).collect();
+                format!("I-39: {scope} limit of {limit} exceeded: {hold}, while {others:?}")
+            });
+        };
         others.retain(|other| other.queue == hold.queue);
         check("queue", per_queue, &others);
         others.retain(|other| other.task.0 == hold.task.0 && other.key == hold.key);

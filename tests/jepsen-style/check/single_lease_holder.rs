@@ -6,17 +6,17 @@
 
 use std::collections::BTreeMap;
 
-use super::lease_intervals_helper::{self, LeaseHold};
-use super::load_recorded_run::RecordedRun;
+use super::lease_intervals::{self, LeaseHold};
 use super::model::AttemptEnding;
-use super::replay_logs_into_model::ReplayedLog;
+use super::recorded_run::RecordedRun;
+use super::replay::ReplayedLog;
 use super::{Findings, Verdict, deliveries};
 
 const NAME: &str = "lease holders";
 
 pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
     let mut findings = Findings::default();
-    let holds = lease_intervals_helper::all(run);
+    let holds = lease_intervals::all(run);
     let mut by_fence = BTreeMap::new();
     for hold in &holds {
         if let Some(first) = by_fence.insert((&hold.task, hold.fence), hold) {
@@ -31,7 +31,7 @@ pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
             compare_with_log(run, replayed, hold, &mut findings);
         }
     }
-    lease_intervals_helper::sweep(&holds, |hold, active| {
+    lease_intervals::sweep(&holds, |hold, active| {
         for other in active.iter().filter(|other| other.task == hold.task) {
             findings.violation(format!("I-38: two holders at once: {other}; {hold}"));
         }
@@ -52,7 +52,7 @@ pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
     findings.verdict(NAME)
 }
 
-fn is_done(replayed: &ReplayedLog, task: &super::load_recorded_run::TaskKey, fence: u64) -> bool {
+fn is_done(replayed: &ReplayedLog, task: &super::recorded_run::TaskKey, fence: u64) -> bool {
     let attempt = replayed.model.attempt(task, fence);
     attempt.is_some_and(|attempt| attempt.ending == AttemptEnding::Done)
 }
@@ -90,7 +90,7 @@ fn compare_with_log(
 
 #[cfg(test)]
 mod tests {
-    use super::super::lease_intervals_helper::fixture::FIRST_SEQ;
+    use super::super::lease_intervals::fixture::FIRST_SEQ;
     use super::super::sample_run_builder::{RunBuilder, fence, outcome, us};
     use super::NAME;
     use serde_json::json;

@@ -9,8 +9,8 @@
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::load_recorded_run::{Completion, Op, RecordedRun, TaskKey};
-use super::replay_logs_into_model::ReplayedLog;
+use super::recorded_run::{Completion, Op, RecordedRun, TaskKey};
+use super::replay::ReplayedLog;
 use super::{Findings, Verdict, schedules};
 use crate::clients::is_submit_unrecorded;
 

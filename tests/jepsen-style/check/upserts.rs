@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::json_helpers::{number, text};
-use super::load_recorded_run::RecordedRun;
+use super::recorded_run::RecordedRun;
 use super::{Findings, Verdict};
 use crate::clients::debouncer::{APP, PURGED_ID};
 

@@ -5,7 +5,7 @@ use serde_json::json;
 use std::fs;
 
 use super::{ActiveFault, FaultError, disk};
-use crate::check::delivery_despite_full_disk::APP;
+use crate::check::full_disk::APP;
 use crate::rng::Rng;
 use crate::support::now_ms;
 use crate::test_cluster::TestCluster;

@@ -7,20 +7,20 @@
 mod bitrot;
 pub use bitrot::reported_hashes;
 pub mod clock;
-mod delayed_and_corrupt_traffic;
 mod disk;
 mod full_disk;
-mod kill_and_pause;
-mod lossy_and_slow_links;
+mod links;
 mod lost_files;
 mod membership;
 mod network_partition;
 mod overload;
+mod process;
+mod traffic;
 mod webhook_receiver;
 
 use serde_json::Value;
 
-use crate::check::delivery_despite_full_disk::FAULT as FULL_DISK;
+use crate::check::full_disk::FAULT as FULL_DISK;
 use crate::rng::Rng;
 use crate::test_cluster::TestCluster;
 
@@ -150,70 +150,35 @@ pub const PROXY_FAMILIES: [&str; 2] = ["partition", "wire"];
 /// Every kind of fault, grouped by family.
 pub const FAULTS: &[FaultKind] = &[
     kind("none", "quiet", SHORT, overload::no_fault),
-    kind("kill", "one", SHORT, kill_and_pause::kill_one),
-    kind("kill", "minority", MEDIUM, kill_and_pause::kill_minority),
-    kind("kill", "all", SHORT, kill_and_pause::kill_all),
-    kind(
-        "restart",
-        "after-lease",
-        BRIEF,
-        kill_and_pause::kill_after_lease,
-    ),
-    kind("pause", "leader", MEDIUM, kill_and_pause::pause_leader),
-    kind("pause", "any", MEDIUM, kill_and_pause::pause_any),
+    kind("kill", "one", SHORT, process::kill_one),
+    kind("kill", "minority", MEDIUM, process::kill_minority),
+    kind("kill", "all", SHORT, process::kill_all),
+    kind("restart", "after-lease", BRIEF, process::kill_after_lease),
+    kind("pause", "leader", MEDIUM, process::pause_leader),
+    kind("pause", "any", MEDIUM, process::pause_any),
     FaultKind {
         slow: true,
-        ..kind("pause", "long", VERY_LONG, kill_and_pause::pause_any)
+        ..kind("pause", "long", VERY_LONG, process::pause_any)
     },
     kind("partition", "halves", MEDIUM, network_partition::halves),
     kind("partition", "ring", MEDIUM, network_partition::ring),
     kind("partition", "one-way", MEDIUM, network_partition::one_way),
     kind("partition", "leader", MEDIUM, network_partition::leader),
     kind("partition", "bridge", MEDIUM, network_partition::bridge),
-    kind(NETNS, "halves", MEDIUM, lossy_and_slow_links::halves),
-    kind(NETNS, "ring", MEDIUM, lossy_and_slow_links::ring),
-    kind(NETNS, "one-way", MEDIUM, lossy_and_slow_links::one_way),
-    kind(NETNS, "leader", MEDIUM, lossy_and_slow_links::leader),
-    kind(NETNS, "bridge", MEDIUM, lossy_and_slow_links::bridge),
-    kind(NETNS, "unplugged", MEDIUM, lossy_and_slow_links::unplugged),
-    kind(NETNS, "narrow", MEDIUM, lossy_and_slow_links::narrow),
-    kind("wire", "delay", MEDIUM, delayed_and_corrupt_traffic::delay),
-    kind(
-        "wire",
-        "half-open",
-        MEDIUM,
-        delayed_and_corrupt_traffic::half_open,
-    ),
-    kind(
-        "wire",
-        "truncate",
-        MEDIUM,
-        delayed_and_corrupt_traffic::truncate,
-    ),
-    kind(
-        "wire",
-        "corrupt",
-        MEDIUM,
-        delayed_and_corrupt_traffic::corrupt,
-    ),
-    kind(
-        "client",
-        "cut",
-        SHORT,
-        delayed_and_corrupt_traffic::client_cut,
-    ),
-    kind(
-        "client",
-        "delay",
-        SHORT,
-        delayed_and_corrupt_traffic::client_delay,
-    ),
-    kind(
-        "client",
-        "truncate",
-        MEDIUM,
-        delayed_and_corrupt_traffic::client_truncate,
-    ),
+    kind(NETNS, "halves", MEDIUM, links::halves),
+    kind(NETNS, "ring", MEDIUM, links::ring),
+    kind(NETNS, "one-way", MEDIUM, links::one_way),
+    kind(NETNS, "leader", MEDIUM, links::leader),
+    kind(NETNS, "bridge", MEDIUM, links::bridge),
+    kind(NETNS, "unplugged", MEDIUM, links::unplugged),
+    kind(NETNS, "narrow", MEDIUM, links::narrow),
+    kind("wire", "delay", MEDIUM, traffic::delay),
+    kind("wire", "half-open", MEDIUM, traffic::half_open),
+    kind("wire", "truncate", MEDIUM, traffic::truncate),
+    kind("wire", "corrupt", MEDIUM, traffic::corrupt),
+    kind("client", "cut", SHORT, traffic::client_cut),
+    kind("client", "delay", SHORT, traffic::client_delay),
+    kind("client", "truncate", MEDIUM, traffic::client_truncate),
     kind("clock", "ahead", LONG, clock::jump_forward),
     kind("clock", "back", LONG, clock::jump_back),
     kind("clock", "little", LONG, clock::small_skew),

@@ -1,6 +1,6 @@
 //! Worker leases across restarts, abandoned polls, cancels and scoped tokens.
 
-mod restarts_during_worker_polls;
+mod restarts;
 
 use serde_json::{Value, json};
 use std::io::Write as _;

@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::links_of;
-use crate::plan_and_outcome::SETTLED_US;
+use crate::seed_plan::SETTLED_US;
 
 pub(super) const SECOND_US: u64 = 1_000_000;
 

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::World;
 use crate::breakage::{Breakage, Role};
 use crate::machine::EPOCH_US;
-use crate::plan_and_outcome::SETTLED_US;
+use crate::seed_plan::SETTLED_US;
 use crate::workload::{self, Operation};
 
 /// The guarantee of the manual.

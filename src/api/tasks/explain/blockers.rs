@@ -5,7 +5,7 @@ use super::endpoint::{explain_credentials_error, explain_endpoint_limits, explai
 use super::phrases::{explain_handler, explain_pause};
 use super::queue::{explain_queue_limits, explain_queue_pause};
 use crate::api::request::Api;
-use crate::api::wire_format::error_response::Problem;
+use crate::api::types::problem::Problem;
 use crate::model::{NodeId, Spec, Stage, Task, Ticket};
 use crate::queue::settings_of;
 use crate::raft::{Impairment, ProblemQuery, TargetProblem};

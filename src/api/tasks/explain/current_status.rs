@@ -140,7 +140,7 @@ mod tests {
                 stage: Stage::Triggered,
                 at: Time(10_000),
                 owner: 2,
-                ..crate::api::wire_format::task_response::tests::task(&text)
+                ..crate::api::types::task_view::tests::task(&text)
             };
             explanation(&task, &rows)
         };
@@ -153,7 +153,7 @@ mod tests {
             stage: Stage::Triggered,
             at: Time(10_000),
             owner: 2,
-            ..crate::api::wire_format::task_response::tests::task(
+            ..crate::api::types::task_view::tests::task(
                 r#"{"app":"a","due_at":"1970-01-01T00:00:10Z","target":{"invoke":"demo.run(1)"}}"#,
             )
         };
@@ -167,7 +167,7 @@ mod tests {
         let expiring = Task {
             stage: Stage::Scheduled,
             at: Time(1_900_000_000_000),
-            ..crate::api::wire_format::task_response::tests::task(json)
+            ..crate::api::types::task_view::tests::task(json)
         };
         let rows = [row(1, 1_000, RowKind::Submitted, 0, expiring.at.0)];
         assert!(explanation(&expiring, &rows).contains("It will not run"));

@@ -1,7 +1,7 @@
 //! Sentences that name the endpoint that holds a task back.
 
 use super::phrases::describe_limits;
-use crate::api::wire_format::stored_error_wording::display_principal;
+use crate::api::types::wording::display_principal;
 use crate::model::Spec;
 use crate::state::ActiveEndpoint;
 

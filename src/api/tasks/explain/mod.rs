@@ -4,10 +4,10 @@
 //! every node and after every replay. Lateness is broken down by cause, because users need to know
 //! which component delayed a task.
 
-pub(crate) mod all_tasks_problem_summary;
 mod blockers;
 mod current_status;
 mod endpoint;
+pub(crate) mod incidents;
 mod local_time;
 mod narrator;
 mod past_status;
@@ -40,10 +40,11 @@ pub fn attempt_lateness<'a>(task: &'a Task, rows: &'a [Row]) -> Vec<(&'a Row, La
 mod tests {
     use super::*;
     use crate::model::{AttemptEnd, Epoch, Fence, RowKind, Span, Stage};
-    use crate::raft::{REMOTE_ATTEMPT_CAUSE, WATCHDOG};
+    use crate::raft::REMOTE_ATTEMPT_CAUSE;
+    use crate::scheduler::WATCHDOG_CAUSE;
 
     pub fn task(stage: Stage, at: u64) -> Task {
-        let mut task = crate::api::wire_format::task_response::tests::task(
+        let mut task = crate::api::types::task_view::tests::task(
             r#"{"app":"a","due_at":"1970-01-01T00:00:10Z","target":{"http":{"url":"http://a"}},"retry":{"attempts":2}}"#,
         );
         (task.stage, task.at, task.owner) = (stage, Time(at), 2);
@@ -179,7 +180,7 @@ mod tests {
     #[test]
     fn explains_watchdog_redispatch() {
         let mut redispatched = row(3, 41_000, RowKind::Redispatched, 2, 10_000);
-        redispatched.by = Some(WATCHDOG.into());
+        redispatched.by = Some(WATCHDOG_CAUSE.into());
         let rows = [
             row(1, 9_000, RowKind::Submitted, 0, 10_000),
             row(2, 9_990, RowKind::Triggered, 1, 10_000),

@@ -7,14 +7,15 @@ use super::phrases::{
     relative_to, shard_move_reason,
 };
 use super::upserts::describe_upsert;
-use crate::api::wire_format::stored_error_wording::display_text;
+use crate::api::types::wording::display_text;
 use crate::executor::UNSENT_CAUSE;
 use crate::model::{
     FlowAction, Recall, RetryUncounted, Row, RowKind, Snooze, Spec, Stage, Task, Time,
     UpsertEffect, Wait,
 };
 use crate::queue::RELEASE_CAUSE;
-use crate::raft::{REMOTE_ATTEMPT_CAUSE, WATCHDOG};
+use crate::raft::REMOTE_ATTEMPT_CAUSE;
+use crate::scheduler::WATCHDOG_CAUSE;
 
 pub(super) struct Narrator<'a> {
     task: &'a Task,
@@ -210,7 +211,7 @@ impl<'a> Narrator<'a> {
         // holds the reason instead of the name of a caller.
         let cause = row.by.as_deref().unwrap_or_default();
         let (redispatch_cause, summary) = match cause {
-            WATCHDOG => (RedispatchCause::Lost, "Its attempt was lost"),
+            WATCHDOG_CAUSE => (RedispatchCause::Lost, "Its attempt was lost"),
             REMOTE_ATTEMPT_CAUSE => (
                 RedispatchCause::NoResponse,
                 "The remote executor did not respond",

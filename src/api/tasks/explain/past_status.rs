@@ -1,7 +1,7 @@
 //! Describes a task's status at a past time, using only its history entries.
 
 use super::phrases::{DelayCause, ExecutorKind, by_suffix, describe_attempt_end};
-use crate::api::wire_format::stored_error_wording::display_text;
+use crate::api::types::wording::display_text;
 use crate::model::{Row, RowKind, Snooze, Span, Spec, Stage, Task, Time, UpsertEffect};
 
 /// Describes what the task was doing at time `at`.
@@ -156,9 +156,8 @@ mod tests {
 
     #[test]
     fn queue_task_that_reported_progress_is_still_running() {
-        let task = crate::api::wire_format::task_response::tests::task(
-            r#"{"app":"a","target":{"queue":"mail"}}"#,
-        );
+        let task =
+            crate::api::types::task_view::tests::task(r#"{"app":"a","target":{"queue":"mail"}}"#);
         let mut rows = rows();
         rows.insert(3, row(12_000, RowKind::Progress, 1, 0));
         let sentence = describe_status_at(&task, &rows, Time(15_000));
@@ -171,7 +170,7 @@ mod tests {
 
     #[test]
     fn describes_each_phase_of_a_task() {
-        let mut task = crate::api::wire_format::task_response::tests::task(
+        let mut task = crate::api::types::task_view::tests::task(
             r#"{"app":"a","due_at":"1970-01-01T00:00:10Z","target":{"http":{"url":"http://a"}}}"#,
         );
         task.stage = Stage::Done;

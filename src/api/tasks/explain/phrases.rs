@@ -3,7 +3,7 @@
 
 use std::cmp::Ordering;
 
-use crate::api::wire_format::stored_error_wording::{display_principal, display_text};
+use crate::api::types::wording::{display_principal, display_text};
 use crate::model::{AttemptEnd, Paused, Rate, Recall, Row, Span, Spec, Target, Time, Wait};
 use crate::raft::LiveNodes;
 

@@ -1,7 +1,7 @@
 //! Sentences that name the queue settings that hold a task back.
 
 use super::phrases::describe_limits;
-use crate::api::wire_format::stored_error_wording::display_principal;
+use crate::api::types::wording::display_principal;
 use crate::model::{Ticket, Time};
 use crate::queue::QueueSettings;
 

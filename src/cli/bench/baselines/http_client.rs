@@ -7,9 +7,9 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::cli::bench::latency_histogram::{LatencyHistogram, new_histogram, record_duration};
-use crate::cli::bench::load_generator::workload::Workload;
-use crate::cli::bench::webhook_receiver::BenchReceiver;
+use crate::cli::bench::histogram::{LatencyHistogram, new_histogram, record_duration};
+use crate::cli::bench::load::workload::Workload;
+use crate::cli::bench::receiver::BenchReceiver;
 use crate::executor::{Delivery as _, DeliveryRequest, Guard, HttpDelivery, Settings};
 use crate::model::{Body, Fence, Http, Key, Seq, Span, Time};
 

@@ -1,22 +1,22 @@
 //! `horolog bench baselines`: measures the best results that this machine allows.
 
-pub mod disk_fsync;
+pub mod apply;
+pub mod bare_server;
+pub mod fsync;
 pub mod http_client;
-pub mod minimal_http_server;
-pub mod state_and_log;
+pub mod jitter;
 mod state_fixture;
-pub mod timer_jitter;
 
 use anyhow::Result;
 use std::time::Duration;
 
-use self::minimal_http_server::BareServer;
-use super::load_generator::request_template::{RequestSpec, UNREACHABLE_URL};
-use super::load_generator::{Load, LoadStats};
+use super::load::request_template::{RequestSpec, UNREACHABLE_URL};
+use super::load::{Load, LoadStats};
 use super::report::Measurement;
 use super::{BenchRun, cpu_per_task};
 use crate::cli::block_on;
-use crate::cli::terminal_output::plural;
+use crate::cli::output::plural;
+use bare_server::BareServer;
 
 /// Batch size when measuring batch submits to the baseline HTTP server.
 const BATCH_LINES: usize = 1_000;
@@ -31,7 +31,7 @@ pub fn run(bench: &mut BenchRun) -> Result<()> {
     let connections = bench.connections(&[1, 64, 256]);
     bench.progress.add_steps(10 + connections.len());
     for files in [1, 3] {
-        for size in disk_fsync::SIZES {
+        for size in fsync::SIZES {
             measure_fsync(bench, size, files)?;
         }
     }
@@ -52,7 +52,7 @@ pub fn measure_fsync(bench: &mut BenchRun, size: usize, files: usize) -> Result<
     let label = format!("append and fsync {} KiB, {files} in parallel", size >> 10);
     bench.progress.step(&label);
     let span = bench.duration().min(DISK_DURATION_MAX);
-    let appends = disk_fsync::measure(&bench.dir, size, files, span)?;
+    let appends = fsync::measure(&bench.dir, size, files, span)?;
     let p50 = appends.latency.value_at_quantile(0.5);
     let mib = appends.bytes_per_second / f64::from(1 << 20);
     bench.report.add(
@@ -132,7 +132,7 @@ fn measure_http_client(bench: &mut BenchRun) -> Result<()> {
 /// and p99 in microseconds.
 pub fn measure_jitter(bench: &mut BenchRun) -> Result<(u64, u64)> {
     bench.progress.step("j");
-    let late = timer_jitter::measure(bench.duration());
+    let late = jitter::measure(bench.duration());
     bench
         .report
         .add(Measurement::new("j", "thread wake-up delay").latency(&late));
@@ -141,7 +141,7 @@ pub fn measure_jitter(bench: &mut BenchRun) -> Result<(u64, u64)> {
 
 fn measure_state_machine(bench: &mut BenchRun) -> Result<()> {
     bench.progress.step("A");
-    let rates = state_and_log::measure_apply(bench.duration())?;
+    let rates = apply::measure_apply(bench.duration())?;
     for (label, rate) in [
         ("state machine in memory, submits", rates.submits),
         ("state machine in memory, submit to done", rates.lifecycles),
@@ -157,7 +157,7 @@ fn measure_state_machine(bench: &mut BenchRun) -> Result<()> {
 pub fn measure_log_appends(bench: &mut BenchRun) -> Result<f64> {
     bench.progress.step("W");
     let dir = bench.dir.join("floor-log");
-    let rate = state_and_log::measure_log(&dir, bench.duration())?;
+    let rate = apply::measure_log(&dir, bench.duration())?;
     std::fs::remove_dir_all(&dir)?;
     bench.report.add(
         Measurement::new("W", "submits written to the log and synced")

@@ -1,21 +1,21 @@
 //! The benchmark report: tables, JSON output, and the validity of the run.
 
-mod binary_comparison;
-pub mod progress_bar;
+pub mod accounting;
+mod comparison;
+pub mod progress;
 pub mod system_info;
-pub mod task_accounting;
 
 use serde::Serialize;
 use std::path::Path;
 
-use self::binary_comparison::BinaryComparison;
 use self::system_info::SystemInfo;
-use self::task_accounting::TaskAccounting;
 use super::BenchArgs;
-use super::latency_histogram::{LatencyHistogram, Quantiles, format_latency, render_chart};
-use super::load_generator::LoadStats;
-use super::load_generator::workload::Workload;
-use crate::cli::terminal_output::{print_line, print_table};
+use super::histogram::{LatencyHistogram, Quantiles, format_latency, render_chart};
+use super::load::LoadStats;
+use super::load::workload::Workload;
+use crate::cli::output::{print_line, print_table};
+use accounting::TaskAccounting;
+use comparison::BinaryComparison;
 
 /// All results of a benchmark run.
 #[derive(Debug, Serialize)]
@@ -324,7 +324,7 @@ fn format_number(value: f64, unit: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::bench::latency_histogram::new_histogram;
+    use crate::cli::bench::histogram::new_histogram;
     use clap::{Args as _, FromArgMatches as _};
 
     fn figure(value: f64) -> Measurement {

@@ -11,13 +11,13 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::cli::api_client::ApiClient;
-use crate::cli::bench::cluster_under_test::BenchCluster;
-use crate::cli::bench::load_generator::precise_timer::offset;
-use crate::cli::bench::load_generator::request_template::task_json;
-use crate::cli::bench::load_generator::workload::Workload;
-use crate::cli::bench::wait_until::sleep_until;
-use crate::cli::bench::webhook_receiver::BenchReceiver;
+use crate::cli::bench::cluster::BenchCluster;
+use crate::cli::bench::load::request_template::task_json;
+use crate::cli::bench::load::timer::offset;
+use crate::cli::bench::load::workload::Workload;
+use crate::cli::bench::receiver::BenchReceiver;
+use crate::cli::bench::wait::sleep_until;
+use crate::cli::client::ApiClient;
 use crate::model::Clock as _;
 use crate::node::SystemClock;
 

@@ -5,12 +5,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 
-use crate::cli::bench::cluster_under_test::BenchCluster;
-use crate::cli::bench::load_generator::request_template::UNREACHABLE_URL;
-use crate::cli::bench::load_generator::workload::BACKLOG_DELAY_MS;
-use crate::cli::bench::load_generator::{DueTimes, Load};
+use crate::cli::bench::cluster::BenchCluster;
+use crate::cli::bench::load::request_template::UNREACHABLE_URL;
+use crate::cli::bench::load::workload::BACKLOG_DELAY_MS;
+use crate::cli::bench::load::{DueTimes, Load};
+use crate::cli::bench::report::accounting::TaskAccounting;
 use crate::cli::bench::report::system_info::ResourceUsage;
-use crate::cli::bench::report::task_accounting::TaskAccounting;
 use crate::cli::bench::{BenchRun, FILL_TIMEOUT};
 use crate::model::Clock as _;
 use crate::node::SystemClock;

@@ -10,15 +10,15 @@
 use anyhow::{Context as _, Result};
 
 use super::backlog_cluster::{BacklogCluster, FillCost, backlog_sizes};
-use super::crash_recovery::time_to_ready;
-use super::stored_task_lookups;
-use crate::cli::bench::load_generator::Load;
-use crate::cli::bench::metrics_parser::count_above;
+use super::lookups;
+use super::recover::time_to_ready;
+use crate::cli::bench::load::Load;
+use crate::cli::bench::metrics::count_above;
 use crate::cli::bench::report::Measurement;
 use crate::cli::bench::report::system_info::{DiskUsage, peak_resident_bytes, resident_bytes};
 use crate::cli::bench::{BenchRun, MIB, cpu_per_task};
 use crate::cli::block_on;
-use crate::cli::terminal_output::print_note;
+use crate::cli::output::print_note;
 
 /// Default submit rate for `growth`, per second.
 const RATE: f64 = 500.0;
@@ -95,7 +95,7 @@ async fn run_growth(bench: &mut BenchRun, steps: &[u64]) -> Result<()> {
     if let Some((_, dir)) = &node {
         report_disk(bench, DiskUsage::of(dir), tasks);
     }
-    stored_task_lookups::measure(bench, &backlog).await?;
+    lookups::measure(bench, &backlog).await?;
     if let Some((pid, _)) = node {
         if let Some(peak) = peak_resident_bytes(pid) {
             let figure = Measurement::new("S7", format!("peak memory, {tasks} pending tasks"))

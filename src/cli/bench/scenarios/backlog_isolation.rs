@@ -10,15 +10,15 @@ use tokio::net::TcpSocket;
 use tokio::time::Instant;
 
 use super::background_traffic::SubmitProbe;
-use crate::cli::api_client::api_path;
-use crate::cli::bench::cluster_under_test::BenchCluster;
-use crate::cli::bench::load_generator::DueTimes;
+use crate::cli::bench::cluster::BenchCluster;
+use crate::cli::bench::load::DueTimes;
+use crate::cli::bench::receiver::BenchReceiver;
 use crate::cli::bench::report::Measurement;
-use crate::cli::bench::report::task_accounting::TaskAccounting;
-use crate::cli::bench::wait_until::sleep_until;
-use crate::cli::bench::webhook_receiver::BenchReceiver;
+use crate::cli::bench::report::accounting::TaskAccounting;
+use crate::cli::bench::wait::sleep_until;
 use crate::cli::bench::{BenchRun, FILL_TIMEOUT, MIB};
 use crate::cli::block_on;
+use crate::cli::client::api_path;
 
 const TASKS: u64 = 1_000_000;
 /// Default rate of the other application, in tasks per second.

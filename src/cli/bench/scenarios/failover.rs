@@ -13,15 +13,15 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::cli::bench::BenchRun;
-use crate::cli::bench::cluster_under_test::BenchCluster;
-use crate::cli::bench::latency_histogram::{LatencyHistogram, new_histogram, record_duration};
-use crate::cli::bench::load_generator::{DueTimes, Load};
+use crate::cli::bench::cluster::BenchCluster;
+use crate::cli::bench::histogram::{LatencyHistogram, new_histogram, record_duration};
+use crate::cli::bench::load::{DueTimes, Load};
+use crate::cli::bench::receiver::BenchReceiver;
 use crate::cli::bench::report::Measurement;
-use crate::cli::bench::report::task_accounting::TaskAccounting;
-use crate::cli::bench::wait_until::{poll_until, sleep_until};
-use crate::cli::bench::webhook_receiver::BenchReceiver;
+use crate::cli::bench::report::accounting::TaskAccounting;
+use crate::cli::bench::wait::{poll_until, sleep_until};
 use crate::cli::block_on;
-use crate::cli::terminal_output::plural;
+use crate::cli::output::plural;
 use crate::raft::TimingProfile;
 
 /// Default rate at which tasks become due, per second.

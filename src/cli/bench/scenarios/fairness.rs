@@ -7,11 +7,11 @@
 use anyhow::Result;
 
 use crate::cli::bench::BenchRun;
-use crate::cli::bench::cluster_under_test::BenchCluster;
-use crate::cli::bench::load_generator::{DueTimes, Load, LoadStats};
+use crate::cli::bench::cluster::BenchCluster;
+use crate::cli::bench::load::{DueTimes, Load, LoadStats};
+use crate::cli::bench::receiver::{Arrivals, BenchReceiver};
 use crate::cli::bench::report::Measurement;
-use crate::cli::bench::report::task_accounting::TaskAccounting;
-use crate::cli::bench::webhook_receiver::{Arrivals, BenchReceiver};
+use crate::cli::bench::report::accounting::TaskAccounting;
 use crate::cli::block_on;
 
 /// Default rate limit of each application, in tasks per second.

@@ -13,17 +13,17 @@ use tokio::time::Instant;
 
 use super::background_traffic::{ProbeResult, SubmitProbe};
 use super::backlog_cluster::BacklogCluster;
-use super::load_distribution::wait_until_balanced;
+use super::spread::wait_until_balanced;
 use crate::api::response_types::ClusterDto;
 use crate::cli::bench::BenchRun;
-use crate::cli::bench::cluster_under_test;
-use crate::cli::bench::latency_histogram::single_value;
+use crate::cli::bench::cluster;
+use crate::cli::bench::histogram::single_value;
 use crate::cli::bench::report::Measurement;
+use crate::cli::bench::report::accounting::TaskAccounting;
 use crate::cli::bench::report::system_info::free_bytes;
-use crate::cli::bench::report::task_accounting::TaskAccounting;
-use crate::cli::bench::wait_until::poll_until;
+use crate::cli::bench::wait::poll_until;
 use crate::cli::block_on;
-use crate::cli::terminal_output::print_note;
+use crate::cli::output::print_note;
 use crate::model::Span;
 
 /// Default number of pending tasks.
@@ -152,7 +152,7 @@ fn report_duration(bench: &mut BenchRun, label: String, time: Duration) {
 async fn is_voter(backlog: &BacklogCluster, id: u16) -> Result<bool> {
     let cluster = backlog.target.status().await?;
     let node = cluster.nodes.iter().find(|node| node.id == u64::from(id));
-    Ok(node.is_some_and(cluster_under_test::is_voter))
+    Ok(node.is_some_and(cluster::is_voter))
 }
 
 /// Kills a node that is not the leader, waits until the others have its shards, and replaces it.

@@ -8,9 +8,9 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::cli::api_client::ApiClient;
-use crate::cli::bench::cluster_under_test::BenchCluster;
-use crate::cli::bench::wait_until::sleep_until;
+use crate::cli::bench::cluster::BenchCluster;
+use crate::cli::bench::wait::sleep_until;
+use crate::cli::client::ApiClient;
 
 /// Concurrent requests to each node.
 const CONNECTIONS_PER_NODE: usize = 48;

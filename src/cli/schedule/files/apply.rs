@@ -11,13 +11,13 @@ use std::path::PathBuf;
 
 use super::count_limits::early_deletions;
 use super::export::{for_each_schedule, id_of, scope_of};
-use super::file_format::{self, Scope};
+use super::format::{self, Scope};
 use super::plan::{Action, Change, compact, is_reformatted, plan};
 use crate::api::response_types::ScheduleView;
 use crate::cli::UsageError;
-use crate::cli::api_client::{ApiClient, Unreachable, api_path, is_rejected};
+use crate::cli::client::{ApiClient, Unreachable, api_path, is_rejected};
 use crate::cli::json_file::{JsonFile, rejected_value};
-use crate::cli::terminal_output::{escape_inline, plural, print_data, print_line, print_note};
+use crate::cli::output::{escape_inline, plural, print_data, print_line, print_note};
 use crate::model::split_schedule_id;
 
 /// Maximum number of requests in flight.
@@ -46,7 +46,7 @@ pub struct ApplyArgs {
 
 pub async fn apply(server: &ApiClient, args: &ApplyArgs) -> Result<()> {
     let file = JsonFile::read(&args.file)?;
-    let contents = file_format::parse(&file)?;
+    let contents = format::parse(&file)?;
     let scope = args
         .prune
         .then(|| prune_scope(args, contents.scope))

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::plan::{Action, Change};
 use crate::api::response_types::SchedulePage;
-use crate::cli::api_client::ApiClient;
+use crate::cli::client::ApiClient;
 use crate::model::split_schedule_id;
 
 /// Returns the ids of the fewest deletions that must precede the creations.

@@ -7,13 +7,13 @@ use serde_json::json;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
-use super::file_format::Scope;
-use crate::cli::api_client::ApiClient;
-use crate::cli::flag_and_file_input::parse_label_filter;
+use super::format::Scope;
+use crate::cli::client::ApiClient;
+use crate::cli::input::parse_label_filter;
 use crate::cli::json_file::fields;
+use crate::cli::output::{plural, print_note, try_print_data};
 use crate::cli::read_back::{self, secret_headers};
-use crate::cli::schedule::list_and_bulk::PAGE_SIZE;
-use crate::cli::terminal_output::{plural, print_note, try_print_data};
+use crate::cli::schedule::selection::PAGE_SIZE;
 use crate::model::{MASK, split_schedule_id};
 
 #[derive(Debug, Args)]

@@ -6,7 +6,7 @@
 mod apply;
 mod count_limits;
 mod export;
-mod file_format;
+mod format;
 mod plan;
 
 pub use apply::{ApplyArgs, apply};

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use super::export::id_of;
 use crate::api::NO_FUTURE_OCCURRENCES;
 use crate::api::response_types::{FieldChange, ScheduleDryRun, ScheduleView};
-use crate::cli::api_client::{ApiClient, api_path, is_rejected};
+use crate::cli::client::{ApiClient, api_path, is_rejected};
 use crate::cli::json_file::fields;
 use crate::cli::read_back::{self, check_masked_headers, secret_headers};
 use crate::model::{Clock as _, schedule_id};

@@ -2,7 +2,7 @@
 
 use super::to_json;
 use crate::api::response_types::EndpointView;
-use crate::console::api_client::{VisitorRole, parse_response};
+use crate::console::client::{VisitorRole, parse_response};
 use crate::console::forms::definition::{
     Clear, Field, Form, Kind, Section, Source, Style, field, section,
 };

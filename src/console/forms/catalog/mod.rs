@@ -12,7 +12,7 @@ use axum::http::StatusCode;
 use serde::Serialize;
 
 use super::definition::{Field, Form, Kind, field};
-use crate::console::api_client::{ApiFailure, PageResult};
+use crate::console::client::{ApiFailure, PageResult};
 
 pub const FORMS: &[Form] = &[
     schedules::NEW,

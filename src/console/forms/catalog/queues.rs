@@ -2,7 +2,7 @@
 
 use super::to_json;
 use crate::api::response_types::QueueView;
-use crate::console::api_client::{VisitorRole, parse_response};
+use crate::console::client::{VisitorRole, parse_response};
 use crate::console::forms::definition::{Form, Kind, Section, Source, Style, field, section};
 
 const LIMITS: Section = section(

@@ -6,7 +6,7 @@ use super::delivery::{
 };
 use super::to_json;
 use crate::api::response_types::ScheduleView;
-use crate::console::api_client::{VisitorRole, parse_response};
+use crate::console::client::{VisitorRole, parse_response};
 use crate::console::forms::definition::{
     Clear, Field, Form, Kind, Section, Source, Style, field, section,
 };

@@ -4,7 +4,7 @@ use super::delivery::{
     BINARY_BODY, BODY, HEADERS, HTTP_TIMEOUT, INVOKE, KEY, LABELS, METHOD, PAYLOAD, PRIORITY,
     QUEUE_NAME, QUEUE_OR_HANDLER, RETRIES, TARGET, TIMEOUT, URL,
 };
-use crate::console::api_client::VisitorRole;
+use crate::console::client::VisitorRole;
 use crate::console::forms::definition::{
     Clear, Field, Form, Kind, Section, Source, Style, field, section,
 };

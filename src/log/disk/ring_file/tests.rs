@@ -1,7 +1,7 @@
 //! Tests of the ring file's format, slot reuse and recovery.
 
-use super::super::sim_disk::SimDisk;
 use super::*;
+use crate::log::disk::sim_disk::SimDisk;
 
 const SLOT_BYTES: u64 = Ring::SLOT_BYTES;
 

@@ -1,9 +1,9 @@
 //! Metadata of the setting keys, which drives the parsing of file and environment, and generates
 //! `docs/reference/settings.md`.
 
-mod all_settings;
+mod table;
 
-pub use all_settings::KEYS;
+pub use table::KEYS;
 
 /// The type of a setting, which determines how its text form is parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

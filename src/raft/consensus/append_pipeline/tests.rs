@@ -10,8 +10,8 @@ use std::sync::Mutex;
 
 use super::*;
 use crate::model::encode;
-use crate::raft::consensus::openraft_types::{Entry, Payload, Vote, from_position_bytes};
-use crate::raft::consensus::rpc_encoding::{AppendResponse, read_append_response};
+use crate::raft::consensus::messages::{AppendResponse, read_append_response};
+use crate::raft::consensus::types::{Entry, Payload, Vote, from_position_bytes};
 
 #[derive(Default)]
 struct Follower {

@@ -13,8 +13,8 @@ use crate::model::{
     split_schedule_id,
 };
 use crate::state::apply::State;
-use crate::state::records::EntryContext;
-use crate::state::task_table::schedule_table::Derived;
+use crate::state::record::EntryContext;
+use crate::state::table::schedules::Derived;
 
 impl State {
     pub(in crate::state) fn create_schedule(

@@ -6,11 +6,11 @@
 //! new leader continues where the log ends, and two leaders cannot fire an occurrence twice.
 //!
 //! * `definitions.rs` handles create, update, pause and delete.
-//! * `clock_rewind.rs` undoes planning by a clock that ran ahead.
-//! * `withdraw_pending_runs.rs` withdraws runs that have not started.
+//! * `rewind.rs` undoes planning by a clock that ran ahead.
+//! * `withdraw.rs` withdraws runs that have not started.
 //! * `stop.rs` pauses or deletes a schedule together with its runs.
 //! * `run_limit.rs` counts runs towards `max_runs`.
-//! * `fire_occurrences.rs` decides the outcome of each occurrence:
+//! * `occurrence.rs` decides the outcome of each occurrence:
 //!
 //! ```text
 //! Fire ─► paused? ─► misfired? ─► overlap? ─► an ordinary task
@@ -18,21 +18,21 @@
 //!            └───────────┴───────────┴──► a run history entry
 //! ```
 
-mod clock_rewind;
 mod definitions;
-mod fire_occurrences;
-mod manual_runs_and_backfills;
-mod preload_affected_tasks;
+mod manual_runs;
+mod occurrence;
+mod preload;
+mod rewind;
 mod run_completion;
 mod run_inputs;
 mod run_limit;
 mod stop;
-mod withdraw_pending_runs;
+mod withdraw;
 
 use crate::bugs::{self, Bug};
 use crate::model::limits::*;
 use crate::model::{Cause, Fate, Schedule, Seq, Stretch, Time, Version};
-use crate::state::records::EntryContext;
+use crate::state::record::EntryContext;
 
 fn version_mut(s: &mut Schedule, version: u32) -> Option<&mut Version> {
     s.versions.iter_mut().find(|v| v.number == version)

@@ -3,7 +3,7 @@
 use super::resolve_queued;
 use crate::model::{Fate, Seq, Stage};
 use crate::state::apply::State;
-use crate::state::records::EntryContext;
+use crate::state::record::EntryContext;
 
 impl State {
     /// Called when task `seq` finishes. If the task is a run of a schedule, records the end of the

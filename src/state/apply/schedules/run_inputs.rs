@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::bugs::{self, Bug};
 use crate::model::{Body, Cause, MemoKind, Outcome, Refusal, RunWithInput, Target};
 use crate::state::apply::State;
-use crate::state::records::{EntryContext, Memo};
+use crate::state::record::{EntryContext, Memo};
 
 impl State {
     pub(in crate::state) fn run_with_input(

@@ -1,13 +1,13 @@
 //! Pauses or deletes a schedule together with its runs.
 
-use super::fire_occurrences::Occurrence;
+use super::occurrence::Occurrence;
 use super::resolve_queued;
 use super::run_limit::count_runs;
 use crate::model::{
     Cause, DeleteSchedule, Fate, Outcome, PauseSchedule, Refusal, Schedule, StopSchedule,
 };
 use crate::state::apply::State;
-use crate::state::records::EntryContext;
+use crate::state::record::EntryContext;
 
 impl State {
     /// Also cancels the runs of a schedule that is already paused or deleted.

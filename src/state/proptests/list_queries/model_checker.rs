@@ -351,7 +351,7 @@ impl ModelChecker {
 
     /// Returns whether a task exists but is not in memory, so that a look-up must read the store.
     fn only_on_disk(&mut self, key: &Key) -> bool {
-        use crate::state::task_table::Lookup;
+        use crate::state::table::Lookup;
         let known = self.model.contains_key(key);
         known && matches!(self.state().table.lookup_key(key), Lookup::NotCached)
     }

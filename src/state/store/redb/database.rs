@@ -5,10 +5,10 @@ use redb::{Durability, ReadableDatabase};
 use super::errors::{READING, WRITING, catch_corruption, read_error, write_error};
 use super::format2::{self, BTreeView, KeyFilter};
 use super::format3::{self, ManifestCache, RunView};
-use super::row_encoding::{CHECKPOINT_META, META, StoreHeader, encode_checked};
+use super::rows::{CHECKPOINT_META, META, StoreHeader, encode_checked};
 use super::tables::Tables;
 use crate::log::{BlockChecker, GuardedDatabase};
-use crate::state::records::changes_between_checkpoints::Layer;
+use crate::state::record::layer::Layer;
 use crate::state::store::{CheckpointMeta, StoreFormat, StoreResult};
 
 pub(super) struct StoreDatabase {

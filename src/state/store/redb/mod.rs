@@ -11,40 +11,40 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
+mod compaction;
 mod database;
-mod database_file;
 mod errors;
+mod file;
 mod format2;
 mod format3;
-mod integrity_checks;
-mod low_disk_compaction;
+mod image;
+mod integrity;
 mod lsm;
-mod offline_verify;
-mod pinned_checkpoint_view;
-mod row_encoding;
+mod rows;
 mod scrub;
 mod tables;
+mod verify;
 
 use self::database::{StoreDatabase, View};
-use self::database_file::{builder, check_pages, create, open_database};
 use self::errors::{READING, catch_corruption, fault, read_error};
 use self::format2::KeyFilter;
-use self::low_disk_compaction::{compact, should_compact};
-use self::pinned_checkpoint_view::RedbImage;
 use super::{CheckpointMeta, CheckpointWriter, Store, StoreFormat, StoreImage, StoreResult};
 use crate::log::{BlockChecker, GuardedDatabase};
 use crate::model::{Key, Row, Schedule, Seq, Time};
-use crate::state::records::changes_between_checkpoints::Layer;
-use crate::state::records::flow_index::FlowId;
-use crate::state::records::label_index::LabelHash;
-use crate::state::records::purged_task_history::{ArchiveEntry, ArchiveSize};
-use crate::state::records::schedule_index::IndexRow;
-use crate::state::records::task_record::Record;
-use crate::state::records::{CompletionMark, RetentionClass};
+use crate::state::record::archive::{ArchiveEntry, ArchiveSize};
+use crate::state::record::flow_index::FlowId;
+use crate::state::record::label_index::LabelHash;
+use crate::state::record::layer::Layer;
+use crate::state::record::schedule_index::IndexRow;
+use crate::state::record::task::Record;
+use crate::state::record::{CompletionMark, RetentionClass};
+use compaction::{compact, should_compact};
+use file::{builder, check_pages, create, open_database};
+use image::RedbImage;
 
-pub use self::integrity_checks::VerifyReport;
-pub use self::offline_verify::verify_store;
 pub use self::scrub::StoreScrub;
+pub use integrity::VerifyReport;
+pub use verify::verify_store;
 
 /// When a store file of at most this size is opened, every page is verified, including redb's own
 /// metadata. That takes up to a quarter of a second. The pages of a larger file are verified only

@@ -10,7 +10,7 @@ use super::database::{StoreDatabase, View};
 use super::errors::{READING, catch_corruption, read_error};
 use super::format2::BTreeScrub;
 use super::format3::RunScrub;
-use super::integrity_checks::{IntegrityChecker, VerifyReport};
+use super::integrity::{IntegrityChecker, VerifyReport};
 use crate::log::{BLOCK_BYTES, LogScrubStep};
 use crate::state::store::StoreResult;
 

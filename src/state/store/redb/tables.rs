@@ -1,13 +1,13 @@
 //! The reads that each store format implements.
 
-use super::row_encoding::StoreHeader;
+use super::rows::StoreHeader;
 use crate::model::{Key, Row, Schedule, Seq, Time};
-use crate::state::records::flow_index::FlowId;
-use crate::state::records::label_index::LabelHash;
-use crate::state::records::purged_task_history::ArchiveEntry;
-use crate::state::records::schedule_index::IndexRow;
-use crate::state::records::task_record::Record;
-use crate::state::records::{CompletionMark, RetentionClass};
+use crate::state::record::archive::ArchiveEntry;
+use crate::state::record::flow_index::FlowId;
+use crate::state::record::label_index::LabelHash;
+use crate::state::record::schedule_index::IndexRow;
+use crate::state::record::task::Record;
+use crate::state::record::{CompletionMark, RetentionClass};
 use crate::state::store::StoreResult;
 
 /// A time and the sequence number that breaks ties.

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use super::{READ_BATCH, STEP_BYTES, STEP_ROWS};
 use crate::bugs::{self, Bug};
 use crate::model::{Seq, Time};
-use crate::state::records::changes_between_checkpoints::Layer;
-use crate::state::records::schedule_index::indexed_id;
+use crate::state::record::layer::Layer;
+use crate::state::record::schedule_index::indexed_id;
 use crate::state::store::{StoreImage, StoreResult};
 
 /// How much of the store has been copied. Tasks precede the archive, because archiving a task

@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use self::copy::Copied;
 use self::verify::Verification;
-use crate::state::records::changes_between_checkpoints::Layer;
+use crate::state::record::layer::Layer;
 use crate::state::store::{
     CheckpointMeta, CheckpointWriter, Store, StoreFault, StoreImage, StoreResult,
 };

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::{READ_BATCH, STEP_BYTES, STEP_ROWS};
 use crate::model::Seq;
-use crate::state::records::schedule_hash::schedule_hash;
-use crate::state::records::state_hash::StateHash;
+use crate::state::record::schedule_hash::schedule_hash;
+use crate::state::record::state_hash::StateHash;
 use crate::state::store::{StoreFault, StoreImage, StoreResult};
 
 /// Recomputes the state hash of one checkpoint, which covers every task with its spec and history,

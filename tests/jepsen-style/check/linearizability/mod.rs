@@ -14,7 +14,7 @@ mod sequential_spec;
 use serde_json::Value;
 use std::collections::{BTreeMap, HashSet};
 
-use super::load_recorded_run::{Completion, Op, RecordedRun, TaskKey};
+use super::recorded_run::{Completion, Op, RecordedRun, TaskKey};
 use super::{Findings, Verdict, schedules};
 use crate::clients::is_submit_unrecorded;
 use sequential_spec::{PossibleStates, Step, stage_names};

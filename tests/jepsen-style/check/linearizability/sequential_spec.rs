@@ -4,8 +4,8 @@
 use serde_json::Value;
 
 use super::super::json_helpers::{duration_ms, timestamp_ms};
-use super::super::load_recorded_run::{Completion, Op};
 use super::super::model::{STAGES, transition};
+use super::super::recorded_run::{Completion, Op};
 
 /// How long before its due time a task may already be in the `triggered` stage. The leader triggers
 /// tasks 250 ms early, and two clocks may each be off by an undetected 500 ms.

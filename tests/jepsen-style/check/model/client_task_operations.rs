@@ -4,7 +4,7 @@
 use serde_json::Value;
 
 use super::super::json_helpers::{duration_ms, timestamp_ms};
-use super::super::load_recorded_run::TaskKey;
+use super::super::recorded_run::TaskKey;
 use super::purged_ids::{Mark, PurgeCause};
 use super::transition_table::transition;
 use super::{AttemptEnding, EntryInfo, Model, ModelResult, ModelTask};

@@ -27,7 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::expected_retry_policy::TaskPolicy;
 use super::json_helpers::timestamp_ms;
-use super::load_recorded_run::{TaskKey, TaskVersion};
+use super::recorded_run::{TaskKey, TaskVersion};
 pub use consumer_shard_sets::{Popped, ShardSets};
 pub use schedules::{RunHistoryEntry, Schedule, ScheduleVersion};
 pub use transition_table::{STAGES, transition};

@@ -1,6 +1,6 @@
 //! Reference model of what outlives a purge from feature level 15: an id's fencing tokens never fall.
 
-use super::super::load_recorded_run::TaskKey;
+use super::super::recorded_run::TaskKey;
 use super::{EntryInfo, Model};
 
 /// What is stored for an id that has no task.

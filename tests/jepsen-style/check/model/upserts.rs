@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::super::expected_retry_policy::TaskPolicy;
 use super::super::json_helpers::{duration_ms, number, task_key};
-use super::super::load_recorded_run::TaskKey;
+use super::super::recorded_run::TaskKey;
 use super::client_task_operations::requested_due;
 use super::{EntryInfo, Model, ModelTask, WorkItem};
 

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::super::errors::{READING, catch_corruption, fault, read_error};
-use super::super::row_encoding::decode_key;
 use super::bloom::BloomFilter;
-use super::read_transaction::BTreeView;
+use super::view::BTreeView;
 use crate::model::Key;
-use crate::state::records::changes_between_checkpoints::Layer;
+use crate::state::record::layer::Layer;
 use crate::state::store::StoreResult;
+use crate::state::store::redb::rows::decode_key;
 
 /// Clones share the filter.
 #[derive(Clone)]

@@ -5,27 +5,27 @@
 
 mod bloom;
 mod bulk_insert;
-mod checkpoint_writer;
-mod index_checks;
+mod index_checker;
 mod key_filter;
-mod read_transaction;
+mod schema;
 mod scrub;
-mod table_schema;
+mod view;
+mod writer;
 
-pub(super) use checkpoint_writer::write;
 pub(super) use key_filter::KeyFilter;
-pub(super) use read_transaction::BTreeView;
+pub(super) use schema::{create_tables, delete_tables};
 pub(super) use scrub::BTreeScrub;
-pub(super) use table_schema::{create_tables, delete_tables};
+pub(super) use view::BTreeView;
+pub(super) use writer::write;
 
 #[cfg(test)]
 mod tests {
     use redb::ReadableTable;
     use std::path::PathBuf;
 
-    use super::super::row_encoding::*;
-    use super::table_schema::*;
+    use super::schema::*;
     use crate::model::{Key, LogBatch, Time};
+    use crate::state::store::redb::rows::*;
     use crate::state::tests::store_fixture::{self, findings, label, submit, tamper};
     use crate::state::{LabelHash, RedbStore, State, StoreFormat};
 
@@ -131,7 +131,7 @@ mod tests {
         let output = findings_after(&|txn| {
             let mut past = txn.open_table(ARCHIVE).unwrap();
             let block = past.get(place).unwrap().unwrap().value().to_vec();
-            let (task, mut rows): crate::state::records::purged_task_history::ArchiveEntry =
+            let (task, mut rows): crate::state::record::archive::ArchiveEntry =
                 decode_checked("", &block).unwrap();
             rows[0].at = Time(1);
             past.insert(place, &*encode_checked(&(task, rows))).unwrap();

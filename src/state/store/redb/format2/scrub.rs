@@ -3,12 +3,12 @@
 use std::ops::Bound;
 
 use super::super::errors::read_error;
-use super::super::integrity_checks::IntegrityChecker;
-use super::index_checks::{ExpectedSizes, IndexChecker};
-use super::read_transaction::BTreeView;
+use super::index_checker::{ExpectedSizes, IndexChecker};
+use super::view::BTreeView;
 use crate::log::LogScrubStep;
 use crate::model::Seq;
 use crate::state::store::StoreResult;
+use crate::state::store::redb::integrity::IntegrityChecker;
 
 /// Checking a row's index entries counts as reading this many bytes, to pace the scrub.
 const LOOKUP_BYTES: usize = 256;

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::super::errors::{corrupt, write_error};
 use super::super::lsm::{BLOCKS, Tree};
-use super::super::row_encoding::{FORMAT, META, encode_checked, read_meta};
 use super::schema::TreeId;
+use crate::state::store::redb::rows::{FORMAT, META, encode_checked, read_meta};
 use crate::state::store::{StoreFault, StoreFormat, StoreResult};
 
 /// Key in [`META`] for the manifest.

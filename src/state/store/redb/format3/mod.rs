@@ -3,16 +3,16 @@
 //! A task's spec, which holds its payload, is stored apart from the fields that change, so a retry
 //! or a cancel does not write it again. `schema.rs` lists the trees.
 
-mod checkpoint_writer;
 mod manifest;
-mod read_transaction;
 mod schema;
 mod scrub;
+mod view;
+mod writer;
 
-pub(super) use checkpoint_writer::write;
 pub(super) use manifest::{ManifestCache, create_tables};
-pub(super) use read_transaction::RunView;
 pub(super) use scrub::RunScrub;
+pub(super) use view::RunView;
+pub(super) use writer::write;
 
 #[cfg(test)]
 mod tests {
@@ -20,11 +20,11 @@ mod tests {
 
     use super::super::database::View;
     use super::super::lsm::{BLOCKS, BlockWriter, Flush};
-    use super::super::row_encoding::{FORMAT, META, encode_checked, encode_key};
     use super::manifest::Manifest;
     use super::schema::*;
     use crate::log::sim_disk::SimDisk;
     use crate::model::{Cancel, Key, Level, LogBatch, LogEvent, Raise, Seq, Time};
+    use crate::state::store::redb::rows::{FORMAT, META, encode_checked, encode_key};
     use crate::state::tests::store_fixture::{self, findings, label, submit, tamper};
     use crate::state::{LabelHash, RedbStore, State, Store, StoreFormat};
 

@@ -11,15 +11,15 @@ use std::sync::Arc;
 
 use super::super::errors::corrupt;
 use super::super::lsm::{FilterKey, TreeOptions};
-use super::super::row_encoding::encode_key;
 use super::super::tables::Position;
 use crate::model::{Key, Seq, Task, Time};
-use crate::state::records::RetentionClass;
-use crate::state::records::changes_between_checkpoints::IndexEntry;
-use crate::state::records::flow_index::FlowKey;
-use crate::state::records::label_index::LabelHash;
-use crate::state::records::task_record::{Record, RecordExtras};
+use crate::state::record::RetentionClass;
+use crate::state::record::flow_index::FlowKey;
+use crate::state::record::label_index::LabelHash;
+use crate::state::record::layer::IndexEntry;
+use crate::state::record::task::{Record, RecordExtras};
 use crate::state::store::StoreResult;
+use crate::state::store::redb::rows::encode_key;
 
 /// Bounds the allocations of decoding one value.
 const DECODE_BYTES_MAX: usize = 256 << 20;
@@ -58,9 +58,9 @@ pub(super) enum TreeId {
     Archive = 13,
     /// task key, a zero byte, seq → finish time
     ArchiveIds = 14,
-    /// flow, time, seq → a number; see `records/flow_index.rs`
+    /// flow, time, seq → a number; see `record/flow_index.rs`
     Flows = 15,
-    /// See `records/schedule_index.rs`.
+    /// See `record/schedule_index.rs`.
     ScheduleIndex = 16,
 }
 

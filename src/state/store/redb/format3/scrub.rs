@@ -4,19 +4,19 @@
 //! every checkpoint, so each step may read the newest one. The counts and the state hash describe a
 //! single checkpoint, and are compared only if none was written during the scrub.
 
-use super::super::integrity_checks::{IntegrityChecker, archived_subject, task_subject};
-use super::super::row_encoding::{decode_key, encode_key};
 use super::super::tables::Tables;
-use super::read_transaction::RunView;
 use super::schema::*;
+use super::view::RunView;
 use crate::log::LogScrubStep;
 use crate::model::{Seq, Time};
-use crate::state::records::CompletionMark;
-use crate::state::records::changes_between_checkpoints::IndexEntry;
-use crate::state::records::label_index::labels;
-use crate::state::records::purged_task_history::ArchiveEntry;
-use crate::state::records::schedule_index::{Indexed, indexed_id};
+use crate::state::record::CompletionMark;
+use crate::state::record::archive::ArchiveEntry;
+use crate::state::record::label_index::labels;
+use crate::state::record::layer::IndexEntry;
+use crate::state::record::schedule_index::{Indexed, indexed_id};
 use crate::state::store::StoreResult;
+use crate::state::store::redb::integrity::{IntegrityChecker, archived_subject, task_subject};
+use crate::state::store::redb::rows::{decode_key, encode_key};
 
 /// A look-up in another tree counts as this many bytes, beside the blocks that it loads. That bounds
 /// the scrub's CPU use when the blocks are cached.

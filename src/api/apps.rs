@@ -1,0 +1,120 @@
+//! Routes to pause and resume an application's deliveries, and to list paused applications.
+
+use axum::extract::State;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use utoipa::ToSchema;
+
+use crate::api::request::Api;
+use crate::api::request::auth::Principal;
+use crate::api::request::auth::scope::Scope;
+use crate::api::request::propose::{json, unexpected_outcome, with_index_header};
+use crate::api::types::body::JsonOrDefault;
+use crate::api::types::params::{Params, Path};
+use crate::api::types::problem::ApiResult;
+use crate::api::types::submission::PauseRequest;
+use crate::model::{LogEvent, NameKind, Outcome, PauseApp, Paused, ResumeApp, Time};
+use crate::raft::ProposalClass;
+
+/// An application and whether its deliveries are paused.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[schema(as = App)]
+pub struct AppView {
+    pub app: String,
+    pub paused: bool,
+    /// When the application was paused. Only present while it is paused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub since: Option<Time>,
+    /// The authenticated caller that paused the application. Only present while it is paused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub by: Option<String>,
+    /// The reason given for the pause. Only present while the application is paused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// The log index of the pause. Only present while the application is paused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub index: Option<u64>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct Apps {
+    pub apps: Vec<AppView>,
+}
+
+impl AppView {
+    fn new(app: &str, paused: Option<&Paused>) -> AppView {
+        AppView {
+            app: app.to_owned(),
+            paused: paused.is_some(),
+            since: paused.map(|paused| paused.at),
+            by: paused.map(|paused| paused.by.to_string()),
+            reason: paused.and_then(|paused| Some(paused.reason.as_ref()?.to_string())),
+            index: paused.map(|paused| paused.index),
+        }
+    }
+}
+
+/// Pauses delivery of an application's tasks.
+///
+/// Tasks are still accepted, become due and can be cancelled, and deliveries in flight continue.
+/// Pausing again does not change `since`.
+#[utoipa::path(post, path = "/v1/apps/{app}/pause", operation_id = "pause_app", tag = "apps",
+    request_body = Option<PauseRequest>,
+    responses((status = 200, description = "The application is paused", body = AppView)))]
+pub async fn pause(
+    State(api): State<Arc<Api>>,
+    Principal(by): Principal,
+    Path(app): Path<String>,
+    JsonOrDefault(request): JsonOrDefault<PauseRequest>,
+) -> ApiResult {
+    let app = NameKind::App.parse(&app)?;
+    let event = PauseApp {
+        app: app.clone(),
+        reason: request.into_reason()?.filter(|reason| !reason.is_empty()),
+        by,
+    };
+    api.propose_app_event(&app, event.into()).await
+}
+
+/// Resumes a paused application. Tasks that became due during the pause are delivered immediately,
+/// in order.
+#[utoipa::path(post, path = "/v1/apps/{app}/resume", operation_id = "resume_app", tag = "apps",
+    responses((status = 200, description = "The application is not paused", body = AppView)))]
+pub async fn resume(
+    State(api): State<Arc<Api>>,
+    Principal(by): Principal,
+    Path(app): Path<String>,
+) -> ApiResult {
+    let app = NameKind::App.parse(&app)?;
+    let event = ResumeApp {
+        app: app.clone(),
+        by,
+    };
+    api.propose_app_event(&app, event.into()).await
+}
+
+/// Lists the paused applications by name.
+#[utoipa::path(get, path = "/v1/apps", operation_id = "list_apps", tag = "apps",
+    params(("read" = Option<String>, Query)),
+    responses((status = 200, description = "The paused applications", body = Apps)))]
+pub async fn list(State(api): State<Arc<Api>>, scope: Scope, params: Params) -> ApiResult {
+    let cluster = api.read_barrier(params.local_read()?).await?;
+    let apps = cluster.state().read(|state| {
+        let view = |(app, paused): (&Arc<str>, &Paused)| AppView::new(app, Some(paused));
+        let visible = state.paused_apps().filter(|(app, _)| scope.has_app(app));
+        visible.map(view).collect()
+    });
+    Ok(json(&Apps { apps }))
+}
+
+impl Api {
+    async fn propose_app_event(&self, app: &str, event: LogEvent) -> ApiResult {
+        let (index, outcome) = self.propose(ProposalClass::Cancel, event).await?;
+        let Outcome::App(paused) = outcome else {
+            return Err(unexpected_outcome());
+        };
+        let view = AppView::new(app, paused.as_deref());
+        Ok(with_index_header(index, json(&view)))
+    }
+}

@@ -1,0 +1,6 @@
+//! The records that a source reads, and how they become tasks.
+
+pub(crate) mod id;
+pub(crate) mod json;
+pub(crate) mod mapping;
+pub(crate) mod template;

@@ -1,0 +1,217 @@
+//! Runs one attempt, on this node or on others, from when it gets a concurrency permit until its
+//! outcome has been reported.
+
+use std::sync::Arc;
+
+use super::AttemptId;
+use super::core::{NodeChoice, StartDecision};
+use super::flow::{DeliveryPermit, FlowKey, TargetFeedback};
+use super::inner::Inner;
+use super::prepare::PreparedAttempt;
+use super::pushback::Pushback;
+use super::remote::route::{Route, Try};
+use crate::model::{Level, LogEvent, RetryUncounted, Snooze, Time, Verdict};
+
+/// RAII guard for the capacity that an attempt occupies: its concurrency permit, and its count in
+/// the load of any other nodes that execute it. Releases them on drop, even after a panic.
+pub(super) struct AttemptSlot {
+    inner: Arc<Inner>,
+    id: AttemptId,
+    pub choice: NodeChoice,
+    /// This node's concurrency permit for the attempt, or `None` if the attempt was moved from its
+    /// queue to another node without taking one.
+    pub permit: Option<(FlowKey, DeliveryPermit)>,
+    pub feedback: TargetFeedback,
+    /// Whether the attempt's tokio task has been polled.
+    pub polled: bool,
+    started: bool,
+}
+
+impl AttemptSlot {
+    pub fn new(
+        inner: &Arc<Inner>,
+        prepared: &PreparedAttempt,
+        choice: NodeChoice,
+        grant: Option<DeliveryPermit>,
+    ) -> AttemptSlot {
+        AttemptSlot {
+            inner: inner.clone(),
+            id: prepared.reference.id,
+            choice,
+            permit: grant.map(|grant| (prepared.key.clone(), grant)),
+            feedback: TargetFeedback::NONE,
+            polled: false,
+            started: false,
+        }
+    }
+
+    /// Returns `false` only if the attempt is placed on this node alone (`NodeChoice::Local`).
+    /// Returns `true` if it goes to another node, is broadcast, or has no node available.
+    pub fn is_remote(&self) -> bool {
+        self.choice != NodeChoice::Local
+    }
+}
+
+impl Drop for AttemptSlot {
+    fn drop(&mut self) {
+        let (wall, monotonic) = (self.inner.clock.wall(), self.inner.clock.steady());
+        let mut core = self.inner.lock();
+        for node in self.choice.nodes() {
+            core.outbound.remove(*node);
+        }
+        if self.started {
+            core.attempts.mark_finished(self.id, monotonic);
+        }
+        if let Some((key, grant)) = &self.permit {
+            core.release_permit(key, *grant, self.feedback, (wall, monotonic));
+        }
+        // If the attempt's tokio task was dropped without ever being polled, the runtime has shut
+        // down. Stop the executor, or every queued attempt would in turn be spawned and dropped
+        // too.
+        core.stopping |= !self.polled;
+        core.dispatch_requested |= self.is_remote();
+        drop(core);
+        if self.is_remote() {
+            self.inner.timer.wake();
+        }
+        if self.permit.is_some() {
+            self.inner.dispatch_queued();
+        }
+    }
+}
+
+impl Inner {
+    /// Spawns the task that starts and runs an attempt.
+    pub fn spawn(self: &Arc<Self>, prepared: Box<PreparedAttempt>, slot: AttemptSlot) {
+        let inner = self.clone();
+        self.deliveries.spawn_on(
+            async move {
+                let mut slot = slot;
+                slot.polled = true;
+                tokio::select! {
+                    biased;
+                    () = inner.abandon.cancelled() => {}
+                    () = inner.run_attempt(prepared, &mut slot) => {}
+                }
+            },
+            &self.runtime,
+        );
+    }
+
+    /// Starts the attempt, executes it and sends its outcome. Its concurrency permit (in `slot`) is
+    /// held until the outcome channel accepts the event, which provides backpressure.
+    async fn run_attempt(self: &Arc<Self>, prepared: Box<PreparedAttempt>, slot: &mut AttemptSlot) {
+        let wall_us = self.clock.wall_us();
+        let wall = Time(wall_us / 1000);
+        let routing = self.routing(&prepared);
+        let (decision, waited_for, lease_expiry, has_detour) = {
+            let (key, reference) = (&prepared.key, prepared.reference);
+            let monotonic = self.clock.steady();
+            let mut core = self.lock();
+            let waited_for = core.wait_reason(key, reference);
+            let decision = core.try_start(key, reference, wall, monotonic);
+            if let (StartDecision::Started, NodeChoice::Remote(node)) = (decision, &slot.choice) {
+                core.attempts.set_remote_executor(reference.id, *node);
+            }
+            (
+                decision,
+                waited_for,
+                core.lease_expiry(),
+                core.detours.contains(&key.target) || core.detours.lost_by(reference.id).is_some(),
+            )
+        };
+        match decision {
+            StartDecision::Started => slot.started = true,
+            StartDecision::Dropped => return,
+            StartDecision::Deferred => return self.timer.wake(),
+        }
+        self.attempt_started.notify_one();
+        let (start, level) = ((wall, waited_for), prepared.dispatch.level);
+        let key = prepared.key.clone();
+        let route = Route {
+            inner: self,
+            key: &key,
+            reference: prepared.reference,
+            start,
+            routing,
+        };
+        // The rare paths are boxed, because their futures are large.
+        let event = if has_detour && let Some(suspect) = route.suspect(&slot.choice) {
+            Box::pin(route.try_other_nodes(suspect, None, slot)).await
+        } else if slot.is_remote() {
+            let event = Box::pin(self.execute_remotely(prepared, start, lease_expiry, slot)).await;
+            match (event, &slot.choice) {
+                (Some(event), &NodeChoice::Remote(node)) => {
+                    route
+                        .finish(node, Try::Ended(event, slot.feedback), slot)
+                        .await
+                }
+                (event, _) => event,
+            }
+        } else {
+            let due_us = prepared.reference.at.0.saturating_mul(1000);
+            let record = || self.metrics.record_lateness(wall_us.saturating_sub(due_us));
+            // An attempt that waits for credentials starts many times. Record only the last.
+            let may_wait = key.policy().is_some_and(|p| p.credentials.is_some());
+            if !may_wait {
+                record();
+            }
+            let first = Try::from(
+                self.execute(prepared, start, routing.connect_timeout())
+                    .await,
+            );
+            if may_wait && matches!(first, Try::Ended(..)) {
+                record();
+            }
+            if has_detour && first.reached_receiver() {
+                self.lock().detours.end(&key.target);
+            }
+            route.finish(self.settings.node, first, slot).await
+        };
+        let event = event.map(|event| self.discount(event, &key, level));
+        match event {
+            // Ignore a send error. The outcome channel closes only at shutdown, and the cluster
+            // then dispatches the attempt again.
+            Some(event) => drop(self.outcomes.send(event).await),
+            None => slot.started = false,
+        }
+    }
+
+    /// Turns a failure into a retry that costs no attempt if the receiver snoozed the task, if the
+    /// endpoint says so for its status, or if it is a 429 while the flow makes progress.
+    fn discount(&self, event: LogEvent, key: &FlowKey, level: Level) -> LogEvent {
+        let LogEvent::Failed(failed) = event else {
+            return event;
+        };
+        let status = failed.end.status;
+        let pushback = Pushback::of(&failed.end);
+        let is_uncounted = || {
+            key.policy()
+                .is_some_and(|policy| policy.statuses.retry_uncounted.contains(&status))
+                || (pushback == Some(Pushback::TooManyRequests)
+                    && self.lock().flows.makes_progress(key, self.clock.steady()))
+        };
+        let is_snooze = pushback == Some(Pushback::Snoozed);
+        match failed.verdict {
+            Verdict::Retry { not_before } if level >= Level::SNOOZE && is_snooze => Snooze::new(
+                failed.seq,
+                failed.fence,
+                failed.node,
+                not_before,
+                failed.end,
+            )
+            .into(),
+            Verdict::Retry { not_before } if level >= Level::FLOWS && is_uncounted() => {
+                RetryUncounted {
+                    seq: failed.seq,
+                    fence: failed.fence,
+                    node: failed.node,
+                    not_before,
+                    end: failed.end,
+                }
+                .into()
+            }
+            _ => failed.into(),
+        }
+    }
+}

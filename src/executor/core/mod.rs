@@ -1,0 +1,522 @@
+//! The executor's state under its single lock: the timer heap of attempts that are not yet due, the
+//! delivery queues and permits, the dispatch lease (this node's time-limited right to start
+//! attempts), and the attempts held back for a pending cancel or update. The decision to start an
+//! attempt is made here, atomically.
+//!
+//! This module does no I/O, reads no clock and calls nothing outside, so the lock is held briefly
+//! and each rule can be tested in isolation.
+
+mod attempt_table;
+mod detours;
+mod outbound;
+mod placement;
+mod prepared_cache;
+mod released_shards;
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::time::Duration;
+
+use super::AttemptId;
+use super::flow::{AttemptRef, DeliveryPermit, FlowKey, FlowLimits, Flows, TargetFeedback};
+use crate::bugs::{self, Bug};
+use crate::model::{Change, Epoch, Fence, NodeId, Seq, Time, Wait};
+use crate::state::{OpenAttempt, ShardRelease};
+use attempt_table::{AttemptPhase, AttemptTable};
+use detours::Detours;
+use outbound::OutboundAttempts;
+use prepared_cache::PreparedCache;
+use released_shards::ReleasedShards;
+
+pub(super) use placement::NodeChoice;
+
+/// Interval of the periodic check for attempts that were dropped from memory and can now be
+/// reloaded, and for queued attempts that have expired.
+const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The result of [`Core::try_start`], which atomically checks whether an attempt may start and
+/// marks it as started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum StartDecision {
+    /// The attempt has started, and the caller must deliver it. Only one caller gets this result
+    /// for each start.
+    Started,
+    /// The attempt must not start: it has already ended, it is held back for a pending cancel or
+    /// update, or its shard is moving to another node.
+    Dropped,
+    /// The attempt cannot start yet, and will be tried again later.
+    Deferred,
+}
+
+/// All mutable executor state, guarded by one mutex.
+pub(super) struct Core {
+    node: NodeId,
+    held_max: usize,
+    heap: BinaryHeap<Reverse<(Time, Seq, Fence)>>,
+    /// The (due time, task sequence number) of the earliest unfinished attempt that may have been
+    /// left out of memory. The next reload from the replicated state starts here.
+    first_missing: Option<(Time, Seq)>,
+    /// While attempts that did not fit into memory are being reloaded: the (due time, task sequence
+    /// number) at which the reload started.
+    reloading_from: Option<(Time, Seq)>,
+    pub attempts: AttemptTable,
+    pub flows: Flows,
+    pub prepared: PreparedCache,
+    /// Counts changes of policy. An attempt that was read before one must be read again.
+    pub policy_generation: u64,
+    pub outbound: OutboundAttempts,
+    pub detours: Detours,
+    /// When the dispatch lease ends, on the monotonic clock. This node may start attempts only
+    /// before then.
+    lease_end: Option<Duration>,
+    released: ReleasedShards,
+    /// The epoch (generation number) of the first assignment of shards to nodes since this process
+    /// started. Attempts from older epochs were dispatched before the restart.
+    first_epoch: Option<Epoch>,
+    pub stopping: bool,
+    /// Set to make the timer loop check whether queued attempts can start.
+    pub dispatch_requested: bool,
+    /// When the periodic check last ran, on the monotonic clock.
+    last_housekeeping: Duration,
+    /// Whether the timer loop should look for queued attempts that have expired.
+    scan_overdue: bool,
+}
+
+impl Core {
+    pub fn new(settings: &super::Settings) -> Core {
+        let held_max = settings.held_max.max(4);
+        Core {
+            node: settings.node,
+            held_max,
+            heap: BinaryHeap::new(),
+            first_missing: None,
+            reloading_from: None,
+            attempts: AttemptTable::default(),
+            flows: Flows::new(FlowLimits {
+                per_target: settings.per_target,
+                total: settings.total,
+                bytes: settings.bytes,
+                queued: held_max,
+                breaker: settings.breaker,
+            }),
+            prepared: PreparedCache::default(),
+            policy_generation: 0,
+            outbound: OutboundAttempts::default(),
+            detours: Detours::default(),
+            lease_end: None,
+            released: ReleasedShards::default(),
+            first_epoch: None,
+            stopping: false,
+            dispatch_requested: false,
+            last_housekeeping: Duration::ZERO,
+            scan_overdue: false,
+        }
+    }
+
+    /// Applies one change reported by the state machine.
+    pub fn change(&mut self, change: &Change, wall: Time) {
+        match *change {
+            Change::Triggered {
+                seq,
+                fence,
+                at,
+                owner,
+                hash,
+            } if owner == self.node => self.hold(OpenAttempt {
+                at,
+                seq,
+                fence,
+                hash,
+            }),
+            Change::Assigned { node, epoch, .. } if node == self.node => {
+                self.first_epoch.get_or_insert(epoch);
+            }
+            Change::Closed { seq, fence } => {
+                self.prepared.take((seq, fence));
+                self.attempts.close((seq, fence));
+            }
+            Change::Paused { .. } if bugs::on(Bug::PausedAppCalled) => {}
+            Change::Paused { ref apps } => {
+                for app in self.flows.set_paused(apps.clone(), wall) {
+                    self.reread(Some(&app));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Drops the queued attempts of an application, or of all, so that they are read from the
+    /// replicated state again.
+    pub fn reread(&mut self, app: Option<&str>) {
+        self.policy_generation += 1;
+        for app in app.map_or_else(|| self.flows.apps(), |app| vec![app.into()]) {
+            let (dropped, reload_from) = self.flows.drop_app(&app);
+            for AttemptRef { id, .. } in dropped {
+                self.prepared.take(id);
+                self.attempts.remove(id);
+            }
+            reload_from.inspect(|position| self.mark_missing(*position));
+        }
+        self.dispatch_requested = true;
+    }
+
+    /// Adds an attempt to the timer heap, where it waits until it is due. If memory is full, only
+    /// records that it must be reloaded from the replicated state later.
+    pub fn hold(&mut self, open: OpenAttempt) {
+        let (at, id) = (open.at, (open.seq, open.fence));
+        let older = self
+            .first_epoch
+            .is_some_and(|since| open.fence.epoch < since);
+        if older || self.released.contains(id, open.hash) || self.attempts.get(id).is_some() {
+            return;
+        }
+        if self.waiting() >= self.held_max {
+            self.mark_missing((at, id.0));
+            return;
+        }
+        self.attempts.add(open);
+        self.heap.push(Reverse((at, id.0, id.1)));
+    }
+
+    /// Returns the number of attempts in memory that have not started.
+    pub fn waiting(&self) -> usize {
+        self.heap.len() + self.flows.queued()
+    }
+
+    /// Returns the number of entries in the timer heap.
+    pub fn held(&self) -> usize {
+        self.heap.len()
+    }
+
+    /// Returns the earliest time in the timer heap.
+    pub fn next_at(&self) -> Option<Time> {
+        self.heap.peek().map(|Reverse((at, ..))| *at)
+    }
+
+    /// Removes up to `max` due attempts from the timer heap.
+    pub fn pop_due(&mut self, now: Time, max: usize) -> Vec<AttemptRef> {
+        let mut due = Vec::new();
+        let early = bugs::on(Bug::EarlyDispatch);
+        while due.len() < max && self.next_at().is_some_and(|at| at <= now || early) {
+            let Some(Reverse((_, seq, fence))) = self.heap.pop() else {
+                break;
+            };
+            let id = (seq, fence);
+            let held = self
+                .attempts
+                .get(id)
+                .filter(|e| e.phase == AttemptPhase::Held);
+            // Take the due time from the attempt's entry and not from the timer heap, where it may
+            // have been postponed.
+            let Some((at, is_requeued)) = held.map(|entry| (entry.at, entry.was_queued)) else {
+                continue;
+            };
+            if self.admit(id) {
+                self.attempts.set_phase(id, AttemptPhase::Queued);
+                due.push(AttemptRef {
+                    is_requeued,
+                    ..AttemptRef::new(id, at, now)
+                });
+            }
+        }
+        due
+    }
+
+    /// Returns whether a waiting attempt may proceed towards delivery. If a cancel or update of its
+    /// task is pending, the attempt is parked until that is resolved. If its shard is moving to
+    /// another node, it is dropped.
+    pub fn admit(&mut self, id: AttemptId) -> bool {
+        let entry = self.attempts.get(id);
+        if entry.is_some_and(|entry| self.released.contains(id, entry.hash)) {
+            self.attempts.remove(id);
+            return false;
+        }
+        if self.attempts.is_withdrawn(id) {
+            self.attempts.set_phase(id, AttemptPhase::Parked);
+            return false;
+        }
+        true
+    }
+
+    /// Grants a due attempt a permit if one is available immediately, and queues it otherwise.
+    pub fn acquire_or_enqueue(
+        &mut self,
+        key: &FlowKey,
+        reference: AttemptRef,
+        monotonic: Duration,
+    ) -> Option<DeliveryPermit> {
+        if !self.is_queued(reference.id) {
+            return None;
+        }
+        let leased = self.may_start(monotonic);
+        let permit = leased
+            .then(|| self.flows.try_acquire(key, reference, monotonic))
+            .flatten();
+        if permit.is_none() && !self.flows.push(key, reference) {
+            self.attempts.remove(reference.id);
+        }
+        self.dispatch_requested |= leased && self.flows.is_ready();
+        permit
+    }
+
+    pub fn is_queued(&self, id: AttemptId) -> bool {
+        self.attempts.get(id).map(|entry| entry.phase) == Some(AttemptPhase::Queued)
+    }
+
+    /// Dequeues up to `max` attempts in round-robin order, each with a permit.
+    pub fn dequeue(
+        &mut self,
+        max: usize,
+        monotonic: Duration,
+    ) -> Vec<(FlowKey, AttemptRef, DeliveryPermit)> {
+        let mut taken = Vec::new();
+        while taken.len() < max && self.may_start(monotonic) {
+            let Some((key, reference, permit)) = self.flows.dequeue(monotonic) else {
+                break;
+            };
+            if let Some(position) = self.flows.unspill(&key) {
+                self.mark_missing(position);
+            }
+            if self.is_queued(reference.id) && self.admit(reference.id) {
+                taken.push((key, reference, permit));
+            } else {
+                self.prepared.take(reference.id);
+                let now = (Time::default(), monotonic);
+                self.flows
+                    .release_permit(&key, permit, TargetFeedback::NONE, now);
+            }
+        }
+        taken
+    }
+
+    /// Returns whether the timer loop should try to start queued attempts: because that was
+    /// requested, a gate has opened, or it is time to look for expired
+    /// attempts. Also runs the periodic housekeeping when it is due.
+    pub fn should_dispatch(&mut self, monotonic: Duration) -> bool {
+        if monotonic >= self.last_housekeeping.saturating_add(HOUSEKEEPING_INTERVAL) {
+            self.last_housekeeping = monotonic;
+            self.detours.sweep(monotonic);
+            self.scan_overdue = self.flows.queued() > 0;
+            if let Some(position) = self.flows.unspill_all() {
+                self.mark_missing(position);
+            }
+        }
+        let opened = self.flows.poll_timers(monotonic);
+        let overdue = self.scan_overdue && self.may_start(monotonic);
+        std::mem::take(&mut self.dispatch_requested) || opened || overdue
+    }
+
+    /// Dequeues up to `max` attempts that have expired, so that they can be reported as failed. Each
+    /// takes a concurrency permit.
+    pub fn dequeue_overdue(
+        &mut self,
+        max: usize,
+        wall: Time,
+        monotonic: Duration,
+    ) -> Vec<(FlowKey, AttemptRef, DeliveryPermit)> {
+        if !self.scan_overdue || !self.may_start(monotonic) {
+            return Vec::new();
+        }
+        let overdue = self.flows.dequeue_overdue(wall, max);
+        self.scan_overdue = overdue.len() == max;
+        overdue
+    }
+
+    /// Atomically checks that a queued attempt may start, and marks it as started. It may start if
+    /// it is due, no cancel or update is pending, its shard is not moving away, its application is
+    /// not paused, and this node has had recent contact with the leader (the dispatch lease).
+    ///
+    /// The caller holds a concurrency permit, and keeps it only on [`StartDecision::Started`].
+    pub fn try_start(
+        &mut self,
+        key: &FlowKey,
+        reference: AttemptRef,
+        wall: Time,
+        monotonic: Duration,
+    ) -> StartDecision {
+        let id = reference.id;
+        if !self.is_queued(id) || !self.admit(id) {
+            return StartDecision::Dropped;
+        }
+        if wall < reference.at && !bugs::on(Bug::EarlyDispatch) {
+            self.hold_until(id, reference.at);
+            return StartDecision::Deferred;
+        }
+        if !self.may_start(monotonic) || (self.flows.is_paused(key) && !reference.overdue) {
+            self.flows.put_back(
+                key,
+                AttemptRef {
+                    overdue: false,
+                    ..reference
+                },
+            );
+            return StartDecision::Deferred;
+        }
+        self.attempts.mark_started(id, wall, monotonic);
+        StartDecision::Started
+    }
+
+    /// Returns why an attempt had to wait.
+    pub fn wait_reason(&self, key: &FlowKey, reference: AttemptRef) -> Wait {
+        let entry = self.attempts.get(reference.id);
+        match entry.is_some_and(|entry| entry.waited_for_node) {
+            true => Wait::Node,
+            false => self.flows.wait_reason(key, reference),
+        }
+    }
+
+    /// Releases a delivery's concurrency permit. If its queue had overflowed and now has capacity
+    /// again, schedules a reload of the attempts that it dropped from memory.
+    pub fn release_permit(
+        &mut self,
+        key: &FlowKey,
+        permit: DeliveryPermit,
+        feedback: TargetFeedback,
+        now: (Time, Duration),
+    ) {
+        let position = self.flows.unspill(key);
+        self.flows.release_permit(key, permit, feedback, now);
+        if let Some(position) = position {
+            self.mark_missing(position);
+        }
+    }
+
+    /// Lifts one hold that a pending cancel or update had placed on the attempt. If no hold remains
+    /// and the attempt fell due in the meantime, it returns to the timer heap to be started.
+    pub fn restore(&mut self, id: AttemptId) {
+        self.attempts.restore(id);
+        if let Some(entry) = self.attempts.get(id)
+            && entry.phase == AttemptPhase::Parked
+            && !self.attempts.is_withdrawn(id)
+        {
+            self.hold_until(id, entry.at);
+        }
+    }
+
+    /// Stops starting attempts in the given shards, which are about to move to another node.
+    /// Returns the attempts that have already started and whose end is not yet recorded in the Raft
+    /// log.
+    pub fn release(&mut self, release: &ShardRelease) -> Vec<AttemptId> {
+        self.released.add(release);
+        let mut requested = ReleasedShards::default();
+        requested.add(release);
+        self.attempts
+            .started_unclosed(|id, hash| requested.contains(id, hash))
+    }
+
+    /// Handles a new Raft term: resumes the shards that an earlier leader had asked this node to
+    /// stop working on, and reloads their attempts.
+    pub fn new_term(&mut self, term: u64) {
+        if self.released.cancel_before(term) {
+            self.mark_missing((Time(0), Seq(0)));
+        }
+    }
+
+    /// Extends the dispatch lease (this node's time-limited right to start attempts) after a
+    /// contact with the leader. Returns true if the lease had expired and is now valid again.
+    pub fn renew_lease(&mut self, until: Duration, monotonic: Duration) -> bool {
+        let was_valid = self.may_start(monotonic);
+        self.lease_end = self.lease_end.max(Some(until));
+        !was_valid && self.may_start(monotonic)
+    }
+
+    /// Returns when this node must stop starting attempts unless it hears from the leader again
+    /// (the end of its dispatch lease), on the monotonic clock.
+    pub fn lease_expiry(&self) -> Duration {
+        self.lease_end.unwrap_or_default()
+    }
+
+    /// Postpones an attempt until `until`, by putting it back into the timer heap.
+    pub fn hold_until(&mut self, id: AttemptId, until: Time) {
+        self.attempts.set_phase(id, AttemptPhase::Held);
+        self.heap.push(Reverse((until, id.0, id.1)));
+    }
+
+    /// Returns whether this node may start attempts: it is not shutting down, and its last contact
+    /// with the leader is recent enough (the dispatch lease has not expired).
+    pub fn may_start(&self, monotonic: Duration) -> bool {
+        let leased = |end: Duration| monotonic < end;
+        let skip_check = bugs::on(Bug::LeaseIgnored)
+            // Seeded bug, for testing the simulator: attempts start before this process has been
+            // granted any lease.
+            || bugs::on(Bug::ReplayFires) && self.lease_end.is_none();
+        !self.stopping && (skip_check || self.lease_end.is_some_and(leased))
+    }
+
+    /// Records that the unfinished attempt at this (due time, task sequence number) is not in
+    /// memory, and must be reloaded from the replicated state.
+    pub fn mark_missing(&mut self, position: (Time, Seq)) {
+        self.first_missing = Some(
+            self.first_missing
+                .map_or(position, |first| first.min(position)),
+        );
+    }
+
+    /// Returns whether there is room to reload the attempts that did not fit in memory. The timer
+    /// heap may use the capacity that the delivery queues leave free; reloading starts once it uses
+    /// at most half of that.
+    pub fn needs_reload(&self) -> bool {
+        let left = self.held_max.saturating_sub(self.flows.queued());
+        self.first_missing.is_some() && self.held() <= left / 2
+    }
+
+    /// Starts reloading attempts that were left out of memory. Returns the position after which to
+    /// read them from the replicated state, and how many to read.
+    ///
+    /// The caller can read without holding the lock: any attempt that is dropped from memory in the
+    /// meantime is recorded for the next reload.
+    pub fn start_reload(&mut self, max: usize) -> Option<((Time, Seq), usize)> {
+        let limit = max
+            .min(self.held_max - self.waiting().min(self.held_max))
+            .max(1);
+        self.reloading_from = self.first_missing.take();
+        self.reloading_from
+            .map(|position| (predecessor(position), limit))
+    }
+
+    /// Adds the attempts that were reloaded from the replicated state to the timer heap. If the
+    /// batch has `limit` attempts, there may be more, so another reload is scheduled.
+    pub fn finish_reload(&mut self, batch: &[OpenAttempt], limit: usize) {
+        if batch.len() >= limit
+            && let Some(last) = batch.last()
+        {
+            self.mark_missing((last.at, Seq(last.seq.0.saturating_add(1))));
+        }
+        // Skip attempts that were dispatched before this process received its first shard
+        // assignment. They date from before the restart, and may already have been started then.
+        let since = self.first_epoch;
+        let own = |open: &&OpenAttempt| since.is_some_and(|since| open.fence.epoch >= since);
+        for open in batch.iter().filter(own) {
+            let id = (open.seq, open.fence);
+            if self.attempts.get(id).is_none() {
+                self.hold(*open);
+                self.attempts.mark_reloaded(id);
+            }
+        }
+        self.reloading_from = None;
+    }
+
+    /// Returns whether the executor is still handling the attempt. If not, the watchdog (the job
+    /// that finds lost attempts) dispatches it again. The caller must check separately for attempts
+    /// that a full queue dropped from memory.
+    pub fn is_tracked(&self, open: &OpenAttempt, monotonic: Duration) -> bool {
+        let (id, position) = ((open.seq, open.fence), (open.at, open.seq));
+        self.attempts.is_tracked(id, monotonic)
+            // This node is handing off the attempt's shard, so the attempt is accounted for. Either
+            // the new owner takes it over, or this node reloads it in the next Raft term.
+            || self.released.contains(id, open.hash)
+            || self.first_missing.iter().chain(&self.reloading_from).any(|first| *first <= position)
+    }
+}
+
+/// Returns the (due time, sequence number) position just before the given one. Reloading attempts
+/// from the state starts *after* a position, so this makes it include the given one.
+fn predecessor((at, seq): (Time, Seq)) -> (Time, Seq) {
+    match seq.0.checked_sub(1) {
+        Some(previous) => (at, Seq(previous)),
+        None => (Time(at.0.saturating_sub(1)), Seq(u64::MAX)),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,163 @@
+//! Bookkeeping for attempts that other nodes execute for this one: counts them per node, chooses a
+//! node by load, and requeues attempts that a node rejects.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::attempt_table::AttemptPhase;
+use super::placement::{NodeChoice, PlacementContext};
+use super::{AttemptRef, Core, FlowKey};
+use crate::bugs::{self, Bug};
+use crate::executor::flow::FlowHash;
+use crate::model::{NodeId, Placement, Time};
+use crate::raft::{LiveNode, LiveNodes, random_below};
+
+/// Maximum number of task attempts that any one other node may be executing for this node at a
+/// time. It is half of the 512 concurrent requests that a connection between nodes allows
+/// (`MAX_CONCURRENT_REQUESTS` in `src/rpc/server.rs`).
+const MAX_REMOTE_PER_NODE: usize = 256;
+
+/// Tracks the number of attempts delegated to each peer, and which peers to avoid for a while.
+#[derive(Default)]
+pub struct OutboundAttempts {
+    by_node: BTreeMap<NodeId, usize>,
+    /// For each node that recently rejected an attempt or did not respond, the monotonic time until
+    /// which it is sent no attempts.
+    avoid_until: BTreeMap<NodeId, Duration>,
+    round_robin: u64,
+    /// When to check next whether queued attempts should move to other nodes, on the monotonic
+    /// clock.
+    pub next_offload_at: Duration,
+}
+
+impl OutboundAttempts {
+    /// Records that `node` is executing one more attempt for this node.
+    pub fn add(&mut self, node: NodeId) {
+        *self.by_node.entry(node).or_default() += 1;
+    }
+
+    /// Records that `node` is no longer executing one of this node's attempts.
+    pub fn remove(&mut self, node: NodeId) {
+        if let Some(count) = self.by_node.get_mut(&node) {
+            *count = count.saturating_sub(1);
+        }
+    }
+
+    /// Stops sending attempts to `node` until `until` (monotonic clock).
+    pub fn avoid(&mut self, node: NodeId, until: Duration) {
+        self.avoid_until.insert(node, until);
+    }
+
+    fn utilisation(&self, node: NodeId) -> f64 {
+        let count = self.by_node.get(&node).copied().unwrap_or(0);
+        count as f64 / MAX_REMOTE_PER_NODE as f64
+    }
+
+    pub fn accepts(&self, node: NodeId, monotonic: Duration) -> bool {
+        self.utilisation(node) < 1.0
+            && self
+                .avoid_until
+                .get(&node)
+                .is_none_or(|until| monotonic >= *until)
+    }
+}
+
+impl Core {
+    /// Returns this node's load from 0 to 1: the higher of permit usage and memory usage.
+    pub fn load(&self) -> f64 {
+        let permits = self.flows.in_flight() as f64 / self.flows.total() as f64;
+        let memory = self.waiting() as f64 / self.held_max as f64;
+        permits.max(memory).clamp(0.0, 1.0)
+    }
+
+    /// Chooses the node that executes an attempt. `late` means that attempts have been queued on
+    /// this node for too long, so that it counts as fully loaded.
+    pub fn choose(
+        &mut self,
+        (placement, hash, handler): (&Placement, u64, Option<&str>),
+        cluster: &LiveNodes,
+        (threshold, late): (f64, bool),
+        monotonic: Duration,
+    ) -> NodeChoice {
+        let own = self.load();
+        // If attempts have been queued here for too long, treat this node as fully loaded, even if
+        // it has free concurrency permits.
+        let own = if late { 1.0 } else { own };
+        let (outbound, me) = (&self.outbound, self.node);
+        let load = |peer: &LiveNode| match peer.node == me {
+            true => Some(own),
+            false => outbound
+                .accepts(peer.node, monotonic)
+                .then(|| peer.load.max(outbound.utilisation(peer.node))),
+        };
+        let turn = outbound.round_robin;
+        let view = PlacementContext {
+            me,
+            cluster,
+            load,
+            threshold,
+            round_robin: turn,
+            random: random_below,
+        };
+        let choice = view.choose(placement, hash, handler);
+        self.outbound.round_robin += u64::from(*placement == Placement::RoundRobin);
+        match choice {
+            NodeChoice::Remote(node) if !self.outbound.accepts(node, monotonic) => {
+                NodeChoice::Unavailable
+            }
+            choice => choice,
+        }
+    }
+
+    /// Dequeues the oldest attempt that may run on another node. If that frees capacity for
+    /// attempts that were dropped from memory, schedules their reload.
+    pub fn dequeue_for_offload(
+        &mut self,
+        candidates: &mut Vec<FlowHash>,
+    ) -> Option<(FlowKey, AttemptRef)> {
+        let (key, reference) = self.flows.dequeue_for_offload(candidates)?;
+        self.prepared.take(reference.id);
+        if let Some(position) = self.flows.unspill(&key) {
+            self.mark_missing(position);
+        }
+        Some((key, reference))
+    }
+
+    fn requeue(&mut self, key: &FlowKey, reference: AttemptRef) {
+        self.attempts.set_phase(reference.id, AttemptPhase::Queued);
+        if !self.flows.push(key, reference) {
+            self.attempts.remove(reference.id);
+        }
+    }
+
+    /// Marks a started attempt as waiting again, when it certainly was not delivered.
+    ///
+    /// Returns false if this node has reported the attempt as started, because it took long or its shard
+    /// is being moved. The caller must then propose an event that dispatches it again.
+    pub fn revert_start(
+        &mut self,
+        key: &FlowKey,
+        reference: AttemptRef,
+        until: Option<Time>,
+    ) -> bool {
+        let id = reference.id;
+        let Some(entry) = self.attempts.get(id) else {
+            return true;
+        };
+        let is_reported = entry.is_reported && !bugs::on(Bug::RunningRequeued);
+        match entry.phase {
+            AttemptPhase::Started { closed: true } => self.attempts.remove(id),
+            AttemptPhase::Started { closed: false }
+                if is_reported || self.released.contains(id, entry.hash) =>
+            {
+                return false;
+            }
+            AttemptPhase::Started { closed: false } => match until {
+                Some(until) => self.hold_until(id, until),
+                None => self.requeue(key, reference),
+            },
+            _ => {}
+        }
+        true
+    }
+}

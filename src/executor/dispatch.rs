@@ -1,0 +1,334 @@
+//! Dispatch: picks the next attempt to start and the node that executes it.
+//!
+//! An attempt needs a concurrency permit to start. If none is available when it falls due, it joins
+//! the queue of its flow, and each released permit goes to the next attempt in
+//! line. Once it has a permit, the attempt runs locally, on another node or on all nodes, or waits
+//! if no node is eligible. An overloaded node also offloads queued attempts to other nodes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::attempt::AttemptSlot;
+use super::core::{Core, NodeChoice};
+use super::flow::{AttemptRef, DeliveryPermit, FlowKey, TargetFeedback};
+use super::inner::{Inner, LOOKUP_BATCH_SIZE};
+use super::prepare::{Lookup, LookupRequest, PreparedAttempt};
+use crate::model::{NodeId, Placement};
+use crate::raft::LiveNodes;
+
+/// Queueing delay after which attempts are offloaded to other nodes regardless of this node's load.
+const OFFLOAD_AFTER: Duration = Duration::from_secs(1);
+/// Minimum interval between checks whether queued attempts should move to other nodes. Each check
+/// scans all targets.
+const OFFLOAD_INTERVAL: Duration = Duration::from_millis(20);
+
+impl Inner {
+    /// Reads the due attempts from the replicated state. Starts those for which a concurrency
+    /// permit is available immediately, and queues the rest.
+    pub fn dispatch_due(self: &Arc<Self>, due: Vec<AttemptRef>) {
+        let generation = self.lock().policy_generation;
+        let found = self.prepare(due.into_iter().map(|r| (None, r)).collect());
+        let view = self.cluster_view_for(found.iter().flatten().map(Box::as_ref));
+        // Declare this before taking the lock, so that it is dropped after the lock is released. It
+        // holds `AttemptSlot`s, whose `Drop` takes the same lock.
+        let mut placed = Vec::new();
+        let mut core = self.lock();
+        for found in found {
+            match found {
+                Ok(prepared) if core.policy_generation != generation => {
+                    let AttemptRef { id, at, .. } = prepared.reference;
+                    core.hold_until(id, at);
+                }
+                Ok(prepared) => {
+                    placed.extend(self.place_attempt(&mut core, (prepared, None), view.as_ref()));
+                }
+                Err(stale) => core.attempts.remove(stale.1.id),
+            }
+        }
+        drop(core);
+        // Start local attempts first.
+        placed.sort_by_key(|(_, slot)| slot.is_remote());
+        for (prepared, slot) in placed {
+            self.spawn(prepared, slot);
+        }
+    }
+
+    /// Grants permits to queued attempts until there are no more permits or no more attempts.
+    pub fn dispatch_queued(self: &Arc<Self>) {
+        loop {
+            let monotonic = self.clock.steady();
+            let mut core = self.lock();
+            let mut taken = core.dequeue_overdue(LOOKUP_BATCH_SIZE, self.clock.wall(), monotonic);
+            let was_overdue = !taken.is_empty();
+            if !was_overdue {
+                taken = core.dequeue(LOOKUP_BATCH_SIZE, monotonic);
+            }
+            let wake = core.needs_reload() | core.flows.take_earlier_timer();
+            let mut is_last = !core.flows.is_ready() && !was_overdue;
+            let cached = taken
+                .iter()
+                .map(|(_, r, _)| core.prepared.take(r.id))
+                .collect();
+            drop(core);
+            if wake {
+                self.timer.wake();
+            }
+            if taken.is_empty() {
+                return;
+            }
+            let permits: Vec<DeliveryPermit> = taken.iter().map(|(_, _, permit)| *permit).collect();
+            let found = self.prepare_dequeued(taken, cached);
+            // Two kinds of attempt skip node selection. An `offloadable` attempt would go to
+            // another node only under overload; it has a local permit, so it runs here. An
+            // `overdue` attempt has expired and is not delivered at all.
+            let runs_locally = |r: &AttemptRef| r.offloadable || r.overdue;
+            let placed = found.iter().flatten().map(Box::as_ref);
+            let mut placed = placed.filter(|p| !runs_locally(&p.reference)).peekable();
+            let view = placed
+                .peek()
+                .is_some()
+                .then(|| self.cluster_view_for(placed))
+                .flatten();
+            for (found, permit) in found.into_iter().zip(permits) {
+                match found {
+                    Ok(prepared) => {
+                        let placed = match runs_locally(&prepared.reference) {
+                            true => Some(self.with_slot(prepared, NodeChoice::Local, Some(permit))),
+                            false => {
+                                is_last = false;
+                                let mut core = self.lock();
+                                self.place_attempt(
+                                    &mut core,
+                                    (prepared, Some(permit)),
+                                    view.as_ref(),
+                                )
+                            }
+                        };
+                        if let Some((prepared, slot)) = placed {
+                            self.spawn(prepared, slot);
+                        }
+                    }
+                    Err(request) => {
+                        let (key, stale) = *request;
+                        let now = (self.clock.wall(), self.clock.steady());
+                        is_last = false;
+                        let mut core = self.lock();
+                        core.attempts.remove(stale.id);
+                        key.iter().for_each(|key| {
+                            core.release_permit(key, permit, TargetFeedback::NONE, now)
+                        });
+                    }
+                }
+            }
+            if is_last {
+                return;
+            }
+        }
+    }
+
+    /// Completes dequeued attempts with their `cached` tasks, and reads the other tasks.
+    fn prepare_dequeued(
+        &self,
+        taken: Vec<(FlowKey, AttemptRef, DeliveryPermit)>,
+        cached: Vec<Option<Box<PreparedAttempt>>>,
+    ) -> Vec<Lookup> {
+        let missing = taken
+            .iter()
+            .zip(&cached)
+            .filter(|(_, cached)| cached.is_none());
+        let missing: Vec<LookupRequest> = missing
+            .map(|((key, r, _), _)| (Some(key.clone()), *r))
+            .collect();
+        let mut read = match missing.is_empty() {
+            true => Vec::new().into_iter(),
+            false => self.prepare(missing).into_iter(),
+        };
+        let complete =
+            |((key, reference, _), cached): (_, Option<Box<PreparedAttempt>>)| match cached {
+                Some(mut prepared) => {
+                    prepared.reference = reference;
+                    Ok(prepared)
+                }
+                None => read
+                    .next()
+                    .unwrap_or_else(|| Err(Box::new((Some(key), reference)))),
+            };
+        taken.into_iter().zip(cached).map(complete).collect()
+    }
+
+    /// Returns the live nodes and their load, if any of these attempts might run on another node.
+    fn cluster_view_for<'a>(
+        &self,
+        mut prepared: impl Iterator<Item = &'a PreparedAttempt>,
+    ) -> Option<LiveNodes> {
+        let remote_nodes = self.remote_nodes.get()?;
+        let load = self.lock().load();
+        let placed = prepared.any(|prepared| {
+            prepared.handler().is_some() || *self.placement(prepared) != Placement::Owner
+        });
+        (placed || load >= self.settings.placement_threshold).then(|| remote_nodes.cluster_view())
+    }
+
+    /// Chooses the node that executes an attempt. `permit` is `None` for an attempt that has just
+    /// become due, and set for one that was just taken from its queue. If the attempt should start
+    /// now, returns it with a guard that holds its concurrency permit.
+    fn place_attempt(
+        self: &Arc<Self>,
+        core: &mut Core,
+        (mut prepared, permit): (Box<PreparedAttempt>, Option<DeliveryPermit>),
+        view: Option<&LiveNodes>,
+    ) -> Option<(Box<PreparedAttempt>, AttemptSlot)> {
+        let (wall, monotonic) = (self.clock.wall(), self.clock.steady());
+        let is_anywhere =
+            *self.placement(&prepared) == Placement::Owner && prepared.handler().is_none();
+        prepared.reference.offloadable = is_anywhere;
+        // Returns the attempt with a permit, or queues it.
+        let acquire =
+            |core: &mut Core, prepared: Box<PreparedAttempt>, permit: Option<DeliveryPermit>| {
+                let (key, reference) = (&prepared.key, prepared.reference);
+                match permit.or_else(|| core.acquire_or_enqueue(key, reference, monotonic)) {
+                    Some(permit) => return Some((prepared, permit)),
+                    None if core.is_queued(reference.id) => core.prepared.insert(prepared),
+                    None => {}
+                }
+                None
+            };
+        let run_locally = |core: &mut Core, prepared, permit| {
+            let (prepared, permit) = acquire(core, prepared, permit)?;
+            Some(self.with_slot(prepared, NodeChoice::Local, Some(permit)))
+        };
+        let empty_view = LiveNodes::default();
+        let view = match view {
+            Some(view) => view,
+            // This node cannot execute the attempt and does not know the other nodes yet. Use an
+            // empty node list, so that the attempt waits for an eligible node.
+            None if !self.can_execute(&prepared) => &empty_view,
+            None => return run_locally(core, prepared, permit),
+        };
+        // Queue the attempt locally if it may not start at the moment, or if this node's gates must
+        // count it. Its node is chosen later, if at all.
+        let is_gated = is_anywhere && !core.flows.may_offload(&prepared.key, monotonic);
+        if !core.may_start(monotonic) || core.flows.is_paused(&prepared.key) || is_gated {
+            return run_locally(core, prepared, permit);
+        }
+        let offloadable = prepared.reference.offloadable;
+        let (prepared, permit) = match offloadable {
+            true => (prepared, permit),
+            // Acquire a concurrency permit before choosing a node; if none is free, queue the attempt
+            // and return. In this order, the node is chosen only once, just before the attempt starts.
+            false => acquire(core, prepared, permit).map(|(prepared, p)| (prepared, Some(p)))?,
+        };
+        let query = (
+            self.placement(&prepared),
+            prepared.dispatch.key.hash(),
+            prepared.handler(),
+        );
+        let threshold = (self.settings.placement_threshold, false);
+        match core.choose(query, view, threshold, monotonic) {
+            NodeChoice::Local => run_locally(core, prepared, permit),
+            NodeChoice::Unavailable if offloadable => run_locally(core, prepared, permit),
+            NodeChoice::Unavailable if !self.is_past_deadline(prepared.reference) => {
+                let (id, key) = (prepared.reference.id, &prepared.key);
+                core.attempts.mark_waiting_for_node(id);
+                core.hold_until(id, self.placement_retry_at(prepared.reference));
+                permit.into_iter().for_each(|permit| {
+                    core.release_permit(key, permit, TargetFeedback::NONE, (wall, monotonic))
+                });
+                None
+            }
+            choice => Some(self.assign_remote(core, prepared, choice, permit)),
+        }
+    }
+
+    fn with_slot(
+        self: &Arc<Self>,
+        prepared: Box<PreparedAttempt>,
+        choice: NodeChoice,
+        permit: Option<DeliveryPermit>,
+    ) -> (Box<PreparedAttempt>, AttemptSlot) {
+        let slot = AttemptSlot::new(self, &prepared, choice, permit);
+        (prepared, slot)
+    }
+
+    /// Records that other nodes will execute the attempt: adds it to their load, and frees its
+    /// share of this node's concurrency limit. It still counts against the target's concurrency
+    /// limit.
+    fn assign_remote(
+        self: &Arc<Self>,
+        core: &mut Core,
+        prepared: Box<PreparedAttempt>,
+        choice: NodeChoice,
+        permit: Option<DeliveryPermit>,
+    ) -> (Box<PreparedAttempt>, AttemptSlot) {
+        for node in choice.nodes() {
+            core.outbound.add(*node);
+        }
+        core.dispatch_requested |= permit.is_some();
+        let permit = permit.map(|permit| core.flows.convert_to_outbound(permit));
+        self.with_slot(prepared, choice, permit)
+    }
+
+    /// Moves queued attempts to other nodes for as long as this node is overloaded and another is
+    /// not.
+    pub fn offload(self: &Arc<Self>) {
+        let Some(remote_nodes) = self.remote_nodes.get() else {
+            return;
+        };
+        let (threshold, wall) = (self.settings.placement_threshold, self.clock.wall());
+        let is_late;
+        {
+            let (mut core, monotonic) = (self.lock(), self.clock.steady());
+            let has_backlog = core.flows.queued() > 0 && core.may_start(monotonic);
+            if !has_backlog || monotonic < core.outbound.next_offload_at {
+                return;
+            }
+            core.outbound.next_offload_at = monotonic + OFFLOAD_INTERVAL;
+            let oldest = core.flows.oldest_queued(monotonic);
+            is_late = oldest.is_some_and(|at| wall.since(at).std() >= OFFLOAD_AFTER);
+            if core.load() < threshold && !is_late {
+                return;
+            }
+        }
+        let view = remote_nodes.cluster_view();
+        let mut placed = Vec::new();
+        let mut core = self.lock();
+        let (mut offloaded, monotonic) = (Vec::new(), self.clock.steady());
+        let mut candidates = core.flows.offload_candidates(monotonic);
+        while offloaded.len() < LOOKUP_BATCH_SIZE {
+            let query = (&Placement::Owner, 0, None);
+            let choice = core.choose(query, &view, (threshold, is_late), monotonic);
+            let NodeChoice::Remote(node) = choice else {
+                break;
+            };
+            let Some((key, reference)) = core.dequeue_for_offload(&mut candidates) else {
+                break;
+            };
+            // Add the attempt to the chosen node's load right away, so that it is taken into
+            // account when choosing a node for the next attempt.
+            core.outbound.add(node);
+            offloaded.push((node, (Some(key), reference)));
+        }
+        drop(core);
+        let (nodes, requests): (Vec<NodeId>, Vec<_>) = offloaded.into_iter().unzip();
+        let found = self.prepare(requests);
+        let mut core = self.lock();
+        nodes.iter().for_each(|node| core.outbound.remove(*node));
+        for (node, found) in nodes.into_iter().zip(found) {
+            match found {
+                Ok(prepared) => {
+                    placed.push(self.assign_remote(
+                        &mut core,
+                        prepared,
+                        NodeChoice::Remote(node),
+                        None,
+                    ));
+                }
+                Err(stale) => core.attempts.remove(stale.1.id),
+            }
+        }
+        drop(core);
+        for (prepared, slot) in placed {
+            self.spawn(prepared, slot);
+        }
+    }
+}

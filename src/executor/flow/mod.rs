@@ -1,0 +1,327 @@
+//! Flow control for deliveries: queues, limits, circuit breakers and fair queueing. Here a *flow* is
+//! the queue of due attempts with the same application, origin, path class, endpoint and key. A
+//! *permit* allows one delivery to run, and each node has a fixed number of them.
+//!
+//! ```text
+//! due attempt ─► flow's queue ─► round-robin over applications and their flows ─► gates ─► permit
+//! ```
+//!
+//! * A flow starts a delivery only if all its *gates* are open (`gates.rs`). Otherwise it waits in
+//!   line at the first closed one, and costs nothing until that gate wakes it.
+//! * Applications are served round-robin, one delivery each. An application with 100,000 due tasks
+//!   delays another by one delivery, not by its whole queue.
+//! * An attempt that another node delivers for this one (outbound) counts against the gates here,
+//!   but holds no permit. One that this node delivers for another (inbound) counts against the gates
+//!   on that other node, and takes a permit from a second pool of the same size.
+//! * The state machine's flows bound the number of queued attempts. Below feature level 10 it
+//!   triggers every due task, so attempts that do not fit are *spilled*: dropped from memory and
+//!   later reloaded from the replicated state (`overflow.rs`).
+
+mod circuit_breaker;
+mod concurrency_limit;
+mod gates;
+mod key;
+mod overflow;
+mod pacer;
+mod permit;
+mod probes;
+mod rate_limiter;
+mod round_robin;
+mod status;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::AttemptId;
+use crate::model::{Seq, Time};
+use crate::raft::TargetHealth;
+use gates::Gates;
+use key::GateId;
+
+pub use circuit_breaker::{BreakerSettings, BreakerState};
+pub use gates::reachable_concurrency;
+pub(super) use key::{FlowHash, FlowKey};
+pub(super) use permit::DeliveryPermit;
+pub use status::TargetView;
+
+/// A small handle to a due delivery attempt that is waiting for a concurrency permit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct AttemptRef {
+    pub id: AttemptId,
+    pub at: Time,
+    /// When the executor's timer found the attempt due and passed it on for delivery.
+    pub released_at: Time,
+    /// Whether the attempt may have waited in a queue before `released_at`.
+    pub is_requeued: bool,
+    /// Size of the task's encoded definition in bytes, or 0 until it has been read from the
+    /// replicated state.
+    pub bytes: usize,
+    /// The earlier of `expires_at` and the end of `max_age`, if known.
+    pub deadline: Option<Time>,
+    /// The task's `expires_at`, if known and applicable.
+    pub expires_at: Option<Time>,
+    /// True if the attempt's deadline passed while it was queued. It then fails without being
+    /// delivered.
+    pub overdue: bool,
+    /// Whether the attempt may be offloaded to another node when this one is overloaded.
+    pub offloadable: bool,
+    /// Whether the task has failed before, so that another failure says little about the receiver.
+    pub has_failed: bool,
+}
+
+impl AttemptRef {
+    /// Refers to an attempt whose task has not been read yet.
+    pub fn new(id: AttemptId, at: Time, released_at: Time) -> AttemptRef {
+        AttemptRef {
+            id,
+            at,
+            released_at,
+            is_requeued: false,
+            bytes: 0,
+            deadline: None,
+            expires_at: None,
+            overdue: false,
+            offloadable: false,
+            has_failed: false,
+        }
+    }
+}
+
+/// An application's name.
+pub(super) type App = Arc<str>;
+
+/// The receiver's condition, as observed by one delivery.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TargetFeedback {
+    pub health: TargetHealth,
+    pub took: Duration,
+    /// No connection could be made, so the failure concerns the whole origin and not one path.
+    pub unreachable: bool,
+    /// The request was written, but probably did not reach the receiver.
+    pub lost: bool,
+}
+
+impl TargetFeedback {
+    /// The value to report when an attempt sent no request, and so revealed nothing about its
+    /// target's health.
+    pub const NONE: TargetFeedback = TargetFeedback::new(
+        TargetHealth {
+            succeeded: None,
+            has_capacity: None,
+        },
+        Duration::ZERO,
+    );
+
+    pub const fn new(health: TargetHealth, took: Duration) -> TargetFeedback {
+        TargetFeedback {
+            health,
+            took,
+            unreachable: false,
+            lost: false,
+        }
+    }
+
+    /// How a node tells an attempt's owner that it could not connect. That alone is no failure of the
+    /// target, so `succeeded` is unset.
+    const UNREACHABLE: TargetHealth = TargetHealth {
+        succeeded: None,
+        has_capacity: Some(false),
+    };
+
+    /// How a node tells an attempt's owner that the request was lost. No response has this effect.
+    const LOST: TargetHealth = TargetHealth {
+        succeeded: Some(false),
+        has_capacity: Some(true),
+    };
+
+    /// Returns what to report to the attempt's owner.
+    pub fn to_remote(self) -> TargetHealth {
+        if self.unreachable {
+            Self::UNREACHABLE
+        } else if self.lost {
+            Self::LOST
+        } else {
+            self.health
+        }
+    }
+
+    /// The inverse of [`TargetFeedback::to_remote`].
+    pub fn from_remote(mut health: TargetHealth, took: Duration) -> TargetFeedback {
+        let unreachable = health == Self::UNREACHABLE;
+        let lost = health == Self::LOST;
+        if unreachable || lost {
+            health.succeeded = Some(false);
+            health.has_capacity = Some(false);
+        }
+        TargetFeedback {
+            unreachable,
+            lost,
+            ..TargetFeedback::new(health, took)
+        }
+    }
+
+    /// Returns whether the response was 429, the only one that is healthy but lacks capacity.
+    fn is_throttled(&self) -> bool {
+        self.health.succeeded == Some(true) && self.health.has_capacity == Some(false)
+    }
+
+    fn is_progress(&self) -> bool {
+        self.health.succeeded == Some(true) && !self.is_throttled()
+    }
+
+    pub fn was_sent(&self) -> bool {
+        self.health != TargetHealth::default()
+    }
+}
+
+/// The concurrency and memory limits of flow control.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FlowLimits {
+    pub per_target: usize,
+    pub total: usize,
+    /// Maximum total size of the tasks in flight, in bytes.
+    pub bytes: usize,
+    /// Maximum number of attempts in all queues together.
+    pub queued: usize,
+    pub breaker: BreakerSettings,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum FlowState {
+    /// The queue is empty, or its application or endpoint is paused.
+    Idle,
+    /// In line at a gate.
+    Waiting(GateId),
+    /// In its application's round-robin order. If a gate woke the flow, the next one in line there
+    /// is woken after this one's turn.
+    Ready { woken_by: Option<GateId> },
+}
+
+struct Flow {
+    key: FlowKey,
+    queue: VecDeque<AttemptRef>,
+    state: FlowState,
+    /// A lower bound on the deadlines in the queue.
+    first_deadline: Option<Time>,
+    /// Attempts that do not fit into this queue are dropped from memory and reloaded later. This is
+    /// the (due time, task sequence number) of the earliest one, where the reload starts.
+    spilled: Option<(Time, Seq)>,
+}
+
+#[derive(Default)]
+struct AppFlows {
+    flows: BTreeSet<FlowHash>,
+    /// The ready flows, in round-robin order.
+    ring: VecDeque<FlowHash>,
+    queued: usize,
+    /// The (due time, task sequence number) of the earliest attempt that was dropped from memory
+    /// because the application was at its queue limit. Reloading starts there.
+    spilled: Option<(Time, Seq)>,
+}
+
+/// The delivery queues, their gates, and the permits.
+pub(super) struct Flows {
+    limits: FlowLimits,
+    flows: BTreeMap<FlowHash, Flow>,
+    apps: BTreeMap<App, AppFlows>,
+    /// The applications that have ready flows, in round-robin order.
+    ring: VecDeque<App>,
+    gates: Gates,
+    /// The flows in line at each gate.
+    waiters: BTreeMap<GateId, VecDeque<FlowHash>>,
+    /// When gates that are closed for a time open again, on the monotonic clock.
+    timers: BTreeSet<(Duration, GateId)>,
+    /// Whether a timer was added before all others, so that the timer loop must be woken.
+    has_earlier_timer: bool,
+    paused: Arc<BTreeSet<App>>,
+    /// When applications were last resumed. Attempts due earlier were delayed by the pause.
+    resumed: BTreeMap<App, Time>,
+    in_flight: usize,
+    /// Number of attempts that this node is delivering for other nodes. They are limited separately
+    /// from this node's own attempts.
+    inbound: usize,
+    bytes: usize,
+    queued: usize,
+}
+
+impl Flows {
+    pub fn new(limits: FlowLimits) -> Flows {
+        Flows {
+            limits: FlowLimits {
+                per_target: limits.per_target.max(1),
+                total: limits.total.max(1),
+                queued: limits.queued.max(4),
+                ..limits
+            },
+            flows: BTreeMap::new(),
+            apps: BTreeMap::new(),
+            ring: VecDeque::new(),
+            gates: Gates::default(),
+            waiters: BTreeMap::new(),
+            timers: BTreeSet::new(),
+            has_earlier_timer: false,
+            paused: Arc::default(),
+            resumed: BTreeMap::new(),
+            in_flight: 0,
+            inbound: 0,
+            bytes: 0,
+            queued: 0,
+        }
+    }
+
+    /// Returns the number of queued attempts.
+    pub fn queued(&self) -> usize {
+        self.queued
+    }
+
+    /// Returns whether the flow's application or endpoint is paused.
+    pub fn is_paused(&self, key: &FlowKey) -> bool {
+        self.paused.contains(&key.app) || key.policy().is_some_and(|p| p.paused.is_some())
+    }
+
+    /// Returns a flow, and creates it if necessary.
+    fn flow(&mut self, key: &FlowKey) -> &mut Flow {
+        self.flows.entry(key.hash).or_insert_with(|| {
+            let app = self.apps.entry(key.app.clone()).or_default();
+            app.flows.insert(key.hash);
+            Flow {
+                key: key.clone(),
+                queue: VecDeque::new(),
+                state: FlowState::Idle,
+                first_deadline: None,
+                spilled: None,
+            }
+        })
+    }
+
+    /// Takes note that `count` attempts have left the queues of `app`.
+    fn count_dequeued(&mut self, app: &str, count: usize) {
+        self.queued -= count;
+        if let Some(app) = self.apps.get_mut(app) {
+            app.queued -= count;
+        }
+    }
+
+    /// Forgets a flow that is idle and has no attempts to reload, and its application if that was
+    /// the last.
+    fn remove_if_unused(&mut self, hash: FlowHash) {
+        let is_unused = |flow: &Flow| {
+            flow.state == FlowState::Idle && flow.queue.is_empty() && flow.spilled.is_none()
+        };
+        if !self.flows.get(&hash).is_some_and(is_unused) {
+            return;
+        }
+        if let Some(flow) = self.flows.remove(&hash)
+            && let Some(app) = self.apps.get_mut(&flow.key.app)
+        {
+            app.flows.remove(&hash);
+            if app.flows.is_empty() && app.spilled.is_none() {
+                self.apps.remove(&flow.key.app);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,107 @@
+//! State shared by all parts of the executor.
+
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use futures::future::BoxFuture;
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, mpsc};
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::core::Core;
+use super::delivery::Delivery;
+use super::metrics::Metrics;
+use super::{Settings, StateReader};
+use crate::model::{Clock, LogEvent, NodeId};
+use crate::raft::{LiveNodes, LoopMonitor, RemoteAttempt, RemoteResult};
+
+/// Maximum number of attempts looked up per acquisition of the state lock.
+pub(super) const LOOKUP_BATCH_SIZE: usize = 256;
+
+/// The executor's interface to the other nodes of the cluster.
+pub trait RemoteNodes: Send + Sync + 'static {
+    /// Returns the current view of the live nodes and their load.
+    fn cluster_view(&self) -> LiveNodes;
+    /// Returns whether the cluster has other members. Called for every attempt.
+    fn has_peers(&self) -> bool {
+        self.cluster_view().live.len() > 1
+    }
+    /// Asks `node` to execute an attempt that this node has started.
+    fn execute_remote(
+        &self,
+        node: NodeId,
+        execute_remote: RemoteAttempt,
+    ) -> BoxFuture<'static, RemoteResult>;
+}
+
+/// Wakes the timer loop, whether it runs as a thread or as a task.
+#[derive(Default)]
+pub(super) struct TimerWaker {
+    pub thread: Condvar,
+    pub task: Notify,
+}
+
+impl TimerWaker {
+    pub fn wake(&self) {
+        self.thread.notify_one();
+        self.task.notify_one();
+    }
+}
+
+/// The state behind an `Executor` handle.
+pub(super) struct Inner {
+    pub settings: Settings,
+    pub clock: Arc<dyn Clock>,
+    pub source: StateReader,
+    pub delivery: Arc<dyn Delivery>,
+    pub outcomes: mpsc::Sender<LogEvent>,
+    core: Mutex<Core>,
+    pub timer: TimerWaker,
+    pub runtime: Handle,
+    pub deliveries: TaskTracker,
+    pub abandon: CancellationToken,
+    /// Set once, after the node has joined the cluster.
+    pub remote_nodes: OnceLock<Arc<dyn RemoteNodes>>,
+    /// Set once, after the node has joined the cluster.
+    pub timer_monitor: OnceLock<LoopMonitor>,
+    pub attempt_started: Notify,
+    pub timer_thread: Mutex<Option<std::thread::JoinHandle<()>>>,
+    pub timer_task: Mutex<Option<JoinHandle<()>>>,
+    pub reporter: Mutex<Option<JoinHandle<()>>>,
+    pub metrics: Metrics,
+}
+
+impl Inner {
+    pub fn new(
+        settings: Settings,
+        clock: Arc<dyn Clock>,
+        source: StateReader,
+        delivery: Arc<dyn Delivery>,
+        outcomes: mpsc::Sender<LogEvent>,
+    ) -> Inner {
+        Inner {
+            core: Mutex::new(Core::new(&settings)),
+            settings,
+            clock,
+            source,
+            delivery,
+            outcomes,
+            timer: TimerWaker::default(),
+            runtime: Handle::current(),
+            deliveries: TaskTracker::new(),
+            abandon: CancellationToken::new(),
+            remote_nodes: OnceLock::new(),
+            timer_monitor: OnceLock::new(),
+            attempt_started: Notify::new(),
+            timer_thread: Mutex::new(None),
+            timer_task: Mutex::new(None),
+            reporter: Mutex::new(None),
+            metrics: Metrics::default(),
+        }
+    }
+
+    pub fn lock(&self) -> MutexGuard<'_, Core> {
+        self.core.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

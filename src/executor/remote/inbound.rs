@@ -1,0 +1,103 @@
+//! Inbound remote attempts: this node executes an attempt on behalf of its owner, the node that is
+//! responsible for the task's shard.
+//!
+//! The owner starts the attempt and proposes the outcome. There are two cases:
+//!
+//! * Normally, the owner counts the attempt against the target's concurrency limit. Here it needs
+//!   only a permit and bypasses the queues.
+//! * If the owner offloaded the attempt because it is busy, this node's limits apply, and the
+//!   attempt may not overtake queued attempts.
+//!
+//! Safety: the delivery starts only if the fencing token is current in this node's state, the wall
+//! clock has reached the due time, and the owner's dispatch lease (its time-limited right to start
+//! attempts) has not expired. This assumes that the lease expiry, once translated to this node's
+//! monotonic clock, is never later than the real expiry.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::executor::attempt::AttemptSlot;
+use crate::executor::core::NodeChoice;
+use crate::executor::flow::AttemptRef;
+use crate::executor::inner::Inner;
+use crate::model::{Time, Wait};
+use crate::raft::{AttemptRejection, RemoteAttempt, RemoteOutcome};
+
+impl Inner {
+    /// Executes an attempt on behalf of the node that owns its task, if the attempt is still
+    /// current and this node has capacity.
+    ///
+    /// An error means that the attempt certainly did not start here. `Ok(None)` means that it may
+    /// have started but has no outcome, because this node is stopping.
+    pub async fn attempt(
+        self: Arc<Self>,
+        attempt: RemoteAttempt,
+    ) -> Result<Option<RemoteOutcome>, AttemptRejection> {
+        let released_at = attempt.at.max(self.clock.wall());
+        let reference = AttemptRef::new((attempt.seq, attempt.fence), attempt.at, released_at);
+        let found = self.prepare(vec![(None, reference)]).pop();
+        let Some(Ok(prepared)) = found else {
+            return Err(AttemptRejection::Stale);
+        };
+        if !self.can_execute(&prepared) {
+            let name = prepared.handler().unwrap_or_default().to_owned();
+            return Err(AttemptRejection::NoHandler { name });
+        }
+        let permit = {
+            let (key, reference) = (&prepared.key, prepared.reference);
+            let mut core = self.lock();
+            if core.stopping {
+                return Err(AttemptRejection::Stopping);
+            }
+            let permit = match attempt.has_permit {
+                true => core.flows.try_acquire_inbound(key, reference),
+                false => core.flows.try_acquire(key, reference, self.clock.steady()),
+            };
+            permit.ok_or(AttemptRejection::NoCapacity)?
+        };
+        let slot = AttemptSlot::new(&self, &prepared, NodeChoice::Local, Some(permit));
+        let inner = self.clone();
+        let call = async move {
+            let mut slot = slot;
+            slot.polled = true;
+            let mut wall_us = inner.clock.wall_us();
+            // Wait until the attempt is due by this node's clock, which may be a little behind that
+            // of the node that sent the attempt.
+            while wall_us < attempt.at.0.saturating_mul(1_000) {
+                if inner.clock.steady() >= attempt.lease_end {
+                    return Err(AttemptRejection::ClockBehind);
+                }
+                #[allow(clippy::disallowed_methods)] // Waits for the wall clock, which can jump.
+                tokio::time::sleep(Duration::from_millis(1)).await;
+                wall_us = inner.clock.wall_us();
+            }
+            if inner.clock.steady() >= attempt.lease_end {
+                return Err(AttemptRejection::LeaseExpired);
+            }
+            inner
+                .metrics
+                .record_lateness(wall_us.saturating_sub(attempt.at.0.saturating_mul(1_000)));
+            // Leave the reason for waiting at its default. The node that sent the attempt fills it
+            // in, because only that node knows why the attempt was queued.
+            let start = (Time(wall_us / 1_000), Wait::default());
+            let connect_timeout = inner.routing(&prepared).connect_timeout();
+            let (event, feedback) = tokio::select! {
+                biased;
+                () = inner.abandon.cancelled() => return Ok(None),
+                result = inner.execute(prepared, start, connect_timeout) => {
+                    result.map_err(|failure| AttemptRejection::ResourceExhausted(failure.text))?
+                }
+            };
+            slot.feedback = feedback;
+            let health = feedback.to_remote();
+            Ok(Some(RemoteOutcome { event, health }))
+        };
+        // Spawn a tracked task: the requester may disconnect mid-delivery, and shutdown must wait
+        // for the delivery.
+        let call = self.deliveries.spawn_on(call, &self.runtime);
+        match call.await {
+            Ok(result) => result,
+            Err(_) => Ok(None),
+        }
+    }
+}

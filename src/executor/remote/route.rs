@@ -1,0 +1,363 @@
+//! Tries an attempt from other nodes when one node cannot send it.
+//!
+//! A failure to connect may be this node's fault: a missing route, a stale allow list, no free
+//! descriptors. It costs a retry, and counts against the receiver, only once most live nodes have
+//! failed. Nothing was sent by the earlier tries, so they all use the same fencing token and permit.
+//!
+//! A request that is lost on an open connection may have arrived, so it is repeated with a new token,
+//! from another node. If the other nodes are busy, the repeat waits for them for a short time. Its
+//! result counts, even if it is lost too.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::bugs::{self, Bug};
+use crate::executor::attempt::AttemptSlot;
+use crate::executor::core::NodeChoice;
+use crate::executor::delivery::{DeliveryFailure, FailureKind};
+use crate::executor::flow::{AttemptRef, FlowKey, TargetFeedback};
+use crate::executor::inner::Inner;
+use crate::executor::local::{UNSENT_CAUSE, redispatch};
+use crate::executor::prepare::PreparedAttempt;
+use crate::model::{LogEvent, NodeId, Placement, Time, Verdict, Wait};
+use crate::raft::random_below;
+
+/// How long a node tries to connect before the next one does. Allows for one lost SYN packet.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Delay before an attempt starts again if the nodes that might reach its receiver were busy.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// Which nodes may stand in for the one that was chosen for an attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Routing {
+    Fixed,
+    SameLabel,
+    AnyNode,
+}
+
+impl Routing {
+    /// Returns the limit for connecting. There is one only if the owner may make a last try without
+    /// it, for a receiver that is merely slow to accept connections.
+    pub fn connect_timeout(self) -> Option<Duration> {
+        (self == Routing::AnyNode).then_some(CONNECT_TIMEOUT)
+    }
+}
+
+/// The result of one node's try.
+pub(crate) enum Try {
+    Ended(LogEvent, TargetFeedback),
+    /// This node lacks a resource or the endpoint's credentials.
+    Deferred(DeliveryFailure),
+}
+
+impl From<Result<(LogEvent, TargetFeedback), DeliveryFailure>> for Try {
+    fn from(result: Result<(LogEvent, TargetFeedback), DeliveryFailure>) -> Try {
+        result.map_or_else(Try::Deferred, |(event, feedback)| {
+            Try::Ended(event, feedback)
+        })
+    }
+}
+
+impl Try {
+    pub fn reached_receiver(&self) -> bool {
+        matches!(self, Try::Ended(_, feedback) if feedback.was_sent() && !feedback.unreachable && !feedback.lost)
+    }
+
+    /// Returns why the try failed.
+    fn error(&self) -> Option<&str> {
+        match self {
+            Try::Ended(LogEvent::Failed(failed), _) => failed.end.error.as_deref(),
+            Try::Ended(..) => None,
+            Try::Deferred(failure) => Some(&failure.text),
+        }
+    }
+
+    /// If the node could not connect or was not allowed to, returns how long it tried.
+    fn failed_to_connect(&self) -> Option<Duration> {
+        let Try::Ended(LogEvent::Failed(failed), feedback) = self else {
+            return None;
+        };
+        let is_unsent = feedback.unreachable || !feedback.was_sent();
+        (is_unsent && matches!(failed.verdict, Verdict::Retry { .. })).then_some(feedback.took)
+    }
+}
+
+impl Inner {
+    pub fn routing(&self, prepared: &PreparedAttempt) -> Routing {
+        let is_request =
+            prepared.spec.is_ok() && prepared.handler().is_none() && !prepared.reference.overdue;
+        let has_peers = self
+            .remote_nodes
+            .get()
+            .is_some_and(|nodes| nodes.has_peers());
+        if !is_request || !has_peers || bugs::on(Bug::RerouteSkipped) {
+            return Routing::Fixed;
+        }
+        match self.placement(prepared) {
+            Placement::Leader | Placement::Broadcast => Routing::Fixed,
+            Placement::Label { .. } => Routing::SameLabel,
+            Placement::Owner | Placement::RoundRobin | Placement::Random | Placement::Hash => {
+                Routing::AnyNode
+            }
+        }
+    }
+}
+
+/// A started attempt on its way to the receiver. The methods that return an optional event return
+/// `None` if they have put the attempt back.
+pub(crate) struct Route<'a> {
+    pub inner: &'a Arc<Inner>,
+    pub key: &'a FlowKey,
+    pub reference: AttemptRef,
+    pub start: (Time, Wait),
+    pub routing: Routing,
+}
+
+impl Route<'_> {
+    /// Returns the node to try last: the one that lost the task's previous request, or this one if it was
+    /// chosen but has recently failed to reach the target.
+    pub fn suspect(&self, choice: &NodeChoice) -> Option<NodeId> {
+        if self.routing == Routing::Fixed || *choice == NodeChoice::Unavailable {
+            return None;
+        }
+        let now = self.inner.clock.steady();
+        let detours = &mut self.inner.lock().detours;
+        detours.lost_by(self.reference.id).or_else(|| {
+            let applies = *choice == NodeChoice::Local && detours.applies(&self.key.target, now);
+            applies.then_some(self.inner.settings.node)
+        })
+    }
+
+    /// Completes the attempt after `node` has made the first try.
+    pub async fn finish(
+        &self,
+        node: NodeId,
+        first: Try,
+        slot: &mut AttemptSlot,
+    ) -> Option<LogEvent> {
+        if self.routing != Routing::Fixed && self.may_work_elsewhere(&first) {
+            return Box::pin(self.try_other_nodes(node, Some(first), slot)).await;
+        }
+        self.conclude(node, first, slot)
+    }
+
+    /// Repeats the request if `node` has lost it and it was not a repeat already. Otherwise makes
+    /// `result` the attempt's result.
+    fn conclude(&self, node: NodeId, result: Try, slot: &mut AttemptSlot) -> Option<LogEvent> {
+        let is_lost = matches!(result, Try::Ended(_, feedback) if feedback.lost);
+        if is_lost && !self.is_repeat() && !bugs::on(Bug::LostRequestCounted) {
+            let now = self.inner.clock.steady();
+            self.inner
+                .lock()
+                .detours
+                .record_loss(self.reference.id, node, now);
+            if node == self.inner.settings.node {
+                self.start_detour(Some("a request was lost"));
+            }
+            return Some(redispatch(self.reference.id, UNSENT_CAUSE));
+        }
+        self.settle(result, slot)
+    }
+
+    fn is_repeat(&self) -> bool {
+        let core = self.inner.lock();
+        core.detours.lost_by(self.reference.id).is_some()
+    }
+
+    /// Returns whether a repeat that the other nodes have declined should ask them again.
+    fn may_wait_for_peers(&self) -> bool {
+        let now = self.inner.clock.steady();
+        let mut core = self.inner.lock();
+        core.detours.may_wait_for_peers(self.reference.id, now)
+    }
+
+    fn may_work_elsewhere(&self, result: &Try) -> bool {
+        let Try::Deferred(failure) = result else {
+            return result.failed_to_connect().is_some();
+        };
+        let has_credentials_error = |endpoint| {
+            self.inner
+                .delivery
+                .credentials_error(&self.key.app, endpoint)
+                .is_some()
+        };
+        let is_stuck = match failure.kind {
+            FailureKind::AwaitingCredentials { was_sent, .. } => {
+                !was_sent
+                    && self
+                        .key
+                        .endpoint
+                        .as_ref()
+                        .is_some_and(has_credentials_error)
+            }
+            _ => true,
+        };
+        is_stuck && !self.inner.lock().detours.was_declined(&self.key.target)
+    }
+
+    /// Tries the nodes in turn. The `suspect` comes last, unless it has already made the `first` try.
+    pub async fn try_other_nodes(
+        &self,
+        suspect: NodeId,
+        first: Option<Try>,
+        slot: &mut AttemptSlot,
+    ) -> Option<LogEvent> {
+        let me = self.inner.settings.node;
+        let mut last = first;
+        let Some(prepared) = self.read() else {
+            return self.put_back();
+        };
+        let avoids_me = suspect == me;
+        let cause = last.as_ref().and_then(Try::error).map(str::to_owned);
+        let mut nodes = self.candidates(&prepared);
+        let majority = nodes.len() / 2 + 1;
+        nodes.retain(|node| *node != suspect || last.is_none());
+        nodes.sort_by_key(|node| (*node == suspect, *node != me));
+        let mut failures = Vec::from_iter(last.as_ref().and_then(Try::failed_to_connect));
+        let mut was_declined = false;
+        for node in nodes {
+            if node == suspect && was_declined && self.may_wait_for_peers() {
+                return self.put_back();
+            }
+            let Some(result) = self.try_on(node, &prepared, slot).await else {
+                was_declined = true;
+                continue;
+            };
+            let Some(took) = result.failed_to_connect() else {
+                if avoids_me && node != me && result.reached_receiver() {
+                    self.inner.metrics.rerouted.inc();
+                    self.start_detour(cause.as_deref());
+                }
+                return self.conclude(node, result, slot);
+            };
+            failures.push(took);
+            last = Some(result);
+            if failures.len() >= majority {
+                break;
+            }
+        }
+        // A node without a lease may see no live peers, and must not spend retries on its own fault.
+        let is_undecided = (was_declined && failures.len() < majority) || !self.may_send();
+        match last {
+            Some(deferred @ Try::Deferred(_)) => {
+                let now = self.inner.clock.steady();
+                self.inner
+                    .lock()
+                    .detours
+                    .record_declined(&self.key.target, now);
+                self.settle(deferred, slot)
+            }
+            Some(failed) if !is_undecided => {
+                self.inner.lock().detours.end(&self.key.target);
+                let limit = self.routing.connect_timeout();
+                let was_cut_short =
+                    limit.is_some_and(|limit| failures.iter().any(|took| *took >= limit));
+                let result = if was_cut_short {
+                    self.inner.execute(prepared, self.start, None).await.into()
+                } else {
+                    failed
+                };
+                self.settle(result, slot)
+            }
+            _ => self.put_back(),
+        }
+    }
+
+    /// Returns the live nodes that the placement allows, starting at a random one.
+    fn candidates(&self, prepared: &PreparedAttempt) -> Vec<NodeId> {
+        let view = self
+            .inner
+            .remote_nodes
+            .get()
+            .map(|nodes| nodes.cluster_view());
+        let mut live = view.unwrap_or_default().live;
+        if let Placement::Label { name, value } = self.inner.placement(prepared) {
+            live.retain(|node| node.labels.get(name) == Some(value));
+        }
+        let first = random_below(live.len().max(1));
+        live.rotate_left(first);
+        live.into_iter().map(|node| node.node).collect()
+    }
+
+    /// Makes one try. Returns `None` if `node` cannot make it now.
+    async fn try_on(
+        &self,
+        node: NodeId,
+        prepared: &PreparedAttempt,
+        slot: &AttemptSlot,
+    ) -> Option<Try> {
+        let inner = self.inner;
+        if !self.may_send() {
+            return None;
+        }
+        if node == inner.settings.node {
+            let sent = inner.execute(self.read()?, self.start, self.routing.connect_timeout());
+            return Some(sent.await.into());
+        }
+        let lease_end = {
+            let mut core = inner.lock();
+            if !core.outbound.accepts(node, inner.clock.steady()) {
+                return None;
+            }
+            core.outbound.add(node);
+            core.attempts.set_remote_executor(self.reference.id, node);
+            core.lease_expiry()
+        };
+        let request = inner.remote_request(prepared, lease_end, slot);
+        let result = inner.send_to_node(node, request).await;
+        inner.lock().outbound.remove(node);
+        let (event, feedback) = result?;
+        let event = inner.with_queue_delay(event, self.reference, self.start.1);
+        Some(Try::Ended(event, feedback))
+    }
+
+    /// Returns whether the lease is still valid, and the application has not been paused since.
+    fn may_send(&self) -> bool {
+        let now = self.inner.clock.steady();
+        let core = self.inner.lock();
+        now < core.lease_expiry() && !core.flows.is_paused(self.key)
+    }
+
+    /// Reads the attempt again, unless it has ended or been replaced.
+    fn read(&self) -> Option<Box<PreparedAttempt>> {
+        let request = (Some(self.key.clone()), self.reference);
+        self.inner.prepare(vec![request]).pop()?.ok()
+    }
+
+    fn start_detour(&self, cause: Option<&str>) {
+        let target = &self.key.target;
+        let now = self.inner.clock.steady();
+        let is_new = self.inner.lock().detours.start(target, now);
+        if is_new {
+            tracing::warn!(
+                cause,
+                "this node cannot deliver to {target}; other nodes send its requests"
+            );
+        }
+    }
+
+    /// Starts the attempt again later, at no cost in retries.
+    fn put_back(&self) -> Option<LogEvent> {
+        self.inner
+            .start_again_after(self.key, self.reference, RETRY_DELAY)
+    }
+
+    /// Makes `result` the attempt's result.
+    fn settle(&self, result: Try, slot: &mut AttemptSlot) -> Option<LogEvent> {
+        match result {
+            Try::Ended(event, feedback) => {
+                slot.feedback = feedback;
+                Some(event)
+            }
+            Try::Deferred(failure) => {
+                if let FailureKind::AwaitingCredentials { was_sent: true, .. } = failure.kind {
+                    // The rejected request counts against the endpoint's rate.
+                    slot.feedback.health.succeeded = Some(true);
+                    // The resend with a new token belongs to the same attempt.
+                    self.inner.lock().attempts.allow_resend(self.reference.id);
+                }
+                self.inner.defer_start(self.key, self.reference, &failure)
+            }
+        }
+    }
+}

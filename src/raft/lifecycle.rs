@@ -1,0 +1,537 @@
+//! Startup and shutdown of the replication layer.
+
+use futures::FutureExt;
+use openraft::async_runtime::WatchReceiver;
+use openraft::storage::RaftStateMachine;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::cluster::{Cluster, Components};
+use super::common::cadence::Cadence;
+use super::common::context::NodeContext;
+use super::common::control_loop::{ControlLoop, ControlLoops};
+use super::common::executor_hooks::{ExecutorHooks, HandlerNames};
+use super::common::job_settings::{Retention, Watch};
+use super::common::local_status::LocalStatus;
+use super::common::node_timing::NodeTiming;
+use super::common::runner::{BlockingRunner, blocking};
+use super::common::store_dir::StoreDir;
+use super::common::timing::{TimingProfile, openraft_config};
+use super::consensus::apply_context::ApplyContext;
+use super::consensus::data_dir;
+use super::consensus::log_storage::LogStorage;
+use super::consensus::network::NetworkFactory;
+use super::consensus::replica::Replica;
+use super::consensus::snapshot::receiver::SnapshotReceiver;
+use super::consensus::snapshot::store::SnapshotStore;
+use super::consensus::state_machine::StateMachine;
+use super::consensus::types::{CheckpointMetadata, Raft};
+use super::disk::DiskManager;
+use super::disk::scrub::ScrubPace;
+use super::disk::space::Watermark;
+use super::forward::Forwarder;
+use super::health::HealthMonitor;
+use super::leader::Leader;
+use super::leader::scheduler_context::SchedulerContext;
+use super::leader::scheduler_hooks::NewScheduler;
+use super::leader::transfer::LeadershipTransfer;
+use super::membership::MembershipManager;
+use super::membership::bootstrap::{BootstrapResult, Origin};
+use super::membership::error::BootstrapError;
+use super::peers::Nodes;
+use super::proposal::proposer::Proposer;
+use super::service::RpcService;
+use super::shards::ShardContext;
+use crate::feed::Feed;
+use crate::log::{Identity, LogFault, LogStore, RECOVERY_ADVICE};
+use crate::model::{Clock, Level};
+use crate::rpc::{self, ClusterSecret, Listener, Network, NodeIdentity, PeerClient};
+use crate::state::SharedState;
+use crate::supervisor::{self, essential, guarded};
+
+/// How long shutdown waits for each component before abandoning it.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Configuration and dependencies of the replication layer.
+pub struct RaftOptions {
+    pub dir: PathBuf,
+    /// The ids of the cluster, the node and its data directory, and the number of process starts on
+    /// that directory, including the current one.
+    pub identity: Identity,
+    pub log: LogStore,
+    /// The peer address advertised to other nodes.
+    pub peer_address: String,
+    pub http_address: String,
+    pub listener: Box<dyn Listener>,
+    pub network: Arc<dyn Network>,
+    /// Holds the store and partially received snapshots.
+    pub store_dir: Arc<dyn StoreDir>,
+    pub runner: Arc<dyn BlockingRunner>,
+    pub secret: Option<String>,
+    pub origin: Origin,
+    /// The `raft.timing` setting, if it is set: the timing until the cluster has a replicated one.
+    pub timing: Option<TimingProfile>,
+    /// Node labels, matched by task placement rules.
+    pub labels: BTreeMap<String, String>,
+    /// Names of the in-process task handlers on this node, registered by the program that embeds
+    /// horolog as a library.
+    pub handlers: HandlerNames,
+    pub retention: Retention,
+    pub cadence: Cadence,
+    pub scrub: ScrubPace,
+    pub watchdog: Watch,
+    /// Rate limit per application, in submits per second; 0 disables it.
+    pub app_rate: u32,
+    /// The change feed, or `None` to disable it.
+    pub feed: Option<Feed>,
+    /// The highest feature level that this node supports: its release's, or a lower configured one.
+    pub level: Level,
+    pub disk: Watermark,
+    /// A node that has missed heartbeats for this long is reported as dead.
+    pub node_timeout: Duration,
+    pub clock: Arc<dyn Clock>,
+    /// Called on a fatal error, after which the node must stop.
+    pub fault: Arc<dyn Fn(String) + Send + Sync>,
+}
+
+/// An error that prevents the node from starting.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error(transparent)]
+    Log(#[from] LogFault),
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    #[error(transparent)]
+    Membership(#[from] BootstrapError),
+    #[error(
+        "the checkpoint ends at log index {applied}, but the log was purged up to {purged}: \
+         files in the data directory are missing or older than the others; {RECOVERY_ADVICE}"
+    )]
+    Store { purged: u64, applied: u64 },
+    #[error("Raft: {0}")]
+    Raft(String),
+}
+
+/// A started replication layer, with its background tasks.
+pub struct RunningRaft {
+    pub cluster: Cluster,
+    transfer: Arc<LeadershipTransfer>,
+    tasks: TaskTracker,
+}
+
+/// Bootstraps, joins or rejoins the cluster. Returns once this node is a member, which may be
+/// before a leader is known.
+///
+/// `hooks` builds the executor from a handle to the state.
+///
+/// # Errors
+/// See [`StartError`].
+pub(crate) async fn start(
+    options: RaftOptions,
+    hooks: impl FnOnce(&SharedState) -> Arc<dyn ExecutorHooks>,
+    new_scheduler: NewScheduler,
+) -> Result<RunningRaft, StartError> {
+    let tasks = TaskTracker::new();
+    let apply_ctx = Arc::new(ApplyContext::new(
+        &options.cadence,
+        options.level,
+        options.feed.clone(),
+    ));
+    let snapshots = SnapshotStore::open(options.store_dir.clone())?;
+    let me = (options.identity.node, options.identity.boot);
+    let mut machine = StateMachine::open(
+        options.log.clone(),
+        snapshots.clone(),
+        apply_ctx.clone(),
+        options.runner.clone(),
+        me,
+    )?;
+    let purged = options.log.bounds().purged.map_or(0, |at| at.index);
+    if purged > machine.applied_index() {
+        return Err(StartError::Store {
+            purged,
+            applied: machine.applied_index(),
+        });
+    }
+    let (applied, membership) = machine.applied_state().await?;
+    let checkpoint = CheckpointMetadata::new(applied.as_ref(), &membership);
+    data_dir::check(&options.identity, &options.log, &checkpoint)?;
+    let hooks = hooks(machine.state());
+    machine.set_executor(hooks.clone());
+    let is_fresh = options.log.bounds().last.is_none() && machine.is_new();
+    let signed_only = apply_ctx.levels.require_signing.clone();
+    let secret = ClusterSecret::require_signing(options.secret.as_deref(), signed_only);
+    let state = machine.state().clone();
+    let built = build(
+        options,
+        (state, apply_ctx, snapshots.clone()),
+        hooks,
+        new_scheduler,
+        &secret,
+    );
+    let (service, transfer, listener, origin) = built;
+    let cluster = service.cluster.clone();
+    let Components {
+        replica,
+        nodes,
+        disk,
+        members,
+        ..
+    } = &*cluster.0;
+    let stop = &replica.ctx.stop;
+    if !is_fresh {
+        nodes.require_stale_check();
+    }
+    if matches!(origin, Origin::Join(_)) {
+        members.want_promotion();
+    }
+    let peers = rpc::serve(listener, Arc::new(service), secret, stop.clone());
+    tasks.spawn(essential("the peer listener", peers));
+
+    // Measure free space before replay, so that checkpoints during replay are sized to fit.
+    disk.check_space();
+    let mut initial_members = None;
+    if is_fresh {
+        let cluster = match members.bootstrap(&origin).await? {
+            BootstrapResult::Initialize { cluster, members } => {
+                initial_members = Some(members);
+                cluster
+            }
+            BootstrapResult::Joined { cluster } => {
+                // This node has joined the cluster before, so its data directory may have been
+                // rolled back to an older copy, even if it holds no log entries. Require the peers
+                // to confirm that it was not.
+                if cluster == members.me().cluster {
+                    nodes.require_stale_check();
+                }
+                cluster
+            }
+        };
+        LogStorage::new(replica.log.clone(), replica.election.clone())
+            .mark_used()
+            .await?;
+        members.set_cluster_id(cluster)?;
+    }
+    let raft = run_raft(replica, machine).await?;
+    if let Some(members) = initial_members {
+        raft.initialize(members)
+            .await
+            .map_err(|e| StartError::Raft(e.to_string()))?;
+    }
+    spawn_loops(&tasks, &cluster.0, raft, origin);
+    let rewriter = disk.clone().run_store_rewriter(snapshots);
+    tasks.spawn(essential("the store rewriter", rewriter));
+    Ok(RunningRaft {
+        cluster: cluster.clone(),
+        transfer,
+        tasks,
+    })
+}
+
+/// Starts the background tasks that need Raft.
+fn spawn_loops(tasks: &TaskTracker, components: &Components, raft: Raft, origin: Origin) {
+    let (nodes, disk, members) = (&components.nodes, &components.disk, &components.members);
+    let (state, stop) = (
+        components.replica.state.clone(),
+        components.replica.ctx.stop.clone(),
+    );
+    let monitor = components.replica.ctx.loops.watch(ControlLoop::Proposer);
+    let proposer = components
+        .proposer
+        .clone()
+        .run(raft.clone(), state, stop.clone(), monitor);
+    tasks.spawn(essential("the proposer", proposer));
+    tasks.spawn(essential("the heartbeat loop", nodes.clone().run()));
+    let election_timer = nodes.clone().run_election_timer(raft.clone());
+    tasks.spawn(essential("the election timer", election_timer));
+    tasks.spawn(essential(
+        "the leader loop",
+        components.leader.clone().run(),
+    ));
+    tasks.spawn(essential(
+        "the lease loop",
+        nodes.clone().renew_leader_lease(),
+    ));
+    let scheduler = components.scheduler.clone();
+    let recalls = stop
+        .clone()
+        .run_until_cancelled_owned(async move { scheduler.run_recalls().await });
+    tasks.spawn(essential("the recall loop", recalls.map(drop)));
+    tasks.spawn(essential("the task loader", disk.clone().run_prefetcher()));
+    tasks.spawn(essential(
+        "the checkpoint loop",
+        disk.clone().run_checkpoints(),
+    ));
+    tasks.spawn(essential("the disk monitor", disk.clone().monitor_space()));
+    let monitor = HealthMonitor {
+        local: components.local.clone(),
+        replica: components.replica.clone(),
+        proposer: components.proposer.clone(),
+        nodes: nodes.clone(),
+        disk: disk.clone(),
+    };
+    tasks.spawn(essential("the health monitor", monitor.run()));
+    let exchange = nodes.clone().exchange_health();
+    tasks.spawn(essential("the health exchange", exchange));
+    let step_down = components.leader.clone().step_down_when_unfit();
+    tasks.spawn(essential("the step-down check", step_down));
+    tasks.spawn(essential("the scrubber", disk.clone().run_scrubber()));
+    tasks.spawn(guarded(
+        "the address update",
+        members.clone().announce_address(),
+    ));
+    tasks.spawn(guarded(
+        "voter promotion",
+        members.clone().request_promotion(),
+    ));
+    tasks.spawn(guarded(
+        "peer discovery",
+        members.clone().discover_peers(origin),
+    ));
+    // If the node fails inside a host process that keeps running, it must stop its heartbeats so
+    // that its peers take over.
+    let failure = supervisor::failure();
+    tasks.spawn(async move {
+        if stop
+            .run_until_cancelled(failure.cancelled())
+            .await
+            .is_some()
+        {
+            stop.cancel();
+            let _ = raft.shutdown().await;
+        }
+    });
+}
+
+/// Constructs the components in dependency order.
+fn build(
+    options: RaftOptions,
+    (state, apply_ctx, snapshots): (SharedState, Arc<ApplyContext>, SnapshotStore),
+    hooks: Arc<dyn ExecutorHooks>,
+    new_scheduler: NewScheduler,
+    secret: &ClusterSecret,
+) -> (
+    RpcService,
+    Arc<LeadershipTransfer>,
+    Box<dyn Listener>,
+    Origin,
+) {
+    let me = NodeIdentity {
+        cluster: options.identity.cluster,
+        node: options.identity.node,
+        incarnation: options.identity.incarnation,
+    };
+    let fault = options.fault.clone();
+    options
+        .log
+        .on_fault(Box::new(move |e| fault(e.to_string())));
+    let is_new = options.log.bounds().last.is_none();
+    let timing = NodeTiming::target(
+        options.timing,
+        apply_ctx.summary.timing(),
+        is_new && apply_ctx.levels.will_start_at(Level::SCALE),
+    );
+    let ctx = Arc::new(NodeContext {
+        node: me.node,
+        boot: options.identity.boot,
+        dir: options.dir,
+        http: options.http_address,
+        peer: options.peer_address,
+        timing: NodeTiming::new(options.timing, timing),
+        clock: options.clock.clone(),
+        runner: options.runner,
+        loops: ControlLoops::default(),
+        stop: CancellationToken::new(),
+        fault: options.fault,
+    });
+    let local = Arc::new(LocalStatus::default());
+    let peers = Arc::new(PeerClient::new(me, secret.clone(), options.network));
+    let replica = Replica::new(ctx, options.log, state, apply_ctx.clone(), peers);
+    let replica = Arc::new(replica);
+    let proposer = Proposer::new(options.clock, local.clone(), apply_ctx, options.app_rate);
+    let proposer = Arc::new(proposer);
+    let nodes = Arc::new(Nodes::new(
+        local.clone(),
+        replica.clone(),
+        proposer.clone(),
+        hooks.clone(),
+        options.labels,
+        options.handlers,
+    ));
+    let disk = Arc::new(DiskManager::new(
+        local.clone(),
+        replica.clone(),
+        proposer.clone(),
+        nodes.clone(),
+        options.disk,
+        options.cadence,
+        options.scrub,
+    ));
+    let forward = Arc::new(Forwarder::new(
+        local.clone(),
+        replica.clone(),
+        proposer.clone(),
+        nodes.clone(),
+        disk.clone(),
+        hooks.clone(),
+    ));
+    let context = SchedulerContext {
+        local: local.clone(),
+        replica: replica.clone(),
+        proposer: proposer.clone(),
+        forward: forward.clone(),
+        executor: hooks.clone(),
+    };
+    let scheduler = new_scheduler(context, options.retention, options.watchdog);
+    let transfer = Arc::new(LeadershipTransfer::new(
+        local.clone(),
+        replica.clone(),
+        proposer.clone(),
+        nodes.clone(),
+        disk.clone(),
+        scheduler.clone(),
+    ));
+    let leader = Leader::new(
+        local.clone(),
+        nodes.clone(),
+        ShardContext::new(local.clone(), replica.clone(), nodes.clone(), hooks.clone()),
+        transfer.clone(),
+    );
+    let members = MembershipManager::new(
+        local.clone(),
+        replica.clone(),
+        nodes.clone(),
+        transfer.clone(),
+        me,
+    );
+    let snapshot_receiver = SnapshotReceiver::new(replica.clone(), local.clone(), snapshots);
+    let components = Components {
+        local,
+        replica,
+        proposer,
+        nodes,
+        disk,
+        forward,
+        leader: Arc::new(leader),
+        scheduler,
+        members: Arc::new(members),
+        node_timeout: options.node_timeout,
+        shard_total: Default::default(),
+    };
+    let service = RpcService {
+        cluster: Cluster(Arc::new(components)),
+        snapshot_receiver,
+        executor: hooks,
+    };
+    (service, transfer, options.listener, options.origin)
+}
+
+async fn run_raft(replica: &Replica, machine: StateMachine) -> Result<Raft, StartError> {
+    let failed = |e: String| StartError::Raft(e);
+    let (ctx, cluster) = (&replica.ctx, replica.peers.me().cluster);
+    let config = openraft::Config {
+        // A follower whose log was rolled back normally detects that and stops. If no peer can
+        // prove the loss, the leader must replicate the entries again instead of panicking.
+        allow_log_reversion: Some(true),
+        ..openraft_config(cluster)
+    };
+    let config = config.validate().map_err(|e| failed(e.to_string()))?;
+    let log = LogStorage::new(replica.log.clone(), replica.election.clone());
+    let raft = Raft::new(
+        ctx.node,
+        Arc::new(config),
+        NetworkFactory {
+            peers: replica.peers.clone(),
+            snapshot_transfers: replica.snapshot_transfers.clone(),
+            runner: ctx.runner.clone(),
+            vote_hold: replica.vote_hold.clone(),
+            election: replica.election.clone(),
+            resigned_term: replica.resigned_term.clone(),
+            clock: ctx.clock.clone(),
+            apply_ctx: replica.apply_ctx.clone(),
+            appended: log.appended(),
+        },
+        log,
+        machine,
+    );
+    let raft = raft.await.map_err(|e| failed(e.to_string()))?;
+    replica.set_raft(raft.clone());
+    Ok(raft)
+}
+
+impl RunningRaft {
+    /// Prepares a graceful shutdown: stops standing for election, drains this node's shards, then
+    /// transfers leadership if this node leads. Waits up to `limit` for each step. Running attempts
+    /// continue.
+    pub async fn drain_and_step_down(&self, limit: Duration) {
+        let Components {
+            replica, members, ..
+        } = &*self.cluster.0;
+        let (node, Some(raft)) = (replica.ctx.node, replica.raft()) else {
+            return;
+        };
+        raft.runtime_config().elect(false);
+        if replica.voters().iter().all(|id| *id == node) {
+            return;
+        }
+        if tokio::time::timeout(limit, members.drain_for_shutdown())
+            .await
+            .is_err()
+        {
+            tracing::warn!("timed out waiting for other nodes to take over the shards");
+        }
+        if replica.leader() != Some(node) || !self.transfer.step_down().await {
+            return;
+        }
+        let mut metrics = raft.server_metrics();
+        let moved = async {
+            while replica.leader().is_none_or(|leader| leader == node) {
+                if metrics.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
+        if tokio::time::timeout(limit, moved).await.is_err() {
+            tracing::warn!("timed out waiting for another node to take over leadership");
+        }
+    }
+
+    /// Stops Raft and closes the log. Every acknowledged write is already durable.
+    pub async fn stop(self) {
+        let replica = &self.cluster.0.replica;
+        replica.ctx.stop.cancel();
+        replica.state.read(|state| state.stop_waiting_for_space());
+        // Stop Raft's callers first, because it logs an error for each call that it cannot answer.
+        self.tasks.close();
+        wait_at_shutdown("the background tasks", self.tasks.wait()).await;
+        if let Some(raft) = replica.raft() {
+            let stopped = async {
+                // An error means that Raft has panicked, which is reported already.
+                let _ = raft.shutdown().await;
+                replica.apply_ctx.stop_state_machine().await;
+            };
+            wait_at_shutdown("Raft", stopped).await;
+        }
+        if let Some(feed) = &replica.apply_ctx.feed {
+            feed.close();
+        }
+        let log = replica.log.clone();
+        // An error means that closing panicked, which the log has reported itself.
+        let closed = blocking(&*replica.ctx.runner, "closing the log", move || log.close());
+        wait_at_shutdown("the log", closed).await;
+    }
+}
+
+/// Waits for a component to stop, unless a hung disk or loop prevents that.
+async fn wait_at_shutdown(component: &str, stopped: impl Future) {
+    if tokio::time::timeout(SHUTDOWN_TIMEOUT, stopped)
+        .await
+        .is_err()
+    {
+        tracing::warn!("{component} did not stop in time");
+    }
+}

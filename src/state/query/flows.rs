@@ -1,0 +1,316 @@
+//! Queries on flows: endpoints, the sizes of backlogs, and attempts under an outdated policy.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use crate::model::{Destination, Fence, NodeId, NormalizedUrl, RoutingFields, Seq, Stage, Task};
+use crate::model::{Time, is_fetched};
+use crate::state::apply::State;
+use crate::state::record::flow_index::{DueEntry, FIRST_POSITION, FlowId, Position};
+use crate::state::record::task::Record;
+use crate::state::store::StoreResult;
+use crate::state::table::flows::EndpointBacklog;
+use crate::state::table::flows::policies::ActiveEndpoint;
+
+/// Maximum number of flows whose first task is read from the store to find a backlog's oldest.
+const OLDEST_READS_MAX: usize = 16;
+/// Maximum number of index entries that are read to count overdue tasks: about 10 ms of work.
+const COUNTED_MAX: usize = 65_536;
+
+/// An attempt that was triggered under a policy that has since changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OutdatedAttempt {
+    pub seq: Seq,
+    pub fence: Fence,
+    /// The node whose executor holds it, or `None` if it waits for a worker.
+    pub holder: Option<NodeId>,
+}
+
+/// The position of a scan for outdated attempts.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct OutdatedScan {
+    /// `None` for the attempts that have no flow, which come first.
+    flow: Option<FlowId>,
+    after: Option<Position>,
+    pub done: bool,
+}
+
+/// Selects the tasks of one endpoint.
+#[derive(Clone, Debug)]
+pub struct EndpointFilter {
+    prefix: String,
+    /// The prefixes of the application's endpoints that take precedence.
+    longer: Vec<String>,
+}
+
+impl EndpointFilter {
+    pub(super) fn covers(&self, task: &Task) -> bool {
+        let fields = RoutingFields::of(&task.spec).filter(|f| f.notification.is_none());
+        let Some(Destination::Url(url)) = fields.map(|fields| fields.destination) else {
+            return false;
+        };
+        let url = NormalizedUrl::parse(url);
+        url.prefixes().any(|prefix| prefix == self.prefix)
+            && !url
+                .prefixes()
+                .any(|prefix| self.longer.iter().any(|other| other == prefix))
+    }
+}
+
+impl State {
+    /// Returns `None` if there is no such endpoint.
+    pub fn endpoint_filter(&self, app: &str, name: &str) -> Option<EndpointFilter> {
+        let prefix = self.endpoint(app, name)?.prefix.as_str();
+        let others = self.endpoints_of(app).map(|other| other.prefix.as_str());
+        let longer = others.filter(|other| other.len() > prefix.len() && other.starts_with(prefix));
+        Some(EndpointFilter {
+            prefix: prefix.to_owned(),
+            longer: longer.map(str::to_owned).collect(),
+        })
+    }
+
+    pub fn endpoint(&self, app: &str, name: &str) -> Option<&Arc<ActiveEndpoint>> {
+        self.table.flows.policies.endpoint(app, name)
+    }
+
+    /// Returns an application's endpoints, by name.
+    pub fn endpoints_of(&self, app: &str) -> impl Iterator<Item = &Arc<ActiveEndpoint>> {
+        self.table.flows.policies.endpoints_of(app)
+    }
+
+    /// Returns the applications that have endpoints, in order.
+    pub fn apps_with_endpoints(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.table.flows.policies.apps()
+    }
+
+    /// Returns the endpoint that covers `url`.
+    pub fn endpoint_for_url(&self, app: &str, url: &str) -> Option<&Arc<ActiveEndpoint>> {
+        (self.table.flows.policies).matching(app, &NormalizedUrl::parse(url))
+    }
+
+    /// Returns the endpoint that covers a task. None covers a notification.
+    pub fn endpoint_for(&self, task: &Task) -> Option<&Arc<ActiveEndpoint>> {
+        self.endpoints_of(&task.key.app).next()?;
+        let fields = RoutingFields::of(&task.spec).filter(|f| f.notification.is_none())?;
+        match fields.destination {
+            Destination::Url(url) => self.endpoint_for_url(&task.key.app, url),
+            _ => None,
+        }
+    }
+
+    /// # Errors
+    /// The store cannot be read; the node must stop.
+    pub fn endpoint_backlog(
+        &self,
+        app: &str,
+        name: &str,
+        now: Time,
+    ) -> StoreResult<EndpointBacklog> {
+        let (mut stats, flows) = self.table.flows.endpoint_backlog(app, name, now);
+        stats.oldest = self.oldest_in(flows, stats.oldest)?;
+        Ok(stats)
+    }
+
+    /// Returns the number of a queue's due tasks that no worker holds.
+    pub fn queue_ready(&self, queue: &str) -> u64 {
+        let offered = self.queue(queue).map_or(0, |queue| queue.ready());
+        offered as u64 + self.table.flows.queue_backlog(queue)
+    }
+
+    /// Like [`State::queue_ready`] for one fairness key, without its tasks in overflow flows.
+    pub fn queue_key_ready(&self, queue: &str, app: &Arc<str>, key: Option<&str>) -> u64 {
+        let group = (app.clone(), key.map(Arc::from));
+        let offered = self.queue(queue);
+        let offered = offered.map_or(0, |queue| queue.fairness_group_counts(&group).0);
+        offered as u64 + self.table.flows.key_backlog(queue, app, key)
+    }
+
+    /// Returns the earliest due time among the tasks of [`State::queue_ready`].
+    ///
+    /// # Errors
+    /// The store cannot be read; the node must stop.
+    pub fn queue_oldest(&self, queue: &str) -> StoreResult<Option<Time>> {
+        let offered = self.queue(queue).and_then(|queue| queue.next_due(None));
+        self.oldest_in(self.table.flows.backlogged_flows_of(queue), offered)
+    }
+
+    /// Returns the queues that have due tasks beyond those offered to workers, possibly repeated.
+    pub fn backlogged_queues(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.table.flows.backlogged_queues()
+    }
+
+    /// Returns the earliest of `oldest` and the first positions of `flows`.
+    pub(super) fn oldest_in(
+        &self,
+        flows: Vec<FlowId>,
+        mut oldest: Option<Time>,
+    ) -> StoreResult<Option<Time>> {
+        let bound = |id: FlowId| Some((self.table.flows.flows.get(&id)?.ahead.lower_bound()?, id));
+        let mut bounds: Vec<(Position, FlowId)> = flows.into_iter().filter_map(bound).collect();
+        bounds.sort_unstable();
+        for (from, id) in bounds.into_iter().take(OLDEST_READS_MAX) {
+            if oldest.is_some_and(|oldest| oldest <= from.0) {
+                break;
+            }
+            let first = self.table.scan_flow(id, from, Time(u64::MAX), 1)?.pop();
+            let Some(((mut at, seq), _)) = first else {
+                continue;
+            };
+            // A retried task is sorted by its first due time, but has not waited since then.
+            if self
+                .table
+                .flows
+                .flows
+                .get(&id)
+                .is_some_and(|flow| flow.is_ordered())
+            {
+                at = self
+                    .task_by_seq(seq)?
+                    .map_or(at, |task| task.due.min(task.at));
+            }
+            oldest = Some(oldest.map_or(at, |oldest| oldest.min(at)));
+        }
+        Ok(oldest)
+    }
+
+    /// Returns the task that holds up the ordered key of the waiting task `seq`, unless that is
+    /// first itself.
+    ///
+    /// # Errors
+    /// The store cannot be read; the node must stop.
+    pub fn first_of_ordered_key(&self, seq: Seq) -> StoreResult<Option<Task>> {
+        let slot = self
+            .read_record(seq, |record| record.extras.slot)?
+            .flatten();
+        let flow = slot.and_then(|slot| Some((slot.flow, self.table.flows.flows.get(&slot.flow)?)));
+        let Some((id, flow)) = flow.filter(|(_, flow)| flow.is_ordered()) else {
+            return Ok(None);
+        };
+        let open = flow.holder.or(flow.ordered_in_progress.first().copied());
+        let first = match open.or(flow.triggered.first().map(|(_, seq)| *seq)) {
+            Some(open) => Some(open),
+            None => {
+                let from = flow.ahead.lower_bound().unwrap_or(FIRST_POSITION);
+                let first = self.table.scan_flow(id, from, Time(u64::MAX), 1)?.pop();
+                first.map(|((_, seq), _)| seq)
+            }
+        };
+        (first.filter(|first| *first != seq)).map_or(Ok(None), |first| self.task_by_seq(first))
+    }
+
+    /// Returns whether no other task of its ordered key may start before this one.
+    pub fn holds_key(&self, seq: Seq) -> StoreResult<bool> {
+        let held = self.read_record(seq, |record| record.held_flow())?;
+        Ok(held.flatten().is_some())
+    }
+
+    /// Returns the number of due tasks that wait for credit, and the number of flows.
+    pub fn backlog_and_flows(&self) -> (u64, usize) {
+        (self.table.flows.backlog, self.table.flows.flows.len())
+    }
+
+    /// Counts the backlogged tasks that were due before `before`. Also returns whether the count is
+    /// only a lower bound.
+    pub(super) fn count_backlog_before(&self, before: Time) -> StoreResult<(u64, bool)> {
+        let flows = &self.table.flows;
+        if flows.backlog == 0 {
+            return Ok((0, false));
+        }
+        let count = |from: Position, until: Time| -> StoreResult<(u64, bool)> {
+            let entries = self
+                .table
+                .scan_flow(FlowId::BY_TIME, from, until, COUNTED_MAX)?;
+            let backlogged = entries.iter().filter(|(position, value)| {
+                *position <= flows.watermark || DueEntry::unpack(*value).overdue
+            });
+            Ok((backlogged.count() as u64, entries.len() == COUNTED_MAX))
+        };
+        match count((before, Seq(0)), self.backlog_end())? {
+            (later, false) => Ok((flows.backlog.saturating_sub(later), false)),
+            (_, true) => count(FIRST_POSITION, Time(before.0.saturating_sub(1))),
+        }
+    }
+
+    /// Returns a time that no backlogged task is due after.
+    pub(super) fn backlog_end(&self) -> Time {
+        self.table.flows.watermark.0.max(self.core.stamp)
+    }
+
+    /// Returns whether a newer submit waits to replace an attempt that may not have started.
+    pub fn has_superseded_attempts(&self) -> bool {
+        !self.table.flows.superseded.is_empty()
+    }
+
+    /// Returns whether any attempt has to be recalled.
+    pub fn has_outdated_attempts(&self) -> bool {
+        let flows = &self.table.flows;
+        let has_attempts = |id| flows.flows.get(id).is_some_and(|f| !f.triggered.is_empty());
+        flows.enabled
+            && (flows.unassigned.triggered > 0
+                || self.has_superseded_attempts()
+                || flows.retired.iter().any(has_attempts))
+    }
+
+    /// Returns whether an open attempt must not start, because another policy now covers it.
+    pub(super) fn is_outdated(&self, record: &Record) -> bool {
+        match record.extras.slot {
+            Some(slot) => self.table.flows.retired.contains(&slot.flow),
+            None => self.endpoint_for(&record.task).is_some(),
+        }
+    }
+
+    /// Examines up to `max` more attempts, and returns those that have to be recalled.
+    ///
+    /// # Errors
+    /// The store cannot be read; the node must stop.
+    pub fn outdated_attempts(
+        &self,
+        scan: &mut OutdatedScan,
+        max: usize,
+    ) -> StoreResult<Vec<OutdatedAttempt>> {
+        let flows = &self.table.flows;
+        let after = scan.after.map_or(Bound::Unbounded, Bound::Excluded);
+        let positions: Vec<Position> = match scan.flow {
+            None if flows.unassigned.triggered == 0 => {
+                let superseded = flows.superseded.range((after, Bound::Unbounded));
+                superseded.take(max).copied().collect()
+            }
+            None => self.table.open_after(scan.after, max),
+            Some(id) => {
+                let flow = flows.flows.get(&id).into_iter();
+                let triggered = flow.flat_map(|f| f.triggered.range((after, Bound::Unbounded)));
+                triggered.take(max).copied().collect()
+            }
+        };
+        let mut found = Vec::new();
+        for (_, seq) in &positions {
+            let record = self.read_record(*seq, |record| {
+                let task = &record.task;
+                let flow = record.extras.slot.map(|slot| slot.flow);
+                let is_wanted =
+                    flow == scan.flow || (scan.flow.is_none() && record.is_superseded());
+                (task.stage == Stage::Triggered && is_wanted).then(|| OutdatedAttempt {
+                    seq: task.seq,
+                    fence: task.fence,
+                    holder: (!is_fetched(&task.spec)).then_some(task.owner),
+                })
+            })?;
+            found.extend(record.flatten());
+        }
+        scan.after = positions.last().copied();
+        if positions.len() < max {
+            let from = scan.flow.map_or(Bound::Unbounded, Bound::Excluded);
+            let next = flows
+                .retired
+                .range((from, Bound::Unbounded))
+                .next()
+                .copied();
+            *scan = OutdatedScan {
+                flow: next,
+                after: None,
+                done: next.is_none(),
+            };
+        }
+        Ok(found)
+    }
+}

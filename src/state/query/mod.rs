@@ -1,0 +1,539 @@
+//! Read-only queries: tasks by id, paginated lists and counts. No query scans all tasks in one
+//! call.
+
+pub mod consistency;
+pub mod dry_run;
+pub mod flows;
+pub mod forecast;
+pub mod history;
+mod notifications;
+pub mod planner_input;
+pub mod queues;
+mod runnable;
+pub mod schedules;
+pub mod time_window;
+pub mod timeline;
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use crate::bugs::{self, Bug};
+use crate::model::limits::{PAGE_EXAMINED_MAX, TRIGGER_LEAD};
+use crate::model::{
+    Fence, Group, Key, Level, Mistake, NodeId, RequestId, Row, RowKind, Seq, Shard, Spec, Stage,
+    Task, Ticket, Time,
+};
+use crate::state::apply::shards::OpenAttempt;
+use crate::state::apply::{MARKED_DONE, MARKED_DONE_EARLY, State};
+use crate::state::record::delay_stats::DelayStats;
+use crate::state::record::label_index::LabelHash;
+use crate::state::record::task::Record;
+use crate::state::record::upsert::Successor;
+use crate::state::store::StoreFault;
+use crate::state::table::Lookup;
+use crate::state::table::flows::policies::ActiveEndpoint;
+use flows::EndpointFilter;
+
+/// Number of keys that a list query examines before it releases the state lock. Reading a record
+/// from disk takes about 10 µs. Small in tests, to exercise batch boundaries.
+const LIST_BATCH_SIZE: usize = if cfg!(test) { 3 } else { 128 };
+
+/// The data that the node owning a task's shard needs to execute one attempt of the task.
+#[derive(Clone, Debug)]
+pub struct Dispatch {
+    pub seq: Seq,
+    pub fence: Fence,
+    /// Tells the task's work items apart; 0 for work from before feature level 15.
+    pub work: u64,
+    pub key: Key,
+    /// An encoded `Spec`.
+    pub spec: Arc<[u8]>,
+    pub due: Time,
+    /// The earliest time at which the attempt may start.
+    pub at: Time,
+    /// Number of finished attempts since the task was submitted or rerun.
+    pub tries: u32,
+    /// Whether an earlier attempt of this work item has failed.
+    pub has_failed: bool,
+    /// Whether the task's `expires_at`, if any, applies to this attempt.
+    pub may_expire: bool,
+    /// If the task is a group (it waits for other tasks), the counts of its member tasks.
+    pub group: Option<Group>,
+    /// The endpoint that covers the task.
+    pub endpoint: Option<Arc<ActiveEndpoint>>,
+    /// The attempt was triggered under another policy. It must not start, and will be recalled.
+    pub outdated: bool,
+    /// The cluster's feature level, which limits the events that may report the outcome.
+    pub level: Level,
+}
+
+/// Selects the tasks of a list.
+#[derive(Clone, Debug, Default)]
+pub struct TaskFilter {
+    pub app: Option<String>,
+    /// If `app` is not set: only tasks of these applications.
+    pub among_apps: Option<BTreeSet<String>>,
+    pub stage: Option<Stage>,
+    pub labels: Vec<(String, String)>,
+    /// Inclusive lower bound on the due time.
+    pub due_from: Option<Time>,
+    /// Exclusive upper bound on the due time.
+    pub due_to: Option<Time>,
+    /// Only tasks whose next attempt is due before this time and is not known to have started.
+    pub next_attempt_to: Option<Time>,
+    /// Only tasks in this shard, given as (shard, total number of shards).
+    pub shard: Option<(Shard, u16)>,
+    /// Only unfinished tasks.
+    pub unfinished_only: bool,
+    /// Only dead-lettered tasks whose error belongs to this group of similar errors; see
+    /// [`Mistake::id`].
+    pub error_group: Option<u64>,
+    /// Only tasks whose target is this worker queue.
+    pub queue: Option<String>,
+    /// Only tasks that this endpoint covers. Requires `app`.
+    pub endpoint: Option<EndpointFilter>,
+    /// Only tasks that have not changed after this log index.
+    pub unchanged_since: Option<u64>,
+}
+
+/// One page of a list, in (app, id) order.
+#[derive(Clone, Debug, Default)]
+pub struct TaskListPage {
+    pub tasks: Vec<Task>,
+    /// Number of records examined.
+    pub examined: usize,
+    /// The next page starts after this key. `None` on the last page.
+    pub next: Option<Key>,
+}
+
+/// A list query in progress. It runs in steps, between which log entries are applied, so each task
+/// appears as it was when it was read.
+#[derive(Debug)]
+pub struct ListScan<'a> {
+    filter: &'a TaskFilter,
+    limit: usize,
+    from: Option<Key>,
+    /// Which of the filter's labels is used to find candidate tasks through the label index. `None`
+    /// until the query's first step has chosen one; `Some(None)` if no label is used and all tasks
+    /// are scanned.
+    label: Option<Option<LabelHash>>,
+    page: TaskListPage,
+}
+
+impl<'a> ListScan<'a> {
+    /// Starts a query for up to `limit` tasks after the key `after`.
+    pub fn new(filter: &'a TaskFilter, after: Option<&Key>, limit: usize) -> ListScan<'a> {
+        ListScan {
+            filter,
+            limit,
+            from: after.cloned().max(filter.start_key()),
+            label: None,
+            page: TaskListPage::default(),
+        }
+    }
+
+    /// Returns the page. Call this after the last step of the query.
+    pub fn into_page(self) -> TaskListPage {
+        self.page
+    }
+}
+
+impl TaskFilter {
+    /// Returns whether a task matches every condition except those on its application.
+    pub fn matches(&self, task: &Task) -> bool {
+        let labelled = || {
+            let labels = Spec::labels_of(&task.spec);
+            let has = |name: &str, value: &str| labels.contains(&(name, value));
+            self.labels.iter().all(|(name, value)| has(name, value))
+        };
+        self.stage.is_none_or(|stage| stage == task.stage)
+            && self.due_from.is_none_or(|from| from <= task.due)
+            && self.due_to.is_none_or(|to| task.due < to)
+            && self
+                .next_attempt_to
+                .is_none_or(|to| TaskFilter::awaits_attempt_before(task, to))
+            && self
+                .shard
+                .is_none_or(|(shard, total)| task.shard(total) == shard)
+            && !(self.unfinished_only && task.stage.is_final())
+            && (self.error_group)
+                .is_none_or(|id| task.stage == Stage::Dead && Mistake::of(task).id() == id)
+            && (self.queue.as_deref())
+                .is_none_or(|queue| Ticket::of(&task.spec).is_some_and(|of| of.queue == queue))
+            && (self.endpoint.as_ref()).is_none_or(|endpoint| endpoint.covers(task))
+            && self.unchanged_since.is_none_or(|index| task.index <= index)
+            && (self.labels.is_empty() || labelled())
+    }
+
+    /// Whether the task's next attempt is due before `time` and is not known to have started.
+    pub(crate) fn awaits_attempt_before(task: &Task, time: Time) -> bool {
+        (task.stage.is_waiting() || task.stage == Stage::Triggered) && task.at < time
+    }
+
+    fn matches_app(&self, key: &Key) -> bool {
+        self.selects_app(&key.app)
+    }
+
+    /// Returns whether tasks of `app` can match.
+    pub fn selects_app(&self, app: &str) -> bool {
+        match &self.app {
+            Some(only) => only == app,
+            None => (self.among_apps.as_ref()).is_none_or(|apps| apps.contains(app)),
+        }
+    }
+
+    /// Returns where a list continues after meeting `key`, whose application is not selected.
+    fn next_app_after(&self, key: &Key) -> Option<Key> {
+        let apps = self.among_apps.as_ref().filter(|_| self.app.is_none())?;
+        let next = apps.iter().find(|app| app.as_str() > &*key.app)?;
+        Some(first_key_of(next))
+    }
+
+    /// Returns a key that sorts just before all keys of the selected application.
+    fn start_key(&self) -> Option<Key> {
+        self.app.as_deref().map(first_key_of)
+    }
+}
+
+fn first_key_of(app: &str) -> Key {
+    Key {
+        app: app.into(),
+        id: "".into(),
+    }
+}
+
+type StoreResult<T> = Result<T, StoreFault>;
+
+/// Queries across memory and the store. An error means that the store cannot be read and the node
+/// must stop.
+impl State {
+    /// Returns the last applied log index.
+    pub fn applied(&self) -> u64 {
+        self.core.applied
+    }
+
+    /// Returns the highest timestamp of any applied log entry.
+    pub fn stamp(&self) -> Time {
+        self.core.stamp
+    }
+
+    /// Returns the cluster's feature level, which determines the features that nodes may use. It is
+    /// zero until the first leader is elected.
+    pub fn level(&self) -> Level {
+        self.core.level
+    }
+
+    /// Returns the time up to which all due tasks have been triggered.
+    pub fn triggered_until(&self) -> Time {
+        self.core.triggered_until
+    }
+
+    /// Returns lower bounds on two times: when the next waiting task is due, and when the next
+    /// attempt times out.
+    pub fn next_due_and_deadline(&self) -> StoreResult<(Option<Time>, Option<Time>)> {
+        let beyond_horizon = self.table.first_beyond_horizon()?;
+        let due = self
+            .table
+            .waiting
+            .next()
+            .into_iter()
+            .chain(beyond_horizon)
+            .min();
+        Ok((due, self.table.deadlines.next()))
+    }
+
+    /// Returns a lower bound on when the leader has to trigger a task that is in memory. Every task
+    /// that changed since the last checkpoint is.
+    pub fn next_trigger_in_memory(&self) -> Option<Time> {
+        let table = &self.table;
+        if table.flows.enabled {
+            return self.next_trigger_at();
+        }
+        let beyond_horizon = table.dirty.beyond_horizon.first().map(|(at, _)| *at);
+        let due = table.waiting.next().into_iter().chain(beyond_horizon);
+        let triggers = due.map(|at| Time(at.0.saturating_sub(TRIGGER_LEAD.0)));
+        triggers.chain(table.deadlines.next()).min()
+    }
+
+    /// Returns whether any task is due by `until` or has timed out at `now`, in which case a
+    /// `Trigger` event would have work to do.
+    pub fn has_due(&mut self, until: Time, now: Time) -> StoreResult<bool> {
+        if self.table.take_deadlines(now, 0).1 {
+            return Ok(true);
+        }
+        while !self.table.take_due(until, 0).1 {
+            if self.table.horizon_covers(until) {
+                return Ok(false);
+            }
+            self.table.advance_horizon(until)?;
+        }
+        Ok(true)
+    }
+
+    /// Returns the data for executing an attempt, or `None` if the attempt has finished or its
+    /// fencing token is stale.
+    pub fn dispatch(&self, seq: Seq, fence: Fence) -> StoreResult<Option<Dispatch>> {
+        let dispatch = self.read_record(seq, |record| {
+            let (task, work) = (&record.task, record.work());
+            let has_number = work.since > 0
+                || (self.table.has_work_items && seq.0 >= self.memos.purge_floor().first_seq);
+            (task.fence == fence && task.stage.is_open()).then(|| Dispatch {
+                seq,
+                fence,
+                work: if has_number {
+                    work.number(task.created)
+                } else {
+                    0
+                },
+                has_failed: work.backoff_step(task.tries) > 0 || work.uncounted_tries > 0,
+                may_expire: task.may_expire() && !self.is_held_by_restore(&task.key.app),
+                key: task.key.clone(),
+                spec: task.spec.clone(),
+                due: task.due,
+                at: task.at,
+                tries: task.tries,
+                group: task.group,
+                endpoint: self.endpoint_for(task).cloned(),
+                outdated: self.is_outdated(record),
+                level: self.core.level,
+            })
+        })?;
+        Ok(dispatch.flatten())
+    }
+
+    /// Returns whether an attempt has finished or been superseded. Returns `false` if this node
+    /// lags and has not applied the attempt's trigger yet.
+    pub fn is_attempt_finished(&self, seq: Seq, fence: Fence) -> StoreResult<bool> {
+        if seq.0 >= self.core.next_seq {
+            return Ok(false);
+        }
+        let finished = |Record { task, .. }: &Record| match task.fence == fence {
+            true => !task.stage.is_open(),
+            false => task.fence > fence,
+        };
+        Ok(self.read_record(seq, finished)?.unwrap_or(true))
+    }
+
+    /// Returns the attempts that were dispatched to `node` and not reported as started, in (time,
+    /// seq) order after the cursor `after`. Used to refill an executor queue that overflowed.
+    pub fn open_after(
+        &self,
+        node: NodeId,
+        after: Option<(Time, Seq)>,
+        limit: usize,
+    ) -> Vec<OpenAttempt> {
+        self.unstarted_attempts(node, after).take(limit).collect()
+    }
+
+    pub fn task(&self, key: &Key) -> StoreResult<Option<Task>> {
+        match self.seq(key)? {
+            Some(seq) => self.task_by_seq(seq),
+            None => Ok(None),
+        }
+    }
+
+    /// Returns whether a submit of `key` can create a task, as opposed to finding or changing one.
+    pub fn would_create(
+        &self,
+        key: &Key,
+        may_replace: bool,
+        request: Option<RequestId>,
+    ) -> StoreResult<bool> {
+        let Some(seq) = self.seq(key)? else {
+            return Ok(true);
+        };
+        let creates = self.read_record(seq, |record| {
+            let state = record.extras.upsert.as_ref();
+            let is_repeat =
+                (state.zip(request)).is_some_and(|(state, id)| state.requests.contains(&id));
+            may_replace && record.task.stage.is_final() && !is_repeat
+        })?;
+        Ok(creates.unwrap_or(true))
+    }
+
+    /// Returns a task, and the submit that will replace it when it finishes.
+    pub fn task_with_successor(&self, key: &Key) -> StoreResult<Option<(Task, Option<Successor>)>> {
+        let Some(seq) = self.seq(key)? else {
+            return Ok(None);
+        };
+        self.read_record(seq, |record| {
+            let upsert = record.extras.upsert.as_ref();
+            let successor = upsert.and_then(|upsert| upsert.successor.clone());
+            (record.reported(self.table.flows.watermark), successor)
+        })
+    }
+
+    /// Returns what a done task returned, if anything.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    pub fn result_of(&self, task: &Task) -> StoreResult<Option<Arc<str>>> {
+        if task.stage != Stage::Done {
+            return Ok(None);
+        }
+        let rows = self.table.history(task.seq)?;
+        let done = rows.iter().rfind(|row| row.kind == RowKind::Done);
+        Ok(done.and_then(|row| match &row.end {
+            Some(end) => end.answer.clone(),
+            // An external completion stores its result as the outcome.
+            None => task
+                .outcome
+                .clone()
+                .filter(|text| ![MARKED_DONE, MARKED_DONE_EARLY].contains(&&**text)),
+        }))
+    }
+
+    fn seq(&self, key: &Key) -> StoreResult<Option<Seq>> {
+        match self.table.lookup_key(key) {
+            Lookup::Found(seq) => Ok(Some(seq)),
+            Lookup::Absent => Ok(None),
+            Lookup::NotCached => self.table.store.seq(key),
+        }
+    }
+
+    /// Returns a task as the API reports it: if it is backlogged, it is `Triggered` and has no owner.
+    pub fn task_by_seq(&self, seq: Seq) -> StoreResult<Option<Task>> {
+        self.read_record(seq, |record| record.reported(self.table.flows.watermark))
+    }
+
+    fn read_record<T>(&self, seq: Seq, read: impl FnOnce(&Record) -> T) -> StoreResult<Option<T>> {
+        match self.table.lookup_record(seq) {
+            Lookup::Found(record) => Ok(Some(read(record))),
+            Lookup::Absent => Ok(None),
+            Lookup::NotCached => Ok(self.table.store.record(seq)?.as_ref().map(read)),
+        }
+    }
+
+    /// Returns a task and its history, oldest event first.
+    pub fn task_with_history(&self, key: &Key) -> StoreResult<Option<(Task, Vec<Row>)>> {
+        let Some(seq) = self.seq(key)? else {
+            return Ok(None);
+        };
+        let Some(task) = self.task_by_seq(seq)? else {
+            return Ok(None);
+        };
+        Ok(Some((task, self.table.history(seq)?)))
+    }
+
+    /// Runs one bounded step of a list query, and returns whether the page is complete.
+    ///
+    /// A page examines at most [`PAGE_EXAMINED_MAX`] records, so it may be short or empty although
+    /// more tasks follow. With a label filter, only the tasks in one label's index are examined.
+    pub fn list_step(&self, listing: &mut ListScan<'_>) -> StoreResult<bool> {
+        let filter = listing.filter;
+        let label = match listing.label {
+            Some(label) => label,
+            None => {
+                let rarest = self.rarest_label(filter, listing.from.as_ref())?;
+                *listing.label.insert(rarest)
+            }
+        };
+        let page = &mut listing.page;
+        let max = LIST_BATCH_SIZE.min(PAGE_EXAMINED_MAX - page.examined);
+        let batch = self.table.keys_after(label, listing.from.as_ref(), max)?;
+        let last_examined = batch.keys.last().map(|(key, _)| key.clone());
+        for (key, seq) in batch.keys {
+            if !filter.matches_app(&key) {
+                listing.from = filter.next_app_after(&key);
+                return Ok(listing.from.is_none());
+            }
+            page.examined += 1;
+            let found = match bugs::on(Bug::ListSkipsFar) {
+                true => self.table.reported(seq),
+                false => self.task_by_seq(seq)?,
+            };
+            if let Some(task) = found.filter(|task| filter.matches(task)) {
+                page.tasks.push(task);
+                if page.tasks.len() == listing.limit {
+                    page.next = Some(key);
+                    return Ok(true);
+                }
+            }
+        }
+        let Some(next) = batch.next else {
+            return Ok(true);
+        };
+        // A cursor must not name a task of an application that is not selected.
+        let (from, cursor) = match filter.matches_app(&next) {
+            true => (Some(next.clone()), Some(next)),
+            false => (filter.next_app_after(&next), last_examined),
+        };
+        if from.is_some() && page.examined == PAGE_EXAMINED_MAX {
+            page.next = cursor;
+            return Ok(true);
+        }
+        listing.from = from;
+        Ok(listing.from.is_none())
+    }
+
+    /// Runs a list query to completion.
+    #[cfg(test)]
+    pub(crate) fn list(
+        &self,
+        filter: &TaskFilter,
+        after: Option<&Key>,
+        limit: usize,
+    ) -> StoreResult<TaskListPage> {
+        let mut listing = ListScan::new(filter, after, limit);
+        while !self.list_step(&mut listing)? {}
+        Ok(listing.into_page())
+    }
+
+    /// Chooses the filter label that probably matches the fewest tasks. Reads one batch of task
+    /// keys from each label's index and picks the label with the smallest batch. If all batches are
+    /// full, picks the one that ends at the highest key, because its tasks are the sparsest.
+    fn rarest_label(
+        &self,
+        filter: &TaskFilter,
+        from: Option<&Key>,
+    ) -> StoreResult<Option<LabelHash>> {
+        let labels = filter.labels.iter();
+        let mut labels = labels.map(|(name, value)| LabelHash::new(name, value));
+        if filter.labels.len() < 2 {
+            return Ok(labels.next_back());
+        }
+        let mut rarest = None;
+        for label in labels {
+            let mut batch = self.table.keys_after(Some(label), from, LIST_BATCH_SIZE)?;
+            let within = |(key, _): &(Key, Seq)| filter.matches_app(key);
+            batch.keys.truncate(batch.keys.partition_point(within));
+            let next = batch.next.filter(|next| filter.matches_app(next));
+            let count = next.is_none().then_some(batch.keys.len());
+            let rank = (count.unwrap_or(usize::MAX), Reverse(next));
+            if rarest.as_ref().is_none_or(|(least, _)| rank < *least) {
+                rarest = Some((rank, label));
+            }
+        }
+        Ok(rarest.map(|(_, label)| label))
+    }
+
+    /// Returns the number of tasks ever created.
+    pub fn submitted(&self) -> u64 {
+        self.core.next_seq - 1
+    }
+
+    /// Returns recent scheduling delay statistics.
+    pub fn delay_stats(&self) -> &DelayStats {
+        &self.delay_stats
+    }
+
+    /// Returns the task counts per stage, as in [`State::stats`], for each application that has
+    /// tasks.
+    pub fn stats_by_app(&self) -> impl Iterator<Item = (&Arc<str>, &[u64; 8])> {
+        self.table.counts().iter()
+    }
+
+    /// Returns the task counts per stage (indexed as [`Stage::ALL`]) for one application or for
+    /// all.
+    pub fn stats(&self, app: Option<&str>) -> [u64; 8] {
+        let counts = self.table.counts();
+        match app {
+            Some(app) => counts.get(app).copied().unwrap_or_default(),
+            None => counts.values().fold([0; 8], |mut sum, row| {
+                sum.iter_mut().zip(row).for_each(|(a, b)| *a += b);
+                sum
+            }),
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Reads notification rules, and the backlogs that they watch.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::model::limits::ALERT_ERROR_BYTES_MAX;
+use crate::model::{
+    Destination, FailedTask, Key, Paused, RoutingFields, RuleId, Task, Time, is_notification,
+    shorten,
+};
+use crate::state::apply::State;
+use crate::state::apply::restore_hold::RESTORE_MEMO;
+use crate::state::record::rule_table::ActiveRule;
+use crate::state::store::StoreResult;
+use crate::state::table::flows::AppBacklog;
+
+impl State {
+    pub(crate) fn notification_rule(&self, id: &RuleId) -> Option<&ActiveRule> {
+        self.memos.rules().get(id)
+    }
+
+    /// Returns the rules of the applications that `is_wanted` accepts, by application and name.
+    pub(crate) fn notification_rules(
+        &self,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Vec<(RuleId, ActiveRule)> {
+        let rules = self.memos.rules();
+        let apps = rules.apps().filter(|app| is_wanted(app));
+        let found = apps.flat_map(|app| rules.of_app(app));
+        found.map(|(id, active)| (id, active.clone())).collect()
+    }
+
+    /// Returns whether the rules of `app` wait because a restore has paused what they watch.
+    pub(crate) fn are_rules_held(&self, app: &str) -> bool {
+        self.is_held_by_restore(app)
+            || (app == RuleId::ALL_APPS && self.memo(RESTORE_MEMO).is_some())
+    }
+
+    /// Describes the latest task with `key` whose attempt has failed.
+    ///
+    /// # Errors
+    /// The store cannot be read; the node must stop.
+    pub(crate) fn failed_task(&self, key: &Key) -> StoreResult<FailedTask> {
+        let histories = self.histories(key)?;
+        let rows = histories
+            .iter()
+            .flat_map(|history| history.rows.iter().rev());
+        let failed = rows
+            .filter_map(|row| row.end.as_ref())
+            .find(|end| end.error.is_some());
+        let response = failed.and_then(|end| end.answer.as_deref());
+        let live = histories.first().filter(|history| !history.purged);
+        let fields = live.and_then(|history| RoutingFields::of(&history.task.spec));
+        let url = fields.as_ref().and_then(|fields| match fields.destination {
+            Destination::Url(url) => url.split(['?', '#']).next(),
+            _ => None,
+        });
+        let labels = fields.iter().flat_map(|fields| &fields.labels);
+        Ok(FailedTask {
+            url: url.map(|url| shorten(url, ALERT_ERROR_BYTES_MAX)),
+            labels: labels
+                .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+                .collect(),
+            response: response.map(|text| shorten(text, ALERT_ERROR_BYTES_MAX)),
+        })
+    }
+
+    pub(crate) fn rules_with_delivery_errors(&self) -> usize {
+        let rules = self.notification_rules(|_| true).into_iter();
+        rules
+            .filter(|(_, active)| active.status.undelivered.is_some())
+            .count()
+    }
+
+    /// Returns the pause of a task's application, unless the task ignores it.
+    pub(crate) fn pause_of(&self, task: &Task) -> Option<&Paused> {
+        let app = &task.key.app;
+        (self.paused(app)).filter(|_| !is_notification(&task.spec) || self.is_held_by_restore(app))
+    }
+
+    /// Returns the backlogs of the applications that `is_wanted` accepts and that have one. Reads
+    /// nothing from the store.
+    pub(crate) fn app_backlogs(
+        &self,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> BTreeMap<Arc<str>, AppBacklog> {
+        self.table.flows.app_backlogs(is_wanted)
+    }
+
+    /// Returns the earliest due time in a backlog.
+    ///
+    /// # Errors
+    /// The store cannot be read; the node must stop.
+    pub(crate) fn oldest_due(&self, backlog: AppBacklog) -> StoreResult<Option<Time>> {
+        self.oldest_in(backlog.flows, backlog.first_triggered)
+    }
+}

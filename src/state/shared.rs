@@ -1,0 +1,117 @@
+//! Shares the state between the apply thread and readers, behind a briefly held mutex.
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use crate::model::Key;
+use crate::state::apply::State;
+use crate::state::query::{ListScan, TaskFilter, TaskListPage};
+use crate::state::store::StoreFault;
+
+/// A shared handle to the state. One thread applies entries, and readers take the lock between
+/// batches. The lock must not be held across a wait.
+#[derive(Clone)]
+pub struct SharedState(Arc<Inner>);
+
+struct Inner {
+    state: Mutex<State>,
+    /// Number of threads waiting for the lock. The mutex is not fair, so they would starve if a
+    /// long scan released and immediately retook it.
+    waiting: AtomicUsize,
+    /// Notified when the lock is released.
+    released: Condvar,
+    long_wait: LongWait,
+}
+
+/// Runs a closure that may block for a long time.
+type LongWait = fn(&mut dyn FnMut());
+
+/// A wait for the lock that lasts longer than this continues inside the [`LongWait`] function.
+const SHORT_WAIT: Duration = Duration::from_millis(20);
+
+/// Maximum time that a long scan yields the lock to other threads between two of its steps.
+const MAX_YIELD: Duration = Duration::from_millis(5);
+
+impl SharedState {
+    pub fn new(state: State) -> SharedState {
+        SharedState::with_long_wait(state, |wait| wait())
+    }
+
+    /// Like [`SharedState::new`], but passes long waits for the lock to `long_wait`, which can first
+    /// move the thread's other work elsewhere.
+    pub(crate) fn with_long_wait(state: State, long_wait: LongWait) -> SharedState {
+        SharedState(Arc::new(Inner {
+            state: Mutex::new(state),
+            waiting: AtomicUsize::new(0),
+            released: Condvar::new(),
+            long_wait,
+        }))
+    }
+
+    /// Runs `f` under the lock. Keep `f` short, because it blocks the state machine.
+    pub fn read<T>(&self, f: impl FnOnce(&State) -> T) -> T {
+        self.with(|state| f(state))
+    }
+
+    /// Runs `f` with mutable access, to apply entries or to load or evict records. Only for callers
+    /// that control the order of the log.
+    pub fn write<T>(&self, f: impl FnOnce(&mut State) -> T) -> T {
+        self.with(f)
+    }
+
+    /// Lists one page of tasks after a key, releasing the lock between batches.
+    ///
+    /// # Errors
+    /// The store cannot be read; the node must stop.
+    pub fn list(
+        &self,
+        filter: &TaskFilter,
+        after: Option<&Key>,
+        limit: usize,
+    ) -> Result<TaskListPage, StoreFault> {
+        let mut listing = ListScan::new(filter, after, limit);
+        self.run_in_steps(|state| state.list_step(&mut listing))?;
+        Ok(listing.into_page())
+    }
+
+    /// Calls `step` until it returns `true`, yielding the lock to waiting threads between calls.
+    ///
+    /// # Errors
+    /// The first error that `step` returns.
+    pub fn run_in_steps<E>(
+        &self,
+        mut step: impl FnMut(&mut State) -> Result<bool, E>,
+    ) -> Result<(), E> {
+        let mut state = self.lock();
+        while !step(&mut state)? {
+            let has_waiters = |_: &mut State| self.0.waiting.load(Ordering::Relaxed) > 0;
+            (self.0.released).wait_while_for(&mut state, has_waiters, MAX_YIELD);
+        }
+        drop(state);
+        self.0.released.notify_one();
+        Ok(())
+    }
+
+    fn with<T>(&self, f: impl FnOnce(&mut State) -> T) -> T {
+        let mut state = self.lock();
+        let result = f(&mut state);
+        drop(state);
+        self.0.released.notify_one();
+        result
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.waiting.fetch_add(1, Ordering::Relaxed);
+        // A panic in the state machine ends the process. Until then, readers see the state as it
+        // was left.
+        let mut state = self.0.state.try_lock_for(SHORT_WAIT);
+        if state.is_none() {
+            (self.0.long_wait)(&mut || state = Some(self.0.state.lock()));
+        }
+        let state = state.unwrap_or_else(|| self.0.state.lock());
+        self.0.waiting.fetch_sub(1, Ordering::Relaxed);
+        state
+    }
+}

@@ -1,0 +1,269 @@
+//! The parsed endpoints and queue settings that decide which flow a task belongs to.
+
+use serde::Deserialize;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::model::{Destination, Endpoint, NormalizedUrl, Placement, RoutingFields};
+use crate::state::record::Memo;
+use crate::state::record::flow_descriptor::{GroupKey, GroupKind};
+
+/// The prefix of the memos that hold queue settings.
+pub const QUEUE_MEMO_PREFIX: &str = "queue.";
+
+/// An endpoint that is in effect.
+#[derive(Debug, PartialEq)]
+pub struct ActiveEndpoint {
+    pub name: Arc<str>,
+    /// The log index of its last change.
+    pub version: u64,
+    pub policy: Endpoint,
+    pub(crate) prefix: NormalizedUrl,
+}
+
+impl ActiveEndpoint {
+    pub fn new(name: &str, version: u64, policy: Endpoint) -> ActiveEndpoint {
+        ActiveEndpoint {
+            name: name.into(),
+            version,
+            prefix: NormalizedUrl::parse(&policy.url),
+            policy,
+        }
+    }
+
+    /// Returns everything that affects the flows of the endpoint's tasks.
+    fn layout(&self) -> (&str, Option<(&str, bool, bool)>, bool) {
+        let per_key = self.policy.per_key.as_ref();
+        let per_key = per_key.map(|key| (&*key.label, key.ordered, key.block_on_dead));
+        (self.prefix.as_str(), per_key, self.policy.is_limited())
+    }
+}
+
+#[derive(Default)]
+struct AppEndpoints {
+    by_name: BTreeMap<Arc<str>, Arc<ActiveEndpoint>>,
+    /// Concurrent requests can give two endpoints the same URL. The first name then wins.
+    by_url: BTreeMap<String, BTreeSet<Arc<str>>>,
+}
+
+/// The flow that a task belongs in, by the current policies.
+pub(super) struct Route {
+    pub group: GroupKey,
+    pub lane: u64,
+    pub destination: u64,
+    /// Whether a dead task keeps holding its ordered key.
+    pub blocks_on_dead: bool,
+}
+
+/// The flows whose tasks may belong elsewhere after a change of policy.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Outdated {
+    Queue(Arc<str>),
+    Endpoint {
+        app: Arc<str>,
+        name: Arc<str>,
+    },
+    /// The application's flows to this destination that have no endpoint.
+    Default {
+        app: Arc<str>,
+        destination: u64,
+    },
+}
+
+/// The part of a queue's settings that the state machine reads.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct QueueOrder {
+    per_key: KeyOrder,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+struct KeyOrder {
+    ordered: bool,
+    block_on_dead: bool,
+}
+
+/// Derived from the memos.
+#[derive(Default)]
+pub(crate) struct Policies {
+    endpoints: BTreeMap<Arc<str>, AppEndpoints>,
+    ordered_queues: BTreeMap<Arc<str>, KeyOrder>,
+}
+
+/// Returns the destination of an application's default overflow flow.
+pub(crate) fn app_destination(app: &str) -> u64 {
+    xxh3_64_with_seed(app.as_bytes(), 1)
+}
+
+fn origin_destination(app: &str, url: &NormalizedUrl) -> u64 {
+    xxh3_64_with_seed(url.origin().as_bytes(), app_destination(app))
+}
+
+/// Returns the lane of a queue's or an endpoint's tasks with `key`.
+pub(super) fn key_lane(key: Option<&str>) -> u64 {
+    key.map_or(0, |key| xxh3_64(key.as_bytes()))
+}
+
+impl Policies {
+    pub fn endpoint(&self, app: &str, name: &str) -> Option<&Arc<ActiveEndpoint>> {
+        self.endpoints.get(app)?.by_name.get(name)
+    }
+
+    /// Returns an application's endpoints, by name.
+    pub fn endpoints_of(&self, app: &str) -> impl Iterator<Item = &Arc<ActiveEndpoint>> {
+        let endpoints = self.endpoints.get(app).into_iter();
+        endpoints.flat_map(|endpoints| endpoints.by_name.values())
+    }
+
+    /// Returns the applications that have endpoints.
+    pub fn apps(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.endpoints.keys()
+    }
+
+    /// Returns the endpoint with the longest prefix of `url`.
+    pub fn matching(&self, app: &str, url: &NormalizedUrl) -> Option<&Arc<ActiveEndpoint>> {
+        let endpoints = self.endpoints.get(app)?;
+        let names = url.prefixes().find_map(|url| endpoints.by_url.get(url))?;
+        endpoints.by_name.get(names.first()?)
+    }
+
+    /// Takes note of a written or deleted memo.
+    pub(super) fn update(&mut self, name: &str, memo: Option<&Memo>) -> Vec<Outdated> {
+        if let Some((app, name)) = Endpoint::parse_memo_name(name) {
+            let parse = |memo: &Memo| {
+                let policy = serde_json::from_str(&memo.text).ok()?;
+                Some(ActiveEndpoint::new(name, memo.version, policy))
+            };
+            return self.set_endpoint(app.into(), name.into(), memo.and_then(parse));
+        }
+        let Some(queue) = name.strip_prefix(QUEUE_MEMO_PREFIX) else {
+            return Vec::new();
+        };
+        let order = memo.and_then(|memo| serde_json::from_str::<QueueOrder>(&memo.text).ok());
+        let order = order.map(|order| order.per_key).filter(|key| key.ordered);
+        let old = match order {
+            Some(order) => self.ordered_queues.insert(queue.into(), order),
+            None => self.ordered_queues.remove(queue),
+        };
+        let changed = old != order;
+        Vec::from_iter(changed.then(|| Outdated::Queue(queue.into())))
+    }
+
+    fn set_endpoint(
+        &mut self,
+        app: Arc<str>,
+        name: Arc<str>,
+        new: Option<ActiveEndpoint>,
+    ) -> Vec<Outdated> {
+        let old = self.remove_endpoint(&app, &name);
+        let mut outdated = Vec::new();
+        if old.as_deref().map(ActiveEndpoint::layout) != new.as_ref().map(ActiveEndpoint::layout) {
+            let of_endpoint = |name: &Arc<str>| Outdated::Endpoint {
+                app: app.clone(),
+                name: name.clone(),
+            };
+            outdated.push(of_endpoint(&name));
+            let moved =
+                |new: &&ActiveEndpoint| old.as_ref().is_none_or(|old| old.prefix != new.prefix);
+            // The tasks under a new prefix come from the policy that has covered it until now.
+            outdated.extend(new.as_ref().filter(moved).map(|new| {
+                match self.matching(&app, &new.prefix) {
+                    Some(parent) => of_endpoint(&parent.name),
+                    None => Outdated::Default {
+                        app: app.clone(),
+                        destination: origin_destination(&app, &new.prefix),
+                    },
+                }
+            }));
+        }
+        if let Some(new) = new {
+            let endpoints = self.endpoints.entry(app).or_default();
+            let names = endpoints.by_url.entry(new.prefix.as_str().to_owned());
+            names.or_default().insert(name.clone());
+            endpoints.by_name.insert(name, Arc::new(new));
+        }
+        outdated
+    }
+
+    fn remove_endpoint(&mut self, app: &str, name: &str) -> Option<Arc<ActiveEndpoint>> {
+        let endpoints = self.endpoints.get_mut(app)?;
+        let old = endpoints.by_name.remove(name)?;
+        if let Some(names) = endpoints.by_url.get_mut(old.prefix.as_str()) {
+            names.remove(name);
+            if names.is_empty() {
+                endpoints.by_url.remove(old.prefix.as_str());
+            }
+        }
+        if endpoints.by_name.is_empty() {
+            self.endpoints.remove(app);
+        }
+        Some(old)
+    }
+
+    /// `fields` is `None` for a spec that cannot be decoded.
+    pub(super) fn route(&self, app: &Arc<str>, fields: Option<&RoutingFields<'_>>) -> Route {
+        let mut route = Route {
+            group: GroupKey {
+                queue: None,
+                app: app.clone(),
+                kind: GroupKind::Default,
+            },
+            lane: 0,
+            destination: 0,
+            blocks_on_dead: false,
+        };
+        let Some(fields) = fields else { return route };
+        if fields.notification.is_some() {
+            (route.group.kind, route.lane) =
+                (GroupKind::Notification, key_lane(fields.notification));
+            return route;
+        }
+        // Tasks that wait for a node with some label must not fill the window of the others.
+        let by_placement = |lane: u64| match &fields.placement {
+            Some(Placement::Label { name, value }) => {
+                xxh3_64_with_seed(value.as_bytes(), xxh3_64_with_seed(name.as_bytes(), lane))
+            }
+            _ => lane,
+        };
+        match fields.destination {
+            Destination::Handler(name) => route.lane = by_placement(xxh3_64(name.as_bytes())),
+            Destination::Queue {
+                name,
+                key,
+                priority,
+            } => {
+                route.group.queue = Some(name.into());
+                let order = key.and(self.ordered_queues.get(name));
+                route.group.kind = match order {
+                    Some(_) => GroupKind::OrderedQueue,
+                    None => GroupKind::Queue { priority },
+                };
+                route.blocks_on_dead = order.is_some_and(|order| order.block_on_dead);
+                route.lane = key_lane(key);
+                route.destination = xxh3_64(name.as_bytes());
+            }
+            Destination::Url(url) => {
+                let url = NormalizedUrl::parse(url);
+                route.lane = by_placement(url.path_class());
+                route.destination = origin_destination(app, &url);
+                if let Some(endpoint) = self.matching(app, &url) {
+                    let per_key = endpoint.policy.per_key.as_ref();
+                    let key = per_key.and_then(|per_key| fields.label(&per_key.label));
+                    route.group.kind = GroupKind::Endpoint {
+                        name: endpoint.name.clone(),
+                        ordered: key.and(per_key).is_some_and(|per_key| per_key.ordered),
+                        limited: endpoint.policy.is_limited(),
+                    };
+                    if key.is_some() {
+                        route.lane = key_lane(key);
+                        route.blocks_on_dead = per_key.is_some_and(|key| key.block_on_dead);
+                    }
+                }
+            }
+        }
+        route
+    }
+}
