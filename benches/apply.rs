@@ -8,11 +8,8 @@ use std::time::Duration;
 
 use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use horolog::model::Stage;
-// The test fixture module included in this benchmark refers to `crate::model` and `crate::state`,
-// so import them here.
-use horolog::{model, state};
 
-#[path = "../src/cli/bench/baselines/state_fixture.rs"]
+#[path = "../src/bin/horolog/cli/bench/baselines/state_fixture.rs"]
 mod state_fixture;
 
 use state_fixture::{StateFixture, submit_batches};

@@ -18,8 +18,6 @@ pub mod bridge;
 pub mod bugs;
 pub mod calendar;
 #[doc(hidden)]
-pub mod cli;
-#[doc(hidden)]
 pub mod console;
 #[doc(hidden)]
 pub mod executor;
@@ -42,7 +40,8 @@ pub mod rpc;
 mod scheduler;
 #[doc(hidden)]
 pub mod state;
-mod stderr;
+#[doc(hidden)]
+pub mod stderr;
 mod supervisor;
 pub mod wheel;
 

@@ -109,7 +109,7 @@ pub(crate) fn flush() {
 }
 
 /// Writes a message that may be the last of the process, and flushes it.
-pub(crate) fn report(message: &str) {
+pub fn report(message: &str) {
     // Standard error may be closed, and there is nowhere else to say so.
     let _ = Stderr.write_all(format!("{message}\n").as_bytes());
     flush();
@@ -132,7 +132,7 @@ fn elapsed(since: Option<Instant>) -> Duration {
 
 /// Detects a full pipe or socket even while nothing is logged, and logs how many lines were dropped
 /// once there is room again. Never returns.
-pub(crate) async fn probe() {
+pub async fn probe() {
     let mut ticks = tokio::time::interval(PROBE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut reported = 0;

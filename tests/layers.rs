@@ -32,7 +32,7 @@ const LAYERS: [(&str, u8); 21] = [
     ("bridge", 9),
     ("console", 9),
     ("node", 10),
-    ("cli", 11),
+    ("bin", 11),
     ("fuzz", 12),
 ];
 
@@ -484,8 +484,8 @@ fn every_module_has_a_layer() {
     for entry in fs::read_dir(root).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();
         let module = name.trim_end_matches(".rs");
-        let known = layer_of(module).is_some()
-            || ["lib", "main", "test_config", "test_node"].contains(&module);
+        let known =
+            layer_of(module).is_some() || ["lib", "test_config", "test_node"].contains(&module);
         assert!(
             known,
             "src/{name} has no layer; add it to LAYERS in tests/layers.rs"

@@ -23,10 +23,10 @@ mod etcd;
 mod external_servers;
 mod horolog;
 #[allow(dead_code, unused_imports)]
-#[path = "../../src/cli/bench/load/http_parser.rs"]
+#[path = "../../src/bin/horolog/cli/bench/load/http_parser.rs"]
 mod http_parser;
 #[allow(dead_code, unused_imports)] // The modules included by path are only partly used, and their tests run in their own crates.
-#[path = "../../src/cli/bench/histogram.rs"]
+#[path = "../../src/bin/horolog/cli/bench/histogram.rs"]
 mod latency_histogram;
 mod lateness;
 mod postgresql;
@@ -35,13 +35,13 @@ mod rabbitmq;
 mod redis;
 mod report;
 #[allow(dead_code, unused_imports)]
-#[path = "../../src/cli/bench/load/request_template.rs"]
+#[path = "../../src/bin/horolog/cli/bench/load/request_template.rs"]
 mod request_template;
 mod submit_load;
 #[path = "../../tests/support/mod.rs"]
 mod support;
 #[allow(dead_code, unused_imports)]
-#[path = "../../src/cli/bench/load/workload.rs"]
+#[path = "../../src/bin/horolog/cli/bench/load/workload.rs"]
 mod workload;
 
 use anyhow::{Context as _, Result, anyhow, bail};

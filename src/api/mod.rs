@@ -54,26 +54,26 @@ pub use request::access_log::{AccessLog, AccessRotation, SkipAccessLog};
 pub use request::auth::credential::Credential;
 pub(crate) use request::auth::cross_site::is_listed_origin;
 pub use request::auth::is_loopback;
-pub(crate) use request::auth::permissions::TOKEN_ENTRY_PREFIX as TOKEN_MEMO_PREFIX;
+pub use request::auth::permissions::TOKEN_ENTRY_PREFIX as TOKEN_MEMO_PREFIX;
 pub use request::compat::{Compat, CompatStatus};
 pub use request::settings::ApiSettings;
 pub use request::{Api, CheckTarget, ListTargets, NewId};
 pub use routes::{internal_router, router};
 pub(crate) use schedules::calendars::set::CalendarSet;
-pub(crate) use schedules::dry_run::NO_FUTURE_OCCURRENCES;
+pub use schedules::dry_run::NO_FUTURE_OCCURRENCES;
 #[cfg(feature = "sql")]
-pub(crate) use schedules::dry_run::check_new_schedule;
+pub use schedules::dry_run::check_new_schedule;
 pub use serve::tls::{ServerTls, ServerTlsFiles};
 pub(crate) use tasks::batch::BatchDelimiter;
 pub use tasks::explain::explain;
 pub use tasks::history::event_views;
 pub use tasks::list::to_cursor;
-pub(crate) use types::lenient::RawFields;
+pub use types::lenient::RawFields;
 pub use types::merge_patch::{MergeScope, RawObject, merge};
 pub use types::problem::{Kind, Problem};
-pub(crate) use types::secret_headers::same_origin;
-pub(crate) use types::submission::Submission;
-pub(crate) use types::submission::check_submission;
+pub use types::secret_headers::same_origin;
+pub use types::submission::Submission;
+pub use types::submission::check_submission;
 pub use types::wording::{display_outcome, display_principal, display_text};
 
 #[cfg(any(test, fuzzing))]

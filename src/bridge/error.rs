@@ -100,7 +100,7 @@ pub enum ConfigError {
 
 /// Why a section of the settings does not describe a source, sink or target.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum InvalidSection {
+pub enum InvalidSection {
     #[error("{}", .0.message())]
     Toml(#[from] toml::de::Error),
     #[error("type = {name:?} is not supported by this build; rebuild with --features {feature}")]

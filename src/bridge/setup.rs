@@ -34,7 +34,7 @@ impl SourceSettings {
     }
 
     /// Tests the permissions and objects that the source `name` needs, and returns one of its records.
-    pub(crate) async fn preview(&self, name: &str) -> Result<Option<Record>, BridgeError> {
+    pub async fn preview(&self, name: &str) -> Result<Option<Record>, BridgeError> {
         peek(self, name).await
     }
 

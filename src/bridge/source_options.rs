@@ -17,7 +17,7 @@ pub struct SourceOptions {
 impl SourceOptions {
     /// Removes the options from the `sources` table of the settings. Sources without any are
     /// omitted from the result.
-    pub(crate) fn take_all(
+    pub fn take_all(
         settings: &mut toml::Table,
     ) -> Result<BTreeMap<String, SourceOptions>, InvalidSection> {
         let mut all = BTreeMap::new();
@@ -50,7 +50,7 @@ impl SourceOptions {
 
 /// Returns the first source by name that deletes from the same list or table as the source `name`,
 /// unless that is `name` itself.
-pub(crate) fn earlier_consumer<'a>(
+pub fn earlier_consumer<'a>(
     sources: &'a BTreeMap<String, SourceSettings>,
     name: &str,
 ) -> Option<&'a String> {

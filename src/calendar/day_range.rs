@@ -10,7 +10,7 @@ const SEPARATOR: &str = "..";
 
 /// One entry: `2027-05-06`, `2027-10-01..2027-10-07`, or `12-25` and `12-24..01-02` for every year.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct DayRange {
+pub struct DayRange {
     pub is_yearly: bool,
     pub first: Date,
     /// Inclusive. Before `first` only in a yearly range that spans New Year.
@@ -141,7 +141,7 @@ impl fmt::Display for DayRange {
 
 /// A set of days, as sorted ranges that neither overlap nor touch. Dated ranges come first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct DaySet(Vec<DayRange>);
+pub struct DaySet(Vec<DayRange>);
 
 impl FromIterator<DayRange> for DaySet {
     fn from_iter<I: IntoIterator<Item = DayRange>>(ranges: I) -> DaySet {

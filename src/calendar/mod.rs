@@ -65,14 +65,18 @@ mod warnings;
 pub use cron::Dialect;
 pub use cron::dialect::{DayRule, Reading, SixFields};
 pub use cron::field::{YEAR_FIRST, YEAR_LAST};
-pub(crate) use day_range::{DayRange, DaySet};
+#[doc(hidden)]
+pub use day_range::DayRange;
+#[doc(hidden)]
+pub use day_range::DaySet;
 pub use difference::{Difference, Foreseen, Move, compare, moved};
 pub use dst_preview::{Effect, Jump, preview};
 pub use error::PlanError;
 pub use exclusions::ExclusionSpec;
 pub(crate) use forecast::PeakCounter;
 pub use forecast::{Forecast, forecast};
-pub(crate) use named::CalendarExtras;
+#[doc(hidden)]
+pub use named::CalendarExtras;
 pub use named::{Calendar, CalendarSpec, CalendarsSpec, Freeze, Ruling, Then};
 pub use plan::{Count, Occurrences, Plan};
 pub use plan_spec::PlanSpec;
@@ -83,5 +87,10 @@ pub(crate) use stored_calendar::{StoredCalendar, decode_versions, encode_version
 pub(crate) use stored_plan::with_extensions;
 pub(crate) use stored_plan::with_options;
 pub use stored_plan::{from_text, to_text};
+#[doc(hidden)]
+pub use time_zone::DstPolicy;
+#[doc(hidden)]
+pub use time_zone::OverlapRule;
+#[doc(hidden)]
+pub use time_zone::time_zone;
 pub use time_zone::{Dst, Gap, Overlap, tz_version, zone_names};
-pub(crate) use time_zone::{DstPolicy, OverlapRule, time_zone};

@@ -55,7 +55,7 @@ pub struct CalendarSpec {
 /// The fields of a calendar that [`CalendarSpec`] cannot gain, because it is public and exhaustive.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct CalendarExtras {
+pub struct CalendarExtras {
     /// Dates on which the `weekdays` of a schedule's calendars do not apply.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub working_days: Vec<String>,
@@ -95,7 +95,8 @@ impl Calendar {
         Calendar::with_extras(spec, &CalendarExtras::default())
     }
 
-    pub(crate) fn with_extras(
+    #[doc(hidden)]
+    pub fn with_extras(
         spec: &CalendarSpec,
         extras: &CalendarExtras,
     ) -> Result<Calendar, PlanError> {

@@ -168,7 +168,8 @@ impl Plan {
     }
 
     /// Replaces the DST policy with one that a [`PlanSpec`] may be unable to express.
-    pub(crate) fn with_dst(self, dst: DstPolicy) -> Plan {
+    #[doc(hidden)]
+    pub fn with_dst(self, dst: DstPolicy) -> Plan {
         Plan { dst, ..self }
     }
 

@@ -108,7 +108,7 @@ pub struct Dst {
 /// Like [`Overlap`], which is public and exhaustive, with the rules that were added later.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum OverlapRule {
+pub enum OverlapRule {
     #[default]
     Once,
     Twice,
@@ -119,7 +119,7 @@ pub(crate) enum OverlapRule {
 /// Like [`Dst`], with an [`OverlapRule`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub(crate) struct DstPolicy {
+pub struct DstPolicy {
     pub gap: Gap,
     pub overlap: OverlapRule,
 }
@@ -149,7 +149,7 @@ impl DstPolicy {
 }
 
 /// Looks up a zone by any name that a schedule accepts.
-pub(crate) fn time_zone(name: &str) -> Result<TimeZone, PlanError> {
+pub fn time_zone(name: &str) -> Result<TimeZone, PlanError> {
     Zone::from_name(name).map(|zone| zone.tz)
 }
 

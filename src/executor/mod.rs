@@ -43,7 +43,7 @@
 
 mod attempt;
 mod core;
-pub(crate) mod credentials;
+pub mod credentials;
 mod delivery;
 mod dispatch;
 mod flow;
@@ -56,7 +56,7 @@ mod metrics;
 mod outcome;
 mod prepare;
 mod pushback;
-pub(crate) mod remote;
+mod remote;
 pub(crate) mod rule_secrets;
 pub mod signing;
 #[cfg(feature = "otlp")]
@@ -82,8 +82,9 @@ pub use delivery::{
 pub(crate) use flow::reachable_concurrency;
 pub use flow::{BreakerSettings, BreakerState, TargetView};
 pub use handlers::{FromArgument, HandlerError, Handlers, Invocation, RegisterError, Reply};
+pub use http::Connector;
 pub(crate) use http::InvalidProxy;
-pub(crate) use http::{Connector, TrustStore};
+pub use http::TrustStore;
 pub use http::{Guard, HttpDelivery, Proxy, Rule};
 pub use inner::RemoteNodes;
 pub(crate) use local::UNSENT_CAUSE;

@@ -47,7 +47,7 @@ mod tests;
 mod writer;
 
 pub(crate) use disk::atomic::{remove_if_exists, rename_durably};
-pub(crate) use disk::fail_when_disk_is_full;
+pub use disk::fail_when_disk_is_full;
 pub use disk::{
     BLOCK_BYTES, BlockChecker, ChecksummedFile, DirLock, EnginePanic, GuardedDatabase, Identity,
     catch_engine_panic, install_engine_panic_hook, sim_disk,

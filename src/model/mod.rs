@@ -62,14 +62,16 @@ pub use primitives::clock::Clock;
 pub use primitives::codec::{CodecError, decode, decode_first, encode};
 pub(crate) use primitives::codec::{decode_borrowed, encode_into};
 pub use primitives::ids::{Boot, By, Digest, Epoch, Fence, IdError, Key, NodeId, Seq, Shard};
-pub(crate) use primitives::json_line::json_line;
+#[doc(hidden)]
+pub use primitives::json_line::json_line;
 pub use primitives::limits;
 pub(crate) use primitives::name_kind::{InvalidName, NameKind};
 #[doc(hidden)]
 pub use primitives::rate::{InvalidRate, Rate};
 pub use primitives::span::Span;
 pub use primitives::text_input::{unmarked, utf8, without_comma};
-pub(crate) use primitives::time::InvalidTime;
+#[doc(hidden)]
+pub use primitives::time::InvalidTime;
 pub use primitives::time::Time;
 #[doc(hidden)]
 pub use resource::endpoint::{Endpoint, EndpointKeyLimits, EndpointPause, StatusRules};
@@ -78,7 +80,9 @@ pub use schedule::definition::{CatchUp, Definition, OverlapPolicy, Version, proo
 pub use schedule::fire::{Fate, Fire};
 pub(crate) use schedule::limits::ScheduleLimits;
 pub(crate) use schedule::options::{MaxRunsScope, ScheduleOptions};
-pub(crate) use schedule::{GROUP_SEPARATOR, join_schedule_id, schedule_of_run, split_schedule_id};
+#[doc(hidden)]
+pub use schedule::split_schedule_id;
+pub(crate) use schedule::{GROUP_SEPARATOR, join_schedule_id, schedule_of_run};
 pub use schedule::{Queued, Running, Schedule, SchedulePause, schedule_id};
 pub use spec::http::{Body, Http};
 pub(crate) use spec::http::{

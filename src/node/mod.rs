@@ -31,7 +31,8 @@
 
 mod adapters;
 mod advertised_address;
-pub(crate) mod backups;
+#[doc(hidden)]
+pub mod backups;
 mod credentials;
 pub mod descriptors;
 mod file_permissions;
@@ -82,7 +83,8 @@ pub use options::Options;
 pub use part::Part;
 use peer_network::PeerNetwork;
 pub use secret_files::SecretFiles;
-pub(crate) use secret_files::credential_values;
+#[doc(hidden)]
+pub use secret_files::credential_values;
 pub use settings::{keys as settings_keys, load as settings_load};
 pub use system_clock::SystemClock;
 
@@ -366,7 +368,8 @@ impl Node {
     }
 
     /// Like [`Node::reload`], without waiting for files that may hang.
-    pub(crate) fn reload_in_background(&self) {
+    #[doc(hidden)]
+    pub fn reload_in_background(&self) {
         let credentials = self.credentials.clone();
         tokio::task::spawn_blocking(move || credentials.reload());
     }
@@ -412,7 +415,8 @@ fn open_dir(config: &Config) -> anyhow::Result<(DirLock, Identity)> {
 }
 
 /// Generates a random id for a data directory or cluster.
-pub(crate) fn random() -> anyhow::Result<u128> {
+#[doc(hidden)]
+pub fn random() -> anyhow::Result<u128> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes)
         .map_err(|e| anyhow::anyhow!("cannot generate random numbers: {e}"))?;

@@ -89,7 +89,7 @@ pub(super) fn read(key: &str, file: &Path) -> Result<String, CredentialError> {
 }
 
 /// Returns the values in the text of a credential file.
-pub(crate) fn credential_values(text: &str) -> impl Iterator<Item = &str> {
+pub fn credential_values(text: &str) -> impl Iterator<Item = &str> {
     text.lines().flat_map(values_in)
 }
 

@@ -115,7 +115,7 @@ impl Config {
      1=ADDRESS,2=ADDRESS,… on each of its nodes. To run node {id} as a single-node cluster, pass \
      --cluster {id}={peer}"
 )]
-pub(crate) struct ImplicitBootstrap {
+pub struct ImplicitBootstrap {
     dir: PathBuf,
     id: NodeId,
     peer: SocketAddr,
@@ -125,7 +125,8 @@ impl Config {
     /// Fails if a node whose id is not 1 would create a new cluster just because it has no data and
     /// was not told to join one. That usually means a missing volume or a missing `--cluster`.
     /// Nodes embedded in another program skip this check.
-    pub(crate) fn check_implicit_bootstrap(&self) -> Result<(), ImplicitBootstrap> {
+    #[doc(hidden)]
+    pub fn check_implicit_bootstrap(&self) -> Result<(), ImplicitBootstrap> {
         // Only check whether the directory already holds a node's data. Other problems with it are
         // reported later, when it is opened.
         let existing = check_directory(&self.dir);

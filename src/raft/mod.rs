@@ -56,6 +56,7 @@ pub use common::runtime::{random_below, seed_rng};
 pub use common::store_dir::{FsStoreDir, StoreDir};
 pub use common::timing::{Timing, TimingProfile};
 pub use consensus::data_dir::check_consistency;
+pub use consensus::export::entry_to_json;
 pub use consensus::history::ClusterEvent;
 pub use consensus::types::{MemberAddresses, MembershipView, decode_membership};
 pub use disk::scrub::{SCRUB_BYTES_PER_SECOND_MIN, ScrubPace};

@@ -198,7 +198,7 @@ impl Api {
 /// Validates the body of `POST /v1/schedules` as far as that is possible without a cluster, and
 /// returns its timing rules.
 #[cfg(feature = "sql")]
-pub(crate) fn check_new_schedule(body: &[u8], now: Time) -> Result<Plan, Problem> {
+pub fn check_new_schedule(body: &[u8], now: Time) -> Result<Plan, Problem> {
     let dto: ScheduleDto = crate::api::types::body::parse(body)?;
     let id = crate::model::schedule_id(dto.id.as_deref().unwrap_or_default())?;
     let after = backdated_start(&dto, now)?.unwrap_or(now);

@@ -181,7 +181,7 @@ impl Submission {
 }
 
 /// Validates the body of `POST /v1/tasks` as far as that is possible without a cluster.
-pub(crate) fn check_submission(body: &[u8]) -> Result<(), Problem> {
+pub fn check_submission(body: &[u8]) -> Result<(), Problem> {
     let submission: Submission = parse(body)?;
     Key::new(
         &submission.app,

@@ -33,13 +33,13 @@ pub struct SourceRecord {
 
 /// A record, and the id of its task if it names none.
 #[derive(Clone, Debug)]
-pub(crate) struct Record {
+pub struct Record {
     pub data: SourceRecord,
     pub id: RecordId,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum RecordId {
+pub enum RecordId {
     /// The record may have been read below feature level 11. Its id is its name.
     Old,
     Derived(String),

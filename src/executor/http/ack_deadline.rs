@@ -31,7 +31,7 @@ pub(super) fn is_unacknowledged(error: &Error) -> bool {
 }
 
 /// A TCP stream whose packets must be acknowledged. Its peer may still be slow to read or respond.
-pub(crate) struct AckDeadline {
+pub struct AckDeadline {
     stream: TcpStream,
     is_enabled: bool,
     /// Runs from a write until the send queue is found empty.

@@ -44,7 +44,7 @@ const KEEP_ALIVE_PROBES: u32 = 4;
 /// A failure to establish a connection.
 #[derive(Debug, thiserror::Error)]
 #[error("{text}")]
-pub(crate) struct ConnectError {
+pub struct ConnectError {
     pub kind: FailureKind,
     pub text: String,
 }
@@ -105,7 +105,7 @@ fn destination(uri: &http::Uri) -> (&str, u16, bool) {
 
 /// A hyper connector that enforces the SSRF guard and handles proxies and TLS.
 #[derive(Clone)]
-pub(crate) struct Connector {
+pub struct Connector {
     guard: Arc<Guard>,
     resolver: Resolver,
     trust: Arc<TrustStore>,
@@ -309,7 +309,7 @@ impl tower::Service<http::Uri> for Connector {
 pub(super) struct HasResponded(pub Arc<AtomicBool>);
 
 /// A connection with or without TLS.
-pub(crate) enum Stream {
+pub enum Stream {
     Plain(AckDeadline),
     /// A connection to a proxy for plain `http://` requests.
     Proxied(AckDeadline),

@@ -51,12 +51,12 @@ use request::{RequestBody, RequestContent};
 use resend::{Resends, is_reset_at_once};
 use response::read_response;
 
-pub(crate) use connector::Connector;
+pub use connector::Connector;
 pub use guard::{Guard, Rule};
 pub(crate) use proxy::InvalidProxy;
 pub use proxy::Proxy;
 use trust_store::TrustError;
-pub(crate) use trust_store::TrustStore;
+pub use trust_store::TrustStore;
 
 /// Idle timeout for pooled connections. Below the five seconds after which common servers close an
 /// idle connection, because a request that races with that close fails the attempt.

@@ -22,7 +22,7 @@ const SYSTEM_CA_DIRS: [&str; 2] = ["/etc/ssl/certs", "/etc/pki/tls/certs"];
 
 /// A failure to load the trusted certificates.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum TrustError {
+pub enum TrustError {
     /// The CA file is unusable. The message names the setting, the file and the problem.
     #[error(transparent)]
     CaFile(#[from] TlsFileError),
@@ -31,7 +31,7 @@ pub(crate) enum TrustError {
 }
 
 /// The trusted CA certificates, loaded on first use.
-pub(crate) struct TrustStore {
+pub struct TrustStore {
     /// Name of the setting that configures `file`, for error messages.
     setting: &'static str,
     file: Option<PathBuf>,

@@ -9,7 +9,7 @@ use crate::model::limits::{ANSWER_KEPT_BYTES, ERROR_BYTES_MAX};
 use crate::model::{Accepted, AttemptEnd, Done, Failed, LogEvent, NodeId, Span, Time, Verdict};
 
 /// The result of a broadcast attempt on one node.
-pub(crate) enum BroadcastPart {
+pub(in crate::executor) enum BroadcastPart {
     Ended(LogEvent),
     /// The node reported no outcome. Either it could not start the attempt in time, or it did not
     /// respond. In the latter case it may have started the attempt.
@@ -56,7 +56,7 @@ const RETRY: Verdict = Verdict::Retry {
 ///   with the longest requested retry delay.
 /// * Otherwise it is accepted (to be completed later) if any node's delivery was.
 /// * Otherwise it is done.
-pub(crate) fn merge_outcomes(
+pub(in crate::executor) fn merge_outcomes(
     (seq, fence): AttemptId,
     node: NodeId,
     parts: Vec<(NodeId, BroadcastPart)>,

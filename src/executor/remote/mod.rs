@@ -1,6 +1,6 @@
 //! Attempts that one node delivers on behalf of another.
 
-pub(crate) mod broadcast;
-pub(crate) mod inbound;
-pub(crate) mod outbound;
-pub(crate) mod route;
+pub(super) mod broadcast;
+pub(super) mod inbound;
+pub(super) mod outbound;
+pub(super) mod route;

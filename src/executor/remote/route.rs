@@ -29,7 +29,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// Which nodes may stand in for the one that was chosen for an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Routing {
+pub(in crate::executor) enum Routing {
     Fixed,
     SameLabel,
     AnyNode,
@@ -44,7 +44,7 @@ impl Routing {
 }
 
 /// The result of one node's try.
-pub(crate) enum Try {
+pub(in crate::executor) enum Try {
     Ended(LogEvent, TargetFeedback),
     /// This node lacks a resource or the endpoint's credentials.
     Deferred(DeliveryFailure),
@@ -105,7 +105,7 @@ impl Inner {
 
 /// A started attempt on its way to the receiver. The methods that return an optional event return
 /// `None` if they have put the attempt back.
-pub(crate) struct Route<'a> {
+pub(in crate::executor) struct Route<'a> {
     pub inner: &'a Arc<Inner>,
     pub key: &'a FlowKey,
     pub reference: AttemptRef,

@@ -27,7 +27,7 @@ static FAIL_WHEN_FULL: AtomicBool = AtomicBool::new(false);
 /// Makes every log and state store in this process fail on a full disk instead of waiting for free
 /// space. Meant for CLI commands that run once and exit. The setting is process-wide because it
 /// must already apply while a file is being opened, which writes to it.
-pub(crate) fn fail_when_disk_is_full() {
+pub fn fail_when_disk_is_full() {
     FAIL_WHEN_FULL.store(true, Ordering::SeqCst);
 }
 

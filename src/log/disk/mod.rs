@@ -12,7 +12,7 @@ pub mod sim_disk;
 
 pub use checksummed_file::{BlockChecker, ChecksummedFile};
 pub use full_buffer::BLOCK_BYTES;
-pub(crate) use full_buffer::fail_when_disk_is_full;
+pub use full_buffer::fail_when_disk_is_full;
 pub(super) use high_water::HighWaterMark;
 pub use identity::{DirLock, Identity};
 pub use panic_guard::{

@@ -18,7 +18,7 @@ impl LogBounds {
     }
 
     /// Returns the index of the next entry, or `None` for a new log, which may start at any index.
-    pub(crate) fn next_index(&self) -> Option<u64> {
+    pub fn next_index(&self) -> Option<u64> {
         self.last.map(|last| last.index + 1)
     }
 

@@ -21,7 +21,7 @@ const UNITS: [(&str, u64); 5] = [
 
 /// Why a text or a number is not a usable duration.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum InvalidSpan {
+pub enum InvalidSpan {
     #[error("{0:?} is not a duration; expected a value such as 250ms, 10s, 5m, 1h30m or 1d")]
     Syntax(String),
     #[error("{0:?} is ambiguous: M could mean minutes or months; use 1m or 30d")]
@@ -63,7 +63,8 @@ impl Span {
     }
 
     /// Like [`Span::parse`], with a typed error.
-    pub(crate) fn from_text(text: &str) -> Result<Span, InvalidSpan> {
+    #[doc(hidden)]
+    pub fn from_text(text: &str) -> Result<Span, InvalidSpan> {
         let text = text.trim();
         let invalid = || InvalidSpan::Syntax(text.to_owned());
         if let Ok(millis) = text.parse::<u64>() {

@@ -25,7 +25,7 @@ const LATEST_FORMATTABLE: Time = Time(253_402_207_200_000);
 
 /// Why a text or a number is not a usable time.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum InvalidTime {
+pub enum InvalidTime {
     #[error("{0:?} is not a timestamp; expected a value such as 2026-01-31T09:30:00Z")]
     Syntax(String),
     #[error("{0:?} is before 1970")]
@@ -74,7 +74,8 @@ impl Time {
     }
 
     /// Like [`Time::parse`], with a typed error.
-    pub(crate) fn from_text(text: &str) -> Result<Time, InvalidTime> {
+    #[doc(hidden)]
+    pub fn from_text(text: &str) -> Result<Time, InvalidTime> {
         let text = text.trim();
         if let Ok(millis) = text.parse() {
             return Time::from_user_millis(millis);

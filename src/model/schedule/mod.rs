@@ -228,7 +228,7 @@ pub(crate) const GROUP_SEPARATOR: char = '@';
 
 /// Splits a schedule id such as `group.name` into its group and its name. The group is also the
 /// application in which the schedule's tasks are created.
-pub(crate) fn split_schedule_id(id: &str) -> (&str, &str) {
+pub fn split_schedule_id(id: &str) -> (&str, &str) {
     id.split_once(GROUP_SEPARATOR)
         .or_else(|| id.split_once('.'))
         .unwrap_or((SCHEDULE_GROUP_DEFAULT, id))

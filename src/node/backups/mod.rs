@@ -28,8 +28,8 @@ use crate::state::BackupEncoder;
 use catalog::Catalog;
 
 pub use place::Place;
-pub(crate) use place::reader;
-pub(crate) use restore_staging::RestoreStaging;
+pub use place::reader;
+pub use restore_staging::RestoreStaging;
 
 /// The longest time between two checks whether a backup is due.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -132,7 +132,7 @@ async fn blocking<T: Send + 'static>(
 }
 
 /// Iterates over the bytes of a backup, chunk by chunk.
-pub(crate) fn backup_chunks(mut backup: BackupEncoder) -> impl Iterator<Item = io::Result<Bytes>> {
+pub fn backup_chunks(mut backup: BackupEncoder) -> impl Iterator<Item = io::Result<Bytes>> {
     std::iter::from_fn(move || {
         let chunk = backup.next_chunk().map_err(io::Error::other).transpose()?;
         Some(chunk.map(Bytes::from))

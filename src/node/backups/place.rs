@@ -63,7 +63,7 @@ impl fmt::Display for Place {
 
 impl Place {
     /// Returns the local path, or `None` for an S3 location.
-    pub(crate) fn path(&self) -> Option<&Path> {
+    pub fn path(&self) -> Option<&Path> {
         match self {
             Place::File(path) => Some(path),
             #[cfg(feature = "s3")]
@@ -83,7 +83,8 @@ impl Place {
 
     /// Writes the stream atomically. On error the previous content, if any, is left unchanged.
     /// `store_bytes` is the size of the store that is backed up, or 0 if unknown.
-    pub(crate) async fn write(
+    #[doc(hidden)]
+    pub async fn write(
         &self,
         chunks: impl Stream<Item = io::Result<Bytes>>,
         #[cfg_attr(not(feature = "s3"), allow(unused_variables))] store_bytes: u64,
@@ -103,7 +104,8 @@ impl Place {
     }
 
     /// Opens the location for reading. The reader blocks, so use it on a blocking thread.
-    pub(crate) async fn read(&self) -> io::Result<Box<dyn Read + Send>> {
+    #[doc(hidden)]
+    pub async fn read(&self) -> io::Result<Box<dyn Read + Send>> {
         match self {
             Place::File(file) => Ok(Box::new(io::BufReader::new(File::open(file)?))),
             #[cfg(feature = "s3")]
@@ -142,9 +144,7 @@ impl Place {
 }
 
 /// Adapts a byte stream to a blocking reader.
-pub(crate) fn reader(
-    chunks: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
-) -> impl Read + Send {
+pub fn reader(chunks: impl Stream<Item = io::Result<Bytes>> + Send + 'static) -> impl Read + Send {
     SyncIoBridge::new(StreamReader::new(Box::pin(chunks)))
 }
 

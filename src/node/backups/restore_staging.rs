@@ -22,14 +22,14 @@ const IGNORED: [&str; 4] = ["lost+found", ".snapshot", LOCK, STAGING];
 
 /// A restore in progress. Dropping it before [`RestoreStaging::commit`] removes what it has
 /// written.
-pub(crate) struct RestoreStaging {
+pub struct RestoreStaging {
     dir: PathBuf,
     created_dir: bool,
     _lock: DirLock,
 }
 
 impl RestoreStaging {
-    pub(crate) fn begin(dir: &Path) -> Result<RestoreStaging> {
+    pub fn begin(dir: &Path) -> Result<RestoreStaging> {
         let created_dir = !dir.exists();
         let context = || format!("cannot restore into {}", dir.display());
         if created_dir {
@@ -50,11 +50,11 @@ impl RestoreStaging {
     }
 
     /// Returns the directory in which to build the restored files.
-    pub(crate) fn path(&self) -> PathBuf {
+    pub fn path(&self) -> PathBuf {
         self.dir.join(STAGING)
     }
 
-    pub(crate) fn commit(self) -> io::Result<()> {
+    pub fn commit(self) -> io::Result<()> {
         let staged = self.path();
         file_permissions::restrict(&staged);
         let mut entries = fs::read_dir(&staged)?.collect::<io::Result<Vec<_>>>()?;

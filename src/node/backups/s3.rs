@@ -85,7 +85,8 @@ impl Object {
     }
 
     /// Uploads the object, which becomes visible only when complete. Aborts the upload on error.
-    pub(super) async fn write(
+    #[doc(hidden)]
+    pub async fn write(
         &self,
         mut chunks: Pin<&mut impl Stream<Item = io::Result<Bytes>>>,
         store_bytes: u64,
@@ -114,9 +115,8 @@ impl Object {
         out.shutdown().await.map_err(concise)
     }
 
-    pub(super) async fn read(
-        &self,
-    ) -> io::Result<impl Stream<Item = io::Result<Bytes>> + Send + use<>> {
+    #[doc(hidden)]
+    pub async fn read(&self) -> io::Result<impl Stream<Item = io::Result<Bytes>> + Send + use<>> {
         let object = self.store()?.get(&self.key).await.map_err(concise)?;
         Ok(object.into_stream().map_err(concise))
     }

@@ -6,6 +6,7 @@ pub(crate) mod data_dir;
 pub(crate) mod dirty_state;
 pub(crate) mod diverged;
 pub(crate) mod election_backoff;
+pub(crate) mod export;
 pub(crate) mod feature_levels;
 pub(crate) mod history;
 pub(crate) mod log_storage;

@@ -795,11 +795,11 @@ impl World {
             let mut log = Vec::new();
             for entry in machine.archive.entries(&archives) {
                 self.stats.entries = self.stats.entries.max(entry.at.index);
-                match horolog::cli::log_lines(&entry) {
-                    Ok(lines) => log.extend(lines),
+                match horolog::raft::entry_to_json(&entry) {
+                    Ok(objects) => log.extend(objects.iter().map(ToString::to_string)),
                     Err(reason) => self
                         .violations
-                        .push(format!("a log cannot be read: {reason:#}")),
+                        .push(format!("a log cannot be read: {reason:?}")),
                 }
             }
             log.iter().for_each(|line| self.trace.record(line));

@@ -143,7 +143,7 @@ impl CalendarDto {
         }
     }
 
-    pub(crate) fn into_parts(self) -> (CalendarSpec, CalendarExtras) {
+    pub fn into_parts(self) -> (CalendarSpec, CalendarExtras) {
         let freeze = |FreezeDto { from, to }| Freeze { from, to };
         let spec = CalendarSpec {
             zone: self.zone,

@@ -54,7 +54,7 @@ pub enum RecordAction {
 
 /// Like [`RecordAction`], without the loss of precision that a `Value` brings.
 #[derive(Debug)]
-pub(crate) enum Request {
+pub enum Request {
     /// The fields of `POST /v1/tasks`.
     Submit(RawFields),
     Run(RunRequest),
@@ -64,7 +64,7 @@ pub(crate) enum Request {
 
 /// A request to run a job now.
 #[derive(Debug)]
-pub(crate) struct RunRequest {
+pub struct RunRequest {
     /// A schedule id, or an imported job's `group.name`.
     pub job: String,
     /// A JSON object.
@@ -121,7 +121,7 @@ impl Records {
     }
 
     /// Converts a record. Tasks that are due before `due_from` are skipped.
-    pub(crate) fn request(
+    pub fn request(
         &self,
         record: &Record,
         compat: &Compat,

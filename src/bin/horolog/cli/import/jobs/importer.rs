@@ -1,0 +1,177 @@
+//! Creates the schedules of converted jobs, or checks that this would succeed.
+//!
+//! An existing schedule is never changed, so a repeated import undoes nothing that was done since.
+
+use anyhow::{Result, anyhow, bail};
+use http::StatusCode;
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+use super::job::{ImportOptions, ImportedSchedule, SourceJob};
+use super::report::{JobReport, Outcome};
+use crate::cli::client::{ApiClient, RequestRejected, api_path};
+use crate::cli::output::{plural, print_line, print_note};
+use horolog::api::check_new_schedule;
+use horolog::api::response_types::ScheduleView;
+
+struct Importer<'a> {
+    server: &'a ApiClient,
+    options: &'a ImportOptions,
+    is_dry_run: bool,
+    /// Whether a dry run has found the server unavailable, and checks only what it can alone.
+    is_offline: bool,
+    /// The job that each schedule id belongs to.
+    taken: BTreeMap<&'a str, &'a str>,
+}
+
+pub async fn run(
+    server: &ApiClient,
+    jobs: &[SourceJob],
+    options: &ImportOptions,
+    is_dry_run: bool,
+) -> Result<()> {
+    let mut importer = Importer {
+        server,
+        options,
+        is_dry_run,
+        is_offline: false,
+        taken: BTreeMap::new(),
+    };
+    let (mut existed, mut rejected) = (0, 0);
+    for job in jobs {
+        let mut report = JobReport::new(job);
+        let outcome = match &job.schedule {
+            Ok(schedule) => importer.import(job, schedule, &mut report).await,
+            Err(reason) => Err(anyhow!("{reason}")),
+        };
+        report.set_outcome(outcome);
+        existed += usize::from(report.outcome == Outcome::Exists);
+        rejected += usize::from(report.outcome == Outcome::NotImported);
+        report.print(server.as_json, is_dry_run)?;
+    }
+    let verb = if is_dry_run {
+        "would be imported"
+    } else {
+        "imported"
+    };
+    let existed = if existed > 0 {
+        format!("; {existed} existed and stayed unchanged")
+    } else {
+        String::new()
+    };
+    let summary = format!(
+        "{} {verb}, {rejected} rejected or unsupported{existed}",
+        plural(jobs.len() - rejected, "schedule")
+    );
+    match server.as_json {
+        true => print_note(&summary),
+        false => print_line(&summary),
+    }
+    if rejected > 0 && !is_dry_run {
+        bail!("not everything was imported");
+    }
+    Ok(())
+}
+
+fn status_of(error: &anyhow::Error) -> Option<StatusCode> {
+    error
+        .downcast_ref::<RequestRejected>()
+        .map(|rejected| rejected.status)
+}
+
+impl<'a> Importer<'a> {
+    async fn import(
+        &mut self,
+        job: &'a SourceJob,
+        schedule: &'a ImportedSchedule,
+        report: &mut JobReport<'_>,
+    ) -> Result<Outcome> {
+        if let Some(other) = self.taken.insert(schedule.id(), &job.name) {
+            bail!("{other} has the same schedule id, {}", schedule.id());
+        }
+        let request = schedule.request(self.options)?;
+        let plan = check_new_schedule(request.to_string().as_bytes(), self.options.now);
+        report.describe(
+            &request,
+            &plan.map_err(|problem| anyhow!(problem.detail))?,
+            self.options.now,
+        );
+        if self.is_offline {
+            return Ok(Outcome::Created);
+        }
+        let checked = match self.check(schedule.id(), request.clone()).await {
+            Err(error)
+                if self.is_dry_run
+                    && status_of(&error)
+                        .is_none_or(|status| status == StatusCode::UNAUTHORIZED) =>
+            {
+                print_note(&format!(
+                    "not checked against the server, which may reject more: {error}"
+                ));
+                self.is_offline = true;
+                Outcome::Created
+            }
+            checked => checked?,
+        };
+        if checked == Outcome::Exists {
+            let existing: ScheduleView = self
+                .server
+                .get(api_path(["schedules", schedule.id()]))
+                .await?
+                .parse()?;
+            let wanted = if request["paused"] == true {
+                "paused"
+            } else {
+                "active"
+            };
+            if existing.paused.is_some() != (wanted == "paused") {
+                print_note(&format!(
+                    "{} exists and stays {}; a new import would make it {wanted}",
+                    schedule.id(),
+                    existing.state
+                ));
+            }
+        }
+        if checked == Outcome::Created && !self.is_dry_run {
+            self.server.post("/v1/schedules").json(&request).await?;
+        }
+        Ok(checked)
+    }
+
+    /// Asks the server what creating the schedule would do.
+    async fn check(&self, id: &str, mut request: Value) -> Result<Outcome> {
+        let conflict = match self.dry_run(&request).await {
+            Err(error) if status_of(&error) == Some(StatusCode::CONFLICT) => error,
+            checked => return checked,
+        };
+        // These fields derive from the next fire time, which moves while the old scheduler runs.
+        let existing: Value = self
+            .server
+            .get(api_path(["schedules", id]))
+            .await?
+            .parse()?;
+        for name in ["start", "end"] {
+            request[name] = existing[name].clone();
+        }
+        self.dry_run(&request).await.map_err(|_| {
+            conflict.context(format!(
+                "{id} exists with another definition, and stays unchanged"
+            ))
+        })
+    }
+
+    async fn dry_run(&self, request: &Value) -> Result<Outcome> {
+        let response = self
+            .server
+            .post("/v1/schedules")
+            .query("dry_run", Some(true))
+            .json(request)
+            .await?;
+        let exists = response.parse::<Value>()?["exists"] == true;
+        Ok(if exists {
+            Outcome::Exists
+        } else {
+            Outcome::Created
+        })
+    }
+}

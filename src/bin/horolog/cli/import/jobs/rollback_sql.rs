@@ -1,0 +1,118 @@
+//! `horolog import --rollback-sql`: prints the statements that move the old scheduler's next fire
+//! times past the occurrences that horolog has run. Without them, it would take those for misfires.
+
+use anyhow::{Result, bail};
+use http::StatusCode;
+
+use super::job::{ImportedSchedule, SourceJob, StoredTrigger, plan_of};
+use super::quartz::to_ticks;
+use crate::cli::client::{ApiClient, RequestRejected, api_path};
+use crate::cli::output::{print_data, print_note};
+use horolog::api::response_types::{RunHistoryPage, ScheduleView};
+use horolog::bridge::sql::Dialect;
+use horolog::model::Time;
+
+/// How far after a pause to look for runs, in milliseconds.
+const AFTER_PAUSE_MS: u64 = 30_000;
+
+pub async fn print(server: &ApiClient, jobs: &[SourceJob], dialect: Dialect) -> Result<()> {
+    let mut all = Vec::new();
+    for schedule in jobs.iter().filter_map(|job| job.schedule.as_ref().ok()) {
+        let Some(until) = handled_until(server, schedule.id()).await? else {
+            continue;
+        };
+        match &schedule.stored_in {
+            Some(stored) => all.extend(statements(schedule, stored, until, dialect)?),
+            None => print_note(&format!(
+                "{}: no fire time is stored; start the old scheduler after {until}",
+                schedule.id()
+            )),
+        }
+    }
+    all.iter().for_each(|statement| print_data(statement));
+    Ok(())
+}
+
+/// Returns the time up to which the schedule has taken over the occurrences, if it has ever run.
+async fn handled_until(server: &ApiClient, id: &str) -> Result<Option<Time>> {
+    let view: ScheduleView = match server.get(api_path(["schedules", id])).await {
+        Err(error)
+            if error
+                .downcast_ref::<RequestRejected>()
+                .is_some_and(|error| error.status == StatusCode::NOT_FOUND) =>
+        {
+            return Ok(None);
+        }
+        response => response?.parse()?,
+    };
+    if view.state == "deleted" {
+        print_note(&format!(
+            "{id} was deleted, so it is unknown which occurrences it ran; the old scheduler may repeat them as misfires"
+        ));
+        return Ok(None);
+    }
+    if view.state == "active" {
+        bail!("{id} is active: pause it first");
+    }
+    if view.running + view.queued > 0 {
+        bail!("{id} has unfinished runs: try again when they have ended");
+    }
+    let has_run = view
+        .totals
+        .iter()
+        .any(|(outcome, count)| *count > 0 && outcome != "skipped_paused");
+    let Some(pause) = view.paused.filter(|_| has_run) else {
+        return Ok(has_run.then_some(view.watermark));
+    };
+    // A run is triggered shortly before it is due, and a pause no longer stops it then.
+    let request = server
+        .get(api_path(["schedules", id, "fires"]))
+        .query("from", Some(pause.since));
+    let request = request.query("to", Some(Time(pause.since.0 + AFTER_PAUSE_MS)));
+    let page: RunHistoryPage = request.await?.parse()?;
+    let ran = page
+        .fires
+        .iter()
+        .filter(|fire| fire.cause == "planned" && ["fired", "late"].contains(&&*fire.outcome));
+    Ok(ran.map(|fire| fire.planned).max().or(Some(pause.since)))
+}
+
+fn statements(
+    schedule: &ImportedSchedule,
+    stored: &StoredTrigger,
+    until: Time,
+    dialect: Dialect,
+) -> Result<Vec<String>> {
+    let Some(from) = schedule.next_fire.filter(|from| *from <= until) else {
+        return Ok(Vec::new());
+    };
+    let plan = plan_of(&schedule.definition)?;
+    let quote = |text: &str| match dialect {
+        Dialect::Mysql => text.replace('\\', "\\\\").replace('\'', "''"),
+        _ => text.replace('\'', "''"),
+    };
+    let key: Vec<String> = stored
+        .key
+        .iter()
+        .map(|(column, value)| format!("{column} = '{}'", quote(value)))
+        .collect();
+    let update = |table: &str, assignments: &str| {
+        format!(
+            "UPDATE {table} SET {assignments} WHERE {};",
+            key.join(" AND ")
+        )
+    };
+    let assignments = match plan.next_after(until) {
+        Some(next) if stored.uses_ticks => format!("{} = {}", stored.column, to_ticks(next)),
+        Some(next) => format!("{} = {}", stored.column, next.0),
+        None => stored.when_finished.to_owned(),
+    };
+    let counted = stored.counter.as_ref().map(|(table, column, before)| {
+        let since = plan.count_between(from, Time(until.0 + 1)).n;
+        update(table, &format!("{column} = {}", before + since as i64))
+    });
+    Ok([update(&stored.table, &assignments)]
+        .into_iter()
+        .chain(counted)
+        .collect())
+}

@@ -1,0 +1,100 @@
+//! The flags for importing from a database.
+
+use clap::{ArgGroup, Args};
+
+use crate::cli::output::print_note;
+use horolog::model::{Span, Time};
+
+/// Options for importing from a database.
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("database").conflicts_with("file"))]
+#[command(next_help_heading = "Database import (requires a build with the sql feature)")]
+#[cfg_attr(not(feature = "sql"), allow(dead_code))] // reason: only a database import reads them
+pub struct DatabaseArgs {
+    /// Import one task per query result row from this database: `postgres://`, `mysql://` or
+    /// `sqlite:`.
+    ///
+    /// Name the columns after the fields of POST /v1/tasks. Objects are JSON, and `url` is short
+    /// for the target. Use ORDER BY so that --state can resume.
+    #[arg(long, value_name = "URL", group = "database", requires = "query")]
+    pub sql: Option<String>,
+    /// Query for --sql.
+    #[arg(long, value_name = "SELECT", requires = "sql")]
+    pub query: Option<String>,
+    /// Import Quartz triggers from this database as schedules.
+    #[arg(long, value_name = "URL", groups = ["database", "scheduler"])]
+    pub quartz: Option<String>,
+    /// With --quartz: the table that defines what each job invokes, such as `sys_job`. Quartz's
+    /// own tables are then optional.
+    #[arg(long, value_name = "TABLE", requires = "quartz")]
+    pub jobs: Option<String>,
+    /// Prefix of the Quartz table names.
+    #[arg(
+        long,
+        value_name = "PREFIX",
+        default_value = "QRTZ_",
+        requires = "quartz"
+    )]
+    pub prefix: String,
+    /// Import XXL-JOB jobs from this database as schedules.
+    #[arg(long, value_name = "URL", groups = ["database", "scheduler"])]
+    pub xxl_job: Option<String>,
+    /// Time zone for schedules and SQL timestamps that have none. Use the zone of the old servers.
+    #[arg(long, value_name = "ZONE")]
+    pub zone: Option<String>,
+    /// URL to call to run the jobs. Without it, jobs run as handlers in programs that embed a node.
+    #[arg(long = "call", value_name = "URL", conflicts_with = "queue")]
+    pub call: Option<String>,
+    /// Queue whose workers run the jobs.
+    #[arg(long, value_name = "QUEUE", conflicts_with = "sql")]
+    pub queue: Option<String>,
+    /// Only show what would be imported, what would change in meaning, and what cannot be imported.
+    #[arg(long, requires = "database")]
+    pub dry_run: bool,
+    /// Only import the jobs of this group, or of this XXL-JOB executor; may be repeated.
+    #[arg(long, value_name = "GROUP", requires = "scheduler")]
+    pub group: Vec<String>,
+    /// Create all schedules in the paused state.
+    #[arg(long, requires = "scheduler")]
+    pub paused: bool,
+    /// Timeout for jobs that have none. Default: the maximum, 15m, or 7d with --queue.
+    #[arg(long, value_name = "DURATION", value_parser = Span::parse, requires = "scheduler")]
+    pub timeout: Option<Span>,
+    /// The old scheduler is stopped: also run the occurrences that have become due since.
+    ///
+    /// Without TIME, each job continues at the next fire time that is stored for it.
+    #[arg(long, value_name = "TIME", value_parser = Time::parse, requires = "scheduler", conflicts_with = "paused")]
+    pub take_over: Option<Option<Time>>,
+    /// Import nothing; print the SQL that makes the old scheduler continue where the imported
+    /// schedules were paused.
+    #[arg(long, requires = "scheduler", conflicts_with_all = ["dry_run", "paused", "take_over", "timeout"])]
+    pub rollback_sql: bool,
+    /// With --jobs: the value of `status` that means paused. Default: 1.
+    #[arg(long, value_name = "CODE", requires = "jobs")]
+    pub paused_code: Option<String>,
+    /// With --jobs: the value of `concurrent` that forbids overlapping runs. Default: 1.
+    #[arg(long, value_name = "CODE", requires = "jobs")]
+    pub no_overlap_code: Option<String>,
+}
+
+impl DatabaseArgs {
+    /// Warns of flags that have no effect on this kind of import, but have always been accepted.
+    pub fn warn_of_unused(&self, reads_file: bool, has_task_files: bool) {
+        let imports_jobs = !reads_file && self.sql.is_none();
+        for (flags, is_unused) in [
+            ("--zone", reads_file && self.zone.is_some()),
+            (
+                "--call and --queue",
+                !imports_jobs && (self.call.is_some() || self.queue.is_some()),
+            ),
+            (
+                "--state and --rejects",
+                (imports_jobs || self.dry_run) && has_task_files,
+            ),
+        ] {
+            if is_unused {
+                print_note(&format!("warning: this import ignores {flags}"));
+            }
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! `horolog queue`: shows queues and workers, sets limits, and pauses and resumes queues.
+
+use anyhow::Result;
+use clap::Subcommand;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::client::{ApiClient, RemoteCommand, api_path};
+use super::output::{cell, print_line, print_rows};
+use horolog::api::response_types::{QueueView, Queues, Workers};
+use horolog::model::{Span, Time};
+
+#[derive(Debug, Subcommand)]
+pub enum QueueCommand {
+    /// Lists the queues with their ready and leased tasks, and what blocks further leases.
+    List,
+    /// Lists the workers that have polled for tasks recently.
+    Workers,
+    /// Shows a queue with its limits.
+    #[command(alias = "show")]
+    Get {
+        /// Queue name.
+        queue: String,
+    },
+    /// Updates the given limits of a queue and keeps the others. `none` removes a limit.
+    #[command(alias = "set")]
+    Update {
+        /// Queue name.
+        queue: String,
+        /// Maximum number of tasks leased to workers at the same time.
+        #[arg(long, value_name = "N")]
+        concurrency: Option<String>,
+        /// Maximum rate at which tasks are leased to workers, such as 500/s, 30/m or 10/h.
+        #[arg(long)]
+        rate: Option<String>,
+        /// Maximum number of due tasks waiting for a worker.
+        #[arg(long, value_name = "N")]
+        waiting: Option<String>,
+        /// Maximum number of concurrent leases per fairness key (such as a tenant).
+        #[arg(long, value_name = "N")]
+        key_concurrency: Option<String>,
+        /// Maximum rate at which tasks are leased to workers, per fairness key (such as a tenant).
+        #[arg(long, value_name = "RATE")]
+        key_rate: Option<String>,
+        /// Maximum number of due tasks waiting per fairness key.
+        #[arg(long, value_name = "N")]
+        key_waiting: Option<String>,
+        /// Whether the tasks of each fairness key run one at a time and in order, across retries.
+        #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+        key_ordered: Option<bool>,
+        /// Whether a task that dies blocks its ordered key until it is retried, replaced or purged.
+        #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+        key_block_on_dead: Option<bool>,
+        /// How long a worker may hold a task before its lease expires, unless the worker extends
+        /// it.
+        #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
+        lease: Option<Span>,
+        /// Relative weight: how often this queue is tried first when a worker polls several queues.
+        #[arg(long, value_name = "N")]
+        weight: Option<u32>,
+    },
+    /// Stops leasing tasks to workers. Existing leases are not affected.
+    Pause {
+        /// Queue name.
+        queue: String,
+        /// Pause only the tasks with this fairness key.
+        #[arg(long)]
+        key: Option<String>,
+        /// Resume automatically at this time.
+        #[arg(long, value_name = "TIME", value_parser = Time::parse)]
+        until: Option<Time>,
+        /// Reason for the pause.
+        #[arg(long)]
+        reason: Option<String>,
+    },
+    /// Resumes leasing tasks to workers.
+    Resume {
+        /// Queue name.
+        queue: String,
+        /// Resume only the tasks with this fairness key.
+        #[arg(long)]
+        key: Option<String>,
+    },
+}
+
+/// A queue with its settings as plain JSON, so that an update preserves settings which this CLI
+/// version does not know.
+#[derive(Deserialize)]
+struct EditableQueue {
+    settings: Value,
+}
+
+/// Converts a limit flag to JSON: a number, a rate, or null for `none`.
+fn limit_to_json(value: &str) -> Value {
+    match (value, value.parse::<u64>()) {
+        ("none", _) => Value::Null,
+        (_, Ok(number)) => number.into(),
+        (text, _) => text.into(),
+    }
+}
+
+/// Runs a `queue` subcommand.
+pub async fn run(args: RemoteCommand<QueueCommand>) -> Result<()> {
+    let server = ApiClient::new(&args.remote)?;
+    let action_path = |queue: &str, verb: &str| api_path(["queues", queue, verb]);
+    let response = match args.verb {
+        QueueCommand::List => return server.get("/v1/queues").await?.print(print_queues),
+        QueueCommand::Workers => return server.get("/v1/workers").await?.print(print_workers),
+        QueueCommand::Get { queue } => server.get(api_path(["queues", &queue])).await?,
+        QueueCommand::Update {
+            queue,
+            concurrency,
+            rate,
+            waiting,
+            key_concurrency,
+            key_rate,
+            key_waiting,
+            key_ordered,
+            key_block_on_dead,
+            lease,
+            weight,
+        } => {
+            let queue_path = api_path(["queues", &queue]);
+            let EditableQueue { mut settings } = server.get(queue_path.clone()).await?.parse()?;
+            let queue_limits = [
+                ("concurrency", concurrency),
+                ("rate", rate),
+                ("waiting", waiting),
+            ];
+            let key_limits = [
+                ("concurrency", key_concurrency),
+                ("rate", key_rate),
+                ("waiting", key_waiting),
+            ];
+            for (name, value) in queue_limits {
+                if let Some(value) = value {
+                    settings[name] = limit_to_json(&value);
+                }
+            }
+            for (name, value) in key_limits {
+                if let Some(value) = value {
+                    settings["per_key"][name] = limit_to_json(&value);
+                }
+            }
+            if let Some(ordered) = key_ordered {
+                settings["per_key"]["ordered"] = json!(ordered);
+            }
+            if let Some(blocks) = key_block_on_dead {
+                settings["per_key"]["block_on_dead"] = json!(blocks);
+            }
+            if let Some(lease) = lease {
+                settings["lease"] = json!(lease);
+            }
+            if let Some(weight) = weight {
+                settings["weight"] = json!(weight);
+            }
+            for pause in ["paused", "paused_keys"] {
+                settings.as_object_mut().map(|fields| fields.remove(pause));
+            }
+            server
+                .request(http::Method::PUT, queue_path)
+                .json(&settings)
+                .await?
+        }
+        QueueCommand::Pause {
+            queue,
+            key,
+            until,
+            reason,
+        } => {
+            let body = json!({ "key": key, "until": until, "reason": reason });
+            server
+                .post(action_path(&queue, "pause"))
+                .json(&body)
+                .await?
+        }
+        QueueCommand::Resume { queue, key } => {
+            server
+                .post(action_path(&queue, "resume"))
+                .json(&json!({ "key": key }))
+                .await?
+        }
+    };
+    response.print(print_queue)
+}
+
+fn print_queue(queue: &QueueView) {
+    let (name, ready, leased) = (cell(&queue.queue), queue.ready, queue.leased);
+    print_line(&format!("{name}: {ready} ready, {leased} leased"));
+    print_line(&format!("{:#}", json!(queue.settings)));
+}
+
+fn print_queues(list: &Queues) {
+    print_rows(
+        &list.queues,
+        &[
+            ("queue", |queue| cell(&queue.queue)),
+            ("ready", |queue| cell(&queue.ready)),
+            ("leased", |queue| cell(&queue.leased)),
+            ("oldest_at", |queue| cell(&queue.oldest_at)),
+            ("waiting_workers", |queue| cell(&queue.waiting_workers)),
+            ("blocked_by", |queue| cell(&queue.held_by)),
+        ],
+    );
+}
+
+fn print_workers(list: &Workers) {
+    print_rows(
+        &list.workers,
+        &[
+            ("worker", |worker| cell(&worker.worker)),
+            ("queues", |worker| cell(&worker.queues)),
+            ("leased", |worker| cell(&worker.leased)),
+            ("seen_at", |worker| cell(&worker.seen_at)),
+        ],
+    );
+}

@@ -1,0 +1,64 @@
+//! Prints a schedule, its versions, and the forecast of all schedules.
+
+use crate::cli::output::{cell, plural, print_fields, print_note, print_rows};
+use horolog::api::response_types::{PeaksView, ScheduleView, VersionList};
+
+/// Prints a schedule, one field per line.
+pub fn print_schedule(schedule: &ScheduleView) {
+    let definition = &schedule.definition;
+    let plan = definition.plan_spec();
+    let mut fields = vec![
+        ("id", cell(&definition.id)),
+        ("description", cell(&definition.description())),
+        ("version", cell(&definition.version)),
+        ("state", cell(&schedule.state)),
+        ("paused", cell(&schedule.paused)),
+        ("crons", cell(&plan.crons)),
+        ("every", cell(&plan.every)),
+        ("fixed_delay", cell(&definition.fixed_delay())),
+        ("at", cell(&plan.at)),
+        ("zone", cell(&plan.zone)),
+        ("calendars", cell(&definition.calendars())),
+        ("next", cell(&schedule.next)),
+        ("next_local", cell(&schedule.next_local)),
+        ("notes", cell(&schedule.notes)),
+        ("problem", cell(&schedule.problem)),
+        ("target", cell(&definition.target)),
+        ("labels", cell(&definition.labels)),
+        ("overlap", cell(&definition.overlap)),
+        ("catch_up", cell(&definition.catch_up)),
+        ("running", cell(&schedule.running)),
+        ("queued", cell(&schedule.queued)),
+        ("totals", cell(&schedule.totals)),
+        ("changed_at", cell(&schedule.changed_at)),
+        ("changed_by", cell(&schedule.changed_by)),
+    ];
+    fields.retain(|(_, value)| value != "[]" && value != "{}");
+    print_fields(12, &fields);
+}
+
+pub fn print_versions(list: &VersionList) {
+    print_rows(
+        &list.versions,
+        &[
+            ("version", |version| cell(&version.version)),
+            ("at", |version| cell(&version.at)),
+            ("by", |version| cell(&version.by)),
+            ("changed", |version| cell(&version.changed)),
+            ("why", |version| cell(&version.why)),
+            ("occurrences", |version| cell(&version.occurrences)),
+        ],
+    );
+}
+
+pub fn print_forecast(forecast: &PeaksView) {
+    print_rows(
+        &forecast.busiest,
+        &[
+            ("second", |(second, _)| cell(second)),
+            ("occurrences", |(_, count)| cell(count)),
+        ],
+    );
+    let (count, until) = (plural(forecast.occurrences, "occurrence"), forecast.until);
+    print_note(&format!("{count} until {until}"));
+}
