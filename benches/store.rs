@@ -34,7 +34,8 @@ fn key(n: u64) -> Key {
 }
 
 fn submit(n: u64) -> LogEvent {
-    let (order, token) = (random(n, 1), random(n, 2));
+    let order = random(n, 1);
+    let token = random(n, 2);
     let body = format!(
         r#"{{"event":"order.timeout","order":"{order}","token":"{token}","amount":{},"currency":"EUR","reason":"not paid within the payment window"}}"#,
         n % 99_999
@@ -52,10 +53,8 @@ fn submit(n: u64) -> LogEvent {
         placement: None,
         next: Default::default(),
     };
-    let (spec, when) = (
-        spec.encode(),
-        When::At(Time(START.0 + scatter(n) % SPREAD_MS)),
-    );
+    let spec = spec.encode();
+    let when = When::At(Time(START.0 + scatter(n) % SPREAD_MS));
     LogEvent::from(Submit {
         key: key(n),
         when,
@@ -87,7 +86,8 @@ fn purge(max: u32) -> LogEvent {
 /// Applies `events`, `per_entry` at a time, and writes a checkpoint. Returns the time for both,
 /// without the time to generate the events.
 fn write(state: &mut State, events: impl Iterator<Item = LogEvent>, per_entry: usize) -> Duration {
-    let (mut events, mut elapsed) = (events.peekable(), Duration::ZERO);
+    let mut events = events.peekable();
+    let mut elapsed = Duration::ZERO;
     while events.peek().is_some() {
         let batch = LogBatch {
             stamp: START,

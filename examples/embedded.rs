@@ -20,15 +20,18 @@ fn handlers() -> Result<Handlers, RegisterError> {
     Handlers::default()
         // demoTask.demoMethod("a", 'b', true, 2L, 3D, 4)
         .handler("demoTask.demoMethod", |call| async move {
-            let (first, second): (&str, &str) = (call.argument(0)?, call.argument(1)?);
+            let first: &str = call.argument(0)?;
+            let second: &str = call.argument(1)?;
             let flag: bool = call.argument(2)?;
-            let (long, double, int): (i64, f64, i32) =
-                (call.argument(3)?, call.argument(4)?, call.argument(5)?);
+            let long: i64 = call.argument(3)?;
+            let double: f64 = call.argument(4)?;
+            let int: i32 = call.argument(5)?;
             Ok(format!("{first} {second} {flag} {long} {double:?} {int}"))
         })?
         // stock.take("nails", 3): fails on the first attempt.
         .handler("stock.take", |call| async move {
-            let (article, count): (&str, i64) = (call.argument(0)?, call.argument(1)?);
+            let article: &str = call.argument(0)?;
+            let count: i64 = call.argument(1)?;
             match (count, call.attempt) {
                 (..=0, _) => Err(HandlerError::Final(format!("{count} {article} are none"))),
                 (_, 1) => Err(HandlerError::Retry("the warehouse does not answer".into())),

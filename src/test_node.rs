@@ -53,7 +53,8 @@ impl LossyExecutor {
 
 impl ExecutorHooks for LossyExecutor {
     fn on_changes(&self, changes: &[Change]) {
-        let (mut held, drop_every) = (self.held.lock().unwrap(), *self.drop_every.lock().unwrap());
+        let mut held = self.held.lock().unwrap();
+        let drop_every = *self.drop_every.lock().unwrap();
         for change in changes {
             match *change {
                 Change::Triggered { seq, fence, .. } => {

@@ -114,7 +114,8 @@ fn repository_has_one_package() {
     let mut found = Vec::new();
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(&folder).unwrap().map(Result::unwrap) {
-            let (path, name) = (entry.path(), entry.file_name());
+            let path = entry.path();
+            let name = entry.file_name();
             let own = ["target", "node_modules"]
                 .iter()
                 .all(|other| name != *other);
@@ -138,7 +139,8 @@ fn package_contains_only_build_inputs() {
         .output()
         .unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
-    let (files, err) = (text(listed.stdout), text(listed.stderr));
+    let files = text(listed.stdout);
+    let err = text(listed.stderr);
     assert!(listed.status.success(), "{err}");
     let tops: BTreeSet<&str> = files
         .lines()

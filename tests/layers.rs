@@ -240,10 +240,8 @@ fn submodule_violations(layer: &str, submodules: &[&str], file: &str, source: &s
     let Some(own) = rank(submodule) else {
         return Vec::new();
     };
-    let (root, up) = (
-        format!("crate::{layer}::"),
-        "super::".repeat(module.split('/').count()),
-    );
+    let root = format!("crate::{layer}::");
+    let up = "super::".repeat(module.split('/').count());
     let code_only = without_inline_tests(source);
     let mut found = Vec::new();
     for (n, line) in code_only.lines().enumerate() {
@@ -275,7 +273,8 @@ fn expand_paths<'a>(prefix: &str, text: &'a str, paths: &mut Vec<String>) -> &'a
         return &rest.trim_start()[1..];
     }
     let word = first_word(text);
-    let (path, rest) = (format!("{prefix}{word}"), &text[word.len()..]);
+    let path = format!("{prefix}{word}");
+    let rest = &text[word.len()..];
     match rest.strip_prefix("::") {
         Some(rest) => expand_paths(&format!("{path}::"), rest, paths),
         None => {
@@ -364,9 +363,10 @@ fn collect_sources(dir: &Path, out: &mut Vec<PathBuf>) {
 /// Returns the paths of the modules that `source` declares under `#[cfg(test)]`.
 fn test_files(path: &Path, source: &str) -> Vec<PathBuf> {
     let stem = path.file_stem().unwrap();
-    let dir = match stem == "mod" || stem == "lib" {
-        true => path.parent().unwrap().to_path_buf(),
-        false => path.with_extension(""),
+    let dir = if stem == "mod" || stem == "lib" {
+        path.parent().unwrap().to_path_buf()
+    } else {
+        path.with_extension("")
     };
     let lines: Vec<&str> = source.lines().collect();
     let declared = lines
@@ -552,7 +552,8 @@ fn detects_submodule_violations() {
         ),
         ("leader/mod.rs", "use super::{"),
     ] {
-        let (message, location) = (one(file, line), format!("src/raft/{file}:1: "));
+        let message = one(file, line);
+        let location = format!("src/raft/{file}:1: ");
         assert!(
             message.starts_with(&location),
             "{file}: {line} → {message:?}"

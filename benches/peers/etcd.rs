@@ -64,7 +64,9 @@ fn members(count: usize) -> Vec<Server> {
         .map(|(n, peer)| format!("{n}={peer}"));
     let cluster = named.collect::<Vec<_>>().join(",");
     let member = |(n, peer): (usize, &String)| {
-        let (port, peer, cluster) = (free_port(), peer.clone(), cluster.clone());
+        let port = free_port();
+        let peer = peer.clone();
+        let cluster = cluster.clone();
         let dir = TempDir::with_prefix("horolog-etcd-").unwrap();
         Server::new(port, dir, move |dir| {
             let mut command = Command::new("etcd");

@@ -85,7 +85,8 @@ impl Product for Horolog {
         executions: &Arc<Executions>,
         workers: &mut JoinSet<Result<()>>,
     ) -> bool {
-        let (receiver, executions) = (self.receiver.clone(), executions.clone());
+        let receiver = self.receiver.clone();
+        let executions = executions.clone();
         workers.spawn(async move {
             let mut connections = JoinSet::new();
             loop {

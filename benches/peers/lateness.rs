@@ -85,14 +85,16 @@ impl Executions {
 
     /// Waits until all expected tasks have run, and returns the histogram of their lateness.
     async fn wait_for_all(&self, tasks: u64) -> Result<LatencyHistogram> {
-        let (mut before, mut since) = (0, Instant::now());
+        let mut before = 0;
+        let mut since = Instant::now();
         loop {
             let now = self.lock().tasks;
             if now == tasks {
                 break;
             }
             if now > before {
-                (before, since) = (now, Instant::now());
+                before = now;
+                since = Instant::now();
             }
             ensure!(
                 since.elapsed() < STALL_TIMEOUT,
@@ -116,7 +118,8 @@ pub async fn measure_lateness(
     let tasks = RATE * duration.as_secs();
     let all = source.take(tasks, Due::At(now_ms()));
     executions.expect(all.first, tasks);
-    let (begin, cpu_before) = (Instant::now(), cpu_time());
+    let begin = Instant::now();
+    let cpu_before = cpu_time();
     submit_load::paced(product, RATE, all, DELAY).await?;
     let late = executions.wait_for_all(tasks).await?;
     Ok(Measurement {
@@ -144,7 +147,8 @@ pub async fn measure_burst(
     let left = due_ms.saturating_sub(now_ms());
     ensure!(left > 0, "{tasks} tasks were not submitted within {lead:?}");
     tokio::time::sleep(Duration::from_millis(left)).await;
-    let (begin, cpu_before) = (Instant::now(), cpu_time());
+    let begin = Instant::now();
+    let cpu_before = cpu_time();
     let late = executions.wait_for_all(tasks).await?;
     Ok(Measurement {
         tasks,

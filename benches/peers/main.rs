@@ -106,9 +106,10 @@ struct Options {
 impl Options {
     fn selects(&self, entry: &Contender) -> bool {
         let nodes = if entry.replicated { "3" } else { "1" };
-        let product = match entry.reference {
-            true => self.compare.is_some(),
-            false => self.only.is_empty() || self.only.contains(&entry.kind),
+        let product = if entry.reference {
+            self.compare.is_some()
+        } else {
+            self.only.is_empty() || self.only.contains(&entry.kind)
         };
         product && self.nodes.as_ref().is_none_or(|only| only == nodes)
     }
@@ -190,10 +191,12 @@ async fn measure_product(
     let timeout = options.duration() + TIMEOUT_MARGIN;
     let mut source = TaskSource::new(options.workload);
     if options.prefill > 0 {
-        let (begin, tasks) = (Instant::now(), source.backlog(options.prefill));
+        let begin = Instant::now();
+        let tasks = source.backlog(options.prefill);
         let timeout = TIMEOUT_MARGIN + Duration::from_secs(options.prefill / PREFILL_RATE_MIN);
         with_timeout(timeout, submit_load::fill(product, tasks)).await?;
-        let (name, seconds) = (entry.name, begin.elapsed().as_secs_f64());
+        let name = entry.name;
+        let seconds = begin.elapsed().as_secs_f64();
         eprintln!(
             "round {round}, {name}: stored {} tasks in {seconds:.0} s",
             tasks.count

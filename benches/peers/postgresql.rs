@@ -90,7 +90,8 @@ impl Client for PostgresClient {
     fn submit(&mut self, tasks: TaskBatch) -> BoxFuture<'_, Result<()>> {
         if tasks.count == 1 {
             for task in tasks.tasks() {
-                let (due, label) = (task.due_ms.to_string(), task.label.unwrap_or_default());
+                let due = task.due_ms.to_string();
+                let label = task.label.unwrap_or_default();
                 self.session
                     .execute(&[&task.id, &due, &label, &task.payload]);
             }
@@ -98,7 +99,9 @@ impl Client for PostgresClient {
             self.session.message(b'Q', b"COPY tasks FROM STDIN\0");
             let mut rows = Vec::new();
             for task in tasks.tasks() {
-                let (id, due, payload) = (task.id, task.due_ms, task.payload);
+                let id = task.id;
+                let due = task.due_ms;
+                let payload = task.payload;
                 let label = task.label.as_deref().unwrap_or("\\N");
                 let _ = writeln!(rows, "{id}\t{due}\t{label}\t{payload}"); // Writing to a `Vec` cannot fail.
             }
@@ -184,7 +187,8 @@ impl Session {
     /// Sends the buffered messages and reads until `ReadyForQuery`.
     async fn round_trip(&mut self) -> Result<Vec<String>> {
         self.0.send().await?;
-        let (mut columns, mut error) = (Vec::new(), None);
+        let mut columns = Vec::new();
+        let mut error = None;
         loop {
             match next_message(&mut self.0.input) {
                 Some((b'Z', _)) => break,

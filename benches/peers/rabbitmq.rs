@@ -122,7 +122,9 @@ pub async fn start() -> Result<Option<impl Product>> {
 
 fn servers() -> (Server, Server) {
     let folder = || TempDir::with_prefix("horolog-rabbitmq-").unwrap();
-    let (epmd_port, port, dist_port) = (free_port(), free_port(), free_port());
+    let epmd_port = free_port();
+    let port = free_port();
+    let dist_port = free_port();
     let epmd = Server::new(epmd_port, folder(), move |_| {
         let mut command = Command::new("epmd");
         command.args(["-address", "127.0.0.1", "-port", &epmd_port.to_string()]);

@@ -112,7 +112,9 @@ struct RedisClient {
 
 impl Client for RedisClient {
     fn submit(&mut self, tasks: TaskBatch) -> BoxFuture<'_, Result<()>> {
-        let (mut records, mut due, mut labels) = (Vec::new(), Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut due = Vec::new();
+        let mut labels = Vec::new();
         for task in tasks.tasks() {
             if let Some(label) = &task.label {
                 labels.extend(["0".to_owned(), format!("{label}:{}", task.id)]);
@@ -177,7 +179,8 @@ async fn commit(
     writes: &[(&str, &str, Vec<String>)],
     wait: bool,
 ) -> Result<Vec<String>> {
-    let (out, mut queued) = (&mut connection.out, 0);
+    let out = &mut connection.out;
+    let mut queued = 0;
     command(out, &["MULTI"]);
     for (name, key, arguments) in writes.iter().filter(|write| !write.2.is_empty()) {
         write_array_header(out, 2 + arguments.len());
@@ -231,7 +234,8 @@ fn write_bulk_string(out: &mut Vec<u8>, text: &str) {
 /// Reads the next reply: a single value, or the elements of an array.
 async fn read_reply(connection: &mut BufferedConnection) -> Result<Vec<String>> {
     loop {
-        let (mut end, mut texts) = (0, Vec::new());
+        let mut end = 0;
+        let mut texts = Vec::new();
         if parse_reply(&connection.input, &mut end, &mut texts)? {
             let text = |range| String::from_utf8_lossy(&connection.input[range]).into_owned();
             let texts = texts.into_iter().map(text).collect();

@@ -174,7 +174,8 @@ impl Report {
         round: u32,
         reason: &anyhow::Error,
     ) -> Result<()> {
-        let (product, reason) = (entry.name, format!("{reason:#}"));
+        let product = entry.name;
+        let reason = format!("{reason:#}");
         eprintln!("round {round}, {product} failed and is skipped from now on: {reason}");
         let line = json!({ "round": round, "product": product, "failed": reason });
         writeln!(self.file, "{line}")?;

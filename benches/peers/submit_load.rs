@@ -84,7 +84,8 @@ pub async fn closed_loop(
     let clients = connect(product, connections).await?;
     let backlog = source.backlog(0);
     let next = Arc::new(AtomicU64::new(backlog.first));
-    let (begin, cpu_before) = (Instant::now(), cpu_time());
+    let begin = Instant::now();
+    let cpu_before = cpu_time();
     let from = begin + duration / WARM_UP_DIVISOR;
     let to = from + duration;
     let mut loops = JoinSet::new();

@@ -105,7 +105,8 @@ mod tests {
                 ("e_seconds", "Ages", gauges(none)),
             ]
         };
-        let (mut registry, mut output) = (Registry::default(), String::new());
+        let mut registry = Registry::default();
+        let mut output = String::new();
         register(&mut registry, Box::new(list));
         text::encode(&mut output, &registry).unwrap();
         let samples: Vec<&str> = output

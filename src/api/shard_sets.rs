@@ -151,9 +151,10 @@ impl PopRequest {
             limit: params.limit()?,
             after: params.get("cursor").map(from_cursor).transpose()?,
         };
-        match request.after.is_some() && request.shard.is_none() {
-            true => Err(Problem::invalid("`cursor` requires `shard`")),
-            false => Ok(request),
+        if request.after.is_some() && request.shard.is_none() {
+            Err(Problem::invalid("`cursor` requires `shard`"))
+        } else {
+            Ok(request)
         }
     }
 }
@@ -241,7 +242,8 @@ impl Api {
                 }
             }
         };
-        let (mut tasks, mut next) = (Vec::new(), request.after);
+        let mut tasks = Vec::new();
+        let mut next = request.after;
         if let Some(shard) = shard {
             let filter = TaskFilter {
                 shard: Some((Shard(shard), fill.total)),

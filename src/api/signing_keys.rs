@@ -119,15 +119,14 @@ pub async fn create(
     };
     let add = |keys: &mut Vec<Key>| {
         let now = api.clock.wall();
-        let (id, expiry) = (
-            secret.fingerprint(),
-            request.retire.map(|span| now.plus(span)),
-        );
+        let id = secret.fingerprint();
+        let expiry = request.retire.map(|span| now.plus(span));
         for key in keys.iter_mut() {
-            match key.id == id {
-                true => key.ends = None,
+            if key.id == id {
+                key.ends = None;
+            } else {
                 // Give each older signing key the requested expiry, unless it already expires earlier.
-                false => key.ends = key.ends.into_iter().chain(expiry).min(),
+                key.ends = key.ends.into_iter().chain(expiry).min();
             }
         }
         keys.retain(|key| key.is_active(now));

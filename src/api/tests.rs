@@ -36,9 +36,12 @@ fn api(settings: ApiSettings) -> Api {
         clock: Arc::new(FixedClock),
         settings,
         metrics: Arc::new(Registry::default()),
-        check_target: Arc::new(|url| match url.to_string().contains("169.254.") {
-            true => Err("callbacks.allow does not name this address".into()),
-            false => Ok(()),
+        check_target: Arc::new(|url| {
+            if url.to_string().contains("169.254.") {
+                Err("callbacks.allow does not name this address".into())
+            } else {
+                Ok(())
+            }
         }),
         new_id: Arc::new(|| "0190".into()),
         targets: Arc::new(Vec::new),

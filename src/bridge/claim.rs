@@ -124,7 +124,8 @@ impl BridgeClaim {
         if self.status.error.is_none() && self.status.lag == lag {
             return Ok(());
         }
-        (self.status.error, self.status.lag) = (None, lag);
+        self.status.error = None;
+        self.status.lag = lag;
         self.save_status().await
     }
 

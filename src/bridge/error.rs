@@ -284,9 +284,10 @@ pub enum SqlError {
 impl From<sqlx::Error> for SqlError {
     fn from(error: sqlx::Error) -> SqlError {
         // The driver advises a Cargo feature that this crate leaves out on purpose.
-        match error.to_string().contains("mysql-rsa") {
-            true => SqlError::MysqlNeedsTls,
-            false => SqlError::Database(error),
+        if error.to_string().contains("mysql-rsa") {
+            SqlError::MysqlNeedsTls
+        } else {
+            SqlError::Database(error)
         }
     }
 }

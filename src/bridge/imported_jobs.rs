@@ -21,11 +21,10 @@ pub fn imported_schedule_id(group: &str, name: &str) -> String {
 fn imported_group(group: &str) -> String {
     // A schedule id is split at its first dot, so dots within the group are escaped too.
     let escaped = to_id_within(group.as_bytes(), usize::MAX).replace('.', "~2e");
-    match escaped.len() <= APP_BYTES_MAX {
-        true => escaped,
-        false => {
-            to_id_within(group.replace('.', "\0").as_bytes(), APP_BYTES_MAX).replace("~00", "~2e")
-        }
+    if escaped.len() <= APP_BYTES_MAX {
+        escaped
+    } else {
+        to_id_within(group.replace('.', "\0").as_bytes(), APP_BYTES_MAX).replace("~00", "~2e")
     }
 }
 
@@ -50,8 +49,10 @@ pub(super) fn find_schedule(
         return Ok(Ok(job.to_owned()));
     }
     let (group, name) = job.split_once('.').unwrap_or_default();
-    let (group, label) = (imported_group(group), (NAME_LABEL, name_label(name)));
-    let (mut ids, mut after) = (Vec::new(), None);
+    let group = imported_group(group);
+    let label = (NAME_LABEL, name_label(name));
+    let mut ids = Vec::new();
+    let mut after = None;
     let has_name = |id: &str, listing: &Listing<'_>| {
         listing.labels.contains(&label) && !listing.deleted && split_schedule_id(id).0 == group
     };

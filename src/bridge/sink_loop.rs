@@ -35,7 +35,8 @@ pub async fn run<S: Sink>(
 ) -> Result<(), StopReason> {
     let cluster = claim.context.cluster.clone();
     let feed = cluster.feed().ok_or(ConfigError::FeedDisabled)?;
-    let (filter, id) = (selection.feed_filter()?, format!("{:032x}", cluster.id()));
+    let filter = selection.feed_filter()?;
+    let id = format!("{:032x}", cluster.id());
     let tasks = TaskFilter {
         app: selection.app.clone(),
         labels: selection.labels.clone().into_iter().collect(),
@@ -51,7 +52,9 @@ pub async fn run<S: Sink>(
     if claim.status.paused.is_some() {
         return Ok(());
     }
-    let (mut saved, mut saved_at, mut has_unsaved) = (after, claim.context.clock.steady(), false);
+    let mut saved = after;
+    let mut saved_at = claim.context.clock.steady();
+    let mut has_unsaved = false;
     loop {
         let batch = cluster
             .follow(after)
@@ -105,7 +108,8 @@ pub async fn run<S: Sink>(
         if has_unsaved && save_is_due || after.index() > saved.index() + IDLE_SAVE_ENTRIES {
             has_unsaved = false;
             save_offset(claim, feed, after).await?;
-            (saved, saved_at) = (after, claim.context.clock.steady());
+            saved = after;
+            saved_at = claim.context.clock.steady();
         } else if caught_up {
             // Wait for more events. If some were sent since the offset was last saved, limit the
             // wait, so that the offset is saved soon even if no more arrive.

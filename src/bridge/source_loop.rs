@@ -100,7 +100,8 @@ pub async fn run<S: Source>(
             .extend(offsets.filter(|(name, _)| !name.is_empty()));
         status.passed += passed;
         status.rejected += letters.len() as u64;
-        (status.lag, status.error) = (source.lag(), None);
+        status.lag = source.lag();
+        status.error = None;
         claim.save_status().await?;
         if !S::DELETES_RECORDS {
             source.commit(claim).await?;
@@ -118,7 +119,8 @@ async fn process<'a, S: Source>(
     options: &SourceOptions,
 ) -> Result<(u64, Vec<DeadLetter<'a>>), StopReason> {
     let cluster_id = format!("{:032x}", claim.context.cluster.id());
-    let (mut results, mut submits) = (Vec::new(), Vec::new());
+    let mut results = Vec::new();
+    let mut submits = Vec::new();
     for record in batch {
         let mut headers = record.data.headers.iter();
         if headers.any(|(name, value)| name == CLUSTER_ID_HEADER && *value == cluster_id.as_bytes())

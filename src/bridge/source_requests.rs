@@ -63,7 +63,8 @@ impl Submit {
             && let Ok(reencoded) = serde_json::from_str::<Value>(&self.body)
         {
             // The existing task may be this record's. If so, the old encoding matches it.
-            (self.body, self.result) = (reencoded.to_string(), None);
+            self.body = reencoded.to_string();
+            self.result = None;
         }
     }
 }
@@ -79,7 +80,8 @@ pub async fn submit_tasks(
         .collect();
     let mut progressed_at = Instant::now();
     while submits.iter().any(|submit| submit.result.is_none()) {
-        let (mut body, mut sent) = (Vec::new(), Vec::new());
+        let mut body = Vec::new();
+        let mut sent = Vec::new();
         for submit in submits.iter_mut().filter(|submit| submit.result.is_none()) {
             body.extend_from_slice(submit.body.as_bytes());
             body.push(RECORD_SEPARATOR);
@@ -149,9 +151,10 @@ pub async fn run_job(
         Err(error) => return Ok(Err(error)),
     };
     // An old list message has no identity: two equal messages ask for two runs.
-    let key = match record.id == RecordId::Old && record.data.offset.0.is_empty() {
-        true => format!("{:x}", rand::random::<u128>()),
-        false => blake3::hash(record.identity().as_bytes()).to_string(),
+    let key = if record.id == RecordId::Old && record.data.offset.0.is_empty() {
+        format!("{:x}", rand::random::<u128>())
+    } else {
+        blake3::hash(record.identity().as_bytes()).to_string()
     };
     let mut params = run.params.as_ref().filter(|_| claim.has_new_ids);
     let started = Instant::now();

@@ -49,9 +49,10 @@ impl DayRange {
             last: self.first.last_of_year(),
             ..self
         };
-        match self.first <= self.last {
-            true => vec![self],
-            false => vec![end, start],
+        if self.first <= self.last {
+            vec![self]
+        } else {
+            vec![end, start]
         }
     }
 
@@ -128,13 +129,17 @@ impl FromStr for DayRange {
 
 impl fmt::Display for DayRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let day = |date: Date| match self.is_yearly {
-            true => format!("{:02}-{:02}", date.month(), date.day()),
-            false => date.to_string(),
+        let day = |date: Date| {
+            if self.is_yearly {
+                format!("{:02}-{:02}", date.month(), date.day())
+            } else {
+                date.to_string()
+            }
         };
-        match self.is_single_day() {
-            true => f.write_str(&day(self.first)),
-            false => write!(f, "{}{SEPARATOR}{}", day(self.first), day(self.last)),
+        if self.is_single_day() {
+            f.write_str(&day(self.first))
+        } else {
+            write!(f, "{}{SEPARATOR}{}", day(self.first), day(self.last))
         }
     }
 }

@@ -47,10 +47,8 @@ pub struct Difference {
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub fn compare(old: &Plan, new: &Plan, from: Time, until: Time) -> Difference {
-    let (mut old_times, mut new_times) = (
-        occurrences_in(old, from, until),
-        occurrences_in(new, from, until),
-    );
+    let mut old_times = occurrences_in(old, from, until);
+    let mut new_times = occurrences_in(new, from, until);
     let mut difference = Difference {
         from,
         until,
@@ -67,7 +65,8 @@ pub fn compare(old: &Plan, new: &Plan, from: Time, until: Time) -> Difference {
         }
     };
     for step in 0.. {
-        let (old, new) = (old_times.peek().copied(), new_times.peek().copied());
+        let old = old_times.peek().copied();
+        let new = new_times.peek().copied();
         let order = match (old, new) {
             (None, None) => break,
             (Some(old), Some(new)) => old.cmp(&new),

@@ -59,7 +59,8 @@ impl PeakCounter {
     /// Shortens the range if the batch has more than [`OCCURRENCES_ENUMERATED_MAX`] occurrences in
     /// it.
     pub(crate) fn add<'a>(&mut self, plans: impl IntoIterator<Item = &'a Plan>) {
-        let (from, until) = (self.from, self.until);
+        let from = self.from;
+        let until = self.until;
         let mut heap: BinaryHeap<Reverse<(Time, usize)>> = BinaryHeap::new();
         let mut cursors: Vec<(&Plan, Occurrences<'a>)> = Vec::new();
         for plan in plans {

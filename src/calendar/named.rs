@@ -169,7 +169,8 @@ impl Calendar {
         if let Some(freeze) = self.freezes.iter().find(contains) {
             return Some(freeze.to.0 as i64);
         }
-        let (schedule_zone, zone) = (zone, self.zone_or(zone));
+        let schedule_zone = zone;
+        let zone = self.zone_or(zone);
         let second = at.div_euclid(1_000);
         let local = zone.local_time(second);
         if self.dates.contains(local.date()) {
@@ -236,12 +237,14 @@ fn parse_hour_range(text: &str) -> Option<(i64, i64)> {
             let digits = text.len() == 2 && text.bytes().all(|byte| byte.is_ascii_digit());
             digits.then(|| text.parse::<i64>().ok()).flatten()
         };
-        let (hour, minute) = (number(hour)?, number(minute)?);
+        let hour = number(hour)?;
+        let minute = number(minute)?;
         let second = hour * 3_600 + minute * 60;
         (minute < 60 && second <= DAY_SECONDS).then_some(second)
     };
     let (from, to) = text.split_once('-')?;
-    let (from, to) = (second(from)?, second(to)?);
+    let from = second(from)?;
+    let to = second(to)?;
     (from != to && from < DAY_SECONDS && (from, to) != (0, DAY_SECONDS)).then_some((from, to))
 }
 
@@ -273,7 +276,8 @@ impl CalendarsSpec {
     /// # Errors
     /// The list is empty, is too long or contains a duplicate.
     pub(super) fn validated(self) -> Result<CalendarsSpec, PlanError> {
-        let (count, allowed) = (self.except.len(), CALENDARS_OBSERVED_MAX);
+        let count = self.except.len();
+        let allowed = CALENDARS_OBSERVED_MAX;
         if !(1..=allowed).contains(&count) {
             let allowed = format!("the names of 1 to {allowed} calendars");
             return Err(PlanError::invalid("calendars.except", count, allowed));

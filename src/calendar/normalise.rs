@@ -97,9 +97,10 @@ pub(crate) fn normalise_for_storage(
             }
         }
         let normalised = normalise_expression(text);
-        texts.push(match normalised == *text {
-            true => normalised,
-            false => normalised.split_whitespace().collect::<Vec<_>>().join(" "),
+        texts.push(if normalised == *text {
+            normalised
+        } else {
+            normalised.split_whitespace().collect::<Vec<_>>().join(" ")
         });
     }
     let zone = zone.map(|(source_path, name)| {
@@ -110,7 +111,8 @@ pub(crate) fn normalise_for_storage(
 
 /// Returns whether two zone names refer to the same zone or the same fixed offset.
 fn is_same_zone(json_path: &str, one: &str, other: &str) -> Result<bool, PlanError> {
-    let (one, other) = (Zone::parse(json_path, one)?, Zone::parse("zone", other)?);
+    let one = Zone::parse(json_path, one)?;
+    let other = Zone::parse("zone", other)?;
     Ok(one.name == other.name
         || one.fixed_offset().is_some() && one.fixed_offset() == other.fixed_offset())
 }

@@ -396,9 +396,10 @@ impl Plan {
             let candidate = cron
                 .at_or_after(low, &self.exclusions)
                 .map(|local| local - period.offset);
-            let end = match self.dst.overlap == OverlapRule::Last {
-                true => period.end - self.zone.repeated_after(&period),
-                false => period.end,
+            let end = if self.dst.overlap == OverlapRule::Last {
+                period.end - self.zone.repeated_after(&period)
+            } else {
+                period.end
             };
             if let Some(at) = candidate.filter(|at| *at < end) {
                 return Some(at);

@@ -12,7 +12,8 @@ use crate::model::limits::CALENDAR_WARNING_LEAD;
 impl Calendar {
     /// Returns a warning if the calendar runs out soon after `now`, or has run out.
     pub(crate) fn expiry_warning(&self, name: &str, now: Time) -> Option<String> {
-        let (day, end) = (self.runs_out_on()?, self.runs_out_at()?);
+        let day = self.runs_out_on()?;
+        let end = self.runs_out_at()?;
         let verb = if end > now { "runs" } else { "ran" };
         (end.since(now) <= CALENDAR_WARNING_LEAD).then(|| {
             format!(

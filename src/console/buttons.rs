@@ -111,9 +111,10 @@ pub async fn execute(Submission { visitor, fields }: Submission) -> Response {
             Err(failure) => failure_page(&visitor, back, &[failure], None),
         };
     };
-    match failures.is_empty() {
-        true => Redirect::to(&report.append_to(back)).into_response(),
-        false => failure_page(&visitor, back, &failures, Some(&report)),
+    if failures.is_empty() {
+        Redirect::to(&report.append_to(back)).into_response()
+    } else {
+        failure_page(&visitor, back, &failures, Some(&report))
     }
 }
 

@@ -54,7 +54,8 @@ impl AttemptSlot {
 
 impl Drop for AttemptSlot {
     fn drop(&mut self) {
-        let (wall, monotonic) = (self.inner.clock.wall(), self.inner.clock.steady());
+        let wall = self.inner.clock.wall();
+        let monotonic = self.inner.clock.steady();
         let mut core = self.inner.lock();
         for node in self.choice.nodes() {
             core.outbound.remove(*node);
@@ -105,7 +106,8 @@ impl Inner {
         let wall = Time(wall_us / 1000);
         let routing = self.routing(&prepared);
         let (decision, waited_for, lease_expiry, has_detour) = {
-            let (key, reference) = (&prepared.key, prepared.reference);
+            let key = &prepared.key;
+            let reference = prepared.reference;
             let monotonic = self.clock.steady();
             let mut core = self.lock();
             let waited_for = core.wait_reason(key, reference);
@@ -126,7 +128,8 @@ impl Inner {
             StartDecision::Deferred => return self.timer.wake(),
         }
         self.attempt_started.notify_one();
-        let (start, level) = ((wall, waited_for), prepared.dispatch.level);
+        let start = (wall, waited_for);
+        let level = prepared.dispatch.level;
         let key = prepared.key.clone();
         let route = Route {
             inner: self,

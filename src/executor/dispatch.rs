@@ -92,17 +92,12 @@ impl Inner {
             for (found, permit) in found.into_iter().zip(permits) {
                 match found {
                     Ok(prepared) => {
-                        let placed = match runs_locally(&prepared.reference) {
-                            true => Some(self.with_slot(prepared, NodeChoice::Local, Some(permit))),
-                            false => {
-                                is_last = false;
-                                let mut core = self.lock();
-                                self.place_attempt(
-                                    &mut core,
-                                    (prepared, Some(permit)),
-                                    view.as_ref(),
-                                )
-                            }
+                        let placed = if runs_locally(&prepared.reference) {
+                            Some(self.with_slot(prepared, NodeChoice::Local, Some(permit)))
+                        } else {
+                            is_last = false;
+                            let mut core = self.lock();
+                            self.place_attempt(&mut core, (prepared, Some(permit)), view.as_ref())
                         };
                         if let Some((prepared, slot)) = placed {
                             self.spawn(prepared, slot);
@@ -139,9 +134,10 @@ impl Inner {
         let missing: Vec<LookupRequest> = missing
             .map(|((key, r, _), _)| (Some(key.clone()), *r))
             .collect();
-        let mut read = match missing.is_empty() {
-            true => Vec::new().into_iter(),
-            false => self.prepare(missing).into_iter(),
+        let mut read = if missing.is_empty() {
+            Vec::new().into_iter()
+        } else {
+            self.prepare(missing).into_iter()
         };
         let complete =
             |((key, reference, _), cached): (_, Option<Box<PreparedAttempt>>)| match cached {
@@ -178,14 +174,16 @@ impl Inner {
         (mut prepared, permit): (Box<PreparedAttempt>, Option<DeliveryPermit>),
         view: Option<&LiveNodes>,
     ) -> Option<(Box<PreparedAttempt>, AttemptSlot)> {
-        let (wall, monotonic) = (self.clock.wall(), self.clock.steady());
+        let wall = self.clock.wall();
+        let monotonic = self.clock.steady();
         let is_anywhere =
             *self.placement(&prepared) == Placement::Owner && prepared.handler().is_none();
         prepared.reference.offloadable = is_anywhere;
         // Returns the attempt with a permit, or queues it.
         let acquire =
             |core: &mut Core, prepared: Box<PreparedAttempt>, permit: Option<DeliveryPermit>| {
-                let (key, reference) = (&prepared.key, prepared.reference);
+                let key = &prepared.key;
+                let reference = prepared.reference;
                 match permit.or_else(|| core.acquire_or_enqueue(key, reference, monotonic)) {
                     Some(permit) => return Some((prepared, permit)),
                     None if core.is_queued(reference.id) => core.prepared.insert(prepared),
@@ -212,11 +210,12 @@ impl Inner {
             return run_locally(core, prepared, permit);
         }
         let offloadable = prepared.reference.offloadable;
-        let (prepared, permit) = match offloadable {
-            true => (prepared, permit),
+        let (prepared, permit) = if offloadable {
+            (prepared, permit)
+        } else {
             // Acquire a concurrency permit before choosing a node; if none is free, queue the attempt
             // and return. In this order, the node is chosen only once, just before the attempt starts.
-            false => acquire(core, prepared, permit).map(|(prepared, p)| (prepared, Some(p)))?,
+            acquire(core, prepared, permit).map(|(prepared, p)| (prepared, Some(p)))?
         };
         let query = (
             self.placement(&prepared),
@@ -228,7 +227,8 @@ impl Inner {
             NodeChoice::Local => run_locally(core, prepared, permit),
             NodeChoice::Unavailable if offloadable => run_locally(core, prepared, permit),
             NodeChoice::Unavailable if !self.is_past_deadline(prepared.reference) => {
-                let (id, key) = (prepared.reference.id, &prepared.key);
+                let id = prepared.reference.id;
+                let key = &prepared.key;
                 core.attempts.mark_waiting_for_node(id);
                 core.hold_until(id, self.placement_retry_at(prepared.reference));
                 permit.into_iter().for_each(|permit| {
@@ -274,10 +274,12 @@ impl Inner {
         let Some(remote_nodes) = self.remote_nodes.get() else {
             return;
         };
-        let (threshold, wall) = (self.settings.placement_threshold, self.clock.wall());
+        let threshold = self.settings.placement_threshold;
+        let wall = self.clock.wall();
         let is_late;
         {
-            let (mut core, monotonic) = (self.lock(), self.clock.steady());
+            let mut core = self.lock();
+            let monotonic = self.clock.steady();
             let has_backlog = core.flows.queued() > 0 && core.may_start(monotonic);
             if !has_backlog || monotonic < core.outbound.next_offload_at {
                 return;
@@ -292,7 +294,8 @@ impl Inner {
         let view = remote_nodes.cluster_view();
         let mut placed = Vec::new();
         let mut core = self.lock();
-        let (mut offloaded, monotonic) = (Vec::new(), self.clock.steady());
+        let mut offloaded = Vec::new();
+        let monotonic = self.clock.steady();
         let mut candidates = core.flows.offload_candidates(monotonic);
         while offloaded.len() < LOOKUP_BATCH_SIZE {
             let query = (&Placement::Owner, 0, None);

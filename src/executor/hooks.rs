@@ -118,14 +118,12 @@ impl ExecutorHooks for Executor {
         for (n, dispatch) in sample.into_iter().zip(found) {
             // Skip an attempt that has ended in the meantime; it is not lost.
             let Some(dispatch) = dispatch else { continue };
-            let (key, position) = (
-                flow_key(
-                    &dispatch.key.app,
-                    dispatch.endpoint,
-                    &Spec::decode(&dispatch.spec),
-                ),
-                (open[n].at, open[n].seq),
+            let key = flow_key(
+                &dispatch.key.app,
+                dispatch.endpoint,
+                &Spec::decode(&dispatch.spec),
             );
+            let position = (open[n].at, open[n].seq);
             known[n] =
                 core.flows.has_spilled(&key, position) || core.is_tracked(&open[n], monotonic);
         }

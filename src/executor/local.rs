@@ -52,7 +52,8 @@ impl Inner {
         prepared: &PreparedAttempt,
         start: (Time, Wait),
     ) -> Option<LogEvent> {
-        let (dispatch, spec) = (&prepared.dispatch, prepared.spec.as_ref().ok()?);
+        let dispatch = &prepared.dispatch;
+        let spec = prepared.spec.as_ref().ok()?;
         let due = |at: &Time| dispatch.may_expire && start.0 >= *at;
         let at = spec.expires_at.filter(due)?;
         let report = self.outcome_builder(prepared.reference, start);
@@ -70,9 +71,10 @@ impl Inner {
             started,
             // An attempt that passes through the timer again gets a new `released_at`, so measure
             // its wait from the due time instead.
-            queued: match reference.is_requeued || waited_for == Wait::Paused {
-                true => started.since(reference.at),
-                false => started.since(reference.at.max(reference.released_at)),
+            queued: if reference.is_requeued || waited_for == Wait::Paused {
+                started.since(reference.at)
+            } else {
+                started.since(reference.at.max(reference.released_at))
             },
             waited_for,
         }
@@ -148,7 +150,8 @@ impl Inner {
         started: Time,
         connect_timeout: Option<Duration>,
     ) -> Result<InFlightDelivery<'_>, UnusableTarget> {
-        let (dispatch, spec) = (prepared.dispatch, prepared.spec?);
+        let dispatch = prepared.dispatch;
+        let spec = prepared.spec?;
         #[cfg(feature = "otlp")]
         let (spec, span) = match &self.settings.spans {
             Some(spans) => {
@@ -157,8 +160,12 @@ impl Inner {
             }
             None => (spec, None),
         };
-        let (timeout, node, due) = (spec.timeout(), self.settings.node, dispatch.due);
-        let (key, fence, group) = (dispatch.key, dispatch.fence, dispatch.group);
+        let timeout = spec.timeout();
+        let node = self.settings.node;
+        let due = dispatch.due;
+        let key = dispatch.key;
+        let fence = dispatch.fence;
+        let group = dispatch.group;
         let future = match spec.target {
             Target::Http(http) => {
                 let request = DeliveryRequest {

@@ -131,12 +131,13 @@ fn attempt_result(kind: FailureKind) -> AttemptResult {
 /// Returns `None` for anything else.
 pub(super) fn parse_retry_after(value: &str, now: Time) -> Option<Span> {
     let value = value.trim();
-    let delay = match value.bytes().all(|byte| byte.is_ascii_digit()) && !value.is_empty() {
+    let delay = if value.bytes().all(|byte| byte.is_ascii_digit()) && !value.is_empty() {
         // A number that overflows `u64` is capped as well.
-        true => value.parse().map_or(RETRY_AFTER_MAX, |seconds: u64| {
+        value.parse().map_or(RETRY_AFTER_MAX, |seconds: u64| {
             Span(seconds.saturating_mul(1000))
-        }),
-        false => parse_date(value)?.since(now),
+        })
+    } else {
+        parse_date(value)?.since(now)
     };
     Some(delay.min(RETRY_AFTER_MAX))
 }
@@ -175,7 +176,8 @@ impl OutcomeBuilder {
         let mut end = self.end(now);
         end.status = delivery.status;
         end.answer = delivery.body;
-        let ((seq, fence), node) = (self.id, self.node);
+        let (seq, fence) = self.id;
+        let node = self.node;
         match classification {
             Classification::Done => {
                 metrics.count(AttemptResult::Done);

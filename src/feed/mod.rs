@@ -213,10 +213,8 @@ impl Feed {
             }
         }
         events.upto = end;
-        let (has_block, is_full) = (
-            events.unwritten_bytes >= writer::BLOCK_BYTES,
-            events.unwritten_bytes >= UNWRITTEN_BYTES_MAX,
-        );
+        let has_block = events.unwritten_bytes >= writer::BLOCK_BYTES;
+        let is_full = events.unwritten_bytes >= UNWRITTEN_BYTES_MAX;
         drop(events);
         self.0.upto.send_replace(end);
         if has_block {
@@ -314,12 +312,14 @@ impl Feed {
 
 impl FeedIndex {
     fn find(&self, after: FeedPosition) -> Result<FeedLookup, FeedGone> {
-        let after =
-            match bugs::on(Bug::FeedResumeSkips) && after > FeedPosition::new(after.index(), 0) {
-                true => FeedPosition::after_entry(after.index()),
-                false => after,
-            };
-        let (oldest, now) = (self.oldest(), self.upto);
+        let after = if bugs::on(Bug::FeedResumeSkips) && after > FeedPosition::new(after.index(), 0)
+        {
+            FeedPosition::after_entry(after.index())
+        } else {
+            after
+        };
+        let oldest = self.oldest();
+        let now = self.upto;
         if after < oldest {
             return Err(FeedGone { oldest, now });
         }

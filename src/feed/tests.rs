@@ -66,7 +66,8 @@ fn expected_events(entries: std::ops::RangeInclusive<u64>) -> Vec<(FeedPosition,
 
 /// Reads all events after a position.
 fn read_all_after(feed: &Feed, after: FeedPosition) -> Result<Vec<(FeedPosition, News)>, FeedGone> {
-    let (mut events, mut after) = (Vec::new(), after);
+    let mut events = Vec::new();
+    let mut after = after;
     while after < feed.end_position() {
         let page = feed.read(after)?;
         assert!(page.upto > after);
@@ -139,7 +140,8 @@ fn reports_gone_instead_of_skipping_events() {
     // Installing a snapshot moves the state beyond the end of the feed.
     feed.resume_at(4_000);
     let start = FeedPosition::after_entry(4_000);
-    let (oldest, now) = (start, start);
+    let oldest = start;
+    let now = start;
     assert_eq!(gone(&feed, 2_000), FeedGone { oldest, now });
     append_entries(&feed, 4_001..=4_500);
     assert!(read_all_after(&feed, start).unwrap() == expected_events(4_001..=4_500));

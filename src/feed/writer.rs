@@ -160,10 +160,7 @@ impl FeedInner {
     pub(super) fn write(&self, sync: bool) {
         let mut writer = self.writer();
         let written = self.write_blocks(&mut writer, sync);
-        let synced = written.and_then(|()| match sync {
-            true => writer.segments.sync(),
-            false => Ok(()),
-        });
+        let synced = written.and_then(|()| if sync { writer.segments.sync() } else { Ok(()) });
         match synced {
             Ok(()) => writer.failed = false,
             Err(error) => {

@@ -171,11 +171,10 @@ fn remove_logs_except(dir: &Path, kept: Option<EngineKind>) -> Result<(), LogFau
             continue;
         }
         let path = dir.join(file);
-        match path.is_dir() {
-            true => {
-                fs::remove_dir_all(&path).map_err(|e| atomic::io_fault("removing", &path, e))?
-            }
-            false => atomic::remove_if_exists(&path)?,
+        if path.is_dir() {
+            fs::remove_dir_all(&path).map_err(|e| atomic::io_fault("removing", &path, e))?
+        } else {
+            atomic::remove_if_exists(&path)?
         }
     }
     atomic::sync_folder(dir)

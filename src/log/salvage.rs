@@ -53,7 +53,8 @@ impl SalvagedLog {
     /// # Errors
     /// The disk fails.
     pub fn read(&self, from: u64, max_bytes: usize) -> Result<Vec<Entry>, LogFault> {
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         while let Some(engine) = self.engine.as_deref().filter(|_| bytes < max_bytes) {
             match read_entry(engine, from + entries.len() as u64) {
                 Ok(entry) => {

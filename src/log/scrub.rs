@@ -135,9 +135,10 @@ impl LogScrub {
             std::io::ErrorKind::InvalidData => LogFault::corrupt("the log's file", e.to_string()),
             _ => LogFault::io("reading the log's file", e),
         })?;
-        self.phase = match checked < count {
-            true => ScrubPhase::Done,
-            false => ScrubPhase::Blocks(first + checked as u64),
+        self.phase = if checked < count {
+            ScrubPhase::Done
+        } else {
+            ScrubPhase::Blocks(first + checked as u64)
         };
         Ok((checked * BLOCK_BYTES) as u64)
     }

@@ -50,12 +50,13 @@ impl RecordLocation {
     pub fn read(&self) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; self.length as usize];
         self.file.read_exact_at(&mut bytes, self.offset)?;
-        match crc32c::crc32c(&bytes) == self.checksum {
-            true => Ok(bytes),
-            false => Err(io::Error::new(
+        if crc32c::crc32c(&bytes) == self.checksum {
+            Ok(bytes)
+        } else {
+            Err(io::Error::new(
                 io::ErrorKind::InvalidData,
                 "a record does not match its checksum",
-            )),
+            ))
         }
     }
 
@@ -158,7 +159,8 @@ impl Segments {
         };
         for number in &numbers {
             segments.next_number = number + 1;
-            let (path, is_last) = (segments.path(*number), Some(number) == numbers.last());
+            let path = segments.path(*number);
+            let is_last = Some(number) == numbers.last();
             let file = File::options().read(true).write(true).open(&path)?;
             let Some(previous_checksum) = read_file_header(&file, *number)? else {
                 // A missing header is corruption, except in the last file, where a crash can cause
@@ -214,7 +216,8 @@ impl Segments {
     ) -> io::Result<()> {
         let bytes = file.metadata()?.len();
         let file = Arc::new(file);
-        let (mut end, mut records) = (FILE_HEADER_BYTES as u64, 0);
+        let mut end = FILE_HEADER_BYTES as u64;
+        let mut records = 0;
         while end + RECORD_HEADER_BYTES as u64 <= bytes {
             let mut header = [0; RECORD_HEADER_BYTES];
             file.read_exact_at(&mut header, end)?;
@@ -233,7 +236,9 @@ impl Segments {
             if is_last && location.read().is_err() {
                 break;
             }
-            (end, records, self.checksum) = (next, records + 1, checksum);
+            end = next;
+            records = records + 1;
+            self.checksum = checksum;
             locations.push(location);
         }
         self.end = end;
@@ -294,7 +299,8 @@ impl Segments {
             length,
             checksum: payload_checksum,
         };
-        (self.end, self.checksum) = (self.end + needed, checksum);
+        self.end = self.end + needed;
+        self.checksum = checksum;
         Ok(location)
     }
 
@@ -324,7 +330,8 @@ impl Segments {
             records: 0,
         });
         self.next_number += 1;
-        (self.end, self.checksum) = (FILE_HEADER_BYTES as u64, checksum);
+        self.end = FILE_HEADER_BYTES as u64;
+        self.checksum = checksum;
         Ok(())
     }
 

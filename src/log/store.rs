@@ -364,7 +364,8 @@ fn validate_append(next: Option<u64>, entries: &[Entry]) -> Result<(), LogFault>
         (None, None) => return Ok(()),
     };
     for (expected, entry) in (start..).zip(entries) {
-        let (got, bytes) = (entry.at.index, entry.payload.len());
+        let got = entry.at.index;
+        let bytes = entry.payload.len();
         if got != expected {
             return Err(LogFault::NotConsecutive { expected, got });
         }

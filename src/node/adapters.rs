@@ -24,7 +24,8 @@ pub(super) fn state_reader(
     keyring: Arc<Keyring>,
     fault: FaultHandler,
 ) -> StateReader {
-    let (for_dispatch, for_open) = (state.clone(), state.clone());
+    let for_dispatch = state.clone();
+    let for_open = state.clone();
     StateReader {
         dispatch: Box::new(move |ids| {
             for_dispatch.read(|state| {

@@ -21,7 +21,8 @@ pub fn provide(config: &mut Config) {
     let Some((clients, deliveries)) = divide_limit(limit, wanted) else {
         return;
     };
-    (config.limits.connections, config.total) = (clients, deliveries);
+    config.limits.connections = clients;
+    config.total = deliveries;
     tracing::warn!(
         "the open file limit is {limit}, but the settings need {}: accepting {clients} client \
          connections instead of {} and making {deliveries} concurrent deliveries instead of {}; \

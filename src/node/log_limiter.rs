@@ -51,9 +51,10 @@ impl LogRateLimiter {
             suppressed: 0,
         };
         let site = sites.entry(site).or_insert_with(new);
-        let before = match now.duration_since(site.since) >= WINDOW {
-            true => std::mem::replace(site, new()).suppressed,
-            false => 0,
+        let before = if now.duration_since(site.since) >= WINDOW {
+            std::mem::replace(site, new()).suppressed
+        } else {
+            0
         };
         if site.logged.contains(&message) || site.logged.len() >= MAX_DISTINCT_MESSAGES {
             site.suppressed += 1;
@@ -86,7 +87,8 @@ impl<S: Subscriber> Layer<S> for LogRateLimiter {
         if *metadata.level() > Level::WARN || metadata.target() == module_path!() {
             return true;
         }
-        let (mut site, mut content) = (DefaultHasher::new(), EventHasher::default());
+        let mut site = DefaultHasher::new();
+        let mut content = EventHasher::default();
         metadata.callsite().hash(&mut site);
         if metadata.target().starts_with("horolog") {
             event.record(&mut content);
@@ -110,7 +112,9 @@ mod tests {
     #[test]
     #[allow(clippy::disallowed_methods)] // The test needs an arbitrary `Instant` as its start time.
     fn logs_duplicate_once_per_window_with_count() {
-        let (limiter, now, site) = (LogRateLimiter::default(), Instant::now(), 7);
+        let limiter = LogRateLimiter::default();
+        let now = Instant::now();
+        let site = 7;
         assert_eq!(limiter.check(site, 1, now), LogDecision::Log);
         for _ in 0..500 {
             assert_eq!(

@@ -227,7 +227,8 @@ impl Node {
         options: Options,
         supervisor: &Arc<Supervisor>,
     ) -> anyhow::Result<Node> {
-        let (running, fault) = (supervisor.running(), supervisor.fault_handler());
+        let running = supervisor.running();
+        let fault = supervisor.fault_handler();
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
         let handlers = std::mem::take(&mut config.handlers);
         let handlers = bridge::add_targets(&config.targets, handlers);
@@ -282,7 +283,8 @@ impl Node {
         let names = config.api.hosts.clone();
         let router = api::router(shared_api.clone());
         let router = console::with_console(router, clock.clone(), names, api_tls.is_some());
-        let (limits, stop) = (config.limits, stop_server.clone());
+        let limits = config.limits;
+        let stop = stop_server.clone();
         let server = tokio::spawn(essential("the API listener", async move {
             api::serve::serve(listener, router, limits, stop.cancelled_owned()).await;
         }));
@@ -326,7 +328,8 @@ impl Node {
         // it is set only here.
         let _ = cluster.set(member.cluster().clone());
         if let Some(backups) = config.backups {
-            let (cluster, clock) = (member.cluster().clone(), clock.clone());
+            let cluster = member.cluster().clone();
+            let clock = clock.clone();
             let backups = backups.run(cluster, clock, stop_server.clone());
             tokio::spawn(essential("the backup loop", backups));
         }
@@ -481,7 +484,9 @@ fn api_state(
     let access = config.access_log.as_ref().map(open).transpose()?;
     let mut metrics = Registry::default();
     let targets_executor = executor.clone();
-    let (member, executor, log) = (cluster.clone(), executor.clone(), access.clone());
+    let member = cluster.clone();
+    let executor = executor.clone();
+    let log = access.clone();
     let metrics_clock = clock.clone();
     let backups = config.backups.clone();
     let source = move || {
@@ -489,7 +494,8 @@ fn api_state(
         list.extend(telemetry::metrics());
         list.extend(credentials.metrics());
         if let Some((cluster, executor)) = member.get().zip(executor.get()) {
-            let (expiry, now) = (certificate_expiry(), metrics_clock.wall());
+            let expiry = certificate_expiry();
+            let now = metrics_clock.wall();
             list.extend(metrics::member_metrics(
                 cluster,
                 executor,

@@ -45,8 +45,10 @@ impl Part {
         slot: &OnceLock<Executor>,
     ) -> anyhow::Result<Part> {
         let (outcomes, inbox) = tokio::sync::mpsc::channel(outcome_proposer::CHANNEL_CAPACITY);
-        let (clock, fault) = (options.clock.clone(), options.fault.clone());
-        let (queue_clock, tracer) = (clock.clone(), adapters::attempt_tracer(&settings));
+        let clock = options.clock.clone();
+        let fault = options.fault.clone();
+        let queue_clock = clock.clone();
+        let tracer = adapters::attempt_tracer(&settings);
         let running = raft::start(
             options,
             |state| {

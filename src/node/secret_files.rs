@@ -129,9 +129,10 @@ pub(super) fn is_credential(text: &str) -> bool {
 /// Checks that no key in a whitespace-separated list of master keys is short enough to be guessed.
 pub(super) fn check_master_keys(masters: &str) -> Result<(), CredentialError> {
     let short = |master: &str| master.len() < MASTER_CHARS_MIN;
-    match masters.split_ascii_whitespace().any(short) {
-        true => Err(CredentialError::WeakMasterKey),
-        false => Ok(()),
+    if masters.split_ascii_whitespace().any(short) {
+        Err(CredentialError::WeakMasterKey)
+    } else {
+        Ok(())
     }
 }
 

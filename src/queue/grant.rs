@@ -137,7 +137,8 @@ impl Inner {
         let deliverable = now.1 <= chosen_at + GRANT_TIMEOUT
             && !poll.is_abandoned(now.1)
             && !owner_state.workers.is_deregistered(&poll.fetch);
-        let (mut tasks, mut undelivered) = (Vec::new(), Vec::new());
+        let mut tasks = Vec::new();
+        let mut undelivered = Vec::new();
         // A store error can be ignored here, because it stops the node.
         let _ = cluster.read(|state| {
             // If the worker retried this request and the other try has received tasks meanwhile,

@@ -36,9 +36,10 @@ impl Inner {
         let owns_tasks = |state: &State| state.queues_of(self.node).next().is_some();
         // Take a read barrier first: a lagging node may no longer own the queue, and would not know
         // of leases extended at the new owner.
-        let synced_at = match cluster.state().read(owns_tasks) {
-            true => self.sync(cluster).await,
-            false => None,
+        let synced_at = if cluster.state().read(owns_tasks) {
+            self.sync(cluster).await
+        } else {
+            None
         };
         let events = {
             let now = (self.clock.wall(), self.clock.steady());
@@ -123,7 +124,8 @@ impl Inner {
         for batch in reports.chunks(BATCH_MAX) {
             let events = batch.iter().cloned().map(LogEvent::from).collect();
             let results = cluster.propose(ProposalClass::Cancel, events).await;
-            let (now, mut owner_state) = (self.clock.steady(), self.lock());
+            let now = self.clock.steady();
+            let mut owner_state = self.lock();
             for (report, _) in batch
                 .iter()
                 .zip(results)

@@ -209,7 +209,8 @@ impl LeaseTable {
         request: &ExtensionRequest,
         now: (Time, Duration),
     ) -> Option<Time> {
-        let (queue, id) = (&request.queue, (request.seq, request.fence));
+        let queue = &request.queue;
+        let id = (request.seq, request.fence);
         let app = &state.lease_of(queue, id.0, id.1)?.fairness_group.0;
         let lease = self.track(state, (queue, app), id, now);
         if lease.ending {

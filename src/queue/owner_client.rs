@@ -113,9 +113,10 @@ pub async fn deregister(
     worker: Arc<str>,
     apps: Vec<Arc<str>>,
 ) -> Result<Vec<AttemptId>, OwnerUnavailable> {
-    let request = match apps.is_empty() {
-        true => OwnerRequest::Deregister(worker),
-        false => OwnerRequest::DeregisterScoped { worker, apps },
+    let request = if apps.is_empty() {
+        OwnerRequest::Deregister(worker)
+    } else {
+        OwnerRequest::DeregisterScoped { worker, apps }
     };
     match call_owner(cluster, node, request, Duration::ZERO).await? {
         OwnerResponse::HeldLeases(leases) => Ok(leases),

@@ -167,7 +167,8 @@ impl Inner {
                 .filter(|name| state.queue_owner_node(name) == self.node)
                 .collect();
             let view = |queue: &Arc<str>| {
-                let (rate, bucket) = (settings_of(state, queue).0.rate, (queue.clone(), None));
+                let rate = settings_of(state, queue).0.rate;
+                let bucket = (queue.clone(), None);
                 OwnedQueueStatus {
                     queue: queue.clone(),
                     waiting: waiting.get(queue).copied().unwrap_or(0),

@@ -48,8 +48,8 @@ impl RateLimiter {
             refilled_at: now,
         });
         let since = now.saturating_sub(bucket.refilled_at).as_secs_f64();
-        (bucket.tokens, bucket.refilled_at) =
-            ((bucket.tokens + since * refill_rate).min(capacity), now);
+        bucket.tokens = (bucket.tokens + since * refill_rate).min(capacity);
+        bucket.refilled_at = now;
         let next_token_secs = (bucket.tokens.floor() + 1.0 - bucket.tokens) / refill_rate;
         (
             bucket.tokens as usize,
@@ -81,7 +81,8 @@ mod tests {
 
     #[test]
     fn burst_exceeds_rate_by_at_most_a_tenth() {
-        let (mut limiter, key) = (RateLimiter::default(), ("mail".into(), None));
+        let mut limiter = RateLimiter::default();
+        let key = ("mail".into(), None);
         let rate: Rate = "500/s".parse().unwrap();
         let mut taken = Vec::new();
         for ms in 0..5_000u64 {
@@ -92,14 +93,16 @@ mod tests {
         let worst = taken
             .windows(1_000)
             .map(|second| second.iter().sum::<usize>());
-        let (worst, sum) = (worst.max().unwrap(), taken.iter().sum::<usize>());
+        let worst = worst.max().unwrap();
+        let sum = taken.iter().sum::<usize>();
         assert!(worst <= 550, "{worst} in a second");
         assert!((2_450..=2_551).contains(&sum), "{sum} in five");
     }
 
     #[test]
     fn reports_time_until_next_token() {
-        let (mut limiter, key) = (RateLimiter::default(), ("mail".into(), None));
+        let mut limiter = RateLimiter::default();
+        let key = ("mail".into(), None);
         let rate: Rate = "6/m".parse().unwrap();
         assert_eq!(limiter.available(&key, rate, Duration::ZERO).0, 1);
         limiter.consume(&key, 1);

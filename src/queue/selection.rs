@@ -136,7 +136,8 @@ impl<'a> Round<'a> {
     /// its queues.
     pub fn serve(&mut self, fetch: &Fetch) -> Option<Vec<SelectedTask>> {
         let wanted = fetch.max as usize;
-        let (mut chosen, mut owns_any) = (Vec::new(), false);
+        let mut chosen = Vec::new();
+        let mut owns_any = false;
         for queue in &fetch.queues {
             if self.state.queue_owner_node(queue) != self.node {
                 continue;
@@ -217,7 +218,8 @@ impl<'a> Round<'a> {
         fetch: &Fetch,
         (wanted, until): (usize, Time),
     ) -> Vec<SelectedTask> {
-        let (state, next) = (self.state, &mut self.next);
+        let state = self.state;
+        let next = &mut self.next;
         let settings = self
             .settings
             .entry(queue.clone())
@@ -255,7 +257,8 @@ impl<'a> Round<'a> {
             return Vec::new();
         }
         let key_capacity = |app_key: &FairnessGroup, leased: usize| {
-            let (app, key) = (&app_key.0, app_key.1.as_deref());
+            let app = &app_key.0;
+            let key = app_key.1.as_deref();
             let covered = fetch.apps.is_empty() || fetch.apps.contains(app);
             if !covered || state.paused(app).is_some() || settings.active_pause(key, wall).is_some()
             {
@@ -284,7 +287,8 @@ impl<'a> Round<'a> {
             ready.at <= until && until < ready.expires_at && !pending.contains(ready.seq)
         };
         let (chosen, last) = contents.choose(max, after, eligible, key_capacity);
-        let (epoch, first_lease) = (state.queue_owner(queue).epoch, settings.first_lease());
+        let epoch = state.queue_owner(queue).epoch;
+        let first_lease = settings.first_lease();
         let chosen = chosen.into_iter().map(|(app_key, ready)| {
             let queue = queue.clone();
             SelectedTask {

@@ -140,7 +140,8 @@ impl Inner {
             let (grants, next) = self.choose(&cluster);
             if !grants.is_empty() {
                 // Commit the leases in the background, so that the next round need not wait.
-                let (inner, cluster) = (self.clone(), cluster.clone());
+                let inner = self.clone();
+                let cluster = cluster.clone();
                 self.grants.spawn(guarded("a lease grant", async move {
                     let grant = inner.grant(&cluster, grants);
                     inner.abort.run_until_cancelled(grant).await

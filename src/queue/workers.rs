@@ -38,7 +38,8 @@ pub(super) struct Workers {
 
 impl Workers {
     pub fn record_poll(&mut self, fetch: &Fetch, at: (Time, Duration)) {
-        let (queues, scope) = (fetch.queues.clone(), fetch.apps.clone());
+        let queues = fetch.queues.clone();
+        let scope = fetch.apps.clone();
         let poll = LastPoll { queues, scope, at };
         self.seen.insert(fetch.worker.clone(), poll);
     }

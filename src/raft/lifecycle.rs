@@ -234,11 +234,11 @@ pub(crate) async fn start(
 
 /// Starts the background tasks that need Raft.
 fn spawn_loops(tasks: &TaskTracker, components: &Components, raft: Raft, origin: Origin) {
-    let (nodes, disk, members) = (&components.nodes, &components.disk, &components.members);
-    let (state, stop) = (
-        components.replica.state.clone(),
-        components.replica.ctx.stop.clone(),
-    );
+    let nodes = &components.nodes;
+    let disk = &components.disk;
+    let members = &components.members;
+    let state = components.replica.state.clone();
+    let stop = components.replica.ctx.stop.clone();
     let monitor = components.replica.ctx.loops.watch(ControlLoop::Proposer);
     let proposer = components
         .proposer
@@ -432,7 +432,8 @@ fn build(
 
 async fn run_raft(replica: &Replica, machine: StateMachine) -> Result<Raft, StartError> {
     let failed = |e: String| StartError::Raft(e);
-    let (ctx, cluster) = (&replica.ctx, replica.peers.me().cluster);
+    let ctx = &replica.ctx;
+    let cluster = replica.peers.me().cluster;
     let config = openraft::Config {
         // A follower whose log was rolled back normally detects that and stops. If no peer can
         // prove the loss, the leader must replicate the entries again instead of panicking.
@@ -471,7 +472,8 @@ impl RunningRaft {
         let Components {
             replica, members, ..
         } = &*self.cluster.0;
-        let (node, Some(raft)) = (replica.ctx.node, replica.raft()) else {
+        let node = replica.ctx.node;
+        let Some(raft) = replica.raft() else {
             return;
         };
         raft.runtime_config().elect(false);

@@ -32,7 +32,8 @@ impl RpcHandler for RpcService {
     fn admit(&self, hello: &Hello) -> Result<(), PeerRejection> {
         let me = self.me();
         if hello.cluster != 0 && me.cluster != 0 && hello.cluster != me.cluster {
-            let (from, node) = (hello.from, me.node);
+            let from = hello.from;
+            let node = me.node;
             let reason = format!("node {from} belongs to another cluster than node {node}");
             return Err(reason.into());
         }

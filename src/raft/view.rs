@@ -117,7 +117,8 @@ impl Cluster {
 
     /// Returns the number of members that are reported as dead.
     pub fn silent(&self) -> u64 {
-        let (replica, now) = (&self.0.replica, self.0.replica.ctx.now());
+        let replica = &self.0.replica;
+        let now = self.0.replica.ctx.now();
         let is_dead = |id: &NodeId| {
             let since = self.0.nodes.registry.time_since_report(*id, now);
             *id != self.node() && since.is_none_or(|since| since >= self.0.node_timeout)
@@ -164,7 +165,8 @@ impl Cluster {
     /// Queries every member and returns the current cluster status.
     pub async fn view(&self) -> ClusterView {
         let replica = &self.0.replica;
-        let (leader, voters) = (self.leader(), replica.voters());
+        let leader = self.leader();
+        let voters = replica.voters();
         let term = replica.term();
         let mut members = replica.members();
         if self.0.nodes.is_removed() {
@@ -218,7 +220,8 @@ impl Cluster {
         if id == self.node() {
             return Some(self.0.nodes.full_report());
         }
-        let (to, peers) = ((id, member.peer.as_str()), &self.0.replica.peers);
+        let to = (id, member.peer.as_str());
+        let peers = &self.0.replica.peers;
         peers
             .request(to, kind::REPORT, &(), REPORT_TIMEOUT)
             .await
@@ -232,7 +235,8 @@ impl Cluster {
         role: &'static str,
         fresh: Option<NodeReport>,
     ) -> NodeView {
-        let (registry, now) = (&self.0.nodes.registry, self.0.replica.ctx.now());
+        let registry = &self.0.nodes.registry;
+        let now = self.0.replica.ctx.now();
         let me = id == self.node();
         let (cached, offset_us) = registry.report(id).unwrap_or_default();
         let last_heard = registry.time_since_report(id, now);

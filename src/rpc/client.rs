@@ -91,7 +91,8 @@ impl PeerClient {
             .get(&node)
             .is_none_or(|entry| entry.recorded != address)
         {
-            let (recorded, discovered) = (address.to_owned(), None);
+            let recorded = address.to_owned();
+            let discovered = None;
             addresses.insert(
                 node,
                 PeerAddress {
@@ -176,7 +177,8 @@ impl PeerClient {
         message: &impl Encode,
         timeout: Duration,
     ) -> Result<A, CallError> {
-        let (class, body) = (kind::connection_class(kind), encode(message).into());
+        let class = kind::connection_class(kind);
+        let body = encode(message).into();
         let response = self.call(to, class, kind, body, timeout).await?;
         decode(&response).map_err(|e| CallError::Lost {
             address: to.1.into(),

@@ -224,10 +224,8 @@ async fn run_io(
     (pending, rejected, last_received): ConnectionState,
 ) {
     let (read, write) = tokio::io::split(stream);
-    let (mut read, mut write) = (
-        BufReader::with_capacity(64 << 10, read),
-        BufWriter::new(write),
-    );
+    let mut read = BufReader::with_capacity(64 << 10, read);
+    let mut write = BufWriter::new(write);
     let FrameMacs {
         mut outbound,
         mut inbound,

@@ -105,10 +105,12 @@ impl Frame {
             kind: head[tag_end + 8],
             body: body.freeze(),
         };
-        let (expected, found) = (mac.next_tag(&frame), &head[LENGTH_BYTES..tag_end]);
-        match bool::from(expected[..found.len()].ct_eq(found)) {
-            true => Ok(frame),
-            false => Err(io::Error::other("the frame failed its integrity check")),
+        let expected = mac.next_tag(&frame);
+        let found = &head[LENGTH_BYTES..tag_end];
+        if bool::from(expected[..found.len()].ct_eq(found)) {
+            Ok(frame)
+        } else {
+            Err(io::Error::other("the frame failed its integrity check"))
         }
     }
 }
@@ -153,14 +155,16 @@ mod tests {
     /// An intermediary cannot replay or reorder signed frames.
     #[tokio::test]
     async fn rejects_replayed_or_reordered_frames() {
-        let (mut sender, mut sent) = (signed(), Vec::new());
+        let mut sender = signed();
+        let mut sent = Vec::new();
         for id in 0..3 {
             let mut bytes = Vec::new();
             frame(id).write(&mut bytes, &mut sender).await.unwrap();
             sent.push(bytes);
         }
         for order in [[0, 1, 2], [0, 0, 1], [0, 2, 1], [1, 0, 2]] {
-            let (mut receiver, mut all_valid) = (signed(), true);
+            let mut receiver = signed();
+            let mut all_valid = true;
             for n in order {
                 all_valid &= read(&sent[n], &mut receiver).await.is_ok();
             }

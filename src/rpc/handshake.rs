@@ -112,12 +112,13 @@ impl ExpectedPeer {
             let reason = format!("expected node {to}, but node {node} responded");
             return Err(io::Error::other(reason));
         }
-        match self
+        if self
             .certificate_node
             .is_some_and(|certificate_node| certificate_node != node)
         {
-            true => Err(denied(certificate_mismatch(self.certificate_node, node))),
-            false => Ok(()),
+            Err(denied(certificate_mismatch(self.certificate_node, node)))
+        } else {
+            Ok(())
         }
     }
 }
@@ -145,7 +146,8 @@ pub(super) async fn send<T: Encode>(
 }
 
 async fn write_frame(mut stream: &mut dyn Duplex, kind: u8, body: Vec<u8>) -> io::Result<()> {
-    let (id, body) = (0, body.into());
+    let id = 0;
+    let body = body.into();
     let frame = Frame { id, kind, body };
     frame.write(&mut stream, &mut FrameMac::Checksum).await?;
     stream.flush().await
@@ -203,13 +205,11 @@ pub(crate) async fn dial(
         nonce: nonce()?,
     };
     send(stream, HELLO, &hello).await?;
-    let (response, expected) = (
-        read_response(stream).await?,
-        ExpectedPeer {
-            to,
-            certificate_node,
-        },
-    );
+    let response = read_response(stream).await?;
+    let expected = ExpectedPeer {
+        to,
+        certificate_node,
+    };
     match response.kind {
         legacy_handshake::WELCOME => {
             if secret.requires_signing() {

@@ -70,10 +70,12 @@ struct KeyExchange(Spake2<Ed25519Group>);
 impl KeyExchange {
     fn start(key: SecretKey, is_dialer: bool) -> io::Result<(KeyExchange, Share)> {
         let password = Password::new(key.bytes());
-        let (dialer, acceptor) = (Identity::new(b"dialer"), Identity::new(b"acceptor"));
-        let (exchange, share) = match is_dialer {
-            true => Spake2::start_a(&password, &dialer, &acceptor),
-            false => Spake2::start_b(&password, &dialer, &acceptor),
+        let dialer = Identity::new(b"dialer");
+        let acceptor = Identity::new(b"acceptor");
+        let (exchange, share) = if is_dialer {
+            Spake2::start_a(&password, &dialer, &acceptor)
+        } else {
+            Spake2::start_b(&password, &dialer, &acceptor)
         };
         let share = share.try_into();
         let share =
@@ -117,10 +119,12 @@ impl SessionKey {
             key: self.key(label),
             count: 0,
         };
-        let (dialer, acceptor) = (signed("the dialer sends"), signed("the acceptor sends"));
-        let (outbound, inbound) = match is_dialer {
-            true => (dialer, acceptor),
-            false => (acceptor, dialer),
+        let dialer = signed("the dialer sends");
+        let acceptor = signed("the acceptor sends");
+        let (outbound, inbound) = if is_dialer {
+            (dialer, acceptor)
+        } else {
+            (acceptor, dialer)
         };
         FrameMacs { outbound, inbound }
     }
@@ -169,7 +173,8 @@ fn reply_with(
     hello: &Hello,
     offer: &Offer,
 ) -> io::Result<(ShareReplies, Vec<SessionKey>)> {
-    let (mut replies, mut sessions) = (Vec::new(), Vec::new());
+    let mut replies = Vec::new();
+    let mut sessions = Vec::new();
     for offered in offer.shares.iter().take(SECRET_VALUES_MAX) {
         let (exchange, share) = KeyExchange::start(key, true)?;
         let session = exchange.finish(offered, hello, offer)?;
@@ -224,7 +229,8 @@ async fn offer_round(
     hello: &Hello,
     secret: &ClusterSecret,
 ) -> io::Result<(Option<(u8, SessionKey)>, bool)> {
-    let (mut exchanges, mut shares) = (Vec::new(), Vec::new());
+    let mut exchanges = Vec::new();
+    let mut shares = Vec::new();
     for key in secret.keys().iter() {
         let (exchange, share) = KeyExchange::start(*key, false)?;
         exchanges.push(exchange);

@@ -63,9 +63,10 @@ pub(super) async fn accept(
     if !matches!(proven, Ok(true)) {
         secret.advance_legacy_key(hello.from);
     }
-    let rejection = match proven? {
-        true => rejection(hello),
-        false => Some("the cluster secrets differ".to_owned().into()),
+    let rejection = if proven? {
+        rejection(hello)
+    } else {
+        Some("the cluster secrets differ".to_owned().into())
     };
     let Some(rejection) = rejection else {
         return Ok(UNSIGNED);
@@ -82,7 +83,8 @@ async fn prove(
     hello: &Hello,
     key: SecretKey,
 ) -> io::Result<bool> {
-    let (transcript, nonce) = (encode(hello), handshake::nonce()?);
+    let transcript = encode(hello);
+    let nonce = handshake::nonce()?;
     let welcome = Welcome {
         node: me.node,
         nonce,

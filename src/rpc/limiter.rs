@@ -34,7 +34,8 @@ impl<K: PartialEq> ConnectionList<K> {
     /// Closes the oldest matching connection if at least `limit` match.
     fn evict_if_full(&mut self, limit: usize, matches: impl Fn(&K) -> bool) {
         let mut found = (0..self.0.len()).filter(|at| matches(&self.0[*at].1));
-        let (oldest, others) = (found.next(), found.count());
+        let oldest = found.next();
+        let others = found.count();
         if others + 1 >= limit
             && let Some((_, _, close)) = oldest.and_then(|at| self.0.remove(at))
         {

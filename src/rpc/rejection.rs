@@ -107,7 +107,8 @@ mod tests {
 
     #[test]
     fn repeats_warning_once_per_minute() {
-        let (log, now) = (RejectionLog::default(), Instant::now());
+        let log = RejectionLog::default();
+        let now = Instant::now();
         assert!(log.is_new("a", "expired", now));
         assert!(!log.is_new("a", "expired", now + REPEAT_INTERVAL / 2));
         assert!(log.is_new("b", "expired", now));

@@ -52,7 +52,8 @@ pub(crate) async fn serve(
     stop: CancellationToken,
 ) {
     let rejections = Arc::new(RejectionLog::default());
-    let (limiter, tracker) = (ConnectionLimiter::default(), TaskTracker::new());
+    let limiter = ConnectionLimiter::default();
+    let tracker = TaskTracker::new();
     loop {
         let accepted = tokio::select! {
             () = stop.cancelled() => break,
@@ -60,8 +61,11 @@ pub(crate) async fn serve(
         };
         match accepted {
             Ok(InboundConnection { connection, from }) => {
-                let (handler, secret, stop) = (handler.clone(), secret.clone(), stop.clone());
-                let (rejections, permit) = (rejections.clone(), limiter.admit(&from));
+                let handler = handler.clone();
+                let secret = secret.clone();
+                let stop = stop.clone();
+                let rejections = rejections.clone();
+                let permit = limiter.admit(&from);
                 let close = permit.close.clone();
                 tracker.spawn(async move {
                     tokio::select! {
@@ -101,7 +105,8 @@ async fn serve_connection(
             mut stream,
             certificate_node,
         } = connecting.await.map_err(explain_tls_error)?;
-        let (me, admit) = (handler.me(), |hello: &Hello| handler.admit(hello));
+        let me = handler.me();
+        let admit = |hello: &Hello| handler.admit(hello);
         let result = handshake::accept(&mut *stream, me, certificate_node, &secret, admit).await;
         result
             .map_err(explain_tls_error)
@@ -247,7 +252,8 @@ mod tests {
         let handler = ForwardingHandler(forward, tokio::sync::Barrier::new(COUNT));
         let (address, stop, server) = start(handler).await;
         let peers = PeerClient::new(ME, ClusterSecret::default(), Arc::new(Tcp));
-        let (class, long) = (ConnectionClass::Append, Duration::from_secs(60));
+        let class = ConnectionClass::Append;
+        let long = Duration::from_secs(60);
         let mut calls = Vec::new();
         for n in 0..COUNT {
             let sent = peers.send((1, &address), class, APPEND, n.to_string().into(), long);

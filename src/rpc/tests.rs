@@ -94,7 +94,8 @@ async fn equal_or_absent_secrets_connect_with_signing() {
         let mut dialer = dialled.unwrap();
         assert!(is_signed(&dialer) && is_signed(&acceptor));
         // Each direction has its own key, so a frame cannot be reflected to its sender.
-        let (frame, mut bytes) = (sample_frame(), Vec::new());
+        let frame = sample_frame();
+        let mut bytes = Vec::new();
         frame.write(&mut bytes, &mut dialer.outbound).await.unwrap();
         let mut inbound = acceptor.inbound;
         let read = Frame::read(&mut &*bytes, &mut inbound, BODY_BYTES_MAX).await;
@@ -107,7 +108,8 @@ async fn equal_or_absent_secrets_connect_with_signing() {
 #[tokio::test]
 async fn rejects_different_secrets() {
     for (dialer, acceptor) in [("s", "t"), ("", "t"), ("s", ""), ("s t", "u v")] {
-        let (dialer, acceptor) = (secret(dialer), secret(acceptor));
+        let dialer = secret(dialer);
+        let acceptor = secret(acceptor);
         let (dialled, accepted) = connect(&dialer, &acceptor).await;
         assert!(error_text(dialled).contains("secrets differ"));
         assert!(error_text(accepted).contains("secrets differ"));
@@ -131,7 +133,8 @@ async fn one_shared_secret_value_suffices() {
 
 #[tokio::test]
 async fn secret_can_be_reloaded() {
-    let (dialer, acceptor) = (secret("s"), secret("s"));
+    let dialer = secret("s");
+    let acceptor = secret("s");
     let in_use = acceptor.clone();
     acceptor.reload("t");
     assert!(connect(&dialer, &in_use).await.1.is_err());
@@ -152,7 +155,8 @@ async fn legacy_peer_connects_with_any_shared_value() {
     for (old, new) in [("s", "s"), ("s", "t s"), ("s", "t u s")] {
         let (dialled, accepted) = connect_to_legacy(&secret(new), &secret(old)).await;
         assert!(!is_signed(&dialled.unwrap()) && accepted.is_ok());
-        let (old, new) = (secret(old), secret(new));
+        let old = secret(old);
+        let new = secret(new);
         let mut tries = 0;
         while connect_from_legacy(&old, &new).await.1.is_err() {
             tries += 1;
@@ -246,7 +250,8 @@ async fn relay(mut one: DuplexStream, mut other: DuplexStream) {
 /// node.
 #[tokio::test]
 async fn rejects_connection_relayed_to_another_node() {
-    let ((mut a, host), (on, mut b)) = (duplex(4096), duplex(4096));
+    let (mut a, host) = duplex(4096);
+    let (on, mut b) = duplex(4096);
     let relayed = tokio::spawn(relay(host, on));
     let s = secret("s");
     let (dialled, accepted) = tokio::join!(
@@ -268,7 +273,8 @@ async fn rejects_connection_relayed_to_another_node() {
 /// An attacker who relays a connection to the intended node cannot inject frames.
 #[tokio::test]
 async fn relay_cannot_inject_frames() {
-    let ((mut a, mut host), (mut on, mut b)) = (duplex(4096), duplex(4096));
+    let (mut a, mut host) = duplex(4096);
+    let (mut on, mut b) = duplex(4096);
     let s = secret("s");
     let result = async {
         tokio::join!(
@@ -280,7 +286,8 @@ async fn relay_cannot_inject_frames() {
         result = result => result,
         _ = tokio::io::copy_bidirectional(&mut host, &mut on) => unreachable!("both are open"),
     };
-    let (mut dialer, acceptor) = (dialled.unwrap(), accepted.unwrap().1);
+    let mut dialer = dialled.unwrap();
+    let acceptor = accepted.unwrap().1;
     let mut sent = Vec::new();
     sample_frame()
         .write(&mut sent, &mut dialer.outbound)
@@ -304,7 +311,8 @@ async fn relay_cannot_inject_frames() {
 #[tokio::test]
 async fn the_dialer_proves_first() {
     let (mut a, mut b) = duplex(4096);
-    let (s, stranger) = (secret("s"), secret("guess"));
+    let s = secret("s");
+    let stranger = secret("guess");
     let remaining = async {
         let rejected = dial(&mut a, node(1), (2, None), 1, &stranger).await;
         assert!(error_text(rejected).contains("secrets differ"));

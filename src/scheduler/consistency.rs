@@ -35,7 +35,8 @@ pub(crate) async fn check(
         index: ctx.applied(),
         ..CheckReport::default()
     };
-    let (state, mut findings) = (ctx.state(), Vec::new());
+    let state = ctx.state();
+    let mut findings = Vec::new();
     report.schedules = scan(
         state,
         &mut findings,
@@ -112,7 +113,8 @@ async fn scan<T>(
     pause: Option<Duration>,
     check_chunk: impl Fn(&State, &Option<T>) -> Result<CheckBatch<T>, StoreFault>,
 ) -> Result<u64, Busy> {
-    let (mut examined, mut after) = (0, None);
+    let mut examined = 0;
+    let mut after = None;
     while findings.len() < FINDINGS_MAX {
         let checked = state.read(|state| check_chunk(state, &after));
         let checked = checked.map_err(|_| Busy::Fault)?;

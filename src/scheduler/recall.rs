@@ -34,7 +34,8 @@ pub(crate) async fn run(ctx: &SchedulerContext) {
 }
 
 async fn recall_pass(ctx: &SchedulerContext) {
-    let (mut scan, mut attempts) = (OutdatedScan::default(), Vec::new());
+    let mut scan = OutdatedScan::default();
+    let mut attempts = Vec::new();
     while !scan.done {
         let read = |state: &State| state.outdated_attempts(&mut scan, READ_BATCH);
         let Some(found) = ctx.ok_or_fail(ctx.state().read(read)) else {

@@ -52,7 +52,8 @@ async fn watchdog_redispatches_only_lost_attempts() {
         "attempts that were not lost are unchanged"
     );
     for n in 0..COUNT {
-        let (task, redispatches) = (node.task(&id(n)).unwrap(), node.redispatches(&id(n)));
+        let task = node.task(&id(n)).unwrap();
+        let redispatches = node.redispatches(&id(n));
         let expected = usize::from(lost.contains(&n));
         assert_eq!((redispatches.len(), task.tries), (expected, 0), "{n}");
         assert_eq!(task.fence.attempt as usize, 1 + expected);

@@ -101,7 +101,8 @@ impl State {
     }
 
     fn audit_schedules(&self) {
-        let (mut stats, mut index) = (ScheduleStats::default(), BTreeMap::new());
+        let mut stats = ScheduleStats::default();
+        let mut index = BTreeMap::new();
         for s in self.all_schedules().unwrap() {
             let id = &s.id;
             assert!(is_intact(&s));
@@ -127,7 +128,8 @@ impl State {
             }
         }
         assert_eq!(self.schedule_stats(), &stats);
-        let (mut scanned, mut after) = (Vec::new(), None);
+        let mut scanned = Vec::new();
+        let mut after = None;
         loop {
             let page = (self.table).schedule_index((&[], &[]), after.as_deref(), SCAN_BATCH);
             let page = page.unwrap();

@@ -145,7 +145,8 @@ impl State {
     /// Gives the failing flows a turn if their rate limit allows it, with at most half of the event.
     /// Returns the flows, and what each waits for next.
     fn plan_failing(&mut self, round: &mut Round) -> StoreResult<Vec<(FlowId, Wakeup)>> {
-        let (now, start) = (round.limits.now, round.tasks.len());
+        let now = round.limits.now;
+        let start = round.tasks.len();
         let failing = &self.table.flows.run_queue.failing;
         let is_ready = failing.next_turn().is_some_and(|at| at <= now);
         let count = if is_ready { failing.len() } else { 0 };
@@ -212,17 +213,19 @@ impl State {
             || descriptor.backlog > round.limits.max as u64;
         self.update_history(id, |history| history.is_behind = is_behind || is_stalled);
         if descriptor.retired {
-            return match round.limits.throttled && (is_behind || first.is_none()) {
-                true => Ok(Wakeup::Time(now.plus(THROTTLED_DELAY))),
-                false => self.plan_retired(id, round, max),
+            return if round.limits.throttled && (is_behind || first.is_none()) {
+                Ok(Wakeup::Time(now.plus(THROTTLED_DELAY)))
+            } else {
+                self.plan_retired(id, round, max)
             };
         }
         let Some(first) = first else {
             return Ok(self.next_wakeup(id));
         };
-        let is_paused = match is_expiry {
-            true => self.is_held_by_restore(&descriptor.group.app),
-            false => self.is_group_paused(&descriptor.group),
+        let is_paused = if is_expiry {
+            self.is_held_by_restore(&descriptor.group.app)
+        } else {
+            self.is_group_paused(&descriptor.group)
         };
         if is_paused {
             self.update_history(id, |history| history.on_paused());
@@ -297,22 +300,26 @@ impl State {
         until: Time,
         max: usize,
     ) -> StoreResult<Wakeup> {
-        let (now, flows) = (round.limits.now, &self.table.flows);
+        let now = round.limits.now;
+        let flows = &self.table.flows;
         let Some(flow) = flows.flows.get(&id) else {
             return Ok(Wakeup::Task);
         };
-        let mistimed = match flow.is_ordered() {
-            true => 0,
-            false => (flow.triggered.range((now.plus(MISTIMED_BEYOND), Seq(0))..)).count(),
+        let mistimed = if flow.is_ordered() {
+            0
+        } else {
+            (flow.triggered.range((now.plus(MISTIMED_BEYOND), Seq(0))..)).count()
         };
-        let (load, is_ordered) = (flow.load(), flow.is_ordered());
+        let load = flow.load();
+        let is_ordered = flow.is_ordered();
         let credit = flows.earned_window(flow).saturating_sub(load - mistimed);
         if credit == 0 {
             self.update_history(id, |history| history.on_exhausted(load, now));
             // Wait for a quarter of the window, so that events are not tiny.
             return Ok(Wakeup::Load(load - (load - mistimed).div_ceil(4)));
         }
-        let (paused_until, limited_until) = (flow.history.paused_until, flow.history.limited_until);
+        let paused_until = flow.history.paused_until;
+        let limited_until = flow.history.limited_until;
         let holder = flow.holder;
         let mut due = self.table.peek_flow(id, until, credit.min(max))?;
         if let Some((_, first)) = due.first_mut().filter(|_| is_ordered) {
@@ -394,7 +401,8 @@ impl State {
         let mut delay = RECHECK_DELAY.0;
         self.update_history(id, |history| {
             delay = Span(2 * history.recheck_delay.0).clamp(RECHECK_DELAY.0, RECHECK_DELAY.1);
-            (history.recheck_delay, history.limited_until) = (delay, now);
+            history.recheck_delay = delay;
+            history.limited_until = now;
         });
         Wakeup::Time(now.plus(delay))
     }

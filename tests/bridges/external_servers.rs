@@ -105,7 +105,8 @@ pub fn kafka() -> Option<Server> {
         return None;
     }
     let dir = TempDir::with_prefix("horolog-kafka-").unwrap();
-    let (port, controller) = (free_port(), free_port());
+    let port = free_port();
+    let controller = free_port();
     let data = dir.path().join("data");
     let properties = format!(
         "process.roles=broker,controller\nnode.id=1\n\
@@ -169,10 +170,8 @@ pub fn start_redis(extra_args: Vec<String>) -> Server {
 
 /// Starts a Sentinel that watches `master` under the name `main`.
 pub fn redis_sentinel(master: &Server) -> Server {
-    let (port, dir) = (
-        free_port(),
-        TempDir::with_prefix("horolog-sentinel-").unwrap(),
-    );
+    let port = free_port();
+    let dir = TempDir::with_prefix("horolog-sentinel-").unwrap();
     let settings = format!(
         "port {port}\nbind 127.0.0.1\nsentinel monitor main 127.0.0.1 {} 1\nsentinel down-after-milliseconds main 1000\nsentinel failover-timeout main 3000\n",
         master.port
@@ -281,7 +280,8 @@ pub fn mariadb() -> Option<Server> {
     }
     let dir = TempDir::with_prefix("horolog-mariadb-").unwrap();
     chown(dir.path(), "mysql");
-    let (data, port) = (dir.path().join("data"), free_port());
+    let data = dir.path().join("data");
+    let port = free_port();
     // Use a private TMPDIR: on startup MariaDB deletes all temporary tables there, including other
     // servers'.
     let tmp_dir = dir.path().to_owned();

@@ -75,7 +75,8 @@ fn outage(tasks: u64, within: u64) {
     let cluster = cluster.start();
     let mut client = cluster.client(1);
     let per_phase = tasks.div_ceil(7);
-    let (mut numbers, mut calls) = (0..tasks, 0);
+    let mut numbers = 0..tasks;
+    let mut calls = 0;
     let mut run_phase = || {
         let start = now_ms();
         let phase: Vec<u64> = numbers.by_ref().take(per_phase as usize).collect();

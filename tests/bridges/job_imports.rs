@@ -190,11 +190,9 @@ fn create_job_table(database: &mut Database, status_comment: &str) {
 #[test]
 fn job_table_works_alone_and_disabled_jobs_never_fire() {
     const DISABLED: usize = 300;
-    let (test, receiver, node) = (
-        TestDatabase::sqlite().unwrap(),
-        Receiver::start(),
-        Node::single(&[]),
-    );
+    let test = TestDatabase::sqlite().unwrap();
+    let receiver = Receiver::start();
+    let node = Node::single(&[]);
     let mut database = test.connect();
     create_job_table(&mut database, "");
     let rows = (10..10 + DISABLED)
@@ -277,10 +275,8 @@ fn job_table_works_alone_and_disabled_jobs_never_fire() {
 
 #[test]
 fn dry_run_reports_what_the_server_would_reject() {
-    let (test, node) = (
-        TestDatabase::sqlite().unwrap(),
-        Node::single(&[("HOROLOG_CALLBACKS_DENY", "denied.example")]),
-    );
+    let test = TestDatabase::sqlite().unwrap();
+    let node = Node::single(&[("HOROLOG_CALLBACKS_DENY", "denied.example")]);
     test.connect().run(
         "CREATE TABLE sys_job (job_id INT, job_name TEXT, job_group TEXT, method_name TEXT, method_params TEXT, cron_expression TEXT, status TEXT); \
          INSERT INTO sys_job VALUES (1, 'ryTask', 'DEFAULT', 'ryParams', 'it''s', '0 0 1 * * ?', '0')",
@@ -314,7 +310,8 @@ fn mariadb_with_its_own_conventions() {
     let Some(test) = TestDatabase::mariadb() else {
         return;
     };
-    let (mut database, node) = (test.connect(), Node::single(&[]));
+    let mut database = test.connect();
+    let node = Node::single(&[]);
     for statement in LEGACY_TABLES
         .iter()
         .filter(|statement| statement.contains("QRTZ_"))
@@ -391,11 +388,9 @@ fn mariadb_with_its_own_conventions() {
 
 #[test]
 fn unusual_triggers() {
-    let (test, receiver, node) = (
-        TestDatabase::sqlite().unwrap(),
-        Receiver::start(),
-        Node::single(&[]),
-    );
+    let test = TestDatabase::sqlite().unwrap();
+    let receiver = Receiver::start();
+    let node = Node::single(&[]);
     let mut database = test.connect();
     LEGACY_TABLES
         .iter()
@@ -418,7 +413,8 @@ fn unusual_triggers() {
         receiver.wait("/jobs", 1)[0].id,
         format!("a-overdue:1:{overdue}")
     );
-    let (error, net) = (schedule(&node, &reports[1]), schedule(&node, &reports[2]));
+    let error = schedule(&node, &reports[1]);
+    let net = schedule(&node, &reports[2]);
     assert_eq!(
         (&error["state"], &error["zone"]),
         (&json!("paused"), &json!("Asia/Shanghai"))
@@ -439,7 +435,8 @@ fn unusual_triggers() {
 
 #[test]
 fn xxl_jobs_keep_their_meaning_or_name_the_difference() {
-    let (test, node) = (TestDatabase::sqlite().unwrap(), Node::single(&[]));
+    let test = TestDatabase::sqlite().unwrap();
+    let node = Node::single(&[]);
     let mut database = test.connect();
     database.run(
         "CREATE TABLE xxl_job_group (id INT, app_name TEXT); INSERT INTO xxl_job_group VALUES (1, 'shop'); \
@@ -455,10 +452,8 @@ fn xxl_jobs_keep_their_meaning_or_name_the_difference() {
            (7, 1, 'twin', 'CRON', '0 0 1 * * ?', 'a-b', '', 'FIRST', 0, 0, 'BEAN', '', 1, 0), \
            (8, 1, 'twin', 'CRON', '0 0 1 * * ?', 'a_b', '', 'FIRST', 0, 0, 'BEAN', '', 1, 0)",
     );
-    let (receiver, base) = (
-        Receiver::start(),
-        ["--xxl-job", &test.url, "--zone", "Asia/Shanghai", "--call"],
-    );
+    let receiver = Receiver::start();
+    let base = ["--xxl-job", &test.url, "--zone", "Asia/Shanghai", "--call"];
     let url = receiver.url("/jobs");
     let args = [&base[..], &[&url]].concat();
     assert!(

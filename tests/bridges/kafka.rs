@@ -112,7 +112,8 @@ pub fn consume(broker: &Server, topic: &str) -> Vec<OwnedMessage> {
         .set("enable.auto.commit", "false")
         .create()
         .unwrap();
-    let (mut all, mut left) = (TopicPartitionList::new(), 0);
+    let mut all = TopicPartitionList::new();
+    let mut left = 0;
     for partition in 0..PARTITIONS {
         // A new partition has no leader at first.
         let (low, high) = wait_for("watermarks", || {

@@ -145,9 +145,10 @@ fn reads_a_transactional_topic(broker: &Server) {
         producer.begin_transaction().unwrap();
         produce(&producer, "paid", "key", Some(&records("shop", 1)[0]));
         producer.flush(deadline()).unwrap();
-        match commits {
-            true => producer.commit_transaction(deadline()).unwrap(),
-            false => producer.abort_transaction(deadline()).unwrap(),
+        if commits {
+            producer.commit_transaction(deadline()).unwrap()
+        } else {
+            producer.abort_transaction(deadline()).unwrap()
         }
     }
     let settings = source(broker, "in", "paid", "begin = 'oldest'");

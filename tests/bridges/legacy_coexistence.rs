@@ -77,7 +77,8 @@ impl LegacyPlatform {
     /// Reads task messages from the Kafka topic `from`, and passes each to `send` once the task is
     /// due within `ahead_ms`.
     fn hold(&self, from: &str, ahead_ms: u64, send: impl Fn(&Producer, &str, &str)) {
-        let (producer, mut held) = (self.producer(), BTreeMap::new());
+        let producer = self.producer();
+        let mut held = BTreeMap::new();
         self.serve(from, |record| {
             if let Some((key, record)) = record {
                 held.insert((record["expireTime"].as_u64().unwrap(), key), record);
@@ -205,7 +206,8 @@ fn run_side_by_side(tasks: u64) {
             .map(|_| ())
     });
 
-    let (producer, mut sent) = (legacy.producer(), BTreeSet::new());
+    let producer = legacy.producer();
+    let mut sent = BTreeSet::new();
     for n in 0..tasks {
         let id = format!("o-{n}");
         let due = now_ms() + MIN_DELAY_MS + n * 37 % 4_000;
@@ -289,7 +291,9 @@ fn application_moves_and_rolls_back_by_the_guide() {
         return;
     };
     let (legacy, services) = start_legacy_platform(&kafka, &redis, false);
-    let (producer, receiver, mut stages) = (legacy.producer(), Receiver::start(), connect(&redis));
+    let producer = legacy.producer();
+    let receiver = Receiver::start();
+    let mut stages = connect(&redis);
     let record = |id: &str, due: u64| json!({ "appId": "shop", "uuid": id, "expireTime": due, "url": receiver.url });
     let by_old = |id: &str| receiver.seen(&format!("/by-the-old-one/{id}")).len();
     let by_new = |id: &str| receiver.delivery_counts().get(id).copied().unwrap_or(0);
@@ -317,7 +321,9 @@ fn application_moves_and_rolls_back_by_the_guide() {
             &horolog::model::Time(cut_over).to_string(),
         );
     let cluster = with_settings(&settings).start();
-    let (node, mut client, port) = (&cluster.nodes[0], cluster.client(1), redis.port.to_string());
+    let node = &cluster.nodes[0];
+    let mut client = cluster.client(1);
+    let port = redis.port.to_string();
     let step = |block: &String| {
         run(
             &block.replace("redis-cli", &format!("redis-cli -p {port}")),

@@ -70,7 +70,9 @@ fn compare_with_quartz(runs: &[(u32, &str)], count: usize) {
         return;
     };
     let node = Node::single(&[]);
-    let (mut equal, mut named, mut unexplained) = (0, 0, Vec::new());
+    let mut equal = 0;
+    let mut named = 0;
+    let mut unexplained = Vec::new();
     for (seed, zone) in runs {
         let generated = java(&[
             &format!("-Duser.timezone={zone}"),
@@ -230,7 +232,8 @@ fn application_moves_and_rolls_back_by_the_guide() {
     let Some((java, test)) = java().zip(TestDatabase::mariadb()) else {
         return;
     };
-    let (node, dir) = (Node::single(&[]), tempfile::tempdir().unwrap());
+    let node = Node::single(&[]);
+    let dir = tempfile::tempdir().unwrap();
     let journal = dir.path().join("journal");
     let start = |properties: &[&str]| {
         let own = [

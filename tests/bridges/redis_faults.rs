@@ -82,7 +82,8 @@ fn sources_share_a_stream_but_not_a_list() {
     let Some(server) = external_servers::redis() else {
         return;
     };
-    let (mut redis, url) = (connect(&server), url(&server));
+    let mut redis = connect(&server);
+    let url = url(&server);
     let of = |name: &str, kind: &str, app: &str, more: &str| {
         source(name, kind, &url, kind, &format!("apps = ['{app}']\n{more}"))
     };
@@ -158,7 +159,8 @@ fn each_cron_message_is_one_run_despite_crashes() {
     let Some(server) = external_servers::redis() else {
         return;
     };
-    let (mut redis, receiver) = (connect(&server), Receiver::start());
+    let mut redis = connect(&server);
+    let receiver = Receiver::start();
     let mut cluster = with_settings(&source(
         "in",
         "list",
@@ -206,7 +208,8 @@ fn nothing_passes_once_a_pause_has_returned() {
     let Some(server) = external_servers::redis() else {
         return;
     };
-    let (mut redis, url) = (connect(&server), url(&server));
+    let mut redis = connect(&server);
+    let url = url(&server);
     let sink = |name: &str| {
         format!(
             "[sinks.{name}]\ntype = 'redis-stream'\nredis.servers = ['{url}']\nstream = '{name}'\n"

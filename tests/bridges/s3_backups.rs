@@ -159,9 +159,10 @@ fn interrupted_upload_keeps_previous_backup() {
             .write_all(&full_backup[..full_backup.len() - 8])
             .unwrap();
         wait_for("an upload", || (uploads(&mut objects) == 1).then_some(()));
-        match killed {
-            true => save.kill().unwrap(),
-            false => drop(connection),
+        if killed {
+            save.kill().unwrap()
+        } else {
+            drop(connection)
         }
         assert!(!save.wait().unwrap().success());
         // A killed CLI leaves an incomplete upload, which is invisible except to the store's
@@ -226,7 +227,9 @@ fn mock_env(endpoint: &str) -> [(&str, &str); 5] {
 
 #[test]
 fn client_variables_take_effect() {
-    let (node, mock, proxy) = (Node::single(&[]), Receiver::start(), Receiver::start());
+    let node = Node::single(&[]);
+    let mock = Receiver::start();
+    let proxy = Receiver::start();
     let endpoint = format!("http://{}", mock.address);
     let save = |name: &str, extra: &[(&str, &str)]| {
         let args = [

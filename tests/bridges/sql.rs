@@ -166,9 +166,10 @@ fn check_outbox_and_table(url: &str) {
     assert!(horolog("create").0, "create is idempotent");
 
     let mut database = Database::connect(url);
-    let insert = match url.starts_with("postgres") {
-        true => "INSERT INTO outbox (payload) VALUES (CAST($1 AS JSONB))",
-        false => "INSERT INTO outbox (payload) VALUES (?)",
+    let insert = if url.starts_with("postgres") {
+        "INSERT INTO outbox (payload) VALUES (CAST($1 AS JSONB))"
+    } else {
+        "INSERT INTO outbox (payload) VALUES (?)"
     };
     let mut write = |payload: &Value| {
         let insert = sqlx::query(insert).bind(payload.to_string());

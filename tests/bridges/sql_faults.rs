@@ -16,7 +16,8 @@ fn outbox(name: &str, url: &str, table: &str) -> String {
 
 /// Creates one outbox for each id type, with the given ids, and waits until all are empty.
 fn check_id_types(test: &TestDatabase, types: &[(&str, [&str; 3])]) {
-    let (mut database, mut settings) = (test.connect(), String::new());
+    let mut database = test.connect();
+    let mut settings = String::new();
     for (n, (id_type, ids)) in types.iter().enumerate() {
         database.run(&format!("CREATE TABLE t{n} (id {id_type}, payload TEXT)"));
         for (row, id) in ids.iter().enumerate() {

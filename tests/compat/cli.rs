@@ -88,7 +88,9 @@ fn parse_help(text: &str) -> (Item, Vec<String>) {
         .lines()
         .find(|line| line.starts_with("Usage:"))
         .unwrap();
-    let (mut command, mut subcommands, mut position) = (Item::default(), Vec::new(), 0);
+    let mut command = Item::default();
+    let mut subcommands = Vec::new();
+    let mut position = 0;
     for (section, entry) in help_entries(text) {
         let (syntax, about) = entry.split_once("  ").unwrap_or((&entry, ""));
         let about = Vec::from_iter(about.split_whitespace()).join(" ");
@@ -151,7 +153,8 @@ fn parse_help(text: &str) -> (Item, Vec<String>) {
 
 /// The indented entries of a help text with their headings, each joined into one line.
 fn help_entries(text: &str) -> Vec<(&str, String)> {
-    let (mut entries, mut section) = (Vec::<(&str, String)>::new(), "");
+    let mut entries = Vec::<(&str, String)>::new();
+    let mut section = "";
     for line in text.lines().filter(|line| !line.trim().is_empty()) {
         let content = line.trim_start();
         match (line.len() - content.len(), entries.last_mut()) {
@@ -174,9 +177,10 @@ fn command_line_is_compatible() {
             .env("NO_COLOR", "1")
             .output()
             .unwrap();
-        match output.status.success() {
-            true => Ok(String::from_utf8(output.stdout).unwrap()),
-            false => Err(String::from_utf8(output.stderr).unwrap()),
+        if output.status.success() {
+            Ok(String::from_utf8(output.stdout).unwrap())
+        } else {
+            Err(String::from_utf8(output.stderr).unwrap())
         }
     };
     assert_compatible("cli", |released| describe(&help, &[], released).unwrap());

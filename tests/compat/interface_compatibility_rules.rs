@@ -49,7 +49,8 @@ impl Item {
     }
 
     pub fn parse(text: &str) -> Item {
-        let (mut root, mut path) = (Item::default(), Vec::new());
+        let mut root = Item::default();
+        let mut path = Vec::new();
         for line in text.lines() {
             let content = line.trim_start();
             let (name, attributes) = content.split_once(": ").unwrap_or((content, ""));

@@ -12,7 +12,8 @@ const SPANS: &str = "horolog_spans";
 const JOB_AGE: &str = "horolog_lifecycle_last_age_seconds";
 
 fn describe(exposition: &str) -> Item {
-    let (mut root, mut family) = (Item::default(), "");
+    let mut root = Item::default();
+    let mut family = "";
     for line in exposition.lines() {
         if let Some((name, kind)) = line
             .strip_prefix("# TYPE ")

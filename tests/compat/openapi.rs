@@ -47,7 +47,9 @@ fn reference(schema: &Value) -> Option<&str> {
 
 fn describe(document: &Value) -> Item {
     let schemas = Schemas(&document["components"]["schemas"]);
-    let (mut root, mut inputs, mut outputs) = (Item::default(), BTreeSet::new(), BTreeSet::new());
+    let mut root = Item::default();
+    let mut inputs = BTreeSet::new();
+    let mut outputs = BTreeSet::new();
     for (path, methods) in entries(&document["paths"]) {
         for (method, operation) in entries(methods) {
             let name = format!("{} {path}", method.to_uppercase());

@@ -52,7 +52,9 @@ fn serves_https_and_reloads_certificate() {
     let settings = certs(dir.path(), &[]);
     assert!(settings.contains("[api.tls]"), "{settings}");
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
-    let (ca, cert, key) = (path("ca.pem"), path("api.pem"), path("api-key.pem"));
+    let ca = path("ca.pem");
+    let cert = path("api.pem");
+    let key = path("api-key.pem");
     let node = Node::single(&[
         ("HOROLOG_API_TLS_CERT", &cert),
         ("HOROLOG_API_TLS_KEY", &key),
@@ -136,8 +138,10 @@ fn system_store_follows_ssl_cert_variables() {
     let dir = tempfile::tempdir().unwrap();
     certs(dir.path(), &[]);
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
-    let (ca, missing) = (path("ca.pem"), path("missing"));
-    let (store, bundle) = (path("store"), path("store/bundle.pem"));
+    let ca = path("ca.pem");
+    let missing = path("missing");
+    let store = path("store");
+    let bundle = path("store/bundle.pem");
     let malformed = "-----BEGIN CERTIFICATE-----\n?\n-----END CERTIFICATE-----\n";
     let pem = std::fs::read_to_string(&ca).unwrap();
     std::fs::create_dir(&store).unwrap();

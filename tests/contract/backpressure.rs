@@ -12,7 +12,8 @@ use crate::support::{now_ms, wait_for};
 #[test]
 fn pause_holds_only_that_application() {
     let mut node = Node::single(&[]);
-    let (url, other) = (receiver().url("/held"), receiver().url("/held-not"));
+    let url = receiver().url("/held");
+    let other = receiver().url("/held-not");
     let index = node
         .post("/v1/tasks", &task("x", "none", &other))
         .expect(201)
@@ -100,7 +101,8 @@ fn open_breaker_holds_tasks_without_failing_them() {
         ("HOROLOG_CALLBACKS_BREAKER_OPEN", "1h"),
         ("HOROLOG_CALLBACKS_BREAKER_OPEN_MAX", "1h"),
     ]);
-    let (failing, healthy) = (Receiver::start(), Receiver::start());
+    let failing = Receiver::start();
+    let healthy = Receiver::start();
     let url = failing.on("/", |_| Reply::Status(500));
     let once = |id: &str| with(task("ill", id, &url), json!({ "retry": { "attempts": 1 } }));
     // The last one is the early probe.

@@ -225,7 +225,8 @@ fn resumes_from_cursor() {
     crate::support::http_client::send(http, "POST", "/v1/tasks/batch", ndjson, lines.as_bytes())
         .expect(200);
     let mut body = json!({ "filter": { "app": "k-long" }, "action": "cancel" });
-    let (mut changed, mut requests) = (0, 0);
+    let mut changed = 0;
+    let mut requests = 0;
     loop {
         let progress = bulk(&body);
         changed += progress["changed"].as_u64().unwrap();

@@ -65,7 +65,8 @@ impl Terminal {
         let piped = script.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = piped.spawn_guarded().ok()?;
         let screen = Arc::new(Mutex::new(Vec::new()));
-        let (mut out, sink) = (child.stdout.take().unwrap(), Arc::clone(&screen));
+        let mut out = child.stdout.take().unwrap();
+        let sink = Arc::clone(&screen);
         std::thread::spawn(move || {
             let mut bytes = [0; 4_096];
             while let Ok(count @ 1..) = out.read(&mut bytes) {
@@ -152,28 +153,27 @@ fn restores_terminal_on_ctrl_c_and_sigterm() {
             return skip("script", "apt-get install bsdutils");
         };
         terminal.wait("q quit");
-        match signal {
-            false => terminal.press(&[3]),
-            true => {
-                let tty = terminal.file("tty");
-                let name = tty.trim().trim_start_matches("/dev/").to_owned();
-                let listed = Command::new("ps")
-                    .args(["-t", &name, "-o", "pid=,comm="])
-                    .output();
-                let listed = String::from_utf8(listed.unwrap().stdout).unwrap();
-                let own = listed
-                    .lines()
-                    .find(|line| line.ends_with("horolog"))
-                    .unwrap();
-                let pid = own.split_whitespace().next().unwrap();
-                assert!(
-                    Command::new("kill")
-                        .args(["-TERM", pid])
-                        .status()
-                        .unwrap()
-                        .success()
-                );
-            }
+        if signal {
+            let tty = terminal.file("tty");
+            let name = tty.trim().trim_start_matches("/dev/").to_owned();
+            let listed = Command::new("ps")
+                .args(["-t", &name, "-o", "pid=,comm="])
+                .output();
+            let listed = String::from_utf8(listed.unwrap().stdout).unwrap();
+            let own = listed
+                .lines()
+                .find(|line| line.ends_with("horolog"))
+                .unwrap();
+            let pid = own.split_whitespace().next().unwrap();
+            assert!(
+                Command::new("kill")
+                    .args(["-TERM", pid])
+                    .status()
+                    .unwrap()
+                    .success()
+            );
+        } else {
+            terminal.press(&[3])
         }
         terminal.assert_restored();
     }

@@ -21,7 +21,8 @@ fn post(app: &str, id: &str, action: &str, body: Value) -> HttpResponse {
 
 #[test]
 fn retry_delivers_to_the_corrected_target() {
-    let (node, app) = (shared(), "dl-fix");
+    let node = shared();
+    let app = "dl-fix";
     add_dead(node, app, "a", json!({}));
     let invalid = json!({ "target": { "http": { "url": "nowhere" } } });
     for patch in [
@@ -47,7 +48,8 @@ fn retry_delivers_to_the_corrected_target() {
 
 #[test]
 fn retry_can_be_delayed_and_conditional() {
-    let (node, app) = (shared(), "dl-later");
+    let node = shared();
+    let app = "dl-later";
     add_dead(node, app, "a", json!({}));
     let stale = [("if-match", "\"1-0\"")];
     for action in ["retry", "purge"] {
@@ -63,7 +65,8 @@ fn retry_can_be_delayed_and_conditional() {
 
 #[test]
 fn retries_and_purges_by_label() {
-    let (node, app) = (shared(), "dl-label");
+    let node = shared();
+    let app = "dl-label";
     for (id, customer) in [("a", "1"), ("b", "1"), ("c", "2"), ("d", "3")] {
         add_dead(node, app, id, json!({ "labels": { "customer": customer } }));
     }
@@ -116,7 +119,8 @@ fn purge_removes_payload_and_history_for_good() {
 
 #[test]
 fn ids_in_urls_do_not_split_error_groups() {
-    let (node, app) = (shared(), "dl-groups");
+    let node = shared();
+    let app = "dl-groups";
     let ids = [
         "3f2b8c1e-9d4a-4e7b-abcd-0123456789ab",
         "aaaaaaaa-bbbb-4ccc-8ddd-eeeeeeeeeeee",

@@ -88,7 +88,8 @@ impl DevCluster {
             let stat = std::fs::read_to_string(entry.path().join("stat")).ok()?;
             let rest = stat.rsplit_once(')')?.1;
             let mut fields = rest.split_whitespace();
-            let (state, parent) = (fields.next()?, fields.next()?);
+            let state = fields.next()?;
+            let parent = fields.next()?;
             let pid = entry.file_name().to_str()?.parse().ok()?;
             (parent == own && state != "Z").then(|| Pid::from_raw(pid))?
         };

@@ -59,7 +59,8 @@ fn run(page: &str, port: u16) {
         .output()
         .unwrap();
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-    let (out, err) = (text(&output.stdout), text(&output.stderr));
+    let out = text(&output.stdout);
+    let err = text(&output.stderr);
     assert!(output.status.success(), "{err}\n{out}");
 }
 
@@ -69,7 +70,8 @@ fn run_pending_tasks(post: &dyn Fn(&str, &Value) -> HttpResponse, tasks: &Value)
         let stage = task["stage"].as_str().unwrap();
         let is_webhook = task["target"]["http"].is_object();
         if is_webhook && !["done", "cancelled"].contains(&stage) {
-            let (app, id) = (task["app"].as_str().unwrap(), task["id"].as_str().unwrap());
+            let app = task["app"].as_str().unwrap();
+            let id = task["id"].as_str().unwrap();
             let path = format!("/v1/tasks/{app}/{id}/run?wait=30s");
             // A task with a short delay may already be running. The request to run it then fails
             // with a conflict, so retry.

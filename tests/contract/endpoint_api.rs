@@ -10,7 +10,9 @@ use crate::support::node_process::{cli, shared};
 
 #[test]
 fn creates_updates_and_deletes_with_versions() {
-    let (node, app, path) = (shared(), "e-crud", endpoint_path("e-crud"));
+    let node = shared();
+    let app = "e-crud";
+    let path = endpoint_path("e-crud");
     let put = |tag: &str, body: &Value| node.send("PUT", &path, &[("if-match", tag)], body);
     let settings = json!({
         "url": receiver().url("/e-crud"), "rate": "5/s", "burst": 2, "concurrency": 3,
@@ -46,7 +48,8 @@ fn creates_updates_and_deletes_with_versions() {
 
 #[test]
 fn rejects_invalid_settings() {
-    let (node, url) = (shared(), receiver().url("/e-invalid"));
+    let node = shared();
+    let url = receiver().url("/e-invalid");
     let oauth2 = |extra| {
         let client = json!({ "token_url": url, "client_id": "a", "client_secret": "s3cret" });
         json!({ "credentials": { "oauth2": with(client, extra) } })
@@ -166,7 +169,9 @@ fn lists_in_pages_and_rejects_duplicate_urls() {
 
 #[test]
 fn cli_manages_endpoints() {
-    let (node, app, url) = (shared(), "e-cli", receiver().url("/e-cli"));
+    let node = shared();
+    let app = "e-cli";
+    let url = receiver().url("/e-cli");
     let server = node.url();
     let env = [("HOROLOG_SERVER", &*server), ("API_KEY", "from-env")];
     let try_run = |line: &str| {

@@ -13,7 +13,8 @@ use crate::support::wait_for;
 #[test]
 fn rate_and_concurrency_hold_across_three_nodes() {
     const TASKS: usize = 40;
-    let (cluster, receiver) = (Cluster::new(3).start(), Receiver::start());
+    let cluster = Cluster::new(3).start();
+    let receiver = Receiver::start();
     let response_time = Duration::from_millis(100);
     let rated = receiver.url("/rated");
     let narrow = receiver.on("/narrow", move |_| Reply::Status(200).after(response_time));
@@ -61,7 +62,9 @@ fn rate_and_concurrency_hold_across_three_nodes() {
 
 #[test]
 fn ordered_key_waits_for_retries_of_earlier_tasks() {
-    let (node, app, receiver) = (shared(), "e-order", Receiver::start());
+    let node = shared();
+    let app = "e-order";
+    let receiver = Receiver::start();
     let settings = json!({ "url": receiver.url, "per_key": { "label": "k", "ordered": true } });
     node.put_endpoint(app, &settings).expect(200);
     receiver.script("a0", [500, 500, 202].map(Reply::Status).into());
@@ -88,7 +91,9 @@ fn ordered_key_waits_for_retries_of_earlier_tasks() {
 
 #[test]
 fn pause_holds_only_the_longest_matching_prefix() {
-    let (node, app, receiver) = (shared(), "e-pause", Receiver::start());
+    let node = shared();
+    let app = "e-pause";
+    let receiver = Receiver::start();
     node.put_endpoint(app, &json!({ "url": receiver.url("/api") }))
         .expect(200);
     let nested = json!({ "url": receiver.url("/api/open") });
@@ -140,7 +145,9 @@ fn pause_holds_only_the_longest_matching_prefix() {
 
 #[test]
 fn policy_covers_stored_tasks_schedules_and_legacy_submits() {
-    let (node, app, receiver) = (shared(), "e-stored", Receiver::start());
+    let node = shared();
+    let app = "e-stored";
+    let receiver = Receiver::start();
     node.post("/v1/apps/e-stored/pause", &json!({})).expect(200);
     node.submit(&task(app, "stored", &receiver.url("/task")));
     let legacy = json!({ "appId": app, "delay": 0, "url": receiver.url("/legacy") });
@@ -166,7 +173,9 @@ fn policy_covers_stored_tasks_schedules_and_legacy_submits() {
 
 #[test]
 fn status_rules_override_defaults() {
-    let (node, app, receiver) = (shared(), "e-status", Receiver::start());
+    let node = shared();
+    let app = "e-status";
+    let receiver = Receiver::start();
     let statuses =
         json!({ "success": [202, 410], "permanent": [204, 400], "retry_uncounted": [409, 489] });
     node.put_endpoint(app, &json!({ "url": receiver.url, "statuses": statuses }))
@@ -205,7 +214,8 @@ fn status_rules_override_defaults() {
 
 #[test]
 fn success_status_does_not_count_against_circuit_breaker() {
-    let (node, receiver) = (Node::single(&[]), Receiver::start());
+    let node = Node::single(&[]);
+    let receiver = Receiver::start();
     let url = receiver.on("/odd", |_| Reply::Status(500));
     node.put_endpoint(
         "shop",
@@ -262,7 +272,8 @@ fn long_response_is_read_to_its_end_or_the_timeout() {
 fn delivery_connections_use_tcp_keep_alive() {
     /// The kind of timer that `/proc/net/tcp` shows for an idle connection with keep-alive.
     const KEEP_ALIVE_TIMER: &str = "02:";
-    let (node, receiver) = (shared(), Receiver::start());
+    let node = shared();
+    let receiver = Receiver::start();
     node.submit(&task(
         "e-alive",
         "a",

@@ -37,7 +37,9 @@ fn tokens_seen(receiver: &Receiver) -> Vec<String> {
 
 #[test]
 fn concurrent_deliveries_share_one_token() {
-    let (node, app, receiver) = (shared(), "o-share", Receiver::start());
+    let node = shared();
+    let app = "o-share";
+    let receiver = Receiver::start();
     receiver.on("/token", |n| {
         issue(n, json!({})).after(Duration::from_millis(300))
     });
@@ -71,7 +73,9 @@ fn concurrent_deliveries_share_one_token() {
 
 #[test]
 fn expired_token_is_replaced() {
-    let (node, app, receiver) = (shared(), "o-expiry", Receiver::start());
+    let node = shared();
+    let app = "o-expiry";
+    let receiver = Receiver::start();
     receiver.on("/token", |n| issue(n, json!({ "expires_in": "2" })));
     node.put_endpoint(app, &settings(&receiver, json!({ "client_auth": "body" })))
         .expect(200);
@@ -96,7 +100,8 @@ fn expired_token_is_replaced() {
 #[test]
 fn unauthorized_request_is_resent_once_with_a_new_token() {
     for (app, second_status, stage) in [("o-401", 200, "done"), ("o-401b", 401, "dead")] {
-        let (node, receiver) = (shared(), Receiver::start());
+        let node = shared();
+        let receiver = Receiver::start();
         receiver.on("/token", |n| issue(n, json!({ "expires_in": 3600 })));
         receiver.on("/api", move |n| match n {
             // Slow enough for the task to be shown as running before it is resent.
@@ -119,7 +124,9 @@ fn unauthorized_request_is_resent_once_with_a_new_token() {
 #[test]
 fn tasks_wait_while_the_token_server_fails() {
     const TASKS: usize = 30;
-    let (node, app, receiver) = (Node::single(&[]), "shop", Receiver::start());
+    let node = Node::single(&[]);
+    let app = "shop";
+    let receiver = Receiver::start();
     let error = json!({ "error": "invalid_client", "error_description": SECRET });
     receiver.on("/token", move |_| {
         Reply::Body(401, error.to_string().into())
@@ -156,7 +163,9 @@ fn tasks_wait_while_the_token_server_fails() {
 
 #[test]
 fn task_expires_while_waiting_for_a_token() {
-    let (node, app, receiver) = (shared(), "o-expire", Receiver::start());
+    let node = shared();
+    let app = "o-expire";
+    let receiver = Receiver::start();
     receiver.on("/token", |_| Reply::Hang);
     node.put_endpoint(app, &settings(&receiver, json!({})))
         .expect(200);
@@ -168,7 +177,9 @@ fn task_expires_while_waiting_for_a_token() {
 
 #[test]
 fn changed_token_url_needs_the_secret_again() {
-    let (node, app, receiver) = (shared(), "o-move", Receiver::start());
+    let node = shared();
+    let app = "o-move";
+    let receiver = Receiver::start();
     let put = |extra| node.put_endpoint(app, &settings(&receiver, extra));
     put(json!({})).expect(200);
     put(json!({ "client_secret": null, "scopes": ["read"] })).expect(200);
@@ -185,7 +196,8 @@ fn changed_token_url_needs_the_secret_again() {
 
 #[test]
 fn urls_pass_the_address_checks() {
-    let (mut node, receiver) = (Node::single(&[]), Receiver::start());
+    let mut node = Node::single(&[]);
+    let receiver = Receiver::start();
     let by_name = receiver.url("/token").replace("127.0.0.1", "localhost");
     let denied = settings(&receiver, json!({ "token_url": by_name }));
     node.put_endpoint("shop", &denied).expect(200);
@@ -213,7 +225,9 @@ fn urls_pass_the_address_checks() {
 
 #[test]
 fn token_server_is_not_asked_before_its_retry_after() {
-    let (node, app, receiver) = (shared(), "o-throttled", Receiver::start());
+    let node = shared();
+    let app = "o-throttled";
+    let receiver = Receiver::start();
     receiver.on("/token", |n| match n {
         0 => Reply::WithHeader(429, "retry-after", "3".into()),
         _ => issue(n, json!({})),
@@ -228,7 +242,9 @@ fn token_server_is_not_asked_before_its_retry_after() {
 
 #[test]
 fn warns_about_two_endpoints_with_one_client() {
-    let (node, app, receiver) = (shared(), "o-twice", Receiver::start());
+    let node = shared();
+    let app = "o-twice";
+    let receiver = Receiver::start();
     let first = settings(&receiver, json!({}));
     node.put_endpoint(app, &first).expect(200);
     let second = with(first, json!({ "url": receiver.url("/other") }));

@@ -38,7 +38,9 @@ fn deliver(node: &Node, receiver: &Receiver, app: &str, path: &str) -> Arrival {
 
 #[test]
 fn secret_header_is_sent_only_under_the_prefix() {
-    let (node, app, receiver) = (shared(), "s-prefix", Receiver::start());
+    let node = shared();
+    let app = "s-prefix";
+    let receiver = Receiver::start();
     node.put_endpoint(app, &with_header(&receiver.url("/api")))
         .expect(200);
     let secret = format!("Token {SECRET}");
@@ -85,8 +87,11 @@ fn secret_header_is_sent_only_under_the_prefix() {
 
 #[test]
 fn secrets_are_kept_until_removed_or_the_url_changes() {
-    let (node, app, receiver) = (shared(), "s-keep", Receiver::start());
-    let (url, moved) = (receiver.url("/api"), receiver.url("/"));
+    let node = shared();
+    let app = "s-keep";
+    let receiver = Receiver::start();
+    let url = receiver.url("/api");
+    let moved = receiver.url("/");
     let sends_secret = || deliver(node, &receiver, app, "/api").header("authorization") != "own";
     let shown = node
         .put_endpoint(app, &with_header(&url))
@@ -125,10 +130,8 @@ fn secrets_are_kept_until_removed_or_the_url_changes() {
 
 #[test]
 fn secret_is_in_no_output() {
-    let (mut node, receiver) = (
-        Node::single(&[("HOROLOG_FEED_KEEP", "1h")]),
-        Receiver::start(),
-    );
+    let mut node = Node::single(&[("HOROLOG_FEED_KEEP", "1h")]);
+    let receiver = Receiver::start();
     // The second copy straddles the end of the part that is stored.
     let echo = format!("{SECRET}{}{SECRET}", ".".repeat(1_000));
     let url = receiver.on("/echo", move |_| Reply::Body(200, echo.clone().into()));
@@ -170,13 +173,15 @@ fn secret_is_in_no_output() {
 #[test]
 fn master_key_encrypts_credentials_and_can_be_rotated() {
     let file = tempfile::NamedTempFile::new().unwrap();
-    let (old, new) = ("o".repeat(32), "n".repeat(32));
+    let old = "o".repeat(32);
+    let new = "n".repeat(32);
     fs::write(&file, &old).unwrap();
     let setting = (
         "HOROLOG_CALLBACKS_MASTER_KEY_FILE",
         file.path().to_str().unwrap(),
     );
-    let (mut node, receiver) = (Node::single(&[setting]), Receiver::start());
+    let mut node = Node::single(&[setting]);
+    let receiver = Receiver::start();
     let created = node
         .put_endpoint("shop", &with_header(&receiver.url))
         .expect(200)
@@ -288,7 +293,8 @@ fn client_certificate_is_presented_only_for_its_endpoint() {
         node.put_endpoint(app, &json!({ "url": url, "credentials": client }))
     };
 
-    let (certificate, key) = (pem("node-1"), pem("node-1-key"));
+    let certificate = pem("node-1");
+    let key = pem("node-1-key");
     for (url, certificate, key, expected) in [
         (&*url, "junk", &*key, "PEM certificates"),
         (&url, &(certificate.clone() + &key), &key, "nothing else"),
@@ -308,7 +314,8 @@ fn client_certificate_is_presented_only_for_its_endpoint() {
     assert!(!created.text().contains("PRIVATE KEY"));
     put("shop", &url, pem("node-2"), "***".into()).problem(422);
     let use_second = |app: &str| {
-        let (certificate, key) = (path("node-2"), path("node-2-key"));
+        let certificate = path("node-2");
+        let key = path("node-2-key");
         let args = [
             "endpoint",
             "set",

@@ -56,10 +56,8 @@ fn outcome_starts_matching_follow_up() {
         (&submitted["kind"], &submitted["by"]),
         (&json!("submitted"), &json!("task c-chain/one:done"))
     );
-    let (ended, started) = (
-        node.task(APP, "one"),
-        node.subresource(APP, "one:done", "events"),
-    );
+    let ended = node.task(APP, "one");
+    let started = node.subresource(APP, "one:done", "events");
     let gap = super::task_helpers::millis(&second["due_at"])
         - super::task_helpers::millis(&ended["finished_at"]);
     assert_eq!(

@@ -115,8 +115,10 @@ fn each_route_requires_its_credential() {
 fn public_listener_requires_token_and_secret() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path().to_str().unwrap();
-    let (http, peer) = (free_address().port(), free_address());
-    let (everywhere, peer) = (format!("0.0.0.0:{http}"), peer.to_string());
+    let http = free_address().port();
+    let peer = free_address();
+    let everywhere = format!("0.0.0.0:{http}");
+    let peer = peer.to_string();
     let args = [
         "serve",
         "--id",

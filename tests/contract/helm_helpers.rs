@@ -59,9 +59,10 @@ impl Release {
                 .args([&values_file, &chart])
                 .output()
                 .unwrap();
-            match output.status.success() {
-                true => Ok(String::from_utf8(output.stdout).unwrap()),
-                false => Err(String::from_utf8(output.stderr).unwrap()),
+            if output.status.success() {
+                Ok(String::from_utf8(output.stdout).unwrap())
+            } else {
+                Err(String::from_utf8(output.stderr).unwrap())
             }
         };
         fs::write(chart.join("manifests"), template()?).unwrap();

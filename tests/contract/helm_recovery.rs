@@ -62,9 +62,10 @@ impl StatefulSet {
             let name = format!("horolog-{number}.horolog-nodes.default.svc:7500");
             text = text.replace(&name, &other.peer.to_string());
         }
-        match text.starts_with('/') {
-            true => self.path(pod, &text).display().to_string(),
-            false => text,
+        if text.starts_with('/') {
+            self.path(pod, &text).display().to_string()
+        } else {
+            text
         }
     }
 

@@ -73,11 +73,9 @@ fn rejects_epoch_seconds_everywhere() {
 #[test]
 fn rejects_expiry_before_due_time() {
     let node = shared();
-    let (early, due, late) = (
-        "2090-01-01T00:00:00Z",
-        "2090-01-02T00:00:00Z",
-        "2090-01-03T00:00:00Z",
-    );
+    let early = "2090-01-01T00:00:00Z";
+    let due = "2090-01-02T00:00:00Z";
+    let late = "2090-01-03T00:00:00Z";
     let sent = |due: &str, end: &str| {
         let extra = json!({ "due_at": due, "expires_at": end });
         with(task("v-ends", "a", closed_url()), extra)

@@ -197,7 +197,8 @@ fn no_route_reveals_another_application() {
     };
     let before = others();
 
-    let (mut failures, mut revealing) = (Vec::new(), 0);
+    let mut failures = Vec::new();
+    let mut revealing = 0;
     for (method, route, operation) in operations {
         let mut shows_secret = false;
         for path in paths(route, operation) {
@@ -210,7 +211,8 @@ fn no_route_reveals_another_application() {
                 .flat_map(|b| callers.iter().map(move |c| (b, c)))
             {
                 let response = caller.send(&request, body);
-                let (status, text) = (response.status, response.text());
+                let status = response.status;
+                let text = response.text();
                 let is_foreign = path.contains(OTHER) && status != 403;
                 if status >= 500 || is_foreign || leaks(&format!("{request} {body}"), status, &text)
                 {
@@ -251,7 +253,8 @@ fn own_data_is_complete_and_counts_exclude_others() {
             "{path}: {text}"
         );
     }
-    let (mut apps, mut cursor) = (Vec::new(), Some(String::new()));
+    let mut apps = Vec::new();
+    let mut cursor = Some(String::new());
     while let Some(query) = cursor {
         let page = get(&format!("/v1/tasks?stage=dead&limit=1{query}"));
         apps.extend(
@@ -281,7 +284,8 @@ fn no_console_page_reveals_another_application() {
     let (_node, admin) = cluster_with_three_apps();
     let shop = isolated(&admin, "shop", "manage", &["shop"]).create_session();
     // Follow every link from the overview, which must also work.
-    let (mut pending, mut seen) = (vec!["/ui".to_owned()], Vec::new());
+    let mut pending = vec!["/ui".to_owned()];
+    let mut seen = Vec::new();
     while let Some(path) = pending.pop() {
         let page = path.split('?').next().unwrap().to_owned();
         if seen.contains(&page) || page.contains("/assets/") || page.contains("/sign-") {
@@ -305,7 +309,8 @@ fn no_console_page_reveals_another_application() {
         pending.extend(links.map(|link| format!("/{link}")));
     }
     assert!(seen.len() >= 10, "{seen:?}");
-    let (task, plan) = (format!("tasks/{OTHER}/x"), format!("schedules/{OTHER}.x"));
+    let task = format!("tasks/{OTHER}/x");
+    let plan = format!("schedules/{OTHER}.x");
     for page in ["cluster", "targets", "bridges", "tokens", &task, &plan] {
         let response = shop.call(&format!("GET /ui/{page}")).expect(403);
         assert!(!response.text().contains(SECRET), "{page}");

@@ -169,7 +169,8 @@ fn label_index_covers_memory_and_disk() {
     check(&node, &["l-far/near", "l-far/other-01"]);
     assert_eq!(found(&node, "label.order=18"), ["l-far/far"]);
     // Pagination returns each task exactly once.
-    let (mut seen, mut cursor) = (Vec::new(), String::new());
+    let mut seen = Vec::new();
+    let mut cursor = String::new();
     loop {
         let page = list(&node, &format!("label.all=yes&limit=5{cursor}"));
         seen.extend(names(&page));
@@ -193,7 +194,9 @@ fn pagination_is_stable_under_concurrent_writes() {
     for n in 0..50 {
         add("l-walk", &format!("t{n:03}"), json!({}));
     }
-    let (mut seen, mut cursor, mut pages) = (Vec::new(), None::<String>, 0);
+    let mut seen = Vec::new();
+    let mut cursor = None::<String>;
+    let mut pages = 0;
     loop {
         let extra = cursor.map_or(String::new(), |c| format!("&cursor={c}"));
         let page = list(node, &format!("app=l-walk&limit=7{extra}"));

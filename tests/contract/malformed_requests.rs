@@ -281,19 +281,16 @@ fn request(rng: &mut FuzzRng, number: u64) -> (Vec<u8>, bool) {
         }
         _ => body.len().to_string(),
     };
-    match rng.one_in(30) {
-        true => {
-            truncated = true;
-            bytes.extend_from_slice(b"transfer-encoding: chunked\r\n\r\n");
-            bytes.extend_from_slice(format!("{:x}\r\n", body.len().max(1)).as_bytes());
-            bytes.extend_from_slice(&body);
-            let ends = ["\r\n0\r\n\r\n", "zz\r\n"];
-            bytes.extend_from_slice(rng.pick(&ends).as_bytes());
-        }
-        false => {
-            bytes.extend_from_slice(format!("content-length: {length}\r\n\r\n").as_bytes());
-            bytes.extend_from_slice(&body);
-        }
+    if rng.one_in(30) {
+        truncated = true;
+        bytes.extend_from_slice(b"transfer-encoding: chunked\r\n\r\n");
+        bytes.extend_from_slice(format!("{:x}\r\n", body.len().max(1)).as_bytes());
+        bytes.extend_from_slice(&body);
+        let ends = ["\r\n0\r\n\r\n", "zz\r\n"];
+        bytes.extend_from_slice(rng.pick(&ends).as_bytes());
+    } else {
+        bytes.extend_from_slice(format!("content-length: {length}\r\n\r\n").as_bytes());
+        bytes.extend_from_slice(&body);
     }
     (bytes, truncated)
 }

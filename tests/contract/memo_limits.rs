@@ -12,7 +12,8 @@ fn full_queue_settings_name_their_limit_and_block_no_other_kind() {
         json!({ "per_key": { "overrides": Map::from_iter((0..500).map(entry)) } })
     };
     let put = |n: usize, settings| node.send("PUT", &format!("/v1/queues/q{n}"), &[], settings);
-    let (large, too_large) = (overrides(100), overrides(128));
+    let large = overrides(100);
+    let too_large = overrides(128);
     let detail = put(0, &too_large).problem(422);
     assert!(detail.contains("make it smaller"), "{detail}");
 

@@ -119,24 +119,28 @@ fn assert_rule_tests_pass(rules: &str, tests: &str) {
 
 /// Returns the alert tests with every input series and expected alert labelled as `cluster`'s.
 fn alert_tests_for(cluster: &str) -> String {
-    let label = |line: &str| match line.contains("series: '") {
-        true => line.replace("}'", &format!(r#",raft_cluster="{cluster}"}}'"#)),
-        false => line.replace(
-            "exp_labels: {",
-            &format!("exp_labels: {{ raft_cluster: {cluster},"),
-        ),
+    let label = |line: &str| {
+        if line.contains("series: '") {
+            line.replace("}'", &format!(r#",raft_cluster="{cluster}"}}'"#))
+        } else {
+            line.replace(
+                "exp_labels: {",
+                &format!("exp_labels: {{ raft_cluster: {cluster},"),
+            )
+        }
     };
     ALERT_TESTS.lines().map(|line| label(line) + "\n").collect()
 }
 
 /// Adds a second cluster with the same input series to each alert test, and no alerts for it.
 fn with_other_cluster(tests: &str) -> String {
-    let add_copy = |line: &str| match line.contains("series: '") {
-        true => {
+    let add_copy = |line: &str| {
+        if line.contains("series: '") {
             let copy = line.replace(r#"raft_cluster=""#, r#"raft_cluster="other-"#);
             format!("{line}\n{copy}\n")
+        } else {
+            format!("{line}\n")
         }
-        false => format!("{line}\n"),
     };
     tests.lines().map(add_copy).collect()
 }

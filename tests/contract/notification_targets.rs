@@ -103,7 +103,8 @@ fn muted_rule_reports_what_still_fails_and_then_reminds() {
     let settings = json!({ "muted_until": until, "remind_every": "1s" });
     let watched = Watched::new(shared(), "na-muted", settings);
     watched.run("a", "/pay", json!({}), "dead");
-    let (alert, reminder) = (watched.message(1), watched.message(2));
+    let alert = watched.message(1);
+    let reminder = watched.message(2);
     assert!(watched.receiver.seen("/alerts")[0].at_ms >= until);
     assert_eq!([&alert["reminder"], &reminder["reminder"]], [false, true]);
     assert_eq!(alert["key"], reminder["key"]);

@@ -55,7 +55,8 @@ fn finish_task(app: &str, id: &str, stage: &str) {
 
 #[test]
 fn reports_failures_once_and_then_the_recovery() {
-    let (node, app) = (shared(), "nt-once");
+    let node = shared();
+    let app = "nt-once";
     let (_, secret) = create_key(node, app, json!({}));
     let created = set_rule(app, json!({ "failures": 2 }));
     for (id, stage) in [("a", "dead"), ("b", "done"), ("c", "dead"), ("d", "dead")] {
@@ -91,7 +92,8 @@ fn reports_failures_once_and_then_the_recovery() {
 
 #[test]
 fn notifications_stay_in_order_and_count_for_no_rule() {
-    let (node, app) = (shared(), "nt-order");
+    let node = shared();
+    let app = "nt-order";
     receiver().on("/nt-order", |_| Reply::Status(500));
     set_rule(app, json!({ "failures": 1, "count_retries": true }));
     finish_task(app, "a", "dead");
@@ -134,7 +136,8 @@ fn notifications_stay_in_order_and_count_for_no_rule() {
 
 #[test]
 fn corrected_webhook_does_not_wait_for_the_old_one() {
-    let (node, app) = (shared(), "nt-moved");
+    let node = shared();
+    let app = "nt-moved";
     let wrong = receiver().on("/nt-wrong", |_| Reply::Status(404));
     set_rule(app, json!({ "failures": 1, "url": wrong }));
     finish_task(app, "a", "dead");
@@ -153,7 +156,8 @@ fn corrected_webhook_does_not_wait_for_the_old_one() {
 
 #[test]
 fn reports_the_backlog_of_a_paused_application() {
-    let (node, app) = (shared(), "nt-paused");
+    let node = shared();
+    let app = "nt-paused";
     put(
         "/v1/apps/nt-paused/endpoints/all",
         &json!({ "url": receiver().url("/") }),
@@ -175,7 +179,8 @@ fn reports_the_backlog_of_a_paused_application() {
 
 #[test]
 fn reports_a_schedule_without_success() {
-    let (node, app) = (shared(), "nt-silent");
+    let node = shared();
+    let app = "nt-silent";
     let rule = set_rule(
         app,
         json!({ "no_success_for": "3s", "schedule": "nightly" }),
@@ -202,7 +207,8 @@ fn reports_a_schedule_without_success() {
 
 #[test]
 fn template_escapes_the_error_of_a_schedule_that_deletes_itself() {
-    let (node, app) = (shared(), "nt-chat");
+    let node = shared();
+    let app = "nt-chat";
     let body = json!({ "text": { "content": "{{state}} {{description}} {{error|html}}" } });
     set_rule(app, json!({ "failures": 1, "body": body }));
     let schedule = json!({

@@ -22,10 +22,8 @@ fn violation(keyword: &str, limit: &Value, valid: &Value) -> Option<Value> {
 fn documented_constraints_are_enforced() {
     let node = Node::single(&[]);
     let document = node.get("/openapi.json").json();
-    let (http, queue) = (
-        json!({ "http": { "url": "http://127.0.0.1:1/" } }),
-        json!({ "queue": "c-limits" }),
-    );
+    let http = json!({ "http": { "url": "http://127.0.0.1:1/" } });
+    let queue = json!({ "queue": "c-limits" });
     let task = json!({
         "app": "c-limits", "id": "a", "delay": "1h", "target": http, "retry": {},
         "on_success": { "target": queue, "delay": "1h" },

@@ -72,7 +72,8 @@ fn attempt_span_links_submitter_and_receiver() {
         assert_eq!(span["parentSpanId"], "b7ad6b7169203331");
         assert_eq!((&span["name"], &span["kind"]), (&json!("POST"), &json!(3)));
         let nanos = |name: &str| span[name].as_str().unwrap().parse::<u64>().unwrap();
-        let (start, end) = (nanos("startTimeUnixNano"), nanos("endTimeUnixNano"));
+        let start = nanos("startTimeUnixNano");
+        let end = nanos("endTimeUnixNano");
         assert!(start <= end && (start / 1_000_000).abs_diff(call.at_ms) < 60_000);
         let attrs = attributes(span);
         assert_eq!(attrs["horolog.task"], "a");

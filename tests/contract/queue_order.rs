@@ -102,7 +102,8 @@ fn ordered_rejects_a_higher_concurrency_per_key() {
 
 #[test]
 fn explain_names_what_holds_a_task_back() {
-    let (node, queue) = (shared(), "o-explain");
+    let node = shared();
+    let queue = "o-explain";
     make_ordered(queue);
     submit(queue, "a1", "a", 0);
     submit(queue, "a2", "a", 0);

@@ -72,7 +72,8 @@ fn parse<T: DeserializeOwned>(text: &str) -> T {
 
 #[track_caller]
 fn check_text<T: Serialize + DeserializeOwned>(text: &str) -> T {
-    let (model, expected): (T, Value) = (parse(text), parse(text));
+    let model: T = parse(text);
+    let expected: Value = parse(text);
     let reparse = |model: &T| parse::<Value>(&serde_json::to_string(model).unwrap());
     assert_eq!(reparse(&model), expected);
 

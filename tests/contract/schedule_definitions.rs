@@ -21,14 +21,16 @@ fn send(method: &str, path: &str, body: &str) -> HttpResponse {
 fn unusual_json_round_trips_verbatim() {
     let deep = format!("{}{}", "[".repeat(200), "]".repeat(200));
     for (n, odd) in [r#""\ud83d""#, "1e400", &deep].into_iter().enumerate() {
-        let (id, path) = (format!("text.s{n}"), format!("/text-{n}"));
+        let id = format!("text.s{n}");
+        let path = format!("/text-{n}");
         let payload =
             format!(r#"{{"order":12345678901234567890123,"amount":10.00,"b":{odd},"a":2}}"#);
         let http = |path: &str| {
             let url = receiver().url(path);
             format!(r#""target":{{"http":{{"url":"{url}","body":{payload}}}}}"#)
         };
-        let (target, next) = (http(&path), http(&format!("{path}/next")));
+        let target = http(&path);
+        let next = http(&format!("{path}/next"));
         let text = format!(
             r#"{{"id":"{id}","crons":["@yearly"],{target},"params":{{"p":{payload}}},"on_success":{{{next}}}}}"#
         );
@@ -121,10 +123,8 @@ fn response_explains_day_fields() {
 
 #[test]
 fn delete_cancels_planned_runs() {
-    let (id, target) = (
-        "later.a",
-        json!({ "http": { "url": receiver().url("/later") } }),
-    );
+    let id = "later.a";
+    let target = json!({ "http": { "url": receiver().url("/later") } });
     create(&json!({ "id": id, "every": "1s", "jitter": "1d", "target": target }));
     let fires = || {
         let fires = shared()

@@ -28,7 +28,8 @@ fn body_of(path: &str, count: usize) -> Vec<Value> {
 
 #[test]
 fn description_is_versioned_text() {
-    let (node, path) = (shared(), "/v1/schedules/fields.described");
+    let node = shared();
+    let path = "/v1/schedules/fields.described";
     let text = "关闭订单 <b>&\"🧾\"";
     let create = yearly("fields.described", json!({ "description": text }));
     assert_eq!(
@@ -62,7 +63,8 @@ fn description_is_versioned_text() {
 
 #[test]
 fn schedule_created_paused_fires_only_after_resume() {
-    let (node, path) = (shared(), "/v1/schedules/fields.paused");
+    let node = shared();
+    let path = "/v1/schedules/fields.paused";
     let create = yearly(
         "fields.paused",
         json!({ "crons": ["* * * * * ?"], "paused": true }),
@@ -136,10 +138,8 @@ fn dry_run_responds_as_creation_would() {
     let node = Node::single(&SETTINGS);
     let admin = Caller::admin(&node);
     let scoped = admin.create_token("shop", "manage", &["shop"]);
-    let (dry_run, own) = (
-        "POST /v1/schedules?dry_run=true",
-        yearly("shop.a", json!({})),
-    );
+    let dry_run = "POST /v1/schedules?dry_run=true";
+    let own = yearly("shop.a", json!({}));
     assert_eq!(
         scoped.send(dry_run, &own).expect(200).json()["exists"],
         false

@@ -124,7 +124,8 @@ fn options_that_cannot_apply_are_rejected() {
 
 #[test]
 fn finished_schedule_deletes_itself_after_its_last_run() {
-    let (id, path) = ("options.once", "/options.once");
+    let id = "options.once";
+    let path = "/options.once";
     receiver().on(path, |_| Reply::Gate);
     let fields = json!({ "at": now_ms() + 5_000, "delete_when_finished": true });
     create(id, fields);

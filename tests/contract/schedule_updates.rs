@@ -61,7 +61,8 @@ fn changed(id: &str) -> Value {
 
 #[test]
 fn cli_update_changes_only_given_fields() {
-    let (id, path) = ("part.cli", "/part-cli");
+    let id = "part.cli";
+    let path = "/part-cli";
     create(id, path, "a");
     let update = |args: &[&str]| {
         let output = shared().cli(&[&["schedule", "update", id], args].concat());
@@ -99,7 +100,8 @@ fn cli_update_changes_only_given_fields() {
 
 #[test]
 fn merge_patch_creates_version() {
-    let (id, path) = ("part.patch", "/part-patch");
+    let id = "part.patch";
+    let path = "/part-patch";
     create(id, path, "a");
     let route = format!("/v1/schedules/{id}");
     let patch = json!({ "labels": { "seen": "yes" }, "catch_up": "skip", "on_success": null });

@@ -211,10 +211,8 @@ fn every_route_enforces_its_decision() {
     let node = Node::single(&SETTINGS);
     let admin = Caller::admin(&node);
     let shop = admin.create_token("shop", "manage", &["shop"]);
-    let (session, reader) = (
-        shop.create_session(),
-        admin.create_token("reader", "read", &[]),
-    );
+    let session = shop.create_session();
+    let reader = admin.create_token("reader", "read", &[]);
     let removed = admin.create_token("removed", "operate", &[]);
     admin.call("DELETE /v1/tokens/removed").expect(200);
     let lease = create_objects(&admin);
@@ -271,10 +269,8 @@ fn application_with_dots_owns_its_schedules() {
     let admin = Caller::admin(&node);
     let acme = admin.create_token("acme", "manage", &["com.acme"]);
     let com = admin.create_token("com", "manage", &["com"]);
-    let (nightly, path) = (
-        schedule("com.acme.nightly"),
-        "/v1/schedules/com.acme.nightly",
-    );
+    let nightly = schedule("com.acme.nightly");
+    let path = "/v1/schedules/com.acme.nightly";
     for (caller, status) in [(&acme, 201), (&acme, 200), (&admin, 200)] {
         let created = caller.send("POST /v1/schedules", &nightly).expect(status);
         assert_eq!(created.json()["id"], "com.acme@nightly");

@@ -207,11 +207,9 @@ fn parse(text: &str) -> BTreeMap<String, Family> {
     for line in lines {
         if let Some(meta) = line.strip_prefix("# ") {
             let mut words = meta.splitn(3, ' ');
-            let (keyword, name, rest) = (
-                words.next().unwrap(),
-                words.next().unwrap(),
-                words.next().unwrap(),
-            );
+            let keyword = words.next().unwrap();
+            let name = words.next().unwrap();
+            let rest = words.next().unwrap();
             if current != name {
                 assert!(!families.contains_key(name), "{name} is interleaved");
                 current = name.to_owned();
@@ -303,7 +301,8 @@ fn check(name: &str, family: &Family) {
             .all(|w| w[0].0 < w[1].0 && w[0].1 <= w[1].1),
         "{name}: {buckets:?}"
     );
-    let (last, count) = (buckets.last().unwrap(), named("_count").next().unwrap().2);
+    let last = buckets.last().unwrap();
+    let count = named("_count").next().unwrap().2;
     assert_eq!(*last, (f64::INFINITY, count), "{name}");
     assert!(named("_sum").next().unwrap().2 >= 0.0);
 }

@@ -358,7 +358,8 @@ fn bodies_round_trip() {
 fn validates_and_preserves_app_and_id() {
     let node = shared();
     let delayed = |app: &str, id: &str| with(task(app, id, closed_url()), json!({ "delay": "1h" }));
-    let (app, id) = ("A".repeat(64), "i".repeat(128));
+    let app = "A".repeat(64);
+    let id = "i".repeat(128);
     node.submit(&delayed(&app, &id));
     for id in ["a.b_c~d:e-1", "ABC", "abc"] {
         assert_eq!(node.submit(&delayed("s-name", id))["id"], id);

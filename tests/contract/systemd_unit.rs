@@ -118,9 +118,12 @@ impl Installation {
 
     /// Splits a command line from the unit and maps its paths into the temporary root.
     fn command_line(&self, line: &str) -> Vec<String> {
-        let map_path = |word: &str| match word.starts_with("/bin/") || !word.starts_with('/') {
-            true => word.to_owned(),
-            false => self.local_path(word),
+        let map_path = |word: &str| {
+            if word.starts_with("/bin/") || !word.starts_with('/') {
+                word.to_owned()
+            } else {
+                self.local_path(word)
+            }
         };
         line.split_whitespace().map(map_path).collect()
     }
@@ -157,7 +160,8 @@ impl Installation {
 
 #[test]
 fn unit_starts_node_and_reloads_token() {
-    let (http, peer) = (free_address(), free_address());
+    let http = free_address();
+    let peer = free_address();
     let addresses = [
         ("10.0.0.1:7400", http.to_string()),
         ("10.0.0.1:7500", peer.to_string()),

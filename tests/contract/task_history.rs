@@ -15,7 +15,8 @@ fn records_on_time_delivery() {
         task("h-ontime", "a", &url),
         json!({ "delay": "500ms" }),
     ));
-    let (due, index) = (millis(&created["due_at"]), created["index"].clone());
+    let due = millis(&created["due_at"]);
+    let index = created["index"].clone();
     let done = node.wait_stage("h-ontime", "a", "done");
     let events = node.subresource("h-ontime", "a", "events");
     let fields = [

@@ -25,7 +25,9 @@ impl ImportDir {
     }
 
     fn import(&self, file: &str, status: i32) -> (Value, String) {
-        let (file, state, rejects) = (self.path(file), self.path("state"), self.path("rejects"));
+        let file = self.path(file);
+        let state = self.path("state");
+        let rejects = self.path("rejects");
         let args = [
             "import",
             &file,
@@ -51,7 +53,8 @@ fn counts(skipped: u64, created: u64, existed: u64, rejected: u64) -> Value {
 #[test]
 fn second_run_retries_only_rejected_lines() {
     let dir = ImportDir(tempfile::tempdir().unwrap());
-    let (file, state) = (dir.path("tasks"), dir.path("state"));
+    let file = dir.path("tasks");
+    let state = dir.path("state");
     let bad = "{ no json\n\n{\"app\":\"i-all\",\"target\":{}}\n{\"app\":\"i-all\",\"id\":\"x\",\"nonsense\":1}\n";
     std::fs::write(&file, tasks(1_100) + bad).unwrap();
     let (first, stderr) = dir.import("tasks", 1);
@@ -61,8 +64,10 @@ fn second_run_retries_only_rejected_lines() {
     assert_eq!(rejects, bad.replace("\n\n", "\n"));
 
     // Fix one rejected line in place and append a new task.
-    let (more, new) = (tasks(1_101), tasks(1_102));
-    let (fixed, new) = (more.lines().last().unwrap(), new.lines().last().unwrap());
+    let more = tasks(1_101);
+    let new = tasks(1_102);
+    let fixed = more.lines().last().unwrap();
+    let new = new.lines().last().unwrap();
     let fixed = bad.replace("{ no json", fixed);
     std::fs::write(&file, format!("{}{fixed}{new}\n", tasks(1_100))).unwrap();
     assert_eq!(dir.import("tasks", 1).0, counts(1_100, 2, 0, 2));

@@ -21,7 +21,9 @@ const SECRET: &str = "after-revocation";
 
 /// Reads until `marker` has arrived or the connection is closed.
 fn read_until(stream: &mut TcpStream, marker: &str) -> String {
-    let (mut text, mut buffer, start) = (String::new(), vec![0; 1 << 20], Instant::now());
+    let mut text = String::new();
+    let mut buffer = vec![0; 1 << 20];
+    let start = Instant::now();
     while !text.contains(marker) {
         assert!(start.elapsed() < deadline(), "the stream is still open");
         match stream.read(&mut buffer) {
@@ -95,9 +97,11 @@ fn removing_a_token_ends_its_streams_and_polls_on_every_node() {
         .expect(200);
     let bystander = admin.create_token("other", "read", &[]);
     let mut unaffected = follow(&on_node(&bystander, &cluster.nodes[1]), FEED);
-    let (mut streams, mut polls) = (Vec::new(), Vec::new());
+    let mut streams = Vec::new();
+    let mut polls = Vec::new();
     for node in &cluster.nodes {
-        let (token, session) = (on_node(&token, node), on_node(&session, node));
+        let token = on_node(&token, node);
+        let session = on_node(&session, node);
         streams.push(follow(&token, FEED));
         streams.push(follow(&session, "GET /ui/events/stream"));
         let poll = json!({ "worker": node.id.to_string(), "queues": ["mail"], "wait": "30s" });
@@ -131,10 +135,8 @@ fn lagging_node_forwards_no_write_of_a_removed_token() {
             .json()["leader"]
             .as_u64()
     }) as usize;
-    let (admin, follower) = (
-        Caller::admin(&cluster.nodes[leader - 1]),
-        &cluster.nodes[leader % 3],
-    );
+    let admin = Caller::admin(&cluster.nodes[leader - 1]);
+    let follower = &cluster.nodes[leader % 3];
     let token = on_node(&admin.create_token("ci", "manage", &[]), follower);
 
     follower.pause();
@@ -153,10 +155,8 @@ fn replacing_a_token_ends_its_uploads_and_waits() {
     let token = admin.create_token("ci", "manage", &[]);
     let mut first = queue_task("shop", "first", "mail");
     first["delay"] = "1h".into();
-    let (first, second) = (
-        format!("{first}\n"),
-        format!("{}\n", queue_task("shop", "second", "mail")),
-    );
+    let first = format!("{first}\n");
+    let second = format!("{}\n", queue_task("shop", "second", "mail"));
     let mut single = token.start_upload("POST /v1/tasks", "", second.len());
     let mut batch = token.start_upload("POST /v1/tasks/batch", &first, first.len() + second.len());
     assert_receives(&mut batch, r#""status":201"#);
@@ -213,7 +213,8 @@ fn reloading_the_token_file_ends_streams_of_removed_values_only() {
         ("HOROLOG_API_TOKEN_FILE", file.path().to_str().unwrap()),
         ("HOROLOG_FEED_KEEP", "1h"),
     ]);
-    let (old, new) = (Caller::new(&node, "old"), Caller::new(&node, "new"));
+    let old = Caller::new(&node, "old");
+    let new = Caller::new(&node, "new");
     let revoked = [follow(&old, FEED), follow(&old.create_session(), FEED)];
     let mut kept = follow(&new, FEED);
 
@@ -232,10 +233,8 @@ fn reloading_the_token_file_ends_streams_of_removed_values_only() {
 fn session_expiry_ends_its_streams() {
     let Some(library) = faketime() else { return };
     let mut cluster = configured(1);
-    let (clock, next) = (
-        cluster.root().join("clock"),
-        cluster.root().join("clock.next"),
-    );
+    let clock = cluster.root().join("clock");
+    let next = cluster.root().join("clock.next");
     fs::write(&clock, "+0h\n").unwrap();
     let settings = [
         ("FAKETIME_TIMESTAMP_FILE", clock.to_str().unwrap()),

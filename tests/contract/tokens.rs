@@ -54,16 +54,15 @@ fn roles_limit_access() {
     ] {
         for (role, token) in [&reader, &manager, &operator].into_iter().enumerate() {
             let response = request(&node, method, path, token, &body);
-            match role >= min_role {
-                true => assert!(
+            if role >= min_role {
+                assert!(
                     response.status < 300,
                     "{method} {path}: {}",
                     response.text()
-                ),
-                false => {
-                    let detail = response.problem(403);
-                    assert!(detail.contains("has the role"), "{detail}");
-                }
+                )
+            } else {
+                let detail = response.problem(403);
+                assert!(detail.contains("has the role"), "{detail}");
             }
         }
     }

@@ -45,7 +45,9 @@ fn wait_done(node: &Node, app: &str, expected: u32) {
 
 #[test]
 fn upsert_replaces_an_attempt_that_waits_for_a_rate_limit() {
-    let (node, url, app) = (shared(), receiver().url("/u-throttled"), "u-throttled");
+    let node = shared();
+    let url = receiver().url("/u-throttled");
+    let app = "u-throttled";
     let limit = |rate: &str| {
         node.put_endpoint(app, &json!({ "url": url, "rate": rate }))
             .expect(200)
@@ -66,7 +68,8 @@ fn upsert_replaces_an_attempt_that_waits_for_a_rate_limit() {
 
 #[test]
 fn debounce_delivers_only_the_last_submit() {
-    let (node, url) = (shared(), receiver().url("/u-debounce"));
+    let node = shared();
+    let url = receiver().url("/u-debounce");
     let sent = |version, options| with(upsert("u-debounce", &url, version), options);
     let first = node.submit(&sent(1, json!({ "delay": "1h" })));
     let bounded = sent(2, json!({ "delay": "2h", "max_delay": "2h" }));
@@ -87,7 +90,8 @@ fn debounce_delivers_only_the_last_submit() {
 
 #[test]
 fn submits_during_a_delivery_become_one_successor() {
-    let (node, app) = (shared(), "u-successor");
+    let node = shared();
+    let app = "u-successor";
     let url = receiver().on("/u-successor", |_| Reply::Gate);
     node.submit(&upsert(app, &url, 1));
     receiver().wait("/u-successor", 1);
@@ -119,7 +123,8 @@ fn submits_during_a_delivery_become_one_successor() {
 
 #[test]
 fn successor_and_keys_survive_a_restart_from_the_store() {
-    let (mut node, app) = (Node::single(&[]), "u-restart");
+    let mut node = Node::single(&[]);
+    let app = "u-restart";
     let url = receiver().on("/u-restart", |n| {
         Reply::Status(if n == 0 { 202 } else { 200 })
     });
@@ -138,7 +143,8 @@ fn successor_and_keys_survive_a_restart_from_the_store() {
 
 #[test]
 fn every_node_forwards_upserts_and_shows_the_successor() {
-    let (mut cluster, app) = (Cluster::new(3).start(), "u-cluster");
+    let mut cluster = Cluster::new(3).start();
+    let app = "u-cluster";
     cluster.wait_ready();
     let url = receiver().on("/u-cluster", |_| Reply::Status(202));
     for id in 1..=3 {
@@ -158,7 +164,8 @@ fn every_node_forwards_upserts_and_shows_the_successor() {
 
 #[test]
 fn worker_and_waiting_run_see_the_outcome_of_the_superseded_task() {
-    let (node, app) = (shared(), "u-worker");
+    let node = shared();
+    let app = "u-worker";
     let sent = |payload: u32| {
         let target = json!({ "queue": app, "payload": payload });
         json!({ "app": app, "id": "a", "replace": "always", "target": target })
@@ -183,7 +190,8 @@ fn worker_and_waiting_run_see_the_outcome_of_the_superseded_task() {
 
 #[test]
 fn idempotency_key_tells_retries_from_new_work() {
-    let (node, app) = (shared(), "u-key");
+    let node = shared();
+    let app = "u-key";
     post_with_key(node, "one", &waiting(app, 1)).expect(201);
     let second = post_with_key(node, "two", &waiting(app, 2))
         .expect(200)
@@ -202,7 +210,9 @@ fn idempotency_key_tells_retries_from_new_work() {
 
 #[test]
 fn final_runs_equal_content_again_for_each_new_key() {
-    let (node, app, url) = (shared(), "u-final", receiver().url("/u-final"));
+    let node = shared();
+    let app = "u-final";
+    let url = receiver().url("/u-final");
     let sent = with(task(app, "a", &url), json!({ "replace": "final" }));
     node.submit(&task(app, "a", &url));
     node.wait_stage(app, "a", "done");
@@ -220,7 +230,8 @@ fn final_runs_equal_content_again_for_each_new_key() {
 
 #[test]
 fn last_line_of_a_batch_wins_and_a_retried_batch_changes_nothing() {
-    let (node, app) = (shared(), "u-batch");
+    let node = shared();
+    let app = "u-batch";
     let batch = |key: &str, versions: &[u32]| {
         let lines = versions.iter().map(|n| format!("{}\n", waiting(app, *n)));
         let body: String = lines.collect();
@@ -249,7 +260,8 @@ fn last_line_of_a_batch_wins_and_a_retried_batch_changes_nothing() {
 
 #[test]
 fn rejects_contradicting_options() {
-    let (node, app) = (shared(), "u-invalid");
+    let node = shared();
+    let app = "u-invalid";
     for (fields, advice) in [
         (
             json!({ "replace": "final", "max_delay": "2h" }),
@@ -279,7 +291,8 @@ fn rejects_contradicting_options() {
 
 #[test]
 fn unfinished_run_of_a_schedule_cannot_be_replaced() {
-    let (node, app) = (shared(), "u-schedule");
+    let node = shared();
+    let app = "u-schedule";
     let url = receiver().on("/u-schedule", |_| Reply::Status(202));
     let schedule =
         json!({ "id": "u-schedule.s", "crons": ["@yearly"], "target": { "http": { "url": url } } });
@@ -320,7 +333,8 @@ fn cli_sends_the_replace_options() {
             .cli(&Vec::from_iter(line.split_whitespace()))
             .json()
     };
-    let (first, second) = (submit("1", "one"), submit("2", "two"));
+    let first = submit("1", "one");
+    let second = submit("2", "two");
     assert_eq!(
         (version(&second), &second["due_at"]),
         (&json!(2), &first["due_at"])

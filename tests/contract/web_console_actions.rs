@@ -23,7 +23,8 @@ fn ask(node: &Node, path: &str, button: &str) -> (String, HtmlForm) {
 
 #[test]
 fn bulk_action_affects_only_what_was_confirmed() {
-    let (node, app) = (shared(), "ui-bound");
+    let node = shared();
+    let app = "ui-bound";
     let submit = |ids: std::ops::Range<u32>| {
         ids.for_each(|id| submit_later(node, app, &id.to_string(), json!({})));
     };

@@ -48,7 +48,8 @@ fn errors_point_at_the_field_and_keep_the_input() {
     ];
     let task = [("app", "ui-bad"), url];
     let endpoint = [("app", "ui-bad"), ("name", "a"), ("url", closed_url())];
-    let (queue, calendar) = ([("queue", "ui-bad")], [("name", "ui-bad")]);
+    let queue = [("queue", "ui-bad")];
+    let calendar = [("name", "ui-bad")];
     for (form, valid, field, text) in [
         ("new-schedule", &schedule[..], "id", "a b"),
         ("new-schedule", &schedule, "crons", "61 * * * *"),
@@ -225,7 +226,8 @@ fn edit_changes_only_what_was_typed() {
 
 #[test]
 fn concurrent_edit_is_shown_and_both_changes_survive() {
-    let (node, path) = (shared(), "/v1/schedules/ui-both.a");
+    let node = shared();
+    let path = "/v1/schedules/ui-both.a";
     let schedule =
         json!({ "id": "ui-both.a", "crons": ["@yearly"], "target": { "queue": "ui-both" } });
     node.post("/v1/schedules", &schedule).expect(201);
@@ -248,7 +250,8 @@ fn concurrent_edit_is_shown_and_both_changes_survive() {
 
 #[test]
 fn input_is_kept_if_the_resource_is_gone() {
-    let (node, path) = (shared(), "/v1/calendars/ui-gone");
+    let node = shared();
+    let path = "/v1/calendars/ui-gone";
     put(node, path, &json!({ "dates": ["12-25"] }));
     let form = open(node, "edit-calendar?name=ui-gone", "Save").with(&[("note", "typed")]);
     node.delete(path).expect(200);

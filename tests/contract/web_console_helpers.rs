@@ -43,7 +43,8 @@ impl HtmlForm {
         let mut forms = forms.filter_map(|form| form.split("</form>").next());
         let form = forms.find(|form| form.contains(&format!(">{button}</button>")));
         let form = form.unwrap_or_else(|| panic!("no button {button:?} in {html}"));
-        let (mut fields, mut select) = (BTreeMap::new(), String::new());
+        let mut fields = BTreeMap::new();
+        let mut select = String::new();
         for (tag, text) in form.split('<').filter_map(|part| part.split_once('>')) {
             let name = attribute(tag, "name").unwrap_or_default();
             let value = attribute(tag, "value").unwrap_or_default();

@@ -236,7 +236,8 @@ fn retry_after_is_per_task_minimum() {
 fn status_410_and_489_are_not_retried() {
     let node = shared();
     for status in [410, 489] {
-        let (id, path) = (status.to_string(), format!("/gone-{status}"));
+        let id = status.to_string();
+        let path = format!("/gone-{status}");
         let url = receiver().on(&path, move |_| Reply::Status(status));
         node.submit(&with(task("c-gone", &id, &url), fast_retry(5)));
         let dead = node.wait_stage("c-gone", &id, "dead");
@@ -501,7 +502,8 @@ fn snooze(delay: &str) -> Reply {
 
 #[test]
 fn snooze_spends_no_attempt() {
-    let (node, app) = (shared(), "c-snooze");
+    let node = shared();
+    let app = "c-snooze";
     let url = receiver().on("/snooze", |n| match n {
         0 | 1 => snooze("300ms"),
         _ => Reply::Status(200),

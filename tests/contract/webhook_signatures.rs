@@ -17,10 +17,8 @@ use crate::support::wait_for;
 pub fn is_signed_by(arrival: &Arrival, secret: &str) -> bool {
     let bytes = STANDARD.decode(secret.strip_prefix("whsec_").unwrap());
     let key = hmac::Key::new(hmac::HMAC_SHA256, &bytes.unwrap());
-    let (id, at) = (
-        arrival.header("webhook-id"),
-        arrival.header("webhook-timestamp"),
-    );
+    let id = arrival.header("webhook-id");
+    let at = arrival.header("webhook-timestamp");
     let signed = [format!("{id}.{at}.").as_bytes(), &arrival.body].concat();
     let signature = format!("v1,{}", STANDARD.encode(hmac::sign(&key, &signed)));
     signatures(arrival).contains(&signature.as_str())
@@ -57,7 +55,8 @@ fn deliver(node: &Node, app: &str, id: &str, body: Value) -> Arrival {
 
 #[test]
 fn signs_each_attempt_with_every_key() {
-    let (node, app) = (shared(), "g-all");
+    let node = shared();
+    let app = "g-all";
     let unsigned = deliver(node, app, "before", json!(1));
     assert_eq!(unsigned.header("webhook-signature"), "");
     let (_, first) = create_key(node, app, json!({}));
@@ -87,7 +86,8 @@ fn signs_each_attempt_with_every_key() {
 
 #[test]
 fn rotates_signing_key() {
-    let (node, app) = (shared(), "g-turn");
+    let node = shared();
+    let app = "g-turn";
     let (old, old_secret) = create_key(node, app, json!({}));
     let (new, new_secret) = create_key(node, app, json!({ "retire": "1h" }));
     let listed = node.get("/v1/apps/g-turn/keys").expect(200);
@@ -162,7 +162,8 @@ fn scoped_token_manages_only_own_keys() {
             .json();
         created["token"].as_str().unwrap().to_owned()
     };
-    let (manager, reader) = (token("manage", json!(["shop"])), token("read", json!([])));
+    let manager = token("manage", json!(["shop"]));
+    let reader = token("read", json!([]));
     let created = send_as("POST", "/v1/apps/shop/keys", &manager, &json!({})).expect(201);
     let created = created.json();
     assert_eq!(created["by"], "token:manage");
@@ -177,14 +178,13 @@ fn scoped_token_manages_only_own_keys() {
 pub fn is_in_files(dir: &Path, text: &str) -> bool {
     fs::read_dir(dir).unwrap().flatten().any(|entry| {
         let path = entry.path();
-        match path.is_dir() {
-            true => is_in_files(&path, text),
-            false => {
-                let bytes = fs::read(&path).unwrap();
-                bytes
-                    .windows(text.len())
-                    .any(|part| part == text.as_bytes())
-            }
+        if path.is_dir() {
+            is_in_files(&path, text)
+        } else {
+            let bytes = fs::read(&path).unwrap();
+            bytes
+                .windows(text.len())
+                .any(|part| part == text.as_bytes())
         }
     })
 }
@@ -193,7 +193,8 @@ pub fn is_in_files(dir: &Path, text: &str) -> bool {
 fn master_key_encrypts_secrets_at_rest() {
     let files = tempfile::tempdir().unwrap();
     let file = files.path().join("master");
-    let (old, new) = ("o".repeat(32), "n".repeat(32));
+    let old = "o".repeat(32);
+    let new = "n".repeat(32);
     fs::write(&file, &old).unwrap();
     let setting = ("HOROLOG_CALLBACKS_MASTER_KEY_FILE", file.to_str().unwrap());
     let mut node = Node::single(&[setting]);
@@ -275,7 +276,8 @@ fn cli_manages_keys_signs_and_verifies() {
         let lines = arrival.headers.iter().map(|(n, v)| format!("{n}: {v}\r\n"));
         lines.collect::<String>()
     };
-    let (headers, body) = (file("headers", &head(&arrival)), file("body", "{\"n\":1}"));
+    let headers = file("headers", &head(&arrival));
+    let body = file("body", "{\"n\":1}");
     let verify = |headers: &str, body: &str| {
         let args = [
             "verify",

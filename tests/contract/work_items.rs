@@ -28,7 +28,9 @@ fn act(node: &Node, app: &str, id: &str, action: &str, body: Value) -> Value {
 
 #[test]
 fn webhook_id_changes_with_the_content_and_only_then() {
-    let (node, app, receiver) = (shared(), "w-identity", Receiver::start());
+    let node = shared();
+    let app = "w-identity";
+    let receiver = Receiver::start();
     let url = receiver.on("/hook", |n| {
         Reply::Status([500, 500, 500, 500, 410, 410, 200, 200][n])
     });
@@ -64,7 +66,8 @@ fn webhook_id_changes_with_the_content_and_only_then() {
 
 #[test]
 fn successor_does_not_wait_for_the_retries_of_stale_content() {
-    let (node, app) = (shared(), "w-snoozed");
+    let node = shared();
+    let app = "w-snoozed";
     let submit = |payload: u32| {
         let target = json!({ "queue": app, "payload": payload });
         json!({ "app": app, "id": "a", "replace": "always", "target": target })
@@ -81,7 +84,9 @@ fn successor_does_not_wait_for_the_retries_of_stale_content() {
 
 #[test]
 fn last_run_of_a_debounced_chain_gets_its_follow_up() {
-    let (node, app, receiver) = (shared(), "w-chain", Receiver::start());
+    let node = shared();
+    let app = "w-chain";
+    let receiver = Receiver::start();
     let publish = receiver.on("/publish", |_| Reply::Gate);
     for (build, version) in ["v1", "v2"].into_iter().enumerate() {
         let follow_up = json!({ "target": { "http": { "url": publish, "body": version } } });
@@ -97,7 +102,9 @@ fn last_run_of_a_debounced_chain_gets_its_follow_up() {
 
 #[test]
 fn new_follow_up_takes_the_place_of_a_waiting_group_member() {
-    let (node, app, receiver) = (shared(), "w-member", Receiver::start());
+    let node = shared();
+    let app = "w-member";
+    let receiver = Receiver::start();
     let group = json!({ "delay": "1h", "waits_for": 1 });
     node.submit(&with(task(app, "g", &receiver.url("/group")), group));
     for (version, delay) in [("v1", "1h"), ("v2", "0s")] {
@@ -126,7 +133,9 @@ fn webhook_id_is_not_repeated_by_a_cluster_with_the_same_log_positions() {
 
 #[test]
 fn purge_erases_all_tasks_of_an_id_and_keeps_its_fence() {
-    let (node, app, receiver) = (shared(), "w-purge", Receiver::start());
+    let node = shared();
+    let app = "w-purge";
+    let receiver = Receiver::start();
     let url = receiver.on("/hook", |_| Reply::Body(200, b"an address".into()));
     for _ in 0..2 {
         for _ in 0..3 {
@@ -168,7 +177,8 @@ fn fence_and_history_outlive_retention_until_a_purge() {
 
 #[test]
 fn upsert_honours_if_match() {
-    let (node, app) = (shared(), "w-if-match");
+    let node = shared();
+    let app = "w-if-match";
     let later = |body| {
         with(
             upsert(app, "http://127.0.0.1:1/", body),
@@ -189,7 +199,8 @@ fn upsert_honours_if_match() {
 
 #[test]
 fn full_queue_accepts_requests_that_add_nothing() {
-    let (node, app) = (shared(), "w-full");
+    let node = shared();
+    let app = "w-full";
     let limit = node.cli(&["queue", "update", app, "--waiting", "1"]);
     assert_eq!(limit.code, Some(0), "{limit:?}");
     node.submit(&queue_task(app, "a", app));
@@ -216,7 +227,8 @@ fn bulk_retry_replays_each_key_in_order() {
         ("w-replay-label", json!({ "labels": { "all": "yes" } })),
         ("w-replay-endpoint", json!({ "endpoint": "hooks" })),
     ] {
-        let (node, receiver) = (shared(), Receiver::start());
+        let node = shared();
+        let receiver = Receiver::start();
         let url = receiver.on("/hook", |n| {
             Reply::Status(if n < TASKS { 410 } else { 200 })
         });
@@ -242,7 +254,9 @@ fn bulk_retry_replays_each_key_in_order() {
 
 #[test]
 fn task_that_has_had_an_attempt_holds_its_key() {
-    let (node, app, receiver) = (shared(), "w-hold", Receiver::start());
+    let node = shared();
+    let app = "w-hold";
+    let receiver = Receiver::start();
     let url = receiver.url("/hook");
     receiver.script("first", [500, 410, 200].map(Reply::Status).into());
     let per_key = json!({ "label": "key", "ordered": true, "block_on_dead": true });
@@ -277,7 +291,8 @@ fn task_that_has_had_an_attempt_holds_its_key() {
 
 #[test]
 fn purge_or_a_new_setting_unblocks_a_queue_key() {
-    let (node, app) = (shared(), "w-unblock");
+    let node = shared();
+    let app = "w-unblock";
     let update = |block: &str| {
         let flags = ["--key-ordered", "true", "--key-block-on-dead", block];
         let output = node.cli(&[&["queue", "update", app], &flags[..]].concat());
@@ -308,7 +323,8 @@ fn purge_or_a_new_setting_unblocks_a_queue_key() {
 
 #[test]
 fn lists_the_tasks_of_an_endpoint() {
-    let (node, app) = (shared(), "w-list");
+    let node = shared();
+    let app = "w-list";
     let url = |path: &str| format!("http://127.0.0.1:1/{path}");
     node.put_endpoint(app, &json!({ "url": url("api") }))
         .expect(200);
@@ -331,7 +347,8 @@ fn lists_the_tasks_of_an_endpoint() {
 
 #[test]
 fn warns_about_tasks_that_will_not_work_as_intended() {
-    let (node, app) = (shared(), "w-warning");
+    let node = shared();
+    let app = "w-warning";
     for (id, extra, expected) in [
         ("..", json!({}), "cannot address"),
         ("a", json!({ "placement": "broadcast" }), "one worker"),

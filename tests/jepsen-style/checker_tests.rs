@@ -135,7 +135,8 @@ fn replies(id: &str) -> &'static [u16] {
 /// as they fall due.
 fn run_workload(mut caller: RecordingClient<'_>, receiver: &Receiver) {
     for n in 0..14 {
-        let (node, id) = (caller.node, format!("t{}-{n:02}", caller.node));
+        let node = caller.node;
+        let id = format!("t{}-{n:02}", caller.node);
         let statuses = replies(&id).iter();
         receiver.script(&id, statuses.map(|s| Reply::Status(*s)).collect());
         let due = match n % 5 {
@@ -391,9 +392,10 @@ fn assert_detected(dir: &Path, (file, words, mutation, expected_checkers): &Muta
     let mut text = original.clone();
     for line in lines {
         let mut value: Value = serde_json::from_str(line).unwrap();
-        let mutated = match mutation(&mut value) {
-            true => format!("{value}\n"),
-            false => String::new(),
+        let mutated = if mutation(&mut value) {
+            format!("{value}\n")
+        } else {
+            String::new()
         };
         text = text.replacen(&format!("{line}\n"), &mutated, 1);
     }

@@ -63,9 +63,10 @@ impl Plan {
     pub fn new(options: Options) -> Plan {
         let mut rng = Rng::new(options.seed);
         let seeds = [rng.next_u64(), rng.next_u64(), rng.next_u64()];
-        let nemeses = match options.nemeses[..] == [RANDOM] {
-            true => random_families(&mut rng),
-            false => options.nemeses.clone(),
+        let nemeses = if options.nemeses[..] == [RANDOM] {
+            random_families(&mut rng)
+        } else {
+            options.nemeses.clone()
         };
         let has = |family: &str| nemeses.iter().any(|name| name == family);
         let purges = has("snapshot");
@@ -114,9 +115,10 @@ impl Plan {
 /// Chooses the nodes' settings. Thresholds are small, so that events that are rare in production
 /// occur often in a test.
 fn settings(rng: &mut Rng, purges: bool, is_long: bool) -> Vec<(String, String)> {
-    let timing = match is_long && rng.percent(20) {
-        true => "steady",
-        false => "fast",
+    let timing = if is_long && rng.percent(20) {
+        "steady"
+    } else {
+        "fast"
     };
     let snapshot_entries = *rng.pick(&["150", "400", "1000"]);
     let kept_entries = if purges { "20" } else { "100000000" };
@@ -165,9 +167,10 @@ fn steps(
                 break;
             }
             let is_primary = PRIMARY_FAMILIES.contains(&kind.family);
-            let secondary = match !first && is_primary && rng.percent(OVERLAP_PERCENT) {
-                true => random_secondary(rng, kinds),
-                false => None,
+            let secondary = if !first && is_primary && rng.percent(OVERLAP_PERCENT) {
+                random_secondary(rng, kinds)
+            } else {
+                None
             };
             let step = FaultStep {
                 kind,
@@ -198,9 +201,10 @@ fn random_families(rng: &mut Rng) -> Vec<String> {
         _ => rng.percent(DEFAULT_PERCENT),
     });
     let chosen: Vec<String> = chosen.map(str::to_owned).collect();
-    match chosen.is_empty() {
-        true => random_families(rng),
-        false => chosen,
+    if chosen.is_empty() {
+        random_families(rng)
+    } else {
+        chosen
     }
 }
 

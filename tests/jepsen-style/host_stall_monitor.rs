@@ -27,10 +27,12 @@ impl StallMonitor {
     pub fn start(faults: Arc<FaultLog>) -> StallMonitor {
         let stop = Arc::new(AtomicBool::new(false));
         let max_delay_ms = Arc::new(AtomicU64::new(0));
-        let (stop_flag, max_delay) = (stop.clone(), max_delay_ms.clone());
+        let stop_flag = stop.clone();
+        let max_delay = max_delay_ms.clone();
         let thread = std::thread::spawn(move || {
             while !stop_flag.load(Ordering::Relaxed) {
-                let (from_us, started) = (now_us(), Instant::now());
+                let from_us = now_us();
+                let started = Instant::now();
                 std::thread::sleep(SLEEP_INTERVAL);
                 let late = started.elapsed().saturating_sub(SLEEP_INTERVAL);
                 let late_ms = late.as_millis() as u64;

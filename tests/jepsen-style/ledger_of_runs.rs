@@ -75,18 +75,20 @@ pub fn checkout() -> String {
         out.map(|out| String::from_utf8_lossy(&out.stdout).trim().to_owned())
             .unwrap_or_default()
     };
-    let changed = match git(&["status", "--porcelain", "--untracked-files=no"]).is_empty() {
-        true => "",
-        false => "+",
+    let changed = if git(&["status", "--porcelain", "--untracked-files=no"]).is_empty() {
+        ""
+    } else {
+        "+"
     };
     format!("{}{changed}", git(&["rev-parse", "--short=10", "HEAD"]))
 }
 
 /// Reads the summaries of all recorded runs.
 pub fn rows() -> Vec<Value> {
-    match path().exists() {
-        true => history_recorder::read(&path()),
-        false => Vec::new(),
+    if path().exists() {
+        history_recorder::read(&path())
+    } else {
+        Vec::new()
     }
 }
 

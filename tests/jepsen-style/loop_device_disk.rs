@@ -63,7 +63,8 @@ impl LoopDisk {
     /// # Errors
     /// The error output of `mount`.
     pub fn mount(&mut self) -> Result<(), String> {
-        let (image, dir) = (self.image.display(), self.dir.display());
+        let image = self.image.display();
+        let dir = self.dir.display();
         run(
             "mount",
             &["-o", "loop", &image.to_string(), &dir.to_string()],

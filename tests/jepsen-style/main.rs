@@ -94,14 +94,15 @@ fn run_seed(options: Options) -> Result<(), String> {
     }
     let page = outcome.dir.join("report.html");
     println!("--- {}", page.display());
-    match outcome.is_ok() {
-        true => Ok(()),
-        false => Err(format!(
+    if outcome.is_ok() {
+        Ok(())
+    } else {
+        Err(format!(
             "seed {} failed; see {}; to reproduce: {}",
             plan.options.seed,
             page.display(),
             outcome.repro_command
-        )),
+        ))
     }
 }
 

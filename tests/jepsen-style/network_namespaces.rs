@@ -39,7 +39,8 @@ impl NetnsNetwork {
     /// `Skipped` if this process lacks the privileges or the tools.
     pub fn new() -> Result<NetnsNetwork, FaultError> {
         static CREATED: AtomicU8 = AtomicU8::new(0);
-        let (pid, instance) = (std::process::id(), CREATED.fetch_add(1, Ordering::Relaxed));
+        let pid = std::process::id();
+        let instance = CREATED.fetch_add(1, Ordering::Relaxed);
         let tag = format!("hj{:x}{instance:x}", pid & 0xf_ffff);
         let bridge = format!("{tag}b");
         ip(&["link", "add", &bridge, "type", "bridge"]).map_err(FaultError::from_tool_error)?;
@@ -97,11 +98,9 @@ impl NetnsNetwork {
     /// # Errors
     /// The error output of `ip`.
     pub fn add_node(&mut self, node: u64) -> Result<(), String> {
-        let (namespace, veth, bridge) = (
-            self.namespace_name(node),
-            self.veth_name(node),
-            self.bridge(),
-        );
+        let namespace = self.namespace_name(node);
+        let veth = self.veth_name(node);
+        let bridge = self.bridge();
         ip(&["netns", "add", &namespace])?;
         self.nodes.push(node);
         let veth_args = ["type", "veth", "peer", "name", "eth0", "netns", &namespace];
@@ -119,10 +118,8 @@ impl NetnsNetwork {
     /// If `ip` fails or the neighbour entry does not take effect.
     pub fn cut(&mut self, links: &[(u64, u64)]) -> Result<(), String> {
         for (from, to) in links {
-            let (namespace, to_ip) = (
-                self.namespace_name(*from),
-                self.node_address(*to).to_string(),
-            );
+            let namespace = self.namespace_name(*from);
+            let to_ip = self.node_address(*to).to_string();
             let entry = ["lladdr", UNUSED_MAC, "dev", "eth0", "nud", "permanent"];
             ip(&[&["-n", &namespace, "neigh", "replace", &to_ip][..], &entry].concat())?;
             self.cut.insert((*from, *to));
@@ -150,7 +147,8 @@ impl NetnsNetwork {
     /// # Errors
     /// The error output of `tc`.
     pub fn limit_bandwidth(&self, node: u64, kbit: Option<u64>) -> Result<(), String> {
-        let (namespace, veth) = (self.namespace_name(node), self.veth_name(node));
+        let namespace = self.namespace_name(node);
+        let veth = self.veth_name(node);
         let ends = [vec!["-n", &namespace, "qdisc"], vec!["qdisc"]];
         for (mut args, device) in ends.into_iter().zip(["eth0", &veth]) {
             let rate = format!("{}kbit", kbit.unwrap_or_default());
@@ -171,7 +169,8 @@ impl NetnsNetwork {
     /// # Errors
     /// The error output of `tc`.
     pub fn throttled_packets(&self, node: u64) -> Result<u64, String> {
-        let (namespace, veth) = (self.namespace_name(node), self.veth_name(node));
+        let namespace = self.namespace_name(node);
+        let veth = self.veth_name(node);
         let outbound = command_output(
             "tc",
             &["-n", &namespace, "-s", "qdisc", "show", "dev", "eth0"],
@@ -189,7 +188,8 @@ impl NetnsNetwork {
     /// The error output of `ip`.
     pub fn heal(&mut self) -> Result<(), String> {
         for (from, to) in std::mem::take(&mut self.cut) {
-            let (namespace, to_ip) = (self.namespace_name(from), self.node_address(to).to_string());
+            let namespace = self.namespace_name(from);
+            let to_ip = self.node_address(to).to_string();
             ip(&["-n", &namespace, "neigh", "del", &to_ip, "dev", "eth0"])?;
         }
         Ok(())

@@ -20,7 +20,8 @@ const POINTS_MAX: usize = 6_000;
 
 /// Writes `verdicts.json` and `report.html`, and appends a summary of the run to `ledger.ndjson`.
 pub fn write(outcome: &RunOutcome, plan: &Plan, skipped: &BTreeMap<String, String>) {
-    let (dir, fault_counts) = (&outcome.dir, &outcome.fault_counts);
+    let dir = &outcome.dir;
+    let fault_counts = &outcome.fault_counts;
     let verdicts: Vec<Value> = outcome
         .verdicts
         .iter()
@@ -169,7 +170,8 @@ fn timeline(faults: &[Value], sink: &[Value]) -> String {
         for fault in faults.iter().filter(|fault| fault["what"] == *family) {
             match (fault["phase"].as_str(), open_fault) {
                 (Some("end"), Some(begin)) => {
-                    let (a, b) = (x(number(begin, "t")), x(number(fault, "t")));
+                    let a = x(number(begin, "t"));
+                    let b = x(number(fault, "t"));
                     let title = escape(&format!("{} {}", begin["nodes"], begin["detail"]));
                     let _ = write!(
                         svg,

@@ -70,9 +70,10 @@ pub fn run(plan: &Plan) -> RunOutcome {
     let dir = create_run_dir(&plan.options);
     fs::write(dir.join("plan.json"), format!("{:#}\n", plan.to_json())).unwrap();
     let [work_seed, proxy_seed, sink_seed] = plan.seeds;
-    let net = match plan.has_family(NETNS) {
-        true => NetnsNetwork::new(),
-        false => Err(FaultError::Skipped("not needed by the plan".into())),
+    let net = if plan.has_family(NETNS) {
+        NetnsNetwork::new()
+    } else {
+        Err(FaultError::Skipped("not needed by the plan".into()))
     };
     let host = net
         .as_ref()

@@ -184,7 +184,8 @@ pub fn print_table(selection: &str) {
     let mut rows = Vec::new();
     let mut missed = Vec::new();
     for bug in bugs {
-        let (started, mut caught) = (now_ms(), None);
+        let started = now_ms();
+        let mut caught = None;
         for detector in detectors(bug).iter().filter(|detector| is_wanted(detector)) {
             caught = caught.or_else(|| trial.try_detector(bug, *detector));
         }
@@ -315,7 +316,8 @@ impl TrialRunner {
             Simulator(seeds, seconds) => format!("simulator, seeds 1–{seeds}, {seconds} s"),
             Harness(_, nemeses) => format!("harness, {nemeses}"),
         };
-        let (check, text) = (finding.check, truncate(&finding.text));
+        let check = finding.check;
+        let text = truncate(&finding.text);
         let summary = format!("{check}: {text}").replace('|', "/");
         Some(Detection {
             by,
@@ -445,7 +447,8 @@ fn run_harness(seconds: u64, nemeses: &str, seed: u64, bug: Option<Bug>) -> Dete
         n => format!("{n} seeds"),
     };
     let Ok(outcome) = ran else {
-        let (check, text) = ("run".into(), "the run aborted".into());
+        let check = "run".into();
+        let text = "the run aborted".into();
         let findings = vec![Finding { check, text }];
         return DetectorOutput { findings, after };
     };

@@ -169,30 +169,31 @@ async fn relay(
 ) -> io::Result<()> {
     dialer.set_nodelay(true)?;
     let mut hello = [0; HELLO_SOURCE_OFFSET + 8];
-    let from = match from_peers {
-        false => CLIENTS,
-        true => {
-            let read = dialer.read_exact(&mut hello);
-            tokio::time::timeout(HELLO_TIMEOUT, read).await??;
-            if hello[16] != HELLO_KIND {
-                shared.unidentified_peers.fetch_add(1, Ordering::Relaxed);
-                return Err(io::Error::other("the first frame is not a hello"));
-            }
-            u64::from_le_bytes(
-                hello[HELLO_SOURCE_OFFSET..]
-                    .try_into()
-                    .expect("eight bytes"),
-            )
+    let from = if from_peers {
+        let read = dialer.read_exact(&mut hello);
+        tokio::time::timeout(HELLO_TIMEOUT, read).await??;
+        if hello[16] != HELLO_KIND {
+            shared.unidentified_peers.fetch_add(1, Ordering::Relaxed);
+            return Err(io::Error::other("the first frame is not a hello"));
         }
+        u64::from_le_bytes(
+            hello[HELLO_SOURCE_OFFSET..]
+                .try_into()
+                .expect("eight bytes"),
+        )
+    } else {
+        CLIENTS
     };
     let mut acceptor = TcpStream::connect(target).await?;
     acceptor.set_nodelay(true)?;
-    let (forward, reverse) = ((from, node), (node, from));
+    let forward = (from, node);
+    let reverse = (node, from);
     if from_peers {
         wait_until_open(&shared, forward).await;
         acceptor.write_all(&hello).await?;
     }
-    let ((a, b), (c, d)) = (dialer.into_split(), acceptor.into_split());
+    let (a, b) = dialer.into_split();
+    let (c, d) = acceptor.into_split();
     // Close the connection as soon as either direction ends.
     tokio::select! {
         ended = pump(&shared, a, d, forward) => ended,

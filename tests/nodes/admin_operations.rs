@@ -84,7 +84,8 @@ fn removal_requires_remaining_quorum() {
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).start();
     let leader = cluster.wait_ready();
-    let (down, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let down = leader % 3 + 1;
+    let other = (leader + 1) % 3 + 1;
     cluster.node(down).kill();
     let at = |cluster: &Cluster, id: u64| cluster.nodes.iter().position(|n| n.id == id).unwrap();
 

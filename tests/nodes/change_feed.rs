@@ -65,7 +65,9 @@ fn cut_off_reader(count: u64, cuts: u64) {
     submit_spread(cluster.clients(), &tasks);
 
     let reader = std::thread::spawn(move || {
-        let (mut seen, mut from, mut ended) = (Vec::new(), "0".to_owned(), 0);
+        let mut seen = Vec::new();
+        let mut from = "0".to_owned();
+        let mut ended = 0;
         for cut in 0u64.. {
             let node = addresses[(cut % 3) as usize];
             let events = wait_for("a restarted node to serve the feed", || {
@@ -228,7 +230,8 @@ fn new_node_fetches_old_events_and_eviction_is_reported() {
 fn filters_and_resumes_feed() {
     let receiver = Receiver::start();
     let mut cluster = cluster(1).start();
-    let (node, mut client) = (cluster.nodes[0].http, cluster.client(1));
+    let node = cluster.nodes[0].http;
+    let mut client = cluster.client(1);
     let mut labelled = task("a", now_ms(), &receiver.url);
     labelled["labels"] = json!({ "order": "17" });
     let mut followed = FeedStream::open(node, "/v1/feed?label.order=17", "").unwrap();

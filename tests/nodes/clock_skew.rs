@@ -34,7 +34,8 @@ fn assert_delays(cluster: &Cluster, prefix: &str, url: &str) -> u64 {
         let mut client = cluster.client(id);
         let response = task_helpers::submit_until_acked(&mut client, &body);
         let due = timestamp_ms(&response.json()["due_at"]);
-        let (earliest, latest) = (sent + 1_000 - 600, now_ms() + 1_000 + 600);
+        let earliest = sent + 1_000 - 600;
+        let latest = now_ms() + 1_000 + 600;
         assert!(
             (earliest..=latest).contains(&due),
             "through node {id}: due {} ms after it was sent",

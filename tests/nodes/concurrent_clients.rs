@@ -21,7 +21,8 @@ fn concurrent_duplicate_submits_create_one_task() {
     let statuses: Vec<u16> = std::thread::scope(|scope| {
         let submits = (0..100).map(|n| {
             let mut client = cluster.client(n % 3 + 1);
-            let (barrier, body) = (&barrier, &body);
+            let barrier = &barrier;
+            let body = &body;
             scope.spawn(move || {
                 barrier.wait();
                 task_helpers::submit_until_acked(&mut client, body).status
@@ -47,7 +48,8 @@ fn every_node_recognises_a_reworded_repeat_before_and_after_a_change() {
     let receiver = Receiver::start();
     let cluster = Cluster::new(3).start();
     for node in 1..=3 {
-        let (client, id) = (&mut cluster.client(node), format!("via-{node}"));
+        let client = &mut cluster.client(node);
+        let id = format!("via-{node}");
         let request = |body: &str| {
             let http = format!(r#"{{"url":"{}","body":{body}}}"#, receiver.url);
             format!(r#"{{"app":"{APP}","id":"{id}","delay":"1h","target":{{"http":{http}}}}}"#)
@@ -57,7 +59,8 @@ fn every_node_recognises_a_reworded_repeat_before_and_after_a_change() {
         assert_eq!(created["target"]["http"]["body"], json!({ "a": 1, "b": 2 }));
 
         let batch = [r#"{ "b": 2, "a": 1 }"#, r#"{"a":1,"b":3}"#].map(request);
-        let (batch, path) = (batch.join("\n"), format!("/v1/tasks/{APP}/{id}"));
+        let batch = batch.join("\n");
+        let path = format!("/v1/tasks/{APP}/{id}");
         for patch in [r#"{"delay":"2h"}"#, r#"{"labels":{"changed":"yes"}}"#] {
             wait_for("the change", || {
                 let response = client.send("PATCH", &path, "application/json", patch.as_bytes());
@@ -115,7 +118,8 @@ fn cancel_races(count: u64, threads: u64) {
     let id = |n: u64| format!("c-{n:04}");
     let statuses: BTreeMap<u64, u16> = std::thread::scope(|scope| {
         let workers = (0..threads).map(|worker| {
-            let (mut client, url) = (cluster.client(worker % 3 + 1), &receiver.url);
+            let mut client = cluster.client(worker % 3 + 1);
+            let url = &receiver.url;
             scope.spawn(move || {
                 let mut ahead = 16;
                 let own = (worker..count).step_by(threads as usize);

@@ -103,7 +103,8 @@ fn verify(dir: &Path) -> Output {
 #[track_caller]
 fn findings(dir: &Path) -> String {
     let output = verify(dir);
-    let (out, err) = (text(&output.stdout), text(&output.stderr));
+    let out = text(&output.stdout);
+    let err = text(&output.stderr);
     let expected = i32::from(!out.is_empty());
     assert_eq!(output.status.code(), Some(expected), "{out}\n{err}");
     assert!(!err.contains("panicked"), "{err}");
@@ -281,9 +282,10 @@ fn detects_truncated_files() {
     for file in [store, log] {
         let path = file(cluster.node(victim));
         // After a crash redb accepts the loss of unused pages at the end, so stop cleanly for it.
-        match path == store(cluster.node(victim)) {
-            true => assert!(cluster.node(victim).terminate().success()),
-            false => cluster.node(victim).kill(),
+        if path == store(cluster.node(victim)) {
+            assert!(cluster.node(victim).terminate().success())
+        } else {
+            cluster.node(victim).kill()
         }
         let original = fs::read(&path).unwrap();
         for length in [0, 1_000, original.len() / 2, original.len() - BLOCK] {
@@ -353,7 +355,8 @@ fn detects_stale_block() {
         let blocks = earlier.len().min(later.len()) / BLOCK;
         let at = |n: usize| n * BLOCK..(n + 1) * BLOCK;
         let changed = (1..blocks).filter(|n| earlier[at(*n)] != later[at(*n)]);
-        let (mut tried, mut hit) = (0, None);
+        let mut tried = 0;
+        let mut hit = None;
         for n in changed {
             let mut stale = later.clone();
             stale[at(n)].copy_from_slice(&earlier[at(n)]);
@@ -461,7 +464,8 @@ fn replay_from_zero_and_from_checkpoint_agree() {
         cluster.node(node).kill();
         let dir = cluster.node(node).dir.clone();
         let output = verify(&dir);
-        let (out, err) = (text(&output.stdout), text(&output.stderr));
+        let out = text(&output.stdout);
+        let err = text(&output.stderr);
         assert!(output.status.success(), "{out}{err}");
         let replay = err
             .lines()

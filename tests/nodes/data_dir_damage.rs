@@ -91,9 +91,12 @@ fn verify(node: &Node) -> CliOutput {
 fn try_start(node: &mut Node) -> Result<(), String> {
     let before = node.logs().len();
     node.start();
-    let ready = wait_for("a start or a refusal", || match node.is_alive() {
-        true => node.client().get("/readyz").ok()?.is_ok().then_some(true),
-        false => Some(false),
+    let ready = wait_for("a start or a refusal", || {
+        if node.is_alive() {
+            node.client().get("/readyz").ok()?.is_ok().then_some(true)
+        } else {
+            Some(false)
+        }
     });
     if ready {
         return Ok(());
@@ -324,7 +327,8 @@ fn first_node_can_crash_before_it_replicates_the_membership() {
 fn restored_directory_opens_only_with_its_store() {
     let mut fixture = Fixture::new(&[]);
     let backup = fixture.node.dir.with_extension("backup");
-    let (backup, dir) = (backup.to_str().unwrap(), fixture.current.to_str().unwrap());
+    let backup = backup.to_str().unwrap();
+    let dir = fixture.current.to_str().unwrap();
     try_start(&mut fixture.node).unwrap();
     assert_eq!(fixture.node.cli(&["backup", "save", backup]).code, Some(0));
     fixture.node.kill();

@@ -28,7 +28,8 @@ fn credentials_errors_and_breakers_are_shown_by_all_nodes() {
     let token_url = receiver.on("/token", |_| Reply::Status(503));
     let client = json!({ "token_url": token_url, "client_id": "a", "client_secret": "s3cret" });
     let endpoint = json!({ "url": receiver.url("/api"), "credentials": { "oauth2": client } });
-    let (node, endpoint_path) = (cluster.node(1), "/v1/apps/shop/endpoints/api");
+    let node = cluster.node(1);
+    let endpoint_path = "/v1/apps/shop/endpoints/api";
     wait_for("the feature level of endpoints", || {
         (node.send("PUT", endpoint_path, &[], &endpoint).status == 200).then_some(())
     });

@@ -28,7 +28,8 @@ impl LoopDisk {
     /// possible here.
     pub fn create(mib: u64) -> Option<LoopDisk> {
         let root = tempfile::tempdir().unwrap();
-        let (image, dir) = (root.path().join("disk.img"), root.path().join("disk"));
+        let image = root.path().join("disk.img");
+        let dir = root.path().join("disk");
         File::create(&image).unwrap().set_len(mib << 20).unwrap();
         fs::create_dir(&dir).unwrap();
         let mounted = run(
@@ -107,9 +108,10 @@ impl Drop for LoopDisk {
 fn run(program: &str, options: &[&str], paths: &[&Path]) -> Result<(), String> {
     let output = Command::new(program).args(options).args(paths).output();
     let output = output.map_err(|e| format!("{program}: {e}"))?;
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(String::from_utf8_lossy(&output.stderr).into_owned())
     }
 }
 
@@ -174,7 +176,8 @@ fn fill_with_tasks(client: &mut Client) -> (usize, Value) {
 }
 
 pub fn cancel_all(client: &mut Client) -> u64 {
-    let (mut changed, mut cursor) = (0, Value::Null);
+    let mut changed = 0;
+    let mut cursor = Value::Null;
     loop {
         let mut body = json!({ "filter": { "app": APP }, "action": "cancel" });
         if !cursor.is_null() {

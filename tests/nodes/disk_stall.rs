@@ -35,7 +35,8 @@ fn victim_owns_shards(cluster: &Cluster, seen_by: u64) -> bool {
 }
 
 fn assert_work_moves_away(cluster: &mut Cluster) {
-    let (receiver, mut client) = (Receiver::start(), cluster.client(1));
+    let receiver = Receiver::start();
+    let mut client = cluster.client(1);
     let queues: Vec<String> = (0..COUNT).map(|n| format!("q{n}")).collect();
     for queue in &queues {
         submit_until_acked(

@@ -86,10 +86,8 @@ fn handlers_run_on_embedded_node_or_wait_for_it() {
         let view = cluster.view(1);
         let nodes = view["nodes"].as_array().unwrap();
         let find_node = |id: u64| nodes.iter().find(|node| node["id"] == id);
-        let (plain, embedded) = (
-            &find_node(1)?["handlers"],
-            &find_node(EMBEDDED)?["handlers"],
-        );
+        let plain = &find_node(1)?["handlers"];
+        let embedded = &find_node(EMBEDDED)?["handlers"];
         assert_eq!(plain, &json!([]));
         let names = json!(["clock.tick", "demoTask.demoMethod", "stock.take"]);
         (*embedded == names).then_some(())
@@ -127,7 +125,8 @@ fn handlers_run_on_embedded_node_or_wait_for_it() {
         let fires = fires["fires"].as_array().unwrap().clone();
         fires.into_iter().find(|fire| fire["stage"] == "done")
     });
-    let (task, planned) = (run["task"]["id"].as_str().unwrap(), &run["planned"]);
+    let task = run["task"]["id"].as_str().unwrap();
+    let planned = &run["planned"];
     let last = attempts(client, task, "done").pop().unwrap();
     let expected = format!("shop.tick at {}", planned.as_str().unwrap());
     assert_eq!(last["answer"], expected);

@@ -181,7 +181,8 @@ fn grow_to_three(count: u64, rate: u64) {
 
     let gate = Mutex::new(());
     let stop = AtomicBool::new(false);
-    let (feeder, url) = (cluster.client(1), receiver.url.clone());
+    let feeder = cluster.client(1);
+    let url = receiver.url.clone();
     let near = std::thread::scope(|scope| {
         let submitter = scope.spawn(|| submit_steadily(feeder, &url, rate, &stop, &gate));
         let stop_guard = StopOnDrop(&stop);

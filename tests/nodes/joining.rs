@@ -47,7 +47,8 @@ fn rejects_wiped_and_foreign_directories() {
     assert_works(&cluster, 3, "without-2-either", &receiver);
 
     cluster.node(3).kill();
-    let (own, foreign) = (cluster.node(2).dir.clone(), cluster.node(3).dir.clone());
+    let own = cluster.node(2).dir.clone();
+    let foreign = cluster.node(3).dir.clone();
     cluster.node(2).dir = foreign;
     cluster.node(2).start();
     let status = cluster.node(2).wait_exit();
@@ -282,11 +283,13 @@ fn node_rejoins_at_new_address() {
     for (round, id) in [leader % 3 + 1, leader].into_iter().enumerate() {
         cluster.node(id).terminate();
         let node = cluster.node(id);
-        (node.http, node.peer) = (free_address(), free_address());
+        node.http = free_address();
+        node.peer = free_address();
         // Drop `--cluster`, whose addresses are out of date.
         node.args.clear();
         node.start();
-        let (http, peer) = (node.http.to_string(), node.peer.to_string());
+        let http = node.http.to_string();
+        let peer = node.peer.to_string();
         for observer in 1..=3 {
             wait_for("every node to know the new address", || {
                 let view = cluster.client(observer).get("/v1/cluster").ok()?.json();

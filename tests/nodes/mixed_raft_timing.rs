@@ -36,7 +36,8 @@ fn start(leader: u64) -> Cluster {
 
 #[test]
 fn fast_followers_wait_for_the_read_lease_of_a_steady_leader() {
-    let (mut cluster, receiver) = (start(STEADY), Receiver::start());
+    let mut cluster = start(STEADY);
+    let receiver = Receiver::start();
     let write = |cluster: &Cluster, node, id| {
         submit_until_acked(
             &mut cluster.client(node),
@@ -89,7 +90,8 @@ fn fast_followers_wait_for_the_read_lease_of_a_steady_leader() {
 
 #[test]
 fn steady_owner_stops_when_the_lease_of_a_fast_leader_ends() {
-    let (mut cluster, receiver) = (start(2), Receiver::start());
+    let mut cluster = start(2);
+    let receiver = Receiver::start();
     let url = receiver.on("/gate", |_| Reply::Gate);
     let tasks: Vec<_> = (0..60)
         .map(|n| task(&n.to_string(), now_ms(), &url))

@@ -15,7 +15,8 @@ fn notifies_once_per_change_with_a_leader_kill_after_every_task() {
         receiver.script(id, vec![Reply::Status(410)]);
     }
     let mut cluster = Cluster::new(3).start();
-    let (app, alerts) = (task("", 0, "")["app"].take(), receiver.url("/alerts"));
+    let app = task("", 0, "")["app"].take();
+    let alerts = receiver.url("/alerts");
     let set = [
         "notification",
         "set",

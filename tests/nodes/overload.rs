@@ -165,7 +165,8 @@ fn fd_exhaustion_costs_no_attempt() {
     let mut cluster = Cluster::new(1);
     cluster.nodes[0].embedded = Some(with_fd_limit);
     let cluster = cluster.start();
-    let (receiver, node) = (Receiver::start(), &cluster.nodes[0]);
+    let receiver = Receiver::start();
+    let node = &cluster.nodes[0];
     let mut client = node.client();
     // Make the receiver close each connection, so that the node needs a new file descriptor for
     // every delivery.

@@ -20,7 +20,8 @@ const SECRET: &str = "HOROLOG_CLUSTER_SECRET";
 fn move_all(cluster: &mut Cluster, args: impl Fn(u64, &[SocketAddr]) -> Vec<String>) {
     for node in &mut cluster.nodes {
         node.kill();
-        (node.http, node.peer) = (free_address(), free_address());
+        node.http = free_address();
+        node.peer = free_address();
     }
     let peers: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.peer).collect();
     for node in &mut cluster.nodes {

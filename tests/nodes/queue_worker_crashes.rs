@@ -79,14 +79,15 @@ fn work(mut clients: Vec<Client>, shared: &Shared, max: u64) {
             .iter()
             .map(|task| json!({ "lease": task["lease"] }))
             .collect();
-        let settled = match dies {
-            true => None,
-            false => post_any(
+        let settled = if dies {
+            None
+        } else {
+            post_any(
                 &mut clients,
                 shared,
                 "/v1/leases/settle",
                 &json!({ "leases": ends }),
-            ),
+            )
         };
         let held = tasks.iter().enumerate().map(|(n, task)| {
             let text = |field: &str| task[field].as_str().unwrap().to_owned();
@@ -197,7 +198,8 @@ fn run(scenario: &Scenario) {
     let started = now_ms();
     let threads: Vec<_> = (0..workers)
         .map(|n| {
-            let (clients, shared) = (cluster.clients(), shared.clone());
+            let clients = cluster.clients();
+            let shared = shared.clone();
             let max = 1 + n * 3;
             std::thread::spawn(move || work(clients, &shared, max))
         })

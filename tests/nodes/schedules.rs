@@ -95,7 +95,8 @@ fn schedule_lifecycle() {
             .unwrap()
     };
     assert_eq!(put(client, "", on(7, "2s")).status, 412);
-    let (from, to) = (now_ms() - 60_000, now_ms() + 60_000);
+    let from = now_ms() - 60_000;
+    let to = now_ms() + 60_000;
     let dry = put(
         client,
         &format!("?dry_run=true&from={from}&to={to}"),

@@ -34,7 +34,8 @@ fn assert_no_leader(cluster: &Cluster, id: u64) {
 fn not_ready_and_leaderless_without_quorum() {
     let mut cluster = Cluster::new(3).start();
     let leader = cluster.wait_ready();
-    let (second, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let second = leader % 3 + 1;
+    let third = (leader + 1) % 3 + 1;
     assert_eq!(metric(&mut cluster.client(second), "horolog_has_leader"), 1);
 
     // A leader without followers is not ready.
@@ -87,9 +88,10 @@ fn copy(from: &Path, to: &Path) {
     for entry in fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
         let to = to.join(entry.file_name());
-        match entry.file_type().unwrap().is_dir() {
-            true => copy(&entry.path(), &to),
-            false => drop(fs::copy(entry.path(), to).unwrap()),
+        if entry.file_type().unwrap().is_dir() {
+            copy(&entry.path(), &to)
+        } else {
+            fs::copy(entry.path(), to).unwrap();
         }
     }
 }
@@ -113,10 +115,8 @@ fn rejects_stale_copy_of_directory() {
     let (dir, old, newest) = {
         let node = cluster.node(id);
         node.kill();
-        let (old, newest) = (
-            node.dir.with_extension("old"),
-            node.dir.with_extension("new"),
-        );
+        let old = node.dir.with_extension("old");
+        let newest = node.dir.with_extension("new");
         copy(&node.dir, &old);
         node.start();
         (node.dir.clone(), old, newest)

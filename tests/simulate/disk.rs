@@ -121,18 +121,20 @@ impl SimFolder {
         let names = lock(&self.0).clone();
         // After a power loss, unsynced directory changes may or may not survive.
         let power_lost = termination == Termination::PowerLost;
-        let visible = match power_lost && rng.below(2) == 0 {
-            true => &names.durable,
-            false => &names.visible,
+        let visible = if power_lost && rng.below(2) == 0 {
+            &names.durable
+        } else {
+            &names.visible
         };
         let mut recovered: BTreeMap<u64, SimDisk> = BTreeMap::new();
         for (number, disk) in names.visible.values().chain(names.durable.values()) {
-            recovered
-                .entry(*number)
-                .or_insert_with(|| match power_lost {
-                    true => disk.after_power_loss(rng.next_u64()),
-                    false => disk.after_process_crash(),
-                });
+            recovered.entry(*number).or_insert_with(|| {
+                if power_lost {
+                    disk.after_power_loss(rng.next_u64())
+                } else {
+                    disk.after_process_crash()
+                }
+            });
         }
         let rebuild = |entries: &BTreeMap<String, (u64, SimDisk)>| {
             let pairs = entries.iter();
@@ -140,9 +142,10 @@ impl SimFolder {
             pairs.collect::<BTreeMap<_, _>>()
         };
         let visible = rebuild(visible);
-        let durable = match power_lost {
-            true => visible.clone(),
-            false => rebuild(&names.durable),
+        let durable = if power_lost {
+            visible.clone()
+        } else {
+            rebuild(&names.durable)
         };
         SimFolder(Mutex::new(DirEntries {
             visible,

@@ -65,7 +65,8 @@ const OPERATIONS_MAX: u64 = 16;
 
 /// Runs `plans` on `jobs` threads, and passes each outcome to `each` in order of completion.
 fn run_all(plans: Vec<Plan>, jobs: usize, mut each: impl FnMut(RunOutcome) + Send) {
-    let (next, each) = (AtomicU64::new(0), Mutex::new(&mut each));
+    let next = AtomicU64::new(0);
+    let each = Mutex::new(&mut each);
     std::thread::scope(|scope| {
         for _ in 0..jobs {
             scope.spawn(|| {
@@ -96,7 +97,8 @@ fn assert_deterministic(plans: Vec<Plan>) {
         let plan = plan.traced();
         let mut both = Vec::new();
         run_all(vec![plan.clone(), plan], 2, |outcome| both.push(outcome));
-        let (one, other) = (&both[0].trace, &both[1].trace);
+        let one = &both[0].trace;
+        let other = &both[1].trace;
         let first = one
             .lines()
             .zip(other.lines())
@@ -229,7 +231,8 @@ fn the_power_goes_at_every_point() {
         .iter()
         .flat_map(|step| (0..OPERATIONS_MAX).map(|at| crash_plan(step, at)));
     let jobs = Options::from_env().jobs;
-    let (mut crashed, mut stats) = (BTreeSet::new(), RunStats::default());
+    let mut crashed = BTreeSet::new();
+    let mut stats = RunStats::default();
     run_all(plans.collect(), jobs, |outcome| {
         assert_no_violations(&outcome);
         println!("operation {}: {:?}", outcome.seed, outcome.stats.crashes);
@@ -271,7 +274,9 @@ fn long() {
             }
         })
         .collect();
-    let (mut stats, mut failed, mut done) = (RunStats::default(), Vec::new(), 0);
+    let mut stats = RunStats::default();
+    let mut failed = Vec::new();
+    let mut done = 0;
     run_all(plans, options.jobs, |outcome| {
         done += 1;
         stats.add(&outcome.stats);

@@ -197,20 +197,19 @@ impl SimNetwork {
         let listener = self.state().listeners.remove(&node);
         // Drop the pending connections outside the lock, because their `Drop` takes it.
         drop(listener);
-        match reset {
-            true => self.break_where(|pipe| pipe.from == node || pipe.to == node),
-            false => {
-                let mut state = self.state();
-                let touches_node = |pipe: &&mut Pipe| pipe.from == node || pipe.to == node;
-                state
-                    .pipes
-                    .values_mut()
-                    .filter(touches_node)
-                    .for_each(|pipe| {
-                        pipe.silent = true;
-                        pipe.queue.clear();
-                    });
-            }
+        if reset {
+            self.break_where(|pipe| pipe.from == node || pipe.to == node)
+        } else {
+            let mut state = self.state();
+            let touches_node = |pipe: &&mut Pipe| pipe.from == node || pipe.to == node;
+            state
+                .pipes
+                .values_mut()
+                .filter(touches_node)
+                .for_each(|pipe| {
+                    pipe.silent = true;
+                    pipe.queue.clear();
+                });
         }
     }
 
@@ -306,7 +305,8 @@ struct SimDialer(SimNetwork, u64);
 
 impl Network for SimDialer {
     fn dial(&self, address: String) -> Connecting {
-        let (network, from) = (self.0.clone(), self.1);
+        let network = self.0.clone();
+        let from = self.1;
         Box::pin(async move {
             let to = address.parse::<u64>().map_err(io::Error::other)?;
             loop {

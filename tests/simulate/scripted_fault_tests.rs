@@ -29,7 +29,8 @@ fn leases_survive_restarts() {
 #[test]
 #[ignore = "soak"]
 fn soak_hundred_restarts_after_leases() {
-    let (mut seed, mut restarts) = (0, 0);
+    let mut seed = 0;
+    let mut restarts = 0;
     while restarts < 100 {
         seed += 1;
         restarts += restart_after_leases(seed, 8);

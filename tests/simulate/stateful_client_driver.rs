@@ -107,7 +107,8 @@ impl ClientDriver {
 /// Runs `request` on the machine's node and sends the response to `reply`. As in the real HTTP
 /// server, the handler is cancelled if the client disconnects.
 fn dispatch(machine: &Machine, request: Request, mut reply: oneshot::Sender<Response>) {
-    let (node, process) = (machine.id, machine.process.as_ref());
+    let node = machine.id;
+    let process = machine.process.as_ref();
     let cluster = process.and_then(|process| process.handles.cluster.get().cloned());
     machine.spawn_request(move |router| async move {
         let handler = async {
@@ -168,10 +169,14 @@ impl Env for SimEnv {
     }
 
     async fn sleep(&mut self, ms: u64) {
-        let (end_us, phase) = (self.now_us() + ms * 1_000, self.phase());
-        poll_fn(|_| match self.now_us() < end_us && self.phase() == phase {
-            true => Poll::Pending,
-            false => Poll::Ready(()),
+        let end_us = self.now_us() + ms * 1_000;
+        let phase = self.phase();
+        poll_fn(|_| {
+            if self.now_us() < end_us && self.phase() == phase {
+                Poll::Pending
+            } else {
+                Poll::Ready(())
+            }
         })
         .await;
     }

@@ -159,7 +159,8 @@ impl Delivery for SinkClient {
     }
 
     fn deliver(&self, call: DeliveryRequest) -> BoxFuture<'static, DeliveryResult> {
-        let (sink, node) = (self.0.clone(), self.1);
+        let sink = self.0.clone();
+        let node = self.1;
         Box::pin(async move {
             match sink.route_fault(node) {
                 Some(RouteFault::Refused) => {
@@ -208,9 +209,10 @@ impl Delivery for SinkClient {
                 }
             }
             sink.end(at, status);
-            match status == 0 || lost {
-                true => DeliveryResult::failed(FailureKind::Broken, "the connection broke"),
-                false => DeliveryResult::status(status),
+            if status == 0 || lost {
+                DeliveryResult::failed(FailureKind::Broken, "the connection broke")
+            } else {
+                DeliveryResult::status(status)
             }
         })
     }
@@ -225,7 +227,8 @@ fn scripted_response(url: &str, attempt: u32) -> (u16, Option<Duration>) {
         .unwrap_or_default()
         .split('/')
         .skip(1);
-    let (script, number) = (path.next().unwrap_or_default(), path.next());
+    let script = path.next().unwrap_or_default();
+    let number = path.next();
     let number: u64 = number.and_then(|text| text.parse().ok()).unwrap_or(0);
     let immediately = Some(Duration::ZERO);
     match script {

@@ -179,9 +179,10 @@ impl Operation {
 
 impl Workload {
     pub fn new(mut rng: SplitMix64, light: bool) -> Workload {
-        let pace_us = match light {
-            true => 200_000,
-            false => 30_000 + rng.below(120_000),
+        let pace_us = if light {
+            200_000
+        } else {
+            30_000 + rng.below(120_000)
         };
         Workload {
             rng,

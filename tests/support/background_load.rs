@@ -58,7 +58,8 @@ impl<'a> Load<'a> {
         let client = |node: &Node| Client::with_timeout(node.http, seconds(3));
         let clients = cluster.nodes.iter().map(client).collect();
         let progress = Arc::new(Progress::default());
-        let (shared, url) = (progress.clone(), receiver.url.clone());
+        let shared = progress.clone();
+        let url = receiver.url.clone();
         let thread = Some(std::thread::spawn(move || {
             submit(clients, &url, size.batch, &shared)
         }));
@@ -122,7 +123,8 @@ fn id(n: u64) -> String {
 fn submit(mut clients: Vec<Client>, url: &str, batch: u64, progress: &Progress) {
     let mut next = 0;
     while !progress.stop.load(SeqCst) {
-        let (first, now) = (progress.acknowledged.load(SeqCst), now_ms());
+        let first = progress.acknowledged.load(SeqCst);
+        let now = now_ms();
         let line = |n| {
             let due = now + DELAY_MS + n * BATCH_INTERVAL_MS / batch;
             task(&id(first + n), due, url).to_string() + "\n"

@@ -360,7 +360,8 @@ async fn read_request(stream: &mut BufReader<TcpStream>) -> Option<Arrival> {
     while let Some((name, value)) = lines.next_line().await.ok()??.split_once(':') {
         headers.push((name.to_ascii_lowercase(), value.trim().to_owned()));
     }
-    let (at_us, at) = (now_us(), Instant::now());
+    let at_us = now_us();
+    let at = Instant::now();
     let header = |name: &str| {
         let found = headers.iter().find(|(known, _)| known == name);
         found.map_or("", |(_, value)| value.as_str())

@@ -34,7 +34,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Polls until `poll` returns a value. Panics after [`deadline`].
 #[track_caller]
 pub fn wait_for<T>(description: &str, mut poll: impl FnMut() -> Option<T>) -> T {
-    let (start, timeout) = (Instant::now(), deadline());
+    let start = Instant::now();
+    let timeout = deadline();
     loop {
         if let Some(found) = poll() {
             return found;

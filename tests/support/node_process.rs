@@ -170,9 +170,10 @@ impl Node {
     }
 
     fn is_ready(&self) -> bool {
-        match self.uses_tls() {
-            true => self.cli(&["cluster", "status"]).code == Some(0),
-            false => self.client().get("/readyz").is_ok_and(|a| a.is_ok()),
+        if self.uses_tls() {
+            self.cli(&["cluster", "status"]).code == Some(0)
+        } else {
+            self.client().get("/readyz").is_ok_and(|a| a.is_ok())
         }
     }
 

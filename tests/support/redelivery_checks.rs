@@ -84,7 +84,8 @@ pub fn assert_redeliveries_explained(cluster: &Cluster, receiver: &Receiver) -> 
         .collect();
     let counts = receiver.delivery_counts();
     for task in &repeated {
-        let (id, deliveries) = (&task.id, counts.get(&task.id).copied().unwrap_or(0));
+        let id = &task.id;
+        let deliveries = counts.get(&task.id).copied().unwrap_or(0);
         let extra_attempts = task.count("redispatched") + task.count("retry");
         assert!(
             extra_attempts > 0,

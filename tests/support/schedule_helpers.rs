@@ -55,7 +55,8 @@ impl RunEntry {
 /// Returns the retained run history entries of a schedule's planned occurrences, oldest first.
 #[track_caller]
 pub fn planned_runs(client: &mut Client, id: &str) -> Vec<RunEntry> {
-    let (mut entries, mut before) = (Vec::new(), String::new());
+    let mut entries = Vec::new();
+    let mut before = String::new();
     loop {
         let path = format!("/v1/schedules/{id}/fires?limit=1000{before}");
         let page = client.query(&path).expect(200).json();

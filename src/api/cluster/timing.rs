@@ -33,7 +33,8 @@ pub struct NewTiming {
 pub async fn put(State(api): State<Arc<Api>>, Json(request): Json<NewTiming>) -> ApiResult {
     let timing = TimingProfile::parse(&request.timing)
         .ok_or_else(|| Problem::invalid("`timing` must be fast, balanced or steady"))?;
-    let (cluster, name) = (api.cluster()?, timing.name());
+    let cluster = api.cluster()?;
+    let name = timing.name();
     let prepare = || async {
         cluster.barrier().await?;
         api.require_level(Level::SCALE)?;

@@ -286,7 +286,8 @@ impl Api {
         let Some(other) = covering.filter(|other| other.prefix == *prefix) else {
             return Ok(());
         };
-        let (name, url) = (&other.name, &other.policy.url);
+        let name = &other.name;
+        let url = &other.policy.url;
         let detail = format!("the endpoint {name:?} already covers {url}; update or delete it");
         Err(Problem::new(Kind::EndpointUrl, detail))
     }

@@ -105,9 +105,10 @@ pub(super) fn check_url_syntax(field: &str, url: &str) -> Result<(), Problem> {
         return Err(invalid(field, "must not contain a user name or password"));
     }
     check_url(url).map_err(|reason| invalid(field, reason))?;
-    match url.contains('#') {
-        true => Err(invalid(field, "must not have a fragment")),
-        false => Ok(()),
+    if url.contains('#') {
+        Err(invalid(field, "must not have a fragment"))
+    } else {
+        Ok(())
     }
 }
 
@@ -124,7 +125,8 @@ fn check_positive(field: &str, limit: Option<u32>) -> Result<(), Problem> {
 impl EndpointSettings {
     /// Returns the settings of a stored endpoint, with its secrets masked.
     pub(super) fn masked(endpoint: &Endpoint, credentials: &Credentials) -> EndpointSettings {
-        let (per_key, rules) = (endpoint.per_key.clone(), endpoint.statuses.clone());
+        let per_key = endpoint.per_key.clone();
+        let rules = endpoint.statuses.clone();
         EndpointSettings {
             url: endpoint.url.clone(),
             rate: endpoint.rate,

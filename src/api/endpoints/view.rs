@@ -78,9 +78,10 @@ impl Api {
             endpoints: with_credentials.map(|e| e.name.clone()).collect(),
             task: None,
         };
-        let problems = match query.endpoints.is_empty() {
-            true => BTreeMap::new(),
-            false => self.cluster()?.delivery_problems(&query).await,
+        let problems = if query.endpoints.is_empty() {
+            BTreeMap::new()
+        } else {
+            self.cluster()?.delivery_problems(&query).await
         };
         let view = |endpoint: &Arc<ActiveEndpoint>| {
             let error = (problems.values()).find_map(|of| of.credentials.get(&endpoint.name));
@@ -121,7 +122,9 @@ impl Api {
         endpoint: &ActiveEndpoint,
         delivery_error: Option<String>,
     ) -> Result<EndpointView, Problem> {
-        let (name, policy, now) = (&endpoint.name, &endpoint.policy, self.clock.wall());
+        let name = &endpoint.name;
+        let policy = &endpoint.policy;
+        let now = self.clock.wall();
         let backlog = (self.cluster()?).read(|state| state.endpoint_backlog(app, name, now))?;
         let cipher = SecretCipher::new(self.keyring.seal(), app, name);
         let (credentials, unreadable) = match Credentials::of(policy) {

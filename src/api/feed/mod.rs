@@ -63,7 +63,8 @@ pub async fn feed(
     headers: HeaderMap,
 ) -> ApiResult {
     let filter = Filter::from_params(&params, scope)?;
-    let (follow, payload) = (params.flag_or("follow", true)?, params.flag("payload")?);
+    let follow = params.flag_or("follow", true)?;
+    let payload = params.flag("payload")?;
     let cluster = api.cluster()?;
     let Some(feed) = cluster.feed() else {
         return Err(Problem::new(
@@ -72,9 +73,10 @@ pub async fn feed(
         ));
     };
     let accepted = headers.get(header::ACCEPT).and_then(|a| a.to_str().ok());
-    let (format, media_type) = match accepted.is_some_and(|a| a.contains(EVENT_STREAM)) {
-        true => (StreamFormat::Sse, EVENT_STREAM),
-        false => (StreamFormat::Ndjson, NDJSON),
+    let (format, media_type) = if accepted.is_some_and(|a| a.contains(EVENT_STREAM)) {
+        (StreamFormat::Sse, EVENT_STREAM)
+    } else {
+        (StreamFormat::Ndjson, NDJSON)
     };
     let last_event_id = headers.get(LAST_EVENT_ID).and_then(|id| id.to_str().ok());
     let from = match last_event_id.or(params.get("from")) {
@@ -195,7 +197,8 @@ impl Filter {
     }
 
     pub fn matches(&self, event: &News) -> bool {
-        let (app, id) = (self.app.as_deref(), self.id.as_deref());
+        let app = self.app.as_deref();
+        let id = self.id.as_deref();
         app.is_none_or(|app| app == event.app())
             && self.scope.has_app(event.app())
             && id.is_none_or(|id| event.task().is_some_and(|task| &*task.key.id == id))

@@ -63,9 +63,10 @@ pub async fn fill(
     request: Request,
 ) -> ApiResult {
     let bytes = read_json_bytes(request).await?;
-    let LegacyFillRequest { id } = match bytes.is_empty() {
-        true => LegacyFillRequest::default(),
-        false => api.settings.compat.parse(&bytes)?,
+    let LegacyFillRequest { id } = if bytes.is_empty() {
+        LegacyFillRequest::default()
+    } else {
+        api.settings.compat.parse(&bytes)?
     };
     let index = api.fill_sets(id.as_deref(), None, by).await?;
     Ok(api.success_envelope(index, Vec::new()))

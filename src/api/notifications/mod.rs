@@ -71,7 +71,8 @@ pub async fn put(
     headers: HeaderMap,
     Json(settings): Json<RuleSettings>,
 ) -> ApiResult {
-    let (id, origin) = (parse_id(&path)?, request_origin(&uri, &headers, api.https));
+    let id = parse_id(&path)?;
+    let origin = request_origin(&uri, &headers, api.https);
     let change = |current: Option<&NotificationRule>| {
         api.require_level(settings.level(&id))?;
         api.check_target_url("url", &settings.url)?;
@@ -135,7 +136,8 @@ pub async fn send_test(
         id.sender_app(),
         &format!("notification-{}-{}", id.name, (api.new_id)()),
     )?;
-    let (spec, when) = (spec.encode(), When::Now);
+    let spec = spec.encode();
+    let when = When::Now;
     let submit = Submit {
         key: key.clone(),
         when,

@@ -201,10 +201,8 @@ fn add_parameters(path: &str, operation: &mut Operation) {
 }
 
 fn add_error_responses(method: &str, path: &str, operation: &mut Operation) {
-    let (has_body, checks_version) = (
-        operation.request_body.is_some(),
-        parameters(operation).any(|p| p.name == "if-match"),
-    );
+    let has_body = operation.request_body.is_some();
+    let checks_version = parameters(operation).any(|p| p.name == "if-match");
     let responses = &mut operation.responses.responses;
     if operation
         .tags

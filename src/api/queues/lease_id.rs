@@ -38,7 +38,9 @@ impl FromStr for LeaseId {
             .split('.')
             .map(|part| part.parse::<u64>().map_err(drop));
         let mut next = || parts.next().unwrap_or(Err(()));
-        let (seq, fence, started) = (next()?, next()?, next()?);
+        let seq = next()?;
+        let fence = next()?;
+        let started = next()?;
         match parts.next() {
             None => Ok(LeaseId {
                 seq: Seq(seq),

@@ -129,7 +129,8 @@ pub async fn put(
         api.require_level(Level::WORK_ITEMS)?;
     }
     let change = |settings: &mut QueueSettings| {
-        let (paused, paused_keys) = (settings.paused.take(), settings.paused_keys.clone());
+        let paused = settings.paused.take();
+        let paused_keys = settings.paused_keys.clone();
         *settings = QueueSettings {
             paused,
             paused_keys,

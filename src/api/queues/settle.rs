@@ -181,26 +181,28 @@ impl Settlement {
             ..times
         };
         let not_before = self.retry_after.unwrap_or_default();
-        let verdict = match self.last {
-            true => Verdict::Final,
-            false => Verdict::Retry { not_before },
+        let verdict = if self.last {
+            Verdict::Final
+        } else {
+            Verdict::Retry { not_before }
         };
-        match ok {
-            true => Done {
+        if ok {
+            Done {
                 seq,
                 fence,
                 node,
                 end,
             }
-            .into(),
-            false => Failed {
+            .into()
+        } else {
+            Failed {
                 seq,
                 fence,
                 node,
                 verdict,
                 end,
             }
-            .into(),
+            .into()
         }
     }
 }
@@ -223,9 +225,11 @@ impl Api {
             .map(|settlement| settlement.lease.parse().ok())
             .collect();
         let tasks = self.leased_tasks(&leases).await?;
-        let (cluster, now) = (self.cluster()?, self.clock.wall());
+        let cluster = self.cluster()?;
+        let now = self.clock.wall();
         let can_snooze = self.is_at(Level::SNOOZE);
-        let (mut events, mut settled) = (Vec::new(), Vec::new());
+        let mut events = Vec::new();
+        let mut settled = Vec::new();
         // For each reported outcome that leads to an event, remember the index of its result in
         // `settled`, the index of its event in `events`, and its lease.
         let mut positions = Vec::new();
@@ -266,7 +270,8 @@ impl Api {
                 (Some(lease), Some((task, queue))) => {
                     let has_progress = progress.is_some();
                     if let Some(progress) = progress {
-                        let (seq, fence) = (lease.seq, lease.fence);
+                        let seq = lease.seq;
+                        let fence = lease.fence;
                         events.push(
                             Progress {
                                 seq,
@@ -312,7 +317,8 @@ impl Api {
         // Propose the outcomes in the `Cancel` class instead of `ProposalClass::Outcome`. That
         // class delays events briefly to batch them, and here a worker is waiting for the response.
         let mut decided = cluster.propose(ProposalClass::Cancel, events).await;
-        let (mut unsure, mut last_index) = (Vec::new(), 0);
+        let mut unsure = Vec::new();
+        let mut last_index = 0;
         for (position, event, lease, traced) in positions {
             let result = std::mem::replace(&mut decided[event], Err(Busy::Unknown));
             let (index, outcome) = into_outcome(result)?;
@@ -325,9 +331,10 @@ impl Api {
             {
                 tracer.attempt_ended(task, lease.fence, &end, "worker");
             }
-            match took_effect && is_done[event] {
-                true => settled[position].stage = Some(Stage::Done.name().into()),
-                false => unsure.push((position, took_effect, is_failure[event], lease)),
+            if took_effect && is_done[event] {
+                settled[position].stage = Some(Stage::Done.name().into());
+            } else {
+                unsure.push((position, took_effect, is_failure[event], lease))
             }
             last_index = last_index.max(index);
         }

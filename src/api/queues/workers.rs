@@ -80,7 +80,8 @@ pub async fn extend(
         let detail = format!("at most {FETCH_MAX} leases can be extended per request");
         return Err(Problem::invalid(detail));
     }
-    let (apps, worker): (_, Arc<str>) = (api.allowed_apps(&by)?, request.worker.as_str().into());
+    let apps = api.allowed_apps(&by)?;
+    let worker: Arc<str> = request.worker.as_str().into();
     let leases = request
         .leases
         .iter()
@@ -90,7 +91,8 @@ pub async fn extend(
     let cluster = api.cluster()?;
     let is_allowed = |app: &Arc<str>| apps.is_empty() || apps.contains(app);
     let mut extended = Vec::new();
-    let (mut positions, mut requests) = (Vec::new(), Vec::new());
+    let mut positions = Vec::new();
+    let mut requests = Vec::new();
     for ((extension, lease), task) in request.leases.into_iter().zip(&leases).zip(tasks) {
         let task = task.filter(|task| is_allowed(&task.key.app));
         let mut result = ExtendedLease {

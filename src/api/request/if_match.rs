@@ -119,9 +119,12 @@ impl Precondition {
 
 /// Parses `If-Match` as schedule or calendar version numbers, with or without quotes.
 pub fn expected_versions(headers: &HeaderMap) -> Result<Option<Vec<u32>>, Problem> {
-    let number = |tag: &str| match tag.starts_with("W/") {
-        true => Ok(NO_MATCH.1),
-        false => tag.trim_matches('"').parse(),
+    let number = |tag: &str| {
+        if tag.starts_with("W/") {
+            Ok(NO_MATCH.1)
+        } else {
+            tag.trim_matches('"').parse()
+        }
     };
     let read = |tags: Vec<&str>| tags.into_iter().map(number).collect::<Result<_, _>>();
     let to_problem = |_| Problem::malformed("If-Match: expected a version from an ETag, or *");

@@ -15,7 +15,8 @@ impl RejectedWrite {
     /// Names the limit and the remedy. `count` is the number of entries of the write's kind.
     pub fn describe(self, level: Level, count: usize) -> String {
         let (subject, remedy) = wording(self.kind);
-        let (bytes, limit) = (self.bytes, self.kind.limit());
+        let bytes = self.bytes;
+        let limit = self.kind.limit();
         if bytes > MEMO_BYTES_MAX {
             format!(
                 "this would be stored as {bytes} bytes, but the limit for one of the {subject} is \

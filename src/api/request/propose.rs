@@ -85,7 +85,8 @@ impl Api {
     ) -> Result<PreparedSubmit, Problem> {
         let options =
             ReplaceOptions::new(&submission, idempotency_key, submitter.if_match.as_deref());
-        let (app, id) = (std::mem::take(&mut submission.app), submission.id.take());
+        let app = std::mem::take(&mut submission.app);
+        let id = submission.id.take();
         let replace = submission.replace;
         let prepared = options.and_then(|options| {
             options
@@ -134,16 +135,14 @@ impl Api {
                 Err(problem)
             })?;
         }
-        let (spec, digest) = match self.is_at(Level::DEFAULTS) {
-            true => {
-                let (trace, may_defer) = (submitter.trace.as_ref(), self.is_at(Level::SCALE));
-                spec.into_stored(when, ATTEMPTS_NEW, trace, may_defer)
-            }
-            false => {
-                let spec = spec.encode();
-                let digest = Spec::digest(&spec, when);
-                (spec, digest)
-            }
+        let (spec, digest) = if self.is_at(Level::DEFAULTS) {
+            let trace = submitter.trace.as_ref();
+            let may_defer = self.is_at(Level::SCALE);
+            spec.into_stored(when, ATTEMPTS_NEW, trace, may_defer)
+        } else {
+            let spec = spec.encode();
+            let digest = Spec::digest(&spec, when);
+            (spec, digest)
         };
         let by = submitter.by.clone();
         Ok(Submit {
@@ -208,9 +207,10 @@ impl Api {
     /// Fails unless every node supports the feature level (cluster protocol version) `needs`.
     pub(crate) fn require_level(&self, needs: Level) -> Result<(), Problem> {
         let reached = self.cluster()?.state().read(|state| state.level());
-        match reached >= needs {
-            true => Ok(()),
-            false => Err(Busy::Level { needs, reached }.into()),
+        if reached >= needs {
+            Ok(())
+        } else {
+            Err(Busy::Level { needs, reached }.into())
         }
     }
 

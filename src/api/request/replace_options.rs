@@ -68,7 +68,8 @@ impl ReplaceOptions {
         key: IdempotencyKey,
         if_match: Option<&HeaderMap>,
     ) -> Result<ReplaceOptions, Problem> {
-        let (policy, max_delay) = (submission.replace, submission.max_delay);
+        let policy = submission.replace;
+        let max_delay = submission.max_delay;
         let exceeds = |(delay, max): (Span, Span)| delay > max;
         let conflict = if policy.is_none() && if_match.is_some() {
             Some("the If-Match header requires `replace`; without that, a submit changes no task")
@@ -112,7 +113,8 @@ impl ReplaceOptions {
         let Some(policy) = self.policy else {
             return submit.into();
         };
-        let (request, max_delay) = (self.key.request_id(&submit), self.max_delay);
+        let request = self.key.request_id(&submit);
+        let max_delay = self.max_delay;
         let mode = match policy {
             ReplacePolicy::Always => UpsertMode::Always { max_delay },
             ReplacePolicy::Final if self.condition.is_some() => UpsertMode::Final,

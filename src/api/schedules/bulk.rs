@@ -126,7 +126,8 @@ async fn run_bulk(
     by: &By,
 ) -> Result<(ScheduleProgress, u64), Problem> {
     let cluster = api.read_barrier(false).await?;
-    let (cursor, now) = (request.cursor.as_deref(), api.clock.wall());
+    let cursor = request.cursor.as_deref();
+    let now = api.clock.wall();
     let matching = request
         .filter
         .select(cluster, cursor, PAGE_MAX, now)
@@ -136,7 +137,8 @@ async fn run_bulk(
         next: matching.next.as_deref().map(str::to_owned),
         ..ScheduleProgress::default()
     };
-    let (mut index, mut last) = (0, request.cursor.clone());
+    let mut index = 0;
+    let mut last = request.cursor.clone();
     for batch in matching.schedules.chunks(BATCH_SIZE) {
         let before = progress.clone();
         match apply_batch(api, request, by, batch, &mut progress).await {
@@ -162,7 +164,8 @@ async fn apply_batch(
     batch: &[Arc<Schedule>],
     progress: &mut ScheduleProgress,
 ) -> Result<u64, Problem> {
-    let (mut events, mut ids) = (Vec::new(), Vec::new());
+    let mut events = Vec::new();
+    let mut ids = Vec::new();
     for schedule in batch {
         if request
             .as_of
@@ -221,7 +224,8 @@ fn was_counted(schedule: &Schedule, filter: &ScheduleFilter, bound: BulkBound) -
 /// Returns the outcomes of a batch of proposals if all were committed. If only some failed, the
 /// error is "outcome unknown", because a 429 or 503 would promise that nothing changed.
 fn all_decided(results: Vec<Result<CommittedEvent, Busy>>) -> Result<Vec<CommittedEvent>, Problem> {
-    let (mut decided, mut failed) = (Vec::new(), None);
+    let mut decided = Vec::new();
+    let mut failed = None;
     for result in results {
         match result.map_err(Problem::from) {
             Ok(one) => decided.push(one),
@@ -246,7 +250,8 @@ fn action_event(
     by: &By,
     schedule: &Schedule,
 ) -> Result<Option<LogEvent>, Problem> {
-    let (id, by) = (schedule.id.clone(), by.clone());
+    let id = schedule.id.clone();
+    let by = by.clone();
     let if_version = schedule.version().map(|version| version.number);
     Ok(match request.action {
         ScheduleAction::Pause | ScheduleAction::Resume => {

@@ -99,9 +99,10 @@ pub async fn create(
         why: Version::CREATED.into(),
         by,
     };
-    let event = match paused || after.is_some() {
-        true => LogEvent::from(CreateSchedule { put, paused, after }),
-        false => put.into(),
+    let event = if paused || after.is_some() {
+        LogEvent::from(CreateSchedule { put, paused, after })
+    } else {
+        put.into()
     };
     if params.flag("dry_run")? {
         api.authorize(&event)?;
@@ -138,9 +139,10 @@ pub async fn create(
         Err(problem) => return Err(problem),
     };
     let response = api.written_schedule_response(schedule, index).await?;
-    Ok(match new {
-        true => (StatusCode::CREATED, location, response).into_response(),
-        false => response,
+    Ok(if new {
+        (StatusCode::CREATED, location, response).into_response()
+    } else {
+        response
     })
 }
 
@@ -156,7 +158,8 @@ pub async fn create(
     ("limit" = Option<u32>, Query), ("cursor" = Option<String>, Query), ("read" = Option<String>, Query),
 ), responses((status = 200, description = "One page", body = SchedulePage)))]
 pub async fn list(State(api): State<Arc<Api>>, scope: Scope, params: Params) -> ApiResult {
-    let (limit, local) = (params.limit()?, params.local_read()?);
+    let limit = params.limit()?;
+    let local = params.local_read()?;
     let cluster = api.read_barrier(local).await?;
     let filter = ScheduleFilter {
         group: scope.select_app(params.get("group").map(str::to_owned))?,

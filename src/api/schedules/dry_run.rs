@@ -176,11 +176,10 @@ impl Api {
             .unwrap_or(Time(now.0.saturating_sub(DRY_RUN_RANGE.0)));
         let to = params.time("to")?.unwrap_or(now.plus(DRY_RUN_RANGE));
         let old = self.plan_with_calendars(&schedule.id, &old.definition)?;
-        let (old, plan) = (
-            resume(old, schedule, now),
-            &resume(plan.clone(), schedule, now),
-        );
-        let (past, future) = (from.min(now), to.max(now));
+        let old = resume(old, schedule, now);
+        let plan = &resume(plan.clone(), schedule, now);
+        let past = from.min(now);
+        let future = to.max(now);
         let next: Vec<Time> = plan.after(now).take(10).collect();
         let local = next.iter().map(|at| plan.shown_with_weekday(*at));
         Ok(json(&ScheduleDryRun {

@@ -78,14 +78,17 @@ impl ScheduleFilter {
         now: Time,
     ) -> Result<Selection, Problem> {
         let search = self.search.as_deref().map(str::to_lowercase);
-        let (mut found, mut after) = (Selection::default(), cursor.map(str::to_owned));
-        let (mut searched, mut read) = (0, 0);
+        let mut found = Selection::default();
+        let mut after = cursor.map(str::to_owned);
+        let mut searched = 0;
+        let mut read = 0;
         let counts = cluster.state().read(|state| state.schedule_stats().counts);
         let is_large = counts.live + counts.deleted > SCHEDULES_READ_MAX as u64;
         let deadline = Instant::now() + SCHEDULE_SEARCH_TIME_MAX.std();
         let is_out_of_time = || is_large && Instant::now() >= deadline;
         loop {
-            let (group, from) = (self.group.as_deref(), after.as_deref());
+            let group = self.group.as_deref();
+            let from = after.as_deref();
             let may_match =
                 |id: &str, listing: &Listing<'_>| self.may_match(id, listing, search.as_deref());
             let page = cluster
@@ -108,7 +111,8 @@ impl ScheduleFilter {
                     tokio::task::yield_now().await;
                 }
             }
-            (searched, after) = (searched + ENTRIES_PER_BATCH, page.next);
+            searched = searched + ENTRIES_PER_BATCH;
+            after = page.next;
             if after.is_none() || searched >= SCHEDULES_SEARCHED_MAX || is_out_of_time() {
                 found.next = after.map(Arc::from);
                 return Ok(found);

@@ -148,9 +148,11 @@ pub async fn forecast(
         let count = span.0.div_ceil(step.0) as usize;
         let from = Time(now.0 / step.0 * step.0);
         let end = Time(from.0 + step.0 * count as u64);
-        let (mut buckets, mut until) = (vec![(0, 0); count], end);
+        let mut buckets = vec![(0, 0); count];
+        let mut until = end;
         let sample = cached.sample(&cluster, &*api.clock)?;
-        let (schedules, (active, _)) = (&sample.schedules, sample.key);
+        let schedules = &sample.schedules;
+        let (active, _) = sample.key;
         let estimated = active > SCHEDULES_MAX as u64;
         cached.sync(schedules);
         let deadline = api.clock.steady() + TIME_BUDGET;
@@ -169,9 +171,10 @@ pub async fn forecast(
         }
         let stretches = buckets.into_iter().enumerate().map(|(n, (tasks, runs))| {
             let at = Time(from.0 + step.0 * n as u64);
-            let runs = match estimated {
-                true => runs * active / schedules.len().max(1) as u64,
-                false => runs,
+            let runs = if estimated {
+                runs * active / schedules.len().max(1) as u64
+            } else {
+                runs
             };
             ForecastBucket { at, tasks, runs }
         });
@@ -180,9 +183,10 @@ pub async fn forecast(
             until,
             step,
             stretches: stretches.collect(),
-            next: match estimated {
-                true => next_in_index(&cluster, now)?,
-                false => cached.next(),
+            next: if estimated {
+                next_in_index(&cluster, now)?
+            } else {
+                cached.next()
             },
             estimated,
         })
@@ -214,10 +218,8 @@ fn next_in_index(cluster: &Cluster, now: Time) -> Result<Vec<NextRunView>, Busy>
 impl CacheState {
     /// Returns the active schedules or a sample of them, from the cache if it is still valid.
     fn sample(&mut self, cluster: &Cluster, clock: &dyn Clock) -> Result<Arc<Sample>, Busy> {
-        let (counts, started) = (
-            cluster.state().read(|state| state.schedule_stats().counts),
-            clock.steady(),
-        );
+        let counts = cluster.state().read(|state| state.schedule_stats().counts);
+        let started = clock.steady();
         let key = (counts.live - counts.paused, counts.bytes);
         let is_sampled = key.0 > SCHEDULES_MAX as u64;
         // A sample stays representative while the number of schedules changes a little.
@@ -266,7 +268,9 @@ impl CacheState {
             else {
                 continue;
             };
-            let (born, number, runs) = (schedule.born, version.number, version.runs);
+            let born = schedule.born;
+            let number = version.number;
+            let runs = version.runs;
             let cached = before.remove(&schedule.id);
             let cached = cached.filter(|e| (e.born, e.version) == (born, number));
             let entry = cached.unwrap_or_else(|| PlanEntry {
@@ -332,7 +336,8 @@ impl CacheState {
         let next = self.plans.iter();
         let mut next: Vec<NextRunView> = next
             .filter_map(|(id, entry)| {
-                let (schedule, at) = (id.clone(), entry.next?);
+                let schedule = id.clone();
+                let at = entry.next?;
                 Some(NextRunView { schedule, at })
             })
             .collect();

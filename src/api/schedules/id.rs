@@ -46,7 +46,8 @@ pub fn candidate_ids(text: &str) -> Result<Vec<Arc<str>>, Problem> {
     let mut ids = vec![schedule_id(text)?];
     if !text.contains(GROUP_SEPARATOR) {
         ids.extend(text.match_indices('.').skip(1).filter_map(|(at, _)| {
-            let (group, name) = (&text[..at], &text[at + 1..]);
+            let group = &text[..at];
+            let name = &text[at + 1..];
             schedule_id(&format!("{group}{GROUP_SEPARATOR}{name}")).ok()
         }));
     }

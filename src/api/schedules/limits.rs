@@ -66,7 +66,8 @@ pub async fn read(State(api): State<Arc<Api>>) -> ApiResult {
     let view = state.read(|state| {
         let mut limits = state.schedule_limits().clone();
         if state.level() < Level::OPERATIONS {
-            (limits.total, limits.per_app) = (SCHEDULES_MAX as u64, SCHEDULES_MAX as u64);
+            limits.total = SCHEDULES_MAX as u64;
+            limits.per_app = SCHEDULES_MAX as u64;
         }
         view(limits, state.schedule_stats().counts.live)
     });
@@ -129,10 +130,12 @@ impl Api {
                 .saturating_sub_unsigned(count)
         };
         Ok(self.cluster()?.state().read(|state| {
-            let (limits, stats) = (state.schedule_limits(), state.schedule_stats());
-            let (of_group, total) = match state.level() < Level::OPERATIONS {
-                true => (SCHEDULES_MAX as u64, SCHEDULES_MAX as u64),
-                false => (limits.of_app(group), limits.total),
+            let limits = state.schedule_limits();
+            let stats = state.schedule_stats();
+            let (of_group, total) = if state.level() < Level::OPERATIONS {
+                (SCHEDULES_MAX as u64, SCHEDULES_MAX as u64)
+            } else {
+                (limits.of_app(group), limits.total)
             };
             let cluster = remaining(total, stats.counts.live);
             ScheduleHeadroom {
@@ -151,10 +154,11 @@ impl Api {
                 return Some(refusal.to_string());
             }
             let limits = state.schedule_limits();
-            let limit = match state.schedule_stats().of_app(app) >= limits.of_app(app) {
-                true => format!("{} schedules for the application {app}", limits.of_app(app)),
-                false => format!("{} schedules for the cluster", limits.total),
-            };
+            let limit = if state.schedule_stats().of_app(app) >= limits.of_app(app) {
+format!("{} schedules for the application {app}", limits.of_app(app))
+} else {
+format!("{} schedules for the cluster", limits.total)
+};
             Some(format!(
                 "limit of {limit} reached; delete schedules, or raise it with `horolog cluster schedule-limits`"
             ))

@@ -169,7 +169,8 @@ pub async fn next(
     let until = until.take_while(|at| last.is_some_and(|last| *at < last));
     let excluded = until.filter(|at| plan.moved(*at).is_none());
     let excluded = excluded.filter_map(|at| {
-        let (planned, local) = (at, unfiltered.shown(at));
+        let planned = at;
+        let local = unfiltered.shown(at);
         calendar(at).map(|calendar| ExcludedOccurrence {
             planned,
             local,
@@ -209,9 +210,11 @@ pub async fn peaks(State(api): State<Arc<Api>>, params: Params) -> ApiResult {
         .span("span", MAX_FORECAST_SPAN)?
         .unwrap_or(DEFAULT_FORECAST_SPAN);
     let cluster = api.read_barrier(params.local_read()?).await?.clone();
-    let (calendars, now) = (CalendarSet::snapshot(cluster.state()), api.clock.wall());
+    let calendars = CalendarSet::snapshot(cluster.state());
+    let now = api.clock.wall();
     let work = move || {
-        let (mut counter, mut plans) = (PeakCounter::new(from, from.plus(span)), Vec::new());
+        let mut counter = PeakCounter::new(from, from.plus(span));
+        let mut plans = Vec::new();
         for_each_schedule(&cluster, None, |s| {
             let is_active = s.deleted.is_none() && s.paused.is_none();
             let version = s.version().filter(|v| is_active && v.until.is_none());

@@ -41,9 +41,10 @@ pub fn build_plan(
         .current
         .and_then(|v| from_text(&v.definition.plan).ok());
     let unchanged = current.filter(|(current, _)| current.crons == spec.crons);
-    let default_rule = match has_new_defaults {
-        true => DayRule::Cron,
-        false => DayRule::Either,
+    let default_rule = if has_new_defaults {
+        DayRule::Cron
+    } else {
+        DayRule::Either
     };
     let mut reading = Reading {
         dialect: dialect.unwrap_or_default(),
@@ -125,9 +126,10 @@ pub(super) fn resume(plan: Plan, schedule: &Schedule, now: Time) -> Plan {
     let (Some(delay), Some(version)) = (plan.fixed_delay(), schedule.version()) else {
         return plan;
     };
-    let first = match schedule.is_idle() {
-        true => schedule.delayed_until(version, delay),
-        false => now.plus(delay),
+    let first = if schedule.is_idle() {
+        schedule.delayed_until(version, delay)
+    } else {
+        now.plus(delay)
     };
     plan.resuming_after(Time(first.0 - 1).max(now))
 }
@@ -146,10 +148,8 @@ pub fn implicit_day_rule(id: &str, plan: &str) -> Option<&'static str> {
         day_rule: DayRule::Cron,
         ..reading
     };
-    let (stored, default_plan) = (
-        Plan::read(id, &spec, reading),
-        Plan::read(id, &spec, default_reading),
-    );
+    let stored = Plan::read(id, &spec, reading);
+    let default_plan = Plan::read(id, &spec, default_reading);
     stored
         .ok()?
         .means_other_days(&default_plan.ok()?)

@@ -243,7 +243,8 @@ impl ScheduleDto {
         id: &str,
         context: PlanContext<'_>,
     ) -> Result<(Definition, Plan, Spec), Problem> {
-        let (zone, options) = (self.zone.clone(), self.options()?);
+        let zone = self.zone.clone();
+        let options = self.options()?;
         let spec = PlanSpec {
             crons: self.crons,
             every: self

@@ -42,7 +42,8 @@ pub(super) fn first_ids(
     set: ScheduleSet<'_>,
     max: usize,
 ) -> Result<Vec<Arc<str>>, Busy> {
-    let (mut ids, mut after) = (Vec::new(), None);
+    let mut ids = Vec::new();
+    let mut after = None;
     loop {
         let batch = max.clamp(SCHEDULES_PER_BATCH, ENTRIES_PER_BATCH);
         let page = cluster.read(|state| state.schedule_ids(set, after.as_deref(), batch))?;

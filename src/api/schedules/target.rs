@@ -154,12 +154,13 @@ pub(super) fn run_input(definition: &Definition, params: &str) -> Result<String,
         (Target::Queue(work), _) => work.payload.is_none() || work.payload.as_deref() == stored,
         (Target::Handler(_), _) => true,
     };
-    match carries_params {
-        true => Ok(params.to_owned()),
-        false => Err(SpecError::new(
+    if carries_params {
+        Ok(params.to_owned())
+    } else {
+        Err(SpecError::new(
             "params",
             "the schedule's target has its own body or payload, so it takes no parameters",
-        )),
+        ))
     }
 }
 

@@ -484,7 +484,8 @@ pub fn schedule_view(
         .ok_or_else(|| decode_error(&schedule.id, "no version"))?;
     let first = schedule.versions.front().map_or(version, |first| first);
     let status = schedule_status(schedule, now);
-    let (mut notes, mut next) = (Vec::new(), status.next);
+    let mut notes = Vec::new();
+    let mut next = status.next;
     let plan = status.plan.map(|plan| calendars.apply(plan));
     if let Some(plan) = &plan {
         notes = plan.notes_at(now);

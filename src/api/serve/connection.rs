@@ -166,7 +166,8 @@ impl ConnectionServer {
     ) {
         let activity = Arc::new(RequestActivity::default());
         let service = service_fn(|request| {
-            let (guard, handler) = (InFlightGuard::begin(&activity), handler.clone());
+            let guard = InFlightGuard::begin(&activity);
+            let handler = handler.clone();
             async move {
                 let response = handler.handle(request).await;
                 Ok::<_, Infallible>(response.map(|body| TrackedBody {
@@ -231,9 +232,12 @@ impl RequestHandler {
 
     async fn route(self, request: Request<Incoming>) -> Response {
         let idle = self.body_timeout;
-        let mut request = request.map(|body| match body.is_end_stream() {
-            true => Body::empty(),
-            false => Body::new(IdleBody::new(body, idle)),
+        let mut request = request.map(|body| {
+            if body.is_end_stream() {
+                Body::empty()
+            } else {
+                Body::new(IdleBody::new(body, idle))
+            }
         });
         request.extensions_mut().insert(RemoteAddr(self.remote));
         match self.router.oneshot(request).await {

@@ -123,7 +123,8 @@ pub async fn serve(
             continue;
         };
         // Give each connection a child token, because polling a shared one contends on its lock.
-        let (server, stopping) = (Arc::clone(&server), stopping.child_token());
+        let server = Arc::clone(&server);
+        let stopping = stopping.child_token();
         connections.spawn(async move { server.serve(stream, remote, permit, stopping).await });
     }
     drop(listener);

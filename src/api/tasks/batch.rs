@@ -167,9 +167,11 @@ fn chunks(
     submitter: Submitter,
     lines: LineReader,
 ) -> impl Stream<Item = Vec<ParsedLine>> {
-    let (api, submitter) = (Arc::clone(api), Arc::new(submitter));
+    let api = Arc::clone(api);
+    let submitter = Arc::new(submitter);
     futures::stream::unfold((lines, 0), move |(mut lines, mut number)| {
-        let (api, submitter) = (Arc::clone(&api), Arc::clone(&submitter));
+        let api = Arc::clone(&api);
+        let submitter = Arc::clone(&submitter);
         async move {
             let mut chunk = Vec::new();
             while chunk.len() < CHUNK_LINES {
@@ -200,9 +202,10 @@ fn parse_line(api: &Api, submitter: &Submitter, line: &[u8], number: u64) -> Par
 async fn propose_chunk(api: &Api, chunk: Vec<ParsedLine>, upsert_turn: &Semaphore) -> Bytes {
     let is_upsert = |line: &PreparedSubmit| line.replace == Some(ReplacePolicy::Always);
     // Chunks are first polled in order, and the semaphore is fair.
-    let _turn = match chunk.iter().flatten().any(is_upsert) {
-        true => upsert_turn.acquire().await.ok(),
-        false => None,
+    let _turn = if chunk.iter().flatten().any(is_upsert) {
+        upsert_turn.acquire().await.ok()
+    } else {
+        None
     };
     let mut events = Vec::with_capacity(chunk.len());
     let mut keyed = |line: PreparedSubmit| {

@@ -207,8 +207,9 @@ impl Api {
     pub(super) fn patched_spec(&self, task: &Task, patch: TaskPatch) -> Result<Arc<[u8]>, Problem> {
         let mut spec = decode_spec(task)?;
         let attempts = |spec: &Spec| spec.retry.as_ref().and_then(|retry| retry.attempts);
-        let (when, before, had_attempts) =
-            (patch.when()?, spec.expires_at, attempts(&spec).is_some());
+        let when = patch.when()?;
+        let before = spec.expires_at;
+        let had_attempts = attempts(&spec).is_some();
         let mut run_headers = run_headers(&spec);
         patch.apply(&mut spec)?;
         // Clients may not set these headers, so validate the task without them.
@@ -221,9 +222,10 @@ impl Api {
         if had_attempts && attempts(&spec).is_none() {
             // The patch resets `attempts` to its default. Store the current default explicitly,
             // because a stored task without `attempts` would get the default of older releases.
-            let default = match self.is_at(Level::DEFAULTS) {
-                true => ATTEMPTS_NEW,
-                false => ATTEMPTS_DEFAULT,
+            let default = if self.is_at(Level::DEFAULTS) {
+                ATTEMPTS_NEW
+            } else {
+                ATTEMPTS_DEFAULT
             };
             spec.retry.get_or_insert_default().attempts = Some(default);
         }

@@ -68,7 +68,8 @@ pub async fn list(State(api): State<Arc<Api>>, scope: Scope, params: Params) -> 
     };
     let cluster = api.read_barrier(params.local_read()?).await?;
     let mut groups: BTreeMap<Mistake, ErrorGroupView> = BTreeMap::new();
-    let (mut examined, mut next) = (0, None);
+    let mut examined = 0;
+    let mut next = None;
     loop {
         let listed = list_page(cluster, &filter, ListOrder::Time, next.as_ref(), PAGE_MAX)?;
         examined += listed.tasks.len();

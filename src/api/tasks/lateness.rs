@@ -66,9 +66,10 @@ pub async fn late(State(api): State<Arc<Api>>, scope: Scope, params: Params) -> 
     let untriggered = untriggered.filter(|_| triggered_until < before);
     // The state only counts overdue tasks across all applications. A part is counted by listing it.
     let is_partial = selected.app.is_some() || selected.among_apps.is_some();
-    let (mut count, mut more, listed) = match is_partial {
-        true => (0, false, PAGE_MAX),
-        false => (overdue, is_lower_bound, limit),
+    let (mut count, mut more, listed) = if is_partial {
+        (0, false, PAGE_MAX)
+    } else {
+        (overdue, is_lower_bound, limit)
     };
     let mut tasks = Vec::<Task>::new();
     for stage in [Stage::Triggered].into_iter().chain(untriggered) {

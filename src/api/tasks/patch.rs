@@ -124,7 +124,8 @@ impl TaskPatch {
             new.run_of = old.run_of.clone();
         }
         if let (Target::Queue(new), Target::Queue(old)) = (&mut new.target, &spec.target) {
-            (new.run_of, new.trace) = (old.run_of.clone(), old.trace.clone());
+            new.run_of = old.run_of.clone();
+            new.trace = old.trace.clone();
         }
         *spec = new;
         Ok(())

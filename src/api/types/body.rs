@@ -142,11 +142,12 @@ pub fn check_media_type(
         return Ok(());
     };
     let essence = content_type.split(';').next().unwrap_or_default().trim();
-    match accepts(&essence.to_ascii_lowercase()) {
-        true => Ok(()),
-        false => reject(format!(
+    if accepts(&essence.to_ascii_lowercase()) {
+        Ok(())
+    } else {
+        reject(format!(
             "{content_type:?} is not supported here; send {expected}"
-        )),
+        ))
     }
 }
 

@@ -63,11 +63,12 @@ impl BulkBound {
                  the same ones, or repeat the dry run",
             ));
         }
-        match self.span.first <= state.applied() {
-            true => Ok(()),
-            false => Err(Problem::invalid(
+        if self.span.first <= state.applied() {
+            Ok(())
+        } else {
+            Err(Problem::invalid(
                 "`as_of` is not from this cluster; repeat the dry run",
-            )),
+            ))
         }
     }
 }

@@ -176,9 +176,10 @@ fn unquote(raw_name: &str) -> Cow<'_, str> {
 }
 
 fn name_matches(raw_name: &str, name: &str) -> bool {
-    match raw_name.contains('\\') {
-        true => unquote(raw_name) == name,
-        false => raw_name.get(1..raw_name.len() - 1) == Some(name),
+    if raw_name.contains('\\') {
+        unquote(raw_name) == name
+    } else {
+        raw_name.get(1..raw_name.len() - 1) == Some(name)
     }
 }
 
@@ -208,7 +209,8 @@ fn merge_value<'a>(
         return Err(Problem::invalid(text));
     }
     let onto = onto.filter(|text| is_object(text)).unwrap_or("{}");
-    let (mut fields, patch) = (RawObject::read(onto)?, RawObject::read(patch)?);
+    let mut fields = RawObject::read(onto)?;
+    let patch = RawObject::read(patch)?;
     for (name, _) in patch.0.iter().filter(|(_, value)| value != "null") {
         let others = scope.exclusive_with(&unquote(name)).iter();
         others.for_each(|other| fields.remove(other));

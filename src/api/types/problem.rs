@@ -234,10 +234,8 @@ fn abridge(detail: &str) -> Cow<'_, str> {
         return Cow::Borrowed(detail);
     };
     let half = PROBLEM_DETAIL_CHARS_MAX / 2;
-    let (start, end) = (
-        detail.chars().take(half),
-        detail.chars().skip(half + omitted + 2),
-    );
+    let start = detail.chars().take(half);
+    let end = detail.chars().skip(half + omitted + 2);
     Cow::Owned(start.chain(['…']).chain(end).collect())
 }
 

@@ -123,9 +123,10 @@ impl TargetDto {
 /// Checks that handler parameters are a JSON object and returns them verbatim.
 pub fn parse_params(raw: &RawValue) -> Result<String, SpecError> {
     let text = raw.get().trim();
-    match text.starts_with('{') {
-        true => Ok(text.to_owned()),
-        false => Err(SpecError::new("params", "must be an object")),
+    if text.starts_with('{') {
+        Ok(text.to_owned())
+    } else {
+        Err(SpecError::new("params", "must be an object"))
     }
 }
 

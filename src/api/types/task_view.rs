@@ -208,7 +208,8 @@ pub fn follow_up_dtos(next: Next) -> Result<FollowUpDtos, Problem> {
 fn template_dto(template: Template) -> Result<TemplateDto, Problem> {
     let fault = |_| Problem::new(Kind::Fault, "cannot decode the stored follow-up task");
     let spec = Spec::decode(&template.spec).map_err(fault)?;
-    let (part_of, waits_for) = (spec.next.part_of.clone(), spec.next.waits_for);
+    let part_of = spec.next.part_of.clone();
+    let waits_for = spec.next.waits_for;
     let (on_success, on_failure) = follow_up_dtos(spec.next)?;
     Ok(TemplateDto {
         app: template.app,

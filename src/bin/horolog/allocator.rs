@@ -23,17 +23,19 @@ struct Allocator;
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        match layout.align() <= align_of::<usize>() {
-            true => unsafe { libmimalloc_sys::mi_malloc(layout.size()).cast() },
-            false => unsafe { MiMalloc.alloc(layout) },
+        if layout.align() <= align_of::<usize>() {
+            unsafe { libmimalloc_sys::mi_malloc(layout.size()).cast() }
+        } else {
+            unsafe { MiMalloc.alloc(layout) }
         }
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        match layout.align() <= align_of::<usize>() {
-            true => unsafe { libmimalloc_sys::mi_zalloc(layout.size()).cast() },
-            false => unsafe { MiMalloc.alloc_zeroed(layout) },
+        if layout.align() <= align_of::<usize>() {
+            unsafe { libmimalloc_sys::mi_zalloc(layout.size()).cast() }
+        } else {
+            unsafe { MiMalloc.alloc_zeroed(layout) }
         }
     }
 

@@ -27,10 +27,8 @@ pub async fn check_source(
     bridge: &str,
 ) -> Result<Option<Record>, KafkaBridgeError> {
     let dead_letters = DeadLetterTopic::new(settings)?;
-    let (probe, topics) = (
-        Detached::new(Probe::new(settings)?),
-        settings.topics.clone(),
-    );
+    let probe = Detached::new(Probe::new(settings)?);
+    let topics = settings.topics.clone();
     let read = move |probe: &Probe| {
         let mut found = None;
         for topic in &topics {
@@ -69,10 +67,8 @@ pub async fn create_dead_letter_topic(settings: &KafkaTopics) -> Result<(), Kafk
 /// Checks that the topic of a sink or target exists and may be written.
 pub async fn check_destination(settings: &KafkaTopic) -> Result<(), KafkaBridgeError> {
     let config = config(&settings.brokers, &[], &settings.client)?;
-    let (consumer, topic) = (
-        Detached::new(config.create::<BaseConsumer>()?),
-        settings.topic.clone(),
-    );
+    let consumer = Detached::new(config.create::<BaseConsumer>()?);
+    let topic = settings.topic.clone();
     consumer
         .blocking(move |consumer| partitions(consumer, &topic))
         .await?;
@@ -107,7 +103,8 @@ async fn check_write(
         .set("compression.type", "none")
         .set("compression.codec", "none")
         .set("enable.idempotence", "false");
-    let (producer, value): (FutureProducer, _) = (config.create()?, vec![0; limit + 1]);
+    let producer: FutureProducer = config.create()?;
+    let value = vec![0; limit + 1];
     let record = FutureRecord::<(), _>::to(topic).payload(&value);
     match producer.send(record, Timeout::Never).await {
         Err((source, _)) if !is_unacceptable(&source) => Err(KafkaBridgeError::Topic {

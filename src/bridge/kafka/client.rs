@@ -39,7 +39,8 @@ pub struct Detached<T: Send + Sync + 'static> {
 
 impl<T: Send + Sync + 'static> Detached<T> {
     pub fn new(client: T) -> Detached<T> {
-        let (client, (_closed, wait)) = (Arc::new(client), mpsc::channel());
+        let client = Arc::new(client);
+        let (_closed, wait) = mpsc::channel();
         let last = client.clone();
         // If no thread can be spawned, the client is closed in place.
         let _ = std::thread::Builder::new()
@@ -106,7 +107,8 @@ pub fn partitions(consumer: &impl Consumer, topic: &str) -> Result<Vec<i32>, Kaf
         .and_then(|found| found.error())
         .map(RDKafkaErrorCode::from);
     if let Some(code) = error.filter(|code| *code != RDKafkaErrorCode::UnknownTopicOrPartition) {
-        let (topic, source) = (topic.to_owned(), KafkaError::MetadataFetch(code));
+        let topic = topic.to_owned();
+        let source = KafkaError::MetadataFetch(code);
         return Err(KafkaBridgeError::Topic { topic, source });
     }
     let found = found.filter(|found| !found.partitions().is_empty());

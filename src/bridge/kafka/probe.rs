@@ -204,7 +204,9 @@ fn offsets(list: &TopicPartitionList) -> BTreeMap<i32, i64> {
 }
 
 pub fn to_source_record(message: &BorrowedMessage<'_>) -> SourceRecord {
-    let (topic, partition, offset) = (message.topic(), message.partition(), message.offset());
+    let topic = message.topic();
+    let partition = message.partition();
+    let offset = message.offset();
     let headers = message.headers().into_iter().flat_map(|all| {
         // The library panics on a name that is not UTF-8. No template could refer to that header.
         (0..all.count())

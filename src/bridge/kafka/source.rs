@@ -92,11 +92,13 @@ impl KafkaSource {
     async fn refresh(&mut self, claim: &mut BridgeClaim) -> Result<(), StopReason> {
         let mut status = claim.status.clone();
         let switches_ids = status.reader.generation.is_none() && claim.has_new_ids;
-        let (mut topics, mut failure) = (BTreeMap::new(), None);
+        let mut topics = BTreeMap::new();
+        let mut failure = None;
         for topic in &self.settings.topics {
             let start = self.start_of(topic, claim).await?;
             let is_first = matches!(start, Start::First { .. });
-            let (name, known) = (topic.clone(), status.reader.anchors.get(topic).copied());
+            let name = topic.clone();
+            let known = status.reader.anchors.get(topic).copied();
             let position = match self
                 .probe
                 .blocking(move |probe| locate(probe, &name, &start, known))
@@ -138,7 +140,8 @@ impl KafkaSource {
             offsets
                 .map(|(partition, offset)| (partition_name(topic, *partition), offset.to_string()))
         });
-        (status.places, status.from) = (places.collect(), None);
+        status.places = places.collect();
+        status.from = None;
         status.reader.group = Some(self.settings.group.clone());
         let is_recreated = topics.values().any(|position| position.is_recreated);
         let has_moved =
@@ -197,7 +200,9 @@ impl source_loop::Source for KafkaSource {
         if Instant::now() >= self.refresh_at {
             self.refresh(claim).await?;
         }
-        let (mut batch, mut bytes, mut unanchored) = (Vec::new(), 0, BTreeSet::new());
+        let mut batch = Vec::new();
+        let mut bytes = 0;
+        let mut unanchored = BTreeSet::new();
         let mut next = tokio::time::timeout(POLL_TIMEOUT, self.consumer.recv())
             .await
             .ok();

@@ -24,7 +24,9 @@ pub fn read_json(bytes: &[u8]) -> Result<Box<RawValue>, RecordError> {
 
 /// Removes Java's type suffixes from the numbers in JSON.
 fn strip_number_suffixes(json: &[u8]) -> Vec<u8> {
-    let (mut plain, mut in_string, mut before) = (Vec::with_capacity(json.len()), false, 0);
+    let mut plain = Vec::with_capacity(json.len());
+    let mut in_string = false;
+    let mut before = 0;
     for byte in json {
         in_string ^= *byte == b'"' && before != b'\\';
         let is_suffix = before.is_ascii_digit() && b"LDFSB".contains(byte);
@@ -43,9 +45,10 @@ fn strip_number_suffixes(json: &[u8]) -> Vec<u8> {
 /// Strips the header of a serialised Java string, if present.
 pub fn strip_java_header(bytes: &[u8]) -> &[u8] {
     const HEAD: &[u8] = &[0xac, 0xed, 0, 5, 0x74];
-    match bytes.starts_with(HEAD) {
-        true => bytes.get(HEAD.len() + 2..).unwrap_or_default(),
-        false => bytes,
+    if bytes.starts_with(HEAD) {
+        bytes.get(HEAD.len() + 2..).unwrap_or_default()
+    } else {
+        bytes
     }
 }
 

@@ -51,9 +51,12 @@ impl ListSource {
         format: Format,
     ) -> Result<ListSource, RedisBridgeError> {
         let list = settings.list.clone();
-        let sibling_key = |end: &str| match list.contains('{') {
-            true => format!("{list}:{end}"),
-            false => format!("{{{list}}}:{end}"),
+        let sibling_key = |end: &str| {
+            if list.contains('{') {
+                format!("{list}:{end}")
+            } else {
+                format!("{{{list}}}:{end}")
+            }
         };
         Ok(ListSource {
             connection: RedisConnection::connect(&settings.redis).await?,
@@ -71,7 +74,8 @@ impl ListSource {
 
     /// Tests the commands that the source uses, and returns the next message without consuming it.
     pub async fn check(&self) -> Result<Option<Record>, RedisBridgeError> {
-        let (redis, processing) = (&self.connection, self.processing.as_str());
+        let redis = &self.connection;
+        let processing = self.processing.as_str();
         redis.probe(&self.list, &[&["LLEN", "KEY"]]).await?;
         redis
             .probe(
@@ -128,7 +132,8 @@ impl ListSource {
 
     /// Moves a batch from the tail of the list to the processing list, and returns it.
     async fn move_batch(&self) -> Result<Vec<Vec<u8>>, RedisBridgeError> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while batch.len() < BATCH_MAX && bytes < BATCH_BYTES {
             let mut command = cmd(if batch.is_empty() { "BLMOVE" } else { "LMOVE" });
             command
@@ -198,7 +203,8 @@ impl source_loop::Source for ListSource {
     }
 
     async fn reject(&mut self, letters: &[DeadLetter<'_>]) -> Result<(), StopReason> {
-        let (mut messages, mut reasons) = (cmd("LPUSH"), cmd("LPUSH"));
+        let mut messages = cmd("LPUSH");
+        let mut reasons = cmd("LPUSH");
         messages.arg(&self.dead_letters);
         reasons.arg(self.reasons());
         for (record, reason) in letters {

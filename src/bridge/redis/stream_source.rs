@@ -234,7 +234,8 @@ impl StreamSource {
         bridge: &str,
     ) -> Result<Option<Record>, RedisBridgeError> {
         let source = StreamSource::connect(settings).await?;
-        let (redis, group) = (&source.stream.connection, settings.group.as_str());
+        let redis = &source.stream.connection;
+        let group = settings.group.as_str();
         let commands: &[&[&str]] = &[
             &["XREAD", "STREAMS", "KEY", "invalid"],
             &["XGROUP", "CREATE", "KEY", group, "invalid"],
@@ -311,7 +312,8 @@ impl source_loop::Source for StreamSource {
         let info = self.stream.info(&self.group).await?;
         let cursor = self.resume_from(self.cursor, &info, claim).await?;
         if cursor != self.cursor || info.group.is_none() {
-            (self.cursor, self.read) = (cursor, None);
+            self.cursor = cursor;
+            self.read = None;
             self.save_cursor(claim, &info).await?;
             return Ok(Vec::new());
         }

@@ -77,13 +77,16 @@ impl SqlTable {
     /// Returns the statements that create the table and its index.
     pub(in crate::bridge) fn schema(&self, dialect: Dialect) -> Vec<String> {
         let columns = COLUMNS.iter().map(|column| {
-            let (name, kind) = (self.column(column, dialect), column.1.sql(dialect));
+            let name = self.column(column, dialect);
+            let kind = column.1.sql(dialect);
             format!("{name} {kind}{}", if column.2 { "" } else { " NOT NULL" })
         });
-        let (mut columns, names) = (columns.collect::<Vec<_>>(), self.names(dialect));
+        let mut columns = columns.collect::<Vec<_>>();
+        let names = self.names(dialect);
         let table = dialect.quote_name(&self.table);
         let index = dialect.quote_name(&format!("{}_due", self.table.replace('.', "_")));
-        let (key, due) = (names[..KEY_COLUMNS].join(", "), names[2..4].join(", "));
+        let key = names[..KEY_COLUMNS].join(", ");
+        let due = names[2..4].join(", ");
         columns.push(format!("PRIMARY KEY ({key})"));
         let mut more = None;
         match dialect {
@@ -117,7 +120,8 @@ impl SqlTable {
             format!("({})", values.collect::<Vec<_>>().join(", "))
         };
         let rows: Vec<String> = (0..rows).map(row).collect();
-        let (table, index) = (dialect.quote_name(&self.table), &names[COLUMNS.len() - 1]);
+        let table = dialect.quote_name(&self.table);
+        let index = &names[COLUMNS.len() - 1];
         let set = names[KEY_COLUMNS..].iter().map(|name| match dialect {
             // MySQL evaluates assignments in order, so the log index column must be assigned last:
             // the other assignments compare against its old value.

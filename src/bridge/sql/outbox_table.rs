@@ -61,10 +61,8 @@ impl OutboxTable {
         database: &mut SqlConnection,
         settings: &SqlOutbox,
     ) -> Result<OutboxTable, SqlError> {
-        let (dialect, quoted) = (
-            database.dialect(),
-            database.dialect().quote_name(&settings.table),
-        );
+        let dialect = database.dialect();
+        let quoted = database.dialect().quote_name(&settings.table);
         let mut column = async |name: &str| -> Result<(String, String, String), SqlError> {
             let type_name = database
                 .column_type(&settings.table, name)
@@ -147,7 +145,8 @@ impl OutboxTable {
         let current = database
             .query(&format!("{} WHERE {condition}", self.select), &params)
             .await?;
-        let (mut present, mut rows_by_id) = (BTreeSet::new(), BTreeMap::new());
+        let mut present = BTreeSet::new();
+        let mut rows_by_id = BTreeMap::new();
         for (row, _) in current.into_iter().map(parse_row) {
             present.extend(read.get(&row).copied());
             *rows_by_id.entry(row.id).or_insert(0) += 1;
@@ -193,7 +192,8 @@ impl OutboxTable {
 }
 
 fn parse_row(mut row: Row) -> (OutboxRow, Option<Vec<u8>>) {
-    let (text, kind) = (text_at(&row, 0), text_at(&row, 1));
+    let text = text_at(&row, 0);
+    let kind = text_at(&row, 1);
     let id = match (row[0].take(), kind.as_str(), text.parse()) {
         (None, ..) => NULL,
         (Some(bytes), "blob", _) => Param::Bytes(bytes),

@@ -86,10 +86,8 @@ impl TableMirror {
     pub async fn open(settings: &SqlTable) -> Result<TableMirror, SqlError> {
         settings.check_columns()?;
         let database = SqlConnection::connect(&settings.database).await?;
-        let (table, columns) = (
-            database.dialect().quote_name(&settings.table),
-            settings.names(database.dialect()),
-        );
+        let table = database.dialect().quote_name(&settings.table);
+        let columns = settings.names(database.dialect());
         let names = [
             table,
             columns[0].clone(),
@@ -110,7 +108,8 @@ impl TableMirror {
             app: CHECK_APP.into(),
             id: id.into(),
         });
-        let (dialect, text) = (self.database.dialect(), |text: &str| Param::text(text));
+        let dialect = self.database.dialect();
+        let text = |text: &str| Param::text(text);
         self.database.begin().await?;
         for key in &keys {
             let time = || Param::text(format_time(Time(1_000_000_000_000), dialect));
@@ -136,11 +135,12 @@ impl TableMirror {
         let found = self.present(&keys.each_ref()).await?;
         self.remove(&keys.each_ref().map(|key| (key, 0))).await?;
         self.database.run("ROLLBACK").await?;
-        match found.len() == keys.len() {
-            true => Ok(()),
-            false => Err(SqlError::CaseInsensitiveKey {
+        if found.len() == keys.len() {
+            Ok(())
+        } else {
+            Err(SqlError::CaseInsensitiveKey {
                 table: self.settings.table.clone(),
-            }),
+            })
         }
     }
 
@@ -197,7 +197,8 @@ impl TableMirror {
 
     /// Deletes the rows of tasks, unless they changed after the given log index.
     async fn remove(&mut self, keys: &[(&Key, u64)]) -> Result<(), SqlError> {
-        let (dialect, [table, app, id, index]) = (self.database.dialect(), &self.names);
+        let dialect = self.database.dialect();
+        let [table, app, id, index] = &self.names;
         for keys in keys.chunks(ROWS_MAX) {
             let row = |row: usize| {
                 let [a, b, c] = [1, 2, 3].map(|n| dialect.placeholder(row * 3 + n));
@@ -224,7 +225,8 @@ impl TableMirror {
         condition: &str,
         params: &[Param],
     ) -> Result<Vec<Key>, SqlError> {
-        let (dialect, [table, app, id, _]) = (self.database.dialect(), &self.names);
+        let dialect = self.database.dialect();
+        let [table, app, id, _] = &self.names;
         let columns = [app, id]
             .map(|column| dialect.cast_to_text(column))
             .join(", ");
@@ -242,7 +244,8 @@ impl TableMirror {
     }
 
     async fn present(&mut self, keys: &[&Key]) -> Result<Vec<Key>, SqlError> {
-        let (dialect, [_, app, id, _]) = (self.database.dialect(), &self.names);
+        let dialect = self.database.dialect();
+        let [_, app, id, _] = &self.names;
         let row = |row: usize| {
             format!(
                 " OR ({app} = {} AND {id} = {})",
@@ -274,7 +277,8 @@ impl Sink for TableMirror {
                 News::Notice(_) => None,
             };
         }
-        let (mut put, mut removed) = (Vec::new(), Vec::new());
+        let mut put = Vec::new();
+        let mut removed = Vec::new();
         for (key, (task, index)) in last {
             match task {
                 Some(task) => put.push((task, index)),
@@ -298,7 +302,8 @@ impl Sink for TableMirror {
         own_app: Option<&str>,
         copied: u64,
     ) -> Result<(), StopReason> {
-        let (dialect, [_, app, id, index]) = (self.database.dialect(), &self.names);
+        let dialect = self.database.dialect();
+        let [_, app, id, index] = &self.names;
         let [a, b, c, d] = [1, 2, 3, 4].map(|number| dialect.placeholder(number));
         let condition = format!(
             "{index} < {a} AND ({app}, {id}) > ({b}, {c}) AND {app} = COALESCE({d}, {app})"

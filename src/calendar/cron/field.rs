@@ -192,10 +192,8 @@ impl<'a> FieldToken<'a> {
         } else if range.text.starts_with('H') {
             return range.for_each_hashed_value(step, emit);
         } else if let Some(dash) = range.text.find('-') {
-            let (a, b) = (
-                range.prefix(dash).parse_value()?,
-                range.suffix(dash + 1).parse_value()?,
-            );
+            let a = range.prefix(dash).parse_value()?;
+            let b = range.suffix(dash + 1).parse_value()?;
             let count = match b.checked_sub(a) {
                 Some(count) => count,
                 None if field.hash_max.is_none() => {

@@ -137,9 +137,10 @@ impl Cron {
             }
         });
         let mut next = |field| items.next().map(|item| item(field));
-        let seconds = match with_seconds {
-            true => parse_bit_set(next(&SECOND))?,
-            false => 1,
+        let seconds = if with_seconds {
+            parse_bit_set(next(&SECOND))?
+        } else {
+            1
         };
         let mut cron = Cron {
             dialect,
@@ -168,13 +169,14 @@ impl Cron {
             }
             cron.years = Some(years);
         }
-        match cron.matches_any_date() {
-            true => Ok(cron),
-            false => Err(PlanError::invalid(
+        if cron.matches_any_date() {
+            Ok(cron)
+        } else {
+            Err(PlanError::invalid(
                 json_path,
                 text,
                 "a day that exists: this expression matches no date in any year",
-            )),
+            ))
         }
     }
 
@@ -212,14 +214,16 @@ impl Cron {
         let second = from.rem_euclid(DAY_SECONDS) as u32;
         // On the first day searched, only times at or after `from`'s time of day (`second`) can
         // match.
-        let (mut first_month, mut first_day) = (start.month(), start.day() as u32);
+        let mut first_month = start.month();
+        let mut first_day = start.day() as u32;
         let mut rest = Some(second).filter(|second| *second > 0);
         for year in start.year()..=YEAR_LAST {
             if self.has_year(year) {
                 for month in (first_month..=12).filter(|month| self.months & 1 << month != 0) {
-                    let skipped = match (year, month) == (start.year(), start.month()) {
-                        true => (1 << first_day) - 1,
-                        false => 0,
+                    let skipped = if (year, month) == (start.year(), start.month()) {
+                        (1 << first_day) - 1
+                    } else {
+                        0
                     };
                     if skipped == 0 {
                         rest = None;
@@ -244,14 +248,18 @@ impl Cron {
                     }
                 }
             }
-            (first_month, first_day, rest) = (1, 1, None);
+            first_month = 1;
+            first_day = 1;
+            rest = None;
         }
         None
     }
 
     /// Returns the first matching second of the day at or after `second`.
     fn next_second_of_day(&self, second: u32) -> Option<u32> {
-        let (h, m, s) = (second / 3_600, second / 60 % 60, second % 60);
+        let h = second / 3_600;
+        let m = second / 60 % 60;
+        let s = second % 60;
         let at = |h: u32, m: u32, s: u32| h * 3_600 + m * 60 + s;
         let first_second = self.seconds.trailing_zeros();
         if self.hours >> h & 1 == 1 {
@@ -393,7 +401,8 @@ fn dialect_note(
             .unwrap_or_default()
             .contains(|c: char| c.is_ascii_digit())
     };
-    let (text, day_names) = (weekday.text, days.weekday_names());
+    let text = weekday.text;
+    let day_names = days.weekday_names();
     if with_seconds && text.split(',').any(has_numbers) {
         let other = match combination {
             DayCombination::Reject => &WEEKDAY_UNIX,
@@ -423,7 +432,8 @@ fn dialect_note(
             ),
         });
     }
-    let (date, weekday) = (day.text, weekday.text);
+    let date = day.text;
+    let weekday = weekday.text;
     match days.rule {
         DayMatch::Either => Some(format!(
             "fires on days that match either day-of-month ({date}) or day-of-week ({weekday})"

@@ -123,7 +123,8 @@ fn normalises_pasted_expressions() {
     ] {
         assert_eq!(stored_form(input, None), Ok((plain.into(), "UTC".into())));
         let after = time("2027-01-01T00:00:00Z");
-        let (one, other) = (cron(input, "UTC"), cron(plain, "UTC"));
+        let one = cron(input, "UTC");
+        let other = cron(plain, "UTC");
         assert_eq!(one.next_after(after), other.next_after(after), "{input}");
     }
     assert!(parse_error("\u{663} * * * *").contains("using the ASCII digits 0 to 9"));

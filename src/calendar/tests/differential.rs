@@ -34,7 +34,9 @@ const KNOWN_CRONITER_DIFFERENCES: [&str; 4] = [
 #[test]
 fn matches_croniter_on_10_000_expressions() {
     let fixture = include_str!("fixtures/croniter.txt");
-    let (mut count, mut at_transitions, mut others) = (0, 0, Vec::new());
+    let mut count = 0;
+    let mut at_transitions = 0;
+    let mut others = Vec::new();
     for line in fixture.lines().filter(|line| !line.starts_with('#')) {
         let parts: Vec<&str> = line.split(" | ").collect();
         let [expression, zone, from, first, second] = parts[..] else {
@@ -127,9 +129,12 @@ fn expression() -> impl Strategy<Value = String> {
     let unix = (time.clone(), day.clone(), weekday(0))
         .prop_map(|((m, h, month), day, weekday)| format!("{m} {h} {day} {month} {weekday}"));
     let quartz = (field(0, 59, 0), time, day, weekday(1), any::<bool>()).prop_map(
-        |(s, (m, h, month), day, weekday, by_date)| match by_date {
-            true => format!("{s} {m} {h} {day} {month} ?"),
-            false => format!("{s} {m} {h} ? {month} {weekday}"),
+        |(s, (m, h, month), day, weekday, by_date)| {
+            if by_date {
+                format!("{s} {m} {h} {day} {month} ?")
+            } else {
+                format!("{s} {m} {h} ? {month} {weekday}")
+            }
         },
     );
     prop_oneof![unix, quartz]

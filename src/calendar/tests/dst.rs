@@ -156,7 +156,8 @@ fn dst_tables_are_up_to_date() {
 /// tables.
 #[test]
 fn berlin_transitions_fire_as_expected() {
-    let (spring, autumn) = (TRANSITIONS[0], TRANSITIONS[1]);
+    let spring = TRANSITIONS[0];
+    let autumn = TRANSITIONS[1];
     let [strict, lenient] = POLICIES;
     for (transition, expression, policy, expected) in [
         (spring, "30 2 * * *", strict, "–"),

@@ -32,7 +32,8 @@ fn spec(text: &str) -> CalendarSpec {
 fn excludes(spec: &CalendarSpec, zone: &str, at: Time) -> bool {
     let clock = cron("* * * * *", spec.zone.as_deref().unwrap_or(zone));
     let local = clock.shown(at);
-    let (date, hour) = (&local[..10], &local[11..16]);
+    let date = &local[..10];
+    let hour = &local[11..16];
     let weekday = clock.weekday(at).to_uppercase();
     let within = |text: &String| match text.split_once('-').unwrap() {
         (from, to) if from < to => (from..to).contains(&hour),
@@ -52,9 +53,12 @@ fn excludes(spec: &CalendarSpec, zone: &str, at: Time) -> bool {
 fn calendar() -> impl Strategy<Value = CalendarSpec> {
     let start = time("2027-03-20T00:00:00Z").0;
     let weekday = prop::sample::select(vec!["SAT", "SUN", "MON", "WED"]);
-    let date = (1u8..29, any::<bool>()).prop_map(|(day, yearly)| match yearly {
-        true => format!("03-{day:02}"),
-        false => format!("2027-04-{day:02}"),
+    let date = (1u8..29, any::<bool>()).prop_map(|(day, yearly)| {
+        if yearly {
+            format!("03-{day:02}")
+        } else {
+            format!("2027-04-{day:02}")
+        }
     });
     let hours = (0u32..24, 0u32..2, 1u32..23).prop_map(|(hour, half, long)| {
         let to = (hour + long) % 24;

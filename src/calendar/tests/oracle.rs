@@ -22,9 +22,10 @@ struct CronSets {
 }
 
 fn format_field(set: &BTreeSet<i8>) -> String {
-    match set.is_empty() {
-        true => "*".to_owned(),
-        false => set.iter().map(i8::to_string).collect::<Vec<_>>().join(","),
+    if set.is_empty() {
+        "*".to_owned()
+    } else {
+        set.iter().map(i8::to_string).collect::<Vec<_>>().join(",")
     }
 }
 
@@ -44,9 +45,10 @@ impl CronSets {
         let within = |set: &BTreeSet<i8>, value| set.is_empty() || set.contains(&value);
         let day = within(&self.days, local.day());
         let weekday = within(&self.weekdays, local.weekday().to_sunday_zero_offset());
-        let either = match self.days.is_empty() || self.weekdays.is_empty() {
-            true => day && weekday,
-            false => day || weekday,
+        let either = if self.days.is_empty() || self.weekdays.is_empty() {
+            day && weekday
+        } else {
+            day || weekday
         };
         either
             && local.second() == 0

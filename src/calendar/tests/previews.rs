@@ -54,7 +54,8 @@ fn forecast_and_count_report_truncation() {
 fn compare_reports_differing_occurrences() {
     let old = cron("0 9 * * *", "Europe/Berlin");
     let new = cron("0 9,21 * * *", "Europe/London");
-    let (from, until) = (time("2026-10-24T00:00:00Z"), time("2026-10-27T00:00:00Z"));
+    let from = time("2026-10-24T00:00:00Z");
+    let until = time("2026-10-27T00:00:00Z");
     let difference = compare(&old, &new, from, until);
     assert_eq!(
         (

@@ -17,7 +17,8 @@ const ON_TIME_CLASSES: usize = 2;
 
 /// Renders the response of `GET /v1/lateness`.
 pub fn render(response: &LatenessHistogram) -> Markup {
-    let (bounds, buckets) = (&response.bounds, &response.stretches);
+    let bounds = &response.bounds;
+    let buckets = &response.stretches;
     // Drop the buckets from before the node started: they have no data and could fill most of the
     // chart.
     let since = response.since.unwrap_or_default();
@@ -36,10 +37,8 @@ pub fn render(response: &LatenessHistogram) -> Markup {
             .sum::<u64>()
     };
     let sums: Vec<u64> = (0..classes).map(sum).collect();
-    let (all, on_time) = (
-        sums.iter().sum::<u64>(),
-        sums.iter().take(ON_TIME_CLASSES).sum::<u64>(),
-    );
+    let all = sums.iter().sum::<u64>();
+    let on_time = sums.iter().take(ON_TIME_CLASSES).sum::<u64>();
     let failed: u64 = buckets.iter().map(|bucket| bucket.failed).sum();
     if all == 0 && failed == 0 {
         return html! { p.none.empty { "No deliveries since " (absolute_time(response.since)) "." } };

@@ -205,7 +205,8 @@ impl CalendarCell {
         if *worst == CellOutcome::Upcoming {
             return html! { span title=(label) { (worst.mark()) span.unseen { (label) } } };
         }
-        let (from, to) = (from.to_string(), Time(to.0 + 1).to_string());
+        let from = from.to_string();
+        let to = Time(to.0 + 1).to_string();
         let link = build_url(base, [("by", scale), ("from", &from), ("to", &to)]);
         html! { a href={ (link) "#lines" } title=(label) { (worst.mark()) span.unseen { (label) } } }
     }

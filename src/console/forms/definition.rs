@@ -159,7 +159,8 @@ impl Field {
 
     /// Makes the field wide, and `rows` lines high.
     pub const fn wide(mut self, rows: u8) -> Field {
-        (self.is_wide, self.rows) = (true, rows);
+        self.is_wide = true;
+        self.rows = rows;
         self
     }
 

@@ -104,9 +104,10 @@ impl Draft {
 
     /// Builds the body of the form's request.
     pub fn request_body(&self) -> Result<String, FieldErrors> {
-        let start = match self.form.replaces_resource() {
-            true => &self.stored.json,
-            false => "{}",
+        let start = if self.form.replaces_resource() {
+            &self.stored.json
+        } else {
+            "{}"
         };
         let new_variant = self.variant_field().filter(|field| self.is_changed(field));
         let start = match new_variant {

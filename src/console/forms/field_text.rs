@@ -37,9 +37,10 @@ pub fn show(field: &Field, json: &str) -> String {
         _ => return json.to_owned(),
     };
     let parsed = parse(field, &normalize(field, &text)).ok().flatten();
-    match text.is_empty() || parsed.and_then(|json| serde_json::from_str(&json).ok()) == value {
-        true => text,
-        false => json.to_owned(),
+    if text.is_empty() || parsed.and_then(|json| serde_json::from_str(&json).ok()) == value {
+        text
+    } else {
+        json.to_owned()
     }
 }
 

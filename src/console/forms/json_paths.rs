@@ -36,7 +36,9 @@ pub fn merge_patch(old: &str, new: &str) -> String {
     const DEPTH_MAX: usize = 128;
     fn diff(old: &str, new: &str, depth: usize) -> Option<Box<RawValue>> {
         let read = |json| serde_json::from_str::<BTreeMap<String, Box<RawValue>>>(json).ok();
-        let (depth, old, mut patch) = (depth.checked_sub(1)?, read(old)?, read(new)?);
+        let depth = depth.checked_sub(1)?;
+        let old = read(old)?;
+        let mut patch = read(new)?;
         for (name, old) in old {
             let value = match patch.remove(&name) {
                 Some(new) => diff(old.get(), new.get(), depth).unwrap_or(new),

@@ -212,7 +212,8 @@ impl<'a> Editor<'a> {
     }
 
     async fn send(&self, body: String) -> PageResult<String> {
-        let (form, (method, path)) = (self.draft.form, self.call());
+        let form = self.draft.form;
+        let (method, path) = self.call();
         let is_conditional = form.source.is_some() || form.replaces_resource();
         let if_match = is_conditional.then_some(&*self.draft.stored.etag);
         let sent = (self.visitor.client).versioned(method, &path, Some(body), if_match);
@@ -224,16 +225,18 @@ impl<'a> Editor<'a> {
         let fields: Vec<_> = self.draft.active_fields().collect();
         let detail = without_position(&failure.detail);
         let is_name_taken = failure.status == StatusCode::PRECONDITION_FAILED;
-        let field = match is_name_taken {
-            true => (fields.iter().copied()).rfind(|field| self.draft.form.is_in_url(field)),
-            false => locate(&fields, detail).filter(|_| failure.status.is_client_error()),
+        let field = if is_name_taken {
+            (fields.iter().copied()).rfind(|field| self.draft.form.is_in_url(field))
+        } else {
+            locate(&fields, detail).filter(|_| failure.status.is_client_error())
         };
         let Some(field) = field else {
             return Feedback::general(detail);
         };
-        let message = match is_name_taken {
-            true => "This name is already in use",
-            false => (detail.strip_prefix(&format!("`{}`: ", field.path))).unwrap_or(detail),
+        let message = if is_name_taken {
+            "This name is already in use"
+        } else {
+            (detail.strip_prefix(&format!("`{}`: ", field.path))).unwrap_or(detail)
         };
         Feedback::for_fields(FieldErrors::from([(field.path, message.to_owned())]))
     }
@@ -250,9 +253,10 @@ impl<'a> Editor<'a> {
         let form = self.draft.form;
         let title = fill(form.title, |name| self.placeholder(name));
         let is_about_resource = form.source.is_some() || form.title.contains('{');
-        let cancel = match is_about_resource {
-            true => self.url(form.done, "{}"),
-            false => form.parent.to_owned(),
+        let cancel = if is_about_resource {
+            self.url(form.done, "{}")
+        } else {
+            form.parent.to_owned()
         };
         let preview = preview::render(self).await;
         let body = render::form(self.visitor, &self.draft, &feedback, &preview, &cancel);

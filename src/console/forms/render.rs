@@ -112,7 +112,8 @@ fn control_id(field: &Field) -> String {
 /// Renders a field with its label, hint and error. The style sheet hides it unless one of its
 /// variants is chosen.
 fn labelled(draft: &Draft, field: &Field, error: Option<&String>, has_focus: bool) -> Markup {
-    let (id, stored) = (control_id(field), draft.stored_text(field));
+    let id = control_id(field);
+    let stored = draft.stored_text(field);
     let variants = Some(field.variants.join(" ")).filter(|names| !names.is_empty());
     html! {
         div.field.wide[field.is_wide] data-variants=[variants] {
@@ -131,7 +132,8 @@ fn labelled(draft: &Draft, field: &Field, error: Option<&String>, has_focus: boo
 }
 
 fn control(field: &Field, text: &str, is_invalid: bool, has_focus: bool) -> Markup {
-    let (id, name) = (control_id(field), field.path);
+    let id = control_id(field);
+    let name = field.path;
     let notes = format!("{id}-notes");
     let invalid = is_invalid.then_some("true");
     let required = field.is_required.then_some("true");

@@ -32,9 +32,10 @@ pub fn build_url<'a>(path: &str, query: impl IntoIterator<Item = (&'a str, &'a s
     let pairs =
         non_empty.map(|(name, value)| format!("{}={}", url_encode(name), url_encode(value)));
     let query = pairs.collect::<Vec<_>>().join("&");
-    match query.is_empty() {
-        true => path.to_owned(),
-        false => format!("{path}?{query}"),
+    if query.is_empty() {
+        path.to_owned()
+    } else {
+        format!("{path}?{query}")
     }
 }
 

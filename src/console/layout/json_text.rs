@@ -5,7 +5,9 @@ pub fn indent(json: &str) -> String {
     /// Deeper levels are not indented further, which bounds the growth of the text.
     const LEVELS_MAX: usize = 16;
     let mut out = String::with_capacity(json.len() * 2);
-    let (mut level, mut in_string, mut escaped) = (0_usize, false, false);
+    let mut level = 0_usize;
+    let mut in_string = false;
+    let mut escaped = false;
     let new_line = |out: &mut String, level: usize| {
         out.push('\n');
         out.extend(std::iter::repeat_n("  ", level.min(LEVELS_MAX)));

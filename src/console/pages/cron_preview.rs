@@ -21,7 +21,8 @@ const DST_HORIZON: Span = Span::days(366);
 
 pub async fn show(visitor: Visitor, Query(params): Query<FormFields>) -> Response {
     let param = |name: &str| params.get(name).map_or("", |value| value.trim());
-    let (cron, zone) = (param("cron"), param("zone"));
+    let cron = param("cron");
+    let zone = param("zone");
     let now = visitor.client.now();
     let body = html! {
         form.filter data-typed action="/ui/schedules/preview" {

@@ -40,7 +40,8 @@ async fn body(visitor: &Visitor, query: &FormFields) -> PageResult<Markup> {
     let all = stage_count(&stats, Stage::Dead.name());
     let max_tasks = groups.mistakes.iter().map(|group| group.tasks).max();
     let rows = groups.mistakes.iter().map(|group| {
-        let (app, id) = (&*group.app, &group.id);
+        let app = &*group.app;
+        let id = &group.id;
         let filter = json!({ "stage": "dead", "mistake": id }).to_string();
         let retry = ActionButton {
             name: "Retry all",

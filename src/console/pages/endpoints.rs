@@ -79,7 +79,9 @@ async fn list(visitor: &Visitor, app: &str, cursor: &str) -> PageResult<Markup> 
 }
 
 fn row(visitor: &Visitor, endpoint: &EndpointView) -> Vec<Markup> {
-    let (app, name, settings) = (&*endpoint.app, &*endpoint.name, &endpoint.settings);
+    let app = &*endpoint.app;
+    let name = &*endpoint.name;
+    let settings = &endpoint.settings;
     let path = format!(
         "/v1/apps/{}/endpoints/{}",
         url_encode(app),

@@ -44,7 +44,9 @@ pub async fn show(visitor: Visitor, Query(params): Query<FormFields>) -> Respons
 }
 
 fn row(visitor: &Visitor, rule: &RuleView) -> Vec<Markup> {
-    let (app, name, settings) = (&*rule.app, &*rule.name, &rule.settings);
+    let app = &*rule.app;
+    let name = &*rule.name;
+    let settings = &rule.settings;
     let path = format!(
         "/v1/apps/{}/notification-rules/{}",
         url_encode(app),

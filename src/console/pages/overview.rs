@@ -136,7 +136,8 @@ async fn late_tasks(client: &ConsoleClient, tasks: &[TaskView]) -> Markup {
 
 /// Returns the last sentence of a task's explanation, or an empty string if it is unavailable.
 async fn late_reason(client: &ConsoleClient, task: &TaskView) -> String {
-    let (app, id) = (url_encode(&task.app), url_encode(&task.id));
+    let app = url_encode(&task.app);
+    let id = url_encode(&task.id);
     let path = format!("/v1/tasks/{app}/{id}/explain");
     let explanation = client.get_local::<Explanation>(&path).await.ok();
     let last = explanation.and_then(|mut explanation| explanation.sentences.pop());

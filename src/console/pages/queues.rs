@@ -54,7 +54,8 @@ async fn body(visitor: &Visitor) -> PageResult<Markup> {
 }
 
 fn row(visitor: &Visitor, queue: &QueueView) -> Vec<Markup> {
-    let (name, settings) = (&queue.queue, &queue.settings);
+    let name = &queue.queue;
+    let settings = &queue.settings;
     let paused = settings.paused.is_some();
     let (label, verb) = if paused {
         ("Resume", "resume")

@@ -46,7 +46,8 @@ pub async fn show(
 async fn body(visitor: &Visitor, id: &str, params: &FormFields) -> PageResult<Markup> {
     let param = |name: &str| params.get(name).map_or("", |value| value.trim());
     let path = format!("/v1/schedules/{}", url_encode(id));
-    let (next, history) = (format!("{path}/next?count=50"), format!("{path}/history"));
+    let next = format!("{path}/next?count=50");
+    let history = format!("{path}/history");
     let limit = TABLE_ENTRIES.to_string();
     let entries = ["from", "to", "outcome", "before"].map(|name| (name, param(name)));
     let entries = entries.into_iter().chain([("limit", limit.as_str())]);
@@ -109,7 +110,8 @@ async fn body(visitor: &Visitor, id: &str, params: &FormFields) -> PageResult<Ma
 
 /// Fetches the latest run history entries, newest first.
 async fn fetch_run_history(client: &ConsoleClient, path: &str) -> PageResult<Vec<OccurrenceView>> {
-    let (mut entries, mut before) = (Vec::new(), String::new());
+    let mut entries = Vec::new();
+    let mut before = String::new();
     while entries.len() < CALENDAR_ENTRIES {
         let page: RunHistoryPage = client
             .get_local(&format!("{path}/fires?limit={PAGE_SIZE}{before}"))

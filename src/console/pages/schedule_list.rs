@@ -80,7 +80,8 @@ pub fn next_run(schedule: &ScheduleView) -> Option<Time> {
 
 async fn body(visitor: &Visitor, params: &FormFields) -> PageResult<Markup> {
     let param = |name: &str| params.get(name).map_or("", |value| value.trim());
-    let (rows, fires) = (PAGE_SIZE.to_string(), RECENT_OCCURRENCES.to_string());
+    let rows = PAGE_SIZE.to_string();
+    let fires = RECENT_OCCURRENCES.to_string();
     let query = FILTER_PARAMS.map(|name| (name, param(name))).into_iter();
     let query = query.chain([
         ("limit", &*rows),
@@ -203,13 +204,13 @@ fn bulk_buttons(visitor: &Visitor, params: &FormFields) -> Markup {
 /// Formats a schedule's timing rules. Those that depend on the time zone are shown with it.
 pub fn format_timing(schedule: &ScheduleView) -> String {
     let plan = schedule.definition.plan_spec();
-    let every = plan
-        .every
-        .as_ref()
-        .map(|every| match every.trim_end().ends_with("local") {
-            true => format!("every {every} {}", plan.zone),
-            false => format!("every {every}"),
-        });
+    let every = plan.every.as_ref().map(|every| {
+        if every.trim_end().ends_with("local") {
+            format!("every {every} {}", plan.zone)
+        } else {
+            format!("every {every}")
+        }
+    });
     let at = plan.at.map(|at| format!("at {at}"));
     let crons =
         (!plan.crons.is_empty()).then(|| format!("{} {}", plan.crons.join(" | "), plan.zone));

@@ -105,7 +105,8 @@ async fn body(visitor: &Visitor, app: &str, id: &str) -> PageResult<Markup> {
 }
 
 fn buttons(visitor: &Visitor, task: &TaskView, path: &str) -> Markup {
-    let (app, stage) = (&*task.app, &*task.stage);
+    let app = &*task.app;
+    let stage = &*task.stage;
     let button_with_body = |name, call: String, confirm: Option<&str>, body| {
         let button = ActionButton {
             name,

@@ -214,7 +214,8 @@ fn tasks_url(
         SearchTerm::Id(_, id) => query.push(("id", id)),
         // An empty label value is a filter too, but `build_url` would leave it out.
         SearchTerm::Label(key, value) => {
-            let (key, value) = (url_encode(key), url_encode(value));
+            let key = url_encode(key);
+            let value = url_encode(value);
             return format!("{}&label.{key}={value}", build_url("/v1/tasks", query));
         }
         SearchTerm::Empty if stage != ANY && stage != "accepted" => query.push(("order", "time")),

@@ -18,7 +18,8 @@ pub async fn show(visitor: Visitor) -> Response {
 async fn body(visitor: &Visitor) -> PageResult<Markup> {
     let response: Tokens = visitor.client.get("/v1/tokens").await?;
     let rows = response.tokens.iter().map(|token| {
-        let (name, apps) = (&token.name, &token.apps);
+        let name = &token.name;
+        let apps = &token.apps;
         let revoke = ActionButton {
             name: "Revoke",
             call: format!("DELETE /v1/tokens/{}", url_encode(name)),

@@ -163,7 +163,8 @@ impl Core {
     /// Adds an attempt to the timer heap, where it waits until it is due. If memory is full, only
     /// records that it must be reloaded from the replicated state later.
     pub fn hold(&mut self, open: OpenAttempt) {
-        let (at, id) = (open.at, (open.seq, open.fence));
+        let at = open.at;
+        let id = (open.seq, open.fence);
         let older = self
             .first_epoch
             .is_some_and(|since| open.fence.epoch < since);
@@ -359,9 +360,10 @@ impl Core {
     /// Returns why an attempt had to wait.
     pub fn wait_reason(&self, key: &FlowKey, reference: AttemptRef) -> Wait {
         let entry = self.attempts.get(reference.id);
-        match entry.is_some_and(|entry| entry.waited_for_node) {
-            true => Wait::Node,
-            false => self.flows.wait_reason(key, reference),
+        if entry.is_some_and(|entry| entry.waited_for_node) {
+            Wait::Node
+        } else {
+            self.flows.wait_reason(key, reference)
         }
     }
 
@@ -500,7 +502,8 @@ impl Core {
     /// that finds lost attempts) dispatches it again. The caller must check separately for attempts
     /// that a full queue dropped from memory.
     pub fn is_tracked(&self, open: &OpenAttempt, monotonic: Duration) -> bool {
-        let (id, position) = ((open.seq, open.fence), (open.at, open.seq));
+        let id = (open.seq, open.fence);
+        let position = (open.at, open.seq);
         self.attempts.is_tracked(id, monotonic)
             // This node is handing off the attempt's shard, so the attempt is accounted for. Either
             // the new owner takes it over, or this node reloads it in the next Raft term.

@@ -83,12 +83,16 @@ impl Core {
         // If attempts have been queued here for too long, treat this node as fully loaded, even if
         // it has free concurrency permits.
         let own = if late { 1.0 } else { own };
-        let (outbound, me) = (&self.outbound, self.node);
-        let load = |peer: &LiveNode| match peer.node == me {
-            true => Some(own),
-            false => outbound
-                .accepts(peer.node, monotonic)
-                .then(|| peer.load.max(outbound.utilisation(peer.node))),
+        let outbound = &self.outbound;
+        let me = self.node;
+        let load = |peer: &LiveNode| {
+            if peer.node == me {
+                Some(own)
+            } else {
+                outbound
+                    .accepts(peer.node, monotonic)
+                    .then(|| peer.load.max(outbound.utilisation(peer.node)))
+            }
         };
         let turn = outbound.round_robin;
         let view = PlacementContext {

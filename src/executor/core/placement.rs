@@ -242,7 +242,8 @@ mod tests {
         let turns: Vec<NodeChoice> = (0..4)
             .map(|round_robin| pick("round_robin", round_robin))
             .collect();
-        let (two, three_) = (NodeChoice::Remote(2), NodeChoice::Remote(3));
+        let two = NodeChoice::Remote(2);
+        let three_ = NodeChoice::Remote(3);
         assert_eq!(
             turns,
             [
@@ -295,7 +296,8 @@ mod tests {
             };
             let mut counts: BTreeMap<NodeId, u32> = BTreeMap::new();
             for hash in (0..500u64).map(|n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15)) {
-                let (with, without) = (place(&all, hash), place(&fewer, hash));
+                let with = place(&all, hash);
+                let without = place(&fewer, hash);
                 *counts.entry(with).or_default() += 1;
                 prop_assert!(with == without || with == gone);
                 prop_assert_ne!(without, gone);

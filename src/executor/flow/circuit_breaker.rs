@@ -235,7 +235,8 @@ impl CircuitBreaker {
             }
             Some(true) => {
                 self.probe_successes += 1;
-                (self.open_count, self.allows_early_probe) = (0, true);
+                self.open_count = 0;
+                self.allows_early_probe = true;
                 self.half_open(now);
             }
             Some(false) if self.state == BreakerState::HalfOpen && !is_early => {
@@ -262,9 +263,10 @@ impl CircuitBreaker {
         if slot.0 != at {
             *slot = (at, 0, 0);
         }
-        match success {
-            true => slot.1 = slot.1.saturating_add(1),
-            false => slot.2 = slot.2.saturating_add(1),
+        if success {
+            slot.1 = slot.1.saturating_add(1);
+        } else {
+            slot.2 = slot.2.saturating_add(1);
         }
     }
 
@@ -275,11 +277,13 @@ impl CircuitBreaker {
         let until = now.saturating_add(doubled.min(settings.open_max.max(settings.open)));
         self.open_count = self.open_count.saturating_add(1);
         self.state = BreakerState::Open { until };
-        (self.probe_successes, self.allows_early_probe) = (0, true);
+        self.probe_successes = 0;
+        self.allows_early_probe = true;
     }
 
     fn half_open(&mut self, now: Duration) {
-        (self.state, self.half_open_since) = (BreakerState::HalfOpen, now);
+        self.state = BreakerState::HalfOpen;
+        self.half_open_since = now;
     }
 
     /// Forgets all results, including those of the deliveries in flight.
@@ -383,7 +387,8 @@ mod tests {
             assert_eq!(breaker.state(), open, "2, 4, 5, 5 s");
         }
         breaker.poll(at(16));
-        let (one, two) = (breaker.on_start(), breaker.on_start());
+        let one = breaker.on_start();
+        let two = breaker.on_start();
         assert!(!breaker.admits(&S), "two probes at once");
         breaker.on_finish(&S, one, Some(true), at(17));
         assert!(breaker.admits(&S));
@@ -424,7 +429,8 @@ mod tests {
         /// once the target has recovered.
         #[test]
         fn always_recovers(steps in prop::collection::vec((0u8..4, any::<bool>(), 0u64..3_000), 0..200)) {
-            let (mut breaker, mut now) = (CircuitBreaker::default(), Duration::ZERO);
+            let mut breaker = CircuitBreaker::default();
+            let mut now = Duration::ZERO;
             let mut in_flight: Vec<(BreakerGeneration, Duration)> = Vec::new();
             for (what, success, pass) in steps {
                 now += Duration::from_millis(pass);

@@ -70,10 +70,8 @@ impl ConcurrencyLimit {
                     0.0 => took,
                     mean => mean + weight * (took - mean),
                 };
-                (self.short_latency, self.long_latency) = (
-                    mean(self.short_latency, SHORT_TERM_WEIGHT),
-                    mean(self.long_latency, LONG_TERM_WEIGHT),
-                );
+                self.short_latency = mean(self.short_latency, SHORT_TERM_WEIGHT);
+                self.long_latency = mean(self.long_latency, LONG_TERM_WEIGHT);
                 let slower = self.short_latency > SLOWDOWN_FACTOR * self.long_latency
                     && self.short_latency - self.long_latency > MIN_SLOWDOWN.as_secs_f64();
                 if slower {
@@ -138,7 +136,8 @@ mod tests {
 
     #[test]
     fn rising_latency_lowers_limit_but_constant_latency_does_not() {
-        let (mut limiter, mut now) = (ConcurrencyLimit::new(64), Duration::ZERO);
+        let mut limiter = ConcurrencyLimit::new(64);
+        let mut now = Duration::ZERO;
         let slow = Duration::from_secs(5);
         for _ in 0..500 {
             now += slow;
@@ -167,7 +166,8 @@ mod tests {
             max in 1usize..100,
             calls in prop::collection::vec((0u8..3, 0u64..20_000, 0usize..100), 0..300),
         ) {
-            let (mut limiter, mut now) = (ConcurrencyLimit::new(max), Duration::ZERO);
+            let mut limiter = ConcurrencyLimit::new(max);
+            let mut now = Duration::ZERO;
             for (how, took, in_flight) in calls {
                 now += Duration::from_millis(took / 7);
                 let has_capacity = [Some(true), Some(false), None][how as usize];

@@ -189,14 +189,16 @@ impl Gates {
             return Ok(());
         };
         check_breaker(&mut target.breaker, limits, now).map_err(|until| (ids.target, until))?;
-        let (in_flight, slots) = (target.in_flight, target.concurrency.limit());
+        let in_flight = target.in_flight;
+        let slots = target.concurrency.limit();
         let needs_slot = !key.has_own_limits();
         if needs_slot && target.in_slots >= slots {
             return Err((ids.target, None));
         }
-        let reserved_permits = match target.is_responsive {
-            true => 0,
-            false => limits.total / RESERVE_DIVISOR,
+        let reserved_permits = if target.is_responsive {
+            0
+        } else {
+            limits.total / RESERVE_DIVISOR
         };
         let share = free_permits.saturating_sub(reserved_permits) * DYNAMIC_THRESHOLD;
         let takes_reserve = needs_slot && target.in_slots >= slots - slots / RESERVE_DIVISOR;

@@ -56,18 +56,21 @@ impl FlowKey {
     ) -> FlowKey {
         let hash = |text: &str, seed: u64| xxh3_64_with_seed(text.as_bytes(), seed);
         let mix = |number: u64, seed: u64| xxh3_64_with_seed(&number.to_le_bytes(), seed);
-        let (of_target, of_app) = (hash(&target, 0), hash(&app, 1));
+        let of_target = hash(&target, 0);
+        let of_app = hash(&app, 1);
         let pacer = mix(of_target, of_app);
         let mut path = mix(path_class, pacer);
         let mut flow = path;
-        let (mut endpoint_gate, mut key_gate) = (None, None);
+        let mut endpoint_gate = None;
+        let mut key_gate = None;
         if let Some((endpoint, key)) = &endpoint {
             let of_endpoint = hash(&endpoint.name, of_app);
             let of_key = key.map(|key| hash(key, of_endpoint));
             path = mix(of_endpoint, path);
             flow = mix(of_key.unwrap_or(0), mix(endpoint.version, path));
             if endpoint.policy.is_limited() {
-                (endpoint_gate, key_gate) = (Some(of_endpoint), of_key);
+                endpoint_gate = Some(of_endpoint);
+                key_gate = of_key;
             }
         }
         FlowKey {

@@ -52,7 +52,8 @@ impl Flows {
 
     /// Queues an attempt. Returns false if it was dropped from memory instead, to be reloaded later.
     pub fn push(&mut self, key: &FlowKey, reference: AttemptRef) -> bool {
-        let (limits, app_limit) = (self.limits, self.app_queue_limit());
+        let limits = self.limits;
+        let app_limit = self.app_queue_limit();
         let app = self.apps.entry(key.app.clone()).or_default();
         if app.queued >= app_limit {
             spill(&mut app.spilled, reference);
@@ -182,11 +183,13 @@ impl Flows {
         let Some(app) = self.apps.get_mut(name) else {
             return (Vec::new(), None);
         };
-        let (hashes, mut first) = (app.flows.clone(), app.spilled.take());
+        let hashes = app.flows.clone();
+        let mut first = app.spilled.take();
         if hashes.is_empty() {
             self.apps.remove(name);
         }
-        let (mut dropped, mut gates) = (Vec::new(), BTreeSet::new());
+        let mut dropped = Vec::new();
+        let mut gates = BTreeSet::new();
         for hash in &hashes {
             let Some(flow) = self.flows.get_mut(hash) else {
                 continue;

@@ -130,7 +130,8 @@ impl Pacer {
             recent.retain(|(at, task)| *task != seq && now < *at + START_WINDOW);
             recent.push_back((now, seq));
             if recent.len() >= START_TASKS {
-                (self.is_active, self.sample.since) = (true, now);
+                self.is_active = true;
+                self.sample.since = now;
                 self.add_accepted(accepted);
             }
         }
@@ -169,7 +170,10 @@ mod tests {
     /// Delivers `tasks` to a receiver that accepts `limit` requests per calendar second. Returns the
     /// number of rejections and the time taken.
     fn deliver(mut pacer: Pacer, limit: u32, tasks: u32) -> (u32, f64) {
-        let (mut now, mut window, mut done, mut rejected) = (START, (0, 0), 0, 0);
+        let mut now = START;
+        let mut window = (0, 0);
+        let mut done = 0;
+        let mut rejected = 0;
         while done < tasks {
             now = pacer.closed_until(now).unwrap_or(now) + Duration::from_micros(10);
             let paced = pacer.on_start(now);

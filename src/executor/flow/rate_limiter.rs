@@ -73,7 +73,8 @@ mod tests {
 
     /// Returns the start times for a caller that always has work and whose timer is `lag` late.
     fn starts(spacing: Spacing, lag: Duration, count: usize) -> Vec<Duration> {
-        let (mut limiter, mut now) = (RateLimiter::default(), Duration::from_secs(100));
+        let mut limiter = RateLimiter::default();
+        let mut now = Duration::from_secs(100);
         let mut start = || {
             if let Some(until) = limiter.closed_until(spacing, now) {
                 now = until + lag;
@@ -95,7 +96,8 @@ mod tests {
             ("7/m", 1),
         ] {
             let rate: Rate = text.parse().unwrap();
-            let (count, period) = (rate.count as usize, rate.per.std());
+            let count = rate.count as usize;
+            let period = rate.per.std();
             let starts = starts(
                 Spacing::of_rate(rate, burst),
                 Duration::from_millis(3),
@@ -116,7 +118,8 @@ mod tests {
     #[test]
     fn raised_rate_applies_at_once() {
         let [slow, fast] = ["1/h", "10/s"].map(|rate| Spacing::of_rate(rate.parse().unwrap(), 1));
-        let (mut limiter, now) = (RateLimiter::default(), Duration::from_secs(100));
+        let mut limiter = RateLimiter::default();
+        let now = Duration::from_secs(100);
         limiter.take(slow, now);
         assert!(limiter.closed_until(slow, now) > Some(now + Duration::from_secs(3_599)));
         assert!(limiter.closed_until(fast, now) < Some(now + Duration::from_millis(200)));

@@ -24,7 +24,8 @@ impl Flows {
             let hash = *self.apps.get(self.ring.front()?)?.ring.front()?;
             let flow = self.flows.get(&hash)?;
             let index = self.next_in_queue(flow);
-            let (key, next) = (flow.key.clone(), flow.queue.get(index).copied());
+            let key = flow.key.clone();
+            let next = flow.queue.get(index).copied();
             let FlowState::Ready { woken_by } = flow.state else {
                 return None;
             };

@@ -60,8 +60,8 @@ impl Flows {
         for (id, target) in &self.gates.targets {
             let view = views.entry(*id).or_insert_with(|| idle(&target.name));
             view.calls = add_breaker(view, &target.breaker);
-            (view.concurrency_limit, view.in_flight) =
-                (target.concurrency.limit(), target.in_flight);
+            view.concurrency_limit = target.concurrency.limit();
+            view.in_flight = target.in_flight;
         }
         for flow in self
             .flows

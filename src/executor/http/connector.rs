@@ -197,9 +197,10 @@ impl Connector {
                     ResolveError::Unknown(text) => ConnectError::new(&*text),
                 })?,
         };
-        match found.is_empty() {
-            true => Err(ConnectError::new(format!("{host} resolves to no address"))),
-            false => Ok(found),
+        if found.is_empty() {
+            Err(ConnectError::new(format!("{host} resolves to no address")))
+        } else {
+            Ok(found)
         }
     }
 
@@ -239,11 +240,14 @@ impl Connector {
             )
         };
         let found = self.resolve(host).await.map_err(|e| e.map_text(hint))?;
-        let check = |ip: &IpAddr| match is_local_address(*ip) {
-            true => Err(format!(
-                "{host} is this machine, and no proxy leads there: add it to callbacks.no_proxy"
-            )),
-            false => self.guard.check_addr(host, *ip),
+        let check = |ip: &IpAddr| {
+            if is_local_address(*ip) {
+                Err(format!(
+                    "{host} is this machine, and no proxy leads there: add it to callbacks.no_proxy"
+                ))
+            } else {
+                self.guard.check_addr(host, *ip)
+            }
         };
         found
             .iter()

@@ -112,7 +112,8 @@ impl CredentialCache {
         endpoint: &Arc<ActiveEndpoint>,
         transport: &Transport,
     ) -> Result<RequestCredentials, CredentialsError> {
-        let (master_keys, now) = (transport.keyring.seal(), Instant::now());
+        let master_keys = transport.keyring.seal();
+        let now = Instant::now();
         let name = (app.clone(), endpoint.name.clone());
         // Decrypt under the lock, so that concurrent deliveries share one token and one pool.
         let mut entries = self.lock();
@@ -124,7 +125,8 @@ impl CredentialCache {
             && entry.matches(endpoint)
             && Arc::ptr_eq(&entry.source.1, &master_keys)
         {
-            (entry.source.0, entry.last_used) = (endpoint.clone(), now);
+            entry.source.0 = endpoint.clone();
+            entry.last_used = now;
             return entry.decrypted.clone();
         }
         let label = format!("{app}/{}", endpoint.name);

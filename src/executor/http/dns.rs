@@ -173,7 +173,8 @@ mod tests {
     /// lookups.
     fn blocking_resolver() -> (Resolver, mpsc::Sender<()>, Arc<AtomicUsize>) {
         let (go, gate) = mpsc::channel::<()>();
-        let (gate, lookups) = (Mutex::new(gate), Arc::new(AtomicUsize::new(0)));
+        let gate = Mutex::new(gate);
+        let lookups = Arc::new(AtomicUsize::new(0));
         let count = lookups.clone();
         let resolver = Resolver::with_lookup(move |host| {
             count.fetch_add(1, Ordering::SeqCst);

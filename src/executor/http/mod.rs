@@ -198,7 +198,8 @@ impl Transport {
         connect_timeout: Option<Duration>,
     ) -> Result<DeliveryResult, RouteError> {
         let own_client = credentials.and_then(|credentials| credentials.client.as_ref());
-        let (client, proxy) = (own_client.unwrap_or(&self.client), self.proxy.as_deref());
+        let client = own_client.unwrap_or(&self.client);
+        let proxy = self.proxy.as_deref();
         let secrets = credentials
             .map(RequestCredentials::secrets)
             .unwrap_or_default();
@@ -311,10 +312,8 @@ fn check_connection(
     // other responses cannot be told apart from the receiver's.
     let auth_required = delivered.status == StatusCode::PROXY_AUTHENTICATION_REQUIRED;
     if let Some(proxy) = proxy.filter(|_| auth_required && connection.is_proxied()) {
-        let (kind, text) = (
-            FailureKind::Connect,
-            proxy.auth_required_error().to_string(),
-        );
+        let kind = FailureKind::Connect;
+        let text = proxy.auth_required_error().to_string();
         delivered.failure = Some(DeliveryFailure { kind, text });
     }
     delivered
@@ -323,7 +322,8 @@ fn check_connection(
 /// Converts a client error into a short failure description.
 fn describe_error(error: &hyper_util::client::legacy::Error) -> DeliveryFailure {
     if let Some(connect) = find_cause::<ConnectError>(error) {
-        let (kind, text) = (connect.kind, connect.text.clone());
+        let kind = connect.kind;
+        let text = connect.text.clone();
         return DeliveryFailure { kind, text };
     }
     DeliveryFailure {

@@ -85,7 +85,8 @@ impl TokenSource {
     /// Returns the value of the `Authorization` header. Starts a fetch if the token is missing or
     /// will expire soon.
     pub fn authorization(self: &Arc<Self>) -> Result<HeaderValue, NoToken> {
-        let (mut state, now) = (self.lock(), Instant::now());
+        let mut state = self.lock();
+        let now = Instant::now();
         let is_fresh = (state.token.as_ref()).is_some_and(|token| now < token.refresh_at);
         let is_backing_off = (state.failure.as_ref()).is_some_and(|f| now < f.at + f.backoff);
         if !is_fresh && !is_backing_off && state.fetch.is_none() {
@@ -111,7 +112,8 @@ impl TokenSource {
         sent: &HeaderValue,
         is_unauthorized: bool,
     ) -> Option<Duration> {
-        let (mut state, now) = (self.lock(), Instant::now());
+        let mut state = self.lock();
+        let now = Instant::now();
         if state.resent.remove(&attempt) || !is_unauthorized {
             return None;
         }
@@ -119,7 +121,8 @@ impl TokenSource {
             if (state.last_discard).is_some_and(|at| now < at + DISCARD_INTERVAL) {
                 return None;
             }
-            (state.token, state.last_discard) = (None, Some(now));
+            state.token = None;
+            state.last_discard = Some(now);
         }
         if state.resent.len() >= RESENT_MAX {
             state.resent.clear();
@@ -132,7 +135,8 @@ impl TokenSource {
 
     /// Returns why the last fetch failed, or that this one is slow, unless a valid token remains.
     pub fn error(&self) -> Option<String> {
-        let (state, now) = (self.lock(), Instant::now());
+        let state = self.lock();
+        let now = Instant::now();
         let has_token = (state.token.as_ref()).is_some_and(|token| now < token.expires_at);
         let is_slow = state
             .fetch
@@ -149,7 +153,8 @@ impl TokenSource {
 
     /// The task is aborted when this source is dropped.
     fn spawn_fetch(self: &Arc<Self>, started: Instant) -> AbortOnDropHandle<()> {
-        let (source, request) = (Arc::downgrade(self), self.request.clone());
+        let source = Arc::downgrade(self);
+        let request = self.request.clone();
         AbortOnDropHandle::new(tokio::spawn(async move {
             let result = request.send().await;
             if let Some(source) = source.upgrade() {
@@ -159,12 +164,14 @@ impl TokenSource {
     }
 
     fn on_fetched(&self, result: Result<IssuedToken, TokenError>, started: Instant) {
-        let (mut state, now) = (self.lock(), Instant::now());
+        let mut state = self.lock();
+        let now = Instant::now();
         state.fetch = None;
         let previous = state.failure.take();
         match result {
             Ok(token) => {
-                let (lifetime, earliest) = (token.lifetime, now + LIFETIME_MIN);
+                let lifetime = token.lifetime;
+                let earliest = now + LIFETIME_MIN;
                 let margin = EXPIRY_MARGIN_MAX.min(lifetime / 10);
                 state.token = Some(CachedToken {
                     authorization: token.authorization,

@@ -49,7 +49,8 @@ impl RequestContent {
     /// # Errors
     /// Fails if the application has signing keys that this node cannot use.
     pub fn signed(call: &DeliveryRequest, keyring: &Keyring) -> Result<RequestContent, KeyError> {
-        let (url, key) = (call.http.called_url(), &call.key);
+        let url = call.http.called_url();
+        let key = &call.key;
         let body = match &call.http.body {
             Body::Empty => &[],
             Body::Text(text) | Body::Json(text) => text.as_bytes(),
@@ -93,7 +94,8 @@ impl RequestContent {
         user_agent: Option<HeaderValue>,
         proxy: Option<&Proxy>,
     ) -> Result<http::Request<RequestBody>, http::Error> {
-        let (target, part) = (&call.http, |at: &Range<usize>| self.bytes.slice(at.clone()));
+        let target = &call.http;
+        let part = |at: &Range<usize>| self.bytes.slice(at.clone());
         let mut request = http::Request::builder()
             .method(target.method())
             .uri(Uri::from_maybe_shared(part(&self.url))?)
@@ -177,9 +179,10 @@ impl HttpBody for RequestBody {
     }
 
     fn size_hint(&self) -> SizeHint {
-        match self.0.is_end_stream() {
-            true => SizeHint::default(),
-            false => self.0.size_hint(),
+        if self.0.is_end_stream() {
+            SizeHint::default()
+        } else {
+            self.0.size_hint()
         }
     }
 }

@@ -69,7 +69,8 @@ fn excerpt(start: &[u8], secrets: &[&[u8]]) -> Arc<str> {
     if secrets.is_empty() {
         return truncate(&String::from_utf8_lossy(start), ANSWER_KEPT_BYTES);
     }
-    let (mut masked, mut at) = (Vec::new(), 0);
+    let mut masked = Vec::new();
+    let mut at = 0;
     while at < start.len().min(ANSWER_KEPT_BYTES) {
         let found = secrets.iter().filter(|s| start[at..].starts_with(s));
         match found.map(|secret| secret.len()).max() {

@@ -156,7 +156,9 @@ mod tests {
     }
 
     fn done(node: NodeId) -> (NodeId, BroadcastPart) {
-        let (seq, fence, end) = (Seq(1), Fence::default(), end(200, None));
+        let seq = Seq(1);
+        let fence = Fence::default();
+        let end = end(200, None);
         let done = Done {
             seq,
             fence,

@@ -44,14 +44,16 @@ impl Inner {
             return Err(AttemptRejection::NoHandler { name });
         }
         let permit = {
-            let (key, reference) = (&prepared.key, prepared.reference);
+            let key = &prepared.key;
+            let reference = prepared.reference;
             let mut core = self.lock();
             if core.stopping {
                 return Err(AttemptRejection::Stopping);
             }
-            let permit = match attempt.has_permit {
-                true => core.flows.try_acquire_inbound(key, reference),
-                false => core.flows.try_acquire(key, reference, self.clock.steady()),
+            let permit = if attempt.has_permit {
+                core.flows.try_acquire_inbound(key, reference)
+            } else {
+                core.flows.try_acquire(key, reference, self.clock.steady())
             };
             permit.ok_or(AttemptRejection::NoCapacity)?
         };

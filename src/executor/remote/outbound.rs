@@ -254,7 +254,8 @@ impl Inner {
             _ => return event,
         };
         let report = self.outcome_builder(reference, (end.started, waited_for));
-        (end.queued, end.waited_for) = (report.queued, report.waited_for);
+        end.queued = report.queued;
+        end.waited_for = report.waited_for;
         event
     }
 }

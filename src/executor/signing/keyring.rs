@@ -199,7 +199,8 @@ mod tests {
 
     #[test]
     fn keys_sign_until_expired_or_deleted() {
-        let (keyring, master_keys) = (Keyring::default(), MasterKeys::default());
+        let keyring = Keyring::default();
+        let master_keys = MasterKeys::default();
         let [one, two] = [(); 2].map(|()| Secret::new().unwrap());
         let both = memo(
             7,
@@ -221,7 +222,8 @@ mod tests {
 
     #[test]
     fn missing_master_key_fails_signing() {
-        let (keyring, master_keys) = (Keyring::default(), MasterKeys::new(MASTER));
+        let keyring = Keyring::default();
+        let master_keys = MasterKeys::new(MASTER);
         let stored = memo(7, &[key(&Secret::new().unwrap(), &master_keys, None)]);
         let apps: [Arc<str>; 1] = ["shop".into()];
         let refresh = || keyring.learn(apps.iter(), |_| Some(&stored));

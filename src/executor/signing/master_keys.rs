@@ -82,7 +82,8 @@ mod tests {
 
     #[test]
     fn decrypts_only_with_right_key_and_application() {
-        let (old, both) = (MasterKeys::new("old"), MasterKeys::new("new old"));
+        let old = MasterKeys::new("old");
+        let both = MasterKeys::new("new old");
         let encrypted = old.encrypt("shop", "whsec_abc").unwrap();
         assert!(!encrypted.contains("abc"), "{encrypted}");
         assert_ne!(old.encrypt("shop", "whsec_abc").unwrap(), encrypted);

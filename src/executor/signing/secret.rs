@@ -52,9 +52,10 @@ impl Secret {
         let bytes = STANDARD
             .decode(base64)
             .map_err(|_| InvalidSecret::Encoding)?;
-        match SECRET_BYTES.contains(&bytes.len()) {
-            true => Ok(Secret::from_bytes(&bytes)),
-            false => Err(InvalidSecret::Length(bytes.len())),
+        if SECRET_BYTES.contains(&bytes.len()) {
+            Ok(Secret::from_bytes(&bytes))
+        } else {
+            Err(InvalidSecret::Length(bytes.len()))
         }
     }
 
@@ -120,10 +121,8 @@ mod tests {
     /// The first two vectors come from the reference libraries.
     #[test]
     fn matches_standard_webhooks_vectors() {
-        let (known, task) = (
-            "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw",
-            "task_00112233445566ff_1",
-        );
+        let known = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
+        let task = "task_00112233445566ff_1";
         for (secret, id, at, body, signature) in [
             (
                 known,

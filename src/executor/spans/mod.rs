@@ -76,7 +76,8 @@ impl Spans {
     /// Starts exporting spans to `collector`.
     pub fn start(collector: Collector, node: NodeId, sample_ratio: f64) -> Arc<Spans> {
         let (queue, inbox) = mpsc::channel(QUEUE_CAPACITY);
-        let (stop, counts) = (CancellationToken::new(), Arc::<Counts>::default());
+        let stop = CancellationToken::new();
+        let counts = Arc::<Counts>::default();
         let export_task = collector.run(inbox, node, counts.clone(), stop.clone());
         Arc::new(Spans {
             queue,
@@ -181,7 +182,8 @@ impl Spans {
             |parent| parent.trace,
         );
         let fence = fence.number().to_be_bytes();
-        let (node, start) = (node.to_be_bytes(), start_us.to_be_bytes());
+        let node = node.to_be_bytes();
+        let start = start_us.to_be_bytes();
         let span = derive_id(&[&trace.to_be_bytes(), &seq, &fence, &node, &start]) as u64;
         TraceParent {
             trace,

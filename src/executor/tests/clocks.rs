@@ -64,7 +64,8 @@ async fn never_early_with_oscillating_clock() {
             fixture.outcomes.recv().await.unwrap();
         }
     };
-    let (clock, inner) = (fixture.clock.clone(), fixture.executor.inner.clone());
+    let clock = fixture.clock.clone();
+    let inner = fixture.executor.inner.clone();
     let drive = tokio::spawn(async move {
         for step in 0u64.. {
             // The clock moves forward twice and then jumps back, repeatedly.

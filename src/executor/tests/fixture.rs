@@ -145,10 +145,12 @@ impl FakeState {
     }
 
     pub fn source(self: &Arc<Self>) -> StateReader {
-        let (a, b) = (self.clone(), self.clone());
+        let a = self.clone();
+        let b = self.clone();
         StateReader {
             dispatch: Box::new(move |ids| {
-                let (open, index) = (a.open.lock().unwrap(), a.index.lock().unwrap());
+                let open = a.open.lock().unwrap();
+                let index = a.index.lock().unwrap();
                 let find = |id: &(Seq, Fence)| open.get(&(*index.get(id)?, id.0)).cloned();
                 ids.iter().map(find).collect()
             }),
@@ -201,11 +203,9 @@ impl Delivery for FakeDelivery {
             .lock()
             .unwrap()
             .push((call, self.clock.wall_us()));
-        let (gate, in_flight, max_in_flight) = (
-            self.gate.clone(),
-            self.in_flight.clone(),
-            self.max_in_flight.clone(),
-        );
+        let gate = self.gate.clone();
+        let in_flight = self.in_flight.clone();
+        let max_in_flight = self.max_in_flight.clone();
         Box::pin(async move {
             assert!(succeeds, "deliberate panic");
             max_in_flight.fetch_max(in_flight.fetch_add(1, SeqCst) + 1, SeqCst);
@@ -214,11 +214,10 @@ impl Delivery for FakeDelivery {
             }
             tokio::task::yield_now().await;
             in_flight.fetch_sub(1, SeqCst);
-            match short {
-                true => {
-                    DeliveryResult::failed(FailureKind::ResourceExhausted, "too many open files")
-                }
-                false => DeliveryResult::status(200),
+            if short {
+                DeliveryResult::failed(FailureKind::ResourceExhausted, "too many open files")
+            } else {
+                DeliveryResult::status(200)
             }
         })
     }

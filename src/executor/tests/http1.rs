@@ -37,7 +37,8 @@ impl Server {
             requests: Arc::default(),
             connections: Arc::default(),
         };
-        let (requests, connections) = (server.requests.clone(), server.connections.clone());
+        let requests = server.requests.clone();
+        let connections = server.connections.clone();
         let reply = Arc::new(reply);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {

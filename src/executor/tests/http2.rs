@@ -51,7 +51,8 @@ impl Server {
             requests: Arc::default(),
             connections: Arc::default(),
         };
-        let (requests, connections) = (server.requests.clone(), server.connections.clone());
+        let requests = server.requests.clone();
+        let connections = server.connections.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let requests = requests.clone();
@@ -102,7 +103,8 @@ async fn serve(
                 frame(RST_STREAM, 0, id, &REFUSED_STREAM.to_be_bytes())
             }
             ServerBehaviour::GoAway => {
-                let (last, no_error) = ((id - 1).to_be_bytes(), [0; 4]);
+                let last = (id - 1).to_be_bytes();
+                let no_error = [0; 4];
                 frame(GOAWAY, 0, 0, &[last, no_error].concat())
             }
             ServerBehaviour::Hang => std::future::pending().await,

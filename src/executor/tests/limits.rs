@@ -187,7 +187,8 @@ fn dropping_runtime_stops_executor() {
             .build()
             .unwrap()
     };
-    let (first, second) = (runtime(), runtime());
+    let first = runtime();
+    let second = runtime();
     let fixture = first.block_on(async { ExecutorFixture::new(small(1, 1, 1 << 18)) });
     let changes: Vec<Change> = (0..50_000)
         .map(|seq| {

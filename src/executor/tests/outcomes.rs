@@ -69,7 +69,8 @@ async fn measures_lateness_and_queue_time_separately() {
         (done.end.started, done.end.queued),
         (at.plus(Span(30)), Span(0))
     );
-    let (mut registry, mut page) = (Registry::default(), String::new());
+    let mut registry = Registry::default();
+    let mut page = String::new();
     registry.register("late", "", fixture.executor.lateness());
     text::encode(&mut page, &registry).unwrap();
     for line in [

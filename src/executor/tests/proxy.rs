@@ -38,7 +38,8 @@ async fn head(stream: &mut (impl AsyncReadExt + Unpin)) -> Option<String> {
 /// itself. If `server` is `None`, it responds 407 to everything.
 async fn proxy(server: Option<SocketAddr>) -> (SocketAddr, Heads) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, heads) = (listener.local_addr().unwrap(), Heads::default());
+    let address = listener.local_addr().unwrap();
+    let heads = Heads::default();
     let seen = heads.clone();
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
@@ -78,7 +79,8 @@ fn settings_with_proxy(proxy: SocketAddr, resolves: bool) -> Settings {
 /// Starts a TLS server that responds 200.
 async fn tls_server(acceptor: TlsAcceptor) -> (SocketAddr, Heads) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (address, heads) = (listener.local_addr().unwrap(), Heads::default());
+    let address = listener.local_addr().unwrap();
+    let heads = Heads::default();
     let seen = heads.clone();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {

@@ -112,7 +112,8 @@ fn fixture_with_peer(
         placement: placement.parse().unwrap(),
         ..settings()
     };
-    let (fixture, fake) = (ExecutorFixture::new(settings), FakePeer::new(respond));
+    let fixture = ExecutorFixture::new(settings);
+    let fake = FakePeer::new(respond);
     fixture
         .executor
         .set_remote_nodes(Arc::new(FakeCluster(fake.clone())));
@@ -282,10 +283,8 @@ async fn remote_attempts_queue_on_owner() {
         };
         ended(failed.into(), false)
     };
-    let (mut fixture, fake) = (
-        ExecutorFixture::new(settings),
-        FakePeer::new(move |_, attempt| failed(attempt)),
-    );
+    let mut fixture = ExecutorFixture::new(settings);
+    let fake = FakePeer::new(move |_, attempt| failed(attempt));
     let all = fake.gate.available_permits();
     fake.gate.forget_permits(all);
     fixture
@@ -316,10 +315,8 @@ async fn queued_attempts_keep_round_robin_order() {
         placement: Placement::RoundRobin,
         ..settings()
     };
-    let (mut fixture, fake) = (
-        ExecutorFixture::new(settings),
-        FakePeer::new(|_, attempt| done(attempt)),
-    );
+    let mut fixture = ExecutorFixture::new(settings);
+    let fake = FakePeer::new(|_, attempt| done(attempt));
     fixture
         .executor
         .set_remote_nodes(Arc::new(FakeCluster(fake.clone())));
@@ -330,7 +327,8 @@ async fn queued_attempts_keep_round_robin_order() {
             nodes.push(event.node);
         }
     }
-    let (one, other) = ([NODE, OTHER].repeat(4), [OTHER, NODE].repeat(4));
+    let one = [NODE, OTHER].repeat(4);
+    let other = [OTHER, NODE].repeat(4);
     assert!(nodes == one || nodes == other, "{nodes:?}");
 }
 
@@ -378,10 +376,8 @@ async fn overloaded_node_offloads_queued_attempts() {
         total: 2,
         ..settings()
     };
-    let (mut fixture, fake) = (
-        ExecutorFixture::new(settings),
-        FakePeer::new(|_, attempt| done(attempt)),
-    );
+    let mut fixture = ExecutorFixture::new(settings);
+    let fake = FakePeer::new(|_, attempt| done(attempt));
     (1..=2).for_each(|seq| fixture.trigger(seq, START, "http://slow/"));
     until(|| fixture.executor.in_flight() == 2).await;
     // An attempt triggered before any peer is known is queued locally.

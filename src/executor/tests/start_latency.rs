@@ -47,7 +47,8 @@ async fn measure(rate: u64, seconds: u64) -> Vec<u64> {
     );
     executor.renew_lease(Duration::from_secs(3_600));
     let count = rate * seconds;
-    let (feeder, fed) = (executor.clone(), log.clone());
+    let feeder = executor.clone();
+    let fed = log.clone();
     let start = clock.wall().plus(Span(100));
     let feed = tokio::spawn(async move {
         let mut seq = 0;

@@ -29,16 +29,15 @@ pub fn trusting_client() -> HttpDelivery {
 }
 
 pub fn acceptor(alpn: &[&str]) -> TlsAcceptor {
-    let (leaf, key) = (
-        include_bytes!("tls/leaf.pem"),
-        include_bytes!("tls/leaf.key.pem"),
-    );
+    let leaf = include_bytes!("tls/leaf.pem");
+    let key = include_bytes!("tls/leaf.key.pem");
     acceptor_with(leaf, key, alpn)
 }
 
 /// Returns a TLS acceptor for `name`, and a file with its CA certificate.
 pub fn trusted_server(name: &str) -> (TlsAcceptor, tempfile::NamedTempFile) {
-    let (now, lifetime) = (Time(UnixTime::now().as_secs() * 1000), Span::days(1));
+    let now = Time(UnixTime::now().as_secs() * 1000);
+    let lifetime = Span::days(1);
     let (authority, own) = CertificateAuthority::new(now, lifetime).unwrap();
     let issued = authority
         .issue_server(&[name.into()], now, lifetime)
@@ -68,12 +67,14 @@ fn acceptor_with(leaf: &[u8], key: &[u8], alpn: &[&str]) -> TlsAcceptor {
 async fn server(alpn: &[&str]) -> (SocketAddr, Arc<AtomicUsize>) {
     // Listen on all local addresses, including some that the certificate does not cover.
     let listener = TcpListener::bind("0.0.0.0:0").await.unwrap();
-    let (address, acceptor) = (listener.local_addr().unwrap(), acceptor(alpn));
+    let address = listener.local_addr().unwrap();
+    let acceptor = acceptor(alpn);
     let connections = Arc::new(AtomicUsize::new(0));
     let count = connections.clone();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let (acceptor, count) = (acceptor.clone(), count.clone());
+            let acceptor = acceptor.clone();
+            let count = count.clone();
             tokio::spawn(async move {
                 let Ok(stream) = acceptor.accept(stream).await else {
                     return;
@@ -98,7 +99,8 @@ async fn echo(
             .map_or("", |v| v.to_str().unwrap())
             .to_owned()
     };
-    let (length, fence) = (get("content-length"), get("horolog-fence"));
+    let length = get("content-length");
+    let fence = get("horolog-fence");
     let version = request.version();
     let body = request.into_body().collect().await?.to_bytes();
     assert_eq!(body.len(), length.parse().unwrap_or(0));

@@ -240,13 +240,15 @@ impl SharedFile {
     }
 
     fn checksum_on_disk(&self, block: usize) -> io::Result<u32> {
-        let (mut bytes, offset) = ([0; BLOCK_BYTES], (block * BLOCK_BYTES) as u64);
+        let mut bytes = [0; BLOCK_BYTES];
+        let offset = (block * BLOCK_BYTES) as u64;
         self.file.read_exact_at(&mut bytes, offset)?;
         Ok(block_checksum(&bytes))
     }
 
     fn corruption_error(&self, block: usize) -> io::Error {
-        let (name, from) = (&self.name, block * BLOCK_BYTES);
+        let name = &self.name;
+        let from = block * BLOCK_BYTES;
         let to = from + BLOCK_BYTES - 1;
         let reason = format!("bytes {from} to {to} of {name} do not match what was written");
         io::Error::new(io::ErrorKind::InvalidData, reason)

@@ -112,7 +112,8 @@ impl DiskFullBuffer {
         let end = (offset + out.len() as u64).div_ceil(BLOCK_BYTES as u64);
         for (block, bytes) in buffered.range(first..end) {
             let at = block * BLOCK_BYTES as u64;
-            let (from, skip) = (at.saturating_sub(offset), offset.saturating_sub(at));
+            let from = at.saturating_sub(offset);
+            let skip = offset.saturating_sub(at);
             let into = out[from as usize..].iter_mut();
             into.zip(&bytes[skip as usize..])
                 .for_each(|(out, byte)| *out = *byte);
@@ -220,10 +221,8 @@ mod tests {
 
     #[test]
     fn buffered_writes_are_readable_and_flushed_later() {
-        let (disk, buffer) = (
-            FakeDisk(RefCell::default(), Cell::new(1)),
-            DiskFullBuffer::default(),
-        );
+        let disk = FakeDisk(RefCell::default(), Cell::new(1));
+        let buffer = DiskFullBuffer::default();
         let write = |offset, bytes: &[u8]| disk.write(offset, bytes);
         assert!(buffer.write(PAGE, &[1; BLOCK_BYTES], &write).unwrap());
         let two = [[2; BLOCK_BYTES], [3; BLOCK_BYTES]].concat();
@@ -255,10 +254,8 @@ mod tests {
 
     #[test]
     fn overwrite_and_truncate_discard_buffered_blocks() {
-        let (disk, buffer) = (
-            FakeDisk(RefCell::default(), Cell::new(0)),
-            DiskFullBuffer::default(),
-        );
+        let disk = FakeDisk(RefCell::default(), Cell::new(0));
+        let buffer = DiskFullBuffer::default();
         let write = |offset, bytes: &[u8]| disk.write(offset, bytes);
         for block in 1..4 {
             buffer

@@ -55,9 +55,10 @@ impl Identity {
         match fs::read(dir.join(IDENTITY_FILE)) {
             Ok(bytes) => Identity::decode(&bytes).map(Some).map_err(no_identity),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                match LOG_FILES.iter().any(|log| dir.join(log).exists()) {
-                    true => Err(no_identity("the file does not exist")),
-                    false => Ok(None),
+                if LOG_FILES.iter().any(|log| dir.join(log).exists()) {
+                    Err(no_identity("the file does not exist"))
+                } else {
+                    Ok(None)
                 }
             }
             Err(source) => Err(atomic::io_fault(
@@ -79,13 +80,14 @@ impl Identity {
     /// # Errors
     /// [`LogFault::WrongNode`] if it belongs to another node.
     pub fn check_owner(&self, node: u64, dir: &Path) -> Result<(), LogFault> {
-        match self.node == node {
-            true => Ok(()),
-            false => Err(LogFault::WrongNode {
+        if self.node == node {
+            Ok(())
+        } else {
+            Err(LogFault::WrongNode {
                 dir: dir.to_owned(),
                 found: self.node,
                 requested: node,
-            }),
+            })
         }
     }
 

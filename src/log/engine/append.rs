@@ -124,7 +124,8 @@ impl AppendEngine {
         slot_bytes: u64,
         first: u64,
     ) -> io::Result<(AppendEngine, Option<u64>)> {
-        let (mut runs, mut end) = (Vec::<EntryIndex>::new(), None);
+        let mut runs = Vec::<EntryIndex>::new();
+        let mut end = None;
         let ring = Ring::salvage(Box::new(backend), slot_bytes, &mut |position, frame| {
             if end != Some(position) {
                 runs.push(EntryIndex::default());
@@ -238,7 +239,8 @@ impl EntryIndex {
     }
 
     fn remove(&mut self, range: Range<u64>) {
-        let (from, to) = (self.lower_bound(range.start), self.lower_bound(range.end));
+        let from = self.lower_bound(range.start);
+        let to = self.lower_bound(range.end);
         self.rows.drain(from..to.max(from));
     }
 
@@ -277,7 +279,8 @@ impl Engine for AppendEngine {
         loop {
             let mut wanted = Vec::new();
             {
-                let (rows, mut budget) = (self.rows(), max_bytes);
+                let rows = self.rows();
+                let mut budget = max_bytes;
                 for row in rows.rows.range(rows.lower_bound(range.start)..) {
                     let length = row.length as usize;
                     if row.index >= range.end || !wanted.is_empty() && length > budget {
@@ -337,14 +340,16 @@ impl Engine for AppendEngine {
             for op in &frame.ops {
                 match op {
                     RowOp::Put(entry) => {
-                        let (at, length) = (offset + PUT_HEADER_BYTES, entry.encoded_len());
+                        let at = offset + PUT_HEADER_BYTES;
+                        let length = entry.encoded_len();
                         rows.put(entry.at.index, position, at as u32, length as u32);
                     }
                     RowOp::Remove(range) => rows.remove(range.clone()),
                 }
                 offset += bytes(op);
             }
-            (rows.head, rows.last) = (Some(frame.head.clone()), position);
+            rows.head = Some(frame.head.clone());
+            rows.last = position;
             rows.oldest_needed_frame()
         };
         self.ring.release(needed)

@@ -50,11 +50,14 @@ impl SledEngine {
     /// Opens or creates the log in a data directory.
     pub fn open(dir: &Path) -> Result<SledEngine, LogFault> {
         let folder = dir.join(SLED_FOLDER);
-        let db = open_db(&folder).map_err(|fault| match is_locked(&fault) {
-            true => LogFault::InUse {
-                dir: dir.to_owned(),
-            },
-            false => fault,
+        let db = open_db(&folder).map_err(|fault| {
+            if is_locked(&fault) {
+                LogFault::InUse {
+                    dir: dir.to_owned(),
+                }
+            } else {
+                fault
+            }
         })?;
         let files = SledFiles::open(&folder)?;
         atomic::sync_folder(dir)?;

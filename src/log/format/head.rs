@@ -86,7 +86,8 @@ impl LogHead {
         let frame = rest.get_u64_le();
         let swept = rest.get_u64_le();
         let mut read_position = |bit: u8| {
-            let (term, node) = (rest.get_u64_le(), rest.get_u64_le());
+            let term = rest.get_u64_le();
+            let node = rest.get_u64_le();
             let at = LogPosition {
                 term,
                 node,

@@ -171,9 +171,10 @@ fn copy_dir(from: &Path, to: &Path) {
     for file in fs::read_dir(from).unwrap() {
         let path = file.unwrap().path();
         let target = to.join(path.file_name().unwrap());
-        match path.is_dir() {
-            true => copy_dir(&path, &target),
-            false => drop(fs::copy(&path, target).unwrap()),
+        if path.is_dir() {
+            copy_dir(&path, &target)
+        } else {
+            fs::copy(&path, target).unwrap();
         }
     }
 }

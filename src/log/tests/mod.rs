@@ -427,9 +427,10 @@ fn rejects_log_of_another_engine() {
 #[test]
 fn missing_sled_error_names_the_feature() {
     let dir = tempfile::tempdir().unwrap();
-    let fault = match cfg!(feature = "sled") {
-        true => LogFault::NotCompiledIn,
-        false => LogStore::open(dir.path(), EngineKind::Sled).err().unwrap(),
+    let fault = if cfg!(feature = "sled") {
+        LogFault::NotCompiledIn
+    } else {
+        LogStore::open(dir.path(), EngineKind::Sled).err().unwrap()
     };
     assert!(fault.to_string().contains("--features sled"), "{fault}");
 }

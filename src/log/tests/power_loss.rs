@@ -67,7 +67,8 @@ impl WriteHistory {
         let mut model = self.states[self.states.len() - 1].clone();
         model.apply(&change);
         self.states.push(model);
-        let (number, acknowledged) = (self.states.len() - 1, self.acknowledged.clone());
+        let number = self.states.len() - 1;
+        let acknowledged = self.acknowledged.clone();
         let done = move |result: io::Result<()>| {
             if result.is_ok() {
                 assert_eq!(
@@ -138,7 +139,8 @@ fn run_power_loss_cycles(
                 found.bounds
             )));
         }
-        (disk, model) = (after, found);
+        disk = after;
+        model = found;
     }
     Ok(())
 }

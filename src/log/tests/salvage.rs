@@ -68,7 +68,8 @@ fn lost_headers_and_unused_bytes_cost_no_entry() {
 
 #[test]
 fn truncated_file_yields_a_prefix() {
-    let (file, mut longest) = (file(puts(1, 0..END)), 0);
+    let file = file(puts(1, 0..END));
+    let mut longest = 0;
     for length in (0..file.len()).step_by(211).chain([file.len()]) {
         let found = salvage(file[..length].to_vec()).0;
         assert_eq!(found, entries(1, FIRST..FIRST + found.len() as u64));

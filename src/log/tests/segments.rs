@@ -72,7 +72,8 @@ fn records_survive_reopen() {
 fn dropped_files_are_recycled() {
     let dir = tempfile::tempdir().unwrap();
     let mut segments = write(dir.path(), 0..40);
-    let (before, mut first) = (segments.bytes(), 0);
+    let before = segments.bytes();
+    let mut first = 0;
     for next in 40..200 {
         while segments.bytes() > before {
             first += segments.oldest_record_count().unwrap();

@@ -39,7 +39,8 @@ impl Batch {
     /// Encodes the batch as the log stores it.
     pub fn encode(&self) -> Vec<u8> {
         let events = self.events.iter().cloned().map(LogEvent::from).collect();
-        let (stamp, now) = (self.stamp, self.now);
+        let stamp = self.stamp;
+        let now = self.now;
         LogBatch { stamp, now, events }.encode()
     }
 

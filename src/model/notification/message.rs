@@ -139,7 +139,8 @@ impl Message {
         );
         let subject = alert.and_then(Alert::subject);
         let app = subject.and_then(|subject| subject.app).unwrap_or(&id.app);
-        let (schedule, failure) = (self.schedule(id, rule), self.failure.as_ref());
+        let schedule = self.schedule(id, rule);
+        let failure = self.failure.as_ref();
         let FailedTask {
             url,
             labels,

@@ -71,7 +71,8 @@ impl RuleId {
     /// Parses the name of a memo with `prefix`. Also returns a streak's schedule.
     pub(crate) fn of_memo<'a>(name: &'a str, prefix: &str) -> Option<(RuleId, Option<&'a str>)> {
         let mut parts = name.strip_prefix(prefix)?.splitn(3, '/');
-        let (app, name) = (parts.next()?.into(), parts.next()?.into());
+        let app = parts.next()?.into();
+        let name = parts.next()?.into();
         Some((RuleId { app, name }, parts.next()))
     }
 }

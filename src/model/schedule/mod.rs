@@ -266,7 +266,9 @@ pub(crate) fn join_schedule_id(group: &str, name: &str) -> String {
 /// `key`, if the key has the form of a run's.
 pub(crate) fn schedule_of_run(key: &Key) -> Option<String> {
     let mut parts = key.id.rsplitn(3, ':');
-    let (last, middle, name) = (parts.next()?, parts.next()?, parts.next()?);
+    let last = parts.next()?;
+    let middle = parts.next()?;
+    let name = parts.next()?;
     let is_run = middle == "run" || last.bytes().all(|byte| byte.is_ascii_digit());
     is_run.then(|| join_schedule_id(&key.app, name))
 }

@@ -42,9 +42,10 @@ impl ScheduleOptions {
     /// Reads the options in a stored plan.
     pub fn of(plan: &str) -> ScheduleOptions {
         // Most plans have none, and need not be parsed.
-        match Self::FIELDS.iter().any(|name| plan.contains(name)) {
-            true => serde_json::from_str(plan).unwrap_or_default(),
-            false => ScheduleOptions::default(),
+        if Self::FIELDS.iter().any(|name| plan.contains(name)) {
+            serde_json::from_str(plan).unwrap_or_default()
+        } else {
+            ScheduleOptions::default()
         }
     }
 }

@@ -44,9 +44,10 @@ impl Spec {
     pub fn content(&self, when: When) -> Digest {
         let mut digest = self.encode_and_digest(when);
         let (normal, normal_when) = self.clone().normal_form(when);
-        let half = match normal == *self && normal_when == when {
-            true => digest,
-            false => normal.encode_and_digest(normal_when),
+        let half = if normal == *self && normal_when == when {
+            digest
+        } else {
+            normal.encode_and_digest(normal_when)
         };
         digest[HALF_DIGEST_BYTES..].copy_from_slice(&half[..HALF_DIGEST_BYTES]);
         digest
@@ -56,10 +57,8 @@ impl Spec {
     /// normalisation.
     pub fn is_content_of(task: &Task, digest: &Digest, when: When) -> bool {
         let stored = Spec::resolve_digest(&task.digest, &task.spec);
-        let ((sent, normal), stored) = (
-            digest.split_at(HALF_DIGEST_BYTES),
-            stored.split_at(HALF_DIGEST_BYTES),
-        );
+        let (sent, normal) = digest.split_at(HALF_DIGEST_BYTES);
+        let stored = stored.split_at(HALF_DIGEST_BYTES);
         if stored.0 == sent || stored.1 == normal {
             return true;
         }
@@ -90,7 +89,8 @@ impl Spec {
     /// without a limit.
     pub fn says_the_same(&self, stored: &Spec) -> bool {
         let same = |sent: Spec, stored: Spec| sent.normalise() == stored.normalise();
-        let (sent, stored) = (|| self.clone(), || stored.clone());
+        let sent = || self.clone();
+        let stored = || stored.clone();
         same(sent(), stored())
             || same(sent().with_attempts(ATTEMPTS_NEW), stored())
             || same(sent(), stored().with_attempts(ATTEMPTS_DEFAULT))
@@ -239,10 +239,8 @@ mod tests {
     }
 
     fn same_normal_form(a: &Spec, b: &Spec) -> bool {
-        let (a, b) = (
-            a.clone().content(When::Now),
-            b.clone().content(When::After(Span::ZERO)),
-        );
+        let a = a.clone().content(When::Now);
+        let b = b.clone().content(When::After(Span::ZERO));
         a[HALF_DIGEST_BYTES..] == b[HALF_DIGEST_BYTES..]
     }
 
@@ -253,7 +251,8 @@ mod tests {
         let Target::Http(http) = &mut explicit.target else {
             unreachable!("`spec` builds an HTTP target")
         };
-        (http.method, http.timeout) = (Some("post".into()), Some(TIMEOUT_DEFAULT));
+        http.method = Some("post".into());
+        http.timeout = Some(TIMEOUT_DEFAULT);
         explicit.accept_timeout = Some(ACCEPT_TIMEOUT_DEFAULT);
         explicit.retry = Some(Retry {
             attempts: Some(ATTEMPTS_NEW),
@@ -284,7 +283,8 @@ mod tests {
 
     #[test]
     fn unset_attempts_match_the_applicable_default() {
-        let (unset, with_attempts) = (spec("{}"), |n| spec("{ }").with_attempts(n));
+        let unset = spec("{}");
+        let with_attempts = |n| spec("{ }").with_attempts(n);
         for (sent, stored, same) in [
             (&unset, &unset, true),
             (&unset, &with_attempts(ATTEMPTS_NEW), true),
@@ -305,7 +305,8 @@ mod tests {
             let template = spec.next.on_success.as_ref().unwrap();
             Spec::decode(&template.spec).unwrap()
         };
-        let (second, third) = (next(&all), next(&next(&all)));
+        let second = next(&all);
+        let third = next(&next(&all));
         assert_eq!(
             [&all, &second, &third].map(attempts),
             [Some(10), Some(7), Some(10)]

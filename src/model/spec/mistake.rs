@@ -74,9 +74,10 @@ fn mask_ids(text: &str, number_digits_min: usize) -> String {
     let mut rest = text;
     while !rest.is_empty() {
         let is_uuid = starts_with_uuid(rest);
-        let word = match is_uuid {
-            true => UUID_PATTERN.len(),
-            false => rest.find(|c| !is_word(c)).unwrap_or(rest.len()),
+        let word = if is_uuid {
+            UUID_PATTERN.len()
+        } else {
+            rest.find(|c| !is_word(c)).unwrap_or(rest.len())
         };
         let (word, after_word) = rest.split_at(word);
         let digits = word.bytes().filter(u8::is_ascii_digit).count();

@@ -280,7 +280,8 @@ mod tests {
 
     #[test]
     fn digest_depends_on_content_and_due_time() {
-        let (a, b) = (spec("http://a/").encode(), spec("http://b/").encode());
+        let a = spec("http://a/").encode();
+        let b = spec("http://b/").encode();
         let now = Spec::digest(&a, When::Now);
         assert_eq!(now, Spec::digest(&a, When::Now));
         assert_ne!(now, Spec::digest(&b, When::Now));

@@ -145,7 +145,8 @@ impl Next {
                 );
                 SpecError::new(name, reason)
             })?;
-            let (app, id) = (template.app.as_deref(), template.id.as_deref());
+            let app = template.app.as_deref();
+            let id = template.id.as_deref();
             Key::new(app.unwrap_or("a"), id.unwrap_or("a"))
                 .map_err(|e| SpecError::new(name, e.to_string()))?;
             let spec = Spec::decode(&template.spec)
@@ -205,7 +206,8 @@ fn derive_child_id(parent: &str, end: &str) -> String {
 /// Returns the keys of all direct and indirect follow-up tasks of a task, for either outcome, and
 /// of the groups that any of these tasks belong to.
 pub fn all_that_follow(key: &Key, spec: &[u8]) -> Vec<Key> {
-    let (mut found, mut todo) = (Vec::new(), vec![(key.clone(), Arc::<[u8]>::from(spec))]);
+    let mut found = Vec::new();
+    let mut todo = vec![(key.clone(), Arc::<[u8]>::from(spec))];
     while let Some((key, spec)) = todo.pop() {
         // Do not descend into a task that has no follow-up tasks and is in no task group. Also stop
         // once more task keys are found than a valid spec can have: two per follow-up task, for the
@@ -289,11 +291,10 @@ mod tests {
     #[test]
     fn derives_child_ids_from_parent() {
         let last = spec(Next::default());
-        let (plain, named) = (
-            template(None, None, &last),
-            template(Some("bank"), Some("x"), &last),
-        );
-        let (plain, named) = (plain.unwrap(), named.unwrap());
+        let plain = template(None, None, &last);
+        let named = template(Some("bank"), Some("x"), &last);
+        let plain = plain.unwrap();
+        let named = named.unwrap();
         let parent = Key::new("shop", "order-17").unwrap();
         let child_key =
             |template: &Template, parent: &Key, end| template.key(parent, end).unwrap().to_string();
@@ -306,10 +307,8 @@ mod tests {
             "shop/order-17:dead"
         );
         assert_eq!(child_key(&named, &parent, Stage::Done), "bank/x");
-        let (one, other) = (
-            "a".repeat(ID_BYTES_MAX),
-            format!("{}b", "a".repeat(ID_BYTES_MAX - 1)),
-        );
+        let one = "a".repeat(ID_BYTES_MAX);
+        let other = format!("{}b", "a".repeat(ID_BYTES_MAX - 1));
         let long = |id: &str| {
             plain
                 .key(&Key::new("shop", id).unwrap(), Stage::Done)

@@ -129,9 +129,10 @@ impl NormalizedUrl {
         segments
             .take(CLASS_SEGMENTS_MAX)
             .fold(origin, |class, segment| {
-                let shape = match looks_like_id(segment) {
-                    true => [0, 0],
-                    false => [1, xxh3_64(segment.as_bytes()) as u8],
+                let shape = if looks_like_id(segment) {
+                    [0, 0]
+                } else {
+                    [1, xxh3_64(segment.as_bytes()) as u8]
                 };
                 xxh3_64_with_seed(&shape, class)
             })

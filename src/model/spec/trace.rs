@@ -93,7 +93,10 @@ impl TraceParent {
     pub fn parse(text: &str) -> Option<TraceParent> {
         let mut fields = text.split('-');
         let mut field = |digits| parse_hex(fields.next()?, digits);
-        let (version, trace, span, flags) = (field(2)?, field(32)?, field(16)?, field(2)?);
+        let version = field(2)?;
+        let trace = field(32)?;
+        let span = field(16)?;
+        let flags = field(2)?;
         let has_extra_fields = fields.next().is_some();
         let is_valid_version = match version {
             0 => !has_extra_fields,

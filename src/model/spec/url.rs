@@ -29,9 +29,10 @@ pub(super) fn percent_encode(url: &str) -> Cow<'_, str> {
     }
     let mut out = url[..path].to_owned();
     for (n, byte) in url.bytes().enumerate().skip(path) {
-        match starts_with_allowed_byte(rest(n)) {
-            true => out.push(char::from(byte)),
-            false => out += &format!("%{byte:02X}"),
+        if starts_with_allowed_byte(rest(n)) {
+            out.push(char::from(byte))
+        } else {
+            out += &format!("%{byte:02X}");
         }
     }
     Cow::Owned(out)
@@ -111,12 +112,13 @@ fn describe_invalid_char(url: &str) -> Option<String> {
     let found = url
         .chars()
         .find(|c| c.is_ascii_control() || " <>\"`".contains(*c))?;
-    match host.contains(found) {
-        true => Some(format!("has {found:?} in its host")),
-        false => Some(format!(
+    if host.contains(found) {
+        Some(format!("has {found:?} in its host"))
+    } else {
+        Some(format!(
             "contains {found:?}; encode it as %{:02X}",
             found as u32
-        )),
+        ))
     }
 }
 

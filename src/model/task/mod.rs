@@ -102,7 +102,9 @@ impl Group {
     /// the counter for `end` may be zero. Another counter is then decremented, so that the number
     /// of unfinished members stays correct.
     pub fn take_back(&mut self, end: Stage) {
-        let (done, dead, cancelled) = (&mut self.done, &mut self.dead, &mut self.cancelled);
+        let done = &mut self.done;
+        let dead = &mut self.dead;
+        let cancelled = &mut self.cancelled;
         let counts = match end {
             Stage::Done => [done, dead, cancelled],
             Stage::Dead => [dead, done, cancelled],

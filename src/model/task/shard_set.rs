@@ -55,11 +55,12 @@ impl ShardSet {
     /// Returns a message for the user.
     pub fn check(name: &str, total: u16) -> Result<(), String> {
         ShardSet::check_name(name)?;
-        match (1..=SHARD_SET_TOTAL_MAX).contains(&total) {
-            true => Ok(()),
-            false => Err(format!(
+        if (1..=SHARD_SET_TOTAL_MAX).contains(&total) {
+            Ok(())
+        } else {
+            Err(format!(
                 "`total`: {total} is not between 1 and {SHARD_SET_TOTAL_MAX}"
-            )),
+            ))
         }
     }
 
@@ -69,12 +70,13 @@ impl ShardSet {
     /// Returns a message for the user.
     pub fn check_name(name: &str) -> Result<(), String> {
         let allowed = |c: char| c.is_ascii_alphanumeric() || "._~:-".contains(c);
-        match (1..=SHARD_SET_BYTES_MAX).contains(&name.len()) && name.chars().all(allowed) {
-            true => Ok(()),
-            false => Err(format!(
+        if (1..=SHARD_SET_BYTES_MAX).contains(&name.len()) && name.chars().all(allowed) {
+            Ok(())
+        } else {
+            Err(format!(
                 "{name:?} is not a valid shard set name; use 1 to {SHARD_SET_BYTES_MAX} \
                  characters from A-Z a-z 0-9 . _ ~ : -"
-            )),
+            ))
         }
     }
 

@@ -170,7 +170,8 @@ fn task_metrics(cluster: &Cluster, executor: &Executor) -> Vec<Metric> {
 }
 
 fn storage_metrics(cluster: &Cluster) -> Vec<Metric> {
-    let (log, scrub) = (cluster.log_status(), cluster.scrubbed());
+    let log = cluster.log_status();
+    let scrub = cluster.scrubbed();
     // Ignore a store error here; the operations that need the store report it.
     let history = cluster.state().read(|state| state.archive_size());
     let history = history.unwrap_or_default();
@@ -293,7 +294,9 @@ fn maintenance_metrics(cluster: &Cluster) -> Vec<Metric> {
 /// Returns cluster-wide metrics for every bridge (connector to another system, such as Kafka) that
 /// has ever run.
 fn bridge_metrics(cluster: &Cluster) -> Vec<Metric> {
-    let (mut counts, mut lag, mut rejected) = ([0_u64; 3], 0, 0);
+    let mut counts = [0_u64; 3];
+    let mut lag = 0;
+    let mut rejected = 0;
     for (_, bridge) in bridges::all_statuses(cluster) {
         let state = match () {
             () if bridge.paused.is_some() => 1,
@@ -453,8 +456,11 @@ fn calendar_metric(cluster: &Cluster) -> Metric {
 
 fn schedule_metrics(cluster: &Cluster, now: Time) -> Vec<Metric> {
     let counts = cluster.state().read(|state| state.schedule_stats().counts);
-    let (active, paused) = (counts.live - counts.paused, counts.paused);
-    let (runs, waiting, totals) = (counts.running, counts.queued, counts.outcomes);
+    let active = counts.live - counts.paused;
+    let paused = counts.paused;
+    let runs = counts.running;
+    let waiting = counts.queued;
+    let totals = counts.outcomes;
     let first = cluster
         .read(|state| state.first_due_schedule(now))
         .ok()

@@ -60,7 +60,8 @@ impl ApiTls {
         let missing = match (&self.cert, &self.key) {
             (None, None) => return Ok(None),
             (Some(cert), Some(key)) => {
-                let (cert, key) = (cert.clone(), key.clone());
+                let cert = cert.clone();
+                let key = key.clone();
                 return Ok(Some(ServerTlsFiles { cert, key }));
             }
             (None, _) => "api.tls.cert",

@@ -155,7 +155,8 @@ pub struct Feed {
 impl Feed {
     /// Returns the feed's retention, or `None` if the feed is disabled.
     pub(in crate::node) fn keep(&self) -> Option<feed::Keep> {
-        let (age, bytes) = (self.keep, self.max_bytes);
+        let age = self.keep;
+        let bytes = self.max_bytes;
         (age != Span::ZERO).then_some(feed::Keep { age, bytes })
     }
 }

@@ -191,8 +191,10 @@ mod tests {
             peer: peer.into(),
             ..Settings::default()
         };
-        (settings.node.id, settings.node.dir) = (Some(1), Some("data".into()));
-        (settings.cluster.secret, settings.api.token) = (hidden(secret), hidden(token));
+        settings.node.id = Some(1);
+        settings.node.dir = Some("data".into());
+        settings.cluster.secret = hidden(secret);
+        settings.api.token = hidden(token);
         settings
     }
 

@@ -76,7 +76,8 @@ pub(super) fn unitless_duration_warnings<'a>(
         let Some(number) = bare_number(value) else {
             continue;
         };
-        let (path, span) = (key.path, Span(number));
+        let path = key.path;
+        let span = Span(number);
         if span < IMPLAUSIBLY_SHORT && default_of(key) >= LONG_DEFAULT {
             return Err(InvalidSetting::UnitlessDuration {
                 origin: origin.to_owned(),
@@ -84,9 +85,10 @@ pub(super) fn unitless_duration_warnings<'a>(
                 number,
             });
         }
-        let seconds = match number < 1_000 {
-            true => format!(", or {number}s for seconds"),
-            false => String::new(),
+        let seconds = if number < 1_000 {
+            format!(", or {number}s for seconds")
+        } else {
+            String::new()
         };
         warnings.push(format!(
             "{origin}: {path}: {number} has no unit, and is read as milliseconds; write {span}{seconds}"

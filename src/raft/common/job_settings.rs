@@ -31,9 +31,10 @@ const FAILURES_ONLY_RETENTION: Span = Span::minutes(1);
 impl Retention {
     /// Returns the effective retention of done and cancelled tasks.
     pub(crate) fn finished(&self) -> Span {
-        match self.failures_only {
-            true => self.finished.min(FAILURES_ONLY_RETENTION),
-            false => self.finished,
+        if self.failures_only {
+            self.finished.min(FAILURES_ONLY_RETENTION)
+        } else {
+            self.finished
         }
     }
 }

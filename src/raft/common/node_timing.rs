@@ -89,9 +89,10 @@ impl NodeTiming {
         replicated: Option<TimingProfile>,
         is_new: bool,
     ) -> TimingProfile {
-        replicated.unwrap_or(match is_new {
-            true => NodeTiming::of_new_cluster(setting),
-            false => NodeTiming::unreplicated(setting).profile(),
+        replicated.unwrap_or(if is_new {
+            NodeTiming::of_new_cluster(setting)
+        } else {
+            NodeTiming::unreplicated(setting).profile()
         })
     }
 
@@ -118,7 +119,8 @@ impl NodeTiming {
             };
         }
         if now >= switch.ends || bugs::on(Bug::TimingSwitchedAtOnce) {
-            (switch.fastest, switch.slowest) = (target, target);
+            switch.fastest = target;
+            switch.slowest = target;
         }
     }
 }

@@ -45,8 +45,9 @@ pub(crate) async fn blocking<T: Send + 'static>(
 /// first, so that heartbeats do not wait for `work`.
 pub(crate) fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
     let has_workers = |runtime: Handle| runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
-    match tokio::task::try_id().is_some() && Handle::try_current().is_ok_and(has_workers) {
-        true => tokio::task::block_in_place(work),
-        false => work(),
+    if tokio::task::try_id().is_some() && Handle::try_current().is_ok_and(has_workers) {
+        tokio::task::block_in_place(work)
+    } else {
+        work()
     }
 }

@@ -198,7 +198,8 @@ mod tests {
     #[test]
     fn slower_profiles_have_longer_durations() {
         for pair in TimingProfile::ALL.windows(2) {
-            let (faster, slower) = (pair[0], pair[1]);
+            let faster = pair[0];
+            let slower = pair[1];
             assert!(faster < slower);
             assert!(faster.owner_lease() < slower.owner_lease());
             assert!(faster.lease_margin() < slower.lease_margin());

@@ -18,9 +18,10 @@ use crate::model::decode;
 /// # Errors
 /// One of the files is empty, or older than the others.
 pub fn check_consistency(identity: &Identity, log: &LogStore, checkpoint: &[u8]) -> io::Result<()> {
-    let checkpoint = match checkpoint.is_empty() {
-        true => CheckpointMetadata::default(),
-        false => decode_metadata(checkpoint)?,
+    let checkpoint = if checkpoint.is_empty() {
+        CheckpointMetadata::default()
+    } else {
+        decode_metadata(checkpoint)?
     };
     Ok(check(identity, log, &checkpoint)?)
 }
@@ -41,7 +42,8 @@ pub(crate) fn check(
     let vote = vote
         .map_err(|e| LogFault::corrupt("the vote", e.to_string()))?
         .map(Vote::from);
-    let (last, applied) = (log.bounds().last, checkpoint.applied());
+    let last = log.bounds().last;
+    let applied = checkpoint.applied();
 
     // A member whose log has never been written to has lost its log file: a joining node writes an
     // empty record (frame) to its log before it stores the cluster id or starts Raft.
@@ -58,9 +60,10 @@ pub(crate) fn check(
         // only a restore from backup leaves such a log, and a restore always includes a checkpoint.
         let was_leader =
             vote.is_some_and(|vote| vote.committed && vote.leader_id.node_id == identity.node);
-        return match was_leader && last.is_none() {
-            true => corrupt("the store that was restored from a backup is missing"),
-            false => Ok(()),
+        return if was_leader && last.is_none() {
+            corrupt("the store that was restored from a backup is missing")
+        } else {
+            Ok(())
         };
     };
     // A node persists its vote before it applies any entry of that term, so the log must know the

@@ -179,9 +179,10 @@ impl DirtyState {
 
     /// Returns the bytes of events that no finished checkpoint covers.
     pub(crate) fn uncheckpointed_bytes(&self) -> u64 {
-        let saved = match self.is_checkpointing() {
-            true => self.bytes_at_previous_checkpoint.load(Ordering::Relaxed),
-            false => self.bytes_at_checkpoint(),
+        let saved = if self.is_checkpointing() {
+            self.bytes_at_previous_checkpoint.load(Ordering::Relaxed)
+        } else {
+            self.bytes_at_checkpoint()
         };
         self.bytes().saturating_sub(saved)
     }

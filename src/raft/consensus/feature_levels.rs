@@ -60,9 +60,10 @@ impl FeatureLevels {
         if current <= self.supported {
             return Ok(());
         }
-        let remedy = match current <= Level::NEWEST {
-            true => "remove `cluster.feature_level` from its settings",
-            false => "upgrade this node",
+        let remedy = if current <= Level::NEWEST {
+            "remove `cluster.feature_level` from its settings"
+        } else {
+            "upgrade this node"
         };
         Err(io::Error::other(format!(
             "its cluster is at feature level {current}, but this node supports only level {}: \

@@ -69,9 +69,10 @@ impl ClusterHistory {
     /// owner of each shard before the batch.
     pub(crate) fn record_batch(&self, batch: &LogBatch, owners: impl FnOnce() -> Vec<NodeId>) {
         let assigns = |event: &LogEvent| matches!(event, LogEvent::Assign(_));
-        let owners = match batch.events.iter().any(assigns) {
-            true => owners(),
-            false => Vec::new(),
+        let owners = if batch.events.iter().any(assigns) {
+            owners()
+        } else {
+            Vec::new()
         };
         let mut inner = self.lock();
         inner.since.get_or_insert(batch.stamp);

@@ -173,9 +173,10 @@ impl RaftLogStorage<Types> for LogStorage {
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        let upto = match bugs::on(Bug::PurgeBeyondCheckpoint) {
-            true => self.log.bounds().last.unwrap_or(position(&upto)),
-            false => position(&upto),
+        let upto = if bugs::on(Bug::PurgeBeyondCheckpoint) {
+            self.log.bounds().last.unwrap_or(position(&upto))
+        } else {
+            position(&upto)
         };
         // A durable checkpoint covers these entries, so a purge that a crash undoes is just repeated.
         self.log.purge(upto, in_background());

@@ -45,7 +45,8 @@ pub(crate) fn append_request(request: &AppendEntriesRequest<Types>) -> Bytes {
 pub(crate) fn read_append_request(body: &Bytes) -> Result<AppendEntriesRequest<Types>, CodecError> {
     let malformed = |reason: &str| CodecError::Malformed(reason.into());
     let (header, used) = decode_first::<AppendHeader>(body)?;
-    let (mut rest, mut entries) = (body.slice(used..), Vec::new());
+    let mut rest = body.slice(used..);
+    let mut entries = Vec::new();
     for _ in 0..header.entries {
         let length = rest.try_get_u64_le().ok();
         let length = length.filter(|length| *length <= rest.len() as u64);

@@ -167,7 +167,8 @@ impl RaftClient {
             decode(&response.await?).map_err(malformed)
         };
         let encoder = SnapshotEncoder::new(image);
-        let (runner, transfers) = (&*self.shared.runner, &self.shared.snapshot_transfers);
+        let runner = &*self.shared.runner;
+        let transfers = &self.shared.snapshot_transfers;
         sender::send(runner, transfers, (vote, index), encoder, call).await
     }
 }
@@ -184,8 +185,10 @@ impl AppendTransport for RaftClient {
         request: &AppendEntriesRequest<Types>,
     ) -> Result<PendingResponse, RaftRpcError> {
         self.check_not_resigned(request)?;
-        let (to, class) = ((self.node, self.address.as_str()), ConnectionClass::Append);
-        let (peers, body) = (&self.shared.peers, messages::append_request(request));
+        let to = (self.node, self.address.as_str());
+        let class = ConnectionClass::Append;
+        let peers = &self.shared.peers;
+        let body = messages::append_request(request);
         let sent = peers.send(to, class, kind::APPEND, body, APPEND_TIMEOUT);
         let call = sent.await.map_err(to_rpc_error)?;
         let range = AppendRange::from(request);
@@ -210,7 +213,8 @@ impl RaftNetworkV2<Types> for RaftClient {
         option: RPCOption,
     ) -> Result<AppendResult<Types>, RaftRpcError> {
         self.check_not_resigned(&request)?;
-        let (class, timeout) = (ConnectionClass::Urgent, option.soft_ttl());
+        let class = ConnectionClass::Urgent;
+        let timeout = option.soft_ttl();
         let body = messages::append_request(&request);
         let response = self.call(class, kind::APPEND, body, timeout).await?;
         messages::read_append_response(&response, AppendRange::from(&request)).map_err(malformed)
@@ -264,7 +268,8 @@ impl RaftNetworkV2<Types> for RaftClient {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let sent = self.send_snapshot(vote, snapshot.snapshot).fuse();
-        let (sent, cancel) = (std::pin::pin!(sent), std::pin::pin!(cancel));
+        let sent = std::pin::pin!(sent);
+        let cancel = std::pin::pin!(cancel);
         tokio::select! {
             closed = cancel => Err(closed.into()),
             sent = sent => sent.map_err(|e| match e {

@@ -23,7 +23,8 @@ impl RemovedNodes {
             let nodes = membership.nodes();
             nodes.map(|(id, node)| (*id, node.incarnation)).collect()
         };
-        let (before, after) = (nodes(before), nodes(after));
+        let before = nodes(before);
+        let after = nodes(after);
         let mut removed = self.lock();
         removed.extend(before);
         removed.retain(|node| !after.contains(node));
@@ -56,10 +57,8 @@ mod tests {
             RaftMembership::new(None, Membership::new(voters, nodes).unwrap())
         };
         let removed = RemovedNodes::default();
-        let (three, two) = (
-            members(&[(1, 1), (2, 2), (3, 3)]),
-            members(&[(1, 1), (2, 2)]),
-        );
+        let three = members(&[(1, 1), (2, 2), (3, 3)]);
+        let two = members(&[(1, 1), (2, 2)]);
         removed.record_change(&three, &two);
         assert!(removed.contains((3, 3)) && !removed.contains((2, 2)));
         assert!(

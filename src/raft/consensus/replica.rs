@@ -152,7 +152,8 @@ impl Replica {
     /// Records an append from the leader with this vote. The leader may base its leader lease on this
     /// node's acknowledgement, so this node withholds its votes until that lease has expired.
     pub(crate) fn record_append(&self, vote: &Vote) {
-        let (term, node) = (vote.leader_id().term, vote.leader_id().node_id);
+        let term = vote.leader_id().term;
+        let node = vote.leader_id().node_id;
         if term >= self.term() {
             self.vote_hold.record_append((term, node), self.ctx.now());
         }
@@ -161,9 +162,10 @@ impl Replica {
     /// Returns how long a request waits for a leader: through an election if the last leader was
     /// lost recently, and only briefly once that election is overdue.
     pub(crate) fn leader_timeout(&self) -> Duration {
-        match self.ctx.now() < self.vote_hold.election_lease_end() + ELECTION_TIMEOUT {
-            true => self.ctx.timing.waits().election_lease() + ELECTION_TIMEOUT,
-            false => LEADER_TIMEOUT,
+        if self.ctx.now() < self.vote_hold.election_lease_end() + ELECTION_TIMEOUT {
+            self.ctx.timing.waits().election_lease() + ELECTION_TIMEOUT
+        } else {
+            LEADER_TIMEOUT
         }
     }
 

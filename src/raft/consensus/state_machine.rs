@@ -126,7 +126,8 @@ impl StateMachine {
             let node = entry.log_id.committed_leader_id().node_id;
             self.apply_ctx.history.record_term(node, term);
         }
-        let (mut reply, mut feed_events) = (Reply::default(), Vec::new());
+        let mut reply = Reply::default();
+        let mut feed_events = Vec::new();
         match entry.payload {
             EntryPayload::Blank => self.advance(index),
             EntryPayload::Normal(payload) => {
@@ -142,7 +143,8 @@ impl StateMachine {
                 });
                 let removes_memo = batch.removes_memo();
                 let may_change_policy = has_event(&batch, Handling::Policy);
-                let (changes, apply_ctx) = (&mut self.changes, &self.apply_ctx);
+                let changes = &mut self.changes;
+                let apply_ctx = &self.apply_ctx;
                 let is_slow =
                     payload.0.len() >= LARGE_ENTRY_BYTES || has_event(&batch, Handling::Slow);
                 let apply = |state: &mut State| {
@@ -158,16 +160,18 @@ impl StateMachine {
                     apply_ctx
                         .apply_latency
                         .observe(started.elapsed().as_secs_f64());
-                    let (dirty, level) = (state.buffered_records(), state.level());
+                    let dirty = state.buffered_records();
+                    let level = state.level();
                     if state.has_superseded_attempts() {
                         self.apply_ctx.may_need_recall.notify_one();
                     }
                     Ok::<_, io::Error>((outcomes, dirty, state.has_schedule_wakeups(), level))
                 };
                 let (dirty, wants_planner, level);
-                (reply.0, dirty, wants_planner, level) = match is_slow {
-                    true => block_in_place(|| self.state.write(apply)),
-                    false => self.state.write(apply),
+                (reply.0, dirty, wants_planner, level) = if is_slow {
+                    block_in_place(|| self.state.write(apply))
+                } else {
+                    self.state.write(apply)
                 }?;
                 self.apply_ctx.levels.update(level)?;
                 if removes_memo {
@@ -241,7 +245,8 @@ impl StateMachine {
                 _ => {}
             }
         }
-        let (me, since) = (self.me, self.owner_since);
+        let me = self.me;
+        let since = self.owner_since;
         self.changes.retain(|change| match change {
             Change::Triggered { fence, owner, .. } => {
                 *owner == me.0
@@ -376,7 +381,8 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, _meta: &Meta, snapshot: SnapshotData) -> io::Result<()> {
-        let (snapshots, apply_ctx) = (self.snapshots.clone(), self.apply_ctx.clone());
+        let snapshots = self.snapshots.clone();
+        let apply_ctx = self.apply_ctx.clone();
         let rewrite = self.state.read(State::store_rewrite);
         let install = move || {
             rewrite.close();
@@ -458,8 +464,10 @@ impl RaftSnapshotBuilder<Types> for CheckpointBuilder {
         let busy = || io::Error::other("a checkpoint is already in progress");
         let checkpoint = self.checkpoint.take().ok_or_else(busy)?;
         let guard = self.guard.take();
-        let (state, index) = (self.state.clone(), checkpoint.index());
-        let (started, tasks) = (Instant::now(), checkpoint.tasks());
+        let state = self.state.clone();
+        let index = checkpoint.index();
+        let started = Instant::now();
+        let tasks = checkpoint.tasks();
         let feed = self.apply_ctx.feed.clone();
         let write = move || {
             // Fsync the change feed first: entries covered by the checkpoint are never replayed, so

@@ -77,7 +77,8 @@ impl VoteHold {
         let mut inner = self.lock();
         if leader > inner.leader {
             inner.until = inner.end(TimingProfile::lease_with_margin);
-            (inner.leader, inner.promise) = (leader, None);
+            inner.leader = leader;
+            inner.promise = None;
         }
         if leader == inner.leader {
             inner.last_append = inner.last_append.max(Some(now));

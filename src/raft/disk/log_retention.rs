@@ -38,7 +38,8 @@ impl LogRetention {
 
     /// Updates the retention limits.
     pub(crate) fn set_limits(&mut self, entries: u64, bytes: u64) {
-        (self.entries, self.bytes) = (entries, bytes);
+        self.entries = entries;
+        self.bytes = bytes;
     }
 
     /// Records the applied index and the total bytes applied.
@@ -97,9 +98,10 @@ impl LogRetention {
         // The size of the entries before the first (index, bytes) sample is unknown, so they are
         // purged only together with that sample's entry.
         let first = self.samples.front().map_or(0, |(_, bytes)| *bytes);
-        match surplus > first {
-            true => purgeable.last().map_or(0, |(at, _)| *at),
-            false => 0,
+        if surplus > first {
+            purgeable.last().map_or(0, |(at, _)| *at)
+        } else {
+            0
         }
     }
 }

@@ -28,7 +28,8 @@ impl DiskManager {
     async fn prefetch_window(&self) -> Result<JobCounts, Busy> {
         let until = self.ctx.clock.wall().plus(self.cadence.window);
         let budget = self.cadence.window_bytes as usize;
-        let (state, stop) = (self.replica.state.clone(), self.ctx.stop.clone());
+        let state = self.replica.state.clone();
+        let stop = self.ctx.stop.clone();
         let load = move || {
             let mut tasks = 0;
             state.run_in_steps(|state| {

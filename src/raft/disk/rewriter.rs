@@ -72,7 +72,8 @@ async fn sleep(duration: Duration) {
 impl DiskManager {
     /// Rewrites the store whenever that is needed, until shutdown.
     pub(crate) async fn run_store_rewriter(self: Arc<Self>, files: SnapshotStore) {
-        let (mut delay, mut warned_at) = (CHECK_INTERVAL, None);
+        let mut delay = CHECK_INTERVAL;
+        let mut warned_at = None;
         // Doubled whenever the estimate of the copy's size has proved too low.
         let mut margin: u64 = 1;
         let stop = &self.ctx.stop;
@@ -81,7 +82,8 @@ impl DiskManager {
             let Some((purpose, size)) = self.replica.state.read(Purpose::of) else {
                 continue;
             };
-            let (name, needed) = (purpose.name(), size.saturating_mul(margin));
+            let name = purpose.name();
+            let needed = size.saturating_mul(margin);
             if let Some(spare) = self.spare_bytes().filter(|spare| *spare <= needed) {
                 let now = self.ctx.now();
                 if purpose == Purpose::Migrate
@@ -124,11 +126,13 @@ impl DiskManager {
         purpose: Purpose,
         files: &SnapshotStore,
     ) -> Result<(), RewriteError> {
-        let (state, name) = (&self.replica.state, purpose.name());
+        let state = &self.replica.state;
+        let name = purpose.name();
         let (rewrite, before) = state.read(|state| (state.store_rewrite(), state.disk_usage()));
         let started = self.ctx.now();
         tracing::info!(bytes = before, "the {name} has started");
-        let (files, starting) = (files.clone(), rewrite.clone());
+        let files = files.clone();
+        let starting = rewrite.clone();
         let begin = move || {
             let (copy, file) = files.create_staging_store()?;
             starting.begin(Box::new(copy));
@@ -164,7 +168,8 @@ impl DiskManager {
     async fn copy_store(&self, rewrite: &StoreRewrite, name: &str) -> Result<(), RewriteError> {
         let mut logged_at = self.ctx.now();
         loop {
-            let (state, stepping) = (self.replica.state.clone(), rewrite.clone());
+            let state = self.replica.state.clone();
+            let stepping = rewrite.clone();
             let step = move || stepping.step(|| state.read(State::latest_image));
             let started = self.ctx.now();
             match self.in_background(step).await? {

@@ -162,7 +162,8 @@ impl DiskManager {
     async fn scrub_pass(&self, mut unthrottled: bool) {
         let started = self.ctx.now();
         self.local.update_scrub_stats(|stats| stats.bytes = 0);
-        let (mut pause, mut tasks) = (Duration::ZERO, 0);
+        let mut pause = Duration::ZERO;
+        let mut tasks = 0;
         for part in [DiskManager::scan_store, DiskManager::scan_log] {
             let mut scan = match part(self) {
                 Ok(Some(scan)) => scan,
@@ -216,7 +217,8 @@ impl DiskManager {
         }
         let took = self.ctx.now().saturating_sub(started);
         self.local.update_scrub_stats(|stats| {
-            (stats.passes, stats.finished) = (stats.passes + 1, self.ctx.clock.wall());
+            stats.passes = stats.passes + 1;
+            stats.finished = self.ctx.clock.wall();
         });
         let at = self.ctx.now().as_millis() as u64;
         self.scrubbed_at_ms.store(at, Ordering::Relaxed);

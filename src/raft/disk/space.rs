@@ -171,9 +171,10 @@ impl DiskSpace {
             0 => cadence.kept_bytes,
             total => cadence.kept_bytes.min(total / RETAINED_LOG_DIVISOR),
         };
-        match self.is_scarce() {
-            true => (0, bytes),
-            false => (cadence.kept, bytes),
+        if self.is_scarce() {
+            (0, bytes)
+        } else {
+            (cadence.kept, bytes)
         }
     }
 }
@@ -249,7 +250,8 @@ impl DiskManager {
             }
             let started = tokio::time::Instant::now();
             let applied_bytes = self.replica.apply_ctx.dirty.bytes();
-            let (log, state) = (self.replica.log.clone(), self.replica.state.clone());
+            let log = self.replica.log.clone();
+            let state = self.replica.state.clone();
             let counted = blocking(&*self.ctx.runner, "counting free pages", move || {
                 let image = state.read(|state| state.image()).ok()??.0;
                 // Ignore read errors: whichever operation needs the data will report them.
@@ -305,21 +307,22 @@ impl DiskManager {
             return near;
         }
         self.local.set_disk_low(low);
-        match low {
-            true => tracing::error!(
+        if low {
+            tracing::error!(
                 dir = %self.ctx.dir.display(),
                 free,
                 reusable,
                 watermark = mark,
                 "the disk is nearly full: submits are rejected until space is freed; outcomes \
                  and cancels are still accepted"
-            ),
-            false => tracing::info!(
+            )
+        } else {
+            tracing::info!(
                 free,
                 reusable,
                 watermark = mark,
                 "the disk has enough free space again"
-            ),
+            )
         }
         near
     }
@@ -331,7 +334,8 @@ impl DiskManager {
 
     /// Returns whether a majority of the voters has enough disk space.
     pub(crate) fn majority_has_space(&self) -> bool {
-        let (voters, low) = (self.replica.voters(), self.low_nodes());
+        let voters = self.replica.voters();
+        let low = self.low_nodes();
         let with_space = voters.iter().filter(|id| !low.contains(id)).count();
         with_space > voters.len() / 2
     }
@@ -347,7 +351,8 @@ impl DiskManager {
 
     /// Lists the members that are low on disk space, with their addresses, for an error message.
     pub(crate) fn describe_full_disks(&self) -> String {
-        let (members, low) = (self.replica.members(), self.low_nodes());
+        let members = self.replica.members();
+        let low = self.low_nodes();
         let names = low.iter().filter_map(|id| {
             let member = members.get(id)?;
             Some(format!("node {id} at {}", member.http))

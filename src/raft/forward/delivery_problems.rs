@@ -50,7 +50,8 @@ impl Forwarder {
     }
 
     pub(crate) fn local_delivery_problems(&self, query: &ProblemQuery) -> DeliveryProblems {
-        let (app, state) = (&query.app, &self.replica.state);
+        let app = &query.app;
+        let state = &self.replica.state;
         let credentials = query.endpoints.iter().filter_map(|name| {
             let endpoint = state.read(|state| state.endpoint(app, name).cloned())?;
             Some((

@@ -65,7 +65,8 @@ impl Forwarder {
         &self,
         events: Vec<LogEvent>,
     ) -> Vec<Result<CommittedEvent, Busy>> {
-        let (class, detail) = (ProposalClass::Submit, ReplyDetail::Counts);
+        let class = ProposalClass::Submit;
+        let detail = ReplyDetail::Counts;
         let mut results = self.propose_with(class, detail, events).await;
         // Only a remote leader at `Level::SCALE` has done this already.
         detail.reduce(&mut results);
@@ -107,13 +108,14 @@ impl Forwarder {
                 _ => Duration::ZERO,
             };
             if !retry.wait_to_retry(limit).await {
-                return match results.len() == count {
-                    true => results
+                return if results.len() == count {
+                    results
                         .into_iter()
                         .zip(&events)
                         .map(|(result, event)| final_result(result, event, maybe_committed))
-                        .collect(),
-                    false => vec![ProposalResult::Unknown; count],
+                        .collect()
+                } else {
+                    vec![ProposalResult::Unknown; count]
                 };
             }
             maybe_committed |= sent && matches!(results.first(), Some(ProposalResult::Unknown));
@@ -139,9 +141,10 @@ impl Forwarder {
             return (self.proposer.propose_checked(class, events).await, false);
         }
         let levels = &self.replica.apply_ctx.levels;
-        let detail = match levels.allows(Level::SCALE) {
-            true => detail,
-            false => ReplyDetail::Full,
+        let detail = if levels.allows(Level::SCALE) {
+            detail
+        } else {
+            ReplyDetail::Full
         };
         Box::pin(self.propose_to(leader, class, detail, events)).await
     }
@@ -192,9 +195,10 @@ impl Forwarder {
                 retry_after: Span(retry_after_ms),
             }),
             ProposalResult::DiskFull { retry_after_ms } => Err(Busy::DiskFull {
-                retry_after: match self.disk.majority_has_space() {
-                    true => RETRY_AFTER_FULL_LEADER,
-                    false => Span(retry_after_ms),
+                retry_after: if self.disk.majority_has_space() {
+                    RETRY_AFTER_FULL_LEADER
+                } else {
+                    Span(retry_after_ms)
                 },
                 full: self.disk.describe_full_disks(),
             }),

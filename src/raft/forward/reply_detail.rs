@@ -44,7 +44,8 @@ impl ReplyDetail {
                     ReplyDetail::WithoutNewSpecs if *new => task.spec = Default::default(),
                     ReplyDetail::Full | ReplyDetail::WithoutNewSpecs => {}
                     ReplyDetail::Counts => {
-                        let (count, more) = (u32::from(*new), false);
+                        let count = u32::from(*new);
+                        let more = false;
                         *outcome = Outcome::Counted { count, more };
                     }
                 }

@@ -20,9 +20,10 @@ impl Leader {
     /// reported its level blocks the raise.
     pub(super) async fn raise_feature_level(&self, term: &LeaderTerm) {
         let levels = &self.replica.apply_ctx.levels;
-        let supported = |node| match node == self.ctx.node {
-            true => levels.supported(),
-            false => {
+        let supported = |node| {
+            if node == self.ctx.node {
+                levels.supported()
+            } else {
                 let report = self.nodes.registry.report(node);
                 report.map_or(Level::default(), |(report, _)| report.level)
             }

@@ -14,7 +14,8 @@ use crate::raft::shards::assigner::ShardAssigner;
 impl Leader {
     /// Runs the leader's tasks in every term that this node leads, until shutdown.
     pub(crate) async fn run(self: Arc<Self>) {
-        let (Some(raft), stop) = (self.replica.raft(), &self.ctx.stop) else {
+        let stop = &self.ctx.stop;
+        let Some(raft) = self.replica.raft() else {
             return;
         };
         let mut metrics = raft.server_metrics();

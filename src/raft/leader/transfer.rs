@@ -84,7 +84,8 @@ impl LeadershipTransfer {
     /// Returns the reachable voters that could lead, best first: healthy nodes before those with a
     /// full disk or a recent stall, then by free disk space and by applied index.
     fn successors(&self) -> Vec<NodeId> {
-        let (me, nodes) = (self.ctx.node, &self.nodes);
+        let me = self.ctx.node;
+        let nodes = &self.nodes;
         let others = self.replica.voters().into_iter().filter(|id| *id != me);
         let candidates = others
             .filter(|id| nodes.is_reachable(*id))

@@ -26,7 +26,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 impl MembershipManager {
     /// Announces this node's addresses until the membership matches them.
     pub(crate) async fn announce_address(self: Arc<Self>) {
-        let (ctx, replica) = (&self.ctx, &self.replica);
+        let ctx = &self.ctx;
+        let replica = &self.replica;
         while let Some(join) = self.pending_addresses() {
             for id in replica.members().into_keys() {
                 if id == ctx.node && replica.leader() != Some(id) {
@@ -108,7 +109,8 @@ impl MembershipManager {
         hello: &Hello,
         join: JoinRequest,
     ) -> Result<(), MembershipError> {
-        let (id, address) = (join.id, &join.peer);
+        let id = join.id;
+        let address = &join.peer;
         if id == hello.from && self.replica.peers.set_discovered_address(id, address) {
             tracing::info!(node = id, address, "a peer announced a new address");
         }

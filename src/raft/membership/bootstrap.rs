@@ -111,7 +111,8 @@ impl MembershipManager {
 
     /// Returns this node's response to a status request.
     pub(crate) fn bootstrap_status(&self) -> BootstrapStatus {
-        let (me, members) = (self.me(), self.replica.members());
+        let me = self.me();
+        let members = self.replica.members();
         BootstrapStatus {
             node: me.node,
             incarnation: me.incarnation,
@@ -167,20 +168,21 @@ async fn bootstrap_listed(
         let mut missing = Vec::new();
         for (id, address) in list.iter().filter(|(id, _)| **id != me.node) {
             match fetch_status(peers, *id, address).await {
-                Ok(status) if status.cluster != 0 => match check_membership(&status, me)? {
-                    true => {
+                Ok(status) if status.cluster != 0 => {
+                    if check_membership(&status, me)? {
                         return Ok(BootstrapResult::Joined {
                             cluster: status.cluster,
                         });
-                    }
-                    false => missing.push(format!(
+                    } else {
+                        missing.push(format!(
                         "node {id} is in a cluster that does not include node {me}. If this node \
                          is new, run `horolog cluster add {me} {address}`; if it was removed or \
                          lost its disk, start it with a new --id and --join",
                         me = me.node,
                         address = me.member.peer,
-                    )),
-                },
+                    ))
+                    }
+                }
                 Ok(status) => {
                     let member = Member {
                         peer: address.clone(),
@@ -201,9 +203,10 @@ async fn bootstrap_listed(
             return Ok(initial_membership(members));
         }
         if round % ROUNDS_PER_LOG == ROUNDS_PER_LOG - 1 {
-            let waiting_for = match missing.is_empty() {
-                true => "the node with the lowest id, which writes the first membership".into(),
-                false => missing.join("; "),
+            let waiting_for = if missing.is_empty() {
+                "the node with the lowest id, which writes the first membership".into()
+            } else {
+                missing.join("; ")
             };
             tracing::info!("bootstrapping the cluster, still waiting for: {waiting_for}");
         }

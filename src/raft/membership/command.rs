@@ -106,12 +106,12 @@ impl MembershipManager {
             }
         };
         // Wait until the new leader is active, which takes a moment after its election.
-        match self.wait_until(moved, OUTCOME_TIMEOUT).await {
-            true => self
-                .replica
+        if self.wait_until(moved, OUTCOME_TIMEOUT).await {
+            self.replica
                 .leader()
-                .ok_or(MembershipError::NoLeaderAfterTransfer),
-            false => Err(MembershipError::TransferTimeout),
+                .ok_or(MembershipError::NoLeaderAfterTransfer)
+        } else {
+            Err(MembershipError::TransferTimeout)
         }
     }
 
@@ -145,7 +145,8 @@ impl MembershipManager {
 
     /// Sends a command to the current leader, retrying across leader changes.
     async fn command(&self, command: AdminCommand) -> Result<(), MembershipError> {
-        let (mut retry, mut transfers) = (RetryTimer::start(), 0);
+        let mut retry = RetryTimer::start();
+        let mut transfers = 0;
         loop {
             match self.send_to_leader(&command).await {
                 Ok(CommandStatus::Done) => return Ok(()),
@@ -228,7 +229,8 @@ impl MembershipManager {
         if status.cluster != 0 && !status.members.iter().any(|(member, _)| *member == id) {
             return Err(MembershipError::OtherCluster { id, peer });
         }
-        let (http, incarnation) = (status.http, status.incarnation);
+        let http = status.http;
+        let incarnation = status.incarnation;
         Ok(JoinRequest {
             id,
             peer,
@@ -271,7 +273,8 @@ impl MembershipManager {
             return joined.map(drop).map_err(MembershipError::Remote);
         }
         let raft = replica.raft().ok_or(MembershipError::NotRunning)?;
-        let (id, voter) = (join.id, join.voter);
+        let id = join.id;
+        let voter = join.voter;
         match replica.members().get(&id) {
             Some(existing) if existing.incarnation != join.incarnation => {
                 return Err(WipedNode(id).into());
@@ -360,14 +363,16 @@ impl MembershipManager {
     /// commit nothing after the change.
     fn check_quorum(&self, remaining: &[NodeId]) -> Result<(), MembershipError> {
         let reachable = remaining.iter().filter(|id| self.nodes.is_reachable(**id));
-        let (reachable, needed) = (reachable.count(), remaining.len() / 2 + 1);
-        match reachable >= needed {
-            true => Ok(()),
-            false => Err(MembershipError::WouldLoseQuorum {
+        let reachable = reachable.count();
+        let needed = remaining.len() / 2 + 1;
+        if reachable >= needed {
+            Ok(())
+        } else {
+            Err(MembershipError::WouldLoseQuorum {
                 reachable,
                 remaining: remaining.len(),
                 needed,
-            }),
+            })
         }
     }
 
@@ -383,10 +388,11 @@ impl MembershipManager {
         }
         let members = self.replica.members();
         if !members.contains_key(&old) {
-            return match members.contains_key(&id) {
+            return if members.contains_key(&id) {
                 // Already done: this is a retry after a lost response.
-                true => Ok(CommandStatus::Done),
-                false => Err(MembershipError::NotMember(old)),
+                Ok(CommandStatus::Done)
+            } else {
+                Err(MembershipError::NotMember(old))
             };
         }
         if members
@@ -461,9 +467,10 @@ impl MembershipManager {
         // If the requested node has not taken over yet, tell the caller to send the command again.
         // If the node was merely slow, the retry finds it leading. If not, the retry repeats the
         // transfer.
-        Ok(match self.transfer_to(to).await? || any_target {
-            true => CommandStatus::Done,
-            false => CommandStatus::Transferred,
+        Ok(if self.transfer_to(to).await? || any_target {
+            CommandStatus::Done
+        } else {
+            CommandStatus::Transferred
         })
     }
 

@@ -82,7 +82,8 @@ impl MembershipManager {
         let Ok(peer) = fetch_status(&self.replica.peers, 0, address).await else {
             return;
         };
-        let (id, known) = (peer.node, self.replica.incarnation_of(peer.node));
+        let id = peer.node;
+        let known = self.replica.incarnation_of(peer.node);
         if id == self.ctx.node || known != Ok(Some(peer.incarnation)) {
             return;
         }

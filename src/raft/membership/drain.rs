@@ -36,9 +36,10 @@ impl MembershipManager {
     /// Drains or undrains this node.
     pub(crate) async fn drain_local(&self, drain: bool) -> Result<(), DrainError> {
         self.local.drain(drain);
-        match drain {
-            true => tracing::info!("draining this node: its shards move to other nodes"),
-            false => tracing::info!("this node is no longer draining and can own shards again"),
+        if drain {
+            tracing::info!("draining this node: its shards move to other nodes")
+        } else {
+            tracing::info!("this node is no longer draining and can own shards again")
         }
         self.nodes.announce_status();
         if !drain {
@@ -68,8 +69,10 @@ impl MembershipManager {
 
     /// Returns whether another voter is reachable and accepts shards.
     fn has_successor(&self) -> bool {
-        let (now, lease) = (self.ctx.now(), self.ctx.timing.waits().owner_lease());
-        let (me, registry) = (self.ctx.node, &self.nodes.registry);
+        let now = self.ctx.now();
+        let lease = self.ctx.timing.waits().owner_lease();
+        let me = self.ctx.node;
+        let registry = &self.nodes.registry;
         let others = self.replica.voters().into_iter().filter(|id| *id != me);
         let accepts_shards = |id: NodeId| {
             let last_heard = registry.time_since_report(id, now);

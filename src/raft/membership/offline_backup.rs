@@ -90,7 +90,8 @@ pub fn backup_offline(
         OfflineLog::Intact(log)
     };
 
-    let (mut last, mut next) = (checkpoint, first);
+    let mut last = checkpoint;
+    let mut next = first;
     loop {
         let entries = log.read(next)?;
         // Do not replay entries whose term is older than that of the last applied entry: a snapshot
@@ -104,15 +105,17 @@ pub fn backup_offline(
                 return Err(format!("log entry {next} is missing; use another node").into());
             }
             replay(&mut state, &entry)?;
-            (last, next) = (Some(entry.at), next + 1);
+            last = Some(entry.at);
+            next = next + 1;
         }
         state.checkpoint_now(Vec::new())?;
     }
     check_level(state.level())?;
 
-    let last = last.ok_or(match salvage {
-        true => "there is no checkpoint, and the beginning of the log is missing or corrupt",
-        false => EMPTY,
+    let last = last.ok_or(if salvage {
+        "there is no checkpoint, and the beginning of the log is missing or corrupt"
+    } else {
+        EMPTY
     })?;
     let (committed, last_found) = match &log {
         OfflineLog::Intact(log) => (log.committed(), None),

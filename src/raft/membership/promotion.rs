@@ -52,7 +52,8 @@ impl MembershipManager {
 
     /// Periodically asks the leader for promotion while this node is a learner that should vote.
     pub(crate) async fn request_promotion(self: Arc<Self>) {
-        let (wanted, node) = (&self.promotions.wanted, self.ctx.node);
+        let wanted = &self.promotions.wanted;
+        let node = self.ctx.node;
         let mut ticks = tokio::time::interval(REQUEST_INTERVAL);
         let stop = &self.ctx.stop;
         while stop.run_until_cancelled(ticks.tick()).await.is_some() {
@@ -94,7 +95,8 @@ impl MembershipManager {
 
     async fn promote_when_caught_up(&self, join: &JoinRequest) -> Result<(), MembershipError> {
         let replica = &self.replica;
-        let (id, raft) = (join.id, replica.raft().ok_or(MembershipError::NotRunning)?);
+        let id = join.id;
+        let raft = replica.raft().ok_or(MembershipError::NotRunning)?;
         while replica.leader_term().is_some() && replica.members().contains_key(&id) {
             if replica.voters().contains(&id) {
                 tracing::info!(node = id, "promoted a learner to voter");
@@ -103,7 +105,8 @@ impl MembershipManager {
             // Tell the learner that it is meant to become a voter, so that it asks the next leader
             // for promotion if this one is deposed. Ignore errors: the learner may not be listening
             // yet, or may run a release that never asks for promotion.
-            let (to, limit) = ((id, join.peer.as_str()), POLL_INTERVAL * 10);
+            let to = (id, join.peer.as_str());
+            let limit = POLL_INTERVAL * 10;
             let reminder = replica
                 .peers
                 .request::<JoinResponse>(to, kind::JOIN, join, limit);
@@ -125,10 +128,8 @@ impl MembershipManager {
     pub(super) async fn has_caught_up(&self, raft: &Raft, id: NodeId, limit: Duration) -> bool {
         let started = Instant::now();
         while started.elapsed() < limit {
-            let (round, last) = (
-                Instant::now(),
-                raft.metrics().borrow_watched().last_log_index,
-            );
+            let round = Instant::now();
+            let last = raft.metrics().borrow_watched().last_log_index;
             while round.elapsed() < MAX_LAG {
                 if self.has_applied(raft, id, last) {
                     return true;

@@ -54,16 +54,18 @@ impl Nodes {
             Ok(_) => {}
         }
         let longest = self.ctx.timing.waits().election_lease();
-        let (now, last_append_us) = (self.ctx.now(), self.last_append_us.load(Ordering::SeqCst));
+        let now = self.ctx.now();
+        let last_append_us = self.last_append_us.load(Ordering::SeqCst);
         let since_us = (now.as_micros() as u64).saturating_sub(last_append_us);
         let has_leader = last_append_us > 0 && since_us < longest.as_micros() as u64;
         // Judge leadership by the leader lease rather than by Raft's role, because a partitioned
         // leader believes indefinitely that it still leads.
         let is_leader = self.leases.is_valid(now, self.ctx.timing.leases());
         let removed = &self.replica.apply_ctx.removed;
-        match has_leader || is_leader || removed.contains((hello.from, hello.incarnation)) {
-            true => CallerStatus::NonMember,
-            false => CallerStatus::Unknown,
+        if has_leader || is_leader || removed.contains((hello.from, hello.incarnation)) {
+            CallerStatus::NonMember
+        } else {
+            CallerStatus::Unknown
         }
     }
 

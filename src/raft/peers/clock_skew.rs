@@ -10,10 +10,7 @@ pub(crate) const SKEW_MAX_US: i64 = 500_000;
 
 /// Returns the offset with the larger magnitude.
 fn larger_offset(one: i64, other: i64) -> i64 {
-    match one.abs() >= other.abs() {
-        true => one,
-        false => other,
-    }
+    if one.abs() >= other.abs() { one } else { other }
 }
 
 impl Nodes {
@@ -24,7 +21,8 @@ impl Nodes {
     /// reported to peers, and the filtered clock that the node itself uses, which follows a jump of
     /// the system clock only after a delay.
     pub(crate) fn measure_skew_us(&self, fresh: Duration) -> Option<i64> {
-        let (now, voters) = (self.ctx.now(), self.replica.voters());
+        let now = self.ctx.now();
+        let voters = self.replica.voters();
         let filter_lag = self.ctx.clock.wall_us() as i64 - self.ctx.clock.raw_us() as i64;
         let skew = self.registry.skew_us(self.ctx.node, &voters, now, fresh)?;
         Some(match voters.len() {
@@ -51,13 +49,14 @@ impl Nodes {
         self.skew_us.store(skew, Ordering::Relaxed);
         let skewed = skew.abs() > SKEW_MAX_US;
         if self.local.set_clock_skewed(skewed) {
-            match skewed {
-                true => tracing::error!(
+            if skewed {
+                tracing::error!(
                     "this node's clock is {} ms off the other nodes; it gives up leadership and \
                      its shards until the clock is corrected",
                     skew / 1_000
-                ),
-                false => tracing::info!("this node's clock agrees with the other nodes again"),
+                )
+            } else {
+                tracing::info!("this node's clock agrees with the other nodes again")
             }
         }
         self.is_electable()

@@ -25,7 +25,8 @@ impl Nodes {
     /// Moves this node towards the cluster's timing. `reported` is the replicated timing that the
     /// previous call saw.
     pub(super) fn follow_cluster_timing(&self, reported: &mut Option<TimingProfile>) {
-        let (apply_ctx, timing) = (&self.replica.apply_ctx, &self.ctx.timing);
+        let apply_ctx = &self.replica.apply_ctx;
+        let timing = &self.ctx.timing;
         // Read the level first: it is published after the timing that the same entry sets.
         let is_new =
             self.replica.index_at_startup() == 0 && apply_ctx.levels.will_start_at(Level::SCALE);

@@ -58,7 +58,8 @@ impl Nodes {
         let mut electable = true;
         let mut liveness = LivenessLog::default();
 
-        let (mut pings, mut in_flight) = (FuturesUnordered::new(), BTreeSet::new());
+        let mut pings = FuturesUnordered::new();
+        let mut in_flight = BTreeSet::new();
         loop {
             tokio::select! {
                 () = self.ctx.stop.cancelled() => return,
@@ -294,11 +295,13 @@ mod tests {
         const DEADLINE: Duration = Duration::from_secs(20);
         let (watchdog, retention) = manual_only();
         let node = TestNode::start(watchdog, retention, Cadence::default()).await;
-        let (nodes, state) = (node.cluster.0.nodes.clone(), node.cluster.state());
+        let nodes = node.cluster.0.nodes.clone();
+        let state = node.cluster.state();
         let (progress, steps) = mpsc::channel();
         let finished = state.read(|_| {
             for _ in 0..READERS {
-                let (state, progress) = (state.clone(), progress.clone());
+                let state = state.clone();
+                let progress = progress.clone();
                 tokio::spawn(async move {
                     progress.send(()).unwrap();
                     state.read(|_| ());

@@ -106,7 +106,8 @@ impl Nodes {
     /// Returns the reason why nothing can be committed at present.
     pub(crate) fn live_leader(&self) -> Result<NodeId, NoLiveLeader> {
         self.replica.raft().ok_or(NoLiveLeader::Bootstrapping)?;
-        let (now, timing) = (self.ctx.now(), self.ctx.timing.waits());
+        let now = self.ctx.now();
+        let timing = self.ctx.timing.waits();
         if self.replica.leader_term().is_some() && self.replica.leader() == Some(self.ctx.node) {
             return if self.has_quorum(now, timing.unready_after()) {
                 Ok(self.ctx.node)
@@ -134,7 +135,8 @@ impl Nodes {
     /// Returns the peer that leads a quorum according to recent heartbeats, regardless of the local
     /// Raft state.
     pub(crate) fn remote_leader(&self) -> Option<NodeId> {
-        let (now, timing) = (self.ctx.now(), self.ctx.timing.waits());
+        let now = self.ctx.now();
+        let timing = self.ctx.timing.waits();
         let (leader, at) = self.leader_tracker.lock().leader?;
         let fresh = now.saturating_sub(at) < timing.unready_after();
         let leads_here = leader == self.ctx.node || self.has_quorum(now, timing.owner_lease());

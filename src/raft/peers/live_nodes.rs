@@ -31,7 +31,8 @@ pub struct LiveNodes {
 impl Nodes {
     /// Returns the leader and the nodes that are available to deliver task attempts.
     pub(crate) fn live_nodes(&self) -> LiveNodes {
-        let (now, lease) = (self.ctx.now(), self.ctx.timing.waits().owner_lease());
+        let now = self.ctx.now();
+        let lease = self.ctx.timing.waits().owner_lease();
         let live_node = |node: NodeId| {
             if node == self.ctx.node {
                 return Some(LiveNode {

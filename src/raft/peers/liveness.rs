@@ -19,7 +19,8 @@ struct Liveness {
 impl LivenessLog {
     /// Logs each member whose liveness has changed.
     pub(crate) fn update(&mut self, nodes: &Nodes) {
-        let (now, members) = (nodes.ctx.now(), nodes.replica.members());
+        let now = nodes.ctx.now();
+        let members = nodes.replica.members();
         self.0.retain(|id, _| members.contains_key(id));
         for (id, member) in members.iter().filter(|(id, _)| **id != nodes.ctx.node) {
             let silent = nodes.registry.time_since_report(*id, now);

@@ -89,9 +89,10 @@ impl Nodes {
 
     /// Returns the latest known timing setting and stall state of any node, including this one.
     pub(crate) fn profile(&self, id: NodeId) -> Option<NodeProfile> {
-        match id == self.ctx.node {
-            true => Some(self.own_profile()),
-            false => self.profiles.lock().get(&id).copied(),
+        if id == self.ctx.node {
+            Some(self.own_profile())
+        } else {
+            self.profiles.lock().get(&id).copied()
         }
     }
 
@@ -107,14 +108,16 @@ impl Nodes {
                 response.report.declines_shards || known.stall.is_some() || known.standby;
             known.timing.is_some() && (new_term || degraded)
         });
-        let profile = match outdated {
-            true => self.fetch_profile(id, boot).await,
-            false => known,
+        let profile = if outdated {
+            self.fetch_profile(id, boot).await
+        } else {
+            known
         };
         let Some(profile) = profile else { return };
         self.profiles.lock().insert(id, profile);
         let Some(timing) = profile.timing else { return };
-        let (timing, own) = (timing.profile(), self.own_setting().profile());
+        let timing = timing.profile();
+        let own = self.own_setting().profile();
         // A cluster that is about to start at the newest level replicates its timing at once.
         let levels = &self.replica.apply_ctx.levels;
         let is_unreplicated = levels.supported().min(response.report.level) < Level::SCALE
@@ -160,9 +163,10 @@ impl Nodes {
     /// Returns the timing profile that bounds how long any shard owner's dispatch lease can last,
     /// given that the leader uses the profile `leader`.
     pub(crate) fn lease_bound(&self, leader: TimingProfile) -> TimingProfile {
-        match leader != TimingProfile::SLOWEST && self.has_legacy_member() {
-            true => TimingProfile::SLOWEST,
-            false => leader,
+        if leader != TimingProfile::SLOWEST && self.has_legacy_member() {
+            TimingProfile::SLOWEST
+        } else {
+            leader
         }
     }
 

@@ -276,11 +276,12 @@ mod tests {
 
     #[test]
     fn detects_hash_that_differs_from_majority() {
-        let (a, b) = (StateHash::ZERO, {
+        let a = StateHash::ZERO;
+        let b = {
             let mut hash = StateHash::ZERO;
             hash.add(StateHash::of(b"other"));
             hash
-        });
+        };
         let registry = PeerRegistry::default();
         for (node, hash) in [(2, b), (3, b)] {
             let report = NodeReport {

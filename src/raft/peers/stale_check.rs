@@ -117,9 +117,10 @@ impl StaleCheck {
     ) -> Option<HighWaterMark> {
         // Ignore the log index reported by older releases, because they may report entries that are
         // not fsynced yet.
-        let index = match report.level >= Level::GUARDED {
-            true => report.applied,
-            false => 0,
+        let index = if report.level >= Level::GUARDED {
+            report.applied
+        } else {
+            0
         };
         let now = HighWaterMark {
             boot: report.boot.max(logged_boot),
@@ -234,7 +235,8 @@ impl Nodes {
         if report.level >= Level::GUARDED {
             mark.index = mark.index.max(self.committed_on(report.node).unwrap_or(0));
         }
-        let (to, peers) = ((report.node, member.peer.as_str()), &self.replica.peers);
+        let to = (report.node, member.peer.as_str());
+        let peers = &self.replica.peers;
         let result = peers
             .request(to, kind::HIGH_WATER_MARK, &mark, CONTROL_TIMEOUT)
             .await;

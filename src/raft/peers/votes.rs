@@ -73,18 +73,20 @@ impl Nodes {
         self.record_election();
         let response = raft.vote(without_lease).await?;
         // An append may have arrived in the meantime, and Raft may have acknowledged it.
-        match self.is_holding_votes(self.ctx.now()) {
-            true => Err(NoVote::Leased),
-            false => Ok(response),
+        if self.is_holding_votes(self.ctx.now()) {
+            Err(NoVote::Leased)
+        } else {
+            Ok(response)
         }
     }
 
     fn check_leader_is_gone(&self) -> Result<(), NoVote> {
         let lease = self.ctx.timing.waits().election_lease();
         let leads = self.quorum_age().is_some_and(|age| age < lease);
-        match leads || self.ctx.now() < self.replica.vote_hold.election_lease_end() {
-            true => Err(NoVote::Leased),
-            false => Ok(()),
+        if leads || self.ctx.now() < self.replica.vote_hold.election_lease_end() {
+            Err(NoVote::Leased)
+        } else {
+            Ok(())
         }
     }
 

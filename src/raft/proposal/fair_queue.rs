@@ -144,7 +144,8 @@ impl<T> FairQueue<T> {
         }
         let (left, at) = self.buckets.entry(app.clone()).or_insert((rate, now));
         let elapsed = now.saturating_sub(*at).as_secs_f64();
-        (*left, *at) = ((*left + elapsed * rate).min(rate), now);
+        *left = (*left + elapsed * rate).min(rate);
+        *at = now;
         if *left < 1.0 {
             let millis = ((1.0 - *left) / rate * 1000.0).ceil() as u64;
             return Err(PushError::RateLimited {
@@ -228,7 +229,8 @@ mod tests {
     #[test]
     fn round_robin_is_weighted_by_bytes() {
         let mut queue = FairQueue::new(MAX, 0);
-        let (hot, cold) = ("hot".into(), "cold".into());
+        let hot = "hot".into();
+        let cold = "cold".into();
         for _ in 0..100 {
             queue.push(&hot, size(1, QUANTUM), 'h', NOW).unwrap();
         }
@@ -263,7 +265,8 @@ mod tests {
     #[test]
     fn rate_limit_reports_retry_after() {
         let mut queue = FairQueue::new(MAX, 100);
-        let (a, b) = ("a".into(), "b".into());
+        let a = "a".into();
+        let b = "b".into();
         queue.push(&a, size(140, 1), 'a', NOW).unwrap();
         let limited = queue.push(&a, size(1, 1), 'a', NOW);
         assert_eq!(

@@ -88,9 +88,10 @@ impl Proposer {
 
     /// Returns the term in which this node may propose now; 0 for none.
     fn term(&self) -> u64 {
-        match self.local.is_clock_skewed() {
-            true => 0,
-            false => self.open_term.load(Ordering::SeqCst),
+        if self.local.is_clock_skewed() {
+            0
+        } else {
+            self.open_term.load(Ordering::SeqCst)
         }
     }
 
@@ -314,9 +315,10 @@ impl Proposer {
     fn stamp(&self, state: &SharedState, now: Time) -> Time {
         let applied = state.read(|state| state.stamp());
         let last = Time(self.last_stamp.load(Ordering::Relaxed));
-        let stamp = match bugs::on(Bug::StampGoesBack) {
-            true => now,
-            false => now.max(applied).max(last),
+        let stamp = if bugs::on(Bug::StampGoesBack) {
+            now
+        } else {
+            now.max(applied).max(last)
         };
         self.last_stamp.store(stamp.0, Ordering::Relaxed);
         stamp
@@ -410,7 +412,8 @@ mod tests {
         proposer.local.set_clock_skewed(true);
         assert!(!proposer.is_open() && proposer.term() == 0);
         let event = || -> Vec<LogEvent> {
-            let (app, by) = ("shop".into(), "test".into());
+            let app = "shop".into();
+            let by = "test".into();
             vec![crate::model::ResumeApp { app, by }.into()]
         };
         let rejection = proposer

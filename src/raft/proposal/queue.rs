@@ -243,9 +243,10 @@ impl ProposalQueue {
     /// Adds queued requests of every class except submits to the log entry, in priority order.
     /// Returns whether all eligible requests fitted.
     fn fill_with_urgent(&mut self, entry: &mut EntryBuilder, throttled: bool) -> bool {
-        let classes = match throttled {
-            true => ProposalClass::Retire as usize,
-            false => self.urgent.len(),
+        let classes = if throttled {
+            ProposalClass::Retire as usize
+        } else {
+            self.urgent.len()
         };
         for queue in &mut self.urgent[..classes] {
             while let Some(next) = queue.requests.front() {
@@ -335,7 +336,8 @@ mod tests {
     }
 
     fn trigger() -> LogEvent {
-        let (until, max) = (Time(5), 1);
+        let until = Time(5);
+        let max = 1;
         Trigger { until, max }.into()
     }
 
@@ -372,7 +374,9 @@ mod tests {
     }
 
     fn report(seq: usize) -> LogEvent {
-        let (seq, fence, end) = (Seq(seq as u64), Fence::default(), AttemptEnd::default());
+        let seq = Seq(seq as u64);
+        let fence = Fence::default();
+        let end = AttemptEnd::default();
         let node = 1;
         Done {
             seq,

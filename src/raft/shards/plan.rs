@@ -88,7 +88,8 @@ pub(crate) fn reassign_orphans(
 
 /// Returns the minimum and maximum shard count per node that still count as balanced.
 fn bounds(total: usize, nodes: usize) -> (usize, usize) {
-    let (min, max) = (total / nodes, total.div_ceil(nodes));
+    let min = total / nodes;
+    let max = total.div_ceil(nodes);
     (min - min / 4, max + min / 4)
 }
 
@@ -113,11 +114,13 @@ pub(crate) fn rebalance(owners: &[NodeId], candidates: &[OwnerCandidate]) -> Vec
     // If the shards do not divide evenly, let the nodes that already own the most keep one extra
     // each, which minimises the number of moves.
     let mut order: Vec<(NodeId, usize)> = counts.into_iter().collect();
-    match bugs::on(Bug::MoreMoves) {
-        true => order.sort_by_key(|(_, count)| *count),
-        false => order.sort_by_key(|(node, count)| (std::cmp::Reverse(*count), *node)),
+    if bugs::on(Bug::MoreMoves) {
+        order.sort_by_key(|(_, count)| *count)
+    } else {
+        order.sort_by_key(|(node, count)| (std::cmp::Reverse(*count), *node))
     }
-    let (share, remainder) = (total / order.len(), total % order.len());
+    let share = total / order.len();
+    let remainder = total % order.len();
     let targets = order.iter().enumerate();
     let mut excess: BTreeMap<NodeId, isize> = targets
         .map(|(n, (node, count))| {
@@ -308,14 +311,17 @@ mod tests {
             let balanced = apply_moves(&reassigned, &moves);
             prop_assert_eq!(rebalance(&balanced, &candidates), []);
             prop_assert!(!is_uneven(&balanced, &candidates));
-            let (before, now) = (shares(&reassigned, &nodes), shares(&balanced, &nodes));
+            let before = shares(&reassigned, &nodes);
+            let now = shares(&balanced, &nodes);
             let surplus: usize = before.iter().zip(&now).map(|(b, n)| b.saturating_sub(*n)).sum();
             prop_assert_eq!(moves.len(), surplus, "no shard moves twice or needlessly");
-            let (min, max) = (now.iter().min().unwrap(), now.iter().max().unwrap());
+            let min = now.iter().min().unwrap();
+            let max = now.iter().max().unwrap();
             prop_assert!(max - min <= 1, "{:?}", now);
             // Compute the minimum number of moves. Each node gives up its shards above the equal
             // share, but up to `remainder` of those nodes can keep one extra shard.
-            let (share, remainder) = (reassigned.len() / nodes.len(), reassigned.len() % nodes.len());
+            let share = reassigned.len() / nodes.len();
+            let remainder = reassigned.len() % nodes.len();
             let above = before.iter().filter(|b| **b > share).count();
             let all: usize = before.iter().map(|b| b.saturating_sub(share)).sum();
             prop_assert_eq!(moves.len(), all - remainder.min(above));

@@ -39,7 +39,8 @@ impl TlsMaterial {
     pub fn read(files: &TlsFiles) -> Result<TlsMaterial, TlsFileError> {
         let mut roots = RootCertStore::empty();
         add_ca_certificates(&mut roots, "cluster.tls.ca", &files.ca)?;
-        let (cert, key) = (&*files.cert, &*files.key);
+        let cert = &*files.cert;
+        let key = &*files.key;
         let (chain, key) =
             load_certified_key(("cluster.tls.cert", cert), ("cluster.tls.key", key))?;
         Ok(TlsMaterial { roots, chain, key })

@@ -127,7 +127,8 @@ async fn nodes_with_same_ca_connect() {
 #[tokio::test]
 async fn tls_mismatch_is_reported_on_both_sides() {
     let ca = TestCa::new();
-    let (tls, plain) = (ca.tls(2), Arc::new(Tcp));
+    let tls = ca.tls(2);
+    let plain = Arc::new(Tcp);
     assert_rejected(
         connect(plain.clone(), ca.tls(1), (2, 1)).await,
         &["speaks TLS", "cluster.tls"],
@@ -140,7 +141,8 @@ async fn tls_mismatch_is_reported_on_both_sides() {
 
 #[tokio::test]
 async fn rejects_certificate_from_other_ca() {
-    let (ca, other) = (TestCa::new(), TestCa::new());
+    let ca = TestCa::new();
+    let other = TestCa::new();
     // The nodes have certificates from two different CAs that share a name. The connecting node
     // checks first, so it is the one that rejects the other's certificate.
     let result = connect(other.tls(2), ca.tls(1), (2, 1)).await;
@@ -184,7 +186,8 @@ async fn rejects_expired_peer_certificate() {
 
 #[tokio::test]
 async fn reload_applies_to_new_connections() {
-    let (old, new) = (TestCa::new(), TestCa::new());
+    let old = TestCa::new();
+    let new = TestCa::new();
     let files = old.files(1, real_now(), YEAR);
     let tls = Arc::new(PeerTls::load(files.clone(), 1, real_now()).unwrap());
     assert!(connect(new.tls(2), tls.clone(), (2, 1)).await.is_err());
@@ -280,7 +283,8 @@ fn accepts_common_pem_variations() {
     let ca = TestCa::new();
     let files = ca.files(1, NOW, YEAR);
     let read = |path: &Path| std::fs::read_to_string(path).unwrap();
-    let (cert, ca_pem) = (read(&files.cert), read(&files.ca));
+    let cert = read(&files.cert);
+    let ca_pem = read(&files.ca);
     for (how, text) in [
         ("with a byte order mark", format!("\u{feff}{cert}")),
         ("on Windows", cert.replace('\n', "\r\n")),

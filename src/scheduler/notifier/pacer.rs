@@ -45,7 +45,8 @@ mod tests {
 
     #[test]
     fn limits_each_url_in_every_period() {
-        let (mut pacer, rate) = (Pacer::default(), "2/m".parse().ok());
+        let mut pacer = Pacer::default();
+        let rate = "2/m".parse().ok();
         for (url, at, expected) in [
             ("a", 0, true),
             ("a", 30_000, true),

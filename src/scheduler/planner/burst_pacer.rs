@@ -65,7 +65,8 @@ mod tests {
 
     #[test]
     fn pause_follows_the_load_of_batches_that_fire() {
-        let (mut pacer, ms) = (BurstPacer::default(), Duration::from_millis);
+        let mut pacer = BurstPacer::default();
+        let ms = Duration::from_millis;
         let mut pause = |batch, started, ended| {
             pacer.record(batch, ms(started), ms(ended));
             pacer.remaining(ms(ended))

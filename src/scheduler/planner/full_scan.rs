@@ -55,13 +55,12 @@ impl FullScan {
         let Ok(plan) = Plan::from_text(&s.id, &version.definition.plan) else {
             return false;
         };
-        let (was, is) = (
-            Some(was).filter(|at| *at != Schedule::NEVER),
-            next_after(&plan, after),
-        );
+        let was = Some(was).filter(|at| *at != Schedule::NEVER);
+        let is = next_after(&plan, after);
         self.moves += usize::from(was != is);
         if was != is && self.moves <= LOGGED_MOVES_MAX {
-            let (was, is) = (was.map(|at| at.to_string()), is.map(|at| at.to_string()));
+            let was = was.map(|at| at.to_string());
+            let is = is.map(|at| at.to_string());
             tracing::warn!(
                 schedule = &*s.id,
                 was,
@@ -76,11 +75,13 @@ impl FullScan {
 impl Planner {
     /// Examines the next batch of schedules if a scan is needed. Returns whether none is.
     pub(super) async fn continue_scan(&mut self) -> bool {
-        let (ctx, scan) = (&self.ctx, &mut self.scan);
+        let ctx = &self.ctx;
+        let scan = &mut self.scan;
         let now = ctx.wall();
         let may_rewind = ctx.is_at(Level::GUARDED);
         if scan.latest.plus(LOOKAHEAD) > now.plus(MAX_PLANNED_AHEAD) && may_rewind {
-            (scan.position, scan.latest) = (Some(None), now);
+            scan.position = Some(None);
+            scan.latest = now;
         }
         scan.latest = scan.latest.max(now);
         let Some(after) = &scan.position else {
@@ -111,7 +112,9 @@ impl Planner {
         if self.scan.position.is_none()
             && let Some(was) = self.scan.old_tz.take()
         {
-            let (was, is, moves) = (&*was, tz_version(), self.scan.moves);
+            let was = &*was;
+            let is = tz_version();
+            let moves = self.scan.moves;
             tracing::warn!(was, is, moves, "the time-zone data has changed");
         }
         tokio::task::yield_now().await;

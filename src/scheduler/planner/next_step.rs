@@ -19,9 +19,10 @@ pub(super) enum NextStep {
 }
 
 fn lookahead(allows_overlap: bool) -> Span {
-    match allows_overlap {
-        true => LOOKAHEAD,
-        false => NO_OVERLAP_LOOKAHEAD,
+    if allows_overlap {
+        LOOKAHEAD
+    } else {
+        NO_OVERLAP_LOOKAHEAD
     }
 }
 

@@ -73,7 +73,8 @@ impl WakeQueue {
                     .is_none_or(|(at, _)| *at > now)
             });
         }
-        let (mut taken, mut prefer_on_time) = (Vec::new(), true);
+        let mut taken = Vec::new();
+        let mut prefer_on_time = true;
         while !apps.is_empty() && taken.len() < max {
             apps.retain(|app| {
                 if taken.len() == max {

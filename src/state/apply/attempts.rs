@@ -247,9 +247,10 @@ impl State {
             return self.reject_stale_result(entry, seq, fence, node, end);
         }
         let from = entry.now.max(clamp_reported_time(end.ended, entry.now));
-        let next = match bugs::on(Bug::SnoozeDelayIgnored) {
-            true => from,
-            false => from.plus(delay.max(UNCOUNTED_DELAY_MIN)),
+        let next = if bugs::on(Bug::SnoozeDelayIgnored) {
+            from
+        } else {
+            from.plus(delay.max(UNCOUNTED_DELAY_MIN))
         };
         let row = attempt_end_row(RowKind::Retry, node, end);
         self.postpone(entry, seq, next, Snooze::CAUSE, None, row);
@@ -285,7 +286,8 @@ impl State {
             ..row
         };
         self.table.edit_with_work(entry, seq, row, |task, work| {
-            (task.stage, task.at) = (Stage::Retrying, next);
+            task.stage = Stage::Retrying;
+            task.at = next;
             work.uncounted_tries = work.uncounted_tries.saturating_add(error.is_some().into());
             task.error = error.or(task.error.take());
         });
@@ -317,21 +319,24 @@ impl State {
         };
         let tries = task.tries.saturating_add(1);
         let policy = self.spec(seq).map(|spec| spec.retry()).unwrap_or_default();
-        let jitter_seed = match bugs::on(Bug::RandomJitter) {
-            true => Seq(bugs::any_number(seq.0)),
-            false => seq,
+        let jitter_seed = if bugs::on(Bug::RandomJitter) {
+            Seq(bugs::any_number(seq.0))
+        } else {
+            seq
         };
         let step = self.table.work(seq).backoff_step(tries);
-        let next = match bugs::on(Bug::BackoffIgnored) {
-            true => from,
-            false => from.plus(policy.delay(step, jitter_seed).max(not_before)),
+        let next = if bugs::on(Bug::BackoffIgnored) {
+            from
+        } else {
+            from.plus(policy.delay(step, jitter_seed).max(not_before))
         };
         let too_old = policy.max_age.is_some_and(|age| next > task.due.plus(age));
         let allowed = policy.attempts() + u32::from(bugs::on(Bug::OneRetryTooMany));
         if tries >= allowed || too_old {
-            let reason = match too_old && tries < policy.attempts() {
-                true => past_max_age(&error),
-                false => error,
+            let reason = if too_old && tries < policy.attempts() {
+                past_max_age(&error)
+            } else {
+                error
             };
             self.dead_letter(
                 entry,

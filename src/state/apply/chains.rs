@@ -125,7 +125,8 @@ impl State {
         let Some(task) = task.filter(|task| Spec::concerns_others(&task.spec)) else {
             return Ok(());
         };
-        let (key, spec) = (task.key.clone(), task.spec.clone());
+        let key = task.key.clone();
+        let spec = task.spec.clone();
         self.prefetch_chain(&key, &spec)
     }
 

@@ -29,9 +29,10 @@ impl State {
                 set_spec(entry, task, work, spec)
             });
         }
-        match due == entry.now {
-            true => self.run_now(entry, seq, event.by),
-            false => self.wait_again(entry, seq, RowKind::Run, due, event.by),
+        if due == entry.now {
+            self.run_now(entry, seq, event.by)
+        } else {
+            self.wait_again(entry, seq, RowKind::Run, due, event.by)
         }
         self.task_outcome(seq, false)
     }
@@ -66,9 +67,10 @@ impl State {
     ) -> Result<Seq, Refusal> {
         let task = self.find_matching(key, if_match)?;
         let stage = self.table.reported_stage(task.seq).unwrap_or(task.stage);
-        match is_allowed(stage) {
-            true => Ok(task.seq),
-            false => Err(Refusal::Stage { stage }),
+        if is_allowed(stage) {
+            Ok(task.seq)
+        } else {
+            Err(Refusal::Stage { stage })
         }
     }
 }

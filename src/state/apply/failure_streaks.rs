@@ -157,7 +157,9 @@ impl State {
         let recovered = self.core.level >= Level::WORK_ITEMS && !deleted;
         self.edit_streak(entry, id, name, |streak| {
             if streak.count > 0 && !bugs::on(Bug::StreakNotReset) {
-                (streak.count, streak.deleted, streak.recovered) = (0, deleted, recovered);
+                streak.count = 0;
+                streak.deleted = deleted;
+                streak.recovered = recovered;
             }
         });
         let rules = self.memos.rules();
@@ -264,7 +266,8 @@ impl State {
             || active.rule.is_muted(entry.now);
         let mut has_reached = false;
         self.edit_streak(entry, id, name, |streak| {
-            (streak.count, streak.deleted) = (streak.count.saturating_add(1), false);
+            streak.count = streak.count.saturating_add(1);
+            streak.deleted = false;
             streak.last = failure.clone();
             has_reached = streak.count >= threshold;
             streak.recovered &= !has_reached;

@@ -120,10 +120,8 @@ impl State {
         let Some(record) = self.table.record(seq) else {
             return false;
         };
-        let (task, expiry) = (
-            &record.task,
-            record.extras.slot.and_then(|slot| slot.expiry),
-        );
+        let task = &record.task;
+        let expiry = record.extras.slot.and_then(|slot| slot.expiry);
         if expiry.is_none_or(|(_, at)| at > entry.now) || self.is_held_by_restore(&task.key.app) {
             return false;
         }

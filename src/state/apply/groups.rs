@@ -63,7 +63,8 @@ impl State {
             return;
         };
         counts.add(end);
-        let (seq, last) = (task.seq, counts.left() == 0);
+        let seq = task.seq;
+        let last = counts.left() == 0;
         let due = if last { entry.now } else { task.at };
         let row = NewRow {
             until: due,
@@ -74,7 +75,8 @@ impl State {
         self.table.edit(entry, seq, row, |task| {
             task.group = Some(counts);
             if last {
-                (task.due, task.at) = (due, due);
+                task.due = due;
+                task.at = due;
             }
         });
         // Only the last member makes the group task due early. Until then its due time is
@@ -137,7 +139,8 @@ impl State {
         let Some(task) = self.table.task(seq) else {
             return;
         };
-        let (until, counts) = (task.at, task.group);
+        let until = task.at;
+        let counts = task.group;
         let row = NewRow {
             until,
             error: Some("replaced".into()),

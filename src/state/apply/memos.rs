@@ -58,7 +58,8 @@ impl State {
             return existing.is_some() || counts.iter().sum::<usize>() < MEMOS_MAX;
         }
         let kind = MemoKind::of(name);
-        let (usage, limit) = (self.memos.usage(kind), kind.limit());
+        let usage = self.memos.usage(kind);
+        let limit = kind.limit();
         let growth = match existing {
             Some(memo) => text.len().saturating_sub(memo.text.len()),
             None if usage.count >= limit.count => return false,

@@ -245,9 +245,10 @@ impl State {
         changes: &mut Vec<Change>,
     ) -> Vec<Outcome> {
         self.core.stamp = self.core.stamp.max(batch.stamp);
-        let now = match bugs::on(Bug::OwnClock) {
-            true => Time(bugs::own_clock_ms(batch.now.0)),
-            false => batch.now,
+        let now = if bugs::on(Bug::OwnClock) {
+            Time(bugs::own_clock_ms(batch.now.0))
+        } else {
+            batch.now
         };
         let entry = EntryContext {
             index,
@@ -462,8 +463,13 @@ fn reopen(entry: EntryContext, task: &mut Task, work: &mut WorkItem, at: Time) {
         }
         let keeps_place = task.stage == Stage::Dead && !bugs::on(Bug::DeadLetterLosesPlace);
         work.place = keeps_place.then(|| work.place.unwrap_or(task.due));
-        (work.earlier_tries, work.uncounted_tries) = (0, 0);
-        (task.due, task.tries, task.error) = (at, 0, None);
+        work.earlier_tries = 0;
+        work.uncounted_tries = 0;
+        task.due = at;
+        task.tries = 0;
+        task.error = None;
     }
-    (task.at, task.finished, task.outcome) = (at, None, None);
+    task.at = at;
+    task.finished = None;
+    task.outcome = None;
 }

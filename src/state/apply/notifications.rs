@@ -90,8 +90,10 @@ impl State {
             return;
         }
         self.edit_status(entry, id, |status| {
-            (status.since, status.overflowed) = (entry.now, false);
-            (status.last_success, status.last_failure) = (None, None);
+            status.since = entry.now;
+            status.overflowed = false;
+            status.last_success = None;
+            status.last_failure = None;
         });
     }
 
@@ -145,10 +147,8 @@ impl State {
     }
 
     fn write_rule_state(&mut self, entry: EntryContext, name: String, value: &impl Serialize) {
-        let (version, text) = (
-            entry.index,
-            serde_json::to_string(value).unwrap_or_default().into(),
-        );
+        let version = entry.index;
+        let text = serde_json::to_string(value).unwrap_or_default().into();
         self.memos.insert(name.into(), Memo { version, text });
     }
 }

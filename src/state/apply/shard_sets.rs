@@ -16,11 +16,12 @@ impl State {
     pub(super) fn put_set(&mut self, event: MakeSet) -> Outcome {
         let name = &*event.name;
         if name == ShardSet::DEFAULT {
-            return match event.total == Some(self.shard_total()) {
-                true => set_outcome(self.default_set()),
-                false => Outcome::Refused(Refusal::DefaultSet {
+            return if event.total == Some(self.shard_total()) {
+                set_outcome(self.default_set())
+            } else {
+                Outcome::Refused(Refusal::DefaultSet {
                     held: self.shard_total(),
-                }),
+                })
             };
         }
         let Some(total) = event.total else {
@@ -46,7 +47,8 @@ impl State {
     ///
     /// A shard set is a partitioning of tasks for external consumers.
     pub(super) fn fill_sets(&mut self, entry: EntryContext, event: &FillSets) -> Outcome {
-        let (until, default) = (entry.now.plus(event.window), self.default_set());
+        let until = entry.now.plus(event.window);
+        let default = self.default_set();
         let all = event.name.is_none();
         if all || event.name.as_deref() == Some(ShardSet::DEFAULT) {
             self.core.sets.insert(default.name.clone(), default);
@@ -95,9 +97,10 @@ impl State {
 
     /// Returns the shard set (task partitioning for external consumers) called `name`.
     pub fn set(&self, name: &str) -> Option<ShardSet> {
-        match name == ShardSet::DEFAULT {
-            true => Some(self.default_set()),
-            false => self.core.sets.get(name).cloned(),
+        if name == ShardSet::DEFAULT {
+            Some(self.default_set())
+        } else {
+            self.core.sets.get(name).cloned()
         }
     }
 

@@ -101,15 +101,18 @@ impl State {
     ) -> Outcome {
         for seq in &lost {
             let at = self.restart_at(*seq, entry.now);
-            let (kind, by, flows) = (RowKind::Redispatched, cause.clone(), &self.table.flows);
+            let kind = RowKind::Redispatched;
+            let by = cause.clone();
+            let flows = &self.table.flows;
             let flow = self
                 .table
                 .current_flow(*seq)
                 .and_then(|id| flows.flows.get(&id));
             // A limited endpoint's attempts may have to wait for those that the old owner keeps.
-            match !flows.enabled || flow.is_some_and(|flow| !flow.descriptor.group.is_limited()) {
-                true => self.trigger_attempt(entry, *seq, kind, at, Some(by)),
-                false => self.wait_again(entry, *seq, kind, at, by),
+            if !flows.enabled || flow.is_some_and(|flow| !flow.descriptor.group.is_limited()) {
+                self.trigger_attempt(entry, *seq, kind, at, Some(by))
+            } else {
+                self.wait_again(entry, *seq, kind, at, by)
             }
         }
         Outcome::Counted {

@@ -26,12 +26,11 @@ impl State {
             return self.task_outcome(task.seq, false);
         }
         let stage = task.stage;
-        Outcome::Refused(
-            match stage.is_final() && self.core.level >= Level::DEFAULTS {
-                true => Refusal::Ended { stage },
-                false => Refusal::Content,
-            },
-        )
+        Outcome::Refused(if stage.is_final() && self.core.level >= Level::DEFAULTS {
+            Refusal::Ended { stage }
+        } else {
+            Refusal::Content
+        })
     }
 
     pub(super) fn has_same_content(&self, task: &Task, event: &Submit) -> bool {
@@ -219,9 +218,10 @@ impl State {
 
     pub(super) fn run_now(&mut self, entry: EntryContext, seq: Seq, by: By) {
         let flow = self.table.flow_when_due(seq);
-        match flow.is_none_or(|flow| self.has_credit(entry, seq, flow, entry.now)) {
-            true => self.trigger_attempt(entry, seq, RowKind::Run, entry.now, Some(by)),
-            false => self.wait_again(entry, seq, RowKind::Run, entry.now, by),
+        if flow.is_none_or(|flow| self.has_credit(entry, seq, flow, entry.now)) {
+            self.trigger_attempt(entry, seq, RowKind::Run, entry.now, Some(by))
+        } else {
+            self.wait_again(entry, seq, RowKind::Run, entry.now, by)
         }
     }
 
@@ -229,7 +229,9 @@ impl State {
         let Some(task) = self.table.find(&event.key) else {
             return self.record_early_completion(entry, event);
         };
-        let (seq, stage, current) = (task.seq, task.stage, task.fence.number());
+        let seq = task.seq;
+        let stage = task.stage;
+        let current = task.fence.number();
         // Detect a fencing token that is left over from an earlier task with the same key, which
         // this task replaced. This task has had no attempt yet, so it cannot have issued any
         // non-zero token itself.
@@ -314,9 +316,10 @@ impl State {
     /// Finds the task with `key` and checks the `if_match` precondition.
     pub(super) fn find_matching(&self, key: &Key, if_match: IfMatch) -> Result<&Task, Refusal> {
         let task = self.table.find(key).ok_or(Refusal::Unknown)?;
-        match if_match.is_some_and(|expected| expected != (task.seq, task.version)) {
-            true => Err(Refusal::Changed),
-            false => Ok(task),
+        if if_match.is_some_and(|expected| expected != (task.seq, task.version)) {
+            Err(Refusal::Changed)
+        } else {
+            Ok(task)
         }
     }
 
@@ -331,9 +334,10 @@ impl State {
         let decision = task.stage.decide(verb);
         Ok((
             task.seq,
-            match is_fetched(&task.spec) {
-                true => adjust_for_queue(decision, verb, task.stage),
-                false => decision,
+            if is_fetched(&task.spec) {
+                adjust_for_queue(decision, verb, task.stage)
+            } else {
+                decision
             },
         ))
     }
@@ -347,9 +351,10 @@ impl State {
         withdrawn_fence: Option<Fence>,
     ) -> Result<(), Refusal> {
         let stage = self.table.task(seq).map(|task| task.stage);
-        match withdrawn_fence.is_some() && stage != Some(Stage::Triggered) {
-            true => Err(Refusal::Moved),
-            false => Ok(()),
+        if withdrawn_fence.is_some() && stage != Some(Stage::Triggered) {
+            Err(Refusal::Moved)
+        } else {
+            Ok(())
         }
     }
 

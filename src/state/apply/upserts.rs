@@ -178,7 +178,8 @@ impl State {
         mut state: UpsertState,
         origin: Option<Origin>,
     ) {
-        let (row, due) = (upsert_row(&next, UpsertEffect::Replaced), next.due());
+        let row = upsert_row(&next, UpsertEffect::Replaced);
+        let due = next.due();
         let Successor {
             submit,
             pending_since,
@@ -192,9 +193,13 @@ impl State {
             // `edit` would resolve a deferred digest against the old spec.
             task.digest = Spec::resolve_digest(&submit.digest, &submit.spec);
             task.spec = submit.spec;
-            (task.stage, task.due, task.at) = (Stage::Scheduled, due, due);
+            task.stage = Stage::Scheduled;
+            task.due = due;
+            task.at = due;
             // The new content gets all of its attempts, and its `expires_at` applies.
-            (task.tries, task.error, task.ended) = (0, None, false);
+            task.tries = 0;
+            task.error = None;
+            task.ended = false;
         });
         state.pending_since = Some(pending_since);
         self.table.set_upsert_state(entry, seq, state, None, None);
@@ -267,7 +272,8 @@ impl State {
     /// event's handler, which still needs the finished tasks for its outcome.
     pub(super) fn start_successors(&mut self, entry: EntryContext) {
         for seq in std::mem::take(&mut self.superseded) {
-            let (task, successor) = (self.table.task(seq), self.table.successor(seq));
+            let task = self.table.task(seq);
+            let successor = self.table.successor(seq);
             if let Some((task, successor)) = task.cloned().zip(successor.cloned()) {
                 let since = Some(successor.pending_since);
                 let origin = self.table.work(seq).successor_origin;

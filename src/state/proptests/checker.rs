@@ -73,7 +73,8 @@ impl InvariantChecker {
             self.stages.insert(task.stage);
             let rows = state.task_with_history(&task.key).unwrap().unwrap().1;
             self.check_history(&rows, task);
-            let (task, purged) = (task.clone(), false);
+            let task = task.clone();
+            let purged = false;
             let seen = TaskHistory { task, rows, purged };
             self.histories.insert(seen.task.seq, seen);
         }
@@ -428,7 +429,9 @@ impl HistoryReplay {
         match (self.stage, row.kind) {
             (Stage::Dead, RowKind::Changed) => return,
             (Stage::Dead, RowKind::Run) if row.node == 0 && row.fence == self.fence => {
-                (self.stage, self.ended, self.waits_until) = (Stage::Scheduled, 0, row.until);
+                self.stage = Stage::Scheduled;
+                self.ended = 0;
+                self.waits_until = row.until;
                 return;
             }
             _ => {}

@@ -203,10 +203,8 @@ fn checkpoints_are_atomic_and_durable_under_power_cuts(format: StoreFormat) {
     let chains = test_config::power_cuts(CUTS).div_ceil(CUTS_PER_LOG);
     let run = |seed| {
         let script = steps().new_tree(&mut runner.lock().unwrap());
-        let (reference, mut stats) = (
-            ReferenceLog::of(script.unwrap().current()),
-            CutStats::default(),
-        );
+        let reference = ReferenceLog::of(script.unwrap().current());
+        let mut stats = CutStats::default();
         run_power_cuts((&reference, format), seed, CUTS_PER_LOG, false, &mut stats)?;
         total.lock().unwrap().add(&stats);
         Ok(())
@@ -232,7 +230,8 @@ fn power_cut_at_every_step_leaves_intact_checkpoint(format: StoreFormat) {
     let mut runner = TestRunner::deterministic();
     let logs = (0..8).map(|_| ReferenceLog::new(&mut runner));
     let reference = logs.max_by_key(|reference| reference.log.len()).unwrap();
-    let (first, second) = (reference.last() / 2, reference.last());
+    let first = reference.last() / 2;
+    let second = reference.last();
     for seed in 0..3 {
         let mut steps = 0;
         loop {
@@ -290,7 +289,8 @@ fn detects_data_loss_when_fsync_is_noop(format: StoreFormat) {
 fn full_disk_fails_checkpoint_and_keeps_previous(format: StoreFormat) {
     let mut runner = TestRunner::deterministic();
     let reference = ReferenceLog::new(&mut runner);
-    let (first, second) = (reference.last() / 3, reference.last() * 2 / 3);
+    let first = reference.last() / 3;
+    let second = reference.last() * 2 / 3;
     let mut rejected = 0;
     for free_pages in 0..40_u64 {
         let disk = SimDisk::new();
@@ -331,7 +331,8 @@ fn query_all(store: &RedbStore) -> Vec<Option<String>> {
     fn render<T: std::fmt::Debug>(found: Result<T, super::super::StoreFault>) -> Option<String> {
         found.ok().map(|found| format!("{found:?}"))
     }
-    let (end, all) = (Time(u64::MAX - 1), usize::MAX);
+    let end = Time(u64::MAX - 1);
+    let all = usize::MAX;
     let mut results = vec![
         render(store.checkpoint_meta()),
         render(store.open_tasks()),
@@ -383,7 +384,8 @@ fn flipped_bit_is_harmless_or_detected(format: StoreFormat) {
     drop((checkpoint, state));
     let intact = disk.bytes();
     let store = RedbStore::with_backend(SimDisk::from_bytes(intact.clone())).unwrap();
-    let (expected, checked) = (query_all(&store), store.verify());
+    let expected = query_all(&store);
+    let checked = store.verify();
     assert!(
         checked.tasks > 3 && checked.findings.is_empty(),
         "{checked:?}"
@@ -394,7 +396,8 @@ fn flipped_bit_is_harmless_or_detected(format: StoreFormat) {
     let data = |at: &usize| !matches!(intact[*at], 0 | 0xff);
     let written: Vec<usize> = (0..intact.len()).filter(data).collect();
     let mut rng = SplitMix64::new(2);
-    let (mut rejected, mut verified) = (0, 0);
+    let mut rejected = 0;
+    let mut verified = 0;
     for _ in 0..300 {
         let byte = written[rng.below(written.len() as u64) as usize];
         let bit = rng.below(8);

@@ -93,7 +93,8 @@ fn advance_horizon(state: &mut State, seed: u64, index: u64) {
     match pseudo_random(seed, index, 2) % 4 {
         0 => drop(state.load_ahead(until, usize::MAX).unwrap()),
         1 if state.has_flows() => {
-            let (now, max) = (until, 3);
+            let now = until;
+            let max = 3;
             drop(
                 state
                     .plan_trigger(TriggerLimits {
@@ -209,7 +210,8 @@ proptest! {
         // Compare the archived histories of purged tasks key by key. The state hash does not cover
         // them, and comparing two snapshots would miss a history that both omit.
         for key in generators::keys() {
-            let (actual, expected) = (late.histories(&key), reference.histories(&key));
+            let actual = late.histories(&key);
+            let expected = reference.histories(&key);
             prop_assert_eq!(actual.unwrap(), expected.unwrap(), "I-5: the history of {}", key);
         }
         prop_assert!(snapshot(&late) == bytes, "byte for byte");

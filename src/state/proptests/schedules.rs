@@ -153,10 +153,10 @@ impl ScheduleLogBuilder {
                     max_runs,
                     ..builders::every(period)
                 };
-                let definition = match self.state.level() >= Level::OPERATIONS && period % 200 == 0
-                {
-                    true => builders::with_options(definition, r#""max_runs_scope":"schedule""#),
-                    false => definition,
+                let definition = if self.state.level() >= Level::OPERATIONS && period % 200 == 0 {
+                    builders::with_options(definition, r#""max_runs_scope":"schedule""#)
+                } else {
+                    definition
                 };
                 builders::put(id, !exists, definition).into()
             }
@@ -188,9 +188,10 @@ impl ScheduleLogBuilder {
                     .filter_map(|id| self.state.planner_input(id).unwrap());
                 let stretches = agenda.map(|agenda| builders::planned_range(&agenda, horizon, max));
                 let event = builders::fire(self.now, stretches.collect());
-                let event = match observes {
-                    true => self.observed(event).into(),
-                    false => event.into(),
+                let event = if observes {
+                    self.observed(event).into()
+                } else {
+                    event.into()
                 };
                 self.stale = Some(event);
                 self.stale.clone()?
@@ -206,9 +207,10 @@ impl ScheduleLogBuilder {
                 let s = self.state.schedule(id).unwrap()?;
                 let run = s.running.get(usize::from(pick) % s.running.len().max(1))?;
                 let task = self.state.task_by_seq(run.seq).unwrap()?;
-                match ok {
-                    true => tests::done(&task).into(),
-                    false => tests::failed_with(&task, Verdict::Final).into(),
+                if ok {
+                    tests::done(&task).into()
+                } else {
+                    tests::failed_with(&task, Verdict::Final).into()
                 }
             }
             ScheduleOp::Trigger => tests::trigger(self.now, 100).into(),
@@ -277,7 +279,9 @@ impl ScheduleLogBuilder {
         };
         match event {
             LogEvent::PauseSchedule(e) if e.paused => {
-                let (id, from, until) = (id(&e.id), at, None);
+                let id = id(&e.id);
+                let from = at;
+                let until = None;
                 self.pauses.push(PauseInterval { id, from, until });
             }
             LogEvent::PauseSchedule(e) => end(&mut self.pauses, &e.id),

@@ -133,10 +133,8 @@ impl LogBuilder {
         if !self.state.has_flows() {
             return Some(flows::raise().into());
         }
-        let (origin, hook) = (
-            Endpoint::memo_name("shop", "origin"),
-            Endpoint::memo_name("shop", "hook"),
-        );
+        let origin = Endpoint::memo_name("shop", "origin");
+        let hook = Endpoint::memo_name("shop", "hook");
         let (name, text) = match kind {
             0 => (
                 &*origin,
@@ -233,10 +231,13 @@ impl LogBuilder {
                 ok,
                 variant,
             } => self.complete(n, ok, variant),
-            ScriptAction::Pause { key: n, paused } => match paused {
-                true => tests::pause(&key(n).app).into(),
-                false => tests::resume(&key(n).app).into(),
-            },
+            ScriptAction::Pause { key: n, paused } => {
+                if paused {
+                    tests::pause(&key(n).app).into()
+                } else {
+                    tests::resume(&key(n).app).into()
+                }
+            }
             ScriptAction::Set { kind, total } => {
                 let name = "eu".into();
                 match kind {
@@ -330,7 +331,8 @@ impl LogBuilder {
     }
 
     fn complete(&self, n: u8, ok: bool, variant: u8) -> LogEvent {
-        let (key, asked) = (key(n), self.withdrawn(n, variant));
+        let key = key(n);
+        let asked = self.withdrawn(n, variant);
         let fence = self
             .state
             .task(&key)

@@ -39,7 +39,8 @@ struct Node {
 impl Node {
     /// Applies `log`, writes a checkpoint in format `from`, and begins a rewrite.
     fn begin(from: StoreFormat, log: &[Vec<u8>]) -> Node {
-        let (disk, copy) = (SimDisk::new(), SimDisk::new());
+        let disk = SimDisk::new();
+        let copy = SimDisk::new();
         let mut state = State::new(Box::new(open(&disk, from)));
         replay(&mut state, log, |_, _| {});
         state.checkpoint_now(Vec::new()).unwrap();

@@ -63,12 +63,13 @@ impl State {
             return Ok(None);
         }
         let status = before.iter().fold(None, status_after);
-        Ok(status.map(
-            |(stage, at)| match stage.is_waiting() && (at, task.seq) <= span.watermark {
-                true => Stage::Triggered,
-                false => stage,
-            },
-        ))
+        Ok(status.map(|(stage, at)| {
+            if stage.is_waiting() && (at, task.seq) <= span.watermark {
+                Stage::Triggered
+            } else {
+                stage
+            }
+        }))
     }
 }
 

@@ -83,7 +83,8 @@ impl ForecastScan {
     /// sequence number if more may follow.
     fn count_layer(&mut self, layer: &Layer, after: Option<Seq>) -> Option<Seq> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let (mut last, mut examined) = (None, 0);
+        let mut last = None;
+        let mut examined = 0;
         for (seq, cell) in layer
             .deltas
             .range((from, Bound::Unbounded))
@@ -97,7 +98,8 @@ impl ForecastScan {
             {
                 self.add(at, 1);
             }
-            (last, examined) = (Some(*seq), examined + 1);
+            last = Some(*seq);
+            examined = examined + 1;
         }
         last.filter(|_| examined == BATCH_SIZE)
     }

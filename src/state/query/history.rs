@@ -107,7 +107,8 @@ fn for_each_archived<E: From<StoreFault>>(
 /// The store cannot be read; the node must stop.
 pub fn archive_cutoff(image: &dyn StoreImage, bytes_max: u64) -> StoreResult<Option<Time>> {
     let surplus = image.archive_size()?.bytes.saturating_sub(bytes_max);
-    let (mut freed, mut after) = (0, None);
+    let mut freed = 0;
+    let mut after = None;
     while freed < surplus {
         let batch = image.archived_sizes_after(after, READ_BATCH)?;
         if batch.is_empty() {

@@ -275,7 +275,8 @@ impl State {
     /// fencing token is stale.
     pub fn dispatch(&self, seq: Seq, fence: Fence) -> StoreResult<Option<Dispatch>> {
         let dispatch = self.read_record(seq, |record| {
-            let (task, work) = (&record.task, record.work());
+            let task = &record.task;
+            let work = record.work();
             let has_number = work.since > 0
                 || (self.table.has_work_items && seq.0 >= self.memos.purge_floor().first_seq);
             (task.fence == fence && task.stage.is_open()).then(|| Dispatch {
@@ -308,9 +309,12 @@ impl State {
         if seq.0 >= self.core.next_seq {
             return Ok(false);
         }
-        let finished = |Record { task, .. }: &Record| match task.fence == fence {
-            true => !task.stage.is_open(),
-            false => task.fence > fence,
+        let finished = |Record { task, .. }: &Record| {
+            if task.fence == fence {
+                !task.stage.is_open()
+            } else {
+                task.fence > fence
+            }
         };
         Ok(self.read_record(seq, finished)?.unwrap_or(true))
     }
@@ -439,9 +443,10 @@ impl State {
                 return Ok(listing.from.is_none());
             }
             page.examined += 1;
-            let found = match bugs::on(Bug::ListSkipsFar) {
-                true => self.table.reported(seq),
-                false => self.task_by_seq(seq)?,
+            let found = if bugs::on(Bug::ListSkipsFar) {
+                self.table.reported(seq)
+            } else {
+                self.task_by_seq(seq)?
             };
             if let Some(task) = found.filter(|task| filter.matches(task)) {
                 page.tasks.push(task);
@@ -455,9 +460,10 @@ impl State {
             return Ok(true);
         };
         // A cursor must not name a task of an application that is not selected.
-        let (from, cursor) = match filter.matches_app(&next) {
-            true => (Some(next.clone()), Some(next)),
-            false => (filter.next_app_after(&next), last_examined),
+        let (from, cursor) = if filter.matches_app(&next) {
+            (Some(next.clone()), Some(next))
+        } else {
+            (filter.next_app_after(&next), last_examined)
         };
         if from.is_some() && page.examined == PAGE_EXAMINED_MAX {
             page.next = cursor;

@@ -62,7 +62,8 @@ impl State {
     }
 
     pub(crate) fn planner_input_of(&self, s: &Schedule) -> Option<PlannerInput> {
-        let (has_startable, awaits_deletion) = (s.has_startable_occurrence(), s.awaits_deletion());
+        let has_startable = s.has_startable_occurrence();
+        let awaits_deletion = s.awaits_deletion();
         let (version, after, until) = match s.due_version() {
             Some((version, after)) => (version, after, version.until),
             None if has_startable || awaits_deletion => {

@@ -127,12 +127,13 @@ impl TimeWindowScan {
             self.examined_in_category = 0;
         }
         self.step = step;
-        self.after = match CATEGORIES
+        self.after = if CATEGORIES
             .get(step / SOURCES.len())
             .is_some_and(ScanCategory::is_by_finish_time)
         {
-            true => (self.from, Seq(0)),
-            false => (Time(0), Seq(0)),
+            (self.from, Seq(0))
+        } else {
+            (Time(0), Seq(0))
         };
     }
 
@@ -159,7 +160,8 @@ impl State {
         scan: &mut TimeWindowScan,
         each: &mut dyn FnMut(&TaskHistory),
     ) -> StoreResult<bool> {
-        let (category, source) = (scan.step / SOURCES.len(), scan.step % SOURCES.len());
+        let category = scan.step / SOURCES.len();
+        let source = scan.step % SOURCES.len();
         let Some(category) = CATEGORIES.get(category).copied() else {
             return Ok(true);
         };

@@ -123,9 +123,10 @@ impl<'a> TimelineScan<'a> {
 
     /// Returns the sort key for a position. Lower ranks come first.
     fn rank(&self, (at, seq): TimelinePosition) -> (u64, u64) {
-        match self.is_newest_first {
-            true => (!at.0, !seq.0),
-            false => (at.0, seq.0),
+        if self.is_newest_first {
+            (!at.0, !seq.0)
+        } else {
+            (at.0, seq.0)
         }
     }
 
@@ -181,7 +182,8 @@ impl<'a> TimelineScan<'a> {
         state: &State,
         after: Option<TimelinePosition>,
     ) -> StoreResult<Vec<TimelinePosition>> {
-        let (table, max) = (&state.table, STORE_BATCH_SIZE);
+        let table = &state.table;
+        let max = STORE_BATCH_SIZE;
         match RetentionClass::of(self.stage) {
             Some(class) if self.is_newest_first => table.store.finished_before(class, after, max),
             Some(class) => table.store.finished(class, after, self.until, max),

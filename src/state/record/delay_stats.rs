@@ -81,7 +81,8 @@ mod tests {
 
     #[test]
     fn counts_by_minute_and_delay_and_evicts_oldest() {
-        let (mut stats, now) = (DelayStats::default(), Time(10_000 * MINUTE_MS));
+        let mut stats = DelayStats::default();
+        let now = Time(10_000 * MINUTE_MS);
         for late in [0, 10, 11, 1_000, 3_600_000] {
             stats.record_start(Time(now.0 - late), now, now);
         }

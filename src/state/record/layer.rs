@@ -179,7 +179,8 @@ impl Layer {
         if bugs::on(Bug::LabelIndexForgotten) {
             return;
         }
-        let (old, new) = (labels(old_spec), labels(&task.spec));
+        let old = labels(old_spec);
+        let new = labels(&task.spec);
         for label in old.iter().filter(|label| !new.contains(label)) {
             self.labels.insert((*label, task.key.clone()), None);
         }

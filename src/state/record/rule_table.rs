@@ -47,7 +47,8 @@ impl RuleTable {
         let found = self.rules.get_key_value(app).into_iter();
         found.flat_map(|(app, rules)| {
             rules.iter().map(|(name, active)| {
-                let (app, name) = (app.clone(), name.clone());
+                let app = app.clone();
+                let name = name.clone();
                 (RuleId { app, name }, active)
             })
         })

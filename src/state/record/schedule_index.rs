@@ -152,7 +152,8 @@ impl Indexed {
 
     /// Returns the index entries for the fields that differ from `other`.
     pub(crate) fn rows_unlike(&self, other: &Indexed, id: &str) -> Vec<IndexRow> {
-        let (mut rows, id) = (Vec::new(), id.as_bytes());
+        let mut rows = Vec::new();
+        let id = id.as_bytes();
         if self.ready && !other.ready {
             rows.push((Section::Ready.key(&[id]), Vec::new()));
         }
@@ -161,7 +162,8 @@ impl Indexed {
             rows.push((key, vec![u8::from(due.allows_overlap)]));
         }
         if let Some((index, at)) = self.last_run.filter(|_| self.last_run != other.last_run) {
-            let (index, at) = ((!index).to_be_bytes(), (!at.0).to_be_bytes());
+            let index = (!index).to_be_bytes();
+            let at = (!at.0).to_be_bytes();
             rows.push((Section::LastRun.key(&[&index, &at, id]), Vec::new()));
         }
         if let Some(definition) = &self.definition

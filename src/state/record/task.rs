@@ -215,7 +215,8 @@ impl Record {
 
     /// Returns whether the task's successor replaces it if its triggered attempt can be recalled.
     pub(crate) fn is_superseded(&self) -> bool {
-        let (task, upsert) = (&self.task, self.extras.upsert.as_deref());
+        let task = &self.task;
+        let upsert = self.extras.upsert.as_deref();
         upsert.is_some_and(|state| state.successor.is_some() && state.pending_since.is_some())
             && task.stage == Stage::Triggered
             && task.tries == 0
@@ -224,9 +225,10 @@ impl Record {
 
     /// Returns the stage that queries and counts report.
     pub(crate) fn reported_stage(&self, watermark: Position) -> Stage {
-        match self.is_backlogged(watermark) {
-            true => Stage::Triggered,
-            false => self.task.stage,
+        if self.is_backlogged(watermark) {
+            Stage::Triggered
+        } else {
+            self.task.stage
         }
     }
 
@@ -234,7 +236,8 @@ impl Record {
     pub(crate) fn reported(&self, watermark: Position) -> Task {
         let mut task = self.task.clone();
         if self.is_backlogged(watermark) {
-            (task.stage, task.owner) = (Stage::Triggered, 0);
+            task.stage = Stage::Triggered;
+            task.owner = 0;
         }
         task
     }

@@ -54,9 +54,11 @@ impl WorkItem {
     /// in its key. `tries` is the task's number of counted attempts.
     pub fn revise(&mut self, entry: EntryContext, tries: u32) {
         if !bugs::on(Bug::EditKeepsWebhookId) {
-            (self.since, self.began) = (entry.index, entry.stamp);
+            self.since = entry.index;
+            self.began = entry.stamp;
         }
-        (self.earlier_tries, self.uncounted_tries) = (tries, 0);
+        self.earlier_tries = tries;
+        self.uncounted_tries = 0;
     }
 
     /// Returns the part of the `webhook-id` that tells a task's work items apart. It contains a time,

@@ -122,9 +122,10 @@ impl BackupEncoder {
 
 /// Encodes one block. Empty input gives the end marker, which has no body.
 fn encode_block(bytes: &[u8]) -> Vec<u8> {
-    let body = match bytes.is_empty() {
-        true => Vec::new(),
-        false => lz4_flex::compress_prepend_size(bytes),
+    let body = if bytes.is_empty() {
+        Vec::new()
+    } else {
+        lz4_flex::compress_prepend_size(bytes)
     };
     let mut block = Vec::with_capacity(BLOCK_HEADER_BYTES + body.len());
     block.extend((body.len() as u32).to_le_bytes());

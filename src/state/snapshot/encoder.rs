@@ -194,11 +194,11 @@ impl SnapshotEncoder {
         &mut self,
         after: Option<(Time, Seq)>,
     ) -> Result<SnapshotSection, SnapshotError> {
-        let batch = match bugs::on(Bug::SnapshotDropsHistory) {
-            true => Vec::new(),
-            false => self
-                .image
-                .unexpired_archived_after(self.history_floor, after, READ_BATCH)?,
+        let batch = if bugs::on(Bug::SnapshotDropsHistory) {
+            Vec::new()
+        } else {
+            self.image
+                .unexpired_archived_after(self.history_floor, after, READ_BATCH)?
         };
         let last = batch.last().map(|(past, _)| past.position());
         self.totals.archived += batch.len() as u64;

@@ -204,7 +204,8 @@ impl State {
             let Some(after) = page.next else { break };
             page = self.schedules_after(Some(&after), PAGE_SIZE)?;
         }
-        let (all, mut after) = (TaskFilter::default(), None);
+        let all = TaskFilter::default();
+        let mut after = None;
         loop {
             let mut listing = ListScan::new(&all, after.as_ref(), PAGE_SIZE);
             while !self.list_step(&mut listing)? {}

@@ -64,7 +64,8 @@ impl State {
         reader: &mut impl Read,
         store: Box<dyn Store>,
     ) -> Result<(State, Vec<u8>), SnapshotError> {
-        let (mut restoring, mut chunk) = (SnapshotRestorer::new(store), vec![0; 64 << 10]);
+        let mut restoring = SnapshotRestorer::new(store);
+        let mut chunk = vec![0; 64 << 10];
         loop {
             match reader.read(&mut chunk)? {
                 0 => return restoring.finish(),
@@ -127,7 +128,9 @@ impl SnapshotRestorer {
         };
         let number =
             |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
-        let (kind, length, sum) = (head[0], number(1) as usize, number(5));
+        let kind = head[0];
+        let length = number(1) as usize;
+        let sum = number(5);
         let length_max = match kind {
             HEADER => HEADER_FRAME_BYTES_MAX,
             _ => FRAME_BYTES_MAX,
@@ -145,9 +148,10 @@ impl SnapshotRestorer {
             .bytes
             .split_to(frame_end)
             .split_off(start + FRAME_HEADER_BYTES);
-        match checksum(kind, &body) == sum {
-            true => Ok(Some((kind, body))),
-            false => Err(corrupt("checksum mismatch")),
+        if checksum(kind, &body) == sum {
+            Ok(Some((kind, body)))
+        } else {
+            Err(corrupt("checksum mismatch"))
         }
     }
 
@@ -191,7 +195,8 @@ impl SnapshotRestorer {
     }
 
     fn flush(&mut self) -> Result<(), SnapshotError> {
-        let (layer, meta) = (std::mem::take(&mut self.layer), self.meta.as_ref());
+        let layer = std::mem::take(&mut self.layer);
+        let meta = self.meta.as_ref();
         self.buffered_bytes = 0;
         let meta = meta.ok_or_else(|| corrupt("the header is missing"))?;
         self.store.writer().write(&layer, meta)?;
@@ -248,9 +253,10 @@ impl SnapshotRestorer {
             (self.hash, &self.counts) == (meta.hash, &meta.counts)
                 && (!meta.indexes_schedules() || self.schedules == meta.schedules)
         };
-        match self.meta.as_ref().is_some_and(matches) {
-            true => Ok(()),
-            false => Err(corrupt("the records do not match the state hash")),
+        if self.meta.as_ref().is_some_and(matches) {
+            Ok(())
+        } else {
+            Err(corrupt("the records do not match the state hash"))
         }
     }
 }

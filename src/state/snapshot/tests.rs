@@ -125,7 +125,8 @@ fn restored_state_behaves_like_original() {
     let mut fx = sample_state();
     let mut restored = Fixture::new();
     restored.state = restore(&snapshot(&fx)).unwrap();
-    (restored.index, restored.now) = (fx.index, fx.now);
+    restored.index = fx.index;
+    restored.now = fx.now;
     restored.state.audit();
     for fx in [&mut fx, &mut restored] {
         fx.submit_at("early", 9_000);
@@ -152,7 +153,8 @@ fn rejects_snapshot_with_missing_records() {
     let fx = sample_state();
     let mut fewer = sample_state();
     fewer.apply(retire(99_000, 99_000, 10));
-    let (bytes, other) = (snapshot(&fx), snapshot(&fewer));
+    let bytes = snapshot(&fx);
+    let other = snapshot(&fewer);
     let [header, intact, marks, past, end] = frames(&bytes)[..] else {
         panic!("five frames")
     };

@@ -57,9 +57,10 @@ fn apply_changes<K: Ord + Clone, V: Clone>(
 impl MemoryTables {
     fn place(&mut self, seq: Seq, entry: IndexEntry, add: bool) {
         fn put<T: Ord>(set: &mut BTreeSet<T>, item: T, add: bool) {
-            match add {
-                true => set.insert(item),
-                false => set.remove(&item),
+            if add {
+                set.insert(item)
+            } else {
+                set.remove(&item)
             };
         }
         match (entry, add) {
@@ -285,7 +286,8 @@ impl Store for MemoryStore {
     }
 
     fn schedule_index(&self, from: &[u8], to: &[u8], max: usize) -> StoreResult<Vec<IndexRow>> {
-        let (rows, range) = (self.lock(), (Bound::Included(from), Bound::Included(to)));
+        let rows = self.lock();
+        let range = (Bound::Included(from), Bound::Included(to));
         let found = rows.schedule_index.range::<[u8], _>(range).take(max);
         Ok(found.map(|(k, v)| (k.clone(), v.clone())).collect())
     }

@@ -44,9 +44,10 @@ impl StoreFormat {
 
     /// Returns the newest format that every version which supports `level` can open.
     pub fn at_level(level: Level) -> StoreFormat {
-        match level >= Level::SCALE {
-            true => StoreFormat::SortedRuns,
-            false => StoreFormat::BTrees,
+        if level >= Level::SCALE {
+            StoreFormat::SortedRuns
+        } else {
+            StoreFormat::BTrees
         }
     }
 }

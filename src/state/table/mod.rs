@@ -357,10 +357,8 @@ impl Table {
         if let Some(record) = &mut delta.record {
             self.unindex(record);
             self.hash.remove(record.hash);
-            let (stage, spec) = (
-                record.reported_stage(self.flows.watermark),
-                record.task.spec.clone(),
-            );
+            let stage = record.reported_stage(self.flows.watermark);
+            let spec = record.task.spec.clone();
             if let Some(slot) = record
                 .extras
                 .slot

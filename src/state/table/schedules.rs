@@ -122,8 +122,10 @@ impl Table {
             }
             return Ok(());
         };
-        (self.schedules.stats, self.schedules.memory_index) = (stats, None);
-        let (from, to) = (Section::Deleted.key(&[]), Section::Deleted.key(&[&[0xff]]));
+        self.schedules.stats = stats;
+        self.schedules.memory_index = None;
+        let from = Section::Deleted.key(&[]);
+        let to = Section::Deleted.key(&[&[0xff]]);
         for (key, _) in self.store.schedule_index(&from, &to, usize::MAX)? {
             let id = indexed_id(&key);
             let missing = || StoreFault(format!("deleted schedule {id} is not in the store"));
@@ -229,7 +231,8 @@ impl Table {
 
     /// `old` comes from [`Table::take_schedule`], or is the default for a new schedule.
     pub(crate) fn insert_schedule(&mut self, schedule: Arc<Schedule>, old: Derived) {
-        let (id, indexed) = (schedule.id.clone(), self.schedules.indexed(&schedule));
+        let id = schedule.id.clone();
+        let indexed = self.schedules.indexed(&schedule);
         self.hash.add(schedule_hash(&schedule));
         let counts = ScheduleCounts::of(&schedule);
         self.schedules.stats.replace(&id, old.counts, counts);

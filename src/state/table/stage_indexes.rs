@@ -10,7 +10,8 @@ use crate::state::record::task::Record;
 
 impl Table {
     pub(super) fn count(&mut self, record: &Record, increment: bool) {
-        let (task, stage) = (&record.task, record.reported_stage(self.flows.watermark));
+        let task = &record.task;
+        let stage = record.reported_stage(self.flows.watermark);
         let row = match self.counts.get_mut(&task.key.app) {
             Some(row) => row,
             None => self.counts.entry(task.key.app.clone()).or_default(),
@@ -56,9 +57,10 @@ impl Table {
         } else if stage.is_waiting() && self.flows.enabled {
             self.flows.count_unassigned((at, seq), true);
         } else if stage.is_waiting() && !lost {
-            match self.is_within_horizon(at, seq) {
-                true => self.waiting.insert(at, seq),
-                false => drop(self.dirty.beyond_horizon.insert((at, seq))),
+            if self.is_within_horizon(at, seq) {
+                self.waiting.insert(at, seq)
+            } else {
+                self.dirty.beyond_horizon.insert((at, seq));
             }
         }
         self.index_open(record);
@@ -72,7 +74,8 @@ impl Table {
 
     /// Adds a task to the indexes that exist only in memory: deadlines and unfinished attempts.
     pub(crate) fn index_open(&mut self, record: &Record) {
-        let (task, slot) = (&record.task, record.extras.slot);
+        let task = &record.task;
+        let slot = record.extras.slot;
         if task.stage.is_open() || task.stage == Stage::Accepted {
             self.flows.count_open(task, slot, true);
         }
@@ -100,7 +103,9 @@ impl Table {
 
     pub(super) fn unindex(&mut self, record: &Record) {
         let task = &record.task;
-        let (stage, at, seq) = (task.stage, task.at, task.seq);
+        let stage = task.stage;
+        let at = task.at;
+        let seq = task.seq;
         if let Some(flow) = record.held_flow() {
             self.flows.set_holder(flow, None);
         }
@@ -116,9 +121,10 @@ impl Table {
         } else if stage.is_waiting() && self.flows.enabled {
             self.flows.count_unassigned((at, seq), false);
         } else if stage.is_waiting() {
-            match self.is_within_horizon(at, seq) {
-                true => self.waiting.invalidate(at, seq),
-                false => drop(self.dirty.beyond_horizon.remove(&(at, seq))),
+            if self.is_within_horizon(at, seq) {
+                self.waiting.invalidate(at, seq)
+            } else {
+                self.dirty.beyond_horizon.remove(&(at, seq));
             }
         }
         if has_deadline(stage) {

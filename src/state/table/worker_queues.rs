@@ -99,7 +99,9 @@ impl WorkerQueues {
             Some(queue) => queue,
             None => self.all.entry(ticket.queue.into()).or_default(),
         };
-        let (seq, fence, at) = (task.seq, task.fence, task.at);
+        let seq = task.seq;
+        let fence = task.fence;
+        let at = task.at;
         self.positions.insert((at, seq));
         let group_index = queue
             .fairness_groups
@@ -143,7 +145,8 @@ impl WorkerQueues {
         let Some(queue) = self.all.get_mut(ticket.queue) else {
             return;
         };
-        let (fairness_group, seq) = (fairness_group(task, ticket), task.seq);
+        let fairness_group = fairness_group(task, ticket);
+        let seq = task.seq;
         if let Some(group_index) = queue.fairness_groups.get_mut(&fairness_group) {
             match task.stage {
                 Stage::Running => {
@@ -166,7 +169,8 @@ impl WorkerQueues {
     }
 
     pub(crate) fn insert_revoked(&mut self, lease: RevokedLease) {
-        let (id, fairness_group) = (lease.id(), (lease.app, lease.key));
+        let id = lease.id();
+        let fairness_group = (lease.app, lease.key);
         let queue = self.all.entry(lease.queue).or_default();
         queue
             .fairness_groups
@@ -320,9 +324,10 @@ impl QueueIndex {
             if candidates.len() == max {
                 break;
             }
-            let left = match index.ready.is_empty() {
-                true => 0,
-                false => capacity(fairness_group, index.leased),
+            let left = if index.ready.is_empty() {
+                0
+            } else {
+                capacity(fairness_group, index.leased)
             };
             let due = index.ready.values().filter(|ready| eligible(ready));
             let mut due = due.take(left).peekable();

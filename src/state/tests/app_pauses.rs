@@ -53,7 +53,8 @@ fn paused_app_still_submits_triggers_and_cancels() {
 
 #[test]
 fn pause_is_hashed_and_survives_snapshot() {
-    let (mut paused, mut other) = (Fixture::new(), Fixture::new());
+    let mut paused = Fixture::new();
+    let mut other = Fixture::new();
     paused.apply(pause("shop"));
     other.apply(pause("bank"));
     assert_ne!(paused.state.hash(), other.state.hash());
@@ -70,7 +71,8 @@ fn paused_app_count_is_limited() {
     let mut fx = Fixture::new();
     for n in 0..PAUSED_APPS_MAX {
         let batch = pause(&format!("a{n}")).into();
-        let (stamp, now) = (Time(1), Time(1));
+        let stamp = Time(1);
+        let now = Time(1);
         let events = vec![batch];
         let batch = LogBatch { stamp, now, events };
         fx.index += 1;

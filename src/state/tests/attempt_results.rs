@@ -110,7 +110,8 @@ fn status_202_closes_attempt_and_awaits_completion() {
         assert_eq!(fx.apply(accepted(&task)), Outcome::Folded);
         let after = fx.task("a");
         assert_eq!((after.stage, after.at), (Stage::Accepted, Time(7_000)));
-        let (seq, fence) = (task.seq, task.fence);
+        let seq = task.seq;
+        let fence = task.fence;
         assert_eq!(fx.changes, [Change::Closed { seq, fence }]);
         let held = task.fence;
         assert_eq!(

@@ -67,7 +67,9 @@ fn rejects_cancel_of_unknown_or_changed_task() {
 fn cancel_of_triggered_task_requires_withdrawal() {
     let mut fx = Fixture::new();
     let task = fx.create_in_stage("a", Stage::Triggered);
-    let (seq, fence, owner) = (task.seq, task.fence, OWNER);
+    let seq = task.seq;
+    let fence = task.fence;
+    let owner = OWNER;
     let needs_withdrawal = Outcome::Refused(Refusal::Withdraw { seq, fence, owner });
     assert_eq!(
         fx.apply(cancel("a")),

@@ -29,15 +29,17 @@ fn success_finishes_any_unfinished_task() {
         let task = expect_task(fx.apply(event));
         assert_eq!((task.stage, &task.error), (Stage::Done, &None), "{stage}");
         assert_eq!(task.finished, Some(Time(fx.now)));
-        let (seq, fence) = (before.seq, before.fence);
+        let seq = before.seq;
+        let fence = before.fence;
         let closed: Vec<_> = fx
             .changes
             .iter()
             .filter(|c| matches!(c, Change::Closed { .. }))
             .collect();
-        match stage.is_open() {
-            true => assert_eq!(closed, [&Change::Closed { seq, fence }]),
-            false => assert!(closed.is_empty()),
+        if stage.is_open() {
+            assert_eq!(closed, [&Change::Closed { seq, fence }])
+        } else {
+            assert!(closed.is_empty())
         }
         assert_eq!(fx.trigger(9_999_000), counted(0, false));
     }
@@ -94,7 +96,8 @@ fn failure_of_the_last_attempt_closes_it_once() {
     let mut fx = Fixture::new();
     fx.submit_with_attempts("a", 2_000, 1);
     fx.trigger(2_000);
-    let (seq, fence) = (fx.task("a").seq, fx.fence("a"));
+    let seq = fx.task("a").seq;
+    let fence = fx.fence("a");
     fx.apply(after_withdrawal(fence, complete_failed("a")));
     let stage = Stage::Dead;
     assert_eq!(
@@ -115,7 +118,9 @@ fn completing_triggered_task_requires_withdrawal_or_fence() {
     for event in [complete("a"), complete_failed("a")] {
         let mut fx = Fixture::new();
         let task = fx.create_in_stage("a", Stage::Triggered);
-        let (seq, fence, owner) = (task.seq, task.fence, task.owner);
+        let seq = task.seq;
+        let fence = task.fence;
+        let owner = task.owner;
         let needs_withdrawal = Outcome::Refused(Refusal::Withdraw { seq, fence, owner });
         assert_eq!(fx.apply(event.clone()), needs_withdrawal);
         assert_eq!(fx.task("a"), task);

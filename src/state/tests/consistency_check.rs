@@ -37,7 +37,8 @@ impl Fixture {
     /// Applies an event without the invariant check, which the injected fault would fail.
     fn apply_unchecked(&mut self, event: impl Into<LogEvent>) -> Outcome {
         self.index += 1;
-        let (stamp, now) = (Time(self.now), Time(self.now));
+        let stamp = Time(self.now);
+        let now = Time(self.now);
         let events = vec![event.into()];
         let batch = LogBatch { stamp, now, events };
         self.state.prepare(&batch).unwrap();

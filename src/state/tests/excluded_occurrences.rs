@@ -12,7 +12,8 @@ impl Fixture {
     /// version.
     fn write_calendar(&mut self, text: &str) -> u64 {
         let if_version = self.state.memo(MEMO).map_or(0, |memo| memo.version);
-        let (name, text) = (MEMO.into(), Some(text.into()));
+        let name = MEMO.into();
+        let text = Some(text.into());
         self.apply(KeepMemo {
             name,
             if_version,

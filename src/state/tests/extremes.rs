@@ -27,7 +27,8 @@ fn truncated_history_survives_checkpoints_and_a_snapshot() {
             let store = RedbStore::with_backend(SimDisk::new()).unwrap();
             Box::new(store.with_first_format(format))
         };
-        let (mut in_memory, mut on_disk) = (Fixture::new(), Fixture::new());
+        let mut in_memory = Fixture::new();
+        let mut on_disk = Fixture::new();
         on_disk.state = State::new(disk());
         in_memory.submit_at("a", 9_000);
         on_disk.submit_at("a", 9_000);
@@ -79,7 +80,8 @@ fn exhausted_prefetch_budget_misses_no_task() {
             }
         }
     };
-    let (mut ahead, mut without) = (new_fixture(), new_fixture());
+    let mut ahead = new_fixture();
+    let mut without = new_fixture();
     assert_eq!(load(&mut ahead.state, usize::MAX), 2);
     assert_eq!(load(&mut without.state, 0), 0);
     for fx in [&mut ahead, &mut without] {
@@ -108,13 +110,15 @@ fn burst_triggers_in_order_with_bounded_memory() {
     let queue_bytes = |fx: &Fixture| fx.state.table.waiting.memory();
     let max_bytes = budget + 16 * 1_024;
     assert!(queue_bytes(&fx) > baseline);
-    let (mut taken, mut all) = (Vec::new(), false);
+    let mut taken = Vec::new();
+    let mut all = false;
     while !all {
         let size = queue_bytes(&fx);
         assert!(size < max_bytes, "{size} B, after {}", taken.len());
         // Apply the events directly to the state. Going through the fixture would check all
         // invariants after each entry, which reads every task.
-        let (stamp, now) = (Time(660_000), Time(660_000));
+        let stamp = Time(660_000);
+        let now = Time(660_000);
         let events = vec![trigger(660_000, PER_TRIGGER).into()];
         let batch = LogBatch { stamp, now, events };
         fx.index += 1;

@@ -45,7 +45,8 @@ fn kinds_share_one_limit_below_level_10() {
 #[test]
 fn each_kind_has_its_own_size_limit() {
     let mut fx = fixture();
-    let (kind, large) = (MemoKind::Bridge, "x".repeat(MEMO_BYTES_MAX));
+    let kind = MemoKind::Bridge;
+    let large = "x".repeat(MEMO_BYTES_MAX);
     let fitting = kind.limit().bytes / MEMO_BYTES_MAX - 1;
     assert_eq!(fill(&mut fx, kind, 100, &large), fitting);
     assert_eq!(fx.apply(write(&fx, kind, 99, Some(""))), Outcome::Folded);
@@ -56,7 +57,8 @@ fn each_kind_has_its_own_size_limit() {
 #[test]
 fn entries_over_the_limit_before_the_upgrade_can_change_but_not_grow() {
     let mut fx = Fixture::new();
-    let (kind, large) = (MemoKind::Bridge, "x".repeat(MEMO_BYTES_MAX - 1));
+    let kind = MemoKind::Bridge;
+    let large = "x".repeat(MEMO_BYTES_MAX - 1);
     assert_eq!(fill(&mut fx, kind, 40, &large), 40);
     let level = Level::FLOWS;
     fx.apply(Raise { level });
@@ -67,7 +69,8 @@ fn entries_over_the_limit_before_the_upgrade_can_change_but_not_grow() {
 #[test]
 fn derived_data_matches_a_rebuild() {
     let mut fx = fixture();
-    let (ci, ops) = (Some(r#"{"name":"ci"}"#), Some(r#"{"name":"ops"}"#));
+    let ci = Some(r#"{"name":"ci"}"#);
+    let ops = Some(r#"{"name":"ops"}"#);
     for (number, text, named_ci) in [(0, ci, 1), (1, ci, 2), (0, ops, 1), (1, None, 0)] {
         let before = fx.state.memos.hash();
         fx.apply(write(&fx, MemoKind::Token, number, text));
@@ -85,10 +88,8 @@ fn state_hash_covers_entries_and_survives_a_snapshot() {
         fx.state
     });
     assert_ne!(states[0].hash(), states[1].hash());
-    let (bytes, store) = (
-        states[0].snapshot_now(b""),
-        Box::new(MemoryStore::default()),
-    );
+    let bytes = states[0].snapshot_now(b"");
+    let store = Box::new(MemoryStore::default());
     let (restored, _) = State::restore(&mut &bytes[..], store).unwrap();
     assert_eq!(restored.hash(), states[0].hash());
 }

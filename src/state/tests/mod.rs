@@ -80,7 +80,8 @@ impl Fixture {
 
     pub(super) fn apply_batch(&mut self, events: Vec<LogEvent>) -> Vec<Outcome> {
         self.index += 1;
-        let (stamp, now) = (Time(self.now), Time(self.now));
+        let stamp = Time(self.now);
+        let now = Time(self.now);
         let batch = LogBatch { stamp, now, events };
         self.changes.clear();
         self.state.prepare(&batch).unwrap();

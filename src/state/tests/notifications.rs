@@ -34,7 +34,8 @@ impl Fixture {
     }
 
     fn set_rule(&mut self, text: Option<&str>) {
-        let (name, if_version) = (id().rule_memo().into(), self.rule().version);
+        let name = id().rule_memo().into();
+        let if_version = self.rule().version;
         let written = self.apply(KeepMemo {
             name,
             if_version,
@@ -52,9 +53,10 @@ impl Fixture {
     }
 
     fn end_attempt(&mut self, task: &Task, succeeds: bool) {
-        match succeeds {
-            true => self.apply(done(task)),
-            false => self.apply(failed_with(task, Verdict::Final)),
+        if succeeds {
+            self.apply(done(task))
+        } else {
+            self.apply(failed_with(task, Verdict::Final))
         };
     }
 
@@ -64,7 +66,8 @@ impl Fixture {
     }
 
     fn end_new_run(&mut self, name: &str, succeeds: bool) -> Task {
-        let (schedule, tag) = (format!("shop.{name}"), self.index.to_string());
+        let schedule = format!("shop.{name}");
+        let tag = self.index.to_string();
         self.apply(put(&schedule, true, every(60_000)));
         self.apply(run_now(&schedule, &tag, &[]));
         self.state.checkpoint_and_evict(|_| true);

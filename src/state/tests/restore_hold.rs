@@ -13,7 +13,8 @@ impl Fixture {
     /// new cluster. Returns the work that the restore left paused.
     pub(super) fn restore_after(&mut self, age: u64) -> HeldWork {
         self.now = self.state.stamp().0 + age;
-        let (by, reason) = (State::RESTORE_ACTOR.into(), "drill".into());
+        let by = State::RESTORE_ACTOR.into();
+        let reason = "drill".into();
         let report =
             self.state
                 .restore_as_new_cluster((FIRST_NODE, 1), &by, &reason, Time(self.now));
@@ -96,10 +97,8 @@ fn pause_after_resume_is_an_ordinary_pause() {
 
 #[test]
 fn later_restores_have_higher_fences_and_indexes() {
-    let (mut fence, mut index) = (
-        golden_state().task(&key("ready")).unwrap().unwrap().fence,
-        0,
-    );
+    let mut fence = golden_state().task(&key("ready")).unwrap().unwrap().fence;
+    let mut index = 0;
     for age in [
         0,
         1_000,
@@ -113,7 +112,8 @@ fn later_restores_have_higher_fences_and_indexes() {
         for boot in 2..20 {
             fx.apply(assign_all(OWNER, boot));
         }
-        (fence, index) = (fx.submit_at("new", 0).fence, fx.index);
+        fence = fx.submit_at("new", 0).fence;
+        index = fx.index;
         assert!(fence.number() < 1 << 53, "exact as a JSON number");
     }
 }
@@ -138,7 +138,8 @@ fn overdue_is_judged_by_the_next_attempt() {
 
 #[test]
 fn nodes_of_the_old_cluster_keep_no_shard_or_attempt() {
-    let (mut fx, stages) = (Fixture::new(), [Stage::Triggered, Stage::Running]);
+    let mut fx = Fixture::new();
+    let stages = [Stage::Triggered, Stage::Running];
     for stage in stages {
         fx.create_in_stage(stage.name(), stage);
     }

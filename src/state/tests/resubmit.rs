@@ -121,14 +121,16 @@ fn equivalent_submit_matches_task_from_older_level() {
 
 #[test]
 fn replaces_only_finished_tasks() {
-    let (mut fx, when) = (Fixture::at_defaults_level(), When::At(Time(9_000)));
+    let mut fx = Fixture::at_defaults_level();
+    let when = When::At(Time(9_000));
     for stage in Stage::ALL {
         let id = stage.name();
         let previous = fx.create_in_stage(id, stage);
         let plain = fx.apply(submit_with_defaults(id, when, &spec()));
-        let rejection = match stage.is_final() {
-            true => Refusal::Ended { stage },
-            false => Refusal::Content,
+        let rejection = if stage.is_final() {
+            Refusal::Ended { stage }
+        } else {
+            Refusal::Content
         };
         assert_eq!(plain, Outcome::Refused(rejection.clone()), "{stage}");
         let expires = Spec {
@@ -165,7 +167,8 @@ fn replaces_only_finished_tasks() {
         ));
     }
     fx.trigger(9_000);
-    let (task, fence) = (fx.task("done"), fx.fence("done"));
+    let task = fx.task("done");
+    let fence = fx.fence("done");
     assert!(fence.number() > late.fence.number() && fence.attempt == 2);
     let dispatch = |fx: &Fixture| fx.state.dispatch(task.seq, fx.fence("done"));
     assert!(dispatch(&fx).unwrap().unwrap().may_expire);

@@ -92,7 +92,8 @@ fn retry_after_is_a_minimum() {
 #[test]
 fn zero_backoff_triggers_immediately() {
     let mut fx = triggered(policy(3, Backoff::Fixed(Span(0))));
-    let (seq, fence) = (fx.task("a").seq, fx.fence("a"));
+    let seq = fx.task("a").seq;
+    let fence = fx.fence("a");
     fx.apply(failed(&fx.task("a")));
     assert_eq!(fx.stage("a"), Stage::Triggered);
     assert_eq!(fx.changes[0], Change::Closed { seq, fence });

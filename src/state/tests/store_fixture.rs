@@ -26,7 +26,8 @@ pub(crate) fn submit(n: u64) -> LogEvent {
         placement: None,
         next: Default::default(),
     };
-    let (spec, when) = (spec.encode(), When::At(Time(10_000_000 + n)));
+    let spec = spec.encode();
+    let when = When::At(Time(10_000_000 + n));
     LogEvent::from(Submit {
         key: Key::new("shop", &format!("order-{n}")).unwrap(),
         when,
@@ -59,7 +60,8 @@ pub(crate) fn store(format: StoreFormat) -> (tempfile::TempDir, std::path::PathB
         history_up_to: Time(0),
         max: 10,
     });
-    let (first, rest) = (vec![submit(300)], (0..300).map(submit).collect());
+    let first = vec![submit(300)];
+    let rest = (0..300).map(submit).collect();
     let events = [
         first,
         vec![cancel("order-300"), retire],
@@ -67,7 +69,8 @@ pub(crate) fn store(format: StoreFormat) -> (tempfile::TempDir, std::path::PathB
         vec![cancel("order-7")],
     ];
     for (index, events) in (1..).zip(events) {
-        let (stamp, now) = (Time(1_000), Time(1_000));
+        let stamp = Time(1_000);
+        let now = Time(1_000);
         let batch = LogBatch { stamp, now, events };
         state.prepare(&batch).unwrap();
         state.apply(index, batch, &mut changes);

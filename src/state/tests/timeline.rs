@@ -6,7 +6,8 @@ use super::*;
 /// Pages through the time-ordered list of the tasks that match `filter`, and returns each task's
 /// (time, sequence number).
 fn listed(fx: &Fixture, filter: &TaskFilter, until: u64, limit: usize) -> Vec<(u64, u64)> {
-    let (mut seen, mut cursor) = (Vec::new(), None);
+    let mut seen = Vec::new();
+    let mut cursor = None;
     loop {
         let mut page = TimelineScan::new(filter, cursor, Time(until), limit).unwrap();
         while !fx.state.timeline_step(&mut page).unwrap() {}
@@ -83,10 +84,8 @@ fn compare(fx: &Fixture, step: &str) {
                 ..TaskFilter::default()
             };
             for limit in [1, 2, 100] {
-                let (found, wanted) = (
-                    listed(fx, &filter, until, limit),
-                    expected(fx, &filter, until),
-                );
+                let found = listed(fx, &filter, until, limit);
+                let wanted = expected(fx, &filter, until);
                 assert_eq!(found, wanted, "{step}: {stage:?} {app:?} {until} {limit}");
             }
         }

@@ -118,7 +118,8 @@ fn running_attempt_is_retried_after_deadline() {
         Stage::Running,
         "only `now` passes a deadline, never `until`"
     );
-    let (seq, fence) = (fx.task("a").seq, fx.fence("a"));
+    let seq = fx.task("a").seq;
+    let fence = fx.fence("a");
     assert_eq!(fx.at(42_000).apply(trigger(42_000, 10)), counted(1, false));
     assert_eq!(fx.changes[0], Change::Closed { seq, fence });
     let task = fx.task("a");
@@ -144,7 +145,8 @@ fn timeout_of_last_attempt_dead_letters_task() {
     fx.submit_with_attempts("a", 2_000, 1);
     fx.trigger(2_000);
     fx.apply(started(&fx.task("a")));
-    let (seq, fence) = (fx.task("a").seq, fx.fence("a"));
+    let seq = fx.task("a").seq;
+    let fence = fx.fence("a");
     fx.trigger(42_000);
     let stage = Stage::Dead;
     assert_eq!(

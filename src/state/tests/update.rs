@@ -117,7 +117,8 @@ fn if_match_rejects_concurrent_change() {
 fn withdrawn_task_can_be_rescheduled() {
     let mut fx = Fixture::new();
     let task = fx.create_in_stage("a", Stage::Triggered);
-    let (seq, fence) = (task.seq, task.fence);
+    let seq = task.seq;
+    let fence = task.fence;
     assert!(matches!(
         fx.apply(change_due("a", 9_000)),
         Outcome::Refused(Refusal::Withdraw { owner: OWNER, .. })

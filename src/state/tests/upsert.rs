@@ -186,7 +186,9 @@ fn always_replaces_a_task_that_is_ready_for_a_worker() {
 fn new_content_does_not_inherit_progress() {
     let mut fx = fixture();
     let task = expect_task(fx.apply(always(&queued(1), 0)));
-    let (seq, fence, progress) = (task.seq, task.fence, "400".into());
+    let seq = task.seq;
+    let fence = task.fence;
+    let progress = "400".into();
     fx.apply(lease(&task));
     fx.apply(Progress {
         seq,
@@ -290,7 +292,8 @@ fn always_rejects_unfinished_groups_and_members() {
         next: Next::default().grouped(part_of.map(Into::into), waits_for),
         ..version(1)
     };
-    let (group, member) = (grouped(None, Some(2)), grouped(Some("g"), None));
+    let group = grouped(None, Some(2));
+    let member = grouped(Some("g"), None);
     let refused = Outcome::Refused(Refusal::Content);
     for spec in [&group, &member] {
         let mut fx = fixture();

@@ -255,7 +255,8 @@ fn successor_is_hashed_and_survives_a_snapshot() {
     other.apply(always(&version(3), 5_000));
     assert_ne!(fx.state.hash(), other.state.hash());
 
-    let (bytes, hash) = (fx.state.snapshot_now(b""), fx.state.hash());
+    let bytes = fx.state.snapshot_now(b"");
+    let hash = fx.state.hash();
     let store = Box::new(MemoryStore::default());
     fx.state = State::restore(&mut &bytes[..], store).unwrap().0;
     assert_eq!(fx.state.hash(), hash);

@@ -39,7 +39,8 @@ pub fn check(destination: &mut dyn Destination) {
             destination.sink_settings()
         )
     };
-    let (first, both) = (sink("shop"), sink("shop") + &sink("bank"));
+    let first = sink("shop");
+    let both = sink("shop") + &sink("bank");
     for verb in ["create", "check"] {
         let output = bridge_command(verb, &both);
         assert_eq!(output.code, Some(0), "{}{}", output.stdout, output.stderr);

@@ -141,7 +141,8 @@ impl Run<'_> {
         ];
         // A member is rejected if it arrives before its group.
         for n in 0..60 {
-            let (mut group, mut member) = (self.task(n.into()), self.task(n.into()));
+            let mut group = self.task(n.into());
+            let mut member = self.task(n.into());
             (group["id"], group["waits_for"], member["part_of"]) =
                 (format!("g{n}").into(), 1.into(), format!("g{n}").into());
             values.extend([group, member].map(|task| task.to_string().into_bytes()));

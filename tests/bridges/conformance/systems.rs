@@ -177,7 +177,8 @@ impl Origin for RedisServer {
     }
 
     fn write(&mut self, values: &[Vec<u8>]) {
-        let (mut redis, mut all) = (connect(&self.server), redis::pipe());
+        let mut redis = connect(&self.server);
+        let mut all = redis::pipe();
         for value in values {
             match self.kind {
                 RedisKind::List => all.lpush(NAME, value),
@@ -310,14 +311,17 @@ impl Origin for Outbox {
                 ))
                 .unwrap_or_default()
         });
-        let decode = |(value, reason): (String, String)| match reason.contains("base64") {
-            true => (
-                base64::engine::general_purpose::STANDARD
-                    .decode(value)
-                    .unwrap(),
-                reason,
-            ),
-            false => (value.into_bytes(), reason),
+        let decode = |(value, reason): (String, String)| {
+            if reason.contains("base64") {
+                (
+                    base64::engine::general_purpose::STANDARD
+                        .decode(value)
+                        .unwrap(),
+                    reason,
+                )
+            } else {
+                (value.into_bytes(), reason)
+            }
         };
         values.into_iter().zip(reasons).map(decode).collect()
     }

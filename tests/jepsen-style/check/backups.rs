@@ -43,7 +43,8 @@ fn check_acknowledged_writes(
     tasks: &BTreeMap<TaskKey, TaskVersion>,
     findings: &mut Findings,
 ) {
-    let (index, sent_us) = (number(&restore["index"]), number(&restore["sent"]));
+    let index = number(&restore["index"]);
+    let sent_us = number(&restore["sent"]);
     for op in run
         .ops
         .iter()
@@ -71,7 +72,8 @@ fn compare_with_log(
     let index = number(&restore["index"]);
     let keys: BTreeSet<&TaskKey> = replayed.model.versions.keys().chain(tasks.keys()).collect();
     for key in keys {
-        let (logged, restored) = (replayed.model.version_at(key, index), tasks.get(key));
+        let logged = replayed.model.version_at(key, index);
+        let restored = tasks.get(key);
         let matches = match (logged, restored) {
             (Some(logged), Some(restored)) if restored.index > index => {
                 // The task changed after the restore. Some changes are expected: the new cluster
@@ -126,7 +128,8 @@ struct SchedulePause {
 fn pause_of_run(restore: &Value, (app, id): &TaskKey) -> Option<SchedulePause> {
     let (name, rest) = id.split_once(':')?;
     let planned_ms: i64 = rest.rsplit(':').next()?.parse().ok()?;
-    let (mut schedules, wanted) = (items(&restore["schedules"]).iter(), format!("{app}.{name}"));
+    let mut schedules = items(&restore["schedules"]).iter();
+    let wanted = format!("{app}.{name}");
     let pause = &schedules.find(|schedule| schedule["id"] == wanted)?["paused"];
     let since: jiff::Timestamp = pause["since"].as_str()?.parse().ok()?;
     Some(SchedulePause {
@@ -152,7 +155,8 @@ fn is_superseded_run(
     let Some((name, _)) = id.split_once(':') else {
         return false;
     };
-    let (wanted, prefix) = (format!("{app}.{name}"), format!("{name}:"));
+    let wanted = format!("{app}.{name}");
+    let prefix = format!("{name}:");
     let cancels = |s: &Value| s["id"] == wanted && s["overlap"] == "cancel_running";
     let is_successor = |(key, later): (&TaskKey, &TaskVersion)| {
         (&key.0 == app && key.1.starts_with(&prefix))

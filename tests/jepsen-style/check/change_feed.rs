@@ -37,7 +37,8 @@ pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
         merge(page, &mut events, &mut findings);
     }
     for page in run.records("feed") {
-        let ((from, to), node) = (range(page), &page["node"]);
+        let (from, to) = range(page);
+        let node = &page["node"];
         let known = events.range((Excluded(from), Included(to.max(from))));
         findings.check(known.count() <= items(&page["events"]).len(), || {
             format!("I-40: gap: node {node} omitted events between {from:?} and {to:?}")
@@ -69,7 +70,8 @@ pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
 
 /// Checks the order of the events in one feed response, and merges them into `events`.
 fn merge<'a>(page: &'a Value, events: &mut Events<'a>, findings: &mut Findings) {
-    let ((mut last, to), node) = (range(page), &page["node"]);
+    let (mut last, to) = range(page);
+    let node = &page["node"];
     for event in items(&page["events"]) {
         let at = position(&event["sequence"]);
         let expected = if at.0 == last.0 { last.1 + 1 } else { 1 };
@@ -96,7 +98,8 @@ fn compare_with_log(
 ) {
     let mut reported = BTreeSet::new();
     for ((index, _), event) in events.iter().filter(|(_, e)| e["stage"].is_string()) {
-        let (task, stage) = (task_key(event), text(&event["stage"]));
+        let task = task_key(event);
+        let stage = text(&event["stage"]);
         // Some events, such as progress reports, do not change the task, so its stage before this
         // log entry is valid too.
         let before = replayed.model.version_at(&task, index.saturating_sub(1));
@@ -110,7 +113,8 @@ fn compare_with_log(
     let covered = covered(run);
     for (task, versions) in &replayed.model.versions {
         for version in versions {
-            let (index, stage) = (version.index, version.stage.as_str());
+            let index = version.index;
+            let stage = version.stage.as_str();
             if covered
                 .iter()
                 .any(|(from, to)| *from <= (index, 0) && index < to.0)

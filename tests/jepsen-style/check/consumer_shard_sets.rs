@@ -82,9 +82,10 @@ mod tests {
         for shard in [json!(0), json!(1), third] {
             let now = 4_200 + b.log.len() as u64;
             let index = b.log("popshard", now, json!({ "name": "s" }));
-            let tasks = match shard == json!(0) {
-                true => json!([{ "app": "app", "id": task }]),
-                false => json!([]),
+            let tasks = if shard == json!(0) {
+                json!([{ "app": "app", "id": task }])
+            } else {
+                json!([])
             };
             let response = json!({
                 "status": 200, "decided": index, "total": 2, "shard": shard, "tasks": tasks

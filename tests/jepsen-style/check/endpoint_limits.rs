@@ -20,7 +20,8 @@ pub fn check(run: &RecordedRun, replayed: &ReplayedLog, clock: Clock) -> Verdict
         Clock::Simulated => 0,
     };
     for endpoint in run.records("endpoint") {
-        let (name, settings) = (text(&endpoint["name"]), &endpoint["settings"]);
+        let name = text(&endpoint["name"]);
+        let settings = &endpoint["settings"];
         let is_own = |d: &&Delivery| d.key.0 == APP && d.key.1.starts_with(name);
         let mut deliveries: Vec<&Delivery> = run.sink.iter().filter(is_own).collect();
         deliveries.sort_by_key(|delivery| delivery.t_us);

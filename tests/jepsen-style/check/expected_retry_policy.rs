@@ -65,9 +65,10 @@ impl TaskPolicy {
             backoff: retry["backoff"].clone(),
             jitter_milli: retry["jitter_milli"].as_u64().unwrap_or(100),
             max_age: duration_ms(&retry["max_age"]),
-            timeout: match queue_target.is_object() {
-                true => duration_ms(&queue_target["timeout"]).unwrap_or(3_600_000),
-                false => duration_ms(&spec["target"]["http"]["timeout"]).unwrap_or(10_000),
+            timeout: if queue_target.is_object() {
+                duration_ms(&queue_target["timeout"]).unwrap_or(3_600_000)
+            } else {
+                duration_ms(&spec["target"]["http"]["timeout"]).unwrap_or(10_000)
             },
             accept_timeout: duration_ms(&spec["accept_timeout"]).unwrap_or(3_600_000),
             expires_at: timestamp_ms(&spec["expires_at"]),
@@ -90,15 +91,16 @@ impl TaskPolicy {
             let sum = field("linear", "first").saturating_add(step);
             return sum.min(field("linear", "max"));
         }
-        let (first, factor_milli, max) = match self.backoff["exponential"].is_object() {
-            true => (
+        let (first, factor_milli, max) = if self.backoff["exponential"].is_object() {
+            (
                 field("exponential", "first"),
                 self.backoff["exponential"]["factor_milli"]
                     .as_u64()
                     .unwrap_or(2_000),
                 field("exponential", "max"),
-            ),
-            false => (1_000, 2_000, 600_000),
+            )
+        } else {
+            (1_000, 2_000, 600_000)
         };
         let mut delay = first;
         // The loop ends as soon as the delay has reached its maximum or stopped growing.

@@ -104,9 +104,10 @@ fn from_listing(run: &RecordedRun, listing: &Op) -> FinalState {
             continue;
         };
         let completed_externally = completed.contains(&key) || apps.contains(key.0.as_str());
-        let expected_delivery = match version.stage == "done" && !completed_externally {
-            true => ExpectedDelivery::Any,
-            false => ExpectedDelivery::NotRequired,
+        let expected_delivery = if version.stage == "done" && !completed_externally {
+            ExpectedDelivery::Any
+        } else {
+            ExpectedDelivery::NotRequired
         };
         let final_task = FinalTask {
             waits_for: version.due_ms.filter(|_| version.stage == "scheduled"),

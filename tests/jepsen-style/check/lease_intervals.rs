@@ -39,8 +39,11 @@ impl LeaseHold<'_> {
 
 impl fmt::Display for LeaseHold<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ((app, id), worker, fence) = (&self.task, self.worker, self.fence);
-        let (from, to) = (self.from_us, self.to_us());
+        let (app, id) = &self.task;
+        let worker = self.worker;
+        let fence = self.fence;
+        let from = self.from_us;
+        let to = self.to_us();
         write!(
             f,
             "{worker} held {app}/{id} (fence {fence}) from {from} to {to} us"
@@ -62,7 +65,8 @@ pub fn all(run: &RecordedRun) -> Vec<LeaseHold<'_>> {
     let mut holds: Vec<LeaseHold<'_>> = Vec::new();
     let mut by_lease = BTreeMap::new();
     for record in &run.clients {
-        let (kind, t) = (text(&record["type"]), number(&record["t"]));
+        let kind = text(&record["type"]);
+        let t = number(&record["t"]);
         let lease = (text(&record["worker"]), text(&record["lease"]));
         if kind == "grant" {
             let task = &record["task"];

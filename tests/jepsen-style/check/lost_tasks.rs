@@ -31,7 +31,8 @@ pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
     }
     let submits = submits(run);
     let mut stages: BTreeMap<&str, u64> = BTreeMap::new();
-    let (mut acknowledged, mut unacknowledged) = (0, 0);
+    let mut acknowledged = 0;
+    let mut unacknowledged = 0;
     for (key, ops) in &submits {
         let task = final_state.tasks.get(*key);
         let retired = replayed.model.purged.contains(*key);

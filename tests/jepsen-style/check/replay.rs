@@ -30,9 +30,12 @@ pub fn replay(run: &RecordedRun) -> ReplayedLog {
     let first = entries.keys().next().copied().unwrap_or(0);
     let has_batches = |lines: &&[LogLine]| lines.iter().any(|line| line.text.contains("\"event\""));
     if first > 1 || entries.is_empty() {
-        replayed.findings.undecided(|| match entries.is_empty() {
-            true => "no log was exported".into(),
-            false => format!("the logs begin at {first}: earlier entries were purged"),
+        replayed.findings.undecided(|| {
+            if entries.is_empty() {
+                "no log was exported".into()
+            } else {
+                format!("the logs begin at {first}: earlier entries were purged")
+            }
         });
         // Without the log, any purge that was not rejected may have taken effect.
         let purges = (run.ops.iter()).filter(|op| op.f == "purge" && !op.definitely_failed());
@@ -53,9 +56,10 @@ pub fn replay(run: &RecordedRun) -> ReplayedLog {
         findings.check(lines[0].term >= term, || {
             format!("I-26: the term decreases at index {index}")
         });
-        let new_stamp = match has_batches(&lines) {
-            true => apply_entry(&mut replayed, index, lines),
-            false => stamp,
+        let new_stamp = if has_batches(&lines) {
+            apply_entry(&mut replayed, index, lines)
+        } else {
+            stamp
         };
         replayed.findings.check(new_stamp >= stamp, || {
             format!("I-10: the stamp at index {index} goes back from {stamp} to {new_stamp}")
@@ -85,7 +89,8 @@ fn apply_entry(replayed: &mut ReplayedLog, index: u64, lines: &[LogLine]) -> u64
         replayed.model.move_watermark(until);
     }
     for value in &values {
-        let (at, now) = (timestamp_ms(&value["stamp"]), timestamp_ms(&value["now"]));
+        let at = timestamp_ms(&value["stamp"]);
+        let now = timestamp_ms(&value["now"]);
         let (Some(at), Some(now)) = (at, now) else {
             replayed
                 .findings

@@ -128,9 +128,10 @@ fn check_write(op: &Op, replayed: &ReplayedLog, findings: &mut Findings) {
         check_returned_task(op, key, &op.response, replayed, findings);
     }
     let created = op.is_ok() && op.f == "submit" && op.status() == 201;
-    let decided = op.response["decided"].as_u64().or(match created {
-        true => op.response["index"].as_u64(),
-        false => None,
+    let decided = op.response["decided"].as_u64().or(if created {
+        op.response["index"].as_u64()
+    } else {
+        None
     });
     let Some(index) = decided.filter(|_| op.end != Completion::Unknown) else {
         return;

@@ -15,7 +15,8 @@ pub fn check(run: &RecordedRun) -> Verdict {
     let mut findings = Findings::default();
     let deliveries: Vec<_> = run.sink.iter().filter(|d| d.key.0 == APP).collect();
     for upsert in run.records("upsert") {
-        let (id, sent_us) = (text(&upsert["id"]), number(&upsert["sent"]));
+        let id = text(&upsert["id"]);
+        let sent_us = number(&upsert["sent"]);
         let is_covered = deliveries
             .iter()
             .any(|d| d.key.1 == id && d.t_us >= sent_us);
@@ -23,9 +24,12 @@ pub fn check(run: &RecordedRun) -> Verdict {
             format!("I-45: {APP}/{id} was replaced at {sent_us} us, and never delivered after that")
         });
     }
-    let (mut bodies, mut ids) = (BTreeMap::new(), BTreeMap::new());
+    let mut bodies = BTreeMap::new();
+    let mut ids = BTreeMap::new();
     for delivery in &deliveries {
-        let (id, webhook_id, body) = (&delivery.key.1, &delivery.webhook_id, &delivery.body);
+        let id = &delivery.key.1;
+        let webhook_id = &delivery.webhook_id;
+        let body = &delivery.body;
         let first_body = *bodies.entry(webhook_id).or_insert(body);
         findings.check(first_body == body, || {
             format!("I-48: {APP}/{id} sent {first_body} and {body} as {webhook_id}")

@@ -40,7 +40,9 @@ impl Backup {
 
 /// Takes backups during the run. Returns the last one and a randomly chosen earlier one.
 pub(super) async fn take(env: &mut impl Env) -> Vec<Backup> {
-    let (mut earlier, mut last, mut count) = (None, None, 0);
+    let mut earlier = None;
+    let mut last = None;
+    let mut count = 0;
     env.sleep_between(3_000, 7_000).await;
     while env.phase() == Phase::Load || (last.is_none() && env.phase() == Phase::Drain) {
         let sent_us = env.now_us();
@@ -90,7 +92,8 @@ pub async fn inspect(env: &mut impl Env, timeout_ms: u64) -> Result<Value, Strin
     };
     call("/readyz", None).await?;
     let leased = call("/v1/leases", poll(&QUEUES)).await?;
-    let (mut tasks, mut cursor) = (Vec::new(), String::new());
+    let mut tasks = Vec::new();
+    let mut cursor = String::new();
     loop {
         let page = call(&format!("/v1/tasks?limit=500{cursor}"), None).await?;
         for task in page["tasks"].as_array().into_iter().flatten() {

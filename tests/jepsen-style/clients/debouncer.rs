@@ -22,7 +22,8 @@ pub async fn run(env: &mut impl Env) {
         let id = format!("u-{}", env.below(IDS));
         // Some attempts time out, so that the next request finds the task retrying.
         let timeout = if env.below(5) == 0 { "300ms" } else { "1500ms" };
-        let (url, body) = (env.url(APP, "slow/400"), count.to_string());
+        let url = env.url(APP, "slow/400");
+        let body = count.to_string();
         let task = json!({
             "app": APP, "id": id, "replace": "always", "max_delay": "1s",
             "delay": env.below(2) * env.below(900),

@@ -40,7 +40,8 @@ pub async fn produce(env: &mut impl Env) {
             3 => ("ordered", "fail/2", 2),
             _ => ("changing", "ok", 4),
         };
-        let (due_ms, account) = (env.now_us() / 1_000 + env.below(1_500), env.below(ACCOUNTS));
+        let due_ms = env.now_us() / 1_000 + env.below(1_500);
+        let account = env.below(ACCOUNTS);
         for _ in 0..tasks {
             count += 1;
             let mut task = json!({
@@ -63,7 +64,8 @@ pub async fn produce(env: &mut impl Env) {
 
 /// Creates, changes, pauses and deletes an endpoint, so that its tasks keep moving between flows.
 pub async fn change(env: &mut impl Env) {
-    let (path, url) = (path("changing"), env.url(APP, "ok"));
+    let path = path("changing");
+    let url = env.url(APP, "ok");
     let delete = || Request {
         method: "DELETE",
         ..Request::get(&path)

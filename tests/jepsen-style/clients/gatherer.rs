@@ -12,14 +12,16 @@ pub async fn run(env: &mut impl Env) {
     let mut count = 0;
     while env.phase() == Phase::Load {
         count += 1;
-        let (group, url) = (format!("g-{count}"), env.url(APP, "ok"));
+        let group = format!("g-{count}");
+        let url = env.url(APP, "ok");
         let submit = |id: &str, mut task: Value| {
             (task["app"], task["id"]) = (json!(APP), json!(id));
             task["target"] = json!({ "http": { "url": url, "timeout": "1500ms" } });
             task["retry"] = json!({ "attempts": 2, "backoff": { "fixed": "100ms" } });
             Request::json("POST", "/v1/tasks", task)
         };
-        let (first, last) = (format!("{group}-a"), format!("{group}-b"));
+        let first = format!("{group}-a");
+        let last = format!("{group}-b");
         let member = |id, delay: u64| submit(id, json!({ "part_of": group, "delay": delay }));
         let purge = format!("/v1/tasks/{APP}/{first}/purge");
         for request in [

@@ -102,9 +102,10 @@ impl<E: Env> Worker<'_, E> {
     async fn poll(&mut self) {
         self.polls += 1;
         let queues = [&QUEUES[..1], &QUEUES[1..], &QUEUES[..]][self.env.below(3) as usize];
-        let wait_ms = match self.with_probability(70) {
-            true => 2_000,
-            false => self.env.below(2) * 300,
+        let wait_ms = if self.with_probability(70) {
+            2_000
+        } else {
+            self.env.below(2) * 300
         };
         let body = json!({
             "worker": self.name, "queues": queues, "max": 1 + self.env.below(3), "wait": wait_ms,
@@ -114,9 +115,10 @@ impl<E: Env> Worker<'_, E> {
             timeout_ms,
             ..Request::json("POST", "/v1/leases", body.clone())
         };
-        let timeout_ms = match self.with_probability(10) {
-            true => 1 + self.env.below(300),
-            false => wait_ms + TIMEOUT_MS,
+        let timeout_ms = if self.with_probability(10) {
+            1 + self.env.below(300)
+        } else {
+            wait_ms + TIMEOUT_MS
         };
         let sent = self.env.now_us();
         let mut response = self.env.call(request(timeout_ms)).await;
@@ -164,9 +166,10 @@ impl<E: Env> Worker<'_, E> {
             self.env.cancel(APP, id);
             self.env.sleep_between(200, 800).await;
         }
-        let duration_ms = match self.with_probability(4) {
-            true => LEASE_MS + self.env.below(LEASE_MS),
-            false => self.env.below(300),
+        let duration_ms = if self.with_probability(4) {
+            LEASE_MS + self.env.below(LEASE_MS)
+        } else {
+            self.env.below(300)
         };
         let end_us = self.env.now_us() + duration_ms * 1_000;
         while self.env.phase() == Phase::Load && self.env.now_us() < end_us {

@@ -184,9 +184,10 @@ fn choose_detectable(
 pub(super) fn clear_dir(dir: &Path) -> std::io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        match entry.file_type()?.is_dir() {
-            true => fs::remove_dir_all(entry.path())?,
-            false => fs::remove_file(entry.path())?,
+        if entry.file_type()?.is_dir() {
+            fs::remove_dir_all(entry.path())?
+        } else {
+            fs::remove_file(entry.path())?
         }
     }
     Ok(())
@@ -197,13 +198,12 @@ pub(super) fn copy_dir(from: &Path, to: &Path) -> std::io::Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let target = to.join(entry.file_name());
-        match entry.file_type()?.is_dir() {
-            true => copy_dir(&entry.path(), &target)?,
-            false => {
-                fs::copy(entry.path(), &target)?;
-                // Sync the copy, because a power cut may follow.
-                fs::File::open(target)?.sync_all()?;
-            }
+        if entry.file_type()?.is_dir() {
+            copy_dir(&entry.path(), &target)?
+        } else {
+            fs::copy(entry.path(), &target)?;
+            // Sync the copy, because a power cut may follow.
+            fs::File::open(target)?.sync_all()?;
         }
     }
     Ok(())

@@ -33,7 +33,8 @@ fn existing_disk(cluster: &mut TestCluster, node: u64) -> Result<&mut LoopDisk, 
 /// Grows a file until its disk is full, and returns its size.
 pub(super) fn fill(path: &Path) -> std::io::Result<u64> {
     let file = File::options().create(true).append(true).open(path)?;
-    let (mut size, mut chunk) = (file.metadata()?.len(), MAX_FILL_CHUNK);
+    let mut size = file.metadata()?.len();
+    let mut chunk = MAX_FILL_CHUNK;
     // Allocate large chunks first, then smaller ones until nothing fits.
     while chunk >= MIN_FILL_CHUNK {
         match fallocate(&file, FallocateFlags::empty(), size, chunk) {

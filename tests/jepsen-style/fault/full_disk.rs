@@ -30,7 +30,9 @@ pub fn stays_full(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFaul
         (cluster.ids().iter().all(owns) || now_ms() > give_up_ms).then_some(())
     });
     let mut fault = disk::full(cluster, rng)?;
-    let (victim, make_space, client) = (fault.nodes[0], fault.end, cluster.fault_client(rng));
+    let victim = fault.nodes[0];
+    let make_space = fault.end;
+    let client = cluster.fault_client(rng);
     fault.end = Box::new(move |cluster| {
         let probed = probe(cluster, victim, client);
         let detail = make_space(cluster)?;

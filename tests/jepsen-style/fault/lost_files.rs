@@ -58,10 +58,8 @@ fn delete_files(
     cluster.node(victim).kill();
     cluster.node(absent).kill();
 
-    let (dir, copy) = (
-        cluster.node(victim).dir.clone(),
-        cluster.root.join("intact"),
-    );
+    let dir = cluster.node(victim).dir.clone();
+    let copy = cluster.root.join("intact");
     let removed = copy_dir(&dir, &copy).and_then(|()| remove(&dir, prefixes));
     let removed = removed.map_err(|error| FaultError::Failed(error.to_string()))?;
     cluster.node(victim).start();
@@ -97,15 +95,17 @@ fn remove(dir: &Path, prefixes: &[&str]) -> io::Result<Vec<String>> {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
         if prefixes.iter().any(|prefix| name.starts_with(prefix)) {
-            match entry.file_type()?.is_dir() {
-                true => fs::remove_dir_all(entry.path())?,
-                false => fs::remove_file(entry.path())?,
+            if entry.file_type()?.is_dir() {
+                fs::remove_dir_all(entry.path())?
+            } else {
+                fs::remove_file(entry.path())?
             }
             removed.push(name);
         }
     }
-    match removed.is_empty() {
-        true => Err(io::Error::other(format!("no file matches {prefixes:?}"))),
-        false => Ok(removed),
+    if removed.is_empty() {
+        Err(io::Error::other(format!("no file matches {prefixes:?}")))
+    } else {
+        Ok(removed)
     }
 }

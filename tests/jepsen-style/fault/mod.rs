@@ -46,12 +46,13 @@ impl FaultError {
             "nknown filesystem",
             "setup loop device",
         ];
-        match UNAVAILABLE_PATTERNS
+        if UNAVAILABLE_PATTERNS
             .iter()
             .any(|pattern| message.contains(pattern))
         {
-            true => FaultError::Skipped(message),
-            false => FaultError::Failed(message),
+            FaultError::Skipped(message)
+        } else {
+            FaultError::Failed(message)
         }
     }
 }

@@ -89,9 +89,12 @@ pub fn one_way_topology(cluster: &TestCluster, rng: &mut Rng) -> Topology {
     let victim = cluster.choose_target(rng);
     let cut_outgoing = rng.percent(50);
     let others = cluster.ids().into_iter().filter(|id| *id != victim);
-    let link = |other| match cut_outgoing {
-        true => (victim, other),
-        false => (other, victim),
+    let link = |other| {
+        if cut_outgoing {
+            (victim, other)
+        } else {
+            (other, victim)
+        }
     };
     (vec![victim], others.map(link).collect())
 }

@@ -35,7 +35,8 @@ pub fn tenfold(cluster: &mut TestCluster, _: &mut Rng) -> Result<ActiveFault, Fa
 pub fn greedy(cluster: &mut TestCluster, _: &mut Rng) -> Result<ActiveFault, FaultError> {
     let load = cluster.load.clone();
     let counts = move || {
-        let (accepted, rejected) = (&load.accepted, &load.rejected);
+        let accepted = &load.accepted;
+        let rejected = &load.rejected;
         (
             accepted.load(Ordering::Relaxed),
             rejected.load(Ordering::Relaxed),
@@ -47,7 +48,8 @@ pub fn greedy(cluster: &mut TestCluster, _: &mut Rng) -> Result<ActiveFault, Fau
         cluster.wait(|_| (counts().0 > before.0).then_some(()));
         cluster.load.set_greedy(false);
         let now = counts();
-        let (accepted, rejected) = (now.0 - before.0, now.1 - before.1);
+        let accepted = now.0 - before.0;
+        let rejected = now.1 - before.1;
         match accepted {
             0 => Err("no task of the greedy application was accepted".into()),
             _ => Ok(json!({ "taken": accepted, "refused": rejected })),

@@ -48,7 +48,8 @@ pub fn kill_all(cluster: &mut TestCluster, _: &mut Rng) -> Result<ActiveFault, F
 pub fn kill_after_lease(cluster: &mut TestCluster, _: &mut Rng) -> Result<ActiveFault, FaultError> {
     let workload = cluster.workload.upgrade().expect("the workload is running");
     let grants = || workload.grants.load(Ordering::Relaxed);
-    let (before, start) = (grants(), Instant::now());
+    let before = grants();
+    let start = Instant::now();
     while grants() == before {
         if start.elapsed() > deadline() {
             return Err(FaultError::Failed("no worker receives a lease".into()));

@@ -48,9 +48,10 @@ fn on_all_nodes(cluster: &mut TestCluster, mode: LinkMode) -> Result<ActiveFault
 
 pub fn delay(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, FaultError> {
     let ms = rng.between(20, 400);
-    match rng.percent(50) {
-        true => on_all_nodes(cluster, LinkMode::Late(ms / 4)),
-        false => on_one_node(cluster, rng, LinkMode::Late(ms)),
+    if rng.percent(50) {
+        on_all_nodes(cluster, LinkMode::Late(ms / 4))
+    } else {
+        on_one_node(cluster, rng, LinkMode::Late(ms))
     }
 }
 
@@ -79,10 +80,13 @@ fn on_client_links(
     rng.shuffle(&mut nodes);
     nodes.truncate(rng.between(1, 2) as usize);
     let responses_only = rng.percent(30);
-    let links = nodes.iter().flat_map(|id| match responses_only {
-        // Requests arrive intact, and only the responses are affected.
-        true => vec![(*id, CLIENTS)],
-        false => vec![(*id, CLIENTS), (CLIENTS, *id)],
+    let links = nodes.iter().flat_map(|id| {
+        if responses_only {
+            // Requests arrive intact, and only the responses are affected.
+            vec![(*id, CLIENTS)]
+        } else {
+            vec![(*id, CLIENTS), (CLIENTS, *id)]
+        }
     });
     let links = links.collect();
     inject(cluster, nodes, links, mode)

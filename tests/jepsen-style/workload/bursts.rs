@@ -15,9 +15,10 @@ const APP: &str = "herd";
 const FIRST_PROCESS: u64 = 1_000_000_000;
 
 pub fn run(client: &mut WorkloadClient) {
-    let (min, max) = match client.shared.is_overloaded() {
-        true => (60, 200),
-        false => (10, 60),
+    let (min, max) = if client.shared.is_overloaded() {
+        (60, 200)
+    } else {
+        (10, 60)
     };
     let count = client.rng.between(min, max);
     let due = now_ms() + client.rng.between(300, 2_000);
@@ -56,7 +57,8 @@ pub fn submit_batch(
         Ok(response) if is_success(response) => response.lines(),
         _ => Vec::new(),
     };
-    let (mut accepted, mut rejected) = (0, 0);
+    let mut accepted = 0;
+    let mut rejected = 0;
     for (n, (op, number)) in ops.iter().zip(numbers).enumerate() {
         let (end, value) = match (lines.get(n), &received) {
             (Some(line), _) => classify_line(line),

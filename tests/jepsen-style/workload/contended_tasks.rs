@@ -27,9 +27,10 @@ pub fn run(client: &mut WorkloadClient) {
     let (id, body, is_new) = pick(client);
     let url = client.shared.sink.url("ok");
     // Usually submit a new task first, but sometimes operate on it before it exists.
-    let kind = match is_new && client.rng.percent(85) {
-        true => 0,
-        false => client.rng.below(20),
+    let kind = if is_new && client.rng.percent(85) {
+        0
+    } else {
+        client.rng.below(20)
     };
     match kind {
         0..3 => drop(client.submit(&body)),

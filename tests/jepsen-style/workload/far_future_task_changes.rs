@@ -10,7 +10,8 @@ const APP: &str = "distant";
 const DELAY_MS: u64 = 86_400_000;
 
 pub fn run(client: &mut WorkloadClient) {
-    let (id, due) = (client.shared.unique_id("d"), now_ms() + DELAY_MS);
+    let id = client.shared.unique_id("d");
+    let due = now_ms() + DELAY_MS;
     let body = task(APP, &id, due, &client.shared.sink.url("ok"));
     client.submit(&body);
     client.change(APP, &id, json!({ "due_at": due + 1_000 }));

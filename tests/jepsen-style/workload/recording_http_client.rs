@@ -176,7 +176,8 @@ impl WorkloadClient {
 
     pub fn submit(&mut self, body: &Value) -> OpResult {
         let name = |field: &str| body[field].as_str().unwrap_or_default().to_owned();
-        let (app, id) = (name("app"), name("id"));
+        let app = name("app");
+        let id = name("id");
         let request = Request::new("POST", "/v1/tasks").json(body);
         self.perform_on_task("submit", (&app, &id), body.clone(), request)
     }
@@ -192,9 +193,10 @@ impl WorkloadClient {
     }
 
     pub fn run(&mut self, app: &str, id: &str, again: bool) -> OpResult {
-        let body = match again {
-            true => json!({ "again": true }),
-            false => json!({}),
+        let body = if again {
+            json!({ "again": true })
+        } else {
+            json!({})
         };
         let request = Request::new("POST", path(app, id, "/run")).json(&body);
         self.perform_on_task("run", (app, id), body, request)
@@ -206,9 +208,10 @@ impl WorkloadClient {
     }
 
     pub fn read(&mut self, app: &str, id: &str, local: bool) -> OpResult {
-        let (query, invocation) = match local {
-            true => ("?read=local", json!({ "read": "local" })),
-            false => ("", json!({})),
+        let (query, invocation) = if local {
+            ("?read=local", json!({ "read": "local" }))
+        } else {
+            ("", json!({}))
         };
         let request = Request::new("GET", path(app, id, query));
         self.perform_on_task("read", (app, id), invocation, request)

@@ -49,10 +49,8 @@ fn mock_save(file: &Path) -> (Process, TcpStream) {
 #[test]
 fn restores_through_a_symlink_beside_lost_and_found() {
     let root = tempdir().unwrap();
-    let (volume, link) = (
-        root.path().join("volume"),
-        Node::new(root.path(), 1).dir.clone(),
-    );
+    let volume = root.path().join("volume");
+    let link = Node::new(root.path(), 1).dir.clone();
     fs::create_dir_all(volume.join("lost+found")).unwrap();
     symlink(&volume, &link).unwrap();
     let (node, _) = start_restored(root.path(), GOLDEN);
@@ -86,10 +84,8 @@ fn mount_point_is_used_if_large_enough_and_left_empty_if_not() {
         // at a different point, until it succeeds.
         let fits = (0..40).position(|step| {
             let output = on_tmpfs(8 + 4 * step * step, &script).unwrap();
-            let (status, error) = (
-                assert_success(&output),
-                String::from_utf8_lossy(&output.stderr),
-            );
+            let status = assert_success(&output);
+            let error = String::from_utf8_lossy(&output.stderr);
             let fits = status.starts_with("0\n");
             assert!(
                 fits || status == "1\n" && error.contains("No space left"),
@@ -156,7 +152,8 @@ fn killed_restore_blocks_serve_and_can_be_repeated() {
 
 #[test]
 fn failed_saves_do_not_damage_an_overlapping_one() {
-    let (root, bytes) = (tempdir().unwrap(), fs::read(GOLDEN).unwrap());
+    let root = tempdir().unwrap();
+    let bytes = fs::read(GOLDEN).unwrap();
     let file = root.path().join("today");
     let begin = |length: usize| {
         let (child, mut connection) = mock_save(&file);
@@ -187,7 +184,8 @@ fn failed_saves_do_not_damage_an_overlapping_one() {
 
 #[test]
 fn save_rejects_unknown_schemes_and_special_files() {
-    let (node, root) = (Node::single(&[]), tempdir().unwrap());
+    let node = Node::single(&[]);
+    let root = tempdir().unwrap();
     let pipe = root.path().join("pipe");
     assert!(
         Command::new("mkfifo")
@@ -231,7 +229,8 @@ fn retention_counts_and_deletes_only_its_own_cluster() {
     let mut kept = names(dir);
 
     let mut node = Node::single(&[]);
-    let (own, foreign) = (node.get("/v1/backup").body, fs::read(GOLDEN).unwrap());
+    let own = node.get("/v1/backup").body;
+    let foreign = fs::read(GOLDEN).unwrap();
     let manual = node
         .cli(&["backup", "save", utf8(&dir.join("manual.backup")), "--json"])
         .json();
@@ -271,8 +270,10 @@ fn retention_counts_and_deletes_only_its_own_cluster() {
 
 #[test]
 fn truncated_or_corrupt_backup_is_rejected() {
-    let (root, intact) = (tempdir().unwrap(), fs::read(GOLDEN).unwrap());
-    let (bad, dir) = (root.path().join("bad"), root.path().join("restored"));
+    let root = tempdir().unwrap();
+    let intact = fs::read(GOLDEN).unwrap();
+    let bad = root.path().join("bad");
+    let dir = root.path().join("restored");
     let mut flipped = intact.clone();
     flipped[intact.len() / 2] ^= 1;
     for (bytes, error) in [

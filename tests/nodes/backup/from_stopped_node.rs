@@ -7,9 +7,12 @@ fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let paths = fs::read_dir(dir)
         .unwrap()
         .map(|entry| entry.unwrap().path());
-    let read = |path: PathBuf| match path.is_dir() {
-        true => contents(&path),
-        false => BTreeMap::from([(path.clone(), fs::read(path).unwrap())]),
+    let read = |path: PathBuf| {
+        if path.is_dir() {
+            contents(&path)
+        } else {
+            BTreeMap::from([(path.clone(), fs::read(path).unwrap())])
+        }
     };
     paths.flat_map(read).collect()
 }
@@ -29,7 +32,8 @@ fn best_of_a_stopped_majority_has_every_acknowledged_task() {
     followers.for_each(Node::kill);
 
     let root = tempdir().unwrap();
-    let (survivor, file) = (cluster.node(leader), root.path().join("refused"));
+    let survivor = cluster.node(leader);
+    let file = root.path().join("refused");
     assert_fails(
         &backup(&["save", utf8(&file), "--dir", utf8(&survivor.dir)]),
         "stop the node first",
@@ -41,10 +45,8 @@ fn best_of_a_stopped_majority_has_every_acknowledged_task() {
 
     let followers = cluster.nodes.iter().filter(|node| node.id != leader);
     let backups = followers.map(|node| {
-        let (before, file) = (
-            contents(&node.dir),
-            root.path().join(format!("{}.backup", node.id)),
-        );
+        let before = contents(&node.dir);
+        let file = root.path().join(format!("{}.backup", node.id));
         let output = backup(&["save", utf8(&file), "--dir", utf8(&node.dir), "--json"]);
         let report: Value = serde_json::from_str(&assert_success(&output)).unwrap();
         assert!(contents(&node.dir) == before, "the directory has changed");

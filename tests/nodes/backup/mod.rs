@@ -181,7 +181,8 @@ fn backup_and_restore(filler_count: u64) {
     let file = file.to_str().unwrap();
     let follower = (1..=3).find(|id| Some(*id) != old.agreed_leader()).unwrap();
     let server = format!("http://{}", old.node(follower).http);
-    let (acknowledged, stop) = (AtomicU64::new(0), AtomicBool::new(false));
+    let acknowledged = AtomicU64::new(0);
+    let stop = AtomicBool::new(false);
     let known = std::thread::scope(|scope| {
         scope.spawn(|| load(old.client(3), &acknowledged, &stop));
         let guard = StopOnDrop(&stop);

@@ -14,7 +14,8 @@ fn lease_fence(node: &Node, queue: &str) -> u64 {
 
 #[test]
 fn level_7_backup_times_nothing_out_before_resume() {
-    let (root, receiver) = (tempdir().unwrap(), Receiver::start());
+    let root = tempdir().unwrap();
+    let receiver = Receiver::start();
     let (mut node, report) = start_restored(root.path(), GOLDEN);
     assert_eq!(report["in_flight"], json!([{ "app": "shop", "tasks": 2 }]));
     node.crash_and_restart();
@@ -49,7 +50,8 @@ fn level_7_backup_times_nothing_out_before_resume() {
 
 #[test]
 fn pace_and_endpoint_delete_protect_ordered_backlogs() {
-    let (old, receiver) = (Node::single(&[]), Receiver::start());
+    let old = Node::single(&[]);
+    let receiver = Receiver::start();
     let endpoint = ["endpoint", "set", "crm", "api", "--url", &receiver.url];
     succeed(
         &old,
@@ -83,7 +85,8 @@ fn pace_and_endpoint_delete_protect_ordered_backlogs() {
 
 #[test]
 fn skip_and_pace_leave_later_retries_alone() {
-    let (old, receiver) = (Node::single(&[]), Receiver::start());
+    let old = Node::single(&[]);
+    let receiver = Receiver::start();
     receiver.script("retry", vec![Reply::Status(500)]);
     for app in ["skip", "pace"] {
         let retry = json!({ "app": app, "retry": { "attempts": 2, "backoff": { "fixed": "1d" } } });
@@ -124,7 +127,8 @@ fn skip_and_pace_leave_later_retries_alone() {
 
 #[test]
 fn schedules_resume_regardless_of_application_pause() {
-    let (old, receiver) = (Node::single(&[]), Receiver::start());
+    let old = Node::single(&[]);
+    let receiver = Receiver::start();
     for id in ["held.a", "held.off", "early.a", "named.a"] {
         create(
             &mut old.client(),
@@ -157,7 +161,8 @@ fn schedules_resume_regardless_of_application_pause() {
 
 #[test]
 fn schedule_paused_after_the_restore_stays_paused() {
-    let (old, receiver) = (Node::single(&[]), Receiver::start());
+    let old = Node::single(&[]);
+    let receiver = Receiver::start();
     for id in ["bank.bulk", "shop.off", "shop.on"] {
         create(
             &mut old.client(),
@@ -185,7 +190,8 @@ fn schedule_paused_after_the_restore_stays_paused() {
 
 #[test]
 fn each_restore_leases_with_a_higher_fence() {
-    let (old, root) = (Node::single(&[]), tempdir().unwrap());
+    let old = Node::single(&[]);
+    let root = tempdir().unwrap();
     enqueue(&old, APP, "one");
     let file = save(&old, root.path());
     let mut highest = lease_fence(&old, "jobs");
@@ -206,9 +212,11 @@ fn restore_warns_only_if_the_master_key_is_needed() {
         "0123456789abcdef0123456789abcdef",
     )];
     for settings in [&master_key[..], &[]] {
-        let (old, root) = (Node::single(settings), tempdir().unwrap());
+        let old = Node::single(settings);
+        let root = tempdir().unwrap();
         assert!(old.post("/v1/apps/shop/keys", &json!({})).is_ok());
-        let (file, dir) = (save(&old, root.path()), root.path().join("new"));
+        let file = save(&old, root.path());
+        let dir = root.path().join("new");
         let output = backup(&["restore", &file, "--dir", utf8(&dir)]);
         assert_success(&output);
         let warned = String::from_utf8_lossy(&output.stderr).contains("callbacks.master_key");
@@ -218,10 +226,8 @@ fn restore_warns_only_if_the_master_key_is_needed() {
 
 #[test]
 fn restore_warns_that_it_revives_tokens() {
-    let (old, root) = (
-        Node::single(&[("HOROLOG_API_TOKEN", "admin")]),
-        tempdir().unwrap(),
-    );
+    let old = Node::single(&[("HOROLOG_API_TOKEN", "admin")]);
+    let root = tempdir().unwrap();
     let admin = [("authorization", "Bearer admin")];
     old.send(
         "POST",
@@ -230,7 +236,8 @@ fn restore_warns_that_it_revives_tokens() {
         &json!({ "name": "shop", "role": "manage" }),
     )
     .expect(201);
-    let (file, dir) = (root.path().join("backup"), root.path().join("new"));
+    let file = root.path().join("backup");
+    let dir = root.path().join("new");
     fs::write(
         &file,
         old.send("GET", "/v1/backup", &admin, &Value::Null).body,

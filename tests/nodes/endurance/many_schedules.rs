@@ -27,7 +27,8 @@ fn env_or(name: &str, default: u64) -> u64 {
 #[test]
 #[ignore = "soak"]
 fn soak_4000_schedules_survive_two_leader_kills() {
-    let (count, span_ms) = (env_or("SCHEDULES", 4_000), env_or("MINUTES", 10) * 60_000);
+    let count = env_or("SCHEDULES", 4_000);
+    let span_ms = env_or("MINUTES", 10) * 60_000;
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).start();
     create_all(&cluster, count, &receiver.url);
@@ -52,10 +53,8 @@ fn soak_4000_schedules_survive_two_leader_kills() {
     let mut expected = BTreeSet::new();
     let mut checked = 0;
     for schedule in list_schedules(client) {
-        let (from, to) = (
-            timestamp_ms(&schedule["created_at"]),
-            timestamp_ms(&schedule["watermark"]),
-        );
+        let from = timestamp_ms(&schedule["created_at"]);
+        let to = timestamp_ms(&schedule["watermark"]);
         let totals = schedule["totals"].as_object().unwrap();
         let total: u64 = totals.values().filter_map(Value::as_u64).sum();
         assert_eq!(total, to / EVERY_MS - from / EVERY_MS, "{schedule:#}");
@@ -105,7 +104,8 @@ fn create_all(cluster: &Cluster, count: u64, url: &str) {
 
 /// Returns all schedules.
 fn list_schedules(client: &mut Client) -> Vec<Value> {
-    let (mut all, mut cursor) = (Vec::new(), String::new());
+    let mut all = Vec::new();
+    let mut cursor = String::new();
     loop {
         let page = ok(client.get(&format!("/v1/schedules?limit=1000{cursor}")));
         all.extend(page["schedules"].as_array().unwrap().iter().cloned());

@@ -302,9 +302,11 @@ fn scoped_token_cannot_touch_another_applications_worker() {
 
 #[test]
 fn paused_tasks_expire_across_a_restart() {
-    let (mut node, receiver) = (Node::single(&[]), Receiver::start());
+    let mut node = Node::single(&[]);
+    let receiver = Receiver::start();
     request(&node, "POST", "/v1/apps/shop/pause", &json!({}));
-    let (due_at, expires_at) = (now_ms(), now_ms() + 3_000);
+    let due_at = now_ms();
+    let expires_at = now_ms() + 3_000;
     let http = json!({ "http": { "url": receiver.url("/hook") } });
     for (id, target) in [("http", http), ("queue", json!({ "queue": "q" }))] {
         let task = json!({ "app": "shop", "id": id, "due_at": due_at, "expires_at": expires_at, "target": target });

@@ -24,7 +24,8 @@ impl Workers {
         for queue in queues {
             configure(&cluster.nodes[0], queue, "1h");
             for mut client in cluster.clients() {
-                let (stop, leases) = (workers.stop.clone(), workers.leases.clone());
+                let stop = workers.stop.clone();
+                let leases = workers.leases.clone();
                 let poll = json!({ "worker": "w", "queues": [queue], "wait": "20s" });
                 std::thread::spawn(move || {
                     while !stop.load(Ordering::Relaxed) {

@@ -244,7 +244,8 @@ fn overloaded_node_offloads_and_lost_executor_costs_one_redispatch() {
     receiver.open("/");
     wait_all_done(cluster.clients(), COUNT);
     let mut client = cluster.client(full);
-    let (mut own, mut offloaded) = (0, 0);
+    let mut own = 0;
+    let mut offloaded = 0;
     for arrival in receiver.arrivals() {
         let owner = get(&mut client, &arrival.id, "")["owner"].as_u64().unwrap();
         match (owner == full, arrival.node == full) {

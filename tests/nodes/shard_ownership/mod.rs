@@ -163,7 +163,8 @@ fn cluster_restart_repeats_the_attempts_of_a_drained_node() {
     let running = [("running".into(), TASKS)].into();
     wait_stages(&mut cluster.client(1), &running);
     let leader = cluster.wait_ready();
-    let (drained, next) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let drained = leader % 3 + 1;
+    let next = (leader + 1) % 3 + 1;
     cluster.operate(leader, &["drain", &drained.to_string()]);
 
     // A new leader alone repeats nothing.
@@ -196,7 +197,8 @@ fn drain_and_transfer(size: LoadSize) {
     wait_balanced(&cluster, 1, &[1, 2, 3]);
     let load = Load::start(&cluster, &receiver, size);
     let leader = cluster.wait_ready();
-    let (drained, next) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let drained = leader % 3 + 1;
+    let next = (leader + 1) % 3 + 1;
 
     // Drain a node. The command can be sent to any node, which responds when the drained node owns
     // no more shards.

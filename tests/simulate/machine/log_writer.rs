@@ -15,7 +15,8 @@ pub fn open_log(
     archive: &Arc<LogArchive>,
     disks: &Arc<Disks>,
 ) -> Result<LogStore, LogFault> {
-    let (shared, disks) = (shared.clone(), disks.clone());
+    let shared = shared.clone();
+    let disks = disks.clone();
     let engine = disks.engine()?;
     if shared.context.ignore_fsync {
         disks.all().iter().for_each(|disk| disk.ignore_syncs());

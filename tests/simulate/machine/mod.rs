@@ -170,7 +170,8 @@ struct DelayedRunner(Arc<MachineState>, Arc<Disks>);
 
 impl BlockingRunner for DelayedRunner {
     fn run(&self, step: &'static str, work: Box<dyn FnOnce() + Send>) {
-        let (shared, disks) = (self.0.clone(), self.1.clone());
+        let shared = self.0.clone();
+        let disks = self.1.clone();
         tokio::spawn(async move {
             #[allow(clippy::disallowed_methods)] // Simulates the duration of the work.
             tokio::time::sleep(shared.blocking_delay(5_000)).await;
@@ -264,7 +265,8 @@ impl Machine {
             .rng_seed(seed)
             .build()
             .expect("a runtime starts");
-        let (handles, disks) = (Arc::new(ProcessHandles::default()), Arc::new(disks));
+        let handles = Arc::new(ProcessHandles::default());
+        let disks = Arc::new(disks);
         let origin = runtime.block_on(async { Instant::now() });
         let node = run_node(
             self.shared.clone(),
@@ -327,9 +329,10 @@ impl Machine {
         if let Some((_, suspended)) = slept {
             let elapsed = process.runtime.block_on(async { Instant::now() }) - process.origin;
             let missed = now_us - process.origin_us - elapsed.as_micros() as u64;
-            match suspended {
-                true => process.origin_us += missed,
-                false => jump = Duration::from_micros(missed.saturating_sub(1_000)),
+            if suspended {
+                process.origin_us += missed;
+            } else {
+                jump = Duration::from_micros(missed.saturating_sub(1_000));
             }
         }
         let until = process.origin + Duration::from_micros(now_us - process.origin_us);

@@ -308,7 +308,8 @@ impl World {
 
     /// Terminates a node's process and schedules its restart.
     fn terminate_node(&mut self, at: usize, end: Termination, reason: &str) {
-        let (id, now_us) = (self.machines[at].id, self.now_us());
+        let id = self.machines[at].id;
+        let now_us = self.now_us();
         self.trace.record(&format!(
             "{now_us} node {id} terminates ({end:?}): {reason}"
         ));
@@ -606,7 +607,8 @@ impl World {
     fn request_statuses(&mut self) {
         let due_ms = (EPOCH_US + self.now_us()) / 1_000;
         for machine in &self.machines {
-            let (statuses, id) = (self.statuses.clone(), machine.id);
+            let statuses = self.statuses.clone();
+            let id = machine.id;
             machine.spawn_request(move |router| async move {
                 let get = async |path: &str| {
                     let request = exchange(&router, ("GET", path, None));
@@ -669,7 +671,8 @@ impl World {
     fn collect_schedule_reports(&mut self) {
         let t = self.next_timestamp();
         for machine in &self.machines {
-            let (reports, id) = (self.schedule_reports.clone(), machine.id);
+            let reports = self.schedule_reports.clone();
+            let id = machine.id;
             machine.spawn_request(move |router| async move {
                 if let Some(mut report) = fetch_schedule_report(&router).await {
                     report["t"] = json!(t);
@@ -812,9 +815,10 @@ impl World {
         for (id, report) in &*lock(&self.schedule_reports) {
             write(&format!("schedules-{id}.json"), vec![report.to_string()]);
         }
-        let verdicts = match plan.skip_checks {
-            true => Vec::new(),
-            false => check::check(&run, check::Clock::Simulated),
+        let verdicts = if plan.skip_checks {
+            Vec::new()
+        } else {
+            check::check(&run, check::Clock::Simulated)
         };
         for Verdict {
             name,

@@ -41,9 +41,10 @@ pub fn check_anonymous(
             is_cross_site(headers) && !(is_read_only && is_navigation(request.method(), headers))
         }
     };
-    match foreign {
-        true => Err(cross_site_error()),
-        false => Ok(()),
+    if foreign {
+        Err(cross_site_error())
+    } else {
+        Ok(())
     }
 }
 
@@ -55,9 +56,10 @@ pub fn check_anonymous(
 /// 403 for a cross-site write.
 pub fn check_authenticated(request: &Request) -> Result<(), Problem> {
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-    match is_cross_site(request.headers()) && !is_read {
-        true => Err(cross_site_error()),
-        false => Ok(()),
+    if is_cross_site(request.headers()) && !is_read {
+        Err(cross_site_error())
+    } else {
+        Ok(())
     }
 }
 

@@ -74,7 +74,8 @@ pub fn authenticate(
 ) -> Result<(Principal, Option<Arc<Grant>>), Problem> {
     let access = route_access(request.uri().path());
     let expires = open_session(api, request.headers_mut())?;
-    let (settings, headers) = (&api.settings, request.headers());
+    let settings = &api.settings;
+    let headers = request.headers();
     let offered = bearer(headers).unwrap_or_default();
     let configured = match_configured_credential(settings, access, headers);
     let token = match configured {
@@ -86,7 +87,8 @@ pub fn authenticate(
             token.check_role(request.method(), request.uri().path())?;
             isolation::check(&token, request)?;
             cross_site::check_authenticated(request)?;
-            let (cluster, memo) = (api.cluster()?.clone(), token_memo_name(offered));
+            let cluster = api.cluster()?.clone();
+            let memo = token_memo_name(offered);
             (token.principal(), Some(Source::Token { cluster, memo }))
         }
         None => {
@@ -141,7 +143,9 @@ fn match_configured_credential<'a>(
     access: RouteAccess,
     headers: &HeaderMap,
 ) -> Result<(&'static str, Option<&'a Credential>), Problem> {
-    let (internal, secret, token) = (&settings.internal_token, &settings.secret, &settings.token);
+    let internal = &settings.internal_token;
+    let secret = &settings.secret;
+    let token = &settings.token;
     let (required, name, description) = match (access, internal, secret, token) {
         (RouteAccess::Open, ..) => return Ok(("anyone", None)),
         (RouteAccess::Internal, Some(internal), ..) => (internal, "cluster", "the internal token"),

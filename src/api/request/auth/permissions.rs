@@ -94,7 +94,9 @@ impl Token {
             return Ok(());
         }
         let role = |role: Role| format!("{role:?}").to_lowercase();
-        let (name, has, needs) = (&self.name, role(self.role), role(needed));
+        let name = &self.name;
+        let has = role(self.role);
+        let needs = role(needed);
         let detail =
             format!("the token {name:?} has the role {has}; this request requires {needs}");
         Err(Problem::new(Kind::Forbidden, detail))
@@ -334,11 +336,14 @@ mod tests {
 
     #[test]
     fn app_scoped_token_cannot_write_elsewhere() {
-        let (any, shop) = (token(Role::Manage, &[]), token(Role::Manage, &["shop"]));
+        let any = token(Role::Manage, &[]);
+        let shop = token(Role::Manage, &["shop"]);
         let by = shop.principal();
         let cancel = |app: &str| -> LogEvent {
             let key = Key::new(app, "1").unwrap();
-            let (if_match, withdrawn, by) = (None, None, by.clone());
+            let if_match = None;
+            let withdrawn = None;
+            let by = by.clone();
             Cancel {
                 key,
                 if_match,
@@ -347,7 +352,9 @@ mod tests {
             }
             .into()
         };
-        let (name, total, by) = ("s".into(), Some(2), by.clone());
+        let name = "s".into();
+        let total = Some(2);
+        let by = by.clone();
         let set = MakeSet { name, total, by }.into();
         for (event, covered) in [
             (cancel("shop"), true),

@@ -133,7 +133,8 @@ mod tests {
 
     #[test]
     fn session_is_bound_to_cluster_and_expiry() {
-        let (key, until) = ([7; KEY_BYTES], Time(1_000));
+        let key = [7; KEY_BYTES];
+        let until = Time(1_000);
         let session = encrypt(&key, [1; NONCE_LEN], "t0ken", until).unwrap();
         let text = session.strip_prefix(SESSION_PREFIX).unwrap();
         assert!(!session.contains("t0ken") && !session.contains(&URL_SAFE_NO_PAD.encode("t0ken")));

@@ -16,7 +16,8 @@ pub(crate) fn check_delays(
     let first_from =
         |at: Time| plan.first_allowed_after(Time(at.0.saturating_sub(1)).max(version.from));
     // When the delay began after the previous occurrence, and after any entry, such as a manual run.
-    let (mut previous, mut latest) = (None::<Time>, None::<Time>);
+    let mut previous = None::<Time>;
+    let mut latest = None::<Time>;
     // Until the history shows an occurrence, the one before may have been evicted.
     let mut is_complete = s.first == 0;
     let mut retained = 0;

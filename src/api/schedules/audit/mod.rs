@@ -127,7 +127,8 @@ pub fn audit(schedule: &Schedule, from: Time, to: Time, report: &mut AuditReport
         );
         if from < retained_from {
             let until = version.until.unwrap_or(to).min(to).min(retained_from);
-            let (first, n) = (from.max(version.from), &mut report.by_count_only);
+            let first = from.max(version.from);
+            let n = &mut report.by_count_only;
             if first < until {
                 *n += plan.count_between(Time(first.0 + 1), until).n;
             }
@@ -141,7 +142,8 @@ fn check_totals(schedule: &Schedule, version: &Version, plan: &Plan, report: &mu
     let end = version
         .until
         .map_or(schedule.watermark, |until| until.min(schedule.watermark));
-    let (mut count, mut proof) = (0u64, 0u64);
+    let mut count = 0u64;
+    let mut proof = 0u64;
     let all = plan.after(version.from).without_limit();
     for planned in all.take_while(|planned| *planned <= end) {
         count += 1;
@@ -206,7 +208,8 @@ fn check_entries(
     }
     let all = plan.since(begin).without_limit();
     let all = all.take_while(|planned| *planned <= end);
-    let (mut behind, mut first) = (0u64, None);
+    let mut behind = 0u64;
+    let mut first = None;
     for planned in all.take(OCCURRENCES_ENUMERATED_MAX as usize) {
         report.expected += 1;
         match entries.remove(&planned) {
@@ -367,7 +370,8 @@ mod tests {
     fn verifies_evicted_entries_by_count() {
         let mut schedule = consistent_schedule();
         let evicted: Vec<Fire> = schedule.fires.drain(..40).collect();
-        (schedule.first, schedule.lost) = (40, evicted[39].planned);
+        schedule.first = 40;
+        schedule.lost = evicted[39].planned;
         assert_eq!(findings(&schedule, 100_000), []);
         let mut report = AuditReport::default();
         audit(&schedule, Time(0), Time(100_000), &mut report);

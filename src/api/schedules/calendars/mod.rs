@@ -252,9 +252,10 @@ fn required_level(spec: &CalendarSpec, extras: &CalendarExtras) -> Level {
         text.parse()
             .is_ok_and(|days: DayRange| !days.is_single_day())
     };
-    match spec.dates.iter().any(is_range) || *extras != CalendarExtras::default() {
-        true => Level::OPERATIONS,
-        false => Level::CALENDARS,
+    if spec.dates.iter().any(is_range) || *extras != CalendarExtras::default() {
+        Level::OPERATIONS
+    } else {
+        Level::CALENDARS
     }
 }
 

@@ -107,7 +107,8 @@ impl BulkEdit {
 
     /// Builds the event that applies the action to this version of the task.
     pub fn event(&self, api: &Api, task: &Task, position: usize) -> Result<LogEvent, Problem> {
-        let (key, by) = (task.key.clone(), self.by.clone());
+        let key = task.key.clone();
+        let by = self.by.clone();
         let if_match: IfMatch = Some((task.seq, task.version));
         Ok(match self.action {
             TaskAction::Cancel => LogEvent::from(Cancel {
@@ -132,9 +133,10 @@ impl BulkEdit {
                     if_match,
                     withdrawn: None,
                     when,
-                    spec: match patch.touches_spec() {
-                        true => Some(api.patched_spec(task, patch)?),
-                        false => None,
+                    spec: if patch.touches_spec() {
+                        Some(api.patched_spec(task, patch)?)
+                    } else {
+                        None
                     },
                     by,
                 })

@@ -111,7 +111,8 @@ impl BulkScan<'_> {
     async fn scan(&mut self, cluster: &Cluster) -> Result<(), Problem> {
         let started = self.api.clock.steady();
         loop {
-            let (filter, after) = (&self.filter, self.after.as_ref());
+            let filter = &self.filter;
+            let after = self.after.as_ref();
             let mut page = list_page(cluster, filter, self.order, after, BATCH_SIZE)?;
             let next = page.next;
             // An action on an application's tasks must not cancel or redirect the alert about them.
@@ -274,9 +275,10 @@ fn error_for_batch(problem: Problem, later_results: &[Result<ActionOutcome, Prob
         Ok(_) => false,
         Err(problem) => problem.kind == Kind::Outcome,
     };
-    match later_results.iter().any(may_have_changed) {
-        true => Busy::Unknown.into(),
-        false => problem,
+    if later_results.iter().any(may_have_changed) {
+        Busy::Unknown.into()
+    } else {
+        problem
     }
 }
 

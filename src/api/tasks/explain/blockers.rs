@@ -26,9 +26,10 @@ impl Api {
             return Ok(());
         }
         let is_due = task.at <= self.clock.wall();
-        let ahead = match is_due {
-            true => cluster.read(|state| state.first_of_ordered_key(task.seq))?,
-            false => None,
+        let ahead = if is_due {
+            cluster.read(|state| state.first_of_ordered_key(task.seq))?
+        } else {
+            None
         };
         let cause = match &ahead {
             Some(first) => Some(explain_order(task, first)),
@@ -45,7 +46,8 @@ impl Api {
         let blocker = match Ticket::of(&task.spec) {
             Some(ticket) => self.explain_queue(&ticket, is_due)?,
             None => {
-                let (endpoint, spec) = (endpoint.as_deref(), spec.as_ref());
+                let endpoint = endpoint.as_deref();
+                let spec = spec.as_ref();
                 let limited = endpoint.zip(spec).filter(|_| is_due);
                 let limits = || limited.and_then(|(e, spec)| explain_endpoint_limits(e, spec));
                 (self.explain_delivery(task, spec, endpoint).await?).or_else(limits)

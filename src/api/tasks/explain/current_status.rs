@@ -34,9 +34,10 @@ pub fn describe_current_status(task: &Task, now: Time, is_paused: bool) -> Optio
         Stage::Retrying => format!("It is waiting for its next retry at {at}, {relative}."),
         Stage::Triggered if is_fetched(&task.spec) => {
             let queue = Ticket::of(&task.spec).map_or("?", |ticket| ticket.queue);
-            let reason = match is_paused {
-                true => "for its application to be resumed",
-                false => "for a worker to lease it",
+            let reason = if is_paused {
+                "for its application to be resumed"
+            } else {
+                "for a worker to lease it"
             };
             format!(
                 "It has been ready in the queue {queue} since {at}, {relative}, and is waiting \
@@ -82,9 +83,10 @@ pub fn describe_current_status(task: &Task, now: Time, is_paused: bool) -> Optio
             fence.attempt
         ),
         Stage::Accepted => {
-            let next = match is_last_attempt(task) {
-                true => "the task becomes dead",
-                false => "the task is retried",
+            let next = if is_last_attempt(task) {
+                "the task becomes dead"
+            } else {
+                "the task is retried"
             };
             format!("The receiver must report the outcome by {at}; otherwise {next}.")
         }
@@ -99,7 +101,8 @@ fn is_last_attempt(task: &Task) -> bool {
     let Ok(spec) = Spec::decode(&task.spec) else {
         return false;
     };
-    let (policy, tries) = (spec.retry(), task.tries.saturating_add(1));
+    let policy = spec.retry();
+    let tries = task.tries.saturating_add(1);
     let next = task.at.plus(policy.delay(tries, task.seq));
     tries >= policy.attempts() || policy.max_age.is_some_and(|age| next > task.due.plus(age))
 }

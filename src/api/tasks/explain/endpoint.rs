@@ -34,7 +34,8 @@ pub fn explain_endpoint_limits(endpoint: &ActiveEndpoint, spec: &Spec) -> Option
         && let Some(key) = spec.labels.get(&per_key.label)
     {
         let scope = format!(" for {}={key}", per_key.label);
-        let (rate, concurrency) = (per_key.rate, per_key.concurrency);
+        let rate = per_key.rate;
+        let concurrency = per_key.concurrency;
         limits.extend(describe_limits(rate, concurrency, per_key.ordered, &scope));
     }
     (!limits.is_empty()).then(|| {

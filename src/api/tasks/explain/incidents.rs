@@ -138,9 +138,10 @@ impl IncidentCollector {
         for (incident, at, late) in found {
             let has_capacity = self.groups.len() < GROUPS_MAX;
             let key = (target.clone(), incident.clone());
-            let key = match has_capacity || self.groups.contains_key(&key) {
-                true => key,
-                false => (target.clone(), Incident::Failed("for other reasons".into())),
+            let key = if has_capacity || self.groups.contains_key(&key) {
+                key
+            } else {
+                (target.clone(), Incident::Failed("for other reasons".into()))
             };
             let group = self.groups.entry(key).or_insert_with(|| IncidentGroup {
                 first: at,
@@ -303,9 +304,10 @@ impl IncidentGroup {
     }
 
     fn time_range(&self) -> String {
-        match self.first == self.last {
-            true => format!("at {}", self.first),
-            false => format!("from {} to {}", self.first, self.last),
+        if self.first == self.last {
+            format!("at {}", self.first)
+        } else {
+            format!("from {} to {}", self.first, self.last)
         }
     }
 }

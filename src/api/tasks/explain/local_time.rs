@@ -42,9 +42,10 @@ impl LocalTimeFormat {
         let Some(civil) = self.civil(at) else {
             return at.to_string();
         };
-        let format = match self.day == Some(civil.date()) {
-            true => "%H:%M:%S%.3f",
-            false => "%Y-%m-%d %H:%M:%S%.3f",
+        let format = if self.day == Some(civil.date()) {
+            "%H:%M:%S%.3f"
+        } else {
+            "%Y-%m-%d %H:%M:%S%.3f"
         };
         civil.strftime(format).to_string()
     }
@@ -55,7 +56,8 @@ impl LocalTimeFormat {
         let day = self.day.map_or(String::new(), |day| format!("{day}, "));
         let minutes = self.offset.seconds() / 60;
         let sign = if minutes < 0 { '-' } else { '+' };
-        let (hours, minutes) = (minutes.abs() / 60, minutes.abs() % 60);
+        let hours = minutes.abs() / 60;
+        let minutes = minutes.abs() % 60;
         format!("{day}at UTC{sign}{hours:02}:{minutes:02}")
     }
 

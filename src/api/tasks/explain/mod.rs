@@ -47,7 +47,9 @@ mod tests {
         let mut task = crate::api::types::task_view::tests::task(
             r#"{"app":"a","due_at":"1970-01-01T00:00:10Z","target":{"http":{"url":"http://a"}},"retry":{"attempts":2}}"#,
         );
-        (task.stage, task.at, task.owner) = (stage, Time(at), 2);
+        task.stage = stage;
+        task.at = Time(at);
+        task.owner = 2;
         task.fence = Fence {
             epoch: Epoch(1),
             attempt: 1,

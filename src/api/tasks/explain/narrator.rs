@@ -120,7 +120,8 @@ impl<'a> Narrator<'a> {
     fn submitted(&mut self, row: &Row) {
         self.due = row.until;
         self.submitted = row.at;
-        let (at, due) = (row.at, row.until);
+        let at = row.at;
+        let due = row.until;
         let timing = match due.cmp(&at) {
             Ordering::Greater => format!(", to run {} later, at {due}", due.since(at)),
             Ordering::Equal => ", to run immediately".to_owned(),
@@ -136,7 +137,9 @@ impl<'a> Narrator<'a> {
     fn changed(&mut self, row: &Row) {
         if let Some(effect) = UpsertEffect::of(row) {
             if effect == UpsertEffect::Replaced {
-                (self.due, self.submitted, self.first_dispatched) = (row.until, row.at, None);
+                self.due = row.until;
+                self.submitted = row.at;
+                self.first_dispatched = None;
             }
             return self.push(describe_upsert(row, effect));
         }
@@ -157,7 +160,9 @@ impl<'a> Narrator<'a> {
         self.due = row.at;
         self.submitted = row.at;
         if row.node == 0 && row.until > row.at {
-            (self.due, self.triggered, self.first_dispatched) = (row.until, None, None);
+            self.due = row.until;
+            self.triggered = None;
+            self.first_dispatched = None;
             return self.push(format!(
                 "It was retried manually at {}{} (log index {}); due at {}.",
                 row.at,
@@ -167,7 +172,8 @@ impl<'a> Narrator<'a> {
             ));
         }
         if row.node == 0 {
-            (self.triggered, self.first_dispatched) = (None, None);
+            self.triggered = None;
+            self.first_dispatched = None;
             return self.push(format!(
                 "It was run manually at {}{} (log index {}), and had to wait for its turn.",
                 row.at,

@@ -60,19 +60,21 @@ pub fn describe_status_at(task: &Task, rows: &[Row], at: Time) -> String {
 }
 
 fn describe_waiting(last: &Row, at: Time) -> String {
-    match last.until > at {
-        true => format!("it was not due yet: it was scheduled for {}.", last.until),
-        false => format!(
+    if last.until > at {
+        format!("it was not due yet: it was scheduled for {}.", last.until)
+    } else {
+        format!(
             "it had been due since {}, and the cluster had not triggered it yet.",
             last.until
-        ),
+        )
     }
 }
 
 /// Describes an attempt that was assigned to a node at time `at`. The outcome comes from the
 /// history entry that ended the attempt.
 fn describe_attempt(last: &Row, after: &[Row], at: Time, executor: ExecutorKind) -> String {
-    let (attempt, node) = (last.fence.attempt, last.node);
+    let attempt = last.fence.attempt;
+    let node = last.node;
     let end_row = after
         .iter()
         .find(|row| row.fence == last.fence && row.end.is_some());
@@ -99,11 +101,13 @@ fn describe_attempt(last: &Row, after: &[Row], at: Time, executor: ExecutorKind)
 /// event, or zero if an attempt was running or a retry was pending at that time.
 pub fn distance_to_activity(task: &Task, rows: &[Row], at: Time) -> Span {
     let started = rows.iter().find(|row| row.fence.attempt != 0);
-    let finished = match task.stage.is_final() {
-        true => rows.iter().rfind(|row| row.kind != RowKind::Stale),
-        false => None,
+    let finished = if task.stage.is_final() {
+        rows.iter().rfind(|row| row.kind != RowKind::Stale)
+    } else {
+        None
     };
-    let (started, finished) = (started.map(|row| row.at), finished.map(|row| row.at));
+    let started = started.map(|row| row.at);
+    let finished = finished.map(|row| row.at);
     let is_scheduled = task.stage == Stage::Scheduled;
     if !is_scheduled
         && started.is_some_and(|started| started <= at)

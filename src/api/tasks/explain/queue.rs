@@ -34,7 +34,8 @@ pub(super) fn explain_queue_limits(
 ) -> Option<String> {
     let mut limits = describe_limits(settings.rate, settings.concurrency, false, "");
     if let Some(key) = ticket.key {
-        let (of_key, ordered) = (settings.key_limits(ticket.key), settings.per_key.ordered);
+        let of_key = settings.key_limits(ticket.key);
+        let ordered = settings.per_key.ordered;
         let scope = format!(" for the key {key}");
         let concurrency = of_key.concurrency.filter(|_| !ordered);
         limits.extend(describe_limits(of_key.rate, concurrency, ordered, &scope));

@@ -99,9 +99,12 @@ pub async fn explain_at(State(api): State<Arc<Api>>, scope: Scope, params: Param
     let query = ExplainQuery::from_params(&params, scope, api.clock.wall())?;
     let cluster = api.read_barrier(params.local_read()?).await?.clone();
     let open_breakers = api.describe_open_breakers(&query, cluster.node());
-    let work = move || match query.filter.labels.is_empty() {
-        true => query.explain_incidents(&cluster, open_breakers),
-        false => query.explain_labelled(&cluster),
+    let work = move || {
+        if query.filter.labels.is_empty() {
+            query.explain_incidents(&cluster, open_breakers)
+        } else {
+            query.explain_labelled(&cluster)
+        }
     };
     let result = tokio::task::spawn_blocking(work).await;
     let result = result.map_err(|_| unexpected_outcome())??;
@@ -258,7 +261,9 @@ impl ExplainQuery {
         let labels: Vec<String> = labels
             .map(|(key, value)| format!("{key}={value}"))
             .collect();
-        let (labels, at, within) = (labels.join(" and "), self.at, self.within);
+        let labels = labels.join(" and ");
+        let at = self.at;
+        let within = self.within;
         let Some(all) = all else {
             return format!(
                 "Too many tasks have {labels} to examine each one; {near} were found with \
@@ -355,9 +360,10 @@ impl ExplainQuery {
     /// Describes cluster events, paused applications, and how far back the history goes.
     fn describe_cluster(&self, cluster: &Cluster) -> Result<Vec<String>, Busy> {
         let (since, events) = cluster.events_between(self.from, self.to);
-        let mut sentences = match self.scope.is_isolated() {
-            true => Vec::new(),
-            false => describe_cluster_events(&events),
+        let mut sentences = if self.scope.is_isolated() {
+            Vec::new()
+        } else {
+            describe_cluster_events(&events)
         };
         let (paused, floor) = cluster.read(|state| {
             let paused = state
@@ -365,7 +371,8 @@ impl ExplainQuery {
                 .filter(|(app, paused)| paused.at < self.from && self.scope.has_app(app));
             let paused: Vec<String> = paused
                 .map(|(app, paused)| {
-                    let (at, by) = (paused.at, &paused.by);
+                    let at = paused.at;
+                    let by = &paused.by;
                     format!("The application {app} has been paused since {at}, by {by}.")
                 })
                 .collect();

@@ -5,7 +5,10 @@ use crate::model::{Row, RowKind, Task, UpsertEffect};
 
 /// Describes a history event that records `effect`.
 pub(super) fn describe_upsert(row: &Row, effect: UpsertEffect) -> String {
-    let (at, by, index, due) = (row.at, by_suffix(row), row.index, row.until);
+    let at = row.at;
+    let by = by_suffix(row);
+    let index = row.index;
+    let due = row.until;
     let consequence = match effect {
         UpsertEffect::Replaced => "which replaced its content",
         UpsertEffect::Successor => "after its attempt was dispatched, so that became its successor",

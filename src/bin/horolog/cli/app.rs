@@ -62,9 +62,12 @@ fn print_apps(list: &Apps) {
 }
 
 fn print_app(app: &AppView) {
-    let (name, since, by) = (cell(&app.app), cell(&app.since), cell(&app.by));
-    match app.paused {
-        true => print_line(&format!("{name} has been paused since {since} by {by}")),
-        false => print_line(&format!("{name} is not paused")),
+    let name = cell(&app.app);
+    let since = cell(&app.since);
+    let by = cell(&app.by);
+    if app.paused {
+        print_line(&format!("{name} has been paused since {since} by {by}"))
+    } else {
+        print_line(&format!("{name} is not paused"))
     }
 }

@@ -81,9 +81,10 @@ pub(super) struct DemoOutput {
 impl DemoOutput {
     /// The status line is hidden unless `enabled` is true and the output is a terminal.
     pub(super) fn new(enabled: bool) -> DemoOutput {
-        let target = match enabled && stdout().is_terminal() && stderr().is_terminal() {
-            true => ProgressDrawTarget::stderr(),
-            false => ProgressDrawTarget::hidden(),
+        let target = if enabled && stdout().is_terminal() && stderr().is_terminal() {
+            ProgressDrawTarget::stderr()
+        } else {
+            ProgressDrawTarget::hidden()
         };
         let status = ProgressBar::with_draw_target(None, target);
         let style = ProgressStyle::with_template("{msg}");
@@ -117,7 +118,8 @@ impl DemoOutput {
     /// Prints the totals if the demo submitted any tasks.
     pub(super) fn print_totals(&self) {
         self.status.finish_and_clear();
-        let (submitted, fired) = (self.submitted.get(), self.fired.get());
+        let submitted = self.submitted.get();
+        let fired = self.fired.get();
         if submitted > 0 {
             let rest = submitted - fired;
             print_line(&format!(
@@ -217,9 +219,10 @@ async fn print_deliveries(
         let is_duplicate = !seen.insert(task.id.clone());
         let fired = seen.len() as u64;
         output.fired.set(fired);
-        let note = match is_duplicate {
-            true => "  (duplicate: the node died before recording the outcome)",
-            false => "",
+        let note = if is_duplicate {
+            "  (duplicate: the node died before recording the outcome)"
+        } else {
+            ""
         };
         if fired <= INITIAL_TASKS {
             output.print_request(&call, note)?;
@@ -283,7 +286,8 @@ async fn suggest_next_steps(nodes: &RefCell<LocalCluster>, plan: &DemoPlan, outp
     let Some(leader) = find_leader(nodes).await else {
         return;
     };
-    let (program, server) = (program(), &leader.url);
+    let program = program();
+    let server = &leader.url;
     match post_to_any_node(nodes, "/v1/schedules", &schedule).await {
         Ok(()) => output.print(&format!(
             "From now on a schedule fires every {SCHEDULE_INTERVAL}. See its occurrences:\n\n    \

@@ -48,9 +48,10 @@ pub struct DevArgs {
 pub fn run(args: &DevArgs) -> Result<()> {
     let work_dir = WorkDir::new(args.dir.as_deref())?;
     block_on(run_cluster(args, work_dir.path()))?;
-    print_line(&match work_dir.temporary {
-        true => "stopped; the data was deleted (use --dir DIR to keep it)".to_owned(),
-        false => format!("stopped; the data is in {}", work_dir.path().display()),
+    print_line(&if work_dir.temporary {
+        "stopped; the data was deleted (use --dir DIR to keep it)".to_owned()
+    } else {
+        format!("stopped; the data is in {}", work_dir.path().display())
     });
     Ok(())
 }
@@ -156,9 +157,10 @@ async fn supervise(
     loop {
         let exited = nodes.borrow_mut().reap_exited(restart)?;
         for id in exited {
-            let hint = match restart {
-                true => "restarting it",
-                false => "use --restart to restart nodes automatically",
+            let hint = if restart {
+                "restarting it"
+            } else {
+                "use --restart to restart nodes automatically"
             };
             status.suspend(|| print_note(&format!("node {id} exited; {hint}")));
         }

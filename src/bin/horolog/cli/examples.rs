@@ -166,9 +166,10 @@ fn with_examples(command: Command, path: &str) -> Command {
         let path = format!("{path} {}", inner.get_name());
         with_examples(inner, &path)
     });
-    let limit = match command.has_subcommands() {
-        true => GROUP_EXAMPLES_MAX,
-        false => EXAMPLES.len(),
+    let limit = if command.has_subcommands() {
+        GROUP_EXAMPLES_MAX
+    } else {
+        EXAMPLES.len()
     };
     let examples: Vec<&str> = examples_for(path).take(limit).collect();
     command.after_help(format!("Examples:\n  {}", examples.join("\n  ")))

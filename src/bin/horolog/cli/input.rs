@@ -65,9 +65,10 @@ pub fn reject_conflicts<N: AsRef<str>, V: Copy + PartialEq>(
 /// Reads a file, or standard input for `-`.
 pub fn read_bytes(file: &Path) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    let read = match file.as_os_str() == "-" {
-        true => std::io::stdin().read_to_end(&mut bytes).map(drop),
-        false => std::fs::read(file).map(|read| bytes = read),
+    let read = if file.as_os_str() == "-" {
+        std::io::stdin().read_to_end(&mut bytes).map(drop)
+    } else {
+        std::fs::read(file).map(|read| bytes = read)
     };
     read.with_context(|| format!("cannot read {}", file.display()))?;
     Ok(bytes)

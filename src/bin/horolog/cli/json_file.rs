@@ -19,9 +19,10 @@ pub struct JsonFile {
 impl JsonFile {
     /// Reads a file, or standard input for `-`.
     pub fn read(path: &Path) -> Result<JsonFile> {
-        let name = match path.as_os_str() == "-" {
-            true => "standard input".to_owned(),
-            false => path.display().to_string(),
+        let name = if path.as_os_str() == "-" {
+            "standard input".to_owned()
+        } else {
+            path.display().to_string()
         };
         let bytes = read_input(path)?;
         let text = utf8(&bytes).map_err(|reason| anyhow!("{name}: {reason}"))?;

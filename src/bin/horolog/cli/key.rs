@@ -79,9 +79,10 @@ pub async fn run(server: &ApiClient, command: KeyCommand) -> Result<()> {
             let request = server.request(Method::DELETE, path).query("after", after);
             request.await?.print(|deleted: &KeyView| {
                 let id = cell(&deleted.id);
-                match after.is_some_and(|after| after > Span::ZERO) {
-                    true => print_line(&format!("key {id} expires at {}", cell(&deleted.ends))),
-                    false => print_line(&format!("key {id} no longer signs deliveries")),
+                if after.is_some_and(|after| after > Span::ZERO) {
+                    print_line(&format!("key {id} expires at {}", cell(&deleted.ends)))
+                } else {
+                    print_line(&format!("key {id} no longer signs deliveries"))
                 }
             })
         }

@@ -185,7 +185,9 @@ pub async fn run(args: RemoteCommand<QueueCommand>) -> Result<()> {
 }
 
 fn print_queue(queue: &QueueView) {
-    let (name, ready, leased) = (cell(&queue.queue), queue.ready, queue.leased);
+    let name = cell(&queue.queue);
+    let ready = queue.ready;
+    let leased = queue.leased;
     print_line(&format!("{name}: {ready} ready, {leased} leased"));
     print_line(&format!("{:#}", json!(queue.settings)));
 }

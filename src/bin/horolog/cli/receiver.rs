@@ -162,7 +162,8 @@ impl ResponseArgs {
 
 /// Reads a whole body and returns its first `BODY_PREVIEW_BYTES` as text.
 async fn body_preview(mut body: Body) -> String {
-    let (mut kept, mut length) = (Vec::new(), 0);
+    let mut kept = Vec::new();
+    let mut length = 0;
     while let Some(Ok(frame)) = body.frame().await {
         let Ok(chunk) = frame.into_data() else {
             continue;
@@ -172,9 +173,10 @@ async fn body_preview(mut body: Body) -> String {
         kept.extend_from_slice(&chunk[..chunk.len().min(remaining)]);
     }
     let text = String::from_utf8_lossy(&kept);
-    match length > kept.len() {
-        true => format!("{text}… ({length} bytes)"),
-        false => text.into_owned(),
+    if length > kept.len() {
+        format!("{text}… ({length} bytes)")
+    } else {
+        text.into_owned()
     }
 }
 
@@ -207,7 +209,8 @@ impl fmt::Display for ReceivedRequest {
         write!(f, "{time}  {} {}", self.method, escape_inline(&self.path))?;
         if let Some(task) = &self.task {
             let name = format!("{}/{}", task.app, task.id);
-            let (name, late) = (escape_inline(&name), describe_lateness(task.late_us));
+            let name = escape_inline(&name);
+            let late = describe_lateness(task.late_us);
             write!(f, "  {name}  attempt {}  {late}", task.attempt)?;
         }
         if self.status != StatusCode::OK {

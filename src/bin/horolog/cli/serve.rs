@@ -116,7 +116,8 @@ async fn serve(
     removed_status: i32,
     stop_with_stdin: bool,
 ) -> Result<()> {
-    let (id, dir) = (config.id, config.dir.display().to_string());
+    let id = config.id;
+    let dir = config.dir.display().to_string();
     let fault: Arc<dyn Fn(String) + Send + Sync> = Arc::new(move |reason| {
         // Exit immediately on a fatal error: the files are intact, so a restart can recover.
         telemetry::last_words(&reason);
@@ -158,9 +159,10 @@ async fn serve(
 /// Waits for Ctrl-C, SIGTERM or, if `with_stdin`, the end of standard input.
 async fn shutdown_signal([mut interrupt, mut terminate]: [Signal; 2], with_stdin: bool) {
     let stdin_ends = async {
-        match with_stdin {
-            true => drop(stdin_end().await),
-            false => std::future::pending().await,
+        if with_stdin {
+            drop(stdin_end().await)
+        } else {
+            std::future::pending().await
         }
     };
     tokio::select! {

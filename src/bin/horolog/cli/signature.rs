@@ -80,7 +80,8 @@ pub struct VerifyArgs {
 /// # Errors
 /// Fails if the secret or the body cannot be read.
 pub fn sign(args: &SignArgs) -> Result<()> {
-    let (secret, body) = (args.shared.read()?, read_body(args.body.as_ref())?);
+    let secret = args.shared.read()?;
+    let body = read_body(args.body.as_ref())?;
     if args.id.contains('.') {
         return Err(UsageError(
             "--id must not contain a dot, which separates the signed fields".into(),
@@ -101,7 +102,8 @@ pub fn sign(args: &SignArgs) -> Result<()> {
 /// # Errors
 /// Fails if verification fails or an input cannot be read.
 pub fn verify(args: &VerifyArgs) -> Result<()> {
-    let (secret, body) = (args.shared.read()?, read_body(args.body.as_ref())?);
+    let secret = args.shared.read()?;
+    let body = read_body(args.body.as_ref())?;
     let text = read_input(&args.headers)?;
     let text = String::from_utf8_lossy(&text);
     let header = |name: &str| {
@@ -112,7 +114,8 @@ pub fn verify(args: &VerifyArgs) -> Result<()> {
             anyhow!("missing header {name}: does the application have a signing key?")
         })
     };
-    let (id, timestamp) = (header("webhook-id")?, header("webhook-timestamp")?);
+    let id = header("webhook-id")?;
+    let timestamp = header("webhook-timestamp")?;
     let signatures = header("webhook-signature")?;
     let is_signed = |body: &[u8]| secret.verify(signatures, id, timestamp, body);
     if !is_signed(&body) {

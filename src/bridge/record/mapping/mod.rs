@@ -142,9 +142,10 @@ impl Records {
         if let Some(skip) = field::<String>(&fields, "app").and_then(|app| other_app(&app)) {
             return Ok(skip);
         }
-        let due = match fields.contains_key("due_at") {
-            true => field::<Time>(&fields, "due_at"),
-            false => record.data.at,
+        let due = if fields.contains_key("due_at") {
+            field::<Time>(&fields, "due_at")
+        } else {
+            record.data.at
         };
         if let Some((due, _)) = due.zip(due_from).filter(|(due, from)| due < from) {
             return Ok(Request::Skip(format!(

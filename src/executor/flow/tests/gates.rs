@@ -93,7 +93,8 @@ fn hanging_path_leaves_slots_for_other_paths() {
 
 #[test]
 fn concurrency_limits_span_paths_and_apply_per_key() {
-    let (mut flows, policy) = (flows(64, 1_000, 1_000), two_with_one_per_key());
+    let mut flows = flows(64, 1_000, 1_000);
+    let policy = two_with_one_per_key();
     for (seq, class, key) in [(1, 1, "x"), (2, 2, "x"), (3, 1, "y"), (4, 2, "z")] {
         assert!(flows.push(&limited(&policy, class, Some(key)), reference(seq)));
     }
@@ -125,7 +126,8 @@ fn attempt_that_sends_nothing_uses_no_rate() {
 #[test]
 fn repeated_429_paces_only_the_throttled_paths() {
     let mut flows = flows(64, 1_000, 1_000);
-    let (throttled, healthy) = (path("a", 1), path("a", 2));
+    let throttled = path("a", 1);
+    let healthy = path("a", 2);
     deliver(&mut flows, &throttled, 5, THROTTLED);
     assert!(!flows.makes_progress(&throttled, NOW.1));
     assert_eq!(deliver(&mut flows, &throttled, 9, SUCCESS), 1);

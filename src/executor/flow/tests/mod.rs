@@ -140,8 +140,11 @@ proptest! {
     ) {
         let mut flows = flows(2, 5, 20);
         let mut steady = NOW.1;
-        let (mut in_flight, mut queued, mut done) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
-        let (mut paused, mut inbound) = (BTreeSet::new(), Vec::new());
+        let mut in_flight = Vec::new();
+        let mut queued = BTreeSet::new();
+        let mut done = BTreeSet::new();
+        let mut paused = BTreeSet::new();
+        let mut inbound = Vec::new();
         let run = |flows: &mut Flows, steady| {
             let mut all = Vec::new();
             while let Some(one) = flows.dequeue(steady) {
@@ -167,10 +170,11 @@ proptest! {
                     flows.release_permit(&key, permit, feedback, (NOW.0, steady));
                 }
                 6 => {
-                    match paused.contains(&key.app) {
-                        true => paused.remove(&key.app),
-                        false => paused.insert(key.app.clone()),
-                    };
+                    if paused.contains(&key.app) {
+paused.remove(&key.app)
+} else {
+paused.insert(key.app.clone())
+};
                     for reference in set_paused(&mut flows, &paused) {
                         prop_assert!(queued.remove(&reference.id.0.0));
                     }

@@ -88,7 +88,8 @@ fn attempts_expire_behind_open_breaker() {
 #[test]
 fn pause_holds_attempts_and_resume_reloads_them() {
     let mut flows = flows(1, 8, 1_000);
-    let (a, b) = (key("a", "t"), key("b", "t"));
+    let a = key("a", "t");
+    let b = key("b", "t");
     (10..20).for_each(|n| assert!(flows.push(&a, reference(n))));
     (20..22).for_each(|n| assert!(flows.push(&b, reference(n))));
     let one = dequeue_all(&mut flows);
@@ -151,7 +152,8 @@ fn stuck_targets_leave_memory_for_others() {
         let fits = (10_000..10_500).filter(|n| flows.push(key, reference(*n)));
         fits.count()
     };
-    let (same, other) = (key("a0", "quick"), key("b", "quick"));
+    let same = key("a0", "quick");
+    let other = key("b", "quick");
     assert!(
         push(&mut flows, &same) >= 10,
         "another target of one of them"

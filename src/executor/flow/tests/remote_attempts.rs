@@ -5,7 +5,8 @@ use super::*;
 #[test]
 fn offloads_oldest_offloadable_attempts() {
     let mut flows = flows(1, 100, 1_000);
-    let (hot, cold) = (key("a", "t"), key("b", "u"));
+    let hot = key("a", "t");
+    let cold = key("b", "u");
     (1..=4).for_each(|n| assert!(flows.push(&hot, reference(n))));
     let one = dequeue_all(&mut flows);
     assert_eq!(seqs(&one), [1]);
@@ -32,7 +33,8 @@ fn offloads_oldest_offloadable_attempts() {
 #[test]
 fn outbound_attempt_counts_only_against_target() {
     let mut flows = flows(2, 2, 1_000);
-    let (a, b) = (key("a", "t"), key("a", "u"));
+    let a = key("a", "t");
+    let b = key("a", "u");
     (1..=3).for_each(|n| assert!(flows.push(&a, reference(n))));
     let two = dequeue_all(&mut flows);
     assert_eq!(seqs(&two), [1, 2]);

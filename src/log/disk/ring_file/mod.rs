@@ -189,7 +189,8 @@ impl Ring {
     /// Converts a position in the record stream to a file offset. Also returns how many bytes can
     /// be accessed there before the stream continues elsewhere in the file.
     fn locate(&self, position: u64) -> io::Result<(u64, usize)> {
-        let (chunk, from) = (position / self.chunk_bytes(), position % self.chunk_bytes());
+        let chunk = position / self.chunk_bytes();
+        let from = position % self.chunk_bytes();
         let slot = lock(&self.slots).by_chunk.get(&chunk).copied();
         let slot = slot
             .ok_or_else(|| corruption_error(format!("chunk {chunk} is no longer in the file")))?;
@@ -210,7 +211,8 @@ impl Ring {
             let length = out.len().min(left);
             let (now, later) = out.split_at_mut(length);
             self.backend.read(offset, now)?;
-            (position, out) = (position + length as u64, later);
+            position = position + length as u64;
+            out = later;
         }
         Ok(())
     }
@@ -230,7 +232,8 @@ impl Ring {
     ) -> io::Result<u64> {
         let mut writer = lock(&self.writer);
         u32::try_from(length).map_err(io::Error::other)?;
-        let (position, partial_bytes) = (writer.end, (writer.end % BLOCK) as usize);
+        let position = writer.end;
+        let partial_bytes = (writer.end % BLOCK) as usize;
         let end = position + (RECORD_HEADER_BYTES + length) as u64;
         let from = position - partial_bytes as u64;
         // Write zeroes where the next record's header would go, to mark the end of the stream. Stop
@@ -246,7 +249,8 @@ impl Ring {
         fill(content);
         header.copy_from_slice(&encode_record_header(position, content));
 
-        let (mut at, mut left) = (from, &bytes[..]);
+        let mut at = from;
+        let mut left = &bytes[..];
         while !left.is_empty() {
             let chunk = at / self.chunk_bytes();
             if chunk * self.chunk_bytes() >= position {
@@ -260,7 +264,8 @@ impl Ring {
             let (offset, available) = self.locate(at)?;
             let length = left.len().min(available);
             self.backend.write(offset, &left[..length])?;
-            (at, left) = (at + length as u64, &left[length..]);
+            at = at + length as u64;
+            left = &left[length..];
         }
         if sync {
             self.backend.sync_data()?;
@@ -345,9 +350,10 @@ impl Ring {
             slots.free.pop_last();
             slots.total -= 1;
         }
-        match slots.total < total {
-            true => self.backend.set_len(self.slot_offset(slots.total)),
-            false => Ok(()),
+        if slots.total < total {
+            self.backend.set_len(self.slot_offset(slots.total))
+        } else {
+            Ok(())
         }
     }
 

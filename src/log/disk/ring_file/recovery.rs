@@ -39,7 +39,8 @@ impl Ring {
         let ring = Ring::new(backend, slot_bytes);
         ring.check_magic()?;
         let (start, headerless) = ring.load_slots()?;
-        let (mut last, mut end) = (start, start);
+        let mut last = start;
+        let mut end = start;
         while let Some(bytes) = ring.read_record(end)? {
             last = end;
             end += (RECORD_HEADER_BYTES + bytes.len()) as u64;
@@ -51,7 +52,8 @@ impl Ring {
         ring.read(end - end % BLOCK, &mut bytes)?;
         {
             let mut writer = lock(&ring.writer);
-            (writer.end, writer.buffer) = (end, bytes);
+            writer.end = end;
+            writer.buffer = bytes;
         }
         Ok(ring)
     }
@@ -69,9 +71,10 @@ impl Ring {
             self.backend.set_len(BLOCK)?;
             self.backend.write(0, &block)?;
         } else if magic != MAGIC {
-            return Err(corruption_error(match magic[..4] == MAGIC[..4] {
-                true => format!("it has format {}, written by a newer version", magic[4]),
-                false => "it does not start with a log header".to_owned(),
+            return Err(corruption_error(if magic[..4] == MAGIC[..4] {
+                format!("it has format {}, written by a newer version", magic[4])
+            } else {
+                "it does not start with a log header".to_owned()
             }));
         }
         Ok(())
@@ -83,7 +86,8 @@ impl Ring {
     fn load_slots(&self) -> io::Result<(u64, Vec<u64>)> {
         let length = self.backend.len()?;
         let total = (length - BLOCK) / self.slot_bytes;
-        let (mut headers, mut headerless) = (Vec::new(), Vec::new());
+        let mut headers = Vec::new();
+        let mut headerless = Vec::new();
         for slot in 0..total {
             match self.read_slot_header(slot)? {
                 Some(header) => headers.push((slot, header)),
@@ -105,7 +109,8 @@ impl Ring {
         }
         lock(&self.writer).newest = newest;
         let mut slots = lock(&self.slots);
-        (slots.free, slots.total) = ((0..total).collect(), total);
+        slots.free = (0..total).collect();
+        slots.total = total;
         for (slot, header) in &headers {
             slots.free.remove(slot);
             slots.by_chunk.insert(header.chunk, *slot);

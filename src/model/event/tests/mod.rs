@@ -105,9 +105,10 @@ fn batch_and_spec_round_trip() {
 fn public_batch_has_the_same_encoding_and_rejects_later_events() {
     for (name, event) in events() {
         let bytes = batch(vec![event.clone()]).encode();
-        let expected = match event.level() <= Level::QUEUES {
-            true => Ok(bytes.clone()),
-            false => Err(CodecError::UnknownKind(event.kind())),
+        let expected = if event.level() <= Level::QUEUES {
+            Ok(bytes.clone())
+        } else {
+            Err(CodecError::UnknownKind(event.kind()))
         };
         assert_eq!(
             Batch::decode(&bytes).map(|batch| batch.encode()),

@@ -305,13 +305,11 @@ fn flow_events() -> Vec<(&'static str, LogEvent)> {
         Promote,
         Expire,
     ];
-    let (seq, fence) = (
-        Seq(7),
-        Fence {
-            epoch: Epoch(2),
-            attempt: 3,
-        },
-    );
+    let seq = Seq(7);
+    let fence = Fence {
+        epoch: Epoch(2),
+        attempt: 3,
+    };
     let trigger = TriggerFlows {
         until: Time(1_790_000_000_349),
         max_timeouts: 1_024,
@@ -337,13 +335,11 @@ fn flow_events() -> Vec<(&'static str, LogEvent)> {
 fn public_events() -> Vec<(&'static str, LogEvent)> {
     let key = || Key::new("shop", "order-17").unwrap();
     let by = || By::from("token");
-    let (seq, fence) = (
-        Seq(258),
-        Fence {
-            epoch: Epoch(3),
-            attempt: 2,
-        },
-    );
+    let seq = Seq(258);
+    let fence = Fence {
+        epoch: Epoch(3),
+        attempt: 2,
+    };
     let node = 2;
     let spec = full_spec().encode();
     let submit = |when| SubmitV1 {

@@ -18,9 +18,10 @@ impl std::str::FromStr for Invoke {
         }
         let mut parser = InvokeParser { text, offset: 0 };
         let name = parser.parse_name()?;
-        let arguments = match parser.consume('(') {
-            true => parser.parse_arguments()?,
-            false => Vec::new(),
+        let arguments = if parser.consume('(') {
+            parser.parse_arguments()?
+        } else {
+            Vec::new()
         };
         parser.skip_space();
         match parser.peek() {
@@ -111,12 +112,13 @@ impl<'a> InvokeParser<'a> {
             self.next();
         }
         let name = &self.text[start..self.offset];
-        match name.contains('.') {
-            true => Ok(name.to_owned()),
-            false => Err(self.error_at(
+        if name.contains('.') {
+            Ok(name.to_owned())
+        } else {
+            Err(self.error_at(
                 start,
                 format!("{name} has no method name; expected bean.method"),
-            )),
+            ))
         }
     }
 
@@ -266,9 +268,10 @@ fn parse_literal(word: &str) -> Result<Argument, InvalidLiteral<'_>> {
     if let Some(number) = word.strip_suffix('D').filter(|number| numeric(number))
         && let Ok(double) = number.parse::<f64>()
     {
-        return match double.is_finite() {
-            true => Ok(Argument::Double(double)),
-            false => Err(InvalidLiteral::DoubleOverflow(word)),
+        return if double.is_finite() {
+            Ok(Argument::Double(double))
+        } else {
+            Err(InvalidLiteral::DoubleOverflow(word))
         };
     }
     if numeric(word) && word.parse::<f64>().is_ok() {

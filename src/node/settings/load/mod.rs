@@ -76,14 +76,17 @@ impl Settings {
             environment,
             flags,
         })?;
-        let (cluster, api) = (&mut settings.cluster, &mut settings.api);
+        let cluster = &mut settings.cluster;
+        let api = &mut settings.api;
         read_secret("cluster.secret", &mut cluster.secret, &cluster.secret_file)?;
         read_secret("api.token", &mut api.token, &api.token_file)?;
-        let (internal, metrics) = (&mut api.internal_token, &mut api.metrics_token);
+        let internal = &mut api.internal_token;
+        let metrics = &mut api.metrics_token;
         read_secret("api.internal_token", internal, &api.internal_token_file)?;
         read_secret("api.metrics_token", metrics, &api.metrics_token_file)?;
         let callbacks = &mut settings.callbacks;
-        let (master, file) = (&mut callbacks.master_key, &callbacks.master_key_file);
+        let master = &mut callbacks.master_key;
+        let file = &callbacks.master_key_file;
         read_secret("callbacks.master_key", master, file)?;
         settings.check().map_err(SettingsError)?;
         Ok((settings, options))
@@ -306,12 +309,13 @@ impl MergedSettings {
             let path = error.path().to_string();
             let origin = self.origin.iter().find(|(key, _)| path.starts_with(*key));
             let origin = origin.map_or(String::new(), |(_, (_, origin))| format!("{origin}: "));
-            let reason = match SECRET_ALTERNATIVES
+            let reason = if SECRET_ALTERNATIVES
                 .iter()
                 .any(|(secret, _)| path.starts_with(secret))
             {
-                true => "must be text, in quotes".to_owned(),
-                false => error.inner().to_string(),
+                "must be text, in quotes".to_owned()
+            } else {
+                error.inner().to_string()
             };
             SettingsError(format!("{origin}{path}: {}", reason.trim_end()))
         })?;

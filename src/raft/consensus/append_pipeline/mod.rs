@@ -83,7 +83,8 @@ impl<T: AppendTransport, S: Stream<Item = Request> + Unpin> Pipeline<'_, T, S> {
                 continue;
             };
             let sent = newest.last.map_or(0, |id| id.index());
-            let (requests, appended) = (&mut self.requests, &mut self.appended);
+            let requests = &mut self.requests;
+            let appended = &mut self.appended;
             let next_request = async {
                 let requests = requests.as_mut().filter(|_| has_room)?;
                 appended.wait_for(|last| *last > sent).await.ok()?;

@@ -101,10 +101,8 @@ impl SnapshotReceiver {
 
     /// Accepts a chunk and responds once there is room for the next, or after [`RESPONSE_TIMEOUT`].
     pub(crate) async fn receive_chunk(self: &Arc<Self>, chunk: SnapshotChunk) -> ChunkResponse {
-        let (is_last, upto) = (
-            chunk.last.is_some(),
-            chunk.offset + chunk.bytes.len() as u64,
-        );
+        let is_last = chunk.last.is_some();
+        let upto = chunk.offset + chunk.bytes.len() as u64;
         let Some(mut progress) = self.accept(chunk) else {
             return ChunkResponse::Restart;
         };
@@ -151,7 +149,8 @@ impl SnapshotReceiver {
         }
         transfer.offset += chunk.bytes.len() as u64;
         transfer.final_hash = chunk.last;
-        let (bytes, last) = (chunk.bytes, chunk.last);
+        let bytes = chunk.bytes;
+        let last = chunk.last;
         transfer.chunks.try_send(QueuedChunk { bytes, last }).ok()?;
         Some(transfer.progress.clone())
     }
@@ -189,10 +188,12 @@ impl SnapshotReceiver {
         mut chunks: mpsc::Receiver<QueuedChunk>,
         progress_tx: &watch::Sender<WriteProgress>,
     ) -> Result<(), ReceiveError> {
-        let (runner, snapshots) = (&*self.replica.ctx.runner, self.snapshots.clone());
+        let runner = &*self.replica.ctx.runner;
+        let snapshots = self.snapshots.clone();
         let created = blocking(runner, INSTALLING, move || snapshots.receive()).await;
         let mut incoming: IncomingSnapshot = created??;
-        let (mut hasher, mut written) = (blake3::Hasher::new(), 0);
+        let mut hasher = blake3::Hasher::new();
+        let mut written = 0;
         let mut last_logged = Instant::now();
         loop {
             let Ok(Some(QueuedChunk { bytes, last })) = timeout(IDLE_TIMEOUT, chunks.recv()).await

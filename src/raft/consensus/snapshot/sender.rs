@@ -42,7 +42,8 @@ pub(crate) async fn send<F: Future<Output = Result<ChunkResponse, RaftRpcError>>
     let transfer = transfers.begin(index);
     let (queue, mut chunks) = mpsc::channel(READ_AHEAD_CHUNKS);
     let send_chunks = async {
-        let (mut offset, mut final_hash) = (0, None);
+        let mut offset = 0;
+        let mut final_hash = None;
         loop {
             // After the last chunk, poll with empty ones until the install has finished.
             let (bytes, last) = chunks.recv().await.unwrap_or((Vec::new(), final_hash));

@@ -147,7 +147,8 @@ impl SnapshotStore {
     /// Copies a snapshot of this node's own store into a temporary database file, as if it had been
     /// received from a peer.
     pub(crate) fn copy(&self, image: Box<dyn StoreImage>) -> io::Result<ReceivedSnapshot> {
-        let (mut outgoing, mut incoming) = (SnapshotEncoder::new(image), self.receive()?);
+        let mut outgoing = SnapshotEncoder::new(image);
+        let mut incoming = self.receive()?;
         loop {
             let chunk = outgoing
                 .next_chunk(COPY_CHUNK_BYTES)
@@ -243,7 +244,8 @@ mod tests {
             placement: None,
             next: Default::default(),
         };
-        let (spec, when) = (spec.encode(), When::At(Time(10_000_000 + n)));
+        let spec = spec.encode();
+        let when = When::At(Time(10_000_000 + n));
         LogEvent::from(Submit {
             key: Key::new("shop", &format!("order-{n}")).unwrap(),
             when,
@@ -260,7 +262,8 @@ mod tests {
         let (mut state, _) = snapshots.open_state().unwrap();
         for index in 1..=entries {
             let events = (0..40).map(|n| submit(index * 100 + n)).collect();
-            let (stamp, now) = (Time(1_000), Time(1_000));
+            let stamp = Time(1_000);
+            let now = Time(1_000);
             let batch = LogBatch { stamp, now, events };
             state.prepare(&batch).unwrap();
             state.apply(index, batch, &mut Vec::new());
@@ -315,8 +318,10 @@ mod tests {
     #[test]
     fn install_is_atomic_across_crashes() {
         let root = tempfile::tempdir().unwrap();
-        let (receiver_dir, sender_dir) = (root.path().join("ours"), root.path().join("theirs"));
-        let (old, new) = (create_store(&receiver_dir, 3), create_store(&sender_dir, 9));
+        let receiver_dir = root.path().join("ours");
+        let sender_dir = root.path().join("theirs");
+        let old = create_store(&receiver_dir, 3);
+        let new = create_store(&sender_dir, 9);
         let sender = open_at(&sender_dir);
         let (sender_state, _) = sender.open_state().unwrap();
         let (image, _, index) = sender_state.image().unwrap().unwrap();
@@ -355,9 +360,10 @@ mod tests {
         drop((live, state));
         let renamed_at = steps.iter().position(|step| *step == "renamed");
         for (n, step) in steps.iter().enumerate() {
-            let expected = match Some(n) < renamed_at {
-                true => (3, old, 3, 1),
-                false => (9, new, 9, 1),
+            let expected = if Some(n) < renamed_at {
+                (3, old, 3, 1)
+            } else {
+                (9, new, 9, 1)
             };
             assert_eq!(reopen(&root.path().join(step)), expected, "{step}");
         }

@@ -55,7 +55,8 @@ impl TransferGuard {
     pub(crate) fn record_progress(&self, bytes: u64, timeout: Duration) {
         let deadline = self.transfers.clock.steady() + timeout;
         if let Some(state) = self.transfers.lock().by_id.get_mut(&self.id) {
-            (state.bytes, state.deadline) = (bytes, deadline);
+            state.bytes = bytes;
+            state.deadline = deadline;
         }
     }
 }
@@ -143,12 +144,14 @@ mod tests {
         let transfers = SnapshotTransfers::new(clock.clone());
         let pinned = || transfers.log_pin().map(|pinned| pinned.after);
         assert_eq!(pinned(), None);
-        let (first, second) = (transfers.begin(70), transfers.begin(50));
+        let first = transfers.begin(70);
+        let second = transfers.begin(50);
         assert_eq!(pinned(), None, "nothing has been transferred yet");
         first.record_progress(10, TIMEOUT);
         assert_eq!(pinned(), Some(70));
         second.record_progress(20, TIMEOUT);
-        let (after, bytes) = (50, 20);
+        let after = 50;
+        let bytes = 20;
         assert_eq!(transfers.log_pin(), Some(LogPin { after, bytes }));
         clock.0.store(25, Ordering::Relaxed);
         first.record_progress(11, TIMEOUT);

@@ -11,7 +11,8 @@ fn hold(detector: &mut StallDetector, sample: Sample, time: Duration) -> Option<
 
 #[test]
 fn one_pending_write_stalls_an_idle_node() {
-    let (mut detector, mut sample) = (StallDetector::default(), Sample::default());
+    let mut detector = StallDetector::default();
+    let mut sample = Sample::default();
     assert_eq!(hold(&mut detector, sample, MINUTE), None);
     sample.accepted = 1;
     assert_eq!(

@@ -107,7 +107,8 @@ impl<'a> ShardAssigner<'a> {
     /// Waits until it is time to re-evaluate shard ownership: the interval has passed, or a node's
     /// status has changed.
     pub(crate) async fn wait(&self) {
-        let (now, timing) = (self.deps.ctx.now(), self.deps.ctx.timing.waits());
+        let now = self.deps.ctx.now();
+        let timing = self.deps.ctx.timing.waits();
         let mut pause = timing.owner_lease() / RUNS_PER_LEASE;
         // Run as soon as the shards of the previous leader can move; see `lease_deadline`.
         let takeover = self.term_start + timing.lease_margin();
@@ -141,7 +142,8 @@ impl<'a> ShardAssigner<'a> {
     /// Returns whether no reassignment is imminent, so that tasks triggered now will reach their
     /// owner.
     pub(crate) fn is_settled(&self) -> bool {
-        let (nodes, ctx) = (&self.deps.nodes, &self.deps.ctx);
+        let nodes = &self.deps.nodes;
+        let ctx = &self.deps.ctx;
         if ctx.now() >= self.term_start + ctx.timing.waits().owner_timeout() {
             return true;
         }

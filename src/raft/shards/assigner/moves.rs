@@ -15,7 +15,8 @@ use crate::state::ShardRelease;
 impl ShardAssigner<'_> {
     /// Takes shards from an owner whose lease has expired, or assigns shards that have no owner.
     pub(super) async fn revoke(&self, from: NodeId, to: (NodeId, Boot), shards: Vec<Shard>) {
-        let (nodes, ctx) = (&self.deps.nodes, &self.deps.ctx);
+        let nodes = &self.deps.nodes;
+        let ctx = &self.deps.ctx;
         if from == 0 {
             return self.assign(to, shards, MoveCause::Start, &[]).await;
         }
@@ -39,9 +40,10 @@ impl ShardAssigner<'_> {
         // only due to clock skew.
         let last_heard = nodes.registry.time_since_report(from, ctx.now());
         let still_running =
-            match last_heard.is_some_and(|silent| silent < ctx.timing.waits().owner_lease()) {
-                true => self.release_shards(from, &shards).await.unwrap_or_default(),
-                false => Vec::new(),
+            if last_heard.is_some_and(|silent| silent < ctx.timing.waits().owner_lease()) {
+                self.release_shards(from, &shards).await.unwrap_or_default()
+            } else {
+                Vec::new()
             };
         self.assign(to, shards, MoveCause::Lease, &still_running)
             .await;

@@ -50,8 +50,10 @@ impl ShardAssigner<'_> {
     }
 
     fn owner_status(&self, node: NodeId, voter: bool) -> OwnerStatus {
-        let (deps, ctx) = (self.deps, &self.deps.ctx);
-        let (now, timing) = (ctx.now(), deps.nodes.lease_bound(ctx.timing.waits()));
+        let deps = self.deps;
+        let ctx = &self.deps.ctx;
+        let now = ctx.now();
+        let timing = deps.nodes.lease_bound(ctx.timing.waits());
         if node == ctx.node {
             let draining = deps.local.declines_shards();
             return OwnerStatus {
@@ -101,9 +103,10 @@ impl ShardAssigner<'_> {
     /// lease from an earlier leader has certainly expired.
     fn lease_deadline(&self, node: NodeId) -> Duration {
         let timing = self.deps.nodes.lease_bound(self.deps.ctx.timing.waits());
-        match self.prior_leases_expired && self.was_silent(node) {
-            true => self.term_start + timing.lease_margin(),
-            false => self.term_start + timing.owner_timeout(),
+        if self.prior_leases_expired && self.was_silent(node) {
+            self.term_start + timing.lease_margin()
+        } else {
+            self.term_start + timing.owner_timeout()
         }
     }
 
@@ -111,10 +114,8 @@ impl ShardAssigner<'_> {
     /// this leader's term started, judging by its last status report. If so, the leader may be able
     /// to reassign its shards sooner.
     pub(super) fn was_silent(&self, node: NodeId) -> bool {
-        let (now, lease) = (
-            self.deps.ctx.now(),
-            self.deps.ctx.timing.waits().owner_lease(),
-        );
+        let now = self.deps.ctx.now();
+        let lease = self.deps.ctx.timing.waits().owner_lease();
         let silent = self.deps.nodes.registry.time_since_report(node, now);
         silent.is_some_and(|silent| silent >= now.saturating_sub(self.term_start) + lease)
     }

@@ -167,7 +167,8 @@ impl Evaluation<'_> {
             }
         }
         for app in samples.keys() {
-            let (alert, before) = (Alert::AppBacklog(app.to_string()), self.messages.len());
+            let alert = Alert::AppBacklog(app.to_string());
+            let before = self.messages.len();
             if count < RULE_ALERTS_MAX && !self.is_firing(&alert) {
                 self.check_backlog(alert, app, samples);
                 count += self.messages.len() - before;
@@ -176,7 +177,8 @@ impl Evaluation<'_> {
     }
 
     fn check_backlog(&mut self, alert: Alert, app: &str, samples: &BacklogSamples) {
-        let (subject, sample) = (format!("The backlog of {app}"), samples.get(app));
+        let subject = format!("The backlog of {app}");
+        let sample = samples.get(app);
         let Some((limit, sample)) = self.active.rule.backlog_age.zip(sample) else {
             let summary = format!("{subject} is no longer watched, {RULE_CHANGED}");
             return self.set(alert, Closed, summary);
@@ -299,7 +301,8 @@ impl Evaluation<'_> {
 
     /// Describes the [`Subject`] called `name`.
     fn subject(&self, name: &str) -> String {
-        let (subject, rule) = (Subject::parse(name), &self.active.rule);
+        let subject = Subject::parse(name);
+        let rule = &self.active.rule;
         let app = subject.app.map_or_else(|| self.app_name(), str::to_owned);
         let labels = rule
             .labels

@@ -70,7 +70,8 @@ impl State {
         if same {
             return self.schedule_outcome(&event.id, false);
         }
-        let (is_new, bytes) = (live.is_none(), event.definition.bytes());
+        let is_new = live.is_none();
+        let bytes = event.definition.bytes();
         if let Some(refusal) = self.check_schedule_limits(&event.id, is_new, bytes) {
             return Outcome::Refused(refusal);
         }
@@ -78,7 +79,8 @@ impl State {
             Some(_) => NoticeKind::ScheduleChanged,
             None => NoticeKind::ScheduleCreated,
         };
-        let (by, reason) = (event.by.clone(), event.why.clone());
+        let by = event.by.clone();
+        let reason = event.why.clone();
         if found.is_none() {
             let schedule = Arc::new(Schedule {
                 id: event.id.clone(),
@@ -172,7 +174,8 @@ impl State {
         is_new: bool,
         bytes: usize,
     ) -> Option<Refusal> {
-        let (stats, limits) = (&self.table.schedules.stats, &self.table.schedules.limits);
+        let stats = &self.table.schedules.stats;
+        let limits = &self.table.schedules.limits;
         let (most, what) = if self.core.level >= Level::OPERATIONS {
             let (app, _) = split_schedule_id(id);
             let limits = [
@@ -237,9 +240,10 @@ impl State {
             }
         });
         if new == Some(true) {
-            let kind = match event.paused {
-                true => NoticeKind::SchedulePaused,
-                false => NoticeKind::ScheduleResumed,
+            let kind = if event.paused {
+                NoticeKind::SchedulePaused
+            } else {
+                NoticeKind::ScheduleResumed
             };
             self.emit_schedule_notice(kind, &event.id, &event.by, event.reason);
         }
@@ -296,9 +300,10 @@ impl State {
         let found = self.table.schedule(id).filter(|s| s.deleted.is_none());
         let schedule = found.ok_or(Refusal::NoSchedule)?;
         let version = schedule.version().map_or(0, |v| v.number);
-        match if_version.is_none_or(|expected| expected == version) {
-            true => Ok(schedule),
-            false => Err(Refusal::ScheduleChanged { version }),
+        if if_version.is_none_or(|expected| expected == version) {
+            Ok(schedule)
+        } else {
+            Err(Refusal::ScheduleChanged { version })
         }
     }
 

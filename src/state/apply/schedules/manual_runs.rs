@@ -31,7 +31,8 @@ impl State {
             return Outcome::Refused(Refusal::ScheduleRuns);
         }
         if schedule.queue.len() + event.planned.len() > QUEUE_MAX {
-            let (most, what) = (QUEUE_MAX as u64, ScheduleBound::Waiting);
+            let most = QUEUE_MAX as u64;
+            let what = ScheduleBound::Waiting;
             return Outcome::Refused(Refusal::SchedulesFull { most, what });
         }
         self.edit_schedule(&event.id, |state, s| {

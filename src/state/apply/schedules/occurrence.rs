@@ -96,7 +96,8 @@ impl State {
         let Some(version) = s.version_of(stretch.version) else {
             return;
         };
-        let (misfire, catch_up) = (version.definition.misfire, version.definition.catch_up);
+        let misfire = version.definition.misfire;
+        let catch_up = version.definition.catch_up;
         let early_runs = early_runs(s);
         // The last runs of the previous version can use up the limit of this one.
         let is_used_up =
@@ -130,7 +131,8 @@ impl State {
                     Instead::Nothing => Some(Fate::SkippedPaused),
                     Instead::Another => Some(Fate::Coalesced),
                     Instead::Later(at) => {
-                        (occurrence.at, due) = (at, at);
+                        occurrence.at = at;
+                        due = at;
                         None
                     }
                 };
@@ -232,7 +234,8 @@ impl State {
         let Some(definition) = s.version_of(o.version).map(|v| &v.definition) else {
             return;
         };
-        let (overlap, queue_max) = (definition.overlap, definition.queue_max as usize);
+        let overlap = definition.overlap;
+        let queue_max = definition.queue_max as usize;
         let counted = i64::from(o.cause == Cause::Planned);
         count_runs(s, o.version, counted);
         let busy = !s.running.is_empty() || !s.queue.is_empty();
@@ -356,7 +359,8 @@ impl State {
                 }
             }
         }
-        let (spec, when) = (spec.encode(), When::At(o.at));
+        let spec = spec.encode();
+        let when = When::At(o.at);
         let event = Submit {
             digest: Spec::digest(&spec, when),
             key,

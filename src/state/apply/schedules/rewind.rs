@@ -112,7 +112,8 @@ fn withdraw_future_occurrences(entry: EntryContext, s: &mut Schedule, ahead: &Ah
     for fate in UNCOUNT_ORDER {
         let total = &mut s.totals[fate as usize];
         let taken = counted.min(*total);
-        (*total, counted) = (*total - taken, counted - taken);
+        *total = *total - taken;
+        counted = counted - taken;
     }
 }
 
@@ -126,7 +127,8 @@ fn clamp_times(s: &mut Schedule, to: Time) {
         pause.since = pause.since.min(to);
     }
     for (since, until) in &mut s.pauses {
-        (*since, *until) = ((*since).min(to), (*until).min(to));
+        *since = (*since).min(to);
+        *until = (*until).min(to);
     }
     if s.fixed_delay().is_some() {
         for line in s.first..s.first + s.fires.len() as u64 {

@@ -35,9 +35,10 @@ impl State {
                     count_runs(s, queued.version, -1);
                 }
             }
-            let reason = match delete {
-                true => "its schedule was deleted",
-                false => "its schedule was paused",
+            let reason = if delete {
+                "its schedule was deleted"
+            } else {
+                "its schedule was paused"
             };
             state.withdraw_pending_runs(entry, s, reason);
             state.cancel_postponed(entry, s);

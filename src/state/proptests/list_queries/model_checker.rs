@@ -106,7 +106,8 @@ impl ModelChecker {
     }
 
     fn apply(&mut self, event: LogEvent) -> Outcome {
-        let (stamp, now) = (Time(self.now), Time(self.now));
+        let stamp = Time(self.now);
+        let now = Time(self.now);
         let events = vec![event];
         let batch = LogBatch { stamp, now, events };
         self.log.push(batch.clone());
@@ -251,7 +252,8 @@ impl ModelChecker {
         let now = self.now;
         let known = self.model.get_mut(key).unwrap();
         if known.stage != stage {
-            (known.stage, known.finished) = (stage, now);
+            known.stage = stage;
+            known.finished = now;
         }
     }
 

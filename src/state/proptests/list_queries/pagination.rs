@@ -106,7 +106,8 @@ impl ModelChecker {
     /// equals the reference model's.
     pub(super) fn check_full_scan(&mut self, seed: &FilterSeed, limit: usize) {
         let filter = seed.filter(self.now);
-        let (mut seen, mut after) = (Vec::new(), None);
+        let mut seen = Vec::new();
+        let mut after = None;
         loop {
             let (keys, next) = self.read(&filter, after.as_ref(), limit);
             seen.extend(keys);

@@ -24,12 +24,13 @@ fn open_error(context: &str, e: redb::DatabaseError) -> StoreFault {
         }
         _ => false,
     };
-    match corrupt {
-        true => fault(
+    if corrupt {
+        fault(
             context,
             format!("the file is corrupt ({e}); {RECOVERY_HINT}"),
-        ),
-        false => fault(context, e),
+        )
+    } else {
+        fault(context, e)
     }
 }
 

@@ -147,7 +147,8 @@ impl IntegrityChecker {
 
     fn check_hash_and_counts(&mut self, meta: &CheckpointMeta) {
         if self.sum != meta.hash {
-            let (sum, hash) = (self.sum, meta.hash);
+            let sum = self.sum;
+            let hash = meta.hash;
             self.add_finding(format!(
                 "the record hashes sum to {sum}, but the checkpoint has {hash}: a record was \
                  lost or changed"

@@ -191,9 +191,10 @@ impl Store for RedbStore {
     }
 
     fn seq(&self, key: &Key) -> StoreResult<Option<Seq>> {
-        match self.is_definitely_absent(key) {
-            true => Ok(None),
-            false => catch_corruption(READING, || self.view.seq(key)),
+        if self.is_definitely_absent(key) {
+            Ok(None)
+        } else {
+            catch_corruption(READING, || self.view.seq(key))
         }
     }
 
@@ -253,9 +254,10 @@ impl Store for RedbStore {
     }
 
     fn mark(&self, key: &Key) -> StoreResult<Option<CompletionMark>> {
-        match self.is_definitely_absent(key) {
-            true => Ok(None),
-            false => catch_corruption(READING, || self.view.mark(key)),
+        if self.is_definitely_absent(key) {
+            Ok(None)
+        } else {
+            catch_corruption(READING, || self.view.mark(key))
         }
     }
 

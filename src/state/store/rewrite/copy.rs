@@ -27,7 +27,8 @@ pub(super) enum Copied {
 impl Copied {
     /// Returns the next rows of `image`, and advances past them.
     pub(super) fn advance(&mut self, image: &dyn StoreImage, floor: Time) -> StoreResult<Layer> {
-        let (mut layer, mut bytes) = (Layer::default(), 0);
+        let mut layer = Layer::default();
+        let mut bytes = 0;
         while layer.deltas.len() + layer.schedule_weight < STEP_ROWS && bytes < STEP_BYTES {
             *self = match *self {
                 Copied::Nothing => {

@@ -100,7 +100,8 @@ impl StoreRewrite {
     /// Starts a rewrite into the empty store `copy`. Any previous one must have ended.
     pub fn begin(&self, copy: Box<dyn Store>) {
         let mut progress = lock(&self.0.progress);
-        (progress.phase, progress.rows) = (Phase::Copying(Copied::Nothing), 0);
+        progress.phase = Phase::Copying(Copied::Nothing);
+        progress.rows = 0;
         progress.rows_owed = 0;
         *lock(&self.0.copy) = Some(copy);
     }

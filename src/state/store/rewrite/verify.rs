@@ -29,7 +29,8 @@ impl Verification {
 
     /// Checks the next tasks or schedules and returns their number. Returns 0 once the hash has matched.
     pub(super) fn step(&mut self) -> StoreResult<usize> {
-        let (mut tasks, mut bytes) = (0, 0);
+        let mut tasks = 0;
+        let mut bytes = 0;
         while tasks < STEP_ROWS && bytes < STEP_BYTES {
             let batch = self.image.records_after(self.after, READ_BATCH)?;
             if batch.is_empty() {
@@ -42,7 +43,8 @@ impl Verification {
                 }
                 self.sum.add(record.hash);
                 self.after = Some(record.task.seq);
-                (tasks, bytes) = (tasks + 1, bytes + record.task.spec.len());
+                tasks = tasks + 1;
+                bytes = bytes + record.task.spec.len();
             }
         }
         if tasks > 0 {
@@ -72,9 +74,10 @@ impl Verification {
         for (key, mark) in self.image.marks()? {
             self.sum.add(mark.content_hash(&key));
         }
-        match self.image.checkpoint_meta()?.map(|meta| meta.hash) == Some(self.sum) {
-            true => Ok(()),
-            false => Err(StoreFault("the copy does not match the state hash".into())),
+        if self.image.checkpoint_meta()?.map(|meta| meta.hash) == Some(self.sum) {
+            Ok(())
+        } else {
+            Err(StoreFault("the copy does not match the state hash".into()))
         }
     }
 }

@@ -21,7 +21,8 @@ impl Table {
     pub(crate) fn audit_flows(&self) {
         let flows = &self.flows;
         let mut expected: BTreeMap<FlowId, Expected> = BTreeMap::new();
-        let (mut unassigned, mut unassigned_triggered) = (BTreeSet::new(), 0);
+        let mut unassigned = BTreeSet::new();
+        let mut unassigned_triggered = 0;
         for (record, _) in self.all() {
             let task = &record.task;
             assert_eq!(

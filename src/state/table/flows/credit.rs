@@ -54,9 +54,10 @@ impl CreditHistory {
 
     pub fn on_attempt_end(&mut self, failed: bool) {
         self.is_failing = failed && self.failures_tolerated == 0;
-        self.failures_tolerated = match failed {
-            true => self.failures_tolerated.saturating_sub(1),
-            false => FAILURES_TOLERATED,
+        self.failures_tolerated = if failed {
+            self.failures_tolerated.saturating_sub(1)
+        } else {
+            FAILURES_TOLERATED
         };
     }
 
@@ -72,9 +73,10 @@ impl CreditHistory {
         match self.exhausted.take() {
             Some((before, since)) => {
                 self.limited_until = now;
-                self.earned = match load < before && now.since(since) <= QUICK_DRAIN {
-                    true => (2 * before).min(FLOW_WINDOW_MAX),
-                    false => self.earned / 2,
+                self.earned = if load < before && now.since(since) <= QUICK_DRAIN {
+                    (2 * before).min(FLOW_WINDOW_MAX)
+                } else {
+                    self.earned / 2
                 };
             }
             None if now.since(self.limited_until) > EARNED_LIFETIME => self.earned = 0,
@@ -95,9 +97,10 @@ impl FlowTable {
 
     /// Returns a flow's window including what it has earned. For the leader only.
     pub fn earned_window(&self, flow: &Flow) -> usize {
-        let earned = match self.is_full() {
-            true => flow.history.earned.min(EARNED_MAX_WHEN_FULL),
-            false => flow.history.earned,
+        let earned = if self.is_full() {
+            flow.history.earned.min(EARNED_MAX_WHEN_FULL)
+        } else {
+            flow.history.earned
         };
         self.window(flow).max(earned.min(self.window_max(flow)))
     }

@@ -44,9 +44,10 @@ impl FailingFlows {
         let app = self.apps.pop_front()?;
         let queue = self.by_app.get_mut(&app)?;
         let id = queue.pop_front()?;
-        match queue.is_empty() {
-            true => drop(self.by_app.remove(&app)),
-            false => self.apps.push_back(app),
+        if queue.is_empty() {
+            drop(self.by_app.remove(&app))
+        } else {
+            self.apps.push_back(app)
         }
         self.len -= 1;
         Some(id)

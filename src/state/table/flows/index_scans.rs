@@ -118,7 +118,8 @@ impl Table {
         budget: usize,
     ) -> StoreResult<PrefetchProgress> {
         let cache = &mut self.flows.cache;
-        (cache.until, cache.entries_max) = (until, budget / CACHED_ENTRY_BYTES);
+        cache.until = until;
+        cache.entries_max = budget / CACHED_ENTRY_BYTES;
         let mut tasks = 0;
         for _ in 0..LOAD_FLOWS_MAX {
             let from = self
@@ -200,7 +201,8 @@ impl Table {
         let entries = self.scan_flow(FlowId::BY_TIME, from, until, WATERMARK_STEP_MAX)?;
         if let Some((last, _)) = entries.get(WATERMARK_STEP_MAX - 1) {
             to = *last;
-            (step.to, step.next_uncounted) = (to, Some(to.0));
+            step.to = to;
+            step.next_uncounted = Some(to.0);
         } else if step.next_uncounted.is_some_and(|at| at <= until) {
             step.next_uncounted = self.first_due_after(to)?;
         }

@@ -76,9 +76,10 @@ impl FlowTable {
             return;
         };
         flow.descriptor.waiting += 1;
-        let capacity = match position.0 <= self.cache.until {
-            true => self.cache.capacity(flow),
-            false => 0,
+        let capacity = if position.0 <= self.cache.until {
+            self.cache.capacity(flow)
+        } else {
+            0
         };
         self.cache.entries -= flow.ahead.len();
         flow.ahead.insert(position, capacity);
@@ -127,9 +128,10 @@ impl FlowTable {
             return;
         };
         if is_triggered {
-            match add {
-                true => flow.triggered.insert((task.at, task.seq)),
-                false => flow.triggered.remove(&(task.at, task.seq)),
+            if add {
+                flow.triggered.insert((task.at, task.seq))
+            } else {
+                flow.triggered.remove(&(task.at, task.seq))
             };
             if flow.triggered.len() == usize::from(add) {
                 step(&mut group.active);
@@ -138,9 +140,10 @@ impl FlowTable {
             adjust_count(&mut self.triggered_by_app, &task.key.app, add);
         } else {
             step(&mut flow.in_progress);
-            match add && key.is_ordered() {
-                true => flow.ordered_in_progress.insert(task.seq),
-                false => flow.ordered_in_progress.remove(&task.seq),
+            if add && key.is_ordered() {
+                flow.ordered_in_progress.insert(task.seq)
+            } else {
+                flow.ordered_in_progress.remove(&task.seq)
             };
         }
         if task.stage.is_open() && key.is_limited() {

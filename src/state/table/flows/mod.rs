@@ -95,9 +95,10 @@ impl Flow {
     /// Returns when the leader has to act on a task whose position has the time `at`.
     pub fn wakeup_time(&self, at: Time) -> Time {
         // An ordered flow gets no lead, since a task that is due earlier may still arrive.
-        match self.is_ordered() || self.descriptor.group.kind == GroupKind::Expiry {
-            true => at,
-            false => run_queue::trigger_time(at),
+        if self.is_ordered() || self.descriptor.group.kind == GroupKind::Expiry {
+            at
+        } else {
+            run_queue::trigger_time(at)
         }
     }
 
@@ -252,9 +253,10 @@ impl FlowTable {
         group.members.insert(id);
         group.backlog += descriptor.backlog;
         self.backlog += descriptor.backlog;
-        match descriptor.retired {
-            true => drop(self.retired.insert(id)),
-            false => drop(group.lanes.insert(descriptor.lane, id)),
+        if descriptor.retired {
+            self.retired.insert(id);
+        } else {
+            group.lanes.insert(descriptor.lane, id);
         }
         let mut flow = Flow {
             descriptor,

@@ -217,8 +217,8 @@ impl Policies {
         };
         let Some(fields) = fields else { return route };
         if fields.notification.is_some() {
-            (route.group.kind, route.lane) =
-                (GroupKind::Notification, key_lane(fields.notification));
+            route.group.kind = GroupKind::Notification;
+            route.lane = key_lane(fields.notification);
             return route;
         }
         // Tasks that wait for a node with some label must not fill the window of the others.

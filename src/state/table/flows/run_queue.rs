@@ -139,9 +139,10 @@ impl RunQueue {
     /// Takes the flow whose turn it is. The caller must [`RunQueue::set`] its next wakeup.
     pub fn pop(&mut self, flows: &mut BTreeMap<FlowId, Flow>) -> Option<FlowId> {
         self.turns = self.turns.wrapping_add(1);
-        let (first, second) = match self.turns.is_multiple_of(BEHIND_SHARE) {
-            true => (&mut self.behind, &mut self.on_time),
-            false => (&mut self.on_time, &mut self.behind),
+        let (first, second) = if self.turns.is_multiple_of(BEHIND_SHARE) {
+            (&mut self.behind, &mut self.on_time)
+        } else {
+            (&mut self.on_time, &mut self.behind)
         };
         while let Some(id) = first.pop_front().or_else(|| second.pop_front()) {
             match flows.get_mut(&id) {

@@ -111,9 +111,11 @@ fn count_triggers(fx: &mut Fixture, millis: u64) -> u64 {
 #[test]
 fn failing_flows_share_a_rate_limit_until_they_succeed() {
     let mut fx = Fixture::with_flows();
-    let (start, apps) = (fx.now, (0..20).map(|n| format!("failing-{n}")));
+    let start = fx.now;
+    let apps = (0..20).map(|n| format!("failing-{n}"));
     let submit_to = |fx: &mut Fixture, app: &str, id: &str| {
-        let (key, due) = (Key::new(app, id).unwrap(), When::At(Time(start)));
+        let key = Key::new(app, id).unwrap();
+        let due = When::At(Time(start));
         fx.apply_unaudited(vec![
             Submit {
                 key,
@@ -176,7 +178,8 @@ fn applications_with_failing_flows_take_turns() {
         fx.lead(start);
         for (n, k) in (0..flows).flat_map(|n| (0..2).map(move |k| (n, k))) {
             let id = format!("later-{n}-{k}");
-            let (key, due) = (Key::new(app, &id).unwrap(), When::At(Time(due)));
+            let key = Key::new(app, &id).unwrap();
+            let due = When::At(Time(due));
             fx.apply_unaudited(vec![
                 Submit {
                     key,

@@ -23,7 +23,8 @@ pub(crate) fn put_memo(state: &State, name: &str, text: Option<&str>) -> KeepMem
 
 /// Returns what the leader would propose at `now`: a recall, or else a trigger.
 pub(crate) fn next_leader_event(state: &mut State, now: u64, max: usize) -> Option<LogEvent> {
-    let (mut scan, mut attempts) = (OutdatedScan::default(), Vec::new());
+    let mut scan = OutdatedScan::default();
+    let mut attempts = Vec::new();
     while state.has_outdated_attempts() && !scan.done {
         let found = state.outdated_attempts(&mut scan, 3).unwrap();
         attempts.extend(found.iter().map(|attempt| (attempt.seq, attempt.fence)));
@@ -54,7 +55,8 @@ impl Fixture {
     /// Applies an entry without the audit, which reads the whole state.
     fn apply_unaudited(&mut self, events: Vec<LogEvent>) {
         self.index += 1;
-        let (stamp, now) = (Time(self.now), Time(self.now));
+        let stamp = Time(self.now);
+        let now = Time(self.now);
         let batch = LogBatch { stamp, now, events };
         self.state.prepare(&batch).unwrap();
         self.state.apply(self.index, batch, &mut Vec::new());
@@ -381,7 +383,9 @@ fn uncounted_retry_backs_off_and_ends_at_max_age() {
     ] {
         let task = fx.task("a");
         assert_eq!(task.tries, 0);
-        let (seq, fence, end) = (task.seq, task.fence, end(&task, 429));
+        let seq = task.seq;
+        let fence = task.fence;
+        let end = end(&task, 429);
         fx.apply(RetryUncounted {
             seq,
             fence,

@@ -224,7 +224,8 @@ impl Cluster {
 
     /// Every third submit arrives only as a repeat, because its first try was lost on the way.
     fn submit(&mut self, id: Id, event: LogEvent) {
-        let (sent_after, is_upsert) = (self.fx.index, matches!(event, LogEvent::Upsert(_)));
+        let sent_after = self.fx.index;
+        let is_upsert = matches!(event, LogEvent::Upsert(_));
         let arrived = match self.step % 3 {
             0 => self.as_repeat(event.clone(), sent_after),
             _ => event.clone(),
@@ -246,7 +247,10 @@ impl Cluster {
             return;
         };
         task.at = Time(self.fx.now);
-        let (seq, fence, node, end) = (task.seq, task.fence, task.owner, events::end(&task, 429));
+        let seq = task.seq;
+        let fence = task.fence;
+        let node = task.owner;
+        let end = events::end(&task, 429);
         self.commit(match response {
             Response::Success => LogEvent::from(events::done(&task)),
             Response::Failure => events::failed(&task).into(),

@@ -62,7 +62,8 @@ impl Receiver {
 
 fn compare(model: &Model, cluster: &Cluster, last: &Operation) -> Result<(), Fault> {
     for id in operations::IDS {
-        let (expected, actual) = (model.observe(id), cluster.observe(id));
+        let expected = model.observe(id);
+        let actual = cluster.observe(id);
         if expected == actual {
             continue;
         }

@@ -183,7 +183,8 @@ impl Model {
     }
 
     fn edit_payload(&mut self, id: Id) {
-        let (number, payload) = (self.next_number(), self.now);
+        let number = self.next_number();
+        let payload = self.now;
         let work = &mut self.task(id).work;
         *work = Work {
             number,
@@ -195,7 +196,8 @@ impl Model {
     }
 
     fn run(&mut self, id: Id) {
-        let (now, number) = (self.now, self.next_number());
+        let now = self.now;
+        let number = self.next_number();
         let Some(task) = self.tasks.get_mut(id) else {
             return;
         };
@@ -206,8 +208,10 @@ impl Model {
             Status::Cancelled => task.work.due = now,
             Status::Dead => {}
         }
-        (task.work.failures, task.work.rejections) = (0, 0);
-        (task.status, task.attempts_left) = (Status::Waiting(now), ATTEMPTS);
+        task.work.failures = 0;
+        task.work.rejections = 0;
+        task.status = Status::Waiting(now);
+        task.attempts_left = ATTEMPTS;
     }
 
     fn respond(&mut self, id: Id, response: Response) {

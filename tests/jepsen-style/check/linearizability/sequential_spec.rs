@@ -283,9 +283,10 @@ impl Step<'_> {
     }
 
     fn completion_verb(&self) -> &'static str {
-        match self.request["ok"] == false {
-            true => "complete failed",
-            false => "complete ok",
+        if self.request["ok"] == false {
+            "complete failed"
+        } else {
+            "complete ok"
         }
     }
 }

@@ -71,7 +71,8 @@ impl Model {
             return None; // The task was purged.
         };
         let key = task.key.clone();
-        let (stage, current_fence) = (task.stage, task.fence);
+        let stage = task.stage;
+        let current_fence = task.fence;
         let triggered = self
             .attempts
             .get_mut(&key)
@@ -103,7 +104,8 @@ impl Model {
 
     pub(super) fn started(&mut self, at: EntryInfo, event: &Value) {
         for item in event["attempts"].as_array().into_iter().flatten() {
-            let (seq, fence) = (item[0].as_u64().unwrap_or(0), item[1].as_u64().unwrap_or(0));
+            let seq = item[0].as_u64().unwrap_or(0);
+            let fence = item[1].as_u64().unwrap_or(0);
             let started_at = timestamp_ms(&item[2]).unwrap_or(0);
             let known = self.reported_attempt(at, seq, fence, "the start").cloned();
             if let Some(known) = known {
@@ -135,11 +137,9 @@ impl Model {
     /// Applies the outcome of an attempt.
     pub(super) fn apply_outcome(&mut self, kind: &str, at: EntryInfo, event: &Value) {
         let number = |value: &Value| value.as_u64().unwrap_or(0);
-        let (seq, fence, end) = (
-            number(&event["seq"]),
-            number(&event["fence"]),
-            &event["end"],
-        );
+        let seq = number(&event["seq"]);
+        let fence = number(&event["fence"]);
+        let end = &event["end"];
         let expired = event["verdict"] == "expired";
         let report = (
             at.index,
@@ -279,7 +279,9 @@ impl Model {
         let is_first_end = !self.tasks[&seq].ended;
         self.close(seq, ending);
         self.edit(at, seq, |task| {
-            (task.stage, task.at, task.ended) = (stage, at.now, true);
+            task.stage = stage;
+            task.at = at.now;
+            task.ended = true;
             task.upsert.pending_since = None;
         });
         self.just_finished.push(seq);

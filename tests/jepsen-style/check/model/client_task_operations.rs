@@ -90,7 +90,8 @@ impl Model {
             Err(status) => return (kind, status, false),
         };
         let task = &self.tasks[&seq];
-        let (mut to, fence) = (transition(kind, task.stage), task.fence);
+        let mut to = transition(kind, task.stage);
+        let fence = task.fence;
         // A queue task is not dispatched to a node, so no attempt has to be withdrawn first. It can
         // be cancelled even while it is leased.
         if task.policy.queue.is_some() {
@@ -151,9 +152,10 @@ impl Model {
             self.edit(at, seq, |task| task.set_spec(&event["spec"]));
         }
         let due = requested_due(&event["when"], at.now).unwrap_or(at.now);
-        match due == at.now && self.has_credit(at, seq, due) {
-            true => self.trigger_attempt(at, seq, "run", due),
-            false => self.wait_again(at, seq, due),
+        if due == at.now && self.has_credit(at, seq, due) {
+            self.trigger_attempt(at, seq, "run", due)
+        } else {
+            self.wait_again(at, seq, due)
         }
         200
     }
@@ -206,7 +208,8 @@ impl Model {
             return (200, false);
         };
         let task = &self.tasks[&seq];
-        let (given_fence, asked_fence) = (event["fence"].as_u64(), event["asked"].as_u64());
+        let given_fence = event["fence"].as_u64();
+        let asked_fence = event["asked"].as_u64();
         if given_fence.is_some_and(|fence| fence != task.fence) {
             return (409, false);
         }

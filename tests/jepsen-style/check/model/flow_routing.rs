@@ -112,9 +112,10 @@ impl Policies {
     /// Applies a written or deleted (`None`) memo.
     pub fn update(&mut self, memo: &str, policy: Option<Value>) -> Vec<Outdated> {
         if let Some(queue) = memo.strip_prefix("queue.") {
-            let changed = match policy.is_some_and(|p| p["per_key"]["ordered"] == true) {
-                true => self.ordered_queues.insert(queue.to_owned()),
-                false => self.ordered_queues.remove(queue),
+            let changed = if policy.is_some_and(|p| p["per_key"]["ordered"] == true) {
+                self.ordered_queues.insert(queue.to_owned())
+            } else {
+                self.ordered_queues.remove(queue)
             };
             return Vec::from_iter(changed.then(|| Outdated::Queue(queue.to_owned())));
         }

@@ -87,7 +87,8 @@ impl Model {
 
     /// Puts a task in its flow after a change. A task in progress stays where it is.
     pub(super) fn assign_flow(&mut self, at: EntryInfo, seq: u64) {
-        let (flow, watermark) = (self.route(seq), self.watermark);
+        let flow = self.route(seq);
+        let watermark = self.watermark;
         let can_hold = flow.as_ref().is_some_and(|flow| self.can_hold(seq, flow));
         self.reindex(seq, |task| {
             if !task.has_deadline() {
@@ -95,7 +96,8 @@ impl Model {
                 if task.current_flow() != flow.as_ref() {
                     task.joined = at.index;
                 }
-                (task.flow, task.outdated) = (flow.filter(|_| !task.is_final()), false);
+                task.flow = flow.filter(|_| !task.is_final());
+                task.outdated = false;
             }
             let is_due = task.at <= at.now || (task.at, seq) <= watermark;
             task.backlogged = task.is_waiting() && task.flow.is_some() && is_due;
@@ -191,7 +193,8 @@ impl Model {
     /// Triggers a task that the leader has named, if that still applies.
     fn trigger_named(&mut self, at: EntryInfo, seq: u64, until: u64) {
         let task = &self.tasks[&seq];
-        let (Some(flow), instant) = (task.current_flow().cloned(), task.at) else {
+        let instant = task.at;
+        let Some(flow) = task.current_flow().cloned() else {
             return;
         };
         let is_blocked = flow.is_ordered() && !self.can_hold(seq, &flow);

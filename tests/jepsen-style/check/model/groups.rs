@@ -25,7 +25,8 @@ impl Model {
         self.edit(at, group, |task| {
             task.waits_for = left;
             if left == Some(0) {
-                (task.due, task.at) = (at.now, at.now);
+                task.due = at.now;
+                task.at = at.now;
             }
         });
         if left == Some(0) {

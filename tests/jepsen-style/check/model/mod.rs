@@ -193,7 +193,8 @@ impl ModelTask {
                 place,
                 ..WorkItem::default()
             };
-            (self.due, self.tries) = (instant, 0);
+            self.due = instant;
+            self.tries = 0;
         }
         self.at = instant;
     }
@@ -202,7 +203,8 @@ impl ModelTask {
     fn set_spec(&mut self, spec: &Value) {
         let policy = TaskPolicy::from_spec(spec);
         if policy.content != self.policy.content {
-            (self.work.earlier_tries, self.work.uncounted_tries) = (self.tries, 0);
+            self.work.earlier_tries = self.tries;
+            self.work.uncounted_tries = 0;
         }
         self.policy = policy;
     }
@@ -464,9 +466,10 @@ impl Model {
                 .is_some_and(|flow| flow.shard_name().is_none());
             self.take_key(seq);
             self.close(seq, AttemptEnding::Redispatched);
-            match is_unlimited || !self.has_flows() {
-                true => self.trigger_attempt(at, seq, "redispatched", start_at),
-                false => self.wait_again(at, seq, start_at),
+            if is_unlimited || !self.has_flows() {
+                self.trigger_attempt(at, seq, "redispatched", start_at)
+            } else {
+                self.wait_again(at, seq, start_at)
             }
         }
     }
@@ -494,7 +497,8 @@ impl Model {
     fn insert(&mut self, at: EntryInfo, mut task: ModelTask) -> u64 {
         task.submitted = at.index;
         if let Some(&(_, purged_ids::Mark::Purged { fence, group })) = self.marks.get(&task.key) {
-            (task.fence, task.attempt) = (fence, fence & 0xffff_ffff);
+            task.fence = fence;
+            task.attempt = fence & 0xffff_ffff;
             self.marks.remove(&task.key);
             if let Some(group) = group.filter(|group| self.waiting_group(&task) == Some(*group)) {
                 self.uncount_member(at, group);
@@ -524,7 +528,9 @@ impl Model {
     fn add_version(&mut self, at: EntryInfo, seq: u64, change: impl FnOnce(&mut ModelTask)) {
         self.reindex(seq, |task| {
             change(task);
-            (task.index, task.version, task.backlogged) = (at.index, task.version + 1, false);
+            task.index = at.index;
+            task.version = task.version + 1;
+            task.backlogged = false;
         });
         let task = &self.tasks[&seq];
         self.versions
@@ -568,9 +574,10 @@ impl Model {
 
 /// Inserts `item` into `set`, or removes it.
 fn set_contains<T: Ord>(set: &mut BTreeSet<T>, item: T, contains: bool) {
-    match contains {
-        true => set.insert(item),
-        false => set.remove(&item),
+    if contains {
+        set.insert(item)
+    } else {
+        set.remove(&item)
     };
 }
 

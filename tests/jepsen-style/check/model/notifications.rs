@@ -29,7 +29,8 @@ struct Streak {
 
 impl Streak {
     fn succeed(&mut self) {
-        (self.count, self.may_recover) = (0, self.may_fire);
+        self.count = 0;
+        self.may_recover = self.may_fire;
     }
 
     /// Returns whether the streak is long enough to fire.
@@ -70,7 +71,8 @@ impl Model {
             return;
         }
         rule.sent += 1;
-        let (alert, fires) = (event["alert"].to_string(), event["firing"] == true);
+        let alert = event["alert"].to_string();
+        let fires = event["firing"] == true;
         let mut is_valid = rule.firing.contains(&alert) != fires;
         if let Some(name) = event["alert"]["failures"].as_str() {
             let streak = rule
@@ -81,11 +83,13 @@ impl Model {
                 is_valid &= streak.may_fire;
             } else {
                 is_valid &= streak.may_recover;
-                (streak.may_fire, streak.may_recover) = (streak.count >= FAILURES, false);
+                streak.may_fire = streak.count >= FAILURES;
+                streak.may_recover = false;
             }
         }
         if !is_valid {
-            let (index, change) = (at.index, if fires { "fires" } else { "ends" });
+            let index = at.index;
+            let change = if fires { "fires" } else { "ends" };
             (self.violations).push(format!(
                 "I-46: index {index}: {alert} {change} again or without cause"
             ));

@@ -19,14 +19,20 @@ pub const STAGES: [&str; 8] = [
 /// * `again X`: stage X, if the request explicitly asks to run the task again.
 /// * `retry`: as the retry policy decides.
 const TABLE: [(&str, [&str; 8]); 10] = {
-    let (no, same, retry) = ("-", "same", "retry");
-    let (sch, trg, run, acc) = ("scheduled", "triggered", "running", "accepted");
-    let (ret, done, dead, can) = ("retrying", "done", "dead", "cancelled");
-    let (w_can, w_sch, again) = (
-        "withdraw cancelled",
-        "withdraw scheduled",
-        "again triggered",
-    );
+    let no = "-";
+    let same = "same";
+    let retry = "retry";
+    let sch = "scheduled";
+    let trg = "triggered";
+    let run = "running";
+    let acc = "accepted";
+    let ret = "retrying";
+    let done = "done";
+    let dead = "dead";
+    let can = "cancelled";
+    let w_can = "withdraw cancelled";
+    let w_sch = "withdraw scheduled";
+    let again = "again triggered";
     [
         ("cancel", [can, w_can, no, no, can, no, no, same]),
         ("change", [sch, w_sch, no, no, ret, no, no, no]),

@@ -33,7 +33,9 @@ impl Model {
     /// Applies a submit that a node repeats after a lost response, unless the first try may have taken
     /// effect unnoticed.
     pub(super) fn submit_if(&mut self, at: EntryInfo, event: &Value) {
-        let (submit, mode, request) = (&event["submit"], &event["replace"], &event["request"]);
+        let submit = &event["submit"];
+        let mode = &event["replace"];
+        let request = &event["request"];
         let sent_after = number(&event["condition"]["repeat"]["sent_after"]);
         let seq = self.ids.get(&task_key(&submit["key"]));
         let is_safe = match seq.map(|seq| &self.tasks[seq]) {
@@ -102,7 +104,8 @@ impl Model {
                 task.upsert
                     .pending_since
                     .take_if(|since| !is_triggered || !is_in_time(*since));
-                (task.upsert.requests, task.upsert.successor) = (requests, Some(next));
+                task.upsert.requests = requests;
+                task.upsert.successor = Some(next);
             }),
         }
     }
@@ -125,8 +128,11 @@ impl Model {
     fn replace_in_place(&mut self, at: EntryInfo, seq: u64, next: Successor, requests: Vec<u64>) {
         self.edit(at, seq, |task| {
             task.policy = TaskPolicy::from_spec(&next.spec);
-            (task.stage, task.due, task.at) = ("scheduled", next.due, next.due);
-            (task.tries, task.ended) = (0, false);
+            task.stage = "scheduled";
+            task.due = next.due;
+            task.at = next.due;
+            task.tries = 0;
+            task.ended = false;
             task.work = WorkItem::default();
             task.upsert = next.into_state(requests);
         });
@@ -173,7 +179,8 @@ impl Model {
                 .take()
                 .filter(|_| task.stage != "cancelled")
             {
-                let (key, requests) = (task.key.clone(), task.upsert.requests.clone());
+                let key = task.key.clone();
+                let requests = task.upsert.requests.clone();
                 self.replace_finished(at, key, &next, requests);
             }
         }
@@ -194,7 +201,8 @@ impl Model {
             .copied()
             .and_then(|seq| self.remove(seq))
         {
-            (task.attempt, task.fence) = (previous.attempt, previous.fence);
+            task.attempt = previous.attempt;
+            task.fence = previous.fence;
         }
         task.upsert = next.clone().into_state(requests);
         let seq = self.insert(at, task);

@@ -146,9 +146,10 @@ fn check_run_history(
 ) {
     let lines: BTreeMap<(u64, u64), &Value> = planned_entries(report).collect();
     let watermark = timestamp_ms(&report["watermark"]).unwrap_or(0);
-    let kept_from = match report["whole"] == true {
-        true => 0,
-        false => timestamp_ms(&report["kept_from"]).unwrap_or(0) + 1,
+    let kept_from = if report["whole"] == true {
+        0
+    } else {
+        timestamp_ms(&report["kept_from"]).unwrap_or(0) + 1
     };
     let horizon = match clock {
         Clock::Real => watermark,

@@ -118,9 +118,12 @@ type BoxedBackupReader = BackupReader<Box<dyn Read + Send>>;
 
 /// Opens a backup for reading. Blocks, so it must run on a blocking thread.
 fn open(file: &Place) -> Result<BoxedBackupReader> {
-    let open = || match is_stdio(file) {
-        true => Ok(Box::new(io::stdin()) as _),
-        false => Handle::current().block_on(file.read()),
+    let open = || {
+        if is_stdio(file) {
+            Ok(Box::new(io::stdin()) as _)
+        } else {
+            Handle::current().block_on(file.read())
+        }
     };
     open()
         .and_then(BackupReader::open)
@@ -139,7 +142,8 @@ fn check_deep(file: &Place, store: &Path) -> Result<BackupHeader> {
     let context = || format!("cannot rebuild the state ({})", scratch_hint());
     let store = RedbStore::open(store).with_context(context)?;
     let (state, _) = State::restore(&mut backup, Box::new(store)).with_context(context)?;
-    let (found, expected) = (state.hash().to_string(), &backup.contents.state_hash);
+    let found = state.hash().to_string();
+    let expected = &backup.contents.state_hash;
     if found != *expected {
         bail!("state hash mismatch: computed {found}, but the backup records {expected}");
     }

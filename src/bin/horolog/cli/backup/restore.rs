@@ -36,7 +36,9 @@ pub struct RestoreArgs {
 pub async fn run(args: &RestoreArgs, json: bool) -> Result<()> {
     let context = || format!("cannot restore into {}", args.dir.display());
     let staging = RestoreStaging::begin(&args.dir)?;
-    let (file, id, staged) = (args.file.clone(), args.id, staging.path());
+    let file = args.file.clone();
+    let id = args.id;
+    let staged = staging.path();
     let now = SystemClock::default().wall();
     let random = [node::random()?, node::random()?];
     let restore = move || {
@@ -52,9 +54,10 @@ pub async fn run(args: &RestoreArgs, json: bool) -> Result<()> {
     let restored = spawn_blocking(restore).await?.with_context(context)?;
     staging.commit().with_context(context)?;
     let encrypted = apps_with_encrypted_keys(&restored, now);
-    match json {
-        true => print_data(&json_report(&restored, &encrypted).to_string()),
-        false => print_summary(args, &restored),
+    if json {
+        print_data(&json_report(&restored, &encrypted).to_string())
+    } else {
+        print_summary(args, &restored)
     }
     if !encrypted.is_empty() {
         print_note(&format!(
@@ -80,7 +83,8 @@ pub async fn run(args: &RestoreArgs, json: bool) -> Result<()> {
 /// Returns the applications with an active signing key or endpoint credentials that cannot be read
 /// without a master key.
 fn apps_with_encrypted_keys(restored: &RestoreSummary, now: Time) -> Vec<&str> {
-    let (prefix, no_master_key) = (signing::memo_of(""), MasterKeys::default());
+    let prefix = signing::memo_of("");
+    let no_master_key = MasterKeys::default();
     let apps = restored.memos.iter().filter_map(|(name, text)| {
         let app = name.strip_prefix(&prefix)?;
         let keys = signing::parse_keys(text).ok()?;
@@ -118,7 +122,9 @@ fn json_report(restored: &RestoreSummary, encrypted: &[&str]) -> serde_json::Val
 }
 
 fn print_summary(args: &RestoreArgs, restored: &RestoreSummary) {
-    let (dir, id, contents) = (args.dir.display(), args.id, &restored.contents);
+    let dir = args.dir.display();
+    let id = args.id;
+    let contents = &restored.contents;
     print_line(&format!(
         "restored {} as of {} into {dir}, for node {id} of a new cluster",
         plural(contents.tasks, "task"),

@@ -71,9 +71,10 @@ pub async fn run(server: &ApiClient, args: &ResumeArgs) -> Result<()> {
         );
     }
     let named = !args.apps.is_empty();
-    let mut chosen: Vec<&str> = match named {
-        true => args.apps.iter().map(String::as_str).collect(),
-        false => pending.into_iter().collect(),
+    let mut chosen: Vec<&str> = if named {
+        args.apps.iter().map(String::as_str).collect()
+    } else {
+        pending.into_iter().collect()
     };
     let mut seen = BTreeSet::new();
     chosen.retain(|app| seen.insert(*app));
@@ -96,9 +97,10 @@ pub async fn run(server: &ApiClient, args: &ResumeArgs) -> Result<()> {
         // the operator names a paused application with `--overdue skip`. Any other application is
         // already live or was paused on purpose, so leave it alone.
         let cancels = named && by.is_some() && args.overdue == OverduePolicy::Skip;
-        let outcome = match by == Some(RESTORE_ACTOR) || cancels {
-            true => overdue.handle(args, count).await?,
-            false => "overdue tasks left unchanged".to_owned(),
+        let outcome = if by == Some(RESTORE_ACTOR) || cancels {
+            overdue.handle(args, count).await?
+        } else {
+            "overdue tasks left unchanged".to_owned()
         };
         // Resume the schedules as late as possible, because their runs pile up while the
         // application is still paused.
@@ -179,7 +181,9 @@ impl OverdueBacklog<'_> {
     /// Sends a bulk action page by page, and returns how many tasks it changed and skipped.
     /// `action` receives the number of tasks on earlier pages.
     async fn bulk(&self, action: impl Fn(u64) -> Value) -> Result<(u64, u64)> {
-        let (mut matched, mut changed, mut cursor) = (0, 0, None);
+        let mut matched = 0;
+        let mut changed = 0;
+        let mut cursor = None;
         loop {
             let mut body = action(matched);
             body["filter"] = json!({ "app": self.app, "next_attempt_to": self.cutoff });
@@ -223,7 +227,8 @@ async fn paused_apps(server: &ApiClient) -> Result<BTreeMap<String, String>> {
 
 /// The ids of the schedules that a restore has paused, by application.
 async fn restored_schedules(server: &ApiClient) -> Result<BTreeMap<String, Vec<String>>> {
-    let (mut found, mut cursor) = (BTreeMap::<_, Vec<_>>::new(), None);
+    let mut found = BTreeMap::<_, Vec<_>>::new();
+    let mut cursor = None;
     loop {
         let list = server.get("/v1/schedules").query("state", Some("paused"));
         let page: SchedulePage = list.query("cursor", cursor).await?.parse()?;

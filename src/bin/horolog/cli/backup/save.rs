@@ -31,9 +31,10 @@ pub async fn from_server(server: &ApiClient, file: &Place) -> Result<()> {
         anyhow::Ok(chunk.map(|chunk| (chunk, body)))
     });
     let contents = write(chunks, file, store_bytes).await?;
-    match is_stdio(file) {
-        true => Ok(()),
-        false => print_contents(&contents, server.as_json),
+    if is_stdio(file) {
+        Ok(())
+    } else {
+        print_contents(&contents, server.as_json)
     }
 }
 
@@ -42,7 +43,8 @@ pub async fn from_directory(dir: &Path, file: &Place, salvage: bool, json: bool)
         bail!("{file} is inside the data directory; save the backup elsewhere");
     }
     let scratch = scratch_dir("save")?;
-    let (source, copy) = (dir.to_owned(), scratch.path().to_owned());
+    let source = dir.to_owned();
+    let copy = scratch.path().to_owned();
     let (backup, coverage) = spawn_blocking(move || save_offline::open(&source, &copy, salvage))
         .await?
         .with_context(|| format!("cannot back up {} ({})", dir.display(), scratch_hint()))?;

@@ -18,9 +18,10 @@ const STORE: &str = "state/state.redb";
 /// `scratch`, which must outlive it. Blocks.
 pub fn open(dir: &Path, scratch: &Path, salvage: bool) -> Result<(BackupEncoder, BackupCoverage)> {
     let lock = lock(dir)?;
-    let identity = match salvage {
-        true => Identity::load(dir).ok().flatten(),
-        false => Some(check_directory(dir)?.context("not a node's data directory")?),
+    let identity = if salvage {
+        Identity::load(dir).ok().flatten()
+    } else {
+        Some(check_directory(dir)?.context("not a node's data directory")?)
     };
     copy_data(dir, scratch)?;
     drop(lock);

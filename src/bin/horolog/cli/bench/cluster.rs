@@ -64,7 +64,8 @@ impl BenchCluster {
         count: u16,
         settings: Vec<(&'static str, String)>,
     ) -> Result<BenchCluster> {
-        let (mut nodes, mut relay) = (None, None);
+        let mut nodes = None;
+        let mut relay = None;
         let urls: Vec<String> = match &args.server {
             Some(urls) => urls.split(',').map(str::to_owned).collect(),
             None => {

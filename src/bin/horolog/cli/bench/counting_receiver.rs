@@ -70,10 +70,8 @@ impl CountingReceiver {
     /// Starts a receiver that accepts `rate` requests per second, and takes `response_time` for each.
     pub fn start(rate: usize, response_time: Duration) -> Result<CountingReceiver> {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").context("cannot listen")?;
-        let (address, state) = (
-            listener.local_addr()?,
-            Arc::<Mutex<ReceiverState>>::default(),
-        );
+        let address = listener.local_addr()?;
+        let state = Arc::<Mutex<ReceiverState>>::default();
         let shared = state.clone();
         let handler = move |stream| receive(stream, rate, response_time, shared.clone());
         Ok(CountingReceiver {
@@ -102,7 +100,8 @@ async fn receive(
     let mut buffer = bytes::BytesMut::new();
     while stream.read_buf(&mut buffer).await? > 0 {
         while let Some(length) = request_length(&buffer) {
-            let (_, now) = (buffer.split_to(length), Instant::now());
+            let _ = buffer.split_to(length);
+            let now = Instant::now();
             let is_accepted = state.lock().admit(now, rate);
             if is_accepted {
                 sleep_until(now + response_time).await;

@@ -242,7 +242,8 @@ fn parse_request(bytes: &[u8]) -> Option<ParsedRequest> {
 /// Parses `NAME-NUMBER:VERSION:PLANNED`.
 fn parse_run_id(id: &[u8]) -> Option<(u64, u64)> {
     let (name, rest) = str::from_utf8(id).ok()?.split_once(':')?;
-    let (number, planned) = (name.rsplit_once('-')?.1, rest.split_once(':')?.1);
+    let number = name.rsplit_once('-')?.1;
+    let planned = rest.split_once(':')?.1;
     Some((number.parse().ok()?, planned.parse().ok()?))
 }
 

@@ -94,7 +94,8 @@ mod tests {
 
         let begin = Instant::now();
         let (mut replies, mut requests) = client.split();
-        let (first_byte, mut received) = (&mut [0], Vec::new());
+        let first_byte = &mut [0];
+        let mut received = Vec::new();
         let send = async {
             requests.write_all(&sent).await?;
             requests.shutdown().await

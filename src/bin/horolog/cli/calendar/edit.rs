@@ -102,7 +102,8 @@ pub async fn add(server: &ApiClient, name: &str, additions: &Value) -> Result<()
         "`version` applies only to `calendar update`"
     );
     let [dates, working_days] = DATE_LISTS.map(|list| days_of(additions, list));
-    let (dates, working_days) = (dates?, working_days?);
+    let dates = dates?;
+    let working_days = working_days?;
     let change = |calendar: &mut Value| {
         add_days(calendar, [&dates, &working_days])?;
         let others = additions.as_object().into_iter().flatten();
@@ -202,9 +203,10 @@ async fn edit(
         if dry_run {
             let (spec, extras) = serde_json::from_value::<CalendarDto>(new.clone())?.into_parts();
             Calendar::with_extras(&spec, &extras)?;
-            match server.as_json {
-                true => print_data(&new.to_string()),
-                false => print_difference(&old, &new),
+            if server.as_json {
+                print_data(&new.to_string())
+            } else {
+                print_difference(&old, &new)
             }
             print_note("nothing was changed; leave out --dry-run to apply");
             return Ok(());
@@ -243,7 +245,8 @@ fn print_difference(old: &Value, new: &Value) {
                     .map(DayRange::to_string)
                     .collect(),
                 _ => {
-                    let (all, others) = (items(&from[field]), items(&other[field]));
+                    let all = items(&from[field]);
+                    let others = items(&other[field]);
                     all.iter()
                         .filter(|item| !others.contains(item))
                         .map(cell)

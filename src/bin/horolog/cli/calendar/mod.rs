@@ -320,7 +320,8 @@ fn print_versions(list: &CalendarVersions) {
 
 /// Prints a calendar, one field per line.
 fn print_calendar(view: &CalendarView) {
-    let (version, calendar) = (&view.version, &view.version.calendar);
+    let version = &view.version;
+    let calendar = &view.version.calendar;
     let fields = [
         ("name", cell(&view.name)),
         ("version", cell(&version.version)),

@@ -117,12 +117,11 @@ impl ApiClient {
                 break;
             }
         }
-        let hint = match self.base().starts_with("https") {
-            true => {
-                "check that the server is running, uses TLS, and has a certificate from a public \
+        let hint = if self.base().starts_with("https") {
+            "check that the server is running, uses TLS, and has a certificate from a public \
                  CA or the CA in --ca"
-            }
-            false => "is the server running?",
+        } else {
+            "is the server running?"
         };
         Err(Unreachable(format!("{}; {hint}", failures.join("; "))).into())
     }
@@ -135,12 +134,13 @@ impl ApiClient {
         let response = self.send_streaming(request).await?;
         let status = response.status();
         let text = read_body(response).await?;
-        match status.is_success() {
-            true => Ok(ApiResponse {
+        if status.is_success() {
+            Ok(ApiResponse {
                 text,
                 as_json: self.as_json,
-            }),
-            false => Err(problem_to_error(status, &text, keep_positions)),
+            })
+        } else {
+            Err(problem_to_error(status, &text, keep_positions))
         }
     }
 }

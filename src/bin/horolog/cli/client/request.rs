@@ -54,7 +54,8 @@ impl<'a> ApiRequest<'a> {
     pub fn query(mut self, name: &str, value: Option<impl ToString>) -> Self {
         if let Some(value) = value {
             let separator = if self.target.contains('?') { '&' } else { '?' };
-            let (name, value) = (encode(name), encode(&value.to_string()));
+            let name = encode(name);
+            let value = encode(&value.to_string());
             self.target.push_str(&format!("{separator}{name}={value}"));
         }
         self
@@ -158,7 +159,8 @@ impl<'a> ApiRequest<'a> {
     /// # Errors
     /// See [`ApiRequest::lines`].
     pub async fn stream(self) -> Result<BodyStream> {
-        let (server, timeout) = (self.server, REQUEST_TIMEOUT + self.extra_timeout.std());
+        let server = self.server;
+        let timeout = REQUEST_TIMEOUT + self.extra_timeout.std();
         let keep_positions = self.keep_positions;
         let request = self.build()?;
         let result = tokio::time::timeout(timeout, server.send_streaming(request)).await;
@@ -173,7 +175,8 @@ impl<'a> ApiRequest<'a> {
     }
 
     async fn send(self) -> Result<ApiResponse> {
-        let (server, timeout) = (self.server, REQUEST_TIMEOUT + self.extra_timeout.std());
+        let server = self.server;
+        let timeout = REQUEST_TIMEOUT + self.extra_timeout.std();
         let keep_positions = self.keep_positions;
         let request = self.build()?;
         match tokio::time::timeout(timeout, server.send_buffered(request, keep_positions)).await {

@@ -102,9 +102,10 @@ pub(super) fn problem_to_error(
 ) -> anyhow::Error {
     let message = match serde_json::from_str(body) {
         Ok(ProblemView { title, detail, .. }) => {
-            let detail = match keep_positions {
-                true => &*detail,
-                false => without_json_position(&detail),
+            let detail = if keep_positions {
+                &*detail
+            } else {
+                without_json_position(&detail)
             };
             describe_problem(&title, status.as_u16(), detail)
         }
@@ -112,9 +113,10 @@ pub(super) fn problem_to_error(
         // only the status.
         Err(_) => format!("the server returned {status}"),
     };
-    match status.is_client_error() {
-        true => RequestRejected { status, message }.into(),
-        false => anyhow!(message),
+    if status.is_client_error() {
+        RequestRejected { status, message }.into()
+    } else {
+        anyhow!(message)
     }
 }
 

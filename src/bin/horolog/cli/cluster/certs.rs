@@ -117,7 +117,8 @@ fn write_cert(
 
 /// Loads the CA in `dir`, or creates one.
 fn load_or_create_ca(dir: &Path, validity: Span) -> Result<CertificateAuthority> {
-    let (cert, key) = (dir.join(CA_CERT_FILE), dir.join(CA_KEY_FILE));
+    let cert = dir.join(CA_CERT_FILE);
+    let key = dir.join(CA_KEY_FILE);
     match (cert.exists(), key.exists()) {
         (true, true) => {
             let text = fs::read_to_string(&key)

@@ -237,9 +237,10 @@ async fn report_catch_up(server: &ApiClient, id: u64) -> Infallible {
 
 fn print_check(check: &CheckView) {
     for finding in &check.findings {
-        let repaired = match finding.mended {
-            true => "repaired",
-            false => "not repaired",
+        let repaired = if finding.mended {
+            "repaired"
+        } else {
+            "not repaired"
         };
         print_line(&format!("{} ({repaired})", cell(&finding.what)));
     }
@@ -250,11 +251,10 @@ fn print_check(check: &CheckView) {
         index,
         ..
     } = check;
-    let (findings, took) = (
-        plural(check.findings.len(), "finding"),
-        cell(&check.took_ms),
-    );
-    let (schedules, tasks) = (plural(schedules, "schedule"), plural(tasks, "task"));
+    let findings = plural(check.findings.len(), "finding");
+    let took = cell(&check.took_ms);
+    let schedules = plural(schedules, "schedule");
+    let tasks = plural(tasks, "task");
     print_line(&format!(
         "{findings} in {schedules} and {tasks} on node {node}, checked in {took} ms at log \
          index {index}"
@@ -269,7 +269,8 @@ fn print_job_result(run: &MaintenanceRunView) {
         index,
         ..
     } = run;
-    let (duty, took) = (cell(&run.duty), cell(&run.took_ms));
+    let duty = cell(&run.duty);
+    let took = cell(&run.took_ms);
     let examined = plural(examined, "examined task");
     print_line(&format!(
         "{duty} on node {node}: {handled} of {examined} handled in {took} ms, at log index {index}"
@@ -289,7 +290,8 @@ fn print_status(cluster: &ClusterDto) {
         None => "no leader".to_owned(),
         Some(leader) => format!("leader {leader}"),
     };
-    let (term, shards) = (cluster.term, &cluster.shards);
+    let term = cluster.term;
+    let shards = &cluster.shards;
     let timing = cluster.timing.as_ref();
     let timing = timing.map_or(String::new(), |timing| format!(", {timing} timing"));
     print_line(&format!(

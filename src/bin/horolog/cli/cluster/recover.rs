@@ -42,9 +42,10 @@ pub fn run(args: &RecoverArgs) -> Result<()> {
         "node {id}: log index {}, term {}; other members: {}",
         survivor.last.index,
         survivor.last.term,
-        match others.is_empty() {
-            true => "none".into(),
-            false => others.join(", "),
+        if others.is_empty() {
+            "none".into()
+        } else {
+            others.join(", ")
         }
     ));
     if others.is_empty() {

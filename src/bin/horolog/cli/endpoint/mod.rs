@@ -136,7 +136,8 @@ async fn set(server: &ApiClient, id: &EndpointId, flags: &SettingFlags) -> Resul
 
 /// Reads all pages. With `--json`, prints one line per page.
 async fn list(server: &ApiClient, app: &str, as_json: bool) -> Result<()> {
-    let (mut endpoints, mut cursor) = (Vec::new(), None);
+    let mut endpoints = Vec::new();
+    let mut cursor = None;
     loop {
         let request = server.get(api_path(["apps", app, "endpoints"]));
         let response = request.query("cursor", cursor).await?;

@@ -162,7 +162,8 @@ fn precheck(text: &[u8]) -> Option<String> {
 
 impl Importer {
     fn next_batch(&mut self) -> Result<Vec<NumberedTask>> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while batch.len() < BATCH_LINES && bytes < BATCH_BYTES {
             let next = match self.read_ahead.pop_front() {
                 Some(task) => Some(task),
@@ -252,12 +253,13 @@ impl Importer {
 
     fn print_summary(&self, as_json: bool) -> Result<()> {
         let counts = &self.counts;
-        match as_json {
-            true => print_data(&serde_json::to_string(counts)?),
-            false => print_line(&format!(
+        if as_json {
+            print_data(&serde_json::to_string(counts)?)
+        } else {
+            print_line(&format!(
                 "{} created, {} existed, {} rejected, {} skipped",
                 counts.created, counts.existed, counts.rejected, counts.skipped
-            )),
+            ))
         }
         match counts.rejected {
             0 => Ok(()),

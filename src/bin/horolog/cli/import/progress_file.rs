@@ -79,7 +79,9 @@ impl ProgressFile {
         file: &Path,
         lines: &mut TaskReader,
     ) -> Result<(VecDeque<NumberedTask>, u64)> {
-        let (mut to_send, mut skipped, mut hash_sum) = (VecDeque::new(), 0, 0);
+        let mut to_send = VecDeque::new();
+        let mut skipped = 0;
+        let mut hash_sum = 0;
         while let Some(task) = lines.next()? {
             let is_new = task.0 > self.progress.lines;
             if is_new || self.progress.refused.contains(&task.0) {
@@ -93,7 +95,8 @@ impl ProgressFile {
             }
         }
         if *self.progress.taken.get_or_insert(hash_sum) != hash_sum {
-            let (recorded_file, file) = (&self.progress.file, file.display());
+            let recorded_file = &self.progress.file;
+            let file = file.display();
             bail!(
                 "--state records the progress of {recorded_file}, but {file} has different \
                  lines: choose another file for --state, or delete it to start over (submitted \

@@ -75,7 +75,9 @@ fn to_json(text: &str) -> Box<RawValue> {
 
 /// Converts a row to one line of JSON for `POST /v1/tasks`.
 fn row_to_task(row: SqlRow, times: &TimeFormat) -> String {
-    let (mut task, mut http, mut error) = (RawFields::new(), RawFields::new(), None);
+    let mut task = RawFields::new();
+    let mut http = RawFields::new();
+    let mut error = None;
     let due_columns = ["due_at", "delay"];
     if due_columns.iter().any(|name| row.0.contains_key(*name))
         && due_columns.iter().all(|name| row.bytes(name).is_none())

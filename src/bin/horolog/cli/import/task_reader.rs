@@ -30,12 +30,11 @@ impl TaskReader {
     /// Fails if the file cannot be read or is not JSON. The message says what to do.
     pub fn open(file: &Path) -> Result<TaskReader> {
         let name = || file.display().to_string();
-        let reader: Box<dyn BufRead> = match file.as_os_str() == "-" {
-            true => Box::new(std::io::stdin().lock()),
-            false => {
-                let file = File::open(file).with_context(name)?;
-                Box::new(BufReader::with_capacity(1 << 20, file))
-            }
+        let reader: Box<dyn BufRead> = if file.as_os_str() == "-" {
+            Box::new(std::io::stdin().lock())
+        } else {
+            let file = File::open(file).with_context(name)?;
+            Box::new(BufReader::with_capacity(1 << 20, file))
         };
         TaskReader::new(reader).with_context(name)
     }
@@ -72,9 +71,10 @@ impl TaskReader {
     /// Returns the next task. Blank lines are counted but skipped.
     pub fn next(&mut self) -> Result<Option<NumberedTask>> {
         loop {
-            let read = match self.array {
-                true => self.read_item(),
-                false => self.read_line(),
+            let read = if self.array {
+                self.read_item()
+            } else {
+                self.read_line()
             };
             let Some(text) =
                 read.with_context(|| format!("{} {}", self.unit(), self.number + 1))?
@@ -105,7 +105,8 @@ impl TaskReader {
                 .iter()
                 .take_while(|byte| SEPARATORS.contains(byte))
                 .count();
-            let (found, ended) = (between < rest.len(), rest.is_empty());
+            let found = between < rest.len();
+            let ended = rest.is_empty();
             self.reader.consume(between);
             if ended {
                 return Ok(None);

@@ -59,9 +59,10 @@ fn copy(old: &LogStore, new: &LogStore) -> Result<()> {
     }
     // Copy the commit index. It is written to disk when the new log is closed.
     new.set_committed(old.committed());
-    match new.bounds() == bounds && new.vote() == old.vote() {
-        true => Ok(()),
-        false => bail!("the converted log does not match the original"),
+    if new.bounds() == bounds && new.vote() == old.vote() {
+        Ok(())
+    } else {
+        bail!("the converted log does not match the original")
     }
 }
 

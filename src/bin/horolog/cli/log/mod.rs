@@ -186,9 +186,10 @@ impl StoppedNode {
             .as_ref()
             .map_err(|fault| anyhow!("cannot open the log: {fault}"))?;
         let store = self.store_path();
-        let checkpoint = match store.exists() {
-            true => State::open(Box::new(RedbStore::open(&store)?))?.1,
-            false => Vec::new(),
+        let checkpoint = if store.exists() {
+            State::open(Box::new(RedbStore::open(&store)?))?.1
+        } else {
+            Vec::new()
         };
         Ok(check_consistency(&self.identity, log, &checkpoint)?)
     }
@@ -206,7 +207,8 @@ fn print_summary(dir: &Path) -> Result<()> {
     let node = StoppedNode::open(dir)?;
     let store = node.store_path();
     let log = node.log.context("cannot open the log")?;
-    let (bounds, status) = (log.bounds(), log.status());
+    let bounds = log.bounds();
+    let status = log.status();
     let index = |at: Option<horolog::log::LogPosition>| at.map(|at| at.index);
     let summary = json!({
         "node": node.identity.node,

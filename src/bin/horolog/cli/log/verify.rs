@@ -99,7 +99,8 @@ fn report_leftovers(state: &Path) {
 /// Checks the ordering and decodes the events of every entry. Reading an entry verifies its
 /// checksum and index.
 fn check_log(log: &LogStore, entries: &mut u64, findings: &mut Vec<String>) -> Result<()> {
-    let (mut term, mut stamp) = (0, Time(0));
+    let mut term = 0;
+    let mut stamp = Time(0);
     for_each_entry(log, 0, u64::MAX, &mut |entry| {
         *entries += 1;
         let index = entry.at.index;
@@ -128,9 +129,10 @@ fn check_log(log: &LogStore, entries: &mut u64, findings: &mut Vec<String>) -> R
 /// Replays the log in memory from the checkpoint and, if nothing has been purged, also from the
 /// start. Both replays must produce the state hashes that the node recorded.
 fn replay(log: &LogStore, store: &Path, findings: &mut Vec<String>) -> Result<()> {
-    let mut from_checkpoint = match store.exists() {
-        true => State::open(Box::new(RedbStore::open(store)?))?.0,
-        false => State::new(Box::new(MemoryStore::default())),
+    let mut from_checkpoint = if store.exists() {
+        State::open(Box::new(RedbStore::open(store)?))?.0
+    } else {
+        State::new(Box::new(MemoryStore::default()))
     };
     let checkpoint = from_checkpoint.applied();
     let mut expected: BTreeMap<u64, StateHash> = from_checkpoint.hashes().collect();
@@ -139,7 +141,8 @@ fn replay(log: &LogStore, store: &Path, findings: &mut Vec<String>) -> Result<()
     let mut from_start = is_unpurged.then(|| State::new(Box::new(MemoryStore::default())));
     // Also replay uncommitted entries, because the node may still commit them after a restart.
     let end = log.bounds().last.map_or(0, |at| at.index).max(checkpoint);
-    let (mut replayed, mut compared) = (0_u64, 0_u64);
+    let mut replayed = 0_u64;
+    let mut compared = 0_u64;
     for_each_entry(log, 0, end + 1, &mut |entry| {
         let index = entry.at.index;
         if index > checkpoint {
@@ -166,14 +169,13 @@ fn replay(log: &LogStore, store: &Path, findings: &mut Vec<String>) -> Result<()
         }
         Ok(())
     })?;
-    let full_replay_note = match is_unpurged {
-        true => format!(
+    let full_replay_note = if is_unpurged {
+        format!(
             "; a replay from the start matches at {}",
             plural(compared, "log position")
-        ),
-        false => {
-            "; not replayed from the start, because the earlier log has been purged".to_owned()
-        }
+        )
+    } else {
+        "; not replayed from the start, because the earlier log has been purged".to_owned()
     };
     let replayed = plural(replayed, "entry");
     print_note(&format!(

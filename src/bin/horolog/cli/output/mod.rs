@@ -82,9 +82,12 @@ fn escape_control(text: &str) -> Cow<'_, str> {
     if !text.contains(needs_escape) {
         return text.into();
     }
-    let escaped = |c: char| match needs_escape(c) {
-        true => format!("\\u{:04x}", u32::from(c)),
-        false => c.to_string(),
+    let escaped = |c: char| {
+        if needs_escape(c) {
+            format!("\\u{:04x}", u32::from(c))
+        } else {
+            c.to_string()
+        }
     };
     text.chars().map(escaped).collect()
 }
@@ -96,9 +99,10 @@ pub fn escape_inline(text: &str) -> String {
 
 /// Prints a command's error and its causes to standard error.
 pub fn print_error(error: &anyhow::Error) {
-    let label = match in_colour() {
-        true => "\x1b[1;31merror:\x1b[0m",
-        false => "error:",
+    let label = if in_colour() {
+        "\x1b[1;31merror:\x1b[0m"
+    } else {
+        "error:"
     };
     let error = format!("{error:#}");
     horolog::stderr::report(&format!("{label} {}", escape_control(&error)));

@@ -2,9 +2,10 @@
 
 /// Formats a problem. Omits a detail that only repeats the title.
 pub fn describe_problem(title: &str, status: u16, detail: &str) -> String {
-    match detail.is_empty() || detail.trim_end_matches('.').eq_ignore_ascii_case(title) {
-        true => format!("{title} ({status})"),
-        false => format!("{title} ({status}): {detail}"),
+    if detail.is_empty() || detail.trim_end_matches('.').eq_ignore_ascii_case(title) {
+        format!("{title} ({status})")
+    } else {
+        format!("{title} ({status}): {detail}")
     }
 }
 

@@ -30,9 +30,10 @@ pub fn enable_wide() {
 /// Prints a table. `header` lists the most important columns first. Columns that do not fit are
 /// omitted and named on standard error.
 pub fn print_table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) {
-    let max_width = match WIDE.load(Ordering::Relaxed) {
-        true => None,
-        false => Some(terminal_width()),
+    let max_width = if WIDE.load(Ordering::Relaxed) {
+        None
+    } else {
+        Some(terminal_width())
     };
     let (text, omitted) = render_table(header, rows, max_width);
     print_line(&text);
@@ -52,9 +53,12 @@ pub fn render_table<'a>(
     table.set_header(header.iter().copied());
     for cells in rows {
         // Fill empty cells, so that `awk` sees the same columns as a reader.
-        let format_cell = |cell: String| match cell.is_empty() {
-            true => "-".to_owned(),
-            false => escape_inline(&cell),
+        let format_cell = |cell: String| {
+            if cell.is_empty() {
+                "-".to_owned()
+            } else {
+                escape_inline(&cell)
+            }
         };
         let mut row = Row::from(cells.into_iter().map(format_cell));
         row.max_height(1);

@@ -42,9 +42,10 @@ fn first_few(times: &[Time], count: u64) -> String {
     } else {
         ""
     };
-    match shown.is_empty() {
-        true => String::new(),
-        false => format!(": {}{more}", shown.join(", ")).replace(".000Z", "Z"),
+    if shown.is_empty() {
+        String::new()
+    } else {
+        format!(": {}{more}", shown.join(", ")).replace(".000Z", "Z")
     }
 }
 

@@ -38,7 +38,8 @@ fn print_errors<'a>(fires: impl Iterator<Item = &'a OccurrenceView>, errors: &Er
         }
     }
     for (error, tasks) in failed {
-        let (count, last) = (tasks.len(), &tasks[0]);
+        let count = tasks.len();
+        let last = &tasks[0];
         print_line(&format!("\n{error}: {count}, most recently {last}"));
     }
 }

@@ -229,9 +229,10 @@ pub async fn run(args: RemoteCommand<ScheduleCommand>) -> Result<()> {
             let request = request.raw_json(body.to_string());
             let response = request.query("dry_run", dry_run.then_some(true)).await;
             let response = response.map_err(|error| definition.with_line(error, file.as_ref()))?;
-            return match dry_run {
-                true => response.print(print_dry_run),
-                false => response.print(print_schedule),
+            return if dry_run {
+                response.print(print_dry_run)
+            } else {
+                response.print(print_schedule)
             };
         }
         ScheduleCommand::Export(args) => return files::export(&server, &args).await,

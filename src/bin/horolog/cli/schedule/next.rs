@@ -92,11 +92,10 @@ pub fn print_next_occurrences(args: &NextArgs, json: bool) -> Result<()> {
     let from = args.from.unwrap_or_else(|| SystemClock::default().wall());
     let fires: Vec<Time> = plan.after(from).take(usize::from(args.count)).collect();
     let transitions = preview(&plan, from, DST_HORIZON);
-    match json {
-        true => {
-            print_data(&to_json(&plan, &spec, args.dst, from, &fires, &transitions).to_string())
-        }
-        false => print_text(&plan, args.count, &fires, &transitions),
+    if json {
+        print_data(&to_json(&plan, &spec, args.dst, from, &fires, &transitions).to_string())
+    } else {
+        print_text(&plan, args.count, &fires, &transitions)
     }
     Ok(())
 }

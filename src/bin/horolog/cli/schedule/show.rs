@@ -59,6 +59,7 @@ pub fn print_forecast(forecast: &PeaksView) {
             ("occurrences", |(_, count)| cell(count)),
         ],
     );
-    let (count, until) = (plural(forecast.occurrences, "occurrence"), forecast.until);
+    let count = plural(forecast.occurrences, "occurrence");
+    let until = forecast.until;
     print_note(&format!("{count} until {until}"));
 }

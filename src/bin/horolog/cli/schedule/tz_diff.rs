@@ -31,7 +31,9 @@ struct ShiftedOccurrence {
 }
 
 pub async fn tz_diff(server: &ApiClient) -> Result<()> {
-    let (mut checked, mut shifted, mut cursor) = (0, Vec::new(), None);
+    let mut checked = 0;
+    let mut shifted = Vec::new();
+    let mut cursor = None;
     let now = SystemClock::default().wall();
     let mut server_version = None;
     loop {
@@ -98,7 +100,8 @@ async fn first_shifted(
         let next = server.get(api_path(["schedules", id, "next"]));
         let next = next.query("count", Some(OCCURRENCES_LISTED_MAX));
         let next: NextOccurrences = next.query("from", Some(from)).await?.parse()?;
-        let (occurrences, server_version) = (next.fires, next.tz_version.into_owned());
+        let occurrences = next.fires;
+        let server_version = next.tz_version.into_owned();
         let zone = PlanSpec::cron("@daily").in_zone(&next.zone);
         // Skip a zone that this binary does not know. The schedule itself reports that error when
         // it fires.
@@ -127,7 +130,8 @@ async fn first_shifted(
 
 /// Returns an occurrence's local time on the server and in this binary, if they differ.
 fn local_time_diff(clock: &Plan, occurrence: &NextOccurrence) -> Option<(String, String)> {
-    let (server_time, local_time) = (occurrence.local.clone(), clock.shown(occurrence.planned));
+    let server_time = occurrence.local.clone();
+    let local_time = clock.shown(occurrence.planned);
     (server_time != local_time).then_some((server_time, local_time))
 }
 

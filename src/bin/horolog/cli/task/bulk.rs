@@ -105,7 +105,8 @@ async fn send_all_pages(
         for (reason, n) in page.skipped {
             *counts.skipped.entry(reason.into_owned()).or_default() += n;
         }
-        (cursor, counts.as_of) = (page.next, page.as_of);
+        cursor = page.next;
+        counts.as_of = page.as_of;
         if cursor.is_none() {
             return Ok(counts);
         }

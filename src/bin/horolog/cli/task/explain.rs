@@ -36,7 +36,8 @@ pub struct ExplainArgs {
 /// Explains one task, a point in time, or the first page of tasks with the given labels.
 pub async fn explain(server: &ApiClient, args: ExplainArgs) -> Result<()> {
     if let (Some(app), Some(id)) = (&args.app, &args.id) {
-        let (app, id) = (app.clone(), id.clone());
+        let app = app.clone();
+        let id = id.clone();
         let response = server
             .get(TaskNameArgs { app, id }.sub_path("explain"))
             .await?;
@@ -76,7 +77,8 @@ async fn explain_by_label(
         bail!("no task has {}", query.filter.label.join(" and "));
     }
     for task in found.parse_tasks()? {
-        let (app, id) = (task.app.to_string(), task.id.to_string());
+        let app = task.app.to_string();
+        let id = task.id.to_string();
         let response = server
             .get(TaskNameArgs { app, id }.sub_path("explain"))
             .await?;

@@ -23,11 +23,10 @@ pub fn parse_task(response: &ApiResponse) -> Result<Option<TaskView>> {
 
 /// Prints the task in a response, one field per line.
 pub fn print_task(response: &ApiResponse) -> Result<()> {
-    match is_purged(response) {
-        true => {
-            response.print(|_: &IgnoredAny| print_fields(NAME_WIDTH, &[("target", " ".into())]))
-        }
-        false => response.print(print_task_fields),
+    if is_purged(response) {
+        response.print(|_: &IgnoredAny| print_fields(NAME_WIDTH, &[("target", " ".into())]))
+    } else {
+        response.print(print_task_fields)
     }
 }
 

@@ -113,9 +113,12 @@ impl Dashboard {
             return Dashboard::default();
         };
         let seconds = last.at.saturating_sub(first.at).as_secs_f64();
-        let rate = |growth: f64| match seconds > 0.0 {
-            true => growth.max(0.0) / seconds,
-            false => 0.0,
+        let rate = |growth: f64| {
+            if seconds > 0.0 {
+                growth.max(0.0) / seconds
+            } else {
+                0.0
+            }
         };
         let tasks = last.stats.tasks.iter();
         let results = counter_increase(first, last, ATTEMPTS_PREFIX);
@@ -165,9 +168,10 @@ fn counter_increase(
         };
         let restarted = delivery_count(now) < delivery_count(before);
         for (label, value) in now.labelled(prefix) {
-            let before = match restarted {
-                true => 0.0,
-                false => before.get(&format!("{prefix}{label}\"}}")),
+            let before = if restarted {
+                0.0
+            } else {
+                before.get(&format!("{prefix}{label}\"}}"))
             };
             *increase.entry(label.to_owned()).or_default() += value - before;
         }
@@ -243,7 +247,8 @@ fn targets(last: &ClusterSample) -> Vec<TargetSummary> {
         .values()
         .flat_map(|(_, targets)| &targets.targets)
     {
-        let (name, breaker) = (reported.target.clone(), reported.breaker.to_string());
+        let name = reported.target.clone();
+        let breaker = reported.breaker.to_string();
         let target = all.entry(name.clone()).or_default();
         if target.target.is_empty() || rank(&breaker) < rank(&target.breaker) {
             target.breaker = breaker;

@@ -62,11 +62,12 @@ pub async fn run(args: TopArgs) -> Result<()> {
         tokio::time::sleep(ONE_SHOT_INTERVAL).await;
         samples.push_back(sampler.sample().await?);
         let view = Dashboard::between(&samples);
-        match args.remote.json {
-            true => print_data(&serde_json::to_string(&view)?),
-            false => render_dashboard(&view, SortOrder::default(), ScreenSize::for_pipe())
+        if args.remote.json {
+            print_data(&serde_json::to_string(&view)?)
+        } else {
+            render_dashboard(&view, SortOrder::default(), ScreenSize::for_pipe())
                 .iter()
-                .for_each(|row| print_line(row.text.trim_end())),
+                .for_each(|row| print_line(row.text.trim_end()))
         }
         return Ok(());
     }
@@ -79,7 +80,9 @@ async fn run_live(
     interval: Span,
 ) -> Result<()> {
     let mut screen = Screen::open()?;
-    let (mut order, mut paused, mut last_error) = (SortOrder::default(), false, None);
+    let mut order = SortOrder::default();
+    let mut paused = false;
+    let mut last_error = None;
     let mut ticks = tokio::time::interval(interval.std());
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     ticks.tick().await;

@@ -122,9 +122,12 @@ pub fn render_dashboard(view: &Dashboard, order: SortOrder, size: ScreenSize) ->
         let (text, _) = render_table(section.header, cells, Some(size.columns));
         let styles = [RowStyle::Heading]
             .into_iter()
-            .chain(alarms.into_iter().map(|alarm| match alarm {
-                true => RowStyle::Alarm,
-                false => RowStyle::Plain,
+            .chain(alarms.into_iter().map(|alarm| {
+                if alarm {
+                    RowStyle::Alarm
+                } else {
+                    RowStyle::Plain
+                }
             }));
         rows.push(plain(String::new()));
         let lines = text.lines().map(str::to_owned);
@@ -342,16 +345,18 @@ fn schedules(view: &Dashboard) -> Section {
 }
 
 fn format_rate(rate: f64) -> String {
-    match rate < 10.0 {
-        true => format!("{rate:.1}"),
-        false => format_count(rate.round() as u64),
+    if rate < 10.0 {
+        format!("{rate:.1}")
+    } else {
+        format_count(rate.round() as u64)
     }
 }
 
 fn format_millis(ms: f64) -> String {
-    match ms < 1_000.0 {
-        true => format!("{ms} ms"),
-        false => format!("{:.1} s", ms / 1e3),
+    if ms < 1_000.0 {
+        format!("{ms} ms")
+    } else {
+        format!("{:.1} s", ms / 1e3)
     }
 }
 

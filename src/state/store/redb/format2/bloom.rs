@@ -57,7 +57,8 @@ impl BloomFilter {
     fn probes(&self, key: &Key) -> impl Iterator<Item = (usize, u64)> + use<> {
         let seed = xxhash_rust::xxh3::xxh3_64(key.app.as_bytes());
         let hash = xxhash_rust::xxh3::xxh3_128_with_seed(key.id.as_bytes(), seed);
-        let (first, step) = (hash as u64, (hash >> 64) as u64 | 1);
+        let first = hash as u64;
+        let step = (hash >> 64) as u64 | 1;
         let bits = self.words.len() as u64 * 64;
         (0..PROBES).map(move |n| {
             let bit = first.wrapping_add(n.wrapping_mul(step)) % bits;

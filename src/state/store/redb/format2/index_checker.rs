@@ -222,7 +222,8 @@ impl IndexChecker<'_> {
             let (key, seq) = row.map_err(read_error)?;
             let found = record(seq.value())?.map(|record| encode_key(&record.task.key));
             if found.as_deref() != Some(key.value()) {
-                let (key, seq) = (String::from_utf8_lossy(key.value()), seq.value());
+                let key = String::from_utf8_lossy(key.value());
+                let seq = seq.value();
                 let key = key.replace('\0', "/");
                 self.add_finding(format!(
                     "`ids` maps {key} to task {seq}, which does not exist"
@@ -231,7 +232,8 @@ impl IndexChecker<'_> {
         }
         for row in view.labels.iter().map_err(read_error)? {
             let (index_key, seq) = row.map_err(read_error)?;
-            let ((label, key), seq) = (index_key.value(), seq.value());
+            let (label, key) = index_key.value();
+            let seq = seq.value();
             let reason = match record(seq)? {
                 Some(record) if encode_key(&record.task.key) != key => "which has a different id",
                 Some(record) if !labels(&record.task.spec).contains(&LabelHash(label)) => {
@@ -269,7 +271,8 @@ impl IndexChecker<'_> {
         }
         for row in view.archive_ids.iter().map_err(read_error)? {
             let (index_key, at) = row.map_err(read_error)?;
-            let ((key, seq), at) = (index_key.value(), at.value());
+            let (key, seq) = index_key.value();
+            let at = at.value();
             let row = view.archive.get((at, seq)).map_err(read_error)?;
             let entry = row.and_then(|row| decode_archived(Time(at), Seq(seq), row.value()).ok());
             if entry.is_none_or(|(archived, _)| encode_key(&archived.task.key) != key) {

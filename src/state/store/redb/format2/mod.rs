@@ -87,13 +87,16 @@ mod tests {
             .unwrap()
             .0;
         let mut scrub = state.scrub().unwrap().unwrap();
-        let (mut steps, mut bytes) = (0, 0);
+        let mut steps = 0;
+        let mut bytes = 0;
         loop {
             let progress = scrub.step(2_000).unwrap();
-            (steps, bytes) = (steps + 1, bytes + progress.bytes);
+            steps = steps + 1;
+            bytes = bytes + progress.bytes;
             if steps == 20 {
                 // Write a checkpoint while the scrub is in progress.
-                let (stamp, now) = (Time(2_000), Time(2_000));
+                let stamp = Time(2_000);
+                let now = Time(2_000);
                 let events = (300..400).map(submit).collect();
                 let batch = LogBatch { stamp, now, events };
                 state.prepare(&batch).unwrap();

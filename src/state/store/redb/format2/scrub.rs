@@ -77,7 +77,8 @@ impl BTreeScrub {
         checker: &mut IntegrityChecker,
         bytes: usize,
     ) -> StoreResult<LogScrubStep> {
-        let (view, expected) = (&*self.view, &mut self.expected);
+        let view = &*self.view;
+        let expected = &mut self.expected;
         let mut checks = IndexChecker { checker, expected };
         let done = matches!(self.phase, Phase::Totals);
         let ((read, resume), next) = match &self.phase {

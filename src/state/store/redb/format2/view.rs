@@ -43,12 +43,13 @@ pub struct BTreeView {
 /// Decodes a task record and checks that it has the sequence number `seq`.
 pub(super) fn decode_task(seq: Seq, bytes: &[u8]) -> StoreResult<Record> {
     let record: Record = decode_checked(&format!("task {}", seq.0), bytes)?;
-    match record.task.seq == seq {
-        true => Ok(record),
-        false => Err(StoreFault(format!(
+    if record.task.seq == seq {
+        Ok(record)
+    } else {
+        Err(StoreFault(format!(
             "found task {} under the key of task {}: the store is corrupt; {RECOVERY_HINT}",
             record.task.seq.0, seq.0
-        ))),
+        )))
     }
 }
 
@@ -328,7 +329,8 @@ impl Tables for BTreeView {
         let mut found = Vec::new();
         for row in ids.map_err(read_error)?.rev() {
             let (index_key, at) = row.map_err(read_error)?;
-            let (at, seq) = (Time(at.value()), Seq(index_key.value().1));
+            let at = Time(at.value());
+            let seq = Seq(index_key.value().1);
             if at > floor && found.len() < max {
                 found.push(self.archived_task(at, seq)?);
             }
@@ -402,13 +404,14 @@ type ArchiveRow = (Time, Seq, redb::AccessGuard<'static, &'static [u8]>);
 pub(super) fn decode_archived(at: Time, seq: Seq, bytes: &[u8]) -> StoreResult<ArchiveEntry> {
     let (archived, rows): ArchiveEntry =
         decode_checked(&format!("archived task {}", seq.0), bytes)?;
-    match archived.position() == (at, seq) {
-        true => Ok((archived, rows)),
-        false => Err(StoreFault(format!(
+    if archived.position() == (at, seq) {
+        Ok((archived, rows))
+    } else {
+        Err(StoreFault(format!(
             "found archived task {} under the key of archived task {}: the store is corrupt; \
              replace this node",
             archived.position().1.0,
             seq.0
-        ))),
+        )))
     }
 }

@@ -45,7 +45,8 @@ mod tests {
     }
 
     fn apply_and_checkpoint(state: &mut State, events: Vec<LogEvent>) {
-        let (stamp, now) = (Time(2_000), Time(2_000));
+        let stamp = Time(2_000);
+        let now = Time(2_000);
         let batch = LogBatch { stamp, now, events };
         state.prepare(&batch).unwrap();
         state.apply(state.applied() + 1, batch, &mut Vec::new());
@@ -150,13 +151,15 @@ mod tests {
     #[test]
     fn scrub_reports_missing_entries() {
         // Task 6 is `shop/order-4`, and task 1 is the archived `shop/order-300`.
-        let (seq, key) = (Seq(6), encode_key(&Key::new("shop", "order-4").unwrap()));
+        let seq = Seq(6);
+        let key = encode_key(&Key::new("shop", "order-4").unwrap());
         let (name, value) = label(4);
         let labelled = label_key(LabelHash::new(&name, &value), &key);
         let due = position_key((Time(10_000_004), seq));
         let archived = position_key((Time(1_000), Seq(1)));
         let archived_id = archive_id_key(&Key::new("shop", "order-300").unwrap(), Seq(1));
-        let (task, first_row) = (seq_key(seq), history_key(seq, 0));
+        let task = seq_key(seq);
+        let first_row = history_key(seq, 0);
         let removals: [(TreeId, &[u8], &str); 8] = [
             (TreeId::Specs, &task, "its spec is missing"),
             (TreeId::History, &first_row, "does not match its hashes"),
@@ -180,7 +183,8 @@ mod tests {
 
     #[test]
     fn scrub_reports_extra_and_wrong_entries() {
-        let (task, position) = (seq_key(Seq(6)), position_key((Time(5), Seq(6))));
+        let task = seq_key(Seq(6));
+        let position = position_key((Time(5), Seq(6)));
         let key = Key::new("shop", "order-4").unwrap();
         let labelled = label_key(LabelHash::new("order", "7"), &encode_key(&key));
         let mark = mark_time_key(Time(5), &key);
@@ -208,7 +212,8 @@ mod tests {
         let mut state = State::new(Box::new(store.with_first_format(StoreFormat::SortedRuns)));
         let random = |n: u64| submit(n.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32);
         apply_and_checkpoint(&mut state, (0..TASKS).map(random).collect());
-        let (mut scrub, mut bytes) = (state.scrub().unwrap().unwrap(), 0);
+        let mut scrub = state.scrub().unwrap().unwrap();
+        let mut bytes = 0;
         loop {
             let step = scrub.step(256 << 10).unwrap();
             bytes += step.bytes;

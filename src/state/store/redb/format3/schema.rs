@@ -158,9 +158,10 @@ struct TrailingExtras(RecordExtras);
 
 impl Encode for TrailingExtras {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
-        match self.0.is_empty() {
-            true => Ok(()),
-            false => self.0.encode(encoder),
+        if self.0.is_empty() {
+            Ok(())
+        } else {
+            self.0.encode(encoder)
         }
     }
 }
@@ -202,9 +203,10 @@ impl Header {
         record.extras = self.extras.0;
         record.history_hash = u64::from_le_bytes(self.history_hash);
         record.hash = record.content_hash();
-        match record.hash.fingerprint() == self.check {
-            true => Ok(record),
-            false => Err(fault("the record does not match its hash")),
+        if record.hash.fingerprint() == self.check {
+            Ok(record)
+        } else {
+            Err(fault("the record does not match its hash"))
         }
     }
 }

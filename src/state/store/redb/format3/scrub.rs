@@ -71,7 +71,8 @@ impl RunScrub {
             TreeId::Headers | TreeId::Schedules => LOOKUPS_PER_TASK,
             _ => 1,
         };
-        let (mut checked, mut resume) = (0, None);
+        let mut checked = 0;
+        let mut resume = None;
         let loaded_before = view.blocks.loaded_bytes();
         let loaded = || view.blocks.loaded_bytes() - loaded_before;
         view.tree(tree).scan(&self.from, None, |key, value| {
@@ -122,7 +123,8 @@ impl EntryCheck<'_> {
         expected: T,
     ) -> StoreResult<()> {
         if self.view.get(tree, key)? != Some(expected) {
-            let (subject, name) = (subject(), tree.name());
+            let subject = subject();
+            let name = tree.name();
             let finding = format!("{subject}: missing or wrong entry in `{name}`");
             self.checker.add_finding(finding);
         }
@@ -135,7 +137,8 @@ impl EntryCheck<'_> {
         let rows = self.view.rows(seq)?;
         self.checker
             .check_record(self.view.header(), &record, &rows);
-        let (subject, key) = (|| task_subject(&record), encode_key(&record.task.key));
+        let subject = || task_subject(&record);
+        let key = encode_key(&record.task.key);
         self.require(subject, (TreeId::Ids, &key), seq)?;
         for label in labels(&record.task.spec) {
             self.require(subject, (TreeId::Labels, &label_key(label, &key)), seq)?;
@@ -152,7 +155,8 @@ impl EntryCheck<'_> {
 
     fn check_schedule(&mut self, key: &[u8], value: &[u8]) -> StoreResult<()> {
         self.checker.report.schedules += 1;
-        let (id, schedule) = (String::from_utf8_lossy(key), decode_value(value)?);
+        let id = String::from_utf8_lossy(key);
+        let schedule = decode_value(value)?;
         self.checker.check_schedule(&id, &schedule);
         let checkpoint = self.view.header().checkpoint.as_ref();
         if !checkpoint.is_some_and(|meta| meta.indexes_schedules()) {
@@ -170,7 +174,8 @@ impl EntryCheck<'_> {
 
     fn check_mark(&mut self, key: &[u8], value: &[u8]) -> StoreResult<()> {
         self.checker.report.marks += 1;
-        let (key, mark): (_, CompletionMark) = (decode_key(key)?, decode_value(value)?);
+        let key = decode_key(key)?;
+        let mark: CompletionMark = decode_value(value)?;
         self.checker.check_mark(&key, &mark);
         let by_time = mark_time_key(mark.at, &key);
         self.require(
@@ -184,7 +189,8 @@ impl EntryCheck<'_> {
         self.checker.report.archived += 1;
         let entry: ArchiveEntry = decode_value(value)?;
         self.checker.check_archived(&entry, value.len());
-        let (subject, (at, seq)) = (|| archived_subject(&entry), decode_position(key)?);
+        let subject = || archived_subject(&entry);
+        let (at, seq) = decode_position(key)?;
         if self.header(seq)?.is_some() {
             let finding = format!("{}: also stored as a live task", subject());
             self.checker.add_finding(finding);
@@ -213,7 +219,8 @@ impl EntryCheck<'_> {
                 return Ok((!matches).then(|| format!("schedule {id}")));
             }
             TreeId::ArchiveIds => {
-                let (at, seq): (Time, Seq) = (decode_value(value)?, decode_last_seq(key)?);
+                let at: Time = decode_value(value)?;
+                let seq: Seq = decode_last_seq(key)?;
                 let position = position_key((at, seq));
                 let entry: Option<ArchiveEntry> = self.view.get(TreeId::Archive, &position)?;
                 let matches = entry.is_some_and(|e| archive_id_key(&e.0.task.key, seq) == key);

@@ -203,10 +203,8 @@ impl Tables for RunView {
         until: Time,
         max: usize,
     ) -> StoreResult<Vec<(Position, u64)>> {
-        let (from, to) = (
-            flow_key((flow, from)),
-            flow_key((flow, (until, Seq(u64::MAX)))),
-        );
+        let from = flow_key((flow, from));
+        let to = flow_key((flow, (until, Seq(u64::MAX))));
         self.range(TreeId::Flows, (&from, Some(&to)), max, |key, value| {
             Ok((decode_position(split_number(key)?.1)?, decode_value(value)?))
         })

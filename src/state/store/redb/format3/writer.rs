@@ -87,7 +87,8 @@ impl<'txn> Writer<'_, 'txn> {
     }
 
     fn write_records(&mut self) -> StoreResult<()> {
-        let (layer, buffer) = (self.layer, &mut Vec::new());
+        let layer = self.layer;
+        let buffer = &mut Vec::new();
         let mut headers = self.flush(TreeId::Headers);
         for (seq, delta) in &layer.deltas {
             if let Some(record) = &delta.record {
@@ -113,7 +114,8 @@ impl<'txn> Writer<'_, 'txn> {
     }
 
     fn write_ids_and_labels(&mut self) -> StoreResult<()> {
-        let (layer, buffer) = (self.layer, &mut Vec::new());
+        let layer = self.layer;
+        let buffer = &mut Vec::new();
         let lost = |seq: &Seq| bugs::on(Bug::DedupLost) && layer.is_final(*seq);
         let mut ids = self.flush(TreeId::Ids);
         for (key, seq) in layer.ids.by_key() {
@@ -163,7 +165,8 @@ impl<'txn> Writer<'_, 'txn> {
     }
 
     fn write_flow_index(&mut self) -> StoreResult<()> {
-        let (layer, buffer) = (self.layer, &mut Vec::new());
+        let layer = self.layer;
+        let buffer = &mut Vec::new();
         // Versions that support only feature level 9 reject a manifest that lists this tree.
         if layer.flow_index.is_empty() && !self.manifest.trees.contains_key(&(TreeId::Flows as u8))
         {
@@ -182,7 +185,9 @@ impl<'txn> Writer<'_, 'txn> {
     /// Returns the encoded archive entries of the purged tasks that finished after `floor`. They
     /// are built here because deleting a history already reads it.
     fn write_history(&mut self, floor: Time) -> StoreResult<Changes> {
-        let (layer, old, buffer) = (self.layer, self.old, &mut Vec::new());
+        let layer = self.layer;
+        let old = self.old;
+        let buffer = &mut Vec::new();
         let unexpired = layer.archived.values().filter(|a| a.task.at > floor);
         let mut to_archive: Vec<_> = unexpired.collect();
         to_archive.sort_unstable_by_key(|archived| archived.task.seq);
@@ -261,7 +266,8 @@ impl<'txn> Writer<'_, 'txn> {
     }
 
     fn write_marks(&mut self) -> StoreResult<()> {
-        let (mut marks, mut by_time) = (Changes::new(), Changes::new());
+        let mut marks = Changes::new();
+        let mut by_time = Changes::new();
         for (key, mark) in &self.layer.marks {
             marks.push((encode_key(key), mark.as_ref().map(encoded)));
             let old = self.old.mark(key)?.map(|old| old.at);
@@ -276,7 +282,8 @@ impl<'txn> Writer<'_, 'txn> {
     }
 
     fn write_schedules(&mut self) -> StoreResult<()> {
-        let (layer, buffer) = (self.layer, &mut Vec::new());
+        let layer = self.layer;
+        let buffer = &mut Vec::new();
         let mut schedules = self.flush(TreeId::Schedules);
         for (id, schedule) in &layer.schedules {
             let schedule = schedule.as_deref().map(|s| encode_value(s, buffer));

@@ -90,7 +90,8 @@ impl Block {
         keys.extend_from_slice(base);
         let mut entries = Vec::with_capacity(128);
         let narrow = |range: Range<usize>| range.start as u32..range.end as u32;
-        let (mut at, mut previous) = (0, 0..base_length);
+        let mut at = 0;
+        let mut previous = 0..base_length;
         while at < raw.len() {
             let entry = read_entry(&raw, &mut at).filter(|e| e.shared <= previous.len())?;
             let start = keys.len();

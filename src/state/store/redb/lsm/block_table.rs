@@ -169,7 +169,8 @@ impl<'txn> BlockWriter<'txn> {
 
     pub(super) fn delete(&mut self, segments: Vec<u64>) -> StoreResult<()> {
         segments.into_iter().try_for_each(|id| {
-            let (from, to) = (row_key(id, &[]), row_key(id + 1, &[]));
+            let from = row_key(id, &[]);
+            let to = row_key(id + 1, &[]);
             let deleted = self.blocks.table.retain_in(&*from..&*to, |_, _| false);
             deleted.map_err(write_error)
         })

@@ -145,7 +145,8 @@ impl<'a, 'txn> Merger<'a, 'txn> {
 
     /// Copies the inputs' entries up to and including `until`, and removes them from the inputs.
     fn rewrite(&mut self, inputs: Range<usize>, until: &[u8]) -> StoreResult<()> {
-        let (blocks, output) = (&self.writer.blocks, inputs.end);
+        let blocks = &self.writer.blocks;
+        let output = inputs.end;
         let older = TreeReader {
             runs: &self.tree.runs[output + 1..],
             options: self.options,

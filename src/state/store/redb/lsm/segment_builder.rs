@@ -97,7 +97,9 @@ impl SegmentBuilder {
         if !self.hashes.is_empty() {
             rows.push((Vec::new(), Filter::of(&self.hashes).into_bytes()));
         }
-        let (mut next, mut at, mut key) = (0, 0, Vec::new());
+        let mut next = 0;
+        let mut at = 0;
+        let mut key = Vec::new();
         while next < self.ends.len() {
             let (end, compressed) = self.fit_block(next, at);
             let raw = &self.raw[at..self.ends[end - 1]];
@@ -122,7 +124,8 @@ impl SegmentBuilder {
         self.ends.clear();
         self.hashes.clear();
         self.last.clear();
-        (self.longest_key, self.tombstones) = (0, 0);
+        self.longest_key = 0;
+        self.tombstones = 0;
     }
 
     /// Chooses the entries of the block that starts with entry `first`, at offset `start`. Returns
@@ -131,7 +134,8 @@ impl SegmentBuilder {
     /// A block that exceeded its page by one byte would take two, so a wrong prediction of the
     /// compressed size is corrected by compressing again.
     fn fit_block(&mut self, first: usize, start: usize) -> (usize, Option<Vec<u8>>) {
-        let (mut limit, mut may_grow) = (self.ends.len(), true);
+        let mut limit = self.ends.len();
+        let mut may_grow = true;
         loop {
             let (raw, packed) = self.ratio;
             let keys = BLOCK_OVERHEAD + 2 * self.longest_key;
@@ -139,10 +143,11 @@ impl SegmentBuilder {
             let pages = (average * BLOCK_ENTRIES_MIN + keys).div_ceil(PAGE_BYTES);
             let capacity = pages.next_power_of_two().min(BLOCK_PAGES_MAX) * PAGE_BYTES;
             let room = capacity.saturating_sub(keys);
-            let wanted = match self.options.compress {
+            let wanted = if self.options.compress {
                 // Aim 3% low, so that few blocks need a second attempt.
-                true => (room * raw / packed * 97 / 100).min(room * COMPRESSION_RATIO_MAX),
-                false => room,
+                (room * raw / packed * 97 / 100).min(room * COMPRESSION_RATIO_MAX)
+            } else {
+                room
             };
             let fitting = self.ends[first..limit].partition_point(|end| end - start <= wanted);
             let end = first + fitting.max(1);
@@ -169,8 +174,9 @@ impl SegmentBuilder {
 
 /// Returns the space that a row of `bytes` takes, assuming that small rows share pages.
 pub(super) fn allocated_size(bytes: usize) -> u64 {
-    match bytes > PAGE_BYTES / 2 {
-        true => bytes.next_power_of_two() as u64,
-        false => bytes as u64,
+    if bytes > PAGE_BYTES / 2 {
+        bytes.next_power_of_two() as u64
+    } else {
+        bytes as u64
     }
 }

@@ -175,7 +175,8 @@ fn bytes_written(fx: &mut Fixture, changes: Changes) -> u64 {
 
 #[test]
 fn random_inserts_keep_runs_few_and_rewrites_logarithmic() {
-    let (mut fx, mut rng) = (Fixture::new(PLAIN), SplitMix64::new(1));
+    let mut fx = Fixture::new(PLAIN);
+    let mut rng = SplitMix64::new(1);
     let mut written = 0;
     for _ in 0..256 {
         let changes = (0..100).map(|_| (key(rng.next_u64() >> 5), Some(vec![7; 8])));
@@ -188,7 +189,8 @@ fn random_inserts_keep_runs_few_and_rewrites_logarithmic() {
 
 #[test]
 fn ascending_keys_are_written_once_despite_scattered_deletes() {
-    let (mut fx, mut rng) = (Fixture::new(PLAIN), SplitMix64::new(1));
+    let mut fx = Fixture::new(PLAIN);
+    let mut rng = SplitMix64::new(1);
     let mut written = 0;
     for round in 0..64 {
         let new = (round * 100..round * 100 + 100).map(|n| (key(n), Some(vec![7; 100])));
@@ -201,7 +203,8 @@ fn ascending_keys_are_written_once_despite_scattered_deletes() {
 
 #[test]
 fn size_levels_off_under_churn_and_returns_to_zero() {
-    let (mut fx, mut rng) = (Fixture::new(PLAIN), SplitMix64::new(1));
+    let mut fx = Fixture::new(PLAIN);
+    let mut rng = SplitMix64::new(1);
     let mut keys: Vec<Bytes> = Vec::new();
     for round in 0..200 {
         let mut changes = Changes::new();
@@ -221,7 +224,8 @@ fn size_levels_off_under_churn_and_returns_to_zero() {
 
 #[test]
 fn missing_or_altered_row_is_an_error() {
-    let (mut fx, mut rng) = (Fixture::new(PLAIN), SplitMix64::new(1));
+    let mut fx = Fixture::new(PLAIN);
+    let mut rng = SplitMix64::new(1);
     fx.write((0..120).map(|n| (key(n), Some(value(&mut rng)))).collect());
     let set = |row: &[u8], value: Option<&[u8]>| {
         let txn = fx.db.begin_write().unwrap();

@@ -143,7 +143,8 @@ impl Run {
         if let (Some(front), Some(key)) = (self.segments.first_mut(), key)
             && *front.first < *key
         {
-            (front.first, front.trimmed) = (key.into(), true);
+            front.first = key.into();
+            front.trimmed = true;
         }
         unused
     }

@@ -29,9 +29,10 @@ impl Model {
         if event["if_version"].as_u64() != Some(known) {
             return;
         }
-        match event["text"].is_null() {
-            true => self.memo_versions.remove(name),
-            false => self.memo_versions.insert(name.to_owned(), at.index),
+        if event["text"].is_null() {
+            self.memo_versions.remove(name)
+        } else {
+            self.memo_versions.insert(name.to_owned(), at.index)
         };
         let text = event["text"].as_str();
         self.update_policy(name, text.and_then(|text| serde_json::from_str(text).ok()));

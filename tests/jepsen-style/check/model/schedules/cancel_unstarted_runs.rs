@@ -96,9 +96,13 @@ impl Model {
         };
         let (_, line) = schedule.running.remove(n);
         let line = &mut schedule.history[line];
-        (line.outcome, line.index, line.decided) = (outcome, at.index, at.now);
-        (line.waited, line.ended) = (true, Some((at.now, "cancelled")));
-        let (version, planned) = (line.version, line.cause == "planned");
+        line.outcome = outcome;
+        line.index = at.index;
+        line.decided = at.now;
+        line.waited = true;
+        line.ended = Some((at.now, "cancelled"));
+        let version = line.version;
+        let planned = line.cause == "planned";
         if let Some(version) = schedule.version_mut(version).filter(|_| planned) {
             version.runs -= 1;
         }

@@ -138,7 +138,8 @@ impl Schedule {
     /// ended, and lies within the period of one version of the schedule's definition.
     fn is_next_range(&self, range: &Value, occurrences: &[(u64, u64)]) -> bool {
         let number = |name: &str| range[name].as_u64();
-        let (after, until) = (timestamp_ms(&range["after"]), timestamp_ms(&range["until"]));
+        let after = timestamp_ms(&range["after"]);
+        let until = timestamp_ms(&range["until"]);
         let (Some(after), Some(until)) = (after, until) else {
             return false;
         };
@@ -239,7 +240,8 @@ impl Model {
     }
 
     fn put(&mut self, at: EntryInfo, id: &str, event: &Value) {
-        let (definition, create) = (&event["definition"], event["create"] == true);
+        let definition = &event["definition"];
+        let create = event["create"] == true;
         let known = self.schedules.get(id);
         let last = known.and_then(|schedule| schedule.versions.last());
         let number = last.map_or(0, |v| v.number);
@@ -355,9 +357,10 @@ impl Model {
             if effective > schedule.catch_up_until && now.saturating_sub(effective) > misfire {
                 schedule.catch_up_until = now;
             }
-            match effective <= schedule.catch_up_until {
-                true => apply_catch_up_policy(at, schedule, occurrence, &definition["catch_up"]),
-                false => self.apply_overlap_policy(at, schedule, occurrence, false),
+            if effective <= schedule.catch_up_until {
+                apply_catch_up_policy(at, schedule, occurrence, &definition["catch_up"])
+            } else {
+                self.apply_overlap_policy(at, schedule, occurrence, false)
             }
             if schedule.reached_max_runs(number) {
                 schedule.planned_until = *planned;
@@ -472,7 +475,9 @@ impl Model {
         let line = match history_index {
             Some(line) => {
                 let entry = &mut schedule.history[line];
-                (entry.outcome, entry.index, entry.decided) = (outcome, at.index, at.now);
+                entry.outcome = outcome;
+                entry.index = at.index;
+                entry.decided = at.now;
                 entry.waited = true;
                 line
             }
@@ -531,7 +536,8 @@ impl Model {
         {
             return;
         }
-        let (version, skips) = (last.number, last.definition["overlap"] == "skip");
+        let version = last.number;
+        let skips = last.definition["overlap"] == "skip";
         let busy = !schedule.running.is_empty() || !schedule.queue.is_empty();
         let requested = |planned, at, cause| Occurrence {
             version,
@@ -651,13 +657,17 @@ fn delete(at: EntryInfo, schedule: &mut Schedule, event: &Value) {
         version.until = Some(version.until.map_or(end, |until| until.min(end)));
     }
     cancel_postponed(at, schedule);
-    (schedule.paused, schedule.pauses, schedule.deleted) = (None, Vec::new(), true);
+    schedule.paused = None;
+    schedule.pauses = Vec::new();
+    schedule.deleted = true;
 }
 
 fn cancel_postponed(at: EntryInfo, schedule: &mut Schedule) {
     for (line, _) in std::mem::take(&mut schedule.queue) {
         let entry = &mut schedule.history[line];
-        (entry.outcome, entry.index, entry.decided) = ("cancelled", at.index, at.now);
+        entry.outcome = "cancelled";
+        entry.index = at.index;
+        entry.decided = at.now;
     }
     for (version, planned) in std::mem::take(&mut schedule.missed_backlog) {
         schedule.record_outcome(at, &missed(version, planned), "cancelled", true);

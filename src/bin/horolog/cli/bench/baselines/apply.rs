@@ -31,7 +31,8 @@ pub struct ApplyRates {
 /// # Errors
 /// Fails if the store fails.
 pub fn measure_apply(duration: Duration) -> Result<ApplyRates> {
-    let (mut submit_rates, mut lifecycle_rates) = (Vec::new(), Vec::new());
+    let mut submit_rates = Vec::new();
+    let mut lifecycle_rates = Vec::new();
     let begin = Instant::now();
     while begin.elapsed() < duration {
         let events = submit_batches(TASKS_PER_ROUND, false);
@@ -68,7 +69,9 @@ pub fn measure_log(dir: &Path, duration: Duration) -> Result<f64> {
     };
     let (durable, completions) = mpsc::channel();
     let begin = Instant::now();
-    let (mut index, mut in_flight, mut written) = (0, 0, 0);
+    let mut index = 0;
+    let mut in_flight = 0;
+    let mut written = 0;
     while begin.elapsed() < duration || in_flight > 0 {
         if begin.elapsed() < duration && in_flight < IN_FLIGHT_MAX {
             let at = LogPosition {

@@ -42,7 +42,9 @@ async fn send_requests(
     let begin = Instant::now();
     let mut callers = JoinSet::new();
     for _ in 0..concurrency {
-        let (delivery, numbers, url) = (delivery.clone(), numbers.clone(), url.clone());
+        let delivery = delivery.clone();
+        let numbers = numbers.clone();
+        let url = url.clone();
         callers.spawn(async move {
             let mut latency = new_histogram();
             while begin.elapsed() < duration {

@@ -72,9 +72,10 @@ impl ResponseParser {
                 ParseState::Chunk(remaining) => self.data(remaining, ParseState::Chunk),
                 ParseState::ChunkEnd => self.skip_line(ParseState::ChunkEnd, ParseState::ChunkSize),
                 ParseState::LastEnd => {
-                    match self.skip_line(ParseState::LastEnd, ParseState::Body(0)) {
-                        true => return Ok(Some(self.end())),
-                        false => false,
+                    if self.skip_line(ParseState::LastEnd, ParseState::Body(0)) {
+                        return Ok(Some(self.end()));
+                    } else {
+                        false
                     }
                 }
             };

@@ -93,7 +93,8 @@ impl RequestSpec {
 
     /// Builds the request that cancels a task.
     pub fn cancel_request(&self, number: u64, due_ms: u64) -> String {
-        let (app, id) = (&self.app, self.workload.id(number, due_ms));
+        let app = &self.app;
+        let id = self.workload.id(number, due_ms);
         let authorization = self.authorization();
         format!("DELETE /v1/tasks/{app}/{id} HTTP/1.1\r\nhost: bench\r\n{authorization}\r\n")
     }
@@ -135,7 +136,8 @@ impl RequestTemplate {
     /// Rewrites the request for consecutive task numbers, starting at `first`, with the due times
     /// given by `due_ms`. Does not allocate.
     pub fn fill(&mut self, first: u64, due_ms: impl Fn(u64) -> u64) -> &[u8] {
-        let (workload, layout) = (self.workload, self.layout);
+        let workload = self.workload;
+        let layout = self.layout;
         let lines = self.bytes[self.body..].chunks_exact_mut(layout.length);
         for (line, number) in lines.zip(first..) {
             let due = due_ms(number);

@@ -164,7 +164,8 @@ fn random(number: u64, stream: u64) -> u64 {
 /// Scrambles the number and due time into the random bits of a UUID. A Feistel network does this
 /// reversibly, so ids cannot collide.
 fn rewrite_uuid(id: &mut [u8], number: u64, due_ms: u64) {
-    let (mut left, mut right) = (number, due_ms);
+    let mut left = number;
+    let mut right = due_ms;
     for round in 0..FEISTEL_ROUNDS {
         (left, right) = (right, left ^ (random(right, round) & HALF_MASK));
     }
@@ -185,7 +186,8 @@ fn parse_uuid(id: &[u8]) -> Option<(u64, u64)> {
     for at in UUID_DIGITS {
         bits = bits << 4 | digit(at)?;
     }
-    let (mut left, mut right) = ((bits >> HALF_BITS) as u64, bits as u64 & HALF_MASK);
+    let mut left = (bits >> HALF_BITS) as u64;
+    let mut right = bits as u64 & HALF_MASK;
     for round in (0..FEISTEL_ROUNDS).rev() {
         (left, right) = (right ^ (random(left, round) & HALF_MASK), left);
     }

@@ -337,7 +337,8 @@ mod tests {
 
     #[test]
     fn ratio_is_compared_with_goal() {
-        let (met, missed) = (figure(80_000.0), figure(40_000.0));
+        let met = figure(80_000.0);
+        let missed = figure(40_000.0);
         assert!(met.goal.as_ref().unwrap().met);
         assert!(!missed.goal.as_ref().unwrap().met);
         let row = missed.row();

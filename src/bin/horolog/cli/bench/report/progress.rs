@@ -12,9 +12,10 @@ pub struct BenchProgress(ProgressBar);
 
 impl BenchProgress {
     pub fn new() -> BenchProgress {
-        let target = match std::io::stderr().is_terminal() {
-            true => ProgressDrawTarget::stderr(),
-            false => ProgressDrawTarget::hidden(),
+        let target = if std::io::stderr().is_terminal() {
+            ProgressDrawTarget::stderr()
+        } else {
+            ProgressDrawTarget::hidden()
         };
         let bar = ProgressBar::with_draw_target(Some(0), target);
         let style = ProgressStyle::with_template("[{elapsed_precise}] {bar:24} {pos}/{len} {msg}");

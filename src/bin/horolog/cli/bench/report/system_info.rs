@@ -28,7 +28,8 @@ pub struct SystemInfo {
 impl SystemInfo {
     pub fn read(dir: &Path) -> SystemInfo {
         let file = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
-        let (cpus, memory) = (file("/proc/cpuinfo"), file("/proc/meminfo"));
+        let cpus = file("/proc/cpuinfo");
+        let memory = file("/proc/meminfo");
         let kib: u64 = proc_field(&memory, "MemTotal")
             .trim_end_matches(" kB")
             .parse()

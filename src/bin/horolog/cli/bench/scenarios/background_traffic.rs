@@ -123,7 +123,8 @@ struct ProbeSubmitter {
 
 impl ProbeSubmitter {
     async fn run(self, rate: f64) -> u64 {
-        let (begin, clock) = (Instant::now(), SystemClock::default());
+        let begin = Instant::now();
+        let clock = SystemClock::default();
         let mut submitted = 0;
         while !self.stop.is_cancelled() {
             sleep_until(begin + offset(submitted, rate)).await;

@@ -114,7 +114,8 @@ impl BacklogCluster {
     /// idle.
     pub async fn fill(&mut self, tasks: u64) -> Result<FillCost> {
         let more = tasks.saturating_sub(self.accounting.submitted);
-        let (before, begin) = (self.target.usage(), Instant::now());
+        let before = self.target.usage();
+        let begin = Instant::now();
         let stats = self.load().fill(more, FILL_TIMEOUT).run().await?;
         let elapsed = begin.elapsed();
         self.accounting.add_load(&stats);

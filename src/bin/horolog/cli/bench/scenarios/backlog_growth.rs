@@ -73,7 +73,8 @@ async fn run_growth(bench: &mut BenchRun, steps: &[u64]) -> Result<()> {
     let mut backlog = BacklogCluster::start(bench, "growth").await?;
     let total = steps.last().copied().unwrap_or(0);
     let mut steps = steps.iter().copied().peekable();
-    let (mut first, mut thirds) = (None, Vec::new());
+    let mut first = None;
+    let mut thirds = Vec::new();
     for end in [total / 3, total - total / 3, total] {
         let mut parts = Vec::new();
         while let Some(tasks) = steps.next_if(|tasks| *tasks <= end) {
@@ -173,7 +174,8 @@ async fn measure_growth(
         rate: Some(rate),
         ..bench.timed(bench.connections(&[CONNECTIONS])[0], backlog.load())
     };
-    let (before, waits) = (backlog.target.cpu_time_used(), long_waits(backlog).await?);
+    let before = backlog.target.cpu_time_used();
+    let waits = long_waits(backlog).await?;
     let stats = bench.run_load(&label, load).await?;
     backlog.checkpoint().await?;
     backlog.target.wait_until_idle().await?;

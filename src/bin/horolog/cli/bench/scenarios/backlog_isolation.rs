@@ -93,7 +93,8 @@ async fn measure(bench: &mut BenchRun, size: u16, obstacle: Obstacle) -> Result<
     };
 
     // A socket that does not listen refuses connections, and keeps its port from being reused.
-    let (sink, closed) = (BenchReceiver::start()?, TcpSocket::new_v4()?);
+    let sink = BenchReceiver::start()?;
+    let closed = TcpSocket::new_v4()?;
     closed.bind(([127, 0, 0, 1], 0).into())?;
     let url = match obstacle {
         Obstacle::Receiver => format!("http://{}/", closed.local_addr()?),

@@ -27,7 +27,8 @@ struct BatchBaseline {
 /// and batch submits to a minimal HTTP server.
 pub fn run(bench: &mut BenchRun) -> Result<()> {
     let connections = bench.connections(&[CONNECTIONS]);
-    let (sizes, nodes) = (bench.args.lines.clone(), bench.nodes(&[1, 3]));
+    let sizes = bench.args.lines.clone();
+    let nodes = bench.nodes(&[1, 3]);
     let steps = connections.len() * sizes.len() * (1 + nodes.len());
     bench.progress.add_steps(1 + steps);
     let log_rate = baselines::measure_log_appends(bench)?;
@@ -58,7 +59,8 @@ async fn measure_cluster(
     let mut accounting = TaskAccounting::new(&app);
     let term = target.term().await?;
     for baseline in baselines {
-        let (lines, nodes) = (baseline.lines, target.size_label());
+        let lines = baseline.lines;
+        let nodes = target.size_label();
         let label = format!(
             "batches of {lines}, {nodes}, {}",
             plural(connections, "connection")

@@ -51,7 +51,8 @@ async fn measure(bench: &mut BenchRun) -> Result<()> {
     let rate = bench.rate(RATE);
     let target = bench.cluster(1, Vec::new()).await?;
     let sink = BenchReceiver::start()?;
-    let (herd, quiet) = (bench.unique_app("herd"), bench.unique_app("calm"));
+    let herd = bench.unique_app("herd");
+    let quiet = bench.unique_app("calm");
 
     bench.progress.step(format!("submitting {tasks} tasks"));
     let lead_ms = tasks * 1_000 / SUBMITS_PER_SECOND + SUBMIT_MARGIN_MS;
@@ -73,10 +74,12 @@ async fn measure(bench: &mut BenchRun) -> Result<()> {
     Pacer::new()?.until(due - PROBE_HEAD_START).await?;
     let probe = SubmitProbe::start(&target, &bench.unique_app("punctual"), rate)?;
     Pacer::new()?.until(due - HEAD_START).await?;
-    let (before, term) = (target.cpu_time_used(), target.term().await?);
+    let before = target.cpu_time_used();
+    let term = target.term().await?;
     let stop = CancellationToken::new();
     let reads = spawn_open_loop(target.client()?, rate, stop.clone(), {
-        let (herd, workload) = (herd.clone(), target.workload);
+        let herd = herd.clone();
+        let workload = target.workload;
         move |server, n| {
             let id = workload.id(n * 7_919 % tasks, due_ms);
             server.get(api_path(["tasks", &herd, &id]))
@@ -130,7 +133,9 @@ fn spawn_open_loop(
 ) -> JoinHandle<Result<LatencyHistogram>> {
     let shared = Arc::new((server, request));
     tokio::spawn(async move {
-        let (begin, pacer, mut latency) = (Instant::now(), Pacer::new()?, new_histogram());
+        let begin = Instant::now();
+        let pacer = Pacer::new()?;
+        let mut latency = new_histogram();
         let mut in_flight = JoinSet::new();
         for n in 0.. {
             let planned = begin + offset(n, rate);

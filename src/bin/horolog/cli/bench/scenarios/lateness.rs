@@ -29,7 +29,8 @@ const GOAL_US: (u64, u64) = (200, 1_000);
 
 /// Measures how late tasks are delivered, compared with this machine's timer jitter.
 pub fn run(bench: &mut BenchRun) -> Result<()> {
-    let (nodes, rates) = (bench.nodes(&[3]), bench.rates(RATE));
+    let nodes = bench.nodes(&[3]);
+    let rates = bench.rates(RATE);
     bench
         .progress
         .add_steps(1 + nodes.len() * (1 + rates.len()));
@@ -71,7 +72,8 @@ async fn measure_rate(
     let mut accounting =
         TaskAccounting::new(&bench.unique_app(&format!("late-{}-{rate:.0}", target.voters)));
     let duration = bench.duration();
-    let (from, to) = (DUE_FROM_MS, duration.as_millis() as u64 / 2);
+    let from = DUE_FROM_MS;
+    let to = duration.as_millis() as u64 / 2;
     let to = to.clamp(DUE_FROM_MS + 1_000, DUE_TO_MS);
     let load = Load {
         connections: bench.connections(&[CONNECTIONS])[0],
@@ -80,7 +82,8 @@ async fn measure_rate(
         rate: Some(rate),
         ..target.load(&accounting.app, &sink.url())
     };
-    let (before, under_load) = (target.cpu_time_used(), JitterProbe::start());
+    let before = target.cpu_time_used();
+    let under_load = JitterProbe::start();
     let stats = bench.run_load(&label, load).await?;
     accounting.add_load(&stats);
     target.wait_for_completion(&accounting, &sink, to).await?;

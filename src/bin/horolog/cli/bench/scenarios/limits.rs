@@ -126,7 +126,8 @@ async fn deliver(
     receiver: &CountingReceiver,
 ) -> Result<(RequestCounts, f64)> {
     let tasks = bench.args.pending.unwrap_or(TASKS);
-    let (begin, mut accounting) = (Instant::now(), TaskAccounting::new(app));
+    let begin = Instant::now();
+    let mut accounting = TaskAccounting::new(app);
     let load = target.load(app, &receiver.url()).due(DueTimes::Immediately);
     accounting.add_load(&load.fill(tasks, FILL_TIMEOUT).run().await?);
     let finished = async || {
@@ -140,7 +141,8 @@ async fn deliver(
         poll_until(timeout, finished).await?.is_some(),
         "{app}: not finished after {timeout:?}"
     );
-    let (counts, seconds) = (receiver.counts(), begin.elapsed().as_secs_f64());
+    let counts = receiver.counts();
+    let seconds = begin.elapsed().as_secs_f64();
     accounting.arrived = counts.accepted;
     bench.reconcile_finished(target, accounting).await?;
     Ok((counts, seconds))

@@ -41,7 +41,8 @@ pub async fn measure(bench: &mut BenchRun, backlog: &BacklogCluster) -> Result<(
         if lookup == Lookup::ListByLabel && backlog.target.workload.label(0).is_none() {
             continue;
         }
-        let (end, mut latency) = (Instant::now() + bench.duration(), new_histogram());
+        let end = Instant::now() + bench.duration();
+        let mut latency = new_histogram();
         for number in numbers.by_ref().take(requests) {
             let elapsed = send(backlog, lookup, number).await;
             let elapsed =
@@ -59,7 +60,8 @@ pub async fn measure(bench: &mut BenchRun, backlog: &BacklogCluster) -> Result<(
 
 /// Sends one request, and returns its latency.
 async fn send(backlog: &BacklogCluster, lookup: Lookup, number: u64) -> Result<Duration> {
-    let (server, app) = (&backlog.target.server, &backlog.accounting.app);
+    let server = &backlog.target.server;
+    let app = &backlog.accounting.app;
     let id = backlog.id(number);
     let path = api_path(["tasks", app, &id]);
     let request = match lookup {

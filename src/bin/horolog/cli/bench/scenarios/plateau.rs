@@ -131,18 +131,23 @@ async fn measure(bench: &mut BenchRun, due_in: Span) -> Result<()> {
         rate: Some(rate),
         ..target.load(&bench.unique_app("plateau"), &sink.url())
     };
-    let (before, term) = (target.cpu_time_used(), target.term().await?);
-    let (numbers, saturating) = (load.numbers.clone(), bench.args.saturate);
+    let before = target.cpu_time_used();
+    let term = target.term().await?;
+    let numbers = load.numbers.clone();
+    let saturating = bench.args.saturate;
     let running = async {
-        match saturating {
-            true => saturate(load, &sink).await,
-            false => load.run().await,
+        if saturating {
+            saturate(load, &sink).await
+        } else {
+            load.run().await
         }
     };
-    let (mut samples, mut work) = (Vec::new(), Vec::new());
+    let mut samples = Vec::new();
+    let mut work = Vec::new();
     let sampling = async {
         let mut ticks = tokio::time::interval(SAMPLE_INTERVAL);
-        let (begin, mut reported_minute) = (Instant::now(), 0);
+        let begin = Instant::now();
+        let mut reported_minute = 0;
         loop {
             let at = ticks.tick().await;
             let page = target.metrics().await?;
@@ -230,7 +235,9 @@ fn format_sample(sample: &UsageSample) -> String {
 fn reconcile(bench: &mut BenchRun, stats: &LoadStats, sink: &BenchReceiver) {
     bench.report.check_kept_up("plateau", stats);
     let arrivals = sink.arrivals();
-    let (created, cancelled, arrived) = (stats.created, stats.cancelled, arrivals.tasks);
+    let created = stats.created;
+    let cancelled = stats.cancelled;
+    let arrived = arrivals.tasks;
     let mut report_if = |condition: bool, text: String| {
         if condition {
             bench.report.problems.push(format!("plateau: {text}"));
@@ -283,7 +290,8 @@ fn report_work(bench: &mut BenchRun, work: &[WorkSample]) {
         return;
     };
     let thirds = [0, 1, 2].map(|n| {
-        let (from, to) = (work[last * n / 3], work[last * (n + 1) / 3]);
+        let from = work[last * n / 3];
+        let to = work[last * (n + 1) / 3];
         FillCost {
             tasks: to.tasks - from.tasks,
             elapsed: to.at - from.at,

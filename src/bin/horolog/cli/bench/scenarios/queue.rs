@@ -28,7 +28,8 @@ const POLL_TIMEOUT: &str = "50ms";
 
 /// Measures submits alone, then end-to-end throughput from submit to completion.
 pub fn run(bench: &mut BenchRun) -> Result<()> {
-    let (workers, nodes) = (bench.connections(&[WORKERS]), bench.nodes(&[1, 3]));
+    let workers = bench.connections(&[WORKERS]);
+    let nodes = bench.nodes(&[1, 3]);
     bench.progress.add_steps(nodes.len() * (1 + workers.len()));
     for count in nodes {
         block_on(measure_cluster(bench, count, &workers))?;
@@ -79,7 +80,8 @@ async fn measure_cluster(bench: &mut BenchRun, size: u16, workers: &[usize]) -> 
                 .for_queue(&queue)
                 .batched(BATCH_SIZE)
         };
-        let (before, started) = (target.cpu_time_used(), Instant::now());
+        let before = target.cpu_time_used();
+        let started = Instant::now();
         let completed = Arc::<AtomicU64>::default();
         let mut working = JoinSet::new();
         for n in 0..*workers {

@@ -53,7 +53,8 @@ pub fn run(bench: &mut BenchRun) -> Result<()> {
     let nodes = NODES + u16::from(bench.args.replace);
     let needed = u64::from(nodes) * (pending * TASK_BYTES + NODE_BYTES);
     let free = free_bytes(&bench.dir)?;
-    let (needed_gib, free_gib) = (needed as f64 / GIB, free as f64 / GIB);
+    let needed_gib = needed as f64 / GIB;
+    let free_gib = free as f64 / GIB;
     print_note(&format!(
         "{pending} pending tasks on {nodes} nodes need up to {needed_gib:.0} GiB in {}; \
          {free_gib:.0} GiB are free",
@@ -163,7 +164,8 @@ async fn replace_node(
     pending: u64,
 ) -> Result<()> {
     let leader = backlog.target.leader().await?;
-    let (old, new) = (if leader == NODES { NODES - 1 } else { NODES }, NODES + 1);
+    let old = if leader == NODES { NODES - 1 } else { NODES };
+    let new = NODES + 1;
     bench
         .progress
         .step(format!("node {new} replaces node {old}"));

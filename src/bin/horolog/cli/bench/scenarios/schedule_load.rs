@@ -26,7 +26,8 @@ pub fn schedule_id(app: &str, number: u64) -> String {
 
 /// Returns the timing that spreads schedules evenly over the seconds of an hour.
 pub fn hourly(number: u64) -> Value {
-    let (minute, second) = (number / 60 % 60, number % 60);
+    let minute = number / 60 % 60;
+    let second = number % 60;
     let zone = ZONES[(number / 3_600) as usize % ZONES.len()];
     json!({ "crons": [format!("{second} {minute} * * * ?")], "zone": zone })
 }
@@ -38,7 +39,8 @@ pub async fn create_schedules(
     count: u64,
     timing: impl Fn(u64) -> Value + Send + Sync + 'static,
 ) -> Result<Duration> {
-    let (app, url) = (app.to_owned(), url.to_owned());
+    let app = app.to_owned();
+    let url = url.to_owned();
     let definition = Arc::new(move |number| {
         let mut definition = timing(number);
         definition["id"] = json!(schedule_id(&app, number));
@@ -48,12 +50,15 @@ pub async fn create_schedules(
         definition["target"] = json!({ "http": { "url": url } });
         definition
     });
-    let (started, next) = (Instant::now(), Arc::new(AtomicU64::new(0)));
+    let started = Instant::now();
+    let next = Arc::new(AtomicU64::new(0));
     let mut clients = JoinSet::new();
     for (_, server) in target.clients()? {
         let server = Arc::new(server);
         for _ in 0..CONNECTIONS_PER_NODE {
-            let (server, next, definition) = (server.clone(), next.clone(), definition.clone());
+            let server = server.clone();
+            let next = next.clone();
+            let definition = definition.clone();
             clients.spawn(async move {
                 loop {
                     match next.fetch_add(1, Ordering::Relaxed) {

@@ -91,7 +91,8 @@ async fn steady_load(
     bench.progress.step(format!("{minutes} minutes of runs"));
     sleep_until(Instant::now() + SETTLE).await;
     sink.take_lateness();
-    let (term, started) = (target.term().await?, Instant::now());
+    let term = target.term().await?;
+    let started = Instant::now();
     let mut pages = [
         "/ui".to_owned(),
         "/ui/schedules".to_owned(),
@@ -139,7 +140,8 @@ async fn burst(
     bench
         .progress
         .step(format!("{count} schedules due in one second"));
-    let (sink, canaries) = (BenchReceiver::start()?, BenchReceiver::start()?);
+    let sink = BenchReceiver::start()?;
+    let canaries = BenchReceiver::start()?;
     let phased = |n| json!({ "every": format!("1s phase {}ms", n * 1_000 / CANARIES) });
     create_schedules(target, ("other", &canaries.url()), CANARIES, phased).await?;
     let lead = creation * 2 + SETTLE * 2;

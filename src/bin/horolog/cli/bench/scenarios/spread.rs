@@ -128,9 +128,10 @@ fn report_shares(bench: &mut BenchRun, label: &str, arrivals: &Arrivals, all_run
         let share = delivered as f64 * 100.0 / arrivals.tasks.max(1) as f64;
         let figure = Measurement::new("spread", format!("{label}: delivered by node {node}"));
         let figure = figure.value(share, "%");
-        bench.report.add(match all_running {
-            true => figure.goal("25 to 42 %", GOAL_SHARE.contains(&share)),
-            false => figure,
+        bench.report.add(if all_running {
+            figure.goal("25 to 42 %", GOAL_SHARE.contains(&share))
+        } else {
+            figure
         });
     }
 }
@@ -141,7 +142,8 @@ pub async fn wait_until_balanced(target: &BenchCluster, nodes: u16) -> Result<Du
     let begin = Instant::now();
     let probe = async || {
         let owned = target.status().await?.shards.owned;
-        let (min, max) = (owned.values().min(), owned.values().max());
+        let min = owned.values().min();
+        let max = owned.values().max();
         let spread = max.zip(min).map(|(max, min)| max - min);
         let balanced = owned.len() == usize::from(nodes) && spread <= Some(1);
         Ok(balanced.then(|| begin.elapsed()))

@@ -31,7 +31,8 @@ struct SubmitBaseline {
 
 /// Measures submits and compares them with a minimal HTTP server that stores nothing.
 pub fn run(bench: &mut BenchRun) -> Result<()> {
-    let (connections, sizes) = (bench.connections(&[1, 64, 256]), bench.nodes(&[1, 3]));
+    let connections = bench.connections(&[1, 64, 256]);
+    let sizes = bench.nodes(&[1, 3]);
     let steps = 1 + connections.len() * (1 + 2 * sizes.len());
     bench.progress.add_steps(steps);
     let sync_us = baselines::measure_fsync(bench, baselines::fsync::SIZES[0], 1)?;

@@ -47,7 +47,8 @@ pub fn parse_days(text: &str, order: DateOrder) -> Option<DayRange> {
         return Some(days);
     }
     let (first, last) = split_range(text);
-    let (first, last) = (parse_date(first, order)?, parse_date(last, order)?);
+    let first = parse_date(first, order)?;
+    let last = parse_date(last, order)?;
     (first <= last).then(|| DayRange::once(first, last))
 }
 

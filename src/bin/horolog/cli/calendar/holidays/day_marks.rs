@@ -92,7 +92,8 @@ fn usages(text: &str, days: Option<DayRange>) -> Vec<Usage> {
     let mut usages = Vec::new();
     for phrase in WORKING_PHRASES {
         for (at, _) in text.match_indices(phrase) {
-            let (before, after) = (&text[..at], &text[at + phrase.len()..]);
+            let before = &text[..at];
+            let after = &text[at + phrase.len()..];
             let is_inside_word = match phrase {
                 "班" => {
                     before.ends_with(char::is_alphanumeric)
@@ -127,9 +128,10 @@ fn usage(before: &str, phrase: &str, after: &str, days: Option<DayRange>) -> Usa
         return Usage::OtherDay;
     }
     // A space ends a label only in scripts that do not separate words with it.
-    let (left, right) = match phrase.is_ascii() {
-        true => (before.trim_end(), after.trim_start()),
-        false => (before, after.trim_start_matches('日')),
+    let (left, right) = if phrase.is_ascii() {
+        (before.trim_end(), after.trim_start())
+    } else {
+        (before, after.trim_start_matches('日'))
     };
     let starts_label = !left.ends_with(char::is_alphanumeric)
         || named.is_some()
@@ -150,9 +152,10 @@ fn usage(before: &str, phrase: &str, after: &str, days: Option<DayRange>) -> Usa
         || [before, after].iter().any(|part| {
             part.contains("放假") || ["no", "not", "否"].iter().any(|word| has_word(part, word))
         });
-    match phrase == "班" || (starts_label && ends_label && !may_be_remark) {
-        true => Usage::Label,
-        false => Usage::Unclear,
+    if phrase == "班" || (starts_label && ends_label && !may_be_remark) {
+        Usage::Label
+    } else {
+        Usage::Unclear
     }
 }
 

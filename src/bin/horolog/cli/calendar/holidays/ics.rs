@@ -27,7 +27,8 @@ pub struct Settings {
 /// line. Works on bytes, because a fold may split a multi-byte character.
 pub fn unfold(bytes: &[u8]) -> (Vec<u8>, Vec<usize>) {
     let newline = if bytes.contains(&b'\n') { b'\n' } else { b'\r' };
-    let (mut lines, mut numbers) = (Vec::<Vec<u8>>::new(), Vec::new());
+    let mut lines = Vec::<Vec<u8>>::new();
+    let mut numbers = Vec::new();
     for (mut line, number) in bytes.split(|byte| *byte == newline).zip(1..) {
         while let [rest @ .., b'\r'] = line {
             line = rest;
@@ -102,7 +103,8 @@ fn select(events: Vec<Event<'_>>, all_events: bool) -> Holidays {
     // Files that mark their days off also list festivals and solar terms, on which people work.
     let marks_days_off = has(Mark::Off) || (has(Mark::Vacation) && has(Mark::Working));
     let mut holidays = Holidays::default();
-    let (mut observances, mut partial) = (Vec::new(), Vec::new());
+    let mut observances = Vec::new();
+    let mut partial = Vec::new();
     for event in events {
         let is_doubtful = event.mark == Mark::None && !all_events;
         if is_doubtful && (marks_days_off || event.is_observance) {
@@ -121,7 +123,8 @@ fn select(events: Vec<Event<'_>>, all_events: bool) -> Holidays {
         let mut shown = Vec::from_iter(distinct.iter().copied().take(TITLES_SHOWN_MAX));
         shown.extend((distinct.len() > shown.len()).then_some("…"));
         if !titles.is_empty() {
-            let (count, shown) = (plural(titles.len(), "event"), shown.join(", "));
+            let count = plural(titles.len(), "event");
+            let shown = shown.join(", ");
             let note = format!("skipped {count} {reason} ({shown}); --all-events imports all");
             holidays.notes.push(note);
         }

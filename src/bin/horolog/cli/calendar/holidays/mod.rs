@@ -68,9 +68,10 @@ pub struct Holidays {
 
 impl Holidays {
     fn add(&mut self, is_working: bool, days: impl IntoIterator<Item = DayRange>) {
-        match is_working {
-            true => self.working_days.extend(days),
-            false => self.days_off.extend(days),
+        if is_working {
+            self.working_days.extend(days)
+        } else {
+            self.days_off.extend(days)
         }
     }
 }

@@ -73,7 +73,8 @@ fn instances(rule: &str, start: Date, today: Date) -> Result<Vec<Date>> {
             None => parts.push(part),
         }
     }
-    let (start, rule) = (start.strftime("%Y%m%d"), parts.join(";"));
+    let start = start.strftime("%Y%m%d");
+    let rule = parts.join(";");
     let is_finer_than_days = ["HOUR", "MINUTE", "SECOND"]
         .iter()
         .any(|unit| rule.contains(unit));

@@ -123,9 +123,10 @@ pub fn json_rows(text: &str) -> Result<Vec<Row>> {
     };
     let rows = items.iter().zip(1..).map(|(item, number)| Row {
         position: format!("entry {number}"),
-        cells: match item.is_object() {
-            true => names.iter().map(|name| text(&item[name])).collect(),
-            false => vec![text(item)],
+        cells: if item.is_object() {
+            names.iter().map(|name| text(&item[name])).collect()
+        } else {
+            vec![text(item)]
         },
     });
     Ok([headings].into_iter().chain(rows).collect())
@@ -282,9 +283,10 @@ impl Columns {
     fn working_dates<'a>(&self, row: &'a Row) -> Vec<&'a str> {
         let mut dates = Vec::new();
         for cell in self.working.iter().map(|column| row.cell(*column)) {
-            match is_date(cell) {
-                true => dates.push(cell),
-                false => dates.extend(cell.split(LIST_SEPARATORS)),
+            if is_date(cell) {
+                dates.push(cell)
+            } else {
+                dates.extend(cell.split(LIST_SEPARATORS))
             }
         }
         dates.retain(|text| text.contains(char::is_numeric));
@@ -323,15 +325,17 @@ impl Columns {
         if let Some(mark) = bare {
             return Ok(mark == "班");
         }
-        let (mut marks, mut unclear) = (Vec::new(), None);
+        let mut marks = Vec::new();
+        let mut unclear = None;
         for (column, cell) in row.cells.iter().enumerate() {
             if self.working.contains(&column) {
                 continue;
             }
             // The date column may have a mark after the date, whose numbers name no other day.
-            let text = match column == self.first {
-                true => cell.replace(char::is_numeric, ""),
-                false => cell.clone(),
+            let text = if column == self.first {
+                cell.replace(char::is_numeric, "")
+            } else {
+                cell.clone()
             };
             match classify(&text, Some(days)) {
                 Ok(Mark::Vacation)

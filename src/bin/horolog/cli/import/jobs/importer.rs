@@ -37,7 +37,8 @@ pub async fn run(
         is_offline: false,
         taken: BTreeMap::new(),
     };
-    let (mut existed, mut rejected) = (0, 0);
+    let mut existed = 0;
+    let mut rejected = 0;
     for job in jobs {
         let mut report = JobReport::new(job);
         let outcome = match &job.schedule {
@@ -63,9 +64,10 @@ pub async fn run(
         "{} {verb}, {rejected} rejected or unsupported{existed}",
         plural(jobs.len() - rejected, "schedule")
     );
-    match server.as_json {
-        true => print_note(&summary),
-        false => print_line(&summary),
+    if server.as_json {
+        print_note(&summary)
+    } else {
+        print_line(&summary)
     }
     if rejected > 0 && !is_dry_run {
         bail!("not everything was imported");

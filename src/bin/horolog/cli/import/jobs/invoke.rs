@@ -27,9 +27,10 @@ pub fn convert_invoke(legacy: &str) -> Result<String> {
     let arguments: Vec<String> = arguments
         .map(|argument| argument.map(|argument| argument.to_string()))
         .collect::<Result<_>>()?;
-    let text = match arguments.is_empty() {
-        true => name.trim().to_owned(),
-        false => format!("{}({})", name.trim(), arguments.join(", ")),
+    let text = if arguments.is_empty() {
+        name.trim().to_owned()
+    } else {
+        format!("{}({})", name.trim(), arguments.join(", "))
     };
     match text.parse::<Invoke>() {
         Ok(_) => Ok(text),
@@ -41,7 +42,9 @@ pub fn convert_invoke(legacy: &str) -> Result<String> {
 
 /// Splits an argument list at the commas outside quotes.
 fn split_arguments(text: &str) -> Vec<&str> {
-    let (mut parts, mut begin, mut quote) = (Vec::new(), 0, None);
+    let mut parts = Vec::new();
+    let mut begin = 0;
+    let mut quote = None;
     for (at, c) in text.char_indices() {
         match (c, quote) {
             ('\'' | '"', None) => quote = Some(c),

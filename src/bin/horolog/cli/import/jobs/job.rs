@@ -200,9 +200,10 @@ impl ImportedSchedule {
             .take(INTERVAL_SAMPLE)
             .collect();
         let shortest = times.windows(2).map(|pair| pair[1].since(pair[0]).0).min();
-        let waiting = match self.definition["catch_up"].is_object() {
-            true => QUEUE_MAX as u64,
-            false => shortest.map_or(1, |shortest| MISFIRE_DEFAULT.0 / shortest.max(1)),
+        let waiting = if self.definition["catch_up"].is_object() {
+            QUEUE_MAX as u64
+        } else {
+            shortest.map_or(1, |shortest| MISFIRE_DEFAULT.0 / shortest.max(1))
         };
         self.definition["overlap"] = if waiting > 1 {
             "queue_all"

@@ -148,7 +148,8 @@ fn convert(
         }
         "NONE" => {
             definition["at"] = FAR_FUTURE.into();
-            (schedule.paused, schedule.next_fire) = (true, None);
+            schedule.paused = true;
+            schedule.next_fire = None;
             schedule.differs(
                 "times",
                 "it has no schedule, so it stays paused; start it with `horolog schedule run`",
@@ -179,7 +180,9 @@ fn chain_children(
     schedule: &mut ImportedSchedule,
     options: &ImportOptions,
 ) -> Result<()> {
-    let (mut chain, mut parents, mut branches) = (Vec::new(), vec![row], false);
+    let mut chain = Vec::new();
+    let mut parents = vec![row];
+    let mut branches = false;
     while let Some(parent) = parents.pop() {
         let ids: Vec<&str> = parent
             .text("child_jobid")
@@ -226,7 +229,8 @@ fn chain_children(
 }
 
 fn follow_up_target(row: &SqlRow, options: &ImportOptions) -> Result<Value> {
-    let (invoke, (timeout, _)) = (invoke_target(row)?, options.timeout_for(timeout_of(row)));
+    let invoke = invoke_target(row)?;
+    let (timeout, _) = options.timeout_for(timeout_of(row));
     let JobRunner::Url(url) = &options.runner else {
         return Ok(options.runner.target(&invoke, timeout));
     };
@@ -257,8 +261,9 @@ fn method_name(handler: &str) -> String {
     let method = handler
         .trim()
         .replace(|c: char| !c.is_alphanumeric() && c != '$', "_");
-    match method.starts_with(char::is_numeric) {
-        true => format!("_{method}"),
-        false => method,
+    if method.starts_with(char::is_numeric) {
+        format!("_{method}")
+    } else {
+        method
     }
 }

@@ -105,7 +105,8 @@ async fn plan_all(
         .iter()
         .map(|text| async move { (*text, plan(server, text).await) });
     let mut plans = stream::iter(plans).buffered(CONCURRENCY);
-    let (mut changes, mut errors) = (BTreeMap::new(), 0);
+    let mut changes = BTreeMap::new();
+    let mut errors = 0;
     while let Some((text, result)) = plans.next().await {
         let error = match result.map(|change| changes.insert(change.id.clone(), change)) {
             Ok(None) => continue,
@@ -275,13 +276,12 @@ fn print_summary(server: &ApiClient, changes: &[Change], dry_run: bool) -> Resul
         return Ok(());
     }
     let [created, updated, deleted] = [Action::Create, Action::Update, Action::Delete].map(count);
-    print_line(&match dry_run {
-        true => format!(
+    print_line(&if dry_run {
+        format!(
             "{created} to create, {updated} to update, {deleted} to delete, {unchanged} unchanged"
-        ),
-        false => format!(
-            "{created} created, {updated} updated, {deleted} deleted, {unchanged} unchanged"
-        ),
+        )
+    } else {
+        format!("{created} created, {updated} updated, {deleted} deleted, {unchanged} unchanged")
     });
     if dry_run {
         print_note("nothing was changed; leave out --dry-run to apply");

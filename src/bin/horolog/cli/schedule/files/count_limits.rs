@@ -13,7 +13,8 @@ use horolog::model::split_schedule_id;
 /// # Errors
 /// Fails if the creations exceed a limit even after all deletions.
 pub async fn early_deletions(server: &ApiClient, changes: &[Change]) -> Result<BTreeSet<String>> {
-    let (mut creations, mut deletions) = (BTreeMap::<&str, i64>::new(), Vec::new());
+    let mut creations = BTreeMap::<&str, i64>::new();
+    let mut deletions = Vec::new();
     for change in changes {
         match change.action {
             Action::Create => {
@@ -26,7 +27,8 @@ pub async fn early_deletions(server: &ApiClient, changes: &[Change]) -> Result<B
         }
     }
     let total: i64 = creations.values().sum();
-    let (mut early, mut cluster_headroom) = (BTreeSet::<String>::new(), None);
+    let mut early = BTreeSet::<String>::new();
+    let mut cluster_headroom = None;
     for (group, count) in creations {
         let request = server
             .get("/v1/schedules")

@@ -40,7 +40,8 @@ pub async fn export(server: &ApiClient, args: &ExportArgs) -> Result<()> {
             scope.groups.insert(split_schedule_id(id).0.to_owned());
             with_secrets += usize::from(!secret_headers(&definition).is_empty());
             try_print_data(&format!("{pending}{separator}"))?;
-            (pending, separator) = (format_schedule(&definition), ",");
+            pending = format_schedule(&definition);
+            separator = ",";
             Ok(())
         })
         .await?;

@@ -108,7 +108,8 @@ async fn plan_update(
     stored: &str,
     view: &ScheduleView,
 ) -> Result<Change> {
-    let (id, version) = (&view.definition.id, view.definition.version);
+    let id = &view.definition.id;
+    let version = view.definition.version;
     let mut change = Change::new(id, Action::Keep, version);
     let mut wanted = read_back::schedule(text)?;
     let paused = serde_json::from_str::<Option<bool>>(wanted.get("paused").unwrap_or("null"));
@@ -143,7 +144,8 @@ async fn plan_update(
                     "`version` is {expected}, but the schedule is at version {version}"
                 );
             }
-            (change.changed, change.body) = (dry_run.changed, Some(body));
+            change.changed = dry_run.changed;
+            change.body = Some(body);
         }
     }
     if change.body.is_some() || change.paused.is_some() {
@@ -159,7 +161,8 @@ pub fn is_reformatted([old, new]: &FieldChange) -> bool {
 
 /// Removes the whitespace between the tokens of a JSON value.
 pub fn compact(value: &RawValue) -> String {
-    let (mut is_in_string, mut is_escaped) = (false, false);
+    let mut is_in_string = false;
+    let mut is_escaped = false;
     let mut text = value.get().to_owned();
     text.retain(|c| {
         is_in_string ^= c == '"' && !is_escaped;

@@ -30,7 +30,9 @@ struct Entry {
 }
 
 pub(super) fn convert(job: &SqlRow, trigger: &SqlRow, schedule: &mut ImportedSchedule) {
-    let (mut params, mut types, mut context) = (Map::new(), Map::new(), json!({}));
+    let mut params = Map::new();
+    let mut types = Map::new();
+    let mut context = json!({});
     let mut inexact = BTreeSet::new();
     for (kind, row) in [("job", job), ("trigger", trigger)] {
         context[kind] = json!({ "group": row.text(&format!("{kind}_group")), "name": row.text(&format!("{kind}_name")) });
@@ -59,9 +61,10 @@ pub(super) fn convert(job: &SqlRow, trigger: &SqlRow, schedule: &mut ImportedSch
                     continue;
                 }
             };
-            match is_exact {
-                true => inexact.remove(&key),
-                false => inexact.insert(key.clone()),
+            if is_exact {
+                inexact.remove(&key)
+            } else {
+                inexact.insert(key.clone())
             };
             types.remove(&key);
             types.extend(java_type.map(|name| (key.clone(), name.into())));

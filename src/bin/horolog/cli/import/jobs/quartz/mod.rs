@@ -230,7 +230,8 @@ fn convert(
     is_shared: bool,
     options: &ImportOptions,
 ) -> Result<ImportedSchedule> {
-    let (row, state) = (trigger.row, trigger.row.text("trigger_state"));
+    let row = trigger.row;
+    let state = trigger.row.text("trigger_state");
     let Some(next_fire) = trigger
         .time("next_fire_time")
         .filter(|_| state != "COMPLETE")
@@ -257,11 +258,9 @@ fn convert(
         row.text("trigger_name"),
         remark,
     );
-    (schedule.next_fire, schedule.stored_in, schedule.paused) = (
-        Some(next_fire),
-        Some(trigger.stored_in()),
-        trigger.is_paused(),
-    );
+    schedule.next_fire = Some(next_fire);
+    schedule.stored_in = Some(trigger.stored_in());
+    schedule.paused = trigger.is_paused();
     if state == "ERROR" {
         schedule.hold("state", "Quartz has stopped the trigger after an error");
     }

@@ -153,7 +153,8 @@ pub fn cron_timing(
 /// Quartz reads three letters of a name, and of a second name after `-`. It ignores what follows, such
 /// as a step, except for `#` and `L` after a weekday. Returns `None` if there is nothing to remove.
 fn without_ignored_text(expression: &str) -> Option<String> {
-    let (month, weekday) = (4, 5);
+    let month = 4;
+    let weekday = 5;
     let effective = |field: usize, term: &str| {
         let is_name = term
             .get(..3)
@@ -240,15 +241,14 @@ fn calendar_interval_timing(
     schedule.definition["dst"] =
         json!({ "gap": if skips_missing_hour { "skip" } else { "after" } });
 
-    let (zone, plan) = (time_zone(zone)?, plan_of(&schedule.definition)?);
+    let zone = time_zone(zone)?;
+    let plan = plan_of(&schedule.definition)?;
     let plan = plan.with_dst(DstPolicy {
         gap: Gap::After,
         overlap: OverlapRule::Once,
     });
-    let (anchor, last) = (
-        local(first, &zone),
-        compared_period(&plan, next_fire).map_or(next_fire, |(_, last)| last),
-    );
+    let anchor = local(first, &zone);
+    let last = compared_period(&plan, next_fire).map_or(next_fire, |(_, last)| last);
     let times: Vec<Zoned> = plan
         .since(next_fire)
         .take_while(|at| *at <= last)
