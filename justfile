@@ -16,6 +16,10 @@ fmt:
 lint:
     .ci/lint
 
+# Runs the tests that need no Kafka, database or browser.
+quick *args:
+    tests/quick {{args}}
+
 # Runs all tests, or a subset: `just test --lib wheel::`.
 test *args:
     tests/all {{args}}

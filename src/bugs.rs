@@ -2,7 +2,7 @@
 //!
 //! A build with `--features seeded-bugs` contains all of them, and `HOROLOG_BUG=name` enables one
 //! per process. Each is a plausible programming error, injected where it would really be made.
-//! `just seeded-bugs` prints which tests catch which bug, and docs/internals/testing.md records the result.
+//! `just seeded-bugs` prints which tests catch which bug.
 //!
 //! Without the feature, [`on`] is `false` at compile time, the bugs are compiled out, and a node
 //! rejects `HOROLOG_BUG` as an unknown setting. Release builds cannot contain the feature, because

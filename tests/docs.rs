@@ -166,14 +166,16 @@ fn package_contains_only_build_inputs() {
 }
 
 #[test]
-fn architecture_paths_exist() {
-    let page = read("ARCHITECTURE.md");
+fn paths_in_the_contributor_guides_exist() {
+    let page = read("ARCHITECTURE.md") + &read("CONTRIBUTING.md");
     let named: BTreeSet<&str> = code_spans(&page)
         .filter(|name| {
             ["src/", "tests/", "benches/", "docs/"]
                 .iter()
                 .any(|p| name.starts_with(p))
         })
+        // Leave out commands, and the files that the example tells the reader to create.
+        .filter(|name| !name.contains(' ') && !name.ends_with("touch.rs"))
         .collect();
     assert!(named.len() > 30, "the names were found");
     let missing: Vec<_> = named.iter().filter(|n| !root().join(n).exists()).collect();
@@ -416,22 +418,17 @@ fn every_invariant_is_documented() {
 }
 
 #[test]
-fn every_test_binary_and_nodes_module_is_documented() {
+fn every_test_folder_is_documented() {
     let page = read("docs/internals/testing.md");
-    let cells = first_cells(&page);
-    for (dir, main) in [("tests", "main.rs"), ("tests/nodes", "mod.rs")] {
-        for entry in fs::read_dir(root().join(dir)).unwrap() {
-            let path = entry.unwrap().path();
-            let is_file = path.extension().is_some_and(|ext| ext == "rs");
-            if path.ends_with("main.rs") || !is_file && !path.join(main).exists() {
-                continue;
-            }
-            let name = format!("`{}`", path.file_stem().unwrap().to_str().unwrap());
-            assert!(
-                cells.contains(&name.as_str()),
-                "docs/internals/testing.md: no row for {name}"
-            );
-        }
+    for entry in fs::read_dir(root().join("tests"))
+        .unwrap()
+        .map(Result::unwrap)
+    {
+        let name = format!("`tests/{}`", entry.file_name().to_str().unwrap());
+        assert!(
+            !entry.path().is_dir() || page.contains(&name),
+            "docs/internals/testing.md does not mention {name}"
+        );
     }
 }
 
@@ -454,7 +451,6 @@ fn resolves(name: &str) -> bool {
 
 #[test]
 fn documented_test_names_exist() {
-    let mut count = 0;
     for page in ["ARCHITECTURE.md", "docs/internals/testing.md"] {
         let text = read(page);
         let names = code_spans(&text).filter(|name| {
@@ -468,10 +464,9 @@ fn documented_test_names_exist() {
                 resolves(name),
                 "{page}: `{name}` is neither a module nor a test"
             );
-            count += 1;
         }
     }
-    assert!(count > 60, "the names were found");
+    assert!(resolves("state::tests::work_model"));
     assert!(!resolves("state::tests::nothing_like_it") && !resolves("nowhere::at_all"));
 }
 

@@ -3,7 +3,7 @@
 //! A finding counts only if the same command, with the same seed, does not report it without the
 //! bug. That baseline run must report nothing at all, or the trial fails at the end. Each bug lists
 //! suitable tests or faults, cheapest first; the checkers are not told which bug is enabled. `just
-//! seeded-bugs` prints the table in docs/internals/testing.md.
+//! seeded-bugs` prints which of them catches each bug.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -528,19 +528,9 @@ fn truncate(line: &str) -> String {
 }
 
 #[test]
-fn every_bug_has_a_detector_and_is_documented() {
-    let page = std::fs::read_to_string("docs/internals/testing.md").unwrap();
+fn every_bug_has_a_detector() {
     for bug in Bug::ALL {
         assert!(!detectors(*bug).is_empty(), "{bug:?}");
-        let rows = page.lines();
-        let rows = rows
-            .filter(|line| line.starts_with('|') && line.contains(&format!("`{}`", bug.name())));
-        assert_eq!(
-            rows.count(),
-            1,
-            "docs/internals/testing.md: rows for {}",
-            bug.name()
-        );
     }
 }
 
