@@ -4,12 +4,13 @@
 //! a `use` or inline, but comments do not. The same scan keeps the state machine deterministic by
 //! banning clocks, randomness, I/O and hash maps from the lowest layers.
 //!
-//! The submodules of the largest layers are ordered and checked in the same way. The files of some
-//! smaller layers need no fixed order, but must not import each other in a cycle.
+//! The submodules of the largest layers are ordered and checked in the same way. Elsewhere,
+//! sibling modules need no fixed order, but must not import each other in a cycle.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// Each top-level module and its layer number.
 const LAYERS: [(&str, u8); 21] = [
@@ -89,8 +90,30 @@ const SUBMODULES: [(&str, &[&str]); 4] = [
     ),
 ];
 
-/// The modules whose files must not import each other in a cycle.
+/// The modules in which no files may form a cycle, not even a file and its own `mod.rs`.
 const ACYCLIC_MODULES: [&str; 2] = ["bridge", "calendar"];
+
+/// The imports that may close a cycle between siblings, as (module, sibling that it uses, reason).
+const INHERENT_CYCLES: [(&str, &str, &str); 3] = [
+    (
+        "console::layout",
+        "console::forms",
+        "a form is rendered in the layout, whose navigation marks the page that the form belongs to",
+    ),
+    (
+        "raft::consensus::replica",
+        "raft::consensus::snapshot",
+        "a replica owns its snapshot transfers, and a received snapshot is installed in the replica",
+    ),
+    (
+        "raft::consensus::types",
+        "raft::consensus::state_machine",
+        "openraft's handle names the state machine, which is written in terms of openraft's types",
+    ),
+];
+
+/// For each module, the modules that it uses.
+type ImportGraph = BTreeMap<String, BTreeSet<String>>;
 
 /// Pairs of (module, module that it must not use), although the layer order would allow it. The
 /// timer wheel works in ticks and must know nothing of tasks. The state machine must not depend on
@@ -320,7 +343,7 @@ fn find_import_cycle(sources: &BTreeMap<String, String>) -> Option<String> {
     let modules = || sources.keys().map(String::as_str);
     let contains =
         |module: &str, path: &str| format!("{path}::").starts_with(&format!("{module}::"));
-    let mut graph: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    let mut graph = ImportGraph::new();
     for (module, source) in sources {
         let paths = imported_paths(module, source);
         let imported = paths.iter().filter_map(|path| {
@@ -329,18 +352,48 @@ fn find_import_cycle(sources: &BTreeMap<String, String>) -> Option<String> {
         });
         let submodules = modules().filter(|other| contains(module, other));
         let dependencies = imported.chain(submodules).filter(|other| other != module);
-        graph.insert(module, dependencies.collect());
+        graph.insert(module.clone(), dependencies.map(str::to_owned).collect());
     }
-    // Removing modules without dependencies leaves only those that lead into a cycle.
-    while let Some((&leaf, _)) = graph.iter().find(|(_, uses)| uses.is_empty()) {
-        graph.remove(leaf);
-        for uses in graph.values_mut() {
-            uses.remove(leaf);
+    find_cycle(graph)
+}
+
+/// Returns which siblings each module uses, among sources keyed by module path.
+///
+/// A folder uses whatever its files use. An item that is named through the common parent, even a
+/// re-exported one, counts as the parent's.
+fn sibling_imports(sources: &BTreeMap<String, String>) -> ImportGraph {
+    let mut graph = ImportGraph::new();
+    for (module, source) in sources {
+        let own: Vec<&str> = module.split("::").collect();
+        for path in imported_paths(module, source) {
+            let used: Vec<&str> = path.split("::").collect();
+            let Some(fork) = own.iter().zip(&used).position(|(own, used)| own != used) else {
+                continue;
+            };
+            let sibling = used[..=fork].join("::");
+            if sources.contains_key(&sibling) {
+                graph.entry(sibling.clone()).or_default();
+                let user = own[..=fork].join("::");
+                graph.entry(user).or_default().insert(sibling);
+            }
         }
     }
-    let mut walk = vec![*graph.keys().next()?];
+    graph
+}
+
+/// Returns a cycle in `graph`, as `a -> b -> a`.
+fn find_cycle(mut graph: ImportGraph) -> Option<String> {
+    // Removing modules without dependencies leaves only those that lead into a cycle.
+    while let Some((leaf, _)) = graph.iter().find(|(_, uses)| uses.is_empty()) {
+        let leaf = leaf.clone();
+        graph.remove(&leaf);
+        for uses in graph.values_mut() {
+            uses.remove(&leaf);
+        }
+    }
+    let mut walk = vec![graph.keys().next()?.as_str()];
     loop {
-        let next = *graph[walk.last()?].first()?;
+        let next = graph[*walk.last()?].first()?.as_str();
         let start = walk.iter().position(|module| *module == next);
         walk.push(next);
         if let Some(start) = start {
@@ -374,6 +427,25 @@ fn test_files(path: &Path, source: &str) -> Vec<PathBuf> {
         .filter(|two| two[0].trim() == "#[cfg(test)]");
     let names = declared.filter_map(|two| two[1].trim().strip_suffix(';')?.rsplit_once("mod "));
     names.map(|(_, name)| dir.join(name)).collect()
+}
+
+/// Returns the sources in `dir` without test files, keyed by module path from the crate's `root`.
+fn read_modules(root: &Path, dir: &Path) -> BTreeMap<String, String> {
+    let mut files = Vec::new();
+    collect_sources(dir, &mut files);
+    let read = |path: &Path| fs::read_to_string(path).unwrap();
+    let tests: Vec<PathBuf> = (files.iter())
+        .flat_map(|path| test_files(path, &read(path)))
+        .collect();
+    let mut sources = BTreeMap::new();
+    for path in &files {
+        let stem = path.with_extension("");
+        if !tests.iter().any(|test| stem.starts_with(test)) {
+            let name = stem.strip_prefix(root).unwrap().to_str().unwrap();
+            sources.insert(name.trim_end_matches("/mod").replace('/', "::"), read(path));
+        }
+    }
+    sources
 }
 
 #[test]
@@ -413,25 +485,85 @@ fn modules_use_only_lower_layers() {
 fn files_have_no_import_cycles() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     for module in ACYCLIC_MODULES {
-        let mut files = Vec::new();
-        collect_sources(&root.join(module), &mut files);
-        let read = |path: &Path| fs::read_to_string(path).unwrap();
-        let tests: Vec<PathBuf> = (files.iter())
-            .flat_map(|path| test_files(path, &read(path)))
-            .collect();
-        let mut sources = BTreeMap::new();
-        for path in &files {
-            let stem = path.with_extension("");
-            if !tests.iter().any(|test| stem.starts_with(test)) {
-                let name = stem.strip_prefix(&root).unwrap().to_str().unwrap();
-                sources.insert(name.trim_end_matches("/mod").replace('/', "::"), read(path));
-            }
-        }
+        let sources = read_modules(&root, &root.join(module));
         assert!(sources.len() > 1, "the sources of `{module}` were found");
         if let Some(cycle) = find_import_cycle(&sources) {
             panic!("import cycle: {cycle}; move the shared items into a file of their own");
         }
     }
+}
+
+#[test]
+fn siblings_have_no_import_cycles() {
+    let library = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    let binary = library.join("bin/horolog");
+    let mut sources = read_modules(&library, &library);
+    // The binary is a crate of its own, so its paths start at another root.
+    sources.retain(|module, _| !module.starts_with("bin::"));
+    sources.extend(read_modules(&binary, &binary));
+    let mut graph = sibling_imports(&sources);
+    assert!(graph.contains_key("cli::bench"), "the binary was found");
+    for (module, sibling, reason) in INHERENT_CYCLES {
+        assert!(
+            graph
+                .get_mut(module)
+                .is_some_and(|uses| uses.remove(sibling)),
+            "`{module}` no longer uses `{sibling}` ({reason}); remove it from INHERENT_CYCLES"
+        );
+    }
+    if let Some(cycle) = find_cycle(graph) {
+        panic!("import cycle: {cycle}; move the shared items to the lower file or to a new one");
+    }
+}
+
+#[test]
+fn detects_sibling_cycles() {
+    // `m::a` uses a file in the folder `m::sub`. Each case supplies the source of another one.
+    let cycle = |source: &str| {
+        let sources = [
+            ("m", ""),
+            ("m::a", "use super::sub::b::B;"),
+            ("m::sub", ""),
+            ("m::sub::b", ""),
+            ("m::sub::c", source),
+        ];
+        let sources = sources.map(|(module, source)| (module.to_owned(), source.to_owned()));
+        find_cycle(sibling_imports(&sources.into()))
+    };
+    for source in ["use super::b::B;", "use super::LIMIT;", "use crate::m::M;"] {
+        assert_eq!(cycle(source), None, "{source}");
+    }
+    for source in ["use crate::m::a::A;", "let a = super::super::a::new();"] {
+        let expected = "m::a -> m::sub -> m::a";
+        assert_eq!(cycle(source).as_deref(), Some(expected), "{source}");
+    }
+}
+
+/// A name that needs "and" or "or" belongs to a file with two jobs, or to one that lacks a noun.
+#[test]
+fn file_names_have_no_conjunctions() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let listed = Command::new("git")
+        .args(["ls-files", "src", "tests", "benches"])
+        .current_dir(root)
+        .output();
+    let tracked = listed.map(|output| output.stdout).unwrap_or_default();
+    let tracked = String::from_utf8(tracked).unwrap();
+    let mut files: Vec<PathBuf> = tracked.lines().map(PathBuf::from).collect();
+    // Outside a git checkout, every file counts.
+    if files.is_empty() {
+        let dirs = ["src", "tests", "benches"].map(|dir| root.join(dir));
+        for dir in dirs.iter().filter(|dir| dir.is_dir()) {
+            collect_sources(dir, &mut files);
+        }
+    }
+    files.retain(|path| {
+        let name = path.file_name().unwrap().to_str().unwrap();
+        let stem = name.strip_suffix(".rs").unwrap_or_default();
+        stem.split(['_', '-'])
+            .any(|word| word == "and" || word == "or")
+    });
+    assert!(files.is_empty(), "split or rename {files:#?}");
 }
 
 #[test]

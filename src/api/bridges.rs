@@ -1,7 +1,7 @@
 //! Routes for bridges (connectors to other systems): status, pause, resume, seek and delete.
 //!
-//! Each bridge's status is a JSON metadata entry in the cluster state, written by the node that
-//! runs the bridge.
+//! Each bridge's status is a JSON memo in the cluster state, written by the node that runs the
+//! bridge.
 
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
@@ -22,9 +22,9 @@ use crate::model::{Boot, MemoKind, NodeId, Time};
 use crate::raft::Cluster;
 use crate::state::Memo;
 
-/// Each bridge's status is stored in the replicated state as a metadata entry whose name starts
-/// with this prefix.
-const STATUS_ENTRY_PREFIX: &str = MemoKind::Bridge.prefix();
+/// Each bridge's status is stored in the replicated state as a memo whose name starts with this
+/// prefix.
+const STATUS_MEMO_PREFIX: &str = MemoKind::Bridge.prefix();
 
 /// The status of a bridge (a connector to another system).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -248,7 +248,7 @@ fn bridge_not_found(name: &str) -> Problem {
 /// Returns the name and status of every bridge, from this node's local state.
 pub fn all_statuses(cluster: &Cluster) -> Vec<(String, BridgeStatus)> {
     let status = |(name, memo): (&Arc<str>, &Memo)| {
-        let name = name.strip_prefix(STATUS_ENTRY_PREFIX)?;
+        let name = name.strip_prefix(STATUS_MEMO_PREFIX)?;
         Some((name.to_owned(), serde_json::from_str(&memo.text).ok()?))
     };
     cluster.state().read(|state| {
@@ -264,7 +264,7 @@ pub fn all_statuses(cluster: &Cluster) -> Vec<(String, BridgeStatus)> {
 pub fn read_status(cluster: &Cluster, name: &str) -> Option<(u64, BridgeStatus)> {
     let memo = cluster
         .state()
-        .read(|state| state.memo(&format!("{STATUS_ENTRY_PREFIX}{name}")).cloned())?;
+        .read(|state| state.memo(&format!("{STATUS_MEMO_PREFIX}{name}")).cloned())?;
     Some((memo.version, serde_json::from_str(&memo.text).ok()?))
 }
 
@@ -284,7 +284,7 @@ pub async fn write_status(
 
 fn status_write(name: &str, version: u64, status: Option<&BridgeStatus>) -> MemoWrite {
     let text = status.map(|status| serde_json::to_string(status).unwrap_or_default());
-    MemoWrite::new(format!("{STATUS_ENTRY_PREFIX}{name}"), version, text)
+    MemoWrite::new(format!("{STATUS_MEMO_PREFIX}{name}"), version, text)
 }
 
 impl Api {

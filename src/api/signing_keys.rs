@@ -125,7 +125,8 @@ pub async fn create(
             if key.id == id {
                 key.ends = None;
             } else {
-                // Give each older signing key the requested expiry, unless it already expires earlier.
+                // Give each older signing key the requested expiry, unless it already expires
+                // earlier.
                 key.ends = key.ends.into_iter().chain(expiry).min();
             }
         }
@@ -194,7 +195,7 @@ fn rng_error(error: getrandom::Error) -> Problem {
 }
 
 impl Api {
-    /// Returns the version of an application's metadata entry, and its unexpired signing keys.
+    /// Returns the version of an application's memo, and its unexpired signing keys.
     fn load_keys(&self, app: &str) -> Result<(u64, Vec<Key>), Problem> {
         NameKind::App.check(app)?;
         let state = self.cluster()?.state();

@@ -4,9 +4,9 @@ use jiff::civil::{Date, DateTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-use super::cron::day_fields::{DayBits, MonthLayout};
-use super::cron::field::WEEKDAYS;
 use super::error::PlanError;
+use super::month_layout::WEEKDAYS;
+use super::month_layout::{DayBits, MonthLayout};
 use crate::model::limits::EXCLUDED_DATES_MAX;
 
 /// The days on which a schedule does not fire, as submitted. Days are in the schedule's time zone.

@@ -40,6 +40,7 @@
 //!
 //! `docs/reference/schedules.md` describes the dialects and the DST behaviour.
 
+mod bits;
 mod cron;
 mod day_range;
 mod difference;
@@ -50,6 +51,7 @@ mod fixed_delay;
 mod fixed_interval;
 mod forecast;
 mod local_interval;
+mod month_layout;
 mod name_hash;
 mod named;
 pub(crate) mod normalise;

@@ -1,15 +1,15 @@
-//! Actions on many items: counts them for the confirmation, runs the action, and reports the result.
+//! Actions on many items: counts them for the confirmation, runs the action, and reports the
+//! result.
 
 use axum::http::Method;
-use maud::{Markup, html};
 use serde_json::{Map, Value, json};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::charts::plural;
+use super::bulk_report::Report;
 use super::client::{ConsoleClient, PageResult, Visitor, parse_response};
-use super::layout::components::format_count;
+use super::counts::plural;
 use crate::api::response_types::{BulkProgress, ScheduleProgress};
 
 /// Time limit for counting the items that a bulk action would affect.
@@ -119,83 +119,10 @@ impl BulkRoute {
     }
 }
 
-/// What an action on many items did. It reaches the next page in its query string.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct Report {
-    pub changed: u64,
-    skipped: BTreeMap<String, u64>,
-}
-
-impl Report {
-    /// Appends the report to the URL of a page.
-    pub fn append_to(&self, url: &str) -> String {
-        let separator = if url.contains('?') { '&' } else { '?' };
-        let mut url = format!("{url}{separator}changed={}", self.changed);
-        let skipped = self.skipped.iter();
-        url.extend(skipped.map(|(reason, count)| format!("&skipped.{reason}={count}")));
-        url
-    }
-
-    /// Splits a URL into the page's own URL and the report, if it has one.
-    pub fn split_from(url: &str) -> (&str, Option<Report>) {
-        let Some(at) = url.rfind("?changed=").or_else(|| url.rfind("&changed=")) else {
-            return (url, None);
-        };
-        let mut report = Report::default();
-        for (name, count) in url[at + 1..].split('&').filter_map(|p| p.split_once('=')) {
-            let is_word = |reason: &&str| reason.bytes().all(|byte| byte.is_ascii_lowercase());
-            match (name.strip_prefix("skipped.").filter(is_word), count.parse()) {
-                (Some(reason), Ok(count)) => drop(report.skipped.insert(reason.into(), count)),
-                (None, Ok(count)) if name == "changed" => report.changed = count,
-                _ => return (url, None),
-            }
-        }
-        (&url[..at], Some(report))
-    }
-
-    pub fn render(&self) -> Markup {
-        html! {
-            p.notice.result role="status" { span {
-                strong { (format_count(self.changed)) " changed." }
-                @for (reason, count) in &self.skipped {
-                    " " (format_count(*count)) " skipped: "
-                    @match reason.as_str() {
-                        "newer" => "not part of what was confirmed",
-                        "same" => "no change needed",
-                        "changed" => "modified at the same time",
-                        "unknown" => "deleted",
-                        other => (other),
-                    }
-                    "."
-                }
-            } }
-        }
-    }
-}
-
 /// Builds the filter of a bulk request from the fields that are not empty.
 pub fn bulk_filter<'a>(fields: impl IntoIterator<Item = (&'a str, &'a str)>) -> Map<String, Value> {
     let non_empty = fields.into_iter().filter(|(_, value)| !value.is_empty());
     non_empty
         .map(|(name, value)| (name.to_owned(), json!(value)))
         .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn report_round_trips_through_url() {
-        let report = || Report {
-            changed: 2,
-            skipped: [("newer".to_owned(), 20)].into(),
-        };
-        for url in ["/ui/dead", "/ui/tasks?app=a"] {
-            let reported = report().append_to(url);
-            assert_eq!(Report::split_from(&reported), (url, Some(report())));
-            assert_eq!(Report::split_from(url), (url, None));
-        }
-        assert_eq!(Report::split_from("/ui?changed=text").1, None);
-    }
 }

@@ -6,12 +6,15 @@ use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
 use serde_json::{Map, Value};
 
-use super::bulk_actions::{BulkRoute, Report};
+use super::bulk_actions::BulkRoute;
+use super::bulk_report::Report;
 use super::client::{ApiFailure, PageResult, Visitor, parse_response};
-use super::layout::components::{error_message, task_url, url_encode};
+use super::form_fields::FormFields;
+use super::layout::components::{error_message, task_url};
 use super::layout::page;
 use super::layout::row_selection::{ROW_PLACEHOLDER, selected_rows};
-use super::submission::{FormFields, Submission, return_path};
+use super::submission::{Submission, return_path};
+use super::url::url_encode;
 use crate::api::response_types::{CreatedToken, TaskView};
 
 /// An API request decoded from an HTML form. The form field `call` holds the method and path. Form

@@ -1,21 +1,19 @@
-//! Authenticates the console's visitor and calls the in-process API on their behalf.
+//! The console's visitor, and the client that calls the in-process API on their behalf.
 
 use axum::Router;
 use axum::body::{Body, Bytes, to_bytes};
-use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, header};
-use axum::response::{IntoResponse, Redirect, Response};
+use axum::response::Response;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
 use tower::ServiceExt as _;
 
-use super::bulk_actions::Report;
-use super::layout::components::build_url;
+use super::bulk_report::Report;
 use crate::api::SkipAccessLog;
-use crate::api::response_types::{CallerView, ProblemView, Role};
+use crate::api::response_types::ProblemView;
 use crate::api::serve::RemoteAddr;
 use crate::model::{Clock, Time};
 
@@ -23,7 +21,7 @@ use crate::model::{Clock, Time};
 pub const SESSION_COOKIE: &str = "horolog";
 /// Request header that a page sends when it refreshes itself. Its value is the hash of the content
 /// that the page currently shows.
-const REFRESH_HEADER: &str = "x-again";
+pub const REFRESH_HEADER: &str = "x-again";
 /// Headers of the page request that are forwarded to the API.
 const FORWARDED_HEADERS: [&str; 5] = [
     "host",
@@ -253,7 +251,8 @@ pub struct Visitor {
     pub refresh_hash: Option<String>,
     /// If this node could not catch up with the leader, the reason why the page may be out of date.
     pub stale: Option<String>,
-    started: Duration,
+    /// When the request arrived, on the monotonic clock.
+    pub started: Duration,
 }
 
 impl Visitor {
@@ -284,69 +283,6 @@ impl Visitor {
     pub fn elapsed(&self) -> Duration {
         let now = self.client.site.clock.steady();
         now.saturating_sub(self.started)
-    }
-}
-
-impl FromRequestParts<Arc<ConsoleState>> for Visitor {
-    type Rejection = Response;
-
-    async fn from_request_parts(
-        parts: &mut Parts,
-        site: &Arc<ConsoleState>,
-    ) -> Result<Visitor, Response> {
-        Visitor::authenticate(site, parts, None).await
-    }
-}
-
-impl Visitor {
-    /// Identifies the visitor, or redirects to the sign-in page. From there they continue to
-    /// `after_sign_in`, by default the requested page.
-    pub async fn authenticate(
-        site: &Arc<ConsoleState>,
-        parts: &Parts,
-        after_sign_in: Option<&str>,
-    ) -> Result<Visitor, Response> {
-        let started = site.clock.steady();
-        let client = ConsoleClient::new(site, parts, None);
-        let url = parts.uri.path_and_query();
-        let (url, report) = Report::split_from(url.map_or("/ui", |url| url.as_str()));
-        let refresh_hash = parts.headers.get(REFRESH_HEADER).map(|hash| hash.to_str());
-        let refresh_hash = refresh_hash.map(|hash| hash.unwrap_or_default().to_owned());
-        let mut stale = None;
-        let mut me: PageResult<CallerView> = match refresh_hash {
-            Some(_) => client.get_local("/v1/me").await,
-            None => client.get("/v1/me").await,
-        };
-        if let Err(failure) = &me
-            && failure.status == StatusCode::SERVICE_UNAVAILABLE
-        {
-            stale = Some(failure.detail.clone());
-            me = client.get_local("/v1/me").await;
-        }
-        let me = me.map_err(|failure| match failure.status {
-            StatusCode::UNAUTHORIZED => {
-                let to = build_url("/ui/sign-in", [("to", after_sign_in.unwrap_or(url))]);
-                Redirect::to(&to).into_response()
-            }
-            _ => super::layout::error_page(&failure),
-        })?;
-        Ok(Visitor {
-            name: me.principal,
-            role: match me.role.known() {
-                Some(Role::Operate) => VisitorRole::Operate,
-                Some(Role::Manage) => VisitorRole::Manage,
-                Some(Role::Read) | None => VisitorRole::Read,
-            },
-            apps: me.apps,
-            is_isolated: me.isolated,
-            client,
-            url: url.to_owned(),
-            report,
-            is_submission: parts.method == Method::POST,
-            refresh_hash,
-            stale,
-            started,
-        })
     }
 }
 

@@ -19,16 +19,21 @@
 //!
 //! An open page polls for changes, and polls less often the longer the page takes to render.
 
+mod authenticate;
 mod bulk_actions;
+mod bulk_report;
 mod buttons;
 mod charts;
 mod client;
+mod counts;
+mod form_fields;
 mod forms;
 mod layout;
 mod pages;
 mod relative_urls;
 mod sign_in;
 mod submission;
+mod url;
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;

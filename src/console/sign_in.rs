@@ -8,8 +8,9 @@ use maud::{Markup, html};
 use std::sync::Arc;
 
 use super::client::{ConsoleClient, ConsoleState, SESSION_COOKIE, parse_response};
+use super::form_fields::FormFields;
 use super::layout::{asset_url, bare_page, error_page};
-use super::submission::{FormFields, check_origin, return_path};
+use super::submission::{check_origin, return_path};
 use crate::api::response_types::Session;
 use crate::model::Span;
 

@@ -4,14 +4,12 @@ use axum::extract::{Form, FromRequest, Request};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::Response;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::client::{ApiFailure, ConsoleState, Visitor};
+use super::form_fields::FormFields;
 use super::layout::error_page;
 use crate::api::is_listed_origin;
-
-pub type FormFields = BTreeMap<String, String>;
 
 /// A form that a signed-in visitor has posted from one of this node's pages.
 pub struct Submission {
@@ -48,9 +46,9 @@ pub fn return_path(fields: &FormFields) -> &str {
 
 /// CSRF check: verifies that a form was submitted by one of this node's pages.
 ///
-/// Browsers state this in `Sec-Fetch-Site`, whatever a proxy does to `Host`, but only over HTTPS and
-/// on loopback. Otherwise `Origin` must name this node, including the port: browsers also send the
-/// session cookie for forms served by another program on the same host.
+/// Browsers state this in `Sec-Fetch-Site`, whatever a proxy does to `Host`, but only over HTTPS
+/// and on loopback. Otherwise `Origin` must name this node, including the port: browsers also send
+/// the session cookie for forms served by another program on the same host.
 pub fn check_origin(site: &ConsoleState, parts: &Parts) -> Result<(), ApiFailure> {
     let text = |name: &str| parts.headers.get(name)?.to_str().ok();
     // HTTP/2 carries the host name in the URI.

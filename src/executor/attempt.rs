@@ -3,83 +3,14 @@
 
 use std::sync::Arc;
 
-use super::AttemptId;
 use super::core::{NodeChoice, StartDecision};
-use super::flow::{DeliveryPermit, FlowKey, TargetFeedback};
+use super::flow::FlowKey;
 use super::inner::Inner;
-use super::prepare::PreparedAttempt;
+use super::prepared_attempt::PreparedAttempt;
 use super::pushback::Pushback;
 use super::remote::route::{Route, Try};
+use super::slot::AttemptSlot;
 use crate::model::{Level, LogEvent, RetryUncounted, Snooze, Time, Verdict};
-
-/// RAII guard for the capacity that an attempt occupies: its concurrency permit, and its count in
-/// the load of any other nodes that execute it. Releases them on drop, even after a panic.
-pub(super) struct AttemptSlot {
-    inner: Arc<Inner>,
-    id: AttemptId,
-    pub choice: NodeChoice,
-    /// This node's concurrency permit for the attempt, or `None` if the attempt was moved from its
-    /// queue to another node without taking one.
-    pub permit: Option<(FlowKey, DeliveryPermit)>,
-    pub feedback: TargetFeedback,
-    /// Whether the attempt's tokio task has been polled.
-    pub polled: bool,
-    started: bool,
-}
-
-impl AttemptSlot {
-    pub fn new(
-        inner: &Arc<Inner>,
-        prepared: &PreparedAttempt,
-        choice: NodeChoice,
-        grant: Option<DeliveryPermit>,
-    ) -> AttemptSlot {
-        AttemptSlot {
-            inner: inner.clone(),
-            id: prepared.reference.id,
-            choice,
-            permit: grant.map(|grant| (prepared.key.clone(), grant)),
-            feedback: TargetFeedback::NONE,
-            polled: false,
-            started: false,
-        }
-    }
-
-    /// Returns `false` only if the attempt is placed on this node alone (`NodeChoice::Local`).
-    /// Returns `true` if it goes to another node, is broadcast, or has no node available.
-    pub fn is_remote(&self) -> bool {
-        self.choice != NodeChoice::Local
-    }
-}
-
-impl Drop for AttemptSlot {
-    fn drop(&mut self) {
-        let wall = self.inner.clock.wall();
-        let monotonic = self.inner.clock.steady();
-        let mut core = self.inner.lock();
-        for node in self.choice.nodes() {
-            core.outbound.remove(*node);
-        }
-        if self.started {
-            core.attempts.mark_finished(self.id, monotonic);
-        }
-        if let Some((key, grant)) = &self.permit {
-            core.release_permit(key, *grant, self.feedback, (wall, monotonic));
-        }
-        // If the attempt's tokio task was dropped without ever being polled, the runtime has shut
-        // down. Stop the executor, or every queued attempt would in turn be spawned and dropped
-        // too.
-        core.stopping |= !self.polled;
-        core.dispatch_requested |= self.is_remote();
-        drop(core);
-        if self.is_remote() {
-            self.inner.timer.wake();
-        }
-        if self.permit.is_some() {
-            self.inner.dispatch_queued();
-        }
-    }
-}
 
 impl Inner {
     /// Spawns the task that starts and runs an attempt.

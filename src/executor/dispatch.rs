@@ -8,11 +8,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::attempt::AttemptSlot;
 use super::core::{Core, NodeChoice};
 use super::flow::{AttemptRef, DeliveryPermit, FlowKey, TargetFeedback};
 use super::inner::{Inner, LOOKUP_BATCH_SIZE};
-use super::prepare::{Lookup, LookupRequest, PreparedAttempt};
+use super::prepare::{Lookup, LookupRequest};
+use super::prepared_attempt::PreparedAttempt;
+use super::slot::AttemptSlot;
 use crate::model::{NodeId, Placement};
 use crate::raft::LiveNodes;
 
@@ -213,8 +214,9 @@ impl Inner {
         let (prepared, permit) = if offloadable {
             (prepared, permit)
         } else {
-            // Acquire a concurrency permit before choosing a node; if none is free, queue the attempt
-            // and return. In this order, the node is chosen only once, just before the attempt starts.
+            // Acquire a concurrency permit before choosing a node; if none is free, queue the
+            // attempt and return. In this order, the node is chosen only once, just before the
+            // attempt starts.
             acquire(core, prepared, permit).map(|(prepared, p)| (prepared, Some(p)))?
         };
         let query = (

@@ -11,7 +11,7 @@ use super::flow::{AttemptRef, FlowKey, TargetFeedback};
 use super::handlers::AttemptContext;
 use super::inner::Inner;
 use super::metrics::AttemptResult;
-use super::prepare::PreparedAttempt;
+use super::prepared_attempt::PreparedAttempt;
 #[cfg(feature = "otlp")]
 use super::spans::AttemptSpan;
 use super::{AttemptId, outcome};
@@ -82,8 +82,8 @@ impl Inner {
 
     /// Executes the attempt and returns its outcome event and the feedback on the target's health.
     ///
-    /// An error names what is missing: a local resource, or the endpoint's credentials. The receiver
-    /// has not acted on the attempt then, and it does not count as started. Without a
+    /// An error names what is missing: a local resource, or the endpoint's credentials. The
+    /// receiver has not acted on the attempt then, and it does not count as started. Without a
     /// `connect_timeout`, connecting may take as long as the task allows.
     pub async fn execute(
         &self,
@@ -215,8 +215,8 @@ impl Inner {
 
     /// Schedules another try for an attempt that lacks local resources or credentials.
     ///
-    /// If this node has already reported the attempt as started, it cannot hold it back. In that case,
-    /// returns an event that asks the cluster to dispatch the attempt again.
+    /// If this node has already reported the attempt as started, it cannot hold it back. In that
+    /// case, returns an event that asks the cluster to dispatch the attempt again.
     pub fn defer_start(
         &self,
         key: &FlowKey,
@@ -241,7 +241,8 @@ impl Inner {
         self.start_again_after(key, reference, delay)
     }
 
-    /// Puts back a started attempt that was not sent. Returns an event as [`Inner::defer_start`] does.
+    /// Puts back a started attempt that was not sent. Returns an event as [`Inner::defer_start`]
+    /// does.
     pub fn start_again_after(
         &self,
         key: &FlowKey,

@@ -22,8 +22,8 @@
 //! * **Nothing is lost.** Memory holds at most `held_max` attempt references. The rest are reloaded
 //!   from the state in order of due time.
 //! * **Isolation.** A slow or failing target delays only itself, and so does a busy application.
-//!   There is one queue per flow. Each passes limits and circuit breakers of its own, and permits are
-//!   granted round-robin (`flow/`).
+//!   There is one queue per flow. Each passes limits and circuit breakers of its own, and permits
+//!   are granted round-robin (`flow/`).
 //! * **Backpressure.** A delivery keeps its permit until the outcome channel accepts its event, so
 //!   fewer deliveries start when the log is slow.
 //!
@@ -55,25 +55,27 @@ mod local;
 mod metrics;
 mod outcome;
 mod prepare;
+mod prepared_attempt;
 mod pushback;
 mod remote;
 pub(crate) mod rule_secrets;
+mod settings;
 pub mod signing;
+mod slot;
 #[cfg(feature = "otlp")]
 pub mod spans;
+mod state_reader;
 #[cfg(test)]
 mod tests;
 mod timer;
 mod upkeep;
 
 use prometheus_client::metrics::histogram::Histogram;
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::model::{Clock, Fence, LogEvent, NodeId, Placement, Seq, Time};
+use crate::model::{Clock, Fence, LogEvent, Seq, Time};
 use crate::raft::LoopMonitor;
-use crate::state::OpenAttempt;
 use crate::supervisor::{essential, guarded_blocking};
 
 pub use delivery::{
@@ -90,101 +92,13 @@ pub use inner::RemoteNodes;
 pub(crate) use local::UNSENT_CAUSE;
 pub use metrics::AttemptResult;
 pub use prepare::target_of;
+pub use settings::{Settings, TimerMode};
+pub use state_reader::{ListOpenFn, LookupFn, StateReader};
 
 use inner::Inner;
-use signing::Keyring;
-
-/// Where the timer loop that waits for due times runs.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum TimerMode {
-    /// On a dedicated thread, accurate to about 0.1 ms.
-    #[default]
-    Thread,
-    /// As a tokio task, with the resolution of the runtime's timers.
-    Task,
-}
-
-/// Executor configuration.
-#[derive(Clone, Debug)]
-pub struct Settings {
-    pub node: NodeId,
-    /// Concurrency limit per target (scheme, host and port).
-    pub per_target: usize,
-    /// Concurrency limit across all targets.
-    pub total: usize,
-    /// Limit on the total size of the tasks in flight, in bytes.
-    pub bytes: usize,
-    pub breaker: BreakerSettings,
-    /// Maximum number of waiting attempts kept in memory. The rest are reloaded from the replicated
-    /// state when capacity frees up.
-    pub held_max: usize,
-    /// Default `user-agent` header for deliveries.
-    pub user_agent: String,
-    pub guard: Guard,
-    /// Outbound HTTP proxy for deliveries.
-    pub proxy: Option<Proxy>,
-    /// CA certificates to trust for https receivers, in addition to the bundled and system roots.
-    pub ca_file: Option<PathBuf>,
-    /// Keys for signing webhook requests.
-    pub keyring: Arc<Keyring>,
-    /// OTLP span exporter for attempts.
-    #[cfg(feature = "otlp")]
-    pub spans: Option<Arc<spans::Spans>>,
-    /// In-process handlers registered by the embedding program.
-    pub handlers: Handlers,
-    /// The default rule for which node executes an attempt, for tasks that specify none.
-    pub placement: Placement,
-    /// Load (0 to 1) at which this node offloads attempts to less loaded nodes.
-    pub placement_threshold: f64,
-    pub timer_mode: TimerMode,
-}
-
-impl Settings {
-    /// Returns the defaults: 256 concurrent deliveries per target, 4,096 deliveries and 256 MiB in
-    /// total, and 262,144 waiting attempts in memory.
-    pub fn new(node: NodeId, guard: Guard) -> Settings {
-        Settings {
-            node,
-            per_target: 256,
-            total: 4096,
-            bytes: 256 << 20,
-            breaker: BreakerSettings::default(),
-            held_max: 1 << 18,
-            user_agent: concat!("horolog/", env!("CARGO_PKG_VERSION")).into(),
-            guard,
-            proxy: None,
-            ca_file: None,
-            keyring: Arc::default(),
-            #[cfg(feature = "otlp")]
-            spans: None,
-            handlers: Handlers::default(),
-            placement: Placement::Owner,
-            placement_threshold: 0.8,
-            timer_mode: TimerMode::default(),
-        }
-    }
-}
 
 /// Identifies an attempt: the task's sequence number and the attempt's fencing token.
 type AttemptId = (Seq, Fence);
-
-/// Reads a batch of attempts from the replicated state, locking it once. Yields `None` for an
-/// attempt that has ended or been replaced by a newer one.
-pub type LookupFn =
-    Box<dyn Fn(&[(Seq, Fence)]) -> Vec<Option<crate::state::Dispatch>> + Send + Sync>;
-
-/// Lists the unfinished attempts assigned to this node, ordered by (due time, task sequence
-/// number). The arguments are the position to start after and the maximum number to return.
-pub type ListOpenFn = Box<dyn Fn(Option<(Time, Seq)>, usize) -> Vec<OpenAttempt> + Send + Sync>;
-
-/// The executor's read access to the state.
-///
-/// Never call these functions while holding the executor's lock: the state machine calls
-/// `on_changes` while it may hold the state lock, so that could deadlock.
-pub struct StateReader {
-    pub dispatch: LookupFn,
-    pub open_after: ListOpenFn,
-}
 
 /// Handle to the executor; clones share one instance. The Raft layer calls it through
 /// [`ExecutorHooks`](crate::raft::ExecutorHooks).
@@ -259,8 +173,8 @@ impl Executor {
         self.inner.lock().flows.in_flight()
     }
 
-    /// Returns since when the oldest attempt has been waiting that no pause, breaker or endpoint limit
-    /// holds back. The time is in the future if none is due.
+    /// Returns since when the oldest attempt has been waiting that no pause, breaker or endpoint
+    /// limit holds back. The time is in the future if none is due.
     pub(crate) fn oldest_runnable(&self) -> Option<Time> {
         let steady = self.inner.clock.steady();
         let core = self.inner.lock();

@@ -9,6 +9,7 @@ use super::AttemptId;
 use super::flow::{AttemptRef, FlowKey};
 use super::inner::Inner;
 use super::metrics::AttemptResult;
+use super::prepared_attempt::PreparedAttempt;
 use crate::model::{
     CodecError, NOTIFICATION_HEADER, NormalizedUrl, Placement, Spec, Target, Time,
     notification_sender,
@@ -21,27 +22,12 @@ use crate::state::{ActiveEndpoint, Dispatch};
 pub(super) const PLACEMENT_RETRY_DELAY: (Duration, Duration) =
     (Duration::from_millis(100), Duration::from_secs(15));
 
-/// A due attempt with its task's decoded definition. It is large, so it is passed around boxed.
-pub(super) struct PreparedAttempt {
-    pub key: FlowKey,
-    pub reference: AttemptRef,
-    pub dispatch: Dispatch,
-    pub spec: Result<Spec, CodecError>,
-}
-
 /// An attempt to look up, with the key of its flow if that is already known.
 pub(super) type LookupRequest = (Option<FlowKey>, AttemptRef);
 
 /// An attempt that can start, or the request for one that has ended, been superseded or must be
 /// recalled. The caller must then release any concurrency permit that it holds.
 pub(super) type Lookup = Result<Box<PreparedAttempt>, Box<LookupRequest>>;
-
-impl PreparedAttempt {
-    /// Returns the handler name, if the target is a handler.
-    pub fn handler(&self) -> Option<&str> {
-        self.spec.as_ref().ok()?.target.handler()
-    }
-}
 
 impl Inner {
     /// Reads the attempts from the replicated state and decodes their task definitions.

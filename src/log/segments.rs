@@ -237,7 +237,7 @@ impl Segments {
                 break;
             }
             end = next;
-            records = records + 1;
+            records += 1;
             self.checksum = checksum;
             locations.push(location);
         }
@@ -299,7 +299,7 @@ impl Segments {
             length,
             checksum: payload_checksum,
         };
-        self.end = self.end + needed;
+        self.end += needed;
         self.checksum = checksum;
         Ok(location)
     }

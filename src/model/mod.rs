@@ -27,13 +27,13 @@ pub use change::Change;
 pub(crate) use change::notification_sender;
 pub(crate) use event::batch::EncodedEvents;
 pub use event::batch::{Batch, LogBatch};
-pub use event::cluster::MEMOS_HIDDEN;
-pub(crate) use event::cluster::TIMING_MEMO;
 #[doc(hidden)]
 pub use event::dead_letters::{PurgeTask, RetryDead};
 #[doc(hidden)]
 pub use event::flows::{FlowAction, Recall, RetryUncounted, TriggerFlows};
 pub use event::level::Level;
+pub use event::memo::MEMOS_HIDDEN;
+pub(crate) use event::memo::TIMING_MEMO;
 #[doc(hidden)]
 pub use event::notify::Notify;
 pub(crate) use event::properties::{Access, Handling, Repeat};
@@ -53,8 +53,9 @@ pub(crate) use notification::message::{
     AlertState, FailedTask, Message, NOTIFICATION_LABEL, TEST_SUFFIX, shorten,
 };
 pub(crate) use notification::rule::NotificationRule;
+pub use notification::rule_id::RuleId;
 #[doc(hidden)]
-pub use notification::status::{Alert, RuleId};
+pub use notification::status::Alert;
 pub(crate) use notification::status::{Failure, RuleStatus, Streak};
 pub(crate) use notification::subject::{Subject, SubjectKind};
 pub use outcome::{Outcome, Refusal, ScheduleBound};
@@ -97,7 +98,8 @@ pub use spec::placement::{Placement, PlacementError};
 pub use spec::redaction::{HEADERS_MASKED, MASK, SIGNING_SECRET, is_secret};
 pub use spec::retry::{Backoff, Retry};
 pub(crate) use spec::routing::{Destination, RoutingFields, is_notification};
-pub use spec::target::{Cause, Handled, RunOf, Target};
+pub use spec::run_of::{Cause, RunOf};
+pub use spec::target::{Handled, Target};
 pub use spec::trace::{TRACEPARENT, TRACESTATE, Trace, TraceParent};
 pub(crate) use spec::url::check as check_url;
 pub use spec::work::{Ticket, Work, check_lane, check_queue, is_fetched, queue_hash};

@@ -33,6 +33,7 @@ mod adapters;
 mod advertised_address;
 #[doc(hidden)]
 pub mod backups;
+mod config;
 mod credentials;
 pub mod descriptors;
 mod file_permissions;
@@ -45,17 +46,14 @@ mod peer_address;
 mod peer_network;
 mod secret_files;
 pub mod settings;
-mod startup_config;
 mod system_clock;
 pub mod telemetry;
 
 use anyhow::Context as _;
 use prometheus_client::registry::Registry;
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -63,22 +61,19 @@ use tokio_util::task::AbortOnDropHandle;
 
 use self::advertised_address::reachable_address;
 use self::credentials::Credentials;
-use crate::api::{self, AccessLog, AccessRotation, Api, ApiSettings, ServerTls, ServerTlsFiles};
-use crate::bridge::{self, Bridges, SinkSettings, SourceSettings, TargetSettings};
+use crate::api::{self, AccessLog, AccessRotation, Api, ServerTls};
+use crate::bridge::{self, Bridges};
 use crate::console;
-use crate::executor::signing::Keyring;
-use crate::executor::{
-    BreakerSettings, Executor, Guard, HttpDelivery, Proxy, Settings as ExecutorSettings,
-};
-use crate::feed::{Feed, Keep};
-use crate::log::{DirLock, EngineKind, Identity, LogStore, check_directory};
-use crate::model::{Clock, Level, NodeId, Placement, Time};
-use crate::raft::{self, Cadence, Cluster, Origin, Retention, ScrubPace, Timing, Watch, Watermark};
-use crate::rpc::TlsFiles;
+use crate::executor::{Executor, HttpDelivery, Settings as ExecutorSettings};
+use crate::feed::Feed;
+use crate::log::{DirLock, Identity, LogStore, check_directory};
+use crate::model::{Clock, Time};
+use crate::raft::{self, Cluster, Timing};
 use crate::supervisor::{Supervisor, essential};
 
 pub use crate::executor::{FromArgument, HandlerError, Handlers, Invocation, RegisterError, Reply};
 pub use backups::Backups;
+pub use config::Config;
 pub use options::Options;
 pub use part::Part;
 use peer_network::PeerNetwork;
@@ -87,80 +82,6 @@ pub use secret_files::SecretFiles;
 pub use secret_files::credential_values;
 pub use settings::{keys as settings_keys, load as settings_load};
 pub use system_clock::SystemClock;
-
-/// A node's startup configuration, normally built from the settings by `Config::new`.
-pub struct Config {
-    pub id: NodeId,
-    pub dir: PathBuf,
-    pub http: SocketAddr,
-    pub peer: SocketAddr,
-    /// The API address that this node advertises, if it differs from the listen address.
-    pub http_advertised: Option<String>,
-    /// The peer address that this node advertises, if it differs from the listen address.
-    pub peer_advertised: Option<String>,
-    pub origin: Origin,
-    pub engine: EngineKind,
-    /// The cluster's initial timing; see also [`Options::timing`].
-    pub timing: Timing,
-    /// This node's labels. A task can use them to select the nodes that may execute it.
-    pub labels: BTreeMap<String, String>,
-    pub retention: Retention,
-    pub cadence: Cadence,
-    /// Retention of the change feed. `None` disables the feed.
-    pub feed: Option<Keep>,
-    /// Scheduled backups. `None` disables them on this node.
-    pub backups: Option<Backups>,
-    /// External systems that tasks can be delivered to, by name.
-    pub targets: BTreeMap<String, TargetSettings>,
-    /// Bridges that read tasks from external systems, by name.
-    pub sources: BTreeMap<String, SourceSettings>,
-    pub sinks: BTreeMap<String, SinkSettings>,
-    pub scrub: ScrubPace,
-    pub watch: Watch,
-    /// Time without a heartbeat after which a node is listed as dead.
-    pub node_timeout: Duration,
-    /// The cluster secret.
-    pub secret: Option<String>,
-    /// The certificates for TLS between nodes.
-    pub tls: Option<TlsFiles>,
-    pub api: ApiSettings,
-    /// The TLS certificate of the client API.
-    pub api_tls: Option<ServerTlsFiles>,
-    /// The secret files that are read again when they change, and by [`Node::reload`].
-    pub secret_files: SecretFiles,
-    pub limits: api::serve::Limits,
-    pub guard: Guard,
-    /// Outbound HTTP proxy for deliveries.
-    pub proxy: Option<Proxy>,
-    /// CA certificates to trust for https receivers, in addition to the bundled and system roots.
-    pub ca_file: Option<PathBuf>,
-    /// Holds the master keys that encrypt the webhook signing keys at rest.
-    pub keyring: Arc<Keyring>,
-    /// Concurrency limit for deliveries to one target.
-    pub per_target: usize,
-    /// Concurrency limit for deliveries across all targets.
-    pub total: usize,
-    /// The default rule for which node executes a task, for tasks that specify none.
-    pub placement: Placement,
-    /// Load (0 to 1) at which this node offloads attempts to other nodes.
-    pub placement_threshold: f64,
-    /// Limit on the total size of the tasks being delivered, in bytes.
-    pub call_bytes: usize,
-    pub breaker: BreakerSettings,
-    /// Rate limit per application, in submits per second. 0 means unlimited.
-    pub app_rate: u32,
-    /// The highest feature level (cluster protocol version) that this node offers: the newest that
-    /// its release supports, unless the settings pin a lower one.
-    pub level: Level,
-    pub disk: Watermark,
-    /// The access log's directory, retention in days and rotation. `None` disables it.
-    pub access_log: Option<(PathBuf, usize, AccessRotation)>,
-    /// OpenTelemetry export of attempt spans.
-    #[cfg(feature = "otlp")]
-    pub otlp: settings::Otlp,
-    /// In-process handlers for `invoke` targets.
-    pub handlers: Handlers,
-}
 
 /// A running node.
 pub struct Node {

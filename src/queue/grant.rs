@@ -14,19 +14,16 @@
 
 use std::time::Duration;
 
-use super::lease_table::OWNERSHIP_GRACE;
 use super::messages::GrantedTask;
+use super::poll::GRANT_TIMEOUT;
+use super::poll::Poll;
 use super::selection::{LEASE_AHEAD, SelectedTask};
-use super::waiting_polls::Poll;
 use super::{AttemptId, Inner, RELEASE_CAUSE, RETRY_DELAY, sleep};
 use crate::bugs::{self, Bug};
 use crate::model::{Again, Lease, LogEvent, Outcome, Time};
 use crate::raft::{Busy, Cluster, CommittedEvent, ProposalClass};
 use crate::state::{State, StoreFault};
 
-/// If a worker's lease on a task takes longer than this to commit, the task goes back to its queue
-/// instead of being sent to the worker.
-pub(super) const GRANT_TIMEOUT: Duration = OWNERSHIP_GRACE;
 /// If this node takes longer than this to apply a committed worker lease, for example because its
 /// disk is full, the task goes back to its queue.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(3);

@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-use super::grant::GRANT_TIMEOUT;
 use super::messages::{Fetch, GrantedTask, OwnerRequest, OwnerResponse};
 use super::owner_client::{by_owner, call_owner};
+use super::poll::GRANT_TIMEOUT;
 use super::{RETRY_DELAY, sleep};
 use crate::model::{Clock, NodeId, Span};
 use crate::raft::{Cluster, WeakCluster};

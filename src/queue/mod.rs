@@ -29,6 +29,7 @@ mod long_poll;
 mod messages;
 mod owner_client;
 mod owner_handler;
+mod poll;
 mod rate_limiter;
 mod selection;
 mod settings;

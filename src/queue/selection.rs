@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::messages::Fetch;
+use super::poll::WAKEUP_TIMEOUT;
 use super::settings::{QueueSettings, settings_of};
-use super::waiting_polls::WAKEUP_TIMEOUT;
 use super::{AttemptId, OwnerState};
 use crate::bugs::{self, Bug};
 use crate::model::{Epoch, NodeId, Seq, Span, Time};

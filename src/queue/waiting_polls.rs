@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-use super::grant::{GRANT_TIMEOUT, LeaseGrant};
+use super::grant::LeaseGrant;
 use super::messages::{Fetch, GrantedTask};
+use super::poll::{Poll, WAKEUP_TIMEOUT};
 use super::selection::{NextRound, Round};
 use super::workers::Workers;
 use super::{Inner, RETRY_DELAY, sleep};
@@ -21,24 +22,6 @@ use crate::supervisor::guarded;
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of waiting polls. Further ones get an empty response immediately.
 const WAITING_MAX: usize = 10_000;
-/// If a poll that was woken for a ready task does not lease it within this time, all waiting polls
-/// are woken, because the first may have been abandoned.
-pub(super) const WAKEUP_TIMEOUT: Duration = Duration::from_millis(25);
-
-/// A worker's request that is waiting at the node that owns the queue, either to lease tasks or
-/// only to learn that some are ready. Dropping it sends an empty response.
-pub(super) struct Poll {
-    pub fetch: Fetch,
-    deadline: Duration,
-    pub response: oneshot::Sender<Vec<GrantedTask>>,
-}
-
-impl Poll {
-    /// Whether the requesting node may have stopped waiting for the response.
-    pub fn is_abandoned(&self, now: Duration) -> bool {
-        self.response.is_closed() || now > self.deadline + GRANT_TIMEOUT
-    }
-}
 
 /// For each queue, how many waiting polls have been told that a task is ready but have not yet come
 /// back to lease it, and since when. Used to avoid waking every idle worker for a single task.

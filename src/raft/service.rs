@@ -224,7 +224,7 @@ pub(crate) fn fuzz_decoders(bytes: &[u8]) {
     let _ = decode::<messages::SnapshotChunk>(bytes);
     let _ = decode::<messages::ChunkResponse>(bytes);
     let _ = decode::<peers::heartbeat::Heartbeat>(bytes);
-    let _ = decode::<peers::cluster_timing::TimedHeartbeat>(bytes);
+    let _ = decode::<peers::heartbeat::TimedHeartbeat>(bytes);
     let _ = decode::<forward::proposals::ProposeRequest>(bytes);
     let _ = decode::<proposal::result::ProposalResult>(bytes);
     let _ = decode::<forward::withdraw::WithdrawRequest>(bytes);

@@ -11,8 +11,7 @@ use tokio::time::Instant;
 
 use super::Duplex;
 use super::frame::{BODY_BYTES_MAX, FAILED, Frame, FrameMac};
-use super::handshake::FrameMacs;
-use super::legacy_handshake;
+use super::handshake::{FrameMacs, legacy};
 use super::rejection::PeerRejection;
 
 /// Frames that may queue for the socket before callers block.
@@ -247,8 +246,7 @@ async fn run_io(
         loop {
             let frame = Frame::read(&mut read, &mut inbound, BODY_BYTES_MAX).await?;
             *lock(&last_received) = Instant::now();
-            if let Some(rejection) = legacy_handshake::parse_rejection(&frame).filter(|_| is_legacy)
-            {
+            if let Some(rejection) = legacy::parse_rejection(&frame).filter(|_| is_legacy) {
                 *lock(&rejected) = Some(rejection);
                 return Ok(());
             }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use tokio::io::{AsyncWriteExt, DuplexStream, duplex};
 
+use super::PeerRejection;
 use super::frame::{BODY_BYTES_MAX, Frame, FrameMac};
-use super::handshake::{self, ExpectedPeer, FrameMacs, Hello, NodeIdentity, accept, dial};
+use super::handshake::{self, ExpectedPeer, FrameMacs, Hello, NodeIdentity, accept, dial, legacy};
 use super::secret::ClusterSecret;
-use super::{PeerRejection, legacy_handshake};
 
 const CLUSTER: u128 = 9;
 
@@ -54,7 +54,7 @@ async fn connect_from_legacy(dialer: &ClusterSecret, acceptor: &ClusterSecret) -
             to: 2,
             certificate_node: None,
         };
-        legacy_handshake::dial(&mut a, &hello, &response, expected, dialer).await
+        legacy::dial(&mut a, &hello, &response, expected, dialer).await
     };
     tokio::join!(old, async move {
         accept(&mut b, node(2), None, acceptor, |_| Ok(())).await
@@ -67,7 +67,7 @@ async fn connect_to_legacy(dialer: &ClusterSecret, acceptor: &ClusterSecret) -> 
     let (mut a, mut b) = duplex(4096);
     let old = async move {
         let hello: Hello = handshake::receive(&mut b, handshake::HELLO).await?;
-        let macs = legacy_handshake::accept(&mut b, node(2), &hello, acceptor, |_| None).await?;
+        let macs = legacy::accept(&mut b, node(2), &hello, acceptor, |_| None).await?;
         Ok((hello, macs))
     };
     tokio::join!(

@@ -1,5 +1,5 @@
-//! Checks recovery after the last fault (invariant I-32 in docs/internals/testing.md): there is one leader,
-//! state hashes are equal, new writes are served, and all due tasks finish.
+//! Checks recovery after the last fault (invariant I-32 in docs/internals/testing.md): there is one
+//! leader, state hashes are equal, new writes are served, and all due tasks finish.
 
 use serde_json::Value;
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
-//! The procedures of `docs/guides/operating.md` on a cluster under load: replacing and removing nodes,
-//! transferring leadership, and recovering from quorum loss.
+//! The procedures of `docs/guides/operating.md` on a cluster under load: replacing and removing
+//! nodes, transferring leadership, and recovering from quorum loss.
 //!
 //! Each test prints its measurements: `cargo test --test nodes admin_operations:: -- --nocapture`.
 
@@ -135,8 +135,8 @@ fn removal_requires_remaining_quorum() {
     receiver.wait_tasks(1);
 }
 
-/// Invariant I-16 in docs/internals/testing.md: the attempts in flight on a removed node are redispatched
-/// without waiting for their timeout.
+/// Invariant I-16 in docs/internals/testing.md: the attempts in flight on a removed node are
+/// redispatched without waiting for their timeout.
 #[test]
 fn redispatches_attempts_of_removed_node() {
     const COUNT: usize = 24;

@@ -1,6 +1,6 @@
 //! Tests with nodes whose wall clock is skewed or jumps (invariants I-7, I-11 and I-12 in
-//! docs/internals/testing.md). The real binary runs under libfaketime, which leaves the monotonic clock
-//! unaffected.
+//! docs/internals/testing.md). The real binary runs under libfaketime, which leaves the monotonic
+//! clock unaffected.
 
 use crate::support::cluster::Cluster;
 use crate::support::libfaketime::{faketime, set_fake_clock};

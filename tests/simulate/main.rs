@@ -154,9 +154,10 @@ fn survives_disk_stall_during_snapshot_install() {
     assert!(installs.is_some(), "{:?}", outcome.stats.steps);
 }
 
-/// Short disk stalls must not delay deliveries (invariant I-8 in docs/internals/testing.md). Tasks are
-/// triggered through the Raft log ahead of their due time, so the delivering node already has them
-/// if all disks stall at that moment. Real disks stall for 30 to 130 ms several times a minute.
+/// Short disk stalls must not delay deliveries (invariant I-8 in docs/internals/testing.md). Tasks
+/// are triggered through the Raft log ahead of their due time, so the delivering node already has
+/// them if all disks stall at that moment. Real disks stall for 30 to 130 ms several times a
+/// minute.
 #[test]
 fn short_disk_stalls_delay_no_delivery() {
     let dues = (4_000..6_000).step_by(25);

@@ -7,8 +7,8 @@ use super::node_process::Node;
 use super::wait_for;
 
 /// Waits until all running nodes report the same last index, and asserts that their state hashes
-/// match at every shared index (invariant I-27 in docs/internals/testing.md). Returns the number of indexes
-/// compared on all nodes.
+/// match at every shared index (invariant I-27 in docs/internals/testing.md). Returns the number of
+/// indexes compared on all nodes.
 #[track_caller]
 pub fn assert_same_state(cluster: &Cluster) -> usize {
     compare_states(cluster, |last| last)

@@ -129,7 +129,8 @@ pub fn wait_clean_audit(server: SocketAddr, up_to_ms: u64) -> Value {
 }
 
 /// Asserts that the task history explains every duplicate delivery with a redispatch or retry event
-/// (invariant I-22 in docs/internals/testing.md). Returns the number of tasks delivered more than once.
+/// (invariant I-22 in docs/internals/testing.md). Returns the number of tasks delivered more than
+/// once.
 #[track_caller]
 pub fn assert_repeats_explained(client: &mut Client, receiver: &Receiver) -> usize {
     let mut times: BTreeMap<(String, String), usize> = BTreeMap::new();

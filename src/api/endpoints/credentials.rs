@@ -9,7 +9,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-use super::settings::{check_url_syntax, invalid};
+use super::url::check_url_syntax;
 use crate::api::types::body::optional_object;
 use crate::api::types::problem::{Kind, Problem};
 use crate::executor::credentials::{
@@ -174,7 +174,7 @@ impl SecretWriter {
         };
         if credentials.oauth2.is_some() && credentials.headers.contains_key("authorization") {
             let reason = "`authorization` conflicts with `oauth2`, which sets that header";
-            return Err(invalid("credentials.headers", reason));
+            return Err(Problem::invalid_field("credentials.headers", reason));
         }
         Ok(credentials)
     }
@@ -183,7 +183,7 @@ impl SecretWriter {
         &self,
         given: BTreeMap<String, String>,
     ) -> Result<BTreeMap<String, StoredSecret>, Problem> {
-        let error = |reason| invalid("credentials.headers", reason);
+        let error = |reason| Problem::invalid_field("credentials.headers", reason);
         if given.len() > HEADERS_MAX {
             return Err(error(format!("at most {HEADERS_MAX} are allowed")));
         }
@@ -204,19 +204,22 @@ impl SecretWriter {
         let field = |name: &str| format!("credentials.oauth2.{name}");
         check_url_syntax(&field("token_url"), &given.token_url)?;
         if given.client_id.is_empty() {
-            return Err(invalid(&field("client_id"), "must not be empty"));
+            return Err(Problem::invalid_field(
+                &field("client_id"),
+                "must not be empty",
+            ));
         }
         // RFC 6749, 3.3.
         let is_scope_byte = |byte: u8| byte.is_ascii_graphic() && !b"\"\\".contains(&byte);
         let is_invalid = |scope: &&String| scope.is_empty() || !scope.bytes().all(is_scope_byte);
         if let Some(scope) = given.scopes.iter().find(is_invalid) {
             let reason = format!("{scope:?} is not a scope; list each separately, without spaces");
-            return Err(invalid(&field("scopes"), reason));
+            return Err(Problem::invalid_field(&field("scopes"), reason));
         }
         let is_reserved = |name: &&String| name.is_empty() || RESERVED_PARAMS.contains(&&***name);
         if let Some(name) = given.params.keys().find(is_reserved) {
             let reason = format!("{name:?} is empty or set from the other fields");
-            return Err(invalid(&field("params"), reason));
+            return Err(Problem::invalid_field(&field("params"), reason));
         }
         let stored = self.stored.oauth2.as_ref().map(|old| &old.client_secret);
         let secret = given.client_secret.as_deref();
@@ -241,19 +244,23 @@ impl SecretWriter {
         if Some(&client) != stored {
             let key = self.cipher.decrypt(&client.key);
             let parsed = key.and_then(|key| parse_client_certificate(&client.certificate, &key));
-            let parsed = parsed.map_err(|error| invalid(field, error))?;
+            let parsed = parsed.map_err(|error| Problem::invalid_field(field, error))?;
             let expiry = parsed
                 .cert
                 .first()
                 .and_then(|first| certificate_expiry(first).ok());
             if let Some(expiry) = expiry.filter(|expiry| *expiry < self.now) {
-                return Err(invalid(field, format!("`certificate` expired at {expiry}")));
+                return Err(Problem::invalid_field(
+                    field,
+                    format!("`certificate` expired at {expiry}"),
+                ));
             }
         }
         Ok(client)
     }
 
-    /// Returns the stored form of a secret: of `given`, or of `stored` if that is omitted or masked.
+    /// Returns the stored form of a secret: of `given`, or of `stored` if that is omitted or
+    /// masked.
     fn secret(
         &self,
         field: &str,
@@ -261,14 +268,19 @@ impl SecretWriter {
         stored: Option<&StoredSecret>,
     ) -> Result<StoredSecret, Problem> {
         let encrypted = match (given.filter(|text| *text != MASK), stored, self.changed_url) {
-            (Some(""), ..) => return Err(invalid(field, "must not be empty")),
+            (Some(""), ..) => return Err(Problem::invalid_field(field, "must not be empty")),
             (Some(secret), ..) => self.cipher.encrypt(secret),
             (None, Some(stored), None) => self.cipher.reencrypt(stored),
             (None, Some(_), Some(url)) => {
                 let reason = format!("must be given again or removed, because `{url}` has changed");
-                return Err(invalid(field, reason));
+                return Err(Problem::invalid_field(field, reason));
             }
-            (None, None, _) => return Err(invalid(field, "is required; no value is stored")),
+            (None, None, _) => {
+                return Err(Problem::invalid_field(
+                    field,
+                    "is required; no value is stored",
+                ));
+            }
         };
         encrypted.map_err(|error| {
             Problem::new(

@@ -3,6 +3,7 @@
 
 pub(crate) mod credentials;
 pub(crate) mod settings;
+pub(crate) mod url;
 pub(crate) mod view;
 
 use axum::extract::State;
@@ -27,8 +28,8 @@ use crate::model::limits::MEMO_BYTES_MAX;
 use crate::model::{By, Endpoint, EndpointPause, Level, NameKind, NormalizedUrl};
 use crate::state::ActiveEndpoint;
 
-/// Maximum size of a stored endpoint without its pause. The rest of its metadata entry is left for
-/// that, so that an endpoint can always be paused.
+/// Maximum size of a stored endpoint without its pause. The rest of its memo is left for that, so
+/// that an endpoint can always be paused.
 const ENDPOINT_BYTES_MAX: usize = MEMO_BYTES_MAX - (4 << 10);
 
 /// Lists the endpoints of an application.

@@ -6,12 +6,12 @@ use std::ops::RangeInclusive;
 use utoipa::ToSchema;
 
 use super::credentials::{CredentialSettings, Update, without_values_in_errors};
+use super::url::check_url_syntax;
 use crate::api::types::body::optional_object;
 use crate::api::types::problem::Problem;
 use crate::executor::credentials::Credentials;
-use crate::model::limits::URL_BYTES_MAX;
+use crate::model::check_label;
 use crate::model::{Endpoint, EndpointKeyLimits, NormalizedUrl, Rate, StatusRules};
-use crate::model::{check_label, check_url};
 
 /// The statuses that can end an HTTP exchange (RFC 9110, 15).
 const FINAL_STATUSES: RangeInclusive<u16> = 200..=599;
@@ -88,33 +88,9 @@ pub struct StatusSettings {
     pub retry_uncounted: Vec<u16>,
 }
 
-pub(super) fn invalid(field: &str, reason: impl std::fmt::Display) -> Problem {
-    Problem::invalid(format!("`{field}`: {reason}"))
-}
-
-/// Checks the syntax and length of a URL without a fragment.
-pub(super) fn check_url_syntax(field: &str, url: &str) -> Result<(), Problem> {
-    let length = url.len();
-    if length > URL_BYTES_MAX {
-        let reason = format!("has {length} bytes, at most {URL_BYTES_MAX} are allowed");
-        return Err(invalid(field, reason));
-    }
-    // The general message quotes the URL, which here would repeat a password.
-    let authority = url.split('/').nth(2).unwrap_or_default();
-    if authority.contains('@') {
-        return Err(invalid(field, "must not contain a user name or password"));
-    }
-    check_url(url).map_err(|reason| invalid(field, reason))?;
-    if url.contains('#') {
-        Err(invalid(field, "must not have a fragment"))
-    } else {
-        Ok(())
-    }
-}
-
 fn check_positive(field: &str, limit: Option<u32>) -> Result<(), Problem> {
     match limit {
-        Some(0) => Err(invalid(
+        Some(0) => Err(Problem::invalid_field(
             field,
             "must be at least 1; to stop deliveries, pause the endpoint",
         )),
@@ -151,21 +127,27 @@ impl EndpointSettings {
     /// Validates the settings, and returns the policy without credentials or a pause.
     pub(super) fn to_policy(&self) -> Result<Endpoint, Problem> {
         if self.url.contains('?') {
-            return Err(invalid("url", "is a prefix, so it must not have a query"));
+            return Err(Problem::invalid_field(
+                "url",
+                "is a prefix, so it must not have a query",
+            ));
         }
         if self.url.ends_with('*') || self.url.contains("/*/") {
             let reason = "takes no wildcards; it is a prefix, which covers every path below it";
-            return Err(invalid("url", reason));
+            return Err(Problem::invalid_field("url", reason));
         }
         check_url_syntax("url", &self.url)?;
         if NormalizedUrl::parse(&self.url).is_ambiguous() {
             let reason = "must not have dot segments, backslashes or encoded slashes";
-            return Err(invalid("url", reason));
+            return Err(Problem::invalid_field("url", reason));
         }
         check_positive("concurrency", self.concurrency)?;
         check_positive("burst", self.burst)?;
         if self.burst.is_some() && self.rate.is_none() {
-            return Err(invalid("burst", "has no effect without `rate`"));
+            return Err(Problem::invalid_field(
+                "burst",
+                "has no effect without `rate`",
+            ));
         }
         let per_key = self.per_key.as_ref().map(EndpointKeySettings::to_limits);
         let statuses = self.statuses.clone().unwrap_or_default();
@@ -185,20 +167,24 @@ impl EndpointSettings {
 
 impl EndpointKeySettings {
     fn to_limits(&self) -> Result<EndpointKeyLimits, Problem> {
-        check_label(&self.label, "").map_err(|reason| invalid("per_key.label", reason))?;
+        check_label(&self.label, "")
+            .map_err(|reason| Problem::invalid_field("per_key.label", reason))?;
         check_positive("per_key.concurrency", self.concurrency)?;
         if self.rate.is_none() && self.concurrency.is_none() && !self.ordered {
-            return Err(invalid(
+            return Err(Problem::invalid_field(
                 "per_key",
                 "needs `rate`, `concurrency` or `ordered`",
             ));
         }
         if self.ordered && self.concurrency.is_some_and(|limit| limit > 1) {
             let reason = "cannot exceed 1 with `ordered`, which runs one task per key at a time";
-            return Err(invalid("per_key.concurrency", reason));
+            return Err(Problem::invalid_field("per_key.concurrency", reason));
         }
         if self.block_on_dead && !self.ordered {
-            return Err(invalid("per_key.block_on_dead", "needs `ordered`"));
+            return Err(Problem::invalid_field(
+                "per_key.block_on_dead",
+                "needs `ordered`",
+            ));
         }
         Ok(EndpointKeyLimits {
             label: self.label.clone(),
@@ -222,10 +208,13 @@ impl StatusSettings {
                 if !FINAL_STATUSES.contains(status) {
                     let (min, max) = FINAL_STATUSES.into_inner();
                     let reason = format!("{status} is not a status from {min} to {max}");
-                    return Err(invalid(field, reason));
+                    return Err(Problem::invalid_field(field, reason));
                 }
                 if let Some(other) = listed_in.insert(*status, field) {
-                    return Err(invalid(field, format!("{status} is already in `{other}`")));
+                    return Err(Problem::invalid_field(
+                        field,
+                        format!("{status} is already in `{other}`"),
+                    ));
                 }
             }
         }

@@ -9,7 +9,7 @@ use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::IntoResponse as _;
 use std::sync::Arc;
 
-use self::settings::{RuleSettings, SaveContext, invalid};
+use self::settings::{RuleSettings, SaveContext};
 use self::view::{RuleList, RuleView};
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
@@ -130,7 +130,7 @@ pub async fn send_test(
         return Err(Problem::invalid(detail));
     }
     let spec = Message::test(&id, api.clock.wall()).to_spec(&id, &active.rule);
-    let mut spec = spec.map_err(|error| invalid("body", error))?;
+    let mut spec = spec.map_err(|error| Problem::invalid_field("body", error))?;
     spec.retry.get_or_insert_default().attempts = Some(1);
     let key = Key::new(
         id.sender_app(),

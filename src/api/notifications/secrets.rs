@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-use super::settings::invalid;
 use crate::api::types::problem::{Kind, Problem};
 use crate::executor::credentials::{SecretCipher, StoredSecret};
 use crate::executor::rule_secrets::{RuleSecrets, SignatureScheme};
@@ -50,7 +49,7 @@ impl Revealed {
         let missing = |field: &str, name: &str| {
             let reason =
                 format!("{name} has no stored value for this host and master key; give it again");
-            invalid(field, reason)
+            Problem::invalid_field(field, reason)
         };
         for (name, value) in &mut self.headers {
             if value == MASK && is_secret(name) {
@@ -92,8 +91,8 @@ impl Revealed {
     }
 }
 
-/// Returns whether all of a rule's secrets are encrypted with the current master key, or `None` if it
-/// has none.
+/// Returns whether all of a rule's secrets are encrypted with the current master key, or `None` if
+/// it has none.
 pub(super) fn is_encrypted(rule: &NotificationRule, cipher: &SecretCipher) -> Option<bool> {
     if rule.headers.keys().any(|name| is_secret(name)) {
         return Some(false);

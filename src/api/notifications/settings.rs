@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
-use std::fmt::Display;
 use utoipa::ToSchema;
 
 use super::secrets::{Revealed, SignatureSettings, is_encrypted};
@@ -99,10 +98,6 @@ pub(super) struct SaveContext<'a> {
     pub cipher: SecretCipher,
 }
 
-pub(super) fn invalid(field: &str, reason: impl Display) -> Problem {
-    Problem::invalid(format!("`{field}`: {reason}"))
-}
-
 impl RuleSettings {
     pub(super) fn masked(rule: NotificationRule) -> RuleSettings {
         let revealed = Revealed::of(&rule, |_| Some(MASK.to_owned()));
@@ -156,7 +151,7 @@ impl RuleSettings {
         } = *context;
         self.check_conditions()?;
         if id.covers_all_apps() && self.schedule.is_some() {
-            return Err(invalid(
+            return Err(Problem::invalid_field(
                 "schedule",
                 "needs a rule of the schedule's application",
             ));
@@ -210,7 +205,10 @@ impl RuleSettings {
             .as_ref()
             .is_some_and(|body| !body.starts_with(['{', '[']))
         {
-            return Err(invalid("body", "must be a JSON object or array"));
+            return Err(Problem::invalid_field(
+                "body",
+                "must be a JSON object or array",
+            ));
         }
         let has_same_secrets = stored.as_ref() == Some(&revealed);
         if let Some(old) = current {
@@ -224,7 +222,7 @@ impl RuleSettings {
             None => {}
         }
         let sample = Message::test(id, now).to_spec(id, &rule);
-        sample.map_err(|error| invalid("body", error))?;
+        sample.map_err(|error| Problem::invalid_field("body", error))?;
         match serde_json::json!(rule).to_string().len() {
             ..=RULE_BYTES_MAX => Ok(rule),
             size => Err(Problem::invalid(format!(
@@ -235,8 +233,10 @@ impl RuleSettings {
 
     fn check_conditions(&self) -> Result<(), Problem> {
         match self.failures {
-            Some(0) => return Err(invalid("failures", "must be at least 1")),
-            None if self.count_retries => return Err(invalid("count_retries", "needs `failures`")),
+            Some(0) => return Err(Problem::invalid_field("failures", "must be at least 1")),
+            None if self.count_retries => {
+                return Err(Problem::invalid_field("count_retries", "needs `failures`"));
+            }
             None if self.no_success_for.or(self.backlog_age).is_none() => {
                 let detail = "set at least one of `failures`, `no_success_for` and `backlog_age`";
                 return Err(Problem::invalid(detail));
@@ -249,7 +249,7 @@ impl RuleSettings {
             ("remind_every", self.remind_every),
         ] {
             if span.is_some_and(|span| span < RULE_EVALUATION_INTERVAL) {
-                return Err(invalid(
+                return Err(Problem::invalid_field(
                     field,
                     format!("must be at least {RULE_EVALUATION_INTERVAL}"),
                 ));
@@ -257,10 +257,10 @@ impl RuleSettings {
         }
         if self.backlog_age.is_some() && (self.schedule.is_some() || !self.labels.is_empty()) {
             let reason = "covers the whole application; use a rule without `schedule` and `labels`";
-            return Err(invalid("backlog_age", reason));
+            return Err(Problem::invalid_field("backlog_age", reason));
         }
         if self.labels.len() > LABELS_MAX {
-            return Err(invalid(
+            return Err(Problem::invalid_field(
                 "labels",
                 format!("at most {LABELS_MAX} are allowed"),
             ));
@@ -269,30 +269,34 @@ impl RuleSettings {
             .labels
             .iter()
             .try_for_each(|(name, value)| check_label(name, value));
-        checked.map_err(|reason| invalid("labels", reason))
+        checked.map_err(|reason| Problem::invalid_field("labels", reason))
     }
 
     /// Validates the headers and the signature, and takes their masked secrets from `stored`.
     fn unmasked(&self, stored: &Revealed) -> Result<Revealed, Problem> {
         if self.headers.len() > HEADERS_MAX {
-            return Err(invalid(
+            return Err(Problem::invalid_field(
                 "headers",
                 format!("at most {HEADERS_MAX} are allowed"),
             ));
         }
         for (name, value) in &self.headers {
-            check_header(name, value).map_err(|reason| invalid("headers", reason))?;
+            check_header(name, value)
+                .map_err(|reason| Problem::invalid_field("headers", reason))?;
         }
         if let Some(signature) = &self.signature {
             if signature.secret.is_empty() {
-                return Err(invalid("signature.secret", "must not be empty"));
+                return Err(Problem::invalid_field(
+                    "signature.secret",
+                    "must not be empty",
+                ));
             }
             let is_array = self
                 .body
                 .as_ref()
                 .is_some_and(|body| body.get().starts_with('['));
             if signature.scheme == SignatureScheme::Feishu && is_array {
-                return Err(invalid(
+                return Err(Problem::invalid_field(
                     "body",
                     "must be an object, to which the signature is added",
                 ));
@@ -313,23 +317,26 @@ fn full_schedule_id(app: &str, text: &str) -> Result<String, Problem> {
         .strip_prefix(app)
         .and_then(|rest| rest.strip_prefix(['.', '@']));
     let name = name.or(Some(text).filter(|text| !text.contains(['.', '@'])));
-    let name =
-        name.ok_or_else(|| invalid("schedule", format!("{text:?} does not belong to {app}")))?;
+    let name = name.ok_or_else(|| {
+        Problem::invalid_field("schedule", format!("{text:?} does not belong to {app}"))
+    })?;
     let id = schedule_id(&join_schedule_id(app, name));
-    Ok(id.map_err(|error| invalid("schedule", error))?.to_string())
+    Ok(id
+        .map_err(|error| Problem::invalid_field("schedule", error))?
+        .to_string())
 }
 
 /// Returns the console's address without `/ui`.
 fn console_base(url: Option<&str>) -> Result<String, Problem> {
     const FIELD: &str = "console_url";
-    let url = url.ok_or_else(|| invalid(FIELD, "is required"))?;
+    let url = url.ok_or_else(|| Problem::invalid_field(FIELD, "is required"))?;
     let url = url.trim_end_matches('/');
-    let parsed = check_url(url).map_err(|reason| invalid(FIELD, reason))?;
+    let parsed = check_url(url).map_err(|reason| Problem::invalid_field(FIELD, reason))?;
     let has_path = parsed.path() != "/";
     if url.len() > CONSOLE_URL_BYTES_MAX || url.contains(['?', '#']) {
         let reason =
             format!("must have no query or fragment, and at most {CONSOLE_URL_BYTES_MAX} bytes");
-        return Err(invalid(FIELD, reason));
+        return Err(Problem::invalid_field(FIELD, reason));
     }
     Ok(url
         .strip_suffix("/ui")

@@ -1,4 +1,4 @@
-//! Explains which limit a rejected write of a metadata entry would have exceeded.
+//! Explains which limit a rejected write of a memo would have exceeded.
 
 use crate::model::limits::{MEMO_BYTES_MAX, MEMOS_MAX};
 use crate::model::{Level, MemoKind};

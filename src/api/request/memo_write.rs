@@ -1,9 +1,9 @@
-//! Compare-and-swap for the resources that are stored as metadata entries: tokens, signing keys,
-//! queues, calendars, endpoints, notification rules, bridges and cluster settings.
+//! Compare-and-swap for the resources that are stored as memos: tokens, signing keys, queues,
+//! calendars, endpoints, notification rules, bridges and cluster settings.
 
 use super::Api;
 use super::memo_limits::RejectedWrite;
-use super::propose::into_outcome;
+use super::outcome::into_outcome;
 use crate::api::types::problem::{Kind, Problem};
 use crate::model::{KeepMemo, MemoKind, Outcome, Refusal};
 use crate::raft::{Busy, Cluster, ProposalClass};
@@ -11,7 +11,7 @@ use crate::raft::{Busy, Cluster, ProposalClass};
 /// Maximum compare-and-swap attempts for an update. After that, the caller has to retry.
 const MAX_CAS_ATTEMPTS: usize = 5;
 
-/// A write that takes effect only if the metadata entry has not changed since it was read.
+/// A write that takes effect only if the memo has not changed since it was read.
 pub struct MemoWrite {
     name: String,
     version: u64,

@@ -5,9 +5,11 @@ pub(crate) mod access_log;
 mod admission;
 pub(crate) mod auth;
 pub(crate) mod compat;
+pub(super) mod credential;
 pub(crate) mod if_match;
 mod memo_limits;
 pub(crate) mod memo_write;
+pub(crate) mod outcome;
 pub(crate) mod propose;
 pub(crate) mod query_validation;
 pub(crate) mod read;
@@ -27,7 +29,8 @@ use crate::executor::signing::Keyring;
 use crate::model::Clock;
 use crate::raft::Cluster;
 
-/// Checks whether the URL of an HTTP target is allowed. The error names the setting that forbids it.
+/// Checks whether the URL of an HTTP target is allowed. The error names the setting that forbids
+/// it.
 pub type CheckTarget = Arc<dyn Fn(&http::Uri) -> Result<(), String> + Send + Sync>;
 /// Generates a new task ID.
 pub type NewId = Arc<dyn Fn() -> String + Send + Sync>;

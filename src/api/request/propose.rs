@@ -7,6 +7,7 @@ use serde::Serialize;
 use std::sync::Arc;
 
 use super::Api;
+use super::outcome::into_outcome;
 use super::replace_options::{IdempotencyKey, ReplaceOptions};
 use super::submitter::Submitter;
 use crate::api::types::problem::{ApiResult, INDEX_HEADER, Kind, Problem};
@@ -15,7 +16,7 @@ use crate::api::types::task_view::{SuccessorView, TaskView};
 use crate::model::limits::ATTEMPTS_NEW;
 use crate::model::{Definition, Http, Spec, Target, check_url};
 use crate::model::{Key, Level, LogEvent, Outcome, Submit, Task, Version, When};
-use crate::raft::{Busy, CommittedEvent, ProposalClass};
+use crate::raft::{Busy, ProposalClass};
 use crate::state::Successor;
 
 /// A validated submit event that is ready to be proposed.
@@ -268,16 +269,6 @@ impl Api {
         view.result = result;
         view.successor = successor.map(SuccessorView::new).transpose()?.map(Box::new);
         Ok(([(header::ETAG, task.etag())], json(&view)).into_response())
-    }
-}
-
-/// Returns the log index and outcome of a Raft proposal. If the proposal failed or the state
-/// machine rejected it, returns an API error.
-pub fn into_outcome(result: Result<CommittedEvent, Busy>) -> Result<(u64, Outcome), Problem> {
-    let CommittedEvent { index, outcome } = result?;
-    match outcome {
-        Outcome::Refused(refusal) => Err(Problem::from_refusal(&refusal, index)),
-        outcome => Ok((index, outcome)),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The API's startup configuration.
 
-use super::auth::credential::Credential;
 use super::compat::Compat;
+use super::credential::Credential;
 use crate::model::Span;
 
 /// API settings. `docs/reference/settings.md` lists their keys and defaults.

@@ -14,6 +14,7 @@ use super::id::ScheduleId;
 use super::limits::ScheduleHeadroom;
 use super::plan::parse_plan;
 use super::request::ScheduleDto;
+use super::revert::RevertDto;
 use super::view::{ScheduleView, VersionList, schedule_view, version_history};
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;
@@ -30,13 +31,6 @@ use crate::model::{
     Schedule, StopSchedule, Version,
 };
 use crate::raft::ProposalClass;
-
-/// The version to revert to.
-#[derive(Debug, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct RevertDto {
-    pub version: u32,
-}
 
 /// Maximum number of run history entries per schedule in a listing.
 const LISTED_OCCURRENCES_MAX: usize = 50;
@@ -125,7 +119,8 @@ pub async fn create(
             version => api.creation_dry_run(&id, &definition, version.is_some()),
         };
     }
-    // Like a submit, this adds to the state, so it waits under backpressure and fails on a full disk.
+    // Like a submit, this adds to the state, so it waits under backpressure and fails on a full
+    // disk.
     let (index, new, schedule) = match api.propose(ProposalClass::Submit, event).await {
         Ok((index, Outcome::Schedule { new, schedule })) => (index, new, schedule),
         Ok(_) => return Err(unexpected_outcome()),

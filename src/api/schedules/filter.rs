@@ -111,7 +111,7 @@ impl ScheduleFilter {
                     tokio::task::yield_now().await;
                 }
             }
-            searched = searched + ENTRIES_PER_BATCH;
+            searched += ENTRIES_PER_BATCH;
             after = page.next;
             if after.is_none() || searched >= SCHEDULES_SEARCHED_MAX || is_out_of_time() {
                 found.next = after.map(Arc::from);

@@ -15,6 +15,7 @@ pub(crate) mod occurrences;
 pub(crate) mod patch;
 pub(crate) mod plan;
 pub(crate) mod request;
+pub(crate) mod revert;
 mod scans;
 pub(crate) mod target;
 pub(crate) mod view;

@@ -15,7 +15,6 @@ use axum::http::{HeaderMap, header};
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use futures::stream::{Stream, StreamExt};
-use http_body_util::BodyExt;
 use hyper::body::Body as _;
 use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
@@ -25,15 +24,16 @@ use std::sync::Arc;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::line_reader::{LineItem, LineReader};
+use super::line_reader::{LineItem, LineReader, too_large};
 use crate::api::request::Api;
 use crate::api::request::auth::revocation::Grant;
-use crate::api::request::propose::{PreparedSubmit, into_outcome, unexpected_outcome};
+use crate::api::request::outcome::into_outcome;
+use crate::api::request::propose::{PreparedSubmit, unexpected_outcome};
 use crate::api::request::replace_options::explain_conflict;
 use crate::api::request::submitter::Submitter;
 use crate::api::types::body;
 use crate::api::types::problem::ProblemView;
-use crate::api::types::problem::{ApiResult, Kind, Problem};
+use crate::api::types::problem::{ApiResult, Problem};
 use crate::api::types::submission::{ReplacePolicy, Submission};
 use crate::model::limits::BATCH_BODY_BYTES_MAX;
 use crate::model::{Key, Outcome, without_comma};
@@ -119,11 +119,6 @@ pub async fn batch(
     );
     let media = [(header::CONTENT_TYPE, body::NDJSON.0)];
     Ok((media, Body::from_stream(results)).into_response())
-}
-
-pub fn too_large() -> Problem {
-    let detail = format!("the batch exceeds the limit of {BATCH_BODY_BYTES_MAX} bytes");
-    Problem::new(Kind::TooLarge, detail)
 }
 
 /// Reads lines, proposes them and sends the results, until the body ends or the client disconnects.
@@ -255,25 +250,4 @@ fn write_accepted(
     let id = &key.id;
     let _ = write!(out, r#"{{"status":{status},"id":"{id}","index":{index}}}"#);
     Ok(())
-}
-
-/// Returns the next data frame of a body, or `Some(None)` at its end. Returns `None` if no frame is
-/// ready and `wait` is false.
-pub async fn next_frame(body: &mut Body, wait: bool) -> Option<Option<Result<Bytes, Problem>>> {
-    loop {
-        let frame = if wait {
-            body.frame().await
-        } else {
-            futures::FutureExt::now_or_never(body.frame())?
-        };
-        match frame {
-            None => return Some(None),
-            Some(Err(error)) => return Some(Some(Err(body::read_error(error)))),
-            Some(Ok(frame)) => {
-                if let Ok(data) = frame.into_data() {
-                    return Some(Some(Ok(data)));
-                }
-            }
-        }
-    }
 }

@@ -2,8 +2,9 @@
 
 use axum::body::Body;
 use bytes::{Buf, Bytes, BytesMut};
+use http_body_util::BodyExt;
 
-use super::batch::{next_frame, too_large};
+use crate::api::types::body;
 use crate::api::types::body::drain;
 use crate::api::types::problem::{Kind, Problem};
 use crate::model::limits::{BATCH_BODY_BYTES_MAX, TASK_BYTES_MAX};
@@ -149,6 +150,32 @@ impl LineReader {
 fn line_too_long() -> Problem {
     let detail = format!("the line exceeds the limit of {TASK_BYTES_MAX} bytes");
     Problem::new(Kind::TooLarge, detail)
+}
+
+pub fn too_large() -> Problem {
+    let detail = format!("the batch exceeds the limit of {BATCH_BODY_BYTES_MAX} bytes");
+    Problem::new(Kind::TooLarge, detail)
+}
+
+/// Returns the next data frame of a body, or `Some(None)` at its end. Returns `None` if no frame is
+/// ready and `wait` is false.
+pub async fn next_frame(body: &mut Body, wait: bool) -> Option<Option<Result<Bytes, Problem>>> {
+    loop {
+        let frame = if wait {
+            body.frame().await
+        } else {
+            futures::FutureExt::now_or_never(body.frame())?
+        };
+        match frame {
+            None => return Some(None),
+            Some(Err(error)) => return Some(Some(Err(body::read_error(error)))),
+            Some(Ok(frame)) => {
+                if let Ok(data) = frame.into_data() {
+                    return Some(Some(Ok(data)));
+                }
+            }
+        }
+    }
 }
 
 #[cfg(test)]

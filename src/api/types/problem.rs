@@ -165,6 +165,10 @@ impl Problem {
         Problem::new(Kind::Invalid, detail)
     }
 
+    pub fn invalid_field(field: &str, reason: impl std::fmt::Display) -> Problem {
+        Problem::invalid(format!("`{field}`: {reason}"))
+    }
+
     /// Converts a rejection by the state machine at log `index` into a problem.
     pub fn from_refusal(refusal: &Refusal, index: u64) -> Problem {
         let kind = match refusal {

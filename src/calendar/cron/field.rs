@@ -2,6 +2,7 @@
 //! of the schedule's name).
 
 use crate::calendar::error::PlanError;
+use crate::calendar::month_layout::WEEKDAYS;
 use crate::calendar::name_hash;
 
 /// The first year that cron expressions support, as in Quartz.
@@ -29,7 +30,6 @@ pub(crate) struct CronField {
 const MONTHS: &[&str] = &[
     "JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC",
 ];
-pub(crate) const WEEKDAYS: &[&str] = &["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
 
 const fn numeric_field(name: &'static str, low: u16, high: u16) -> CronField {
     CronField {

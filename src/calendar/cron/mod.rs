@@ -12,8 +12,9 @@ use jiff::tz::Offset;
 
 use super::error::PlanError;
 use super::exclusions::Exclusions;
+use super::month_layout::MonthLayout;
 use crate::model::limits::EXPRESSION_BYTES_MAX;
-use day_fields::{DayFields, DayMatch, MonthLayout};
+use day_fields::{DayFields, DayMatch};
 use dialect::{DayRule, Reading, SixFields};
 use field::{
     DAY, FieldToken, HOUR, MINUTE, MONTH, SECOND, WEEKDAY_QUARTZ, WEEKDAY_UNIX, YEAR, YEAR_FIRST,

@@ -2,9 +2,10 @@
 
 use maud::{Markup, html};
 
-use super::{plural, time_axis, tooltip};
+use super::{time_axis, tooltip};
 use crate::api::response_types::ForecastView;
-use crate::console::layout::components::{absolute_time, format_count, format_duration};
+use crate::console::counts::{format_count, plural};
+use crate::console::layout::components::{absolute_time, format_duration};
 
 const HEIGHT: f64 = 100.0;
 /// Minimum height of a non-zero bar, so that small counts stay visible.

@@ -3,9 +3,10 @@
 
 use maud::{Markup, html};
 
-use super::{plural, time_axis, tooltip};
+use super::{time_axis, tooltip};
 use crate::api::response_types::LatenessHistogram;
-use crate::console::layout::components::{absolute_time, format_count, format_duration};
+use crate::console::counts::{format_count, plural};
+use crate::console::layout::components::{absolute_time, format_duration};
 
 /// Row height; must match the style sheet.
 const ROW_HEIGHT: usize = 16;

@@ -30,12 +30,3 @@ fn time_axis(from: Time, to: Time) -> Markup {
 fn tooltip(at: Time, label: &str) -> Markup {
     html! { title data-at=(at) data-says=(label) { (format_utc(at)) " UTC: " (label) } }
 }
-
-/// Formats a count with its noun: `1 task`, `2 tasks`.
-pub fn plural(count: u64, noun: &str) -> String {
-    let suffix = if count == 1 { "" } else { "s" };
-    format!(
-        "{} {noun}{suffix}",
-        super::layout::components::format_count(count)
-    )
-}

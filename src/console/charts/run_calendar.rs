@@ -11,7 +11,9 @@ use std::collections::BTreeMap;
 
 use crate::api::response_types::OccurrenceView;
 use crate::calendar::{Plan, PlanSpec};
-use crate::console::layout::components::{build_url, format_count, icon};
+use crate::console::counts::format_count;
+use crate::console::layout::components::icon;
+use crate::console::url::build_url;
 use crate::model::{Span, Time};
 
 /// The period that one cell covers.

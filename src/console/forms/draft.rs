@@ -9,8 +9,8 @@ use super::definition::{Clear, Field, Form, Kind};
 use super::field_error::FieldError;
 use super::{field_text, json_paths};
 use crate::api::same_origin;
+use crate::console::form_fields::FormFields;
 use crate::console::layout::json_text::text_or_json;
-use crate::console::submission::FormFields;
 use crate::model::MASK;
 
 /// The prefix of the hidden field that holds the hash of a field's first text.

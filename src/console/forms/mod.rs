@@ -36,10 +36,11 @@ use self::draft::{Draft, FieldErrors, Stored, VERSION_FIELD};
 use self::error_location::{locate, without_position};
 use self::render::Feedback;
 use super::client::{ApiFailure, PageResult, Visitor};
-use super::layout::components::{build_url, url_encode};
+use super::form_fields::FormFields;
 use super::layout::json_text::text_or_json;
 use super::layout::page;
-use super::submission::{FormFields, Submission};
+use super::submission::Submission;
+use super::url::{build_url, url_encode};
 
 const URL_PREFIX: &str = "/ui/forms/";
 /// The entity tag of a resource that does not exist.

@@ -6,8 +6,8 @@ use super::definition::{Field, Form, Kind, Section, Style};
 use super::draft::{Draft, FieldErrors, SHOWN_PREFIX, VERSION_FIELD, text_hash};
 use crate::calendar::zone_names;
 use crate::console::client::Visitor;
+use crate::console::form_fields::FormFields;
 use crate::console::layout::components::error_message;
-use crate::console::submission::FormFields;
 
 /// Why a form was not saved.
 #[derive(Default)]

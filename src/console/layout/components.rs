@@ -1,42 +1,16 @@
 //! Shared HTML components: tables, times, status badges and buttons.
 
 use maud::{Markup, Render, html};
-use std::fmt::Write as _;
 
 use super::asset_url;
 use super::json_text::indent;
 use crate::console::client::{Visitor, VisitorRole};
+use crate::console::counts::format_count;
+use crate::console::url::url_encode;
 use crate::model::{Span, Time};
 
 pub fn error_message(detail: &str) -> Markup {
     html! { p.problem role="alert" { (detail) } }
-}
-
-/// Percent-encodes text for a query string or a path segment.
-pub fn url_encode(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => {
-                out.push(char::from(byte));
-            }
-            _ => drop(write!(out, "%{byte:02X}")),
-        }
-    }
-    out
-}
-
-/// Builds a URL from a path and the query parameters that are not empty.
-pub fn build_url<'a>(path: &str, query: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
-    let non_empty = query.into_iter().filter(|(_, value)| !value.is_empty());
-    let pairs =
-        non_empty.map(|(name, value)| format!("{}={}", url_encode(name), url_encode(value)));
-    let query = pairs.collect::<Vec<_>>().join("&");
-    if query.is_empty() {
-        path.to_owned()
-    } else {
-        format!("{path}?{query}")
-    }
 }
 
 /// Renders a value, or nothing if it is absent.
@@ -258,19 +232,6 @@ pub fn summary_list(items: &[(&str, Markup)]) -> Markup {
     }
 }
 
-/// Formats a count with thousands separators: `1,234,567`.
-pub fn format_count(count: u64) -> String {
-    let digits = count.to_string();
-    let mut out = String::new();
-    for (n, digit) in digits.chars().enumerate() {
-        if n > 0 && (digits.len() - n).is_multiple_of(3) {
-            out.push(',');
-        }
-        out.push(digit);
-    }
-    out
-}
-
 /// Renders a count with thousands separators.
 pub fn count_cell(count: u64) -> Markup {
     html! { (format_count(count)) }
@@ -279,6 +240,7 @@ pub fn count_cell(count: u64) -> Markup {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::console::url::build_url;
 
     #[test]
     fn formats_durations_with_two_units() {

@@ -5,10 +5,10 @@ use maud::{Markup, html};
 
 use crate::api::response_types::Bridges;
 use crate::console::client::{PageResult, Visitor, VisitorRole};
-use crate::console::layout::components::{
-    ActionButton, count_cell, format_count, optional, status_badge, table, url_encode,
-};
+use crate::console::counts::format_count;
+use crate::console::layout::components::{ActionButton, count_cell, optional, status_badge, table};
 use crate::console::layout::page;
+use crate::console::url::url_encode;
 
 pub async fn show(visitor: Visitor) -> Response {
     page(&visitor, "Bridges", body(&visitor).await)

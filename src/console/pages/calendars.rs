@@ -7,8 +7,9 @@ use crate::api::display_principal;
 use crate::api::response_types::{CalendarDto, CalendarList, CalendarView};
 use crate::console::client::{PageResult, Visitor, VisitorRole};
 use crate::console::forms::form_link;
-use crate::console::layout::components::{ActionButton, table, time_with_relative, url_encode};
+use crate::console::layout::components::{ActionButton, table, time_with_relative};
 use crate::console::layout::page;
+use crate::console::url::url_encode;
 
 pub async fn show(visitor: Visitor) -> Response {
     page(&visitor, "Calendars", body(&visitor).await)

@@ -10,13 +10,13 @@ use super::applications;
 use super::queues::format_limit;
 use crate::api::response_types::{EndpointPage, EndpointView};
 use crate::console::client::{PageResult, Visitor, VisitorRole};
+use crate::console::form_fields::FormFields;
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
-    ActionButton, build_url, count_cell, error_message, format_duration, relative_time,
-    status_badge, table, url_encode,
+    ActionButton, count_cell, error_message, format_duration, relative_time, status_badge, table,
 };
 use crate::console::layout::page;
-use crate::console::submission::FormFields;
+use crate::console::url::{build_url, url_encode};
 use crate::model::Span;
 
 /// Endpoints per page and application.

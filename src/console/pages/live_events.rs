@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use crate::api::response_types::TaskStats;
 use crate::console::client::{ApiFailure, PageResult, Visitor};
-use crate::console::layout::components::{build_url, error_message};
+use crate::console::form_fields::FormFields;
+use crate::console::layout::components::error_message;
 use crate::console::layout::page;
-use crate::console::submission::FormFields;
+use crate::console::url::build_url;
 
 /// Event kinds shown by default. Excludes triggers and starts, which are the most frequent.
 const DEFAULT_KINDS: &str = "submitted,changed,run,retry,redispatched,done,dead,cancelled,expired,schedule.created,schedule.changed,\

@@ -6,13 +6,13 @@ use maud::{Markup, html};
 
 use crate::api::response_types::{RuleList, RuleView};
 use crate::console::client::{Visitor, VisitorRole};
+use crate::console::form_fields::FormFields;
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
-    ActionButton, build_url, error_message, relative_time, status_badge, table, task_link,
-    url_encode,
+    ActionButton, error_message, relative_time, status_badge, table, task_link,
 };
 use crate::console::layout::page;
-use crate::console::submission::FormFields;
+use crate::console::url::{build_url, url_encode};
 use crate::model::{NOTIFICATION_LABEL, NormalizedUrl, RuleId};
 
 const PATH: &str = "/ui/notifications";

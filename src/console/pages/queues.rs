@@ -7,9 +7,10 @@ use crate::api::response_types::{BlockedBy, OpenEnum, QueueSettings, QueueView, 
 use crate::console::client::{PageResult, Visitor, VisitorRole};
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
-    ActionButton, build_url, count_cell, panel, status_badge, table, time_with_relative, url_encode,
+    ActionButton, count_cell, panel, status_badge, table, time_with_relative,
 };
 use crate::console::layout::page;
+use crate::console::url::{build_url, url_encode};
 use crate::queue::Rate;
 
 pub async fn show(visitor: Visitor) -> Response {

@@ -15,13 +15,15 @@ use crate::console::charts::run_calendar::{
     CalendarData, CalendarScale, ZoneClock, render_calendar,
 };
 use crate::console::client::{ConsoleClient, PageResult, Visitor, VisitorRole, parse_response};
+use crate::console::counts::format_count;
+use crate::console::form_fields::FormFields;
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
-    ActionButton, absolute_time_text, build_url, format_count, panel, raw_json, status_badge,
-    summary_list, table, task_link, time_with_relative, url_encode,
+    ActionButton, absolute_time_text, panel, raw_json, status_badge, summary_list, table,
+    task_link, time_with_relative,
 };
 use crate::console::layout::page_with_heading;
-use crate::console::submission::FormFields;
+use crate::console::url::{build_url, url_encode};
 use crate::model::Time;
 
 /// Number of run history entries shown in the calendar: two API pages.

@@ -9,14 +9,15 @@ use crate::api::response_types::{ListedSchedule, SchedulePage, ScheduleView};
 use crate::console::bulk_actions::bulk_filter;
 use crate::console::charts::run_calendar::outcome_strip;
 use crate::console::client::{PageResult, Visitor, VisitorRole};
+use crate::console::counts::format_count;
+use crate::console::form_fields::FormFields;
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
-    ActionButton, build_url, error_message, format_count, optional, status_badge, table,
-    time_with_relative, url_encode,
+    ActionButton, error_message, optional, status_badge, table, time_with_relative,
 };
 use crate::console::layout::page;
 use crate::console::layout::row_selection::{RowAction, selectable, selection_bar};
-use crate::console::submission::FormFields;
+use crate::console::url::{build_url, url_encode};
 use crate::model::Time;
 
 /// Schedules per page.
@@ -72,8 +73,8 @@ pub fn group(id: &str) -> &str {
     crate::model::split_schedule_id(id).0
 }
 
-/// Returns when a schedule will run next. The API also reports the occurrence that a paused schedule
-/// will skip.
+/// Returns when a schedule will run next. The API also reports the occurrence that a paused
+/// schedule will skip.
 pub fn next_run(schedule: &ScheduleView) -> Option<Time> {
     schedule.next.filter(|_| schedule.state == "active")
 }

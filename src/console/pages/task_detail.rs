@@ -14,10 +14,11 @@ use crate::console::client::{PageResult, Visitor, VisitorRole, parse_response};
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
     ActionButton, absolute_time, exact_time, explain_sentence, format_duration, optional, panel,
-    raw_json, status_badge, summary_list, table, task_link, time_with_relative, url_encode,
+    raw_json, status_badge, summary_list, table, task_link, time_with_relative,
 };
 use crate::console::layout::json_text::text_or_json;
 use crate::console::layout::page_with_heading;
+use crate::console::url::url_encode;
 use crate::model::{NodeId, Time};
 
 /// The fields that the page shows for both existing and purged tasks.

@@ -10,14 +10,15 @@ use crate::api::display_text;
 use crate::api::response_types::{OverdueTasks, TargetDto, TaskPage, TaskStats, TaskView};
 use crate::console::bulk_actions::bulk_filter;
 use crate::console::client::{PageResult, Visitor, VisitorRole};
+use crate::console::counts::format_count;
+use crate::console::form_fields::FormFields;
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
-    build_url, error_message, format_count, status_badge, table, task_link, time_with_relative,
-    url_encode,
+    error_message, status_badge, table, task_link, time_with_relative,
 };
 use crate::console::layout::page;
 use crate::console::layout::row_selection::{selectable, selection_bar};
-use crate::console::submission::FormFields;
+use crate::console::url::{build_url, url_encode};
 use crate::model::{Span, Stage, Time};
 
 /// Tasks per page.

@@ -4,7 +4,7 @@
 use foldhash::HashMap;
 
 use crate::executor::AttemptId;
-use crate::executor::prepare::PreparedAttempt;
+use crate::executor::prepared_attempt::PreparedAttempt;
 
 /// Attempts that do not fit are read again when they start.
 const BYTES_MAX: usize = 48 << 20;

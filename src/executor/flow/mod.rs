@@ -1,5 +1,5 @@
-//! Flow control for deliveries: queues, limits, circuit breakers and fair queueing. Here a *flow* is
-//! the queue of due attempts with the same application, origin, path class, endpoint and key. A
+//! Flow control for deliveries: queues, limits, circuit breakers and fair queueing. Here a *flow*
+//! is the queue of due attempts with the same application, origin, path class, endpoint and key. A
 //! *permit* allows one delivery to run, and each node has a fixed number of them.
 //!
 //! ```text
@@ -11,12 +11,13 @@
 //! * Applications are served round-robin, one delivery each. An application with 100,000 due tasks
 //!   delays another by one delivery, not by its whole queue.
 //! * An attempt that another node delivers for this one (outbound) counts against the gates here,
-//!   but holds no permit. One that this node delivers for another (inbound) counts against the gates
-//!   on that other node, and takes a permit from a second pool of the same size.
+//!   but holds no permit. One that this node delivers for another (inbound) counts against the
+//!   gates on that other node, and takes a permit from a second pool of the same size.
 //! * The state machine's flows bound the number of queued attempts. Below feature level 10 it
 //!   triggers every due task, so attempts that do not fit are *spilled*: dropped from memory and
 //!   later reloaded from the replicated state (`overflow.rs`).
 
+mod attempt_ref;
 mod circuit_breaker;
 mod concurrency_limit;
 mod gates;
@@ -28,152 +29,26 @@ mod probes;
 mod rate_limiter;
 mod round_robin;
 mod status;
+mod target_feedback;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::AttemptId;
 use crate::model::{Seq, Time};
-use crate::raft::TargetHealth;
 use gates::Gates;
 use key::GateId;
 
+pub(super) use attempt_ref::AttemptRef;
 pub use circuit_breaker::{BreakerSettings, BreakerState};
 pub use gates::reachable_concurrency;
 pub(super) use key::{FlowHash, FlowKey};
 pub(super) use permit::DeliveryPermit;
 pub use status::TargetView;
-
-/// A small handle to a due delivery attempt that is waiting for a concurrency permit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct AttemptRef {
-    pub id: AttemptId,
-    pub at: Time,
-    /// When the executor's timer found the attempt due and passed it on for delivery.
-    pub released_at: Time,
-    /// Whether the attempt may have waited in a queue before `released_at`.
-    pub is_requeued: bool,
-    /// Size of the task's encoded definition in bytes, or 0 until it has been read from the
-    /// replicated state.
-    pub bytes: usize,
-    /// The earlier of `expires_at` and the end of `max_age`, if known.
-    pub deadline: Option<Time>,
-    /// The task's `expires_at`, if known and applicable.
-    pub expires_at: Option<Time>,
-    /// True if the attempt's deadline passed while it was queued. It then fails without being
-    /// delivered.
-    pub overdue: bool,
-    /// Whether the attempt may be offloaded to another node when this one is overloaded.
-    pub offloadable: bool,
-    /// Whether the task has failed before, so that another failure says little about the receiver.
-    pub has_failed: bool,
-}
-
-impl AttemptRef {
-    /// Refers to an attempt whose task has not been read yet.
-    pub fn new(id: AttemptId, at: Time, released_at: Time) -> AttemptRef {
-        AttemptRef {
-            id,
-            at,
-            released_at,
-            is_requeued: false,
-            bytes: 0,
-            deadline: None,
-            expires_at: None,
-            overdue: false,
-            offloadable: false,
-            has_failed: false,
-        }
-    }
-}
+pub(super) use target_feedback::TargetFeedback;
 
 /// An application's name.
 pub(super) type App = Arc<str>;
-
-/// The receiver's condition, as observed by one delivery.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct TargetFeedback {
-    pub health: TargetHealth,
-    pub took: Duration,
-    /// No connection could be made, so the failure concerns the whole origin and not one path.
-    pub unreachable: bool,
-    /// The request was written, but probably did not reach the receiver.
-    pub lost: bool,
-}
-
-impl TargetFeedback {
-    /// The value to report when an attempt sent no request, and so revealed nothing about its
-    /// target's health.
-    pub const NONE: TargetFeedback = TargetFeedback::new(
-        TargetHealth {
-            succeeded: None,
-            has_capacity: None,
-        },
-        Duration::ZERO,
-    );
-
-    pub const fn new(health: TargetHealth, took: Duration) -> TargetFeedback {
-        TargetFeedback {
-            health,
-            took,
-            unreachable: false,
-            lost: false,
-        }
-    }
-
-    /// How a node tells an attempt's owner that it could not connect. That alone is no failure of the
-    /// target, so `succeeded` is unset.
-    const UNREACHABLE: TargetHealth = TargetHealth {
-        succeeded: None,
-        has_capacity: Some(false),
-    };
-
-    /// How a node tells an attempt's owner that the request was lost. No response has this effect.
-    const LOST: TargetHealth = TargetHealth {
-        succeeded: Some(false),
-        has_capacity: Some(true),
-    };
-
-    /// Returns what to report to the attempt's owner.
-    pub fn to_remote(self) -> TargetHealth {
-        if self.unreachable {
-            Self::UNREACHABLE
-        } else if self.lost {
-            Self::LOST
-        } else {
-            self.health
-        }
-    }
-
-    /// The inverse of [`TargetFeedback::to_remote`].
-    pub fn from_remote(mut health: TargetHealth, took: Duration) -> TargetFeedback {
-        let unreachable = health == Self::UNREACHABLE;
-        let lost = health == Self::LOST;
-        if unreachable || lost {
-            health.succeeded = Some(false);
-            health.has_capacity = Some(false);
-        }
-        TargetFeedback {
-            unreachable,
-            lost,
-            ..TargetFeedback::new(health, took)
-        }
-    }
-
-    /// Returns whether the response was 429, the only one that is healthy but lacks capacity.
-    fn is_throttled(&self) -> bool {
-        self.health.succeeded == Some(true) && self.health.has_capacity == Some(false)
-    }
-
-    fn is_progress(&self) -> bool {
-        self.health.succeeded == Some(true) && !self.is_throttled()
-    }
-
-    pub fn was_sent(&self) -> bool {
-        self.health != TargetHealth::default()
-    }
-}
 
 /// The concurrency and memory limits of flow control.
 #[derive(Clone, Copy, Debug)]

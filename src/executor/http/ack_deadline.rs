@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
-use super::connector::socket_error;
+use super::cause::socket_error;
 use super::exhaustion::is_exhaustion;
 use super::send_queue::SendQueue;
 

@@ -5,7 +5,6 @@
 //! and the checked address must be the one that is used (DNS rebinding). A proxy resolves names
 //! itself, so it is used only if every locally resolved address is allowed.
 
-use std::error::Error;
 use std::future::Future;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -79,21 +78,6 @@ impl ConnectError {
             text: error.to_string(),
         }
     }
-}
-
-/// Returns the first error of type `E` in the source chain.
-pub(super) fn find_cause<'a, E: Error + 'static>(
-    error: &'a (dyn Error + 'static),
-) -> Option<&'a E> {
-    let causes = std::iter::successors(Some(error), |&error| error.source());
-    causes.filter_map(|error| error.downcast_ref()).next()
-}
-
-/// Returns how an established connection has failed, if the operating system reported that.
-pub(super) fn socket_error(error: &hyper_util::client::legacy::Error) -> Option<io::ErrorKind> {
-    let cause =
-        find_cause::<io::Error>(error).or_else(|| find_cause::<h2::Error>(error)?.get_io())?;
-    (!error.is_connect()).then(|| cause.kind())
 }
 
 /// Returns the host and the port of a URL, and whether it uses TLS.

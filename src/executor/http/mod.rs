@@ -8,6 +8,7 @@
 
 mod ack_deadline;
 mod address_kind;
+mod cause;
 mod connector;
 mod credential_cache;
 mod dns;
@@ -45,12 +46,13 @@ use super::delivery::{
 use super::signing::Keyring;
 use crate::state::ActiveEndpoint;
 use ack_deadline::is_unacknowledged;
-use connector::{ConnectError, find_cause};
+use connector::ConnectError;
 use credential_cache::{CredentialCache, RequestCredentials};
 use request::{RequestBody, RequestContent};
 use resend::{Resends, is_reset_at_once};
 use response::read_response;
 
+use cause::find_cause;
 pub use connector::Connector;
 pub use guard::{Guard, Rule};
 pub(crate) use proxy::InvalidProxy;
@@ -263,7 +265,8 @@ impl Transport {
                     continue;
                 }
                 Ok(Err(error)) => {
-                    // A receiver that resets one request accepts further connections. A firewall does not.
+                    // A receiver that resets one request accepts further connections. A firewall
+                    // does not.
                     if connect_timeout.is_some() && is_reset_at_once(&error, sent_at.elapsed()) {
                         let probe = Box::pin(timeout_at(connect_by, self.connector.probe(&uri)));
                         if !matches!(probe.await, Ok(Ok(()))) {

@@ -16,7 +16,8 @@ use h2::Reason;
 use http::{Extensions, Method};
 use hyper_util::client::legacy::Error;
 
-use super::connector::{HasResponded, find_cause, socket_error};
+use super::cause::{find_cause, socket_error};
+use super::connector::HasResponded;
 
 /// Maximum number of resends of an unprocessed request. After that the attempt fails and normal
 /// back-off applies.

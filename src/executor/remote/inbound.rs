@@ -16,10 +16,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::executor::attempt::AttemptSlot;
 use crate::executor::core::NodeChoice;
 use crate::executor::flow::AttemptRef;
 use crate::executor::inner::Inner;
+use crate::executor::slot::AttemptSlot;
 use crate::model::{Time, Wait};
 use crate::raft::{AttemptRejection, RemoteAttempt, RemoteOutcome};
 

@@ -17,13 +17,14 @@ use std::time::Duration;
 
 use super::broadcast::{self, BroadcastPart};
 use crate::bugs::{self, Bug};
-use crate::executor::attempt::AttemptSlot;
 use crate::executor::core::NodeChoice;
 use crate::executor::flow::{AttemptRef, TargetFeedback};
 use crate::executor::inner::Inner;
 use crate::executor::local::redispatch;
 use crate::executor::metrics::AttemptResult;
-use crate::executor::prepare::{PLACEMENT_RETRY_DELAY, PreparedAttempt};
+use crate::executor::prepare::PLACEMENT_RETRY_DELAY;
+use crate::executor::prepared_attempt::PreparedAttempt;
+use crate::executor::slot::AttemptSlot;
 use crate::model::{LogEvent, NodeId, Placement, Spec, Time, Wait};
 use crate::raft::{REMOTE_ATTEMPT_CAUSE, RemoteAttempt, RemoteResult, TargetHealth};
 

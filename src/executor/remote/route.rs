@@ -2,23 +2,24 @@
 //!
 //! A failure to connect may be this node's fault: a missing route, a stale allow list, no free
 //! descriptors. It costs a retry, and counts against the receiver, only once most live nodes have
-//! failed. Nothing was sent by the earlier tries, so they all use the same fencing token and permit.
+//! failed. Nothing was sent by the earlier tries, so they all use the same fencing token and
+//! permit.
 //!
-//! A request that is lost on an open connection may have arrived, so it is repeated with a new token,
-//! from another node. If the other nodes are busy, the repeat waits for them for a short time. Its
-//! result counts, even if it is lost too.
+//! A request that is lost on an open connection may have arrived, so it is repeated with a new
+//! token, from another node. If the other nodes are busy, the repeat waits for them for a short
+//! time. Its result counts, even if it is lost too.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::bugs::{self, Bug};
-use crate::executor::attempt::AttemptSlot;
 use crate::executor::core::NodeChoice;
 use crate::executor::delivery::{DeliveryFailure, FailureKind};
 use crate::executor::flow::{AttemptRef, FlowKey, TargetFeedback};
 use crate::executor::inner::Inner;
 use crate::executor::local::{UNSENT_CAUSE, redispatch};
-use crate::executor::prepare::PreparedAttempt;
+use crate::executor::prepared_attempt::PreparedAttempt;
+use crate::executor::slot::AttemptSlot;
 use crate::model::{LogEvent, NodeId, Placement, Time, Verdict, Wait};
 use crate::raft::random_below;
 
@@ -114,8 +115,8 @@ pub(in crate::executor) struct Route<'a> {
 }
 
 impl Route<'_> {
-    /// Returns the node to try last: the one that lost the task's previous request, or this one if it was
-    /// chosen but has recently failed to reach the target.
+    /// Returns the node to try last: the one that lost the task's previous request, or this one if
+    /// it was chosen but has recently failed to reach the target.
     pub fn suspect(&self, choice: &NodeChoice) -> Option<NodeId> {
         if self.routing == Routing::Fixed || *choice == NodeChoice::Unavailable {
             return None;
@@ -195,7 +196,8 @@ impl Route<'_> {
         is_stuck && !self.inner.lock().detours.was_declined(&self.key.target)
     }
 
-    /// Tries the nodes in turn. The `suspect` comes last, unless it has already made the `first` try.
+    /// Tries the nodes in turn. The `suspect` comes last, unless it has already made the `first`
+    /// try.
     pub async fn try_other_nodes(
         &self,
         suspect: NodeId,
@@ -236,7 +238,8 @@ impl Route<'_> {
                 break;
             }
         }
-        // A node without a lease may see no live peers, and must not spend retries on its own fault.
+        // A node without a lease may see no live peers, and must not spend retries on its own
+        // fault.
         let is_undecided = (was_declined && failures.len() < majority) || !self.may_send();
         match last {
             Some(deferred @ Try::Deferred(_)) => {

@@ -110,7 +110,7 @@ fn estimated_size(event: &LogEvent) -> usize {
 }
 
 impl LogBatch {
-    /// Returns whether any event deletes a metadata entry.
+    /// Returns whether any event deletes a memo.
     pub(crate) fn removes_memo(&self) -> bool {
         let removes =
             |event: &LogEvent| matches!(event, LogEvent::KeepMemo(memo) if memo.text.is_none());
@@ -180,9 +180,9 @@ impl LogBatch {
     }
 }
 
-/// Decodes a submit like [`LogEvent::decode_body`], with a quarter of the allocations: it copies each
-/// field once, and shares the application and principal with the previous submit if they are equal.
-/// Returns `None` if the body is malformed.
+/// Decodes a submit like [`LogEvent::decode_body`], with a quarter of the allocations: it copies
+/// each field once, and shares the application and principal with the previous submit if they are
+/// equal. Returns `None` if the body is malformed.
 fn decode_submit(body: &[u8], previous: Option<&LogEvent>) -> Option<Submit> {
     let (app, id, when, spec, digest, by): (&str, &str, When, &[u8], Digest, &str) =
         codec::decode_borrowed(body)?;

@@ -1,9 +1,8 @@
-//! Cluster events: shard ownership, feature levels, retention, metadata, shard sets (task
-//! partitionings for external consumers) and repairs.
+//! Cluster events: shard ownership, feature levels, retention, shard sets (task partitionings
+//! for external consumers) and repairs.
 
 use bincode::{Decode, Encode};
-use serde::ser::SerializeStruct as _;
-use serde::{Serialize, Serializer};
+use serde::Serialize;
 use std::sync::Arc;
 
 use super::level::Level;
@@ -12,7 +11,6 @@ use super::repair::Repair;
 use crate::model::primitives::ids::{Boot, By, Fence, NodeId, Seq, Shard};
 use crate::model::primitives::span::Span;
 use crate::model::primitives::time::Time;
-use crate::model::spec::redaction::{MASK, mask_credentials, mask_signing_secrets};
 
 /// Assigns shards to one boot (process start) of a node. This is the only way in which ownership
 /// changes. The previous owner's in-flight attempts in these shards are redispatched, except those
@@ -60,41 +58,6 @@ pub struct RetireV1 {
     pub history_up_to: Time,
     /// Maximum number of items of each kind to purge with this event.
     pub max: u32,
-}
-
-/// Writes or deletes a metadata entry by compare-and-swap.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct KeepMemoV1 {
-    pub name: Arc<str>,
-    /// The version that the writer read, or 0 if the entry did not exist.
-    pub if_version: u64,
-    /// The new text, or `None` to delete the entry.
-    pub text: Option<Arc<str>>,
-}
-
-/// Name prefix of metadata entries whose text is masked when events are displayed.
-pub const MEMOS_HIDDEN: &str = "secret.";
-
-/// Name prefix of the entries that hold endpoints. It starts with [`MEMOS_HIDDEN`], so that older
-/// versions mask them entirely.
-pub(crate) const ENDPOINT_MEMO_PREFIX: &str = "secret.endpoint.";
-
-/// The metadata entry that holds the name of the cluster's timing profile, from feature level 9.
-pub(crate) const TIMING_MEMO: &str = "cluster.timing";
-
-impl Serialize for KeepMemoV1 {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let redact = |text: &Arc<str>| match &*self.name {
-            name if name.starts_with(ENDPOINT_MEMO_PREFIX) => mask_credentials(text),
-            name if name.starts_with(MEMOS_HIDDEN) => MASK.to_owned(),
-            _ => mask_signing_secrets(text),
-        };
-        let mut fields = serializer.serialize_struct("KeepMemoV1", 3)?;
-        fields.serialize_field("name", &self.name)?;
-        fields.serialize_field("if_version", &self.if_version)?;
-        fields.serialize_field("text", &self.text.as_ref().map(redact))?;
-        fields.end()
-    }
 }
 
 /// Creates or resizes a shard set (a partitioning of tasks for external consumers), or deletes it

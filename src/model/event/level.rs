@@ -27,8 +27,8 @@ impl Level {
     /// Changes defaults and rules for tasks and schedules, such as how cron expressions are
     /// interpreted, and lets a submit replace a finished task.
     pub const DEFAULTS: Level = Level(4);
-    /// Adds small replicated key-value entries (metadata entries), in which, for example, bridges
-    /// to message brokers store their offsets.
+    /// Adds small replicated key-value entries (memos), in which, for example, bridges to message
+    /// brokers store their offsets.
     pub const MEMOS: Level = Level(5);
     /// Adds named calendars for schedules.
     pub const CALENDARS: Level = Level(6);
@@ -39,10 +39,11 @@ impl Level {
     /// Replicates the Raft timing, and lets each node migrate its store to format 3.
     pub const SCALE: Level = Level(9);
     /// Indexes waiting tasks by flow and triggers each flow only as far as it has credit. Adds
-    /// endpoints, upserts, and a separate limit for each kind of metadata entry.
+    /// endpoints, upserts, and a separate limit for each kind of memo.
     pub const FLOWS: Level = Level(10);
-    /// Adds what imported jobs need: schedule descriptions, intervals in local time, creation in the
-    /// paused state and manual runs with parameters. Bridges derive task ids that cannot collide.
+    /// Adds what imported jobs need: schedule descriptions, intervals in local time, creation in
+    /// the paused state and manual runs with parameters. Bridges derive task ids that cannot
+    /// collide.
     pub const IMPORTS: Level = Level(11);
     /// Lets a worker postpone a task without spending an attempt.
     pub const SNOOZE: Level = Level(12);

@@ -15,6 +15,7 @@ pub(crate) mod cluster;
 pub(crate) mod dead_letters;
 pub(crate) mod flows;
 pub(crate) mod level;
+pub(crate) mod memo;
 pub(crate) mod notify;
 pub(crate) mod properties;
 pub(crate) mod repair;
@@ -38,6 +39,7 @@ use snooze::Snooze;
 use upsert::{SubmitCondition, SubmitIf, Upsert};
 
 pub use cluster::*;
+pub use memo::*;
 pub use schedules::*;
 pub use tasks::*;
 
@@ -221,8 +223,9 @@ events! {
 }
 
 impl LogEvent {
-    /// Makes a submit conditional, so that repeating it cannot take effect twice even if its task has
-    /// been purged or replaced since the first try. That was sent after the log index `sent_after`.
+    /// Makes a submit conditional, so that repeating it cannot take effect twice even if its task
+    /// has been purged or replaced since the first try. That was sent after the log index
+    /// `sent_after`.
     pub(crate) fn into_repeat(self, sent_after: u64) -> LogEvent {
         let (submit, replace, request) = match self {
             LogEvent::Submit(submit) => (submit, None, None),

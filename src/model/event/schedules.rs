@@ -108,9 +108,9 @@ pub struct Excluded {
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct Observed {
     pub stretch: Stretch,
-    /// The calendars from which the exclusions were computed, as (name of the metadata entry that
-    /// stores the calendar, its version or 0 if missing). The occurrences are rejected if any of
-    /// these calendars has changed since.
+    /// The calendars from which the exclusions were computed, as (name of the memo that stores the
+    /// calendar, its version or 0 if missing). The occurrences are rejected if any of these
+    /// calendars has changed since.
     pub memos: Vec<(Arc<str>, u64)>,
     /// The excluded occurrences, in order.
     pub excluded: Vec<Excluded>,

@@ -4,7 +4,8 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 use super::rule::NotificationRule;
-use super::status::{Alert, Failure, RuleId};
+use super::rule_id::RuleId;
+use super::status::{Alert, Failure};
 use super::template::{TemplateError, render};
 use crate::model::primitives::limits::{NOTIFICATION_ATTEMPTS, NOTIFICATION_BACKOFF_MAX};
 use crate::model::primitives::span::Span;

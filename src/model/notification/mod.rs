@@ -2,6 +2,7 @@
 
 pub mod message;
 pub mod rule;
+pub mod rule_id;
 pub mod status;
 pub mod subject;
 pub mod template;

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-use super::status::RuleId;
+use super::rule_id::RuleId;
 use crate::model::primitives::rate::Rate;
 use crate::model::primitives::span::Span;
 use crate::model::primitives::time::Time;

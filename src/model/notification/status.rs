@@ -4,84 +4,14 @@
 use bincode::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use super::rule::NotificationRule;
+use super::rule_id::RuleId;
 use super::subject::{Subject, SubjectKind};
 use crate::model::primitives::codec::encode;
 use crate::model::primitives::limits::TARGET_ALERT_LIFETIME;
 use crate::model::primitives::time::Time;
 use crate::model::schedule::join_schedule_id;
-
-/// Identifies a rule.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode, Serialize)]
-pub struct RuleId {
-    pub app: Arc<str>,
-    pub name: Arc<str>,
-}
-
-impl RuleId {
-    /// Followed by the rule's id. The text is masked in exports, because a chat webhook's URL is a
-    /// credential.
-    pub(crate) const RULE_PREFIX: &str = "secret.rule.";
-    /// Followed by the rule's id, and for a streak by `/` and the name of its [`Subject`].
-    pub(crate) const STATE_PREFIX: &str = "alert.";
-
-    /// The `app` of a rule that watches every application.
-    pub(crate) const ALL_APPS: &str = "*";
-    /// The application to which the notifications of such a rule belong. They describe other
-    /// applications' tasks, so no token should have this name by chance.
-    const ALL_APPS_SENDER: &str = "horolog:all-apps";
-
-    pub(crate) fn covers_all_apps(&self) -> bool {
-        &*self.app == RuleId::ALL_APPS
-    }
-
-    /// Returns the application to which the rule's notifications belong.
-    pub(crate) fn sender_app(&self) -> &str {
-        if self.covers_all_apps() {
-            RuleId::ALL_APPS_SENDER
-        } else {
-            &self.app
-        }
-    }
-
-    /// Returns a name that no other rule with the same [`RuleId::sender_app`] has.
-    pub(crate) fn sender_name(&self) -> String {
-        let prefix = if self.covers_all_apps() {
-            RuleId::ALL_APPS
-        } else {
-            ""
-        };
-        format!("{prefix}{}", self.name)
-    }
-
-    pub(crate) fn rule_memo(&self) -> String {
-        format!("{}{self}", RuleId::RULE_PREFIX)
-    }
-
-    pub(crate) fn status_memo(&self) -> String {
-        format!("{}{self}", RuleId::STATE_PREFIX)
-    }
-
-    pub(crate) fn streak_memo(&self, schedule: &str) -> String {
-        format!("{}{self}/{schedule}", RuleId::STATE_PREFIX)
-    }
-
-    /// Parses the name of a memo with `prefix`. Also returns a streak's schedule.
-    pub(crate) fn of_memo<'a>(name: &'a str, prefix: &str) -> Option<(RuleId, Option<&'a str>)> {
-        let mut parts = name.strip_prefix(prefix)?.splitn(3, '/');
-        let app = parts.next()?.into();
-        let name = parts.next()?.into();
-        Some((RuleId { app, name }, parts.next()))
-    }
-}
-
-impl std::fmt::Display for RuleId {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}/{}", self.app, self.name)
-    }
-}
 
 /// A condition of a rule that fires and recovers independently of the others.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
@@ -148,8 +78,8 @@ pub struct RuleStatus {
     pub undelivered: Option<Failure>,
     /// Whether a schedule has failed that got no streak, because there were too many.
     pub overflowed: bool,
-    /// The time of the last reminder of each firing alert, by its fingerprint. It is 0 if the alert has
-    /// to be repeated now, because the webhook that failed to get it has been changed.
+    /// The time of the last reminder of each firing alert, by its fingerprint. It is 0 if the alert
+    /// has to be repeated now, because the webhook that failed to get it has been changed.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub reminded: BTreeMap<u64, Time>,
 }

@@ -2,6 +2,8 @@
 
 use super::span::Span;
 
+pub use super::span::SPAN_MAX;
+
 /// Maximum length of an application name, in bytes. The name is part of every key on disk and of
 /// metric labels.
 pub const APP_BYTES_MAX: usize = 64;
@@ -33,9 +35,6 @@ pub const ATTEMPTS_MAX: u32 = 10_000;
 /// Maximum timeout of one delivery. It bounds the duplicated work when a shard changes owner and
 /// deliveries that are still in flight are repeated.
 pub const TIMEOUT_MAX: Span = Span::minutes(15);
-/// Upper limit on a task's durations: its delay, its retry delays, its wait for completion after a
-/// 202 response, and its maximum age. About a century.
-pub const SPAN_MAX: Span = Span::days(36_525);
 /// Default timeout of one delivery.
 pub const TIMEOUT_DEFAULT: Span = Span::seconds(10);
 /// Maximum timeout of one attempt by a queue worker. Can be long, because heartbeats detect a dead
@@ -222,8 +221,8 @@ pub const CALENDAR_BYTES_MAX: usize = MEMO_BYTES_MAX / 2;
 pub const CALENDAR_SPANS_MAX: usize = 100;
 /// How long before a calendar's last date responses start to warn that it runs out.
 pub const CALENDAR_WARNING_LEAD: Span = Span::days(30);
-/// For how many years ahead an imported event that repeats without end is listed, unless it falls on
-/// the same date every year.
+/// For how many years ahead an imported event that repeats without end is listed, unless it falls
+/// on the same date every year.
 pub const CALENDAR_IMPORT_YEARS: i16 = 10;
 /// Maximum number of calendars that one schedule can use to exclude occurrences.
 pub const CALENDARS_OBSERVED_MAX: usize = 8;
@@ -312,7 +311,8 @@ pub const RULE_BYTES_MAX: usize = 16 << 10;
 pub const RULES_BYTES_MAX: usize = 2 << 20;
 /// Upper bound on the state of all rules: 8.5 KiB per status, and 1.25 KiB per streak.
 pub const RULE_STATES_BYTES_MAX: usize = 13 << 20;
-/// Maximum number of failing schedules and targets that a rule reports one by one. More would flood a chat.
+/// Maximum number of failing schedules and targets that a rule reports one by one. More would flood
+/// a chat.
 pub const RULE_ALERTS_MAX: usize = 20;
 /// Maximum number of schedules whose consecutive failures one rule counts at a time.
 pub const RULE_STREAKS_MAX: usize = 500;
@@ -320,7 +320,8 @@ pub const RULE_STREAKS_MAX: usize = 500;
 pub const STREAKS_MAX: usize = 3_000;
 /// Maximum number of targets whose consecutive failures one rule counts at a time.
 pub const RULE_TARGETS_MAX: usize = 100;
-/// A target that has not failed for this long no longer counts as failing, because nothing calls it.
+/// A target that has not failed for this long no longer counts as failing, because nothing calls
+/// it.
 pub const TARGET_ALERT_LIFETIME: Span = Span::days(7);
 /// The number of leading bytes by which a rule tells targets apart.
 pub const ALERT_TARGET_BYTES_MAX: usize = 128;

@@ -4,7 +4,9 @@ use bincode::{Decode, Encode};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::fmt;
 
-use super::limits::SPAN_MAX;
+/// Upper limit on a task's durations: its delay, its retry delays, its wait for completion after a
+/// 202 response, and its maximum age. About a century.
+pub const SPAN_MAX: Span = Span::days(36_525);
 
 /// A duration in milliseconds, written `"1h30m"`, `"250ms"`, `"1d"` (24 h) or as a number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::event::cluster::ENDPOINT_MEMO_PREFIX;
+use crate::model::event::memo::ENDPOINT_MEMO_PREFIX;
 use crate::model::primitives::rate::Rate;
 use crate::model::primitives::time::Time;
 
@@ -89,8 +89,8 @@ impl Endpoint {
         memo.strip_prefix(Endpoint::MEMO_PREFIX)?.split_once('/')
     }
 
-    /// Returns whether one node starts all of the endpoint's deliveries, which makes its limits exact
-    /// across the cluster.
+    /// Returns whether one node starts all of the endpoint's deliveries, which makes its limits
+    /// exact across the cluster.
     pub fn is_limited(&self) -> bool {
         self.has_limits() || self.single_token
     }

@@ -1,8 +1,8 @@
-//! The kinds of metadata entry. From feature level 10, each kind has limits of its own, so that
-//! no kind can crowd out another.
+//! The kinds of memo. From feature level 10, each kind has limits of its own, so that no kind can
+//! crowd out another.
 
 use super::endpoint::Endpoint;
-use crate::model::notification::status::RuleId;
+use crate::model::notification::rule_id::RuleId;
 use crate::model::primitives::limits::{
     BRIDGES_BYTES_MAX, BRIDGES_MAX, CALENDARS_BYTES_MAX, CALENDARS_MAX, ENDPOINTS_BYTES_MAX,
     ENDPOINTS_MAX, MEMOS_MAX, OTHER_MEMOS_BYTES_MAX, QUEUE_SETTINGS_BYTES_MAX, QUEUE_SETTINGS_MAX,
@@ -10,7 +10,7 @@ use crate::model::primitives::limits::{
     SIGNING_APPS_MAX, SIGNING_KEYS_BYTES_MAX, STREAKS_MAX, TOKENS_BYTES_MAX, TOKENS_MAX,
 };
 
-/// What a metadata entry stores, as given by the prefix of its name.
+/// What a memo stores, as given by the prefix of its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MemoKind {
     Token,
@@ -29,7 +29,7 @@ pub(crate) enum MemoKind {
     Other,
 }
 
-/// A number of metadata entries, and the total size of their names and texts.
+/// A number of memos, and the total size of their names and texts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MemoUsage {
     pub count: usize,

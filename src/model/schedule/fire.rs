@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::model::primitives::ids::Seq;
 use crate::model::primitives::time::Time;
-use crate::model::spec::target::Cause;
+use crate::model::spec::run_of::Cause;
 use crate::model::task::stage::Stage;
 
 /// The outcome of a schedule occurrence.

@@ -13,13 +13,13 @@ use bincode::{Decode, Encode};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use super::spec::run_of::Cause;
 use crate::model::primitives::codec::encode;
 use crate::model::primitives::ids::{By, IdError, Key, Seq};
 use crate::model::primitives::limits::{
     FIRES_KEPT, FIRES_KEPT_LEAST, FIRES_KEPT_MOST, SCHEDULE_GROUP_DEFAULT, SCHEDULE_NAME_BYTES_MAX,
 };
 use crate::model::primitives::time::Time;
-use crate::model::spec::target::Cause;
 use definition::Version;
 use fire::Fire;
 
@@ -160,7 +160,8 @@ impl Schedule {
         self.update_chain_hash(&fire);
         let number = self.first + self.fires.len() as u64;
         if self.fires.len() <= FIRES_KEPT_LEAST {
-            // With many schedules, each is read from disk for one entry. Doubling would waste memory.
+            // With many schedules, each is read from disk for one entry. Doubling would waste
+            // memory.
             self.fires.reserve_exact(1);
         }
         self.fires.push_back(fire);

@@ -5,7 +5,7 @@ use super::definition::Version;
 use super::fire::{Fate, Fire};
 use crate::model::primitives::span::Span;
 use crate::model::primitives::time::Time;
-use crate::model::spec::target::Cause;
+use crate::model::spec::run_of::Cause;
 
 impl Schedule {
     /// From feature level 13, the value of `next` once the timing rules have no further occurrence.
@@ -58,8 +58,8 @@ impl Schedule {
 }
 
 impl Fire {
-    /// Returns the time from which a fixed delay is counted after this entry: the end of its run, or
-    /// when it was skipped.
+    /// Returns the time from which a fixed delay is counted after this entry: the end of its run,
+    /// or when it was skipped.
     pub(crate) fn delay_start(&self) -> Option<Time> {
         let is_skipped =
             self.cause == Cause::Planned && !self.fate.ran() && self.fate != Fate::Cancelled;

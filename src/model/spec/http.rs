@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use super::SpecError;
-use super::target::check_timeout;
+use super::timeout::check_timeout;
 use super::url;
 use crate::model::primitives::limits::{HEADER_BYTES_MAX, HEADERS_MAX, URL_BYTES_MAX};
 use crate::model::primitives::span::Span;

@@ -5,7 +5,7 @@ use bincode::BorrowDecode;
 use super::http::{NOTIFICATION_HEADER, SCHEDULE_HEADER};
 use super::placement::Placement;
 use super::retry::Retry;
-use super::target::Cause;
+use super::run_of::Cause;
 use crate::model::primitives::codec;
 use crate::model::primitives::span::Span;
 use crate::model::primitives::time::Time;

@@ -6,10 +6,11 @@ use serde::Serialize;
 use super::SpecError;
 use super::http::Http;
 use super::invoke::Invoke;
+use super::run_of::RunOf;
+use super::timeout::check_timeout;
 use super::work::Work;
-use crate::model::primitives::limits::{TIMEOUT_DEFAULT, TIMEOUT_MAX};
+use crate::model::primitives::limits::TIMEOUT_DEFAULT;
 use crate::model::primitives::span::Span;
-use crate::model::primitives::time::Time;
 
 /// The action to perform when a task is due.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
@@ -78,38 +79,6 @@ pub struct Handled {
     pub run_of: Option<RunOf>,
 }
 
-/// The schedule occurrence that created a task.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
-pub struct RunOf {
-    pub schedule: String,
-    /// The version of the schedule definition.
-    pub version: u32,
-    pub planned: Time,
-    pub cause: Cause,
-}
-
-/// The reason why a schedule run was created.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Cause {
-    /// A regular occurrence of the schedule.
-    Planned,
-    /// A request to run the schedule now.
-    Manual,
-    /// A request to run past occurrences.
-    Backfill,
-}
-
-impl Cause {
-    pub const fn name(self) -> &'static str {
-        match self {
-            Cause::Planned => "planned",
-            Cause::Manual => "manual",
-            Cause::Backfill => "backfill",
-        }
-    }
-}
-
 impl Handled {
     /// Returns the name that the handler is registered under: `invoke` without its arguments.
     pub fn name(&self) -> &str {
@@ -124,21 +93,10 @@ impl Handled {
     }
 }
 
-/// A target's timeout is out of range.
-#[derive(Debug, thiserror::Error)]
-#[error("{0} is not between 1ms and {TIMEOUT_MAX}")]
-pub(super) struct InvalidTimeout(Span);
-
-pub(super) fn check_timeout(timeout: Option<Span>) -> Result<(), InvalidTimeout> {
-    match timeout.filter(|timeout| !(Span(1)..=TIMEOUT_MAX).contains(timeout)) {
-        Some(timeout) => Err(InvalidTimeout(timeout)),
-        None => Ok(()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::limits::TIMEOUT_MAX;
 
     #[test]
     fn handler_name_excludes_arguments() {

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::SpecError;
 use super::invoke::Invoke;
-use super::target::RunOf;
+use super::run_of::RunOf;
 use crate::model::primitives::codec;
 use crate::model::primitives::limits::{
     LABEL_BYTES_MAX, PRIORITY_DEFAULT, PRIORITY_MAX, WORK_TIMEOUT_DEFAULT, WORK_TIMEOUT_MAX,

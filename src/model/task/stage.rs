@@ -146,8 +146,8 @@ pub enum Decision {
 }
 
 impl Stage {
-    /// Looks up `verb` in the transition table. `docs/reference/stages.md` is generated from this function,
-    /// and a test keeps them in sync.
+    /// Looks up `verb` in the transition table. `docs/reference/stages.md` is generated from this
+    /// function, and a test keeps them in sync.
     pub const fn decide(self, verb: Verb) -> Decision {
         use Decision::{Again, Refuse, RetryOrDead, Same, To, Withdraw};
         use Stage::*;

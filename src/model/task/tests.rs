@@ -1,4 +1,5 @@
-//! Generates `docs/reference/stages.md` from [`Stage::decide`] and checks that the page is up to date.
+//! Generates `docs/reference/stages.md` from [`Stage::decide`] and checks that the page is up to
+//! date.
 
 use std::fmt::Write;
 

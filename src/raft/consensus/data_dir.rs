@@ -6,7 +6,7 @@
 
 use std::io;
 
-use super::state_machine::decode_metadata;
+use super::types::decode_metadata;
 use super::types::{CheckpointMetadata, Vote, VoteBytes};
 use crate::bugs::{self, Bug};
 use crate::log::{Identity, LogFault, LogStore};

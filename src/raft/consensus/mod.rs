@@ -14,6 +14,7 @@ pub(crate) mod messages;
 pub(crate) mod network;
 pub(crate) mod removed_nodes;
 pub(crate) mod replica;
+pub(crate) mod rpc_error;
 pub(crate) mod snapshot;
 pub(crate) mod state_machine;
 pub(crate) mod state_summary;

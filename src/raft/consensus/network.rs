@@ -22,6 +22,7 @@ use super::apply_context::ApplyContext;
 use super::election_backoff::ElectionBackoff;
 use super::messages;
 use super::messages::{AppendRange, Candidacy};
+use super::rpc_error::{RaftRpcError, failed};
 use super::snapshot::sender;
 use super::snapshot::store::SnapshotData;
 use super::snapshot::transfers::SnapshotTransfers;
@@ -38,8 +39,8 @@ use crate::state::SnapshotEncoder;
 /// shorter timeout would resend forever and the follower would never catch up.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a candidate waits for a voter to sync its vote. That can take far longer than openraft's
-/// election timeout, which counts a late vote as long as the election lasts.
+/// How long a candidate waits for a voter to sync its vote. That can take far longer than
+/// openraft's election timeout, which counts a late vote as long as the election lasts.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Delay before retrying an unreachable follower.
@@ -90,7 +91,6 @@ pub(crate) struct RaftClient {
     is_for_heartbeats: bool,
 }
 
-pub(super) type RaftRpcError = RPCError<Types>;
 type AppendResults<'a> = BoxStream<'a, Result<AppendResult<Types>, RaftRpcError>>;
 
 fn to_rpc_error(e: CallError) -> RaftRpcError {
@@ -197,10 +197,6 @@ impl AppendTransport for RaftClient {
             messages::read_append_response(&response, range).map_err(malformed)
         }))
     }
-}
-
-pub(super) fn failed(reason: impl ToString) -> RaftRpcError {
-    NetworkError::new(&std::io::Error::other(reason.to_string())).into()
 }
 
 impl RaftNetworkV2<Types> for RaftClient {

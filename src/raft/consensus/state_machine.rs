@@ -17,10 +17,12 @@ use super::apply_context::ApplyContext;
 use super::dirty_state::CheckpointGuard;
 use super::log_storage::load_payload;
 use super::snapshot::store::{SnapshotData, SnapshotStore};
-use super::types::{CheckpointMetadata, Entry, LogId, RaftMembership, Reply, Types};
+use super::types::{
+    CheckpointMetadata, Entry, LogId, RaftMembership, Reply, Types, decode_metadata,
+};
 use crate::bugs::{self, Bug};
 use crate::log::LogStore;
-use crate::model::{Boot, Change, Epoch, Handling, LogBatch, NodeId, decode, encode};
+use crate::model::{Boot, Change, Epoch, Handling, LogBatch, NodeId, encode};
 use crate::raft::common::executor_hooks::{ExecutorHooks, NoopHooks};
 use crate::raft::common::maintenance::MaintenanceJob;
 use crate::raft::common::runner::{BlockingRunner, block_in_place, blocking};
@@ -494,9 +496,4 @@ impl RaftSnapshotBuilder<Types> for CheckpointBuilder {
             snapshot,
         })
     }
-}
-
-/// Decodes the Raft metadata stored with a checkpoint.
-pub(crate) fn decode_metadata(bytes: &[u8]) -> io::Result<CheckpointMetadata> {
-    decode(bytes).map_err(io::Error::other)
 }

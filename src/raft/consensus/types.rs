@@ -7,7 +7,7 @@ use openraft::type_config::alias::{EntryOf, LogIdOf, StoredMembershipOf, VoteOf}
 use openraft::vote::RaftLeaderId;
 use openraft::{EntryPayload, Membership, StoredMembership};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
+use std::{fmt, io};
 
 use super::state_machine::StateMachine;
 use crate::log;
@@ -248,4 +248,9 @@ pub(crate) fn from_log(entry: log::Entry) -> Result<Entry, CodecError> {
         log_id: log_id(entry.at),
         payload,
     })
+}
+
+/// Decodes the Raft metadata stored with a checkpoint.
+pub(crate) fn decode_metadata(bytes: &[u8]) -> io::Result<CheckpointMetadata> {
+    decode(bytes).map_err(io::Error::other)
 }

@@ -217,7 +217,7 @@ impl DiskManager {
         }
         let took = self.ctx.now().saturating_sub(started);
         self.local.update_scrub_stats(|stats| {
-            stats.passes = stats.passes + 1;
+            stats.passes += 1;
             stats.finished = self.ctx.clock.wall();
         });
         let at = self.ctx.now().as_millis() as u64;

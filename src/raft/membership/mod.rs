@@ -10,6 +10,7 @@ pub(crate) mod error;
 pub(crate) mod offline_backup;
 pub(crate) mod promotion;
 pub(crate) mod recovery;
+pub(crate) mod replay;
 pub(crate) mod restore;
 
 use std::sync::{Arc, Mutex, PoisonError};

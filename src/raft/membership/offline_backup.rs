@@ -11,14 +11,14 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
-use super::recovery::BoxError;
-use crate::log::{EngineKind, Entry, Identity, LogEntryKind, LogFault, LogStore, SalvagedLog};
-use crate::model::{Level, LogBatch, NodeId};
+use super::replay::{BoxError, check_level, replay};
+use crate::log::{EngineKind, Entry, Identity, LogFault, LogStore, SalvagedLog};
+use crate::model::NodeId;
 use crate::raft::common::store_dir::FsStoreDir;
 use crate::raft::consensus::data_dir;
 use crate::raft::consensus::snapshot::store::SnapshotStore;
 use crate::raft::consensus::types::position;
-use crate::state::{BackupEncoder, State};
+use crate::state::BackupEncoder;
 
 /// While the log is replayed for a backup, a checkpoint is written after every this many bytes,
 /// which bounds memory use.
@@ -106,7 +106,7 @@ pub fn backup_offline(
             }
             replay(&mut state, &entry)?;
             last = Some(entry.at);
-            next = next + 1;
+            next += 1;
         }
         state.checkpoint_now(Vec::new())?;
     }
@@ -134,24 +134,4 @@ pub fn backup_offline(
     let cluster = identity.map_or(0, |identity| identity.cluster);
     let backup = BackupEncoder::new(image, version, format!("{cluster:032x}"))?;
     Ok((backup.ok_or(EMPTY)?, coverage))
-}
-
-pub(super) fn replay(state: &mut State, entry: &Entry) -> Result<(), BoxError> {
-    match entry.kind {
-        LogEntryKind::Batch => {
-            let batch = LogBatch::decode(&entry.payload)?;
-            state.prepare(&batch)?;
-            state.apply(entry.at.index, batch, &mut Vec::new());
-        }
-        LogEntryKind::Blank | LogEntryKind::Membership => state.advance(entry.at.index),
-    }
-    Ok(())
-}
-
-/// Fails if the state's feature level is higher than this release supports.
-pub(super) fn check_level(level: Level) -> Result<(), BoxError> {
-    if level > Level::NEWEST {
-        return Err(format!("the data is at feature level {level}: use a newer horolog").into());
-    }
-    Ok(())
 }

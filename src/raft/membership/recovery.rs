@@ -6,8 +6,9 @@
 //! lost nodes are lost even if they were acknowledged, which is why this never happens
 //! automatically.
 //!
-//! The lost nodes may have issued feed positions and fencing tokens that the survivor never saw. Its
-//! log is therefore replayed into a checkpoint whose index and epoch jump ahead, as in a restore.
+//! The lost nodes may have issued feed positions and fencing tokens that the survivor never saw.
+//! Its log is therefore replayed into a checkpoint whose index and epoch jump ahead, as in a
+//! restore.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,7 +16,8 @@ use std::sync::{Arc, mpsc};
 
 use openraft::{Membership, StoredMembership};
 
-use super::offline_backup::{check_level, replay};
+use super::replay::BoxError;
+use super::replay::{check_level, replay};
 use crate::log::{Identity, LogEntryKind, LogPosition, LogStore};
 use crate::model::{NodeId, Time, decode, encode};
 use crate::raft::common::store_dir::FsStoreDir;
@@ -41,8 +43,6 @@ pub struct Survivor {
     known: BTreeMap<NodeId, Member>,
     term: u64,
 }
-
-pub(super) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Reads the log position and membership from a stopped node's files.
 ///

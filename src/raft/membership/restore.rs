@@ -5,10 +5,11 @@ use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::offline_backup::check_level;
-use super::recovery::{BoxError, force_term};
+use super::recovery::force_term;
+use super::replay::check_level;
 use openraft::{Membership, StoredMembership};
 
+use super::replay::BoxError;
 use crate::calendar::Plan;
 use crate::log::{EngineKind, Identity, LogPosition, LogStore};
 use crate::model::{By, NodeId, Schedule, Time, encode};

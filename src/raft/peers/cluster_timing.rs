@@ -1,25 +1,12 @@
 //! Follows the cluster's replicated timing, and carries the leader's timing to the followers.
 
-use bincode::{Decode, Encode};
 use std::time::Duration;
 
 use super::Nodes;
-use super::heartbeat::Heartbeat;
+use super::heartbeat::{Heartbeat, TimedHeartbeat};
 use crate::model::{Level, NodeId};
 use crate::raft::common::node_timing::{NodeTiming, PROMISE_TIME};
 use crate::raft::common::timing::TimingProfile;
-
-/// The response to `rpc_kind::TIMED_PING`.
-#[derive(Clone, Debug, Encode, Decode)]
-pub(crate) struct TimedHeartbeat {
-    pub(super) heartbeat: Heartbeat,
-    /// The profile of the dispatch lease, if `heartbeat` grants one.
-    pub(super) lease: TimingProfile,
-    /// From a leader: its term, and the slowest profile by which it grants leases.
-    pub(super) promise: Option<(u64, TimingProfile)>,
-    /// Whether bulk submits should wait for the sender's running checkpoint.
-    pub(super) checkpoints_lag: bool,
-}
 
 impl Nodes {
     /// Moves this node towards the cluster's timing. `reported` is the replicated timing that the
@@ -56,8 +43,8 @@ impl Nodes {
         }
     }
 
-    /// Responds to a heartbeat from a peer that assumes leases as long as this node's `raft.timing`.
-    /// It gets none if the cluster's are shorter.
+    /// Responds to a heartbeat from a peer that assumes leases as long as this node's
+    /// `raft.timing`. It gets none if the cluster's are shorter.
     pub(crate) fn handle_heartbeat(&self, from: NodeId, ping: Heartbeat) -> Heartbeat {
         let assumed = NodeTiming::unreplicated(self.ctx.timing.setting).profile();
         let lease = Some(assumed).filter(|assumed| *assumed <= self.ctx.timing.leases());

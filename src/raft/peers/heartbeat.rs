@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Nodes;
-use super::cluster_timing::TimedHeartbeat;
 
 use super::liveness::LivenessLog;
 use super::registry::NodeReport;
@@ -180,8 +179,8 @@ impl Nodes {
         self.refresh_profile(id, &response).await;
     }
 
-    /// A node that cannot report outcomes in time lets its lease expire, so that the leader redispatches the
-    /// attempts that it has started instead of waiting for their results.
+    /// A node that cannot report outcomes in time lets its lease expire, so that the leader
+    /// redispatches the attempts that it has started instead of waiting for their results.
     fn wants_lease(&self) -> bool {
         let loses_outcomes = (self.local.are_outcomes_stuck() || self.has_poorest_links())
             && self.can_be_replaced()
@@ -281,6 +280,18 @@ impl Nodes {
     }
 }
 
+/// The response to `rpc_kind::TIMED_PING`.
+#[derive(Clone, Debug, Encode, Decode)]
+pub(crate) struct TimedHeartbeat {
+    pub(super) heartbeat: Heartbeat,
+    /// The profile of the dispatch lease, if `heartbeat` grants one.
+    pub(super) lease: TimingProfile,
+    /// From a leader: its term, and the slowest profile by which it grants leases.
+    pub(super) promise: Option<(u64, TimingProfile)>,
+    /// Whether bulk submits should wait for the sender's running checkpoint.
+    pub(super) checkpoints_lag: bool,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -288,7 +299,8 @@ mod tests {
     use crate::test_node::{TestNode, manual_only};
     use std::sync::mpsc;
 
-    /// While one thread holds the state lock, more requests wait for it than the runtime has workers.
+    /// While one thread holds the state lock, more requests wait for it than the runtime has
+    /// workers.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn heartbeats_do_not_wait_for_the_state_lock() {
         const READERS: usize = 8;

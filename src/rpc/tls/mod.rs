@@ -190,7 +190,7 @@ impl TransportAcceptor for PeerTls {
         let acceptor = self.endpoints().acceptor.clone();
         Box::pin(async move {
             let mut stream = stream;
-            if super::first_byte(&stream).await? != Some(TLS_HANDSHAKE_RECORD) {
+            if super::transport::first_byte(&stream).await? != Some(TLS_HANDSHAKE_RECORD) {
                 let reason = "this node speaks TLS with its peers (cluster.tls.*), and this peer does \
                      not: give every node its certificate";
                 super::handshake::reject(&mut stream, reason).await?;

@@ -245,8 +245,8 @@ impl InvariantChecker {
     }
 
     /// Records acknowledged cancels, to check that a cancelled task is never delivered (invariant
-    /// I-18 in docs/internals/testing.md). Cancels that share a log entry with other events are checked
-    /// through the task histories instead.
+    /// I-18 in docs/internals/testing.md). Cancels that share a log entry with other events are
+    /// checked through the task histories instead.
     fn record_cancels(&mut self, batch: &LogBatch, outcomes: &[Outcome]) {
         for (event, outcome) in batch.events.iter().zip(outcomes) {
             match (event, outcome) {

@@ -225,7 +225,8 @@ proptest! {
     #![proptest_config(crate::test_config::cases(24))]
 
     /// Closing and reopening the store at any point, then applying the rest of the log, gives the
-    /// same result as replaying the whole log (invariants I-5, I-9 and I-27 in docs/internals/testing.md).
+    /// same result as replaying the whole log (invariants I-5, I-9 and I-27 in
+    /// docs/internals/testing.md).
     #[test]
     fn reopened_store_plus_log_tail_equals_replay(
         steps in any_steps(),

@@ -294,8 +294,8 @@ impl ScheduleLogBuilder {
         }
     }
 
-    /// Checks the schedule invariants (I-20, I-21, I-22 and I-25 in docs/internals/testing.md) after the log
-    /// entry at `index`.
+    /// Checks the schedule invariants (I-20, I-21, I-22 and I-25 in docs/internals/testing.md)
+    /// after the log entry at `index`.
     fn check(&self, index: u64) {
         for (n, id) in IDS.into_iter().enumerate() {
             let Some(s) = self.state.schedule(id).unwrap() else {

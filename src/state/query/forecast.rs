@@ -99,7 +99,7 @@ impl ForecastScan {
                 self.add(at, 1);
             }
             last = Some(*seq);
-            examined = examined + 1;
+            examined += 1;
         }
         last.filter(|_| examined == BATCH_SIZE)
     }

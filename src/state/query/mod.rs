@@ -2,28 +2,27 @@
 //! call.
 
 pub mod consistency;
+mod dispatch;
 pub mod dry_run;
 pub mod flows;
 pub mod forecast;
 pub mod history;
+mod list_scan;
 mod notifications;
 pub mod planner_input;
 pub mod queues;
 mod runnable;
 pub mod schedules;
+mod task_filter;
 pub mod time_window;
 pub mod timeline;
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::bugs::{self, Bug};
 use crate::model::limits::{PAGE_EXAMINED_MAX, TRIGGER_LEAD};
-use crate::model::{
-    Fence, Group, Key, Level, Mistake, NodeId, RequestId, Row, RowKind, Seq, Shard, Spec, Stage,
-    Task, Ticket, Time,
-};
+use crate::model::{Fence, Key, Level, NodeId, RequestId, Row, RowKind, Seq, Stage, Task, Time};
 use crate::state::apply::shards::OpenAttempt;
 use crate::state::apply::{MARKED_DONE, MARKED_DONE_EARLY, State};
 use crate::state::record::delay_stats::DelayStats;
@@ -32,176 +31,14 @@ use crate::state::record::task::Record;
 use crate::state::record::upsert::Successor;
 use crate::state::store::StoreFault;
 use crate::state::table::Lookup;
-use crate::state::table::flows::policies::ActiveEndpoint;
-use flows::EndpointFilter;
+
+pub use dispatch::Dispatch;
+pub use list_scan::{ListScan, TaskListPage};
+pub use task_filter::TaskFilter;
 
 /// Number of keys that a list query examines before it releases the state lock. Reading a record
 /// from disk takes about 10 µs. Small in tests, to exercise batch boundaries.
 const LIST_BATCH_SIZE: usize = if cfg!(test) { 3 } else { 128 };
-
-/// The data that the node owning a task's shard needs to execute one attempt of the task.
-#[derive(Clone, Debug)]
-pub struct Dispatch {
-    pub seq: Seq,
-    pub fence: Fence,
-    /// Tells the task's work items apart; 0 for work from before feature level 15.
-    pub work: u64,
-    pub key: Key,
-    /// An encoded `Spec`.
-    pub spec: Arc<[u8]>,
-    pub due: Time,
-    /// The earliest time at which the attempt may start.
-    pub at: Time,
-    /// Number of finished attempts since the task was submitted or rerun.
-    pub tries: u32,
-    /// Whether an earlier attempt of this work item has failed.
-    pub has_failed: bool,
-    /// Whether the task's `expires_at`, if any, applies to this attempt.
-    pub may_expire: bool,
-    /// If the task is a group (it waits for other tasks), the counts of its member tasks.
-    pub group: Option<Group>,
-    /// The endpoint that covers the task.
-    pub endpoint: Option<Arc<ActiveEndpoint>>,
-    /// The attempt was triggered under another policy. It must not start, and will be recalled.
-    pub outdated: bool,
-    /// The cluster's feature level, which limits the events that may report the outcome.
-    pub level: Level,
-}
-
-/// Selects the tasks of a list.
-#[derive(Clone, Debug, Default)]
-pub struct TaskFilter {
-    pub app: Option<String>,
-    /// If `app` is not set: only tasks of these applications.
-    pub among_apps: Option<BTreeSet<String>>,
-    pub stage: Option<Stage>,
-    pub labels: Vec<(String, String)>,
-    /// Inclusive lower bound on the due time.
-    pub due_from: Option<Time>,
-    /// Exclusive upper bound on the due time.
-    pub due_to: Option<Time>,
-    /// Only tasks whose next attempt is due before this time and is not known to have started.
-    pub next_attempt_to: Option<Time>,
-    /// Only tasks in this shard, given as (shard, total number of shards).
-    pub shard: Option<(Shard, u16)>,
-    /// Only unfinished tasks.
-    pub unfinished_only: bool,
-    /// Only dead-lettered tasks whose error belongs to this group of similar errors; see
-    /// [`Mistake::id`].
-    pub error_group: Option<u64>,
-    /// Only tasks whose target is this worker queue.
-    pub queue: Option<String>,
-    /// Only tasks that this endpoint covers. Requires `app`.
-    pub endpoint: Option<EndpointFilter>,
-    /// Only tasks that have not changed after this log index.
-    pub unchanged_since: Option<u64>,
-}
-
-/// One page of a list, in (app, id) order.
-#[derive(Clone, Debug, Default)]
-pub struct TaskListPage {
-    pub tasks: Vec<Task>,
-    /// Number of records examined.
-    pub examined: usize,
-    /// The next page starts after this key. `None` on the last page.
-    pub next: Option<Key>,
-}
-
-/// A list query in progress. It runs in steps, between which log entries are applied, so each task
-/// appears as it was when it was read.
-#[derive(Debug)]
-pub struct ListScan<'a> {
-    filter: &'a TaskFilter,
-    limit: usize,
-    from: Option<Key>,
-    /// Which of the filter's labels is used to find candidate tasks through the label index. `None`
-    /// until the query's first step has chosen one; `Some(None)` if no label is used and all tasks
-    /// are scanned.
-    label: Option<Option<LabelHash>>,
-    page: TaskListPage,
-}
-
-impl<'a> ListScan<'a> {
-    /// Starts a query for up to `limit` tasks after the key `after`.
-    pub fn new(filter: &'a TaskFilter, after: Option<&Key>, limit: usize) -> ListScan<'a> {
-        ListScan {
-            filter,
-            limit,
-            from: after.cloned().max(filter.start_key()),
-            label: None,
-            page: TaskListPage::default(),
-        }
-    }
-
-    /// Returns the page. Call this after the last step of the query.
-    pub fn into_page(self) -> TaskListPage {
-        self.page
-    }
-}
-
-impl TaskFilter {
-    /// Returns whether a task matches every condition except those on its application.
-    pub fn matches(&self, task: &Task) -> bool {
-        let labelled = || {
-            let labels = Spec::labels_of(&task.spec);
-            let has = |name: &str, value: &str| labels.contains(&(name, value));
-            self.labels.iter().all(|(name, value)| has(name, value))
-        };
-        self.stage.is_none_or(|stage| stage == task.stage)
-            && self.due_from.is_none_or(|from| from <= task.due)
-            && self.due_to.is_none_or(|to| task.due < to)
-            && self
-                .next_attempt_to
-                .is_none_or(|to| TaskFilter::awaits_attempt_before(task, to))
-            && self
-                .shard
-                .is_none_or(|(shard, total)| task.shard(total) == shard)
-            && !(self.unfinished_only && task.stage.is_final())
-            && (self.error_group)
-                .is_none_or(|id| task.stage == Stage::Dead && Mistake::of(task).id() == id)
-            && (self.queue.as_deref())
-                .is_none_or(|queue| Ticket::of(&task.spec).is_some_and(|of| of.queue == queue))
-            && (self.endpoint.as_ref()).is_none_or(|endpoint| endpoint.covers(task))
-            && self.unchanged_since.is_none_or(|index| task.index <= index)
-            && (self.labels.is_empty() || labelled())
-    }
-
-    /// Whether the task's next attempt is due before `time` and is not known to have started.
-    pub(crate) fn awaits_attempt_before(task: &Task, time: Time) -> bool {
-        (task.stage.is_waiting() || task.stage == Stage::Triggered) && task.at < time
-    }
-
-    fn matches_app(&self, key: &Key) -> bool {
-        self.selects_app(&key.app)
-    }
-
-    /// Returns whether tasks of `app` can match.
-    pub fn selects_app(&self, app: &str) -> bool {
-        match &self.app {
-            Some(only) => only == app,
-            None => (self.among_apps.as_ref()).is_none_or(|apps| apps.contains(app)),
-        }
-    }
-
-    /// Returns where a list continues after meeting `key`, whose application is not selected.
-    fn next_app_after(&self, key: &Key) -> Option<Key> {
-        let apps = self.among_apps.as_ref().filter(|_| self.app.is_none())?;
-        let next = apps.iter().find(|app| app.as_str() > &*key.app)?;
-        Some(first_key_of(next))
-    }
-
-    /// Returns a key that sorts just before all keys of the selected application.
-    fn start_key(&self) -> Option<Key> {
-        self.app.as_deref().map(first_key_of)
-    }
-}
-
-fn first_key_of(app: &str) -> Key {
-    Key {
-        app: app.into(),
-        id: "".into(),
-    }
-}
 
 type StoreResult<T> = Result<T, StoreFault>;
 
@@ -396,7 +233,8 @@ impl State {
         }
     }
 
-    /// Returns a task as the API reports it: if it is backlogged, it is `Triggered` and has no owner.
+    /// Returns a task as the API reports it: if it is backlogged, it is `Triggered` and has no
+    /// owner.
     pub fn task_by_seq(&self, seq: Seq) -> StoreResult<Option<Task>> {
         self.read_record(seq, |record| record.reported(self.table.flows.watermark))
     }

@@ -1,5 +1,6 @@
 //! Checks by the receiver's own count that an endpoint's rate and concurrency hold across the
-//! cluster (invariant I-43 in docs/internals/testing.md), with the bounds that docs/guides/endpoints.md states.
+//! cluster (invariant I-43 in docs/internals/testing.md), with the bounds that
+//! docs/guides/endpoints.md states.
 
 use std::collections::BTreeSet;
 

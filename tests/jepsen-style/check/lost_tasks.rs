@@ -119,9 +119,9 @@ fn check_was_submitted(
     });
 }
 
-/// Checks a task's state at the end of the test (invariant I-16 in docs/internals/testing.md). If the log
-/// records it as delivered, the test's webhook receiver must have seen it. If it is unfinished, it
-/// must not be long overdue.
+/// Checks a task's state at the end of the test (invariant I-16 in docs/internals/testing.md). If
+/// the log records it as delivered, the test's webhook receiver must have seen it. If it is
+/// unfinished, it must not be long overdue.
 fn check_final_state(
     (app, id): &TaskKey,
     task: &FinalTask,

@@ -199,8 +199,8 @@ fn check_write(op: &Op, replayed: &ReplayedLog, findings: &mut Findings) {
 }
 
 /// Checks that each request takes effect at most once, even if its response was lost, and that
-/// nothing takes effect without a request (invariant I-2 in docs/internals/testing.md). Skips tasks that a
-/// bulk operation could have matched.
+/// nothing takes effect without a request (invariant I-2 in docs/internals/testing.md). Skips tasks
+/// that a bulk operation could have matched.
 fn check_at_most_once(run: &RecordedRun, replayed: &ReplayedLog, findings: &mut Findings) {
     let mut effects: BTreeMap<(&TaskKey, &str), Vec<u64>> = BTreeMap::new();
     for ((index, key), results) in &replayed.model.results {

@@ -1,5 +1,6 @@
-//! DST transitions on real nodes. Schedules must fire as the tables in `docs/reference/schedules.md` say,
-//! whether the nodes run through the transition or catch up afterwards.
+//! DST transitions on real nodes. Schedules must fire as the tables in
+//! `docs/reference/schedules.md` say, whether the nodes run through the transition or catch up
+//! afterwards.
 
 use serde_json::{Value, json};
 use std::path::Path;

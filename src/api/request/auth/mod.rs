@@ -5,7 +5,6 @@
 //! as open or internal requires the client token, so a forgotten route fails closed. If no token is
 //! configured, cross-site browser requests are still rejected (see `cross_site`).
 
-pub(crate) mod credential;
 pub(crate) mod cross_site;
 pub(crate) mod isolation;
 pub(crate) mod permissions;
@@ -20,10 +19,10 @@ use std::net::IpAddr;
 use std::sync::{Arc, Once};
 
 use super::Api;
+use super::credential::Credential;
 use super::settings::ApiSettings;
 use crate::api::types::problem::{Kind, Problem};
 use crate::model::{By, Time};
-use credential::Credential;
 use permissions::{Token, token_memo_name};
 use revocation::{Grant, Source};
 

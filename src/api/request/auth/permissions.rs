@@ -17,7 +17,7 @@ use crate::model::{Access, By, LogEvent, MemoKind, Spec, Time};
 use crate::state::Memo;
 
 /// API tokens are stored in the replicated state under names that start with this prefix.
-pub const TOKEN_ENTRY_PREFIX: &str = MemoKind::Token.prefix();
+pub const TOKEN_MEMO_PREFIX: &str = MemoKind::Token.prefix();
 /// A request that uses an API token stored in the cluster is attributed to this prefix followed by
 /// the token's name.
 const PRINCIPAL_PREFIX: &str = "token:";
@@ -193,12 +193,12 @@ impl Token {
 /// Returns the name under which the API token with this secret is stored in the replicated state.
 pub fn token_memo_name(secret: &str) -> String {
     format!(
-        "{TOKEN_ENTRY_PREFIX}{}",
+        "{TOKEN_MEMO_PREFIX}{}",
         blake3::hash(secret.as_bytes()).to_hex()
     )
 }
 
-/// Copies metadata entries, so that they can be parsed without the state lock.
+/// Copies memos, so that they can be parsed without the state lock.
 fn owned<'a>(memos: impl Iterator<Item = (&'a Arc<str>, &'a Memo)>) -> Vec<(Arc<str>, Memo)> {
     let copy = |(name, memo): (&Arc<str>, &Memo)| (name.clone(), memo.clone());
     memos.map(copy).collect()

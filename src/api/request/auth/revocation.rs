@@ -20,8 +20,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-use super::credential::Credential;
 use crate::api::request::Api;
+use crate::api::request::credential::Credential;
 use crate::api::types::problem::{ApiResult, Kind, Problem};
 use crate::model::Time;
 use crate::raft::Cluster;

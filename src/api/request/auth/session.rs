@@ -3,7 +3,7 @@
 //! Cookies end up in other programs' files and logs, so they must not contain a long-lived token.
 //! Only this cluster can decrypt a session, and only until it expires. A session has the
 //! permissions of its token and ends when the token is revoked. The encryption key is a replicated
-//! metadata entry, so every node can validate a session without storing it.
+//! memo, so every node can validate a session without storing it.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

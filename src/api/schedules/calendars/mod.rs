@@ -8,7 +8,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse as _;
 use std::sync::Arc;
 
-use super::crud::RevertDto;
+use super::revert::RevertDto;
 use super::scans::first_ids;
 use crate::api::request::Api;
 use crate::api::request::auth::Principal;

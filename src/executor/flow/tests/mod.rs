@@ -11,6 +11,7 @@ use proptest::prelude::*;
 use super::permit::PermitKind;
 use super::*;
 use crate::model::Fence;
+use crate::raft::TargetHealth;
 
 const NOW: (Time, Duration) = (Time(1_000_000), Duration::from_secs(100));
 const SUCCESS: TargetFeedback = TargetFeedback {

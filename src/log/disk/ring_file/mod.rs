@@ -211,7 +211,7 @@ impl Ring {
             let length = out.len().min(left);
             let (now, later) = out.split_at_mut(length);
             self.backend.read(offset, now)?;
-            position = position + length as u64;
+            position += length as u64;
             out = later;
         }
         Ok(())
@@ -264,7 +264,7 @@ impl Ring {
             let (offset, available) = self.locate(at)?;
             let length = left.len().min(available);
             self.backend.write(offset, &left[..length])?;
-            at = at + length as u64;
+            at += length as u64;
             left = &left[length..];
         }
         if sync {

@@ -2,11 +2,12 @@
 
 use crate::model::event::LogEvent;
 use crate::model::event::cluster::{
-    AgainV1, AssignV1, FillSetsV1, KeepMemoV1, MakeSetV1, MendV1, PopShardV1, RaiseV1, RetireV1,
+    AgainV1, AssignV1, FillSetsV1, MakeSetV1, MendV1, PopShardV1, RaiseV1, RetireV1,
 };
 use crate::model::event::dead_letters::{PurgeTask, RetryDead};
 use crate::model::event::flows::{FlowAction, Recall, RetryUncounted, TriggerFlows};
 use crate::model::event::level::Level;
+use crate::model::event::memo::KeepMemoV1;
 use crate::model::event::notify::Notify;
 use crate::model::event::repair::Repair;
 use crate::model::event::schedule_options::{CreateSchedule, RunWithInput, StopSchedule};
@@ -20,7 +21,8 @@ use crate::model::event::tasks::{
     ReplaceV1, ResumeV1, RunV1, StartedV1, SubmitV1, TriggerV1, Verdict,
 };
 use crate::model::event::upsert::{RequestId, SubmitCondition, SubmitIf, Upsert, UpsertMode};
-use crate::model::notification::status::{Alert, RuleId};
+use crate::model::notification::rule_id::RuleId;
+use crate::model::notification::status::Alert;
 use crate::model::primitives::ids::{By, Epoch, Fence, Key, Seq, Shard};
 use crate::model::primitives::span::Span;
 use crate::model::primitives::time::Time;
@@ -29,7 +31,8 @@ use crate::model::spec::http::{Body, Http};
 use crate::model::spec::next::{Next, Template};
 use crate::model::spec::placement::Placement;
 use crate::model::spec::retry::{Backoff, Retry};
-use crate::model::spec::target::{Cause, Handled, RunOf, Target};
+use crate::model::spec::run_of::{Cause, RunOf};
+use crate::model::spec::target::{Handled, Target};
 use crate::model::spec::work::Work;
 use crate::model::spec::{Spec, When};
 use crate::model::task::history::{AttemptEnd, Wait};

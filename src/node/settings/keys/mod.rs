@@ -5,6 +5,9 @@ mod table;
 
 pub use table::KEYS;
 
+/// The one setting whose absence or value `Settings` cannot always represent.
+pub(super) const TIMING_KEY: &str = "raft.timing";
+
 /// The type of a setting, which determines how its text form is parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -78,7 +81,7 @@ pub fn page(defaults: &serde_json::Value) -> String {
     for key in KEYS {
         let default = match defaults.pointer(&key.pointer()) {
             // Its default depends on the cluster, as the description says.
-            _ if key.path == super::load::TIMING_KEY => String::new(),
+            _ if key.path == TIMING_KEY => String::new(),
             Some(serde_json::Value::String(text)) => format!("`{text}`"),
             Some(serde_json::Value::Number(number)) => format!("`{number}`"),
             _ => String::new(),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use toml::{Table, Value};
 
-use super::keys::{KEYS, Key, Kind, find};
+use super::keys::{KEYS, Key, Kind, TIMING_KEY, find};
 use super::warnings::{
     ignored_proxy_warning, is_proxy_variable, is_service_variable, unitless_duration_warnings,
 };
@@ -21,9 +21,6 @@ const CLI_VARIABLES: [&str; 4] = [
     "HOROLOG_CA",
     "HOROLOG_CONFIG",
 ];
-
-/// The one setting whose absence or value `Settings` cannot always represent.
-pub(super) const TIMING_KEY: &str = "raft.timing";
 
 /// Minimum common prefix length for suggesting a setting in place of an unknown name.
 const MIN_SUGGESTION_PREFIX: usize = 3;

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::transfers::SnapshotTransfers;
 use crate::raft::common::runner::{BlockingRunner, blocking};
 use crate::raft::consensus::messages::{ChunkResponse, SnapshotChunk};
-use crate::raft::consensus::network::{RaftRpcError, failed};
+use crate::raft::consensus::rpc_error::{RaftRpcError, failed};
 use crate::raft::consensus::types::{Types, Vote};
 use crate::state::{SnapshotEncoder, SnapshotError};
 

@@ -112,8 +112,8 @@ fn withdraw_future_occurrences(entry: EntryContext, s: &mut Schedule, ahead: &Ah
     for fate in UNCOUNT_ORDER {
         let total = &mut s.totals[fate as usize];
         let taken = counted.min(*total);
-        *total = *total - taken;
-        counted = counted - taken;
+        *total -= taken;
+        counted -= taken;
     }
 }
 

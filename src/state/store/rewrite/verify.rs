@@ -43,8 +43,8 @@ impl Verification {
                 }
                 self.sum.add(record.hash);
                 self.after = Some(record.task.seq);
-                tasks = tasks + 1;
-                bytes = bytes + record.task.spec.len();
+                tasks += 1;
+                bytes += record.task.spec.len();
             }
         }
         if tasks > 0 {

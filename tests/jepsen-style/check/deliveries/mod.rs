@@ -235,9 +235,9 @@ fn check_fences(run: &RecordedRun, deliveries: &[&Delivery], findings: &mut Find
     stale
 }
 
-/// Checks that attempts of a task do not overlap (invariant I-15 in docs/internals/testing.md): if the log
-/// records the receiver's response to one attempt, the next attempt must have arrived after that
-/// response was sent.
+/// Checks that attempts of a task do not overlap (invariant I-15 in docs/internals/testing.md): if
+/// the log records the receiver's response to one attempt, the next attempt must have arrived after
+/// that response was sent.
 fn check_no_overlap(replayed: &ReplayedLog, deliveries: &[&Delivery], findings: &mut Findings) {
     for pair in deliveries.windows(2) {
         let reported = find_attempt(replayed, pair[0]).and_then(|attempt| attempt.reported);

@@ -1,4 +1,5 @@
-//! Reference model of backlogs and of triggering by flow, written from docs/reference/flow-control.md.
+//! Reference model of backlogs and of triggering by flow, written from
+//! docs/reference/flow-control.md.
 
 use serde_json::Value;
 use std::collections::BTreeSet;

@@ -529,7 +529,7 @@ impl Model {
         self.reindex(seq, |task| {
             change(task);
             task.index = at.index;
-            task.version = task.version + 1;
+            task.version += 1;
             task.backlogged = false;
         });
         let task = &self.tasks[&seq];

@@ -1,5 +1,6 @@
-//! Reference model of the rule that `clients/alerter.rs` sets, written from docs/reference/notifications.md.
-//! Checks invariant I-46: an alert fires and ends in turn, and only for cause.
+//! Reference model of the rule that `clients/alerter.rs` sets, written from
+//! docs/reference/notifications.md. Checks invariant I-46: an alert fires and ends in turn, and
+//! only for cause.
 
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};

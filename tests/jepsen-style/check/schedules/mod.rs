@@ -321,8 +321,8 @@ fn check_on_time(run: &RecordedRun, id: &str, schedule: &Schedule, findings: &mu
 }
 
 /// Checks that runs of a schedule that forbids overlap do not overlap at the receiver (invariant
-/// I-20 in docs/internals/testing.md). Overlap is allowed if the log shows that the earlier attempt was
-/// redispatched, timed out or was replaced.
+/// I-20 in docs/internals/testing.md). Overlap is allowed if the log shows that the earlier attempt
+/// was redispatched, timed out or was replaced.
 fn check_no_overlap(
     run: &RecordedRun,
     replayed: &ReplayedLog,

@@ -4,11 +4,16 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 
+use super::leader_fault::LeaderFault;
 use super::load::workload::Workload;
-use super::scenarios::backlog_isolation::Obstacle;
-use super::scenarios::failover::LeaderFault;
-use super::scenarios::plateau;
+use super::obstacle::Obstacle;
 use horolog::model::Span;
+
+/// Default of `--retention`.
+pub const RETENTION: &str = "1m";
+
+/// Default of `--history`.
+pub const HISTORY: &str = "2m";
 
 /// Largest `--prefill`; task ids have room for ten times as many.
 const PREFILL_MAX: u64 = 1_000_000_000;
@@ -106,10 +111,10 @@ pub struct BenchArgs {
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub minutes: u32,
     /// How long nodes keep finished tasks in the `plateau` benchmark.
-    #[arg(long, value_name = "DURATION", default_value = plateau::RETENTION, value_parser = Span::parse)]
+    #[arg(long, value_name = "DURATION", default_value = RETENTION, value_parser = Span::parse)]
     pub retention: Span,
     /// How long nodes keep the histories of finished tasks in the `plateau` benchmark.
-    #[arg(long, value_name = "DURATION", default_value = plateau::HISTORY, value_parser = Span::parse)]
+    #[arg(long, value_name = "DURATION", default_value = HISTORY, value_parser = Span::parse)]
     pub history: Span,
     /// In `plateau`, cancel this percentage of the tasks halfway to their due time, like order
     /// timeouts.

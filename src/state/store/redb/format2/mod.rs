@@ -91,8 +91,8 @@ mod tests {
         let mut bytes = 0;
         loop {
             let progress = scrub.step(2_000).unwrap();
-            steps = steps + 1;
-            bytes = bytes + progress.bytes;
+            steps += 1;
+            bytes += progress.bytes;
             if steps == 20 {
                 // Write a checkpoint while the scrub is in progress.
                 let stamp = Time(2_000);

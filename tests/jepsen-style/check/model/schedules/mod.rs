@@ -1,6 +1,6 @@
-//! Reference model of schedules, written from docs/reference/schedules.md: their versions, and the outcome of
-//! each occurrence that the planner proposes. `../expected_occurrences.rs` computes which
-//! occurrences there should be.
+//! Reference model of schedules, written from docs/reference/schedules.md: their versions, and the
+//! outcome of each occurrence that the planner proposes. `../expected_occurrences.rs` computes
+//! which occurrences there should be.
 
 mod calendars;
 mod cancel_unstarted_runs;

@@ -2,7 +2,7 @@
 //! must stay on time, also when a node is killed.
 
 use anyhow::Result;
-use clap::ValueEnum;
+use clap::ValueEnum as _;
 use http::Method;
 use serde_json::json;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::background_traffic::SubmitProbe;
 use crate::cli::bench::cluster::BenchCluster;
 use crate::cli::bench::load::DueTimes;
+use crate::cli::bench::obstacle::Obstacle;
 use crate::cli::bench::receiver::BenchReceiver;
 use crate::cli::bench::report::Measurement;
 use crate::cli::bench::report::accounting::TaskAccounting;
@@ -31,30 +32,6 @@ const GOAL_RESTART: Duration = Duration::from_secs(3);
 /// Goal for how much longer a failover takes than without the backlog.
 const GOAL_FAILOVER_EXTRA: Duration = Duration::from_secs(1);
 const GOAL_PEAK_MIB: f64 = 512.0;
-
-/// The reason why a backlog cannot run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Obstacle {
-    /// A receiver that refuses connections. An endpoint is then created over the backlog.
-    Receiver,
-    /// A paused application.
-    Pause,
-    /// An endpoint's rate limit.
-    Rate,
-    /// A queue without workers.
-    Queue,
-}
-
-impl Obstacle {
-    const fn description(self) -> &'static str {
-        match self {
-            Obstacle::Receiver => "a dead receiver",
-            Obstacle::Pause => "a pause",
-            Obstacle::Rate => "a rate limit",
-            Obstacle::Queue => "a queue without workers",
-        }
-    }
-}
 
 pub fn run(bench: &mut BenchRun) -> Result<()> {
     let obstacles = match &bench.args.behind[..] {

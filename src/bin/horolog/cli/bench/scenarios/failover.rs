@@ -5,7 +5,7 @@
 //! the maximum lateness, which is that of a task on the lost node. Every task must arrive.
 
 use anyhow::{Context as _, Result, ensure};
-use clap::ValueEnum;
+use clap::ValueEnum as _;
 use rustix::process::Signal;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use crate::cli::bench::BenchRun;
 use crate::cli::bench::cluster::BenchCluster;
 use crate::cli::bench::histogram::{LatencyHistogram, new_histogram, record_duration};
+use crate::cli::bench::leader_fault::LeaderFault;
 use crate::cli::bench::load::{DueTimes, Load};
 use crate::cli::bench::receiver::BenchReceiver;
 use crate::cli::bench::report::Measurement;
@@ -42,35 +43,14 @@ const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(90);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);
 /// Goals for the median and maximum gap between deliveries when `raft.timing` is `fast`.
 const GOAL_FAST: (Duration, Duration) = (Duration::from_millis(700), Duration::from_millis(1_500));
-/// Goals for the median and maximum lateness of a round's latest task, when the leader is killed and
-/// `raft.timing` is unset.
+/// Goals for the median and maximum lateness of a round's latest task, when the leader is killed
+/// and `raft.timing` is unset.
 const GOAL_DEFAULT: (Duration, Duration) =
     (Duration::from_millis(1_500), Duration::from_millis(2_500));
 /// The value of `--timing` that leaves `raft.timing` unset.
 const DEFAULT_TIMING: &str = "default";
 /// Goal for the median delivery gap during a leadership transfer.
 const GOAL_TRANSFER: Duration = Duration::from_millis(50);
-
-/// The fault injected into the leader.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum LeaderFault {
-    /// Kill the leader's process, then restart it.
-    Kill,
-    /// Pause the leader's process for 5 s.
-    Pause,
-    /// Transfer leadership to another node.
-    Move,
-}
-
-impl LeaderFault {
-    fn name(self) -> &'static str {
-        match self {
-            LeaderFault::Kill => "leader killed",
-            LeaderFault::Pause => "leader paused",
-            LeaderFault::Move => "leader changed",
-        }
-    }
-}
 
 /// Accumulated results of all rounds of one fault.
 struct FaultTrial {

@@ -342,11 +342,6 @@ fn growth_ratio(samples: &[UsageSample], n: usize) -> f64 {
     highest(last, n) as f64 / highest(before, n).max(1) as f64
 }
 
-/// Default of `--retention`.
-pub const RETENTION: &str = "1m";
-/// Default of `--history`.
-pub const HISTORY: &str = "2m";
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -9,7 +9,6 @@ mod job;
 mod quartz;
 mod report;
 mod rollback_sql;
-mod sys_job;
 mod tables;
 mod xxl_job;
 

@@ -1,5 +1,5 @@
-//! Converts a trigger that fires every N seconds, minutes or hours between two times of day into cron
-//! expressions.
+//! Converts a trigger that fires every N seconds, minutes or hours between two times of day into
+//! cron expressions.
 
 use anyhow::{Result, bail};
 use jiff::civil::{Date, Time as TimeOfDay};
@@ -8,7 +8,9 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 use super::Trigger;
-use super::timing::{DAY, compared_period, limit_runs, local, zone_name};
+use super::compared_period::{DAY, compared_period};
+use super::run_limit::limit_runs;
+use super::zone::{local, zone_name};
 use crate::cli::import::jobs::job::{ImportOptions, ImportedSchedule, plan_of};
 use horolog::bridge::sql::SqlRow;
 use horolog::calendar::{Plan, time_zone};

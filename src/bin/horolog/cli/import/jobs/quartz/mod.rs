@@ -3,23 +3,26 @@
 //! Many applications keep what each job calls in a table of their own, and give Quartz one generic
 //! job class. For those jobs that table takes precedence (`sys_job.rs`).
 
+mod compared_period;
 mod daily_interval;
 mod job_data;
+mod run_limit;
+mod sys_job;
 mod timing;
+mod zone;
 
 use anyhow::{Result, bail};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::invoke::convert_invoke;
 use super::job::{Converted, ImportOptions, ImportedSchedule, SourceJob, StoredTrigger};
-use super::sys_job;
 use super::tables::{Table, Tables};
 use crate::cli::import::options::DatabaseArgs;
 use horolog::bridge::sql::SqlRow;
 use horolog::model::Time;
 
 pub use job_data::CONTEXT_FIELD;
-pub use timing::{cron_timing, zone_name};
+pub use timing::cron_timing;
 
 const DEFAULT_PRIORITY: i64 = 5;
 /// The Unix epoch in .NET ticks, which are 100 ns long and count from the year 1.

@@ -1,76 +1,18 @@
 //! Converts when a Quartz trigger fires, and names where the times will differ.
 
 use anyhow::{Context as _, Result, bail};
-use jiff::tz::{AmbiguousOffset, TimeZone};
-use jiff::{Timestamp, Zoned};
+use jiff::Zoned;
+use jiff::tz::AmbiguousOffset;
 use serde_json::json;
 
+use super::compared_period::{COMPARED_OCCURRENCES, compared_period};
+use super::run_limit::limit_runs;
+use super::zone::{local, zone_name};
 use super::{Trigger, daily_interval};
 use crate::cli::import::jobs::job::{ImportOptions, ImportedSchedule, plan_of};
 use horolog::bridge::sql::SqlRow;
-use horolog::calendar::{DstPolicy, Gap, OverlapRule, Plan, time_zone};
-use horolog::model::{Span, Time};
-
-/// Differences are looked for in this many occurrences, and for at least a year.
-const COMPARED_OCCURRENCES: usize = 100;
-const YEAR: Span = Span::days(366);
-pub(super) const DAY: Span = Span::days(1);
-
-/// Java's three-letter zone ids that are not IANA names.
-const JAVA_ZONES: [(&str, &str); 25] = [
-    ("ACT", "Australia/Darwin"),
-    ("AET", "Australia/Sydney"),
-    ("AGT", "America/Argentina/Buenos_Aires"),
-    ("ART", "Africa/Cairo"),
-    ("AST", "America/Anchorage"),
-    ("BET", "America/Sao_Paulo"),
-    ("BST", "Asia/Dhaka"),
-    ("CAT", "Africa/Harare"),
-    ("CNT", "America/St_Johns"),
-    ("CST", "America/Chicago"),
-    ("CTT", "Asia/Shanghai"),
-    ("EAT", "Africa/Addis_Ababa"),
-    ("ECT", "Europe/Paris"),
-    ("IET", "America/Indiana/Indianapolis"),
-    ("IST", "Asia/Kolkata"),
-    ("JST", "Asia/Tokyo"),
-    ("MIT", "Pacific/Apia"),
-    ("NET", "Asia/Yerevan"),
-    ("NST", "Pacific/Auckland"),
-    ("PLT", "Asia/Karachi"),
-    ("PNT", "America/Phoenix"),
-    ("PRT", "America/Puerto_Rico"),
-    ("PST", "America/Los_Angeles"),
-    ("SST", "Pacific/Guadalcanal"),
-    ("VST", "Asia/Ho_Chi_Minh"),
-];
-
-/// Returns the zone that Quartz has stored, or else the one from `--zone`.
-pub fn zone_name<'a>(stored: Option<&'a str>, options: &'a ImportOptions) -> Result<&'a str> {
-    let Some(stored) = stored else {
-        return options.default_zone();
-    };
-    Ok(JAVA_ZONES
-        .iter()
-        .find(|(short, _)| *short == stored)
-        .map_or(stored, |(_, name)| name))
-}
-
-pub(super) fn local(at: Time, zone: &TimeZone) -> Zoned {
-    Timestamp::from_millisecond(at.0 as i64)
-        .unwrap_or(Timestamp::MAX)
-        .to_zoned(zone.clone())
-}
-
-/// Returns the period in which differences are looked for.
-pub(super) fn compared_period(plan: &Plan, from: Time) -> Option<(Time, Time)> {
-    let first = plan.since(from).next()?;
-    let last = plan.since(from).take(COMPARED_OCCURRENCES).last()?;
-    let end = plan
-        .next_after(last)
-        .map_or(last, |_| last.max(first.plus(YEAR)));
-    Some((first, end))
-}
+use horolog::calendar::{DstPolicy, Gap, OverlapRule, time_zone};
+use horolog::model::Time;
 
 pub(super) fn convert(
     trigger: &Trigger,
@@ -150,8 +92,9 @@ pub fn cron_timing(
     Ok(())
 }
 
-/// Quartz reads three letters of a name, and of a second name after `-`. It ignores what follows, such
-/// as a step, except for `#` and `L` after a weekday. Returns `None` if there is nothing to remove.
+/// Quartz reads three letters of a name, and of a second name after `-`. It ignores what follows,
+/// such as a step, except for `#` and `L` after a weekday. Returns `None` if there is nothing to
+/// remove.
 fn without_ignored_text(expression: &str) -> Option<String> {
     let month = 4;
     let weekday = 5;
@@ -181,28 +124,6 @@ fn without_ignored_text(expression: &str) -> Option<String> {
 
 fn interval_timing(every: &str, first: Time, schedule: &mut ImportedSchedule) {
     (schedule.definition["every"], schedule.definition["start"]) = (every.into(), json!(first));
-}
-
-/// Ends the schedule after `remaining` occurrences from `next_fire` on. An end time stays right while
-/// the old scheduler still runs some of them, which `max_runs` would not.
-pub(super) fn limit_runs(
-    remaining: Option<i64>,
-    next_fire: Time,
-    schedule: &mut ImportedSchedule,
-) -> Result<()> {
-    let Some(remaining) = remaining else {
-        return Ok(());
-    };
-    let remaining = usize::try_from(remaining).unwrap_or_default().max(1);
-    if remaining as u64 > horolog::model::limits::OCCURRENCES_ENUMERATED_MAX {
-        schedule.definition["max_runs"] = remaining.into();
-    } else if let Some(last) = plan_of(&schedule.definition)?
-        .since(next_fire)
-        .nth(remaining - 1)
-    {
-        schedule.definition["end"] = json!(Time(last.0 + 1));
-    }
-    Ok(())
 }
 
 /// Converts a trigger that fires every N days, weeks, months and so on.

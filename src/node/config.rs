@@ -1,18 +1,101 @@
-//! Builds a node's startup `Config` from its settings.
+//! A node's startup configuration, and how it is built from the settings.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
 
-use super::Config;
+use super::backups::Backups;
 use super::file_permissions::ACCESS_LOG_DIR;
 use super::secret_files::SecretFiles;
+#[cfg(feature = "otlp")]
+use super::settings::Otlp;
 use super::settings::validate::listen_addresses;
 use super::settings::{InvalidSetting, Keep, Settings};
-use crate::api::AccessRotation;
-use crate::executor::{Guard, Handlers, Rule};
-use crate::log::check_directory;
-use crate::model::NodeId;
-use crate::raft::{Cadence, Origin, Retention};
+use crate::api::{AccessRotation, ApiSettings, ServerTlsFiles};
+use crate::bridge::{SinkSettings, SourceSettings, TargetSettings};
+use crate::executor::signing::Keyring;
+use crate::executor::{BreakerSettings, Guard, Handlers, Proxy, Rule};
+use crate::log::{EngineKind, check_directory};
+use crate::model::{Level, NodeId, Placement};
+use crate::raft::{Cadence, Origin, Retention, ScrubPace, Timing, Watch, Watermark};
+use crate::rpc::TlsFiles;
+use crate::{api, feed};
+
+/// A node's startup configuration, normally built from the settings by `Config::new`.
+pub struct Config {
+    pub id: NodeId,
+    pub dir: PathBuf,
+    pub http: SocketAddr,
+    pub peer: SocketAddr,
+    /// The API address that this node advertises, if it differs from the listen address.
+    pub http_advertised: Option<String>,
+    /// The peer address that this node advertises, if it differs from the listen address.
+    pub peer_advertised: Option<String>,
+    pub origin: Origin,
+    pub engine: EngineKind,
+    /// The cluster's initial timing; see also [`Options::timing`].
+    pub timing: Timing,
+    /// This node's labels. A task can use them to select the nodes that may execute it.
+    pub labels: BTreeMap<String, String>,
+    pub retention: Retention,
+    pub cadence: Cadence,
+    /// Retention of the change feed. `None` disables the feed.
+    pub feed: Option<feed::Keep>,
+    /// Scheduled backups. `None` disables them on this node.
+    pub backups: Option<Backups>,
+    /// External systems that tasks can be delivered to, by name.
+    pub targets: BTreeMap<String, TargetSettings>,
+    /// Bridges that read tasks from external systems, by name.
+    pub sources: BTreeMap<String, SourceSettings>,
+    pub sinks: BTreeMap<String, SinkSettings>,
+    pub scrub: ScrubPace,
+    pub watch: Watch,
+    /// Time without a heartbeat after which a node is listed as dead.
+    pub node_timeout: Duration,
+    /// The cluster secret.
+    pub secret: Option<String>,
+    /// The certificates for TLS between nodes.
+    pub tls: Option<TlsFiles>,
+    pub api: ApiSettings,
+    /// The TLS certificate of the client API.
+    pub api_tls: Option<ServerTlsFiles>,
+    /// The secret files that are read again when they change, and by [`Node::reload`].
+    pub secret_files: SecretFiles,
+    pub limits: api::serve::Limits,
+    pub guard: Guard,
+    /// Outbound HTTP proxy for deliveries.
+    pub proxy: Option<Proxy>,
+    /// CA certificates to trust for https receivers, in addition to the bundled and system roots.
+    pub ca_file: Option<PathBuf>,
+    /// Holds the master keys that encrypt the webhook signing keys at rest.
+    pub keyring: Arc<Keyring>,
+    /// Concurrency limit for deliveries to one target.
+    pub per_target: usize,
+    /// Concurrency limit for deliveries across all targets.
+    pub total: usize,
+    /// The default rule for which node executes a task, for tasks that specify none.
+    pub placement: Placement,
+    /// Load (0 to 1) at which this node offloads attempts to other nodes.
+    pub placement_threshold: f64,
+    /// Limit on the total size of the tasks being delivered, in bytes.
+    pub call_bytes: usize,
+    pub breaker: BreakerSettings,
+    /// Rate limit per application, in submits per second. 0 means unlimited.
+    pub app_rate: u32,
+    /// The highest feature level (cluster protocol version) that this node offers: the newest that
+    /// its release supports, unless the settings pin a lower one.
+    pub level: Level,
+    pub disk: Watermark,
+    /// The access log's directory, retention in days and rotation. `None` disables it.
+    pub access_log: Option<(PathBuf, usize, AccessRotation)>,
+    /// OpenTelemetry export of attempt spans.
+    #[cfg(feature = "otlp")]
+    pub otlp: Otlp,
+    /// In-process handlers for `invoke` targets.
+    pub handlers: Handlers,
+}
 
 impl Config {
     /// Builds the configuration from validated settings, and logs their warnings.

@@ -3,17 +3,20 @@
 //!
 //! The dialer states its identity, the node that it wants to reach, and that it signs frames. An
 //! acceptor that also signs responds with a key exchange (`key_exchange.rs`). A protocol 1
-//! acceptor ignores the flag and responds in the old way (`legacy_handshake.rs`), which is allowed
+//! acceptor ignores the flag and responds in the old way (`legacy.rs`), which is allowed
 //! until every member signs.
+
+mod key_exchange;
+pub(super) mod legacy;
 
 use bincode::{Decode, Encode};
 use std::io;
 use tokio::io::AsyncWriteExt;
 
+use super::Duplex;
 use super::frame::{Frame, FrameMac};
 use super::rejection::{PeerRejection, denied, sanitize};
 use super::secret::ClusterSecret;
-use super::{Duplex, key_exchange, legacy_handshake};
 use crate::model::{NodeId, decode, encode};
 
 /// The version number sent in the handshake. It stays 1 even in version 2 of the peer protocol,
@@ -211,11 +214,11 @@ pub(crate) async fn dial(
         certificate_node,
     };
     match response.kind {
-        legacy_handshake::WELCOME => {
+        legacy::WELCOME => {
             if secret.requires_signing() {
-                return Err(denied(legacy_handshake::TOO_OLD));
+                return Err(denied(legacy::TOO_OLD));
             }
-            legacy_handshake::dial(stream, &hello, &response, expected, secret).await
+            legacy::dial(stream, &hello, &response, expected, secret).await
         }
         _ => key_exchange::dial(stream, &hello, response, expected, secret).await,
     }
@@ -234,10 +237,10 @@ pub(crate) async fn accept(
     let macs = if hello.class & SIGNING_FLAG != 0 {
         key_exchange::accept(stream, me, &hello, secret, rejection).await?
     } else if secret.requires_signing() {
-        reject(stream, legacy_handshake::TOO_OLD).await?;
-        return Err(denied(legacy_handshake::TOO_OLD));
+        reject(stream, legacy::TOO_OLD).await?;
+        return Err(denied(legacy::TOO_OLD));
     } else {
-        legacy_handshake::accept(stream, me, &hello, secret, rejection).await?
+        legacy::accept(stream, me, &hello, secret, rejection).await?
     };
     Ok((hello, macs))
 }

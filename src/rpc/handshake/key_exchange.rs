@@ -24,12 +24,12 @@ use spake2::{Ed25519Group, Identity, Password, Spake2};
 use std::io;
 use subtle::ConstantTimeEq;
 
-use super::Duplex;
-use super::frame::{Frame, FrameMac};
-use super::handshake::{self, ExpectedPeer, FrameMacs, Hello, NodeIdentity};
-use super::rejection::{PeerRejection, denied};
-use super::secret::{ClusterSecret, SECRET_VALUES_MAX, SecretKey};
+use super::{ExpectedPeer, FrameMacs, Hello, NodeIdentity};
 use crate::model::{NodeId, encode};
+use crate::rpc::Duplex;
+use crate::rpc::frame::{Frame, FrameMac};
+use crate::rpc::rejection::{PeerRejection, denied};
+use crate::rpc::secret::{ClusterSecret, SECRET_VALUES_MAX, SecretKey};
 
 const OFFER: u8 = 249;
 const REPLIES: u8 = 248;
@@ -140,11 +140,11 @@ pub(super) async fn dial(
 ) -> io::Result<FrameMacs> {
     let keys = secret.keys();
     for (more, key) in (0..keys.len()).rev().zip(keys.iter()) {
-        let offer: Offer = handshake::decode_frame(&response, OFFER)?;
+        let offer: Offer = super::decode_frame(&response, OFFER)?;
         expected.verify(offer.node)?;
         let (replies, sessions) = reply_with(*key, more > 0, hello, &offer)?;
-        handshake::send(stream, REPLIES, &replies).await?;
-        response = handshake::read_response(stream).await?;
+        super::send(stream, REPLIES, &replies).await?;
+        response = super::read_response(stream).await?;
         if response.kind == OFFER && more > 0 {
             continue;
         }
@@ -152,7 +152,7 @@ pub(super) async fn dial(
             index,
             rejection,
             proof,
-        } = handshake::decode_frame(&response, VERDICT)?;
+        } = super::decode_frame(&response, VERDICT)?;
         let session = sessions.get(usize::from(index));
         let proven = |s: &&SessionKey| bool::from(s.acceptor_proof(&rejection).ct_eq(&proof));
         return match (session.filter(proven), rejection) {
@@ -203,7 +203,7 @@ pub(super) async fn accept(
     }
     let Some((index, session)) = proven else {
         let reason = "the cluster secrets differ";
-        handshake::reject(stream, reason).await?;
+        super::reject(stream, reason).await?;
         return Err(denied(reason));
     };
     let rejection = rejection(hello);
@@ -213,7 +213,7 @@ pub(super) async fn accept(
         rejection,
         proof,
     };
-    handshake::send(stream, VERDICT, &verdict).await?;
+    super::send(stream, VERDICT, &verdict).await?;
     match verdict.rejection {
         Some(rejection) => Err(rejection.into()),
         None => Ok(session.frame_macs(false)),
@@ -238,8 +238,8 @@ async fn offer_round(
     }
     let node = me.node;
     let offer = Offer { node, shares };
-    handshake::send(stream, OFFER, &offer).await?;
-    let ShareReplies { replies, more } = handshake::receive(stream, REPLIES).await?;
+    super::send(stream, OFFER, &offer).await?;
+    let ShareReplies { replies, more } = super::receive(stream, REPLIES).await?;
     for (index, (exchange, reply)) in (0..).zip(exchanges.into_iter().zip(replies)) {
         let session = exchange.finish(&reply.share, hello, &offer)?;
         if bool::from(session.dialer_proof().ct_eq(&reply.proof)) {

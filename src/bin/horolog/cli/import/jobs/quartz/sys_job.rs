@@ -5,10 +5,12 @@
 
 use anyhow::{Result, bail};
 
-use super::invoke::convert_invoke;
-use super::job::{Converted, ImportOptions, ImportedSchedule, SourceJob};
-use super::quartz::{Trigger, cron_timing, zone_name};
-use super::tables::{Table, Tables};
+use super::Trigger;
+use super::timing::cron_timing;
+use super::zone::zone_name;
+use crate::cli::import::jobs::invoke::convert_invoke;
+use crate::cli::import::jobs::job::{Converted, ImportOptions, ImportedSchedule, SourceJob};
+use crate::cli::import::jobs::tables::{Table, Tables};
 use crate::cli::import::options::DatabaseArgs;
 use horolog::bridge::sql::SqlRow;
 use horolog::model::Argument;

@@ -6,12 +6,12 @@ use bincode::{Decode, Encode};
 use std::io;
 use subtle::ConstantTimeEq;
 
-use super::Duplex;
-use super::frame::{Frame, FrameMac};
-use super::handshake::{self, ExpectedPeer, FrameMacs, Hello, NodeIdentity, REJECTED};
-use super::rejection::{PeerRejection, denied, sanitize};
-use super::secret::{ClusterSecret, SecretKey};
+use super::{ExpectedPeer, FrameMacs, Hello, NodeIdentity, REJECTED};
 use crate::model::{NodeId, encode};
+use crate::rpc::Duplex;
+use crate::rpc::frame::{Frame, FrameMac};
+use crate::rpc::rejection::{PeerRejection, denied, sanitize};
+use crate::rpc::secret::{ClusterSecret, SecretKey};
 
 pub(super) const WELCOME: u8 = 251;
 const PROOF: u8 = 252;
@@ -32,14 +32,14 @@ struct Welcome {
 }
 
 /// Runs the dialer's side, starting with the acceptor's response to [`Hello`].
-pub(super) async fn dial(
+pub(in crate::rpc) async fn dial(
     stream: &mut dyn Duplex,
     hello: &Hello,
     response: &Frame,
     expected: ExpectedPeer,
     secret: &ClusterSecret,
 ) -> io::Result<FrameMacs> {
-    let welcome: Welcome = handshake::decode_frame(response, WELCOME)?;
+    let welcome: Welcome = super::decode_frame(response, WELCOME)?;
     expected.verify(welcome.node)?;
     let transcript = encode(hello);
     let Some(key) = secret.find_key(&welcome.proof, &[b"acceptor", &transcript, &welcome.nonce])
@@ -47,12 +47,12 @@ pub(super) async fn dial(
         return Err(denied("the other node has another cluster secret"));
     };
     let proof = key.proof(&[b"dialer", &transcript, &welcome.nonce]);
-    handshake::send(stream, PROOF, &proof).await?;
+    super::send(stream, PROOF, &proof).await?;
     Ok(UNSIGNED)
 }
 
 /// Runs the acceptor's side, after receiving [`Hello`].
-pub(super) async fn accept(
+pub(in crate::rpc) async fn accept(
     stream: &mut dyn Duplex,
     me: NodeIdentity,
     hello: &Hello,
@@ -71,7 +71,7 @@ pub(super) async fn accept(
     let Some(rejection) = rejection else {
         return Ok(UNSIGNED);
     };
-    handshake::reject(stream, &rejection.reason).await?;
+    super::reject(stream, &rejection.reason).await?;
     Err(rejection.into())
 }
 
@@ -84,21 +84,21 @@ async fn prove(
     key: SecretKey,
 ) -> io::Result<bool> {
     let transcript = encode(hello);
-    let nonce = handshake::nonce()?;
+    let nonce = super::nonce()?;
     let welcome = Welcome {
         node: me.node,
         nonce,
         proof: key.proof(&[b"acceptor", &transcript, &nonce]),
     };
-    handshake::send(stream, WELCOME, &welcome).await?;
-    let proof: [u8; 32] = handshake::receive(stream, PROOF).await?;
+    super::send(stream, WELCOME, &welcome).await?;
+    let proof: [u8; 32] = super::receive(stream, PROOF).await?;
     let expected = key.proof(&[b"dialer", &transcript, &nonce]);
     Ok(expected.ct_eq(&proof).into())
 }
 
 /// Parses a frame as the acceptor's rejection. In this protocol, a rejection may arrive after the
 /// dialer considers the handshake complete.
-pub(super) fn parse_rejection(frame: &Frame) -> Option<PeerRejection> {
+pub(in crate::rpc) fn parse_rejection(frame: &Frame) -> Option<PeerRejection> {
     let is_rejection = frame.kind == REJECTED;
     is_rejection.then(|| {
         let reason = sanitize(&frame.body);

@@ -1,0 +1,78 @@
+//! The interface to the transport that carries peer connections: TCP, TLS or the simulator.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::model::NodeId;
+
+/// A bidirectional byte stream.
+pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
+
+/// A peer connection before the handshake.
+pub struct PeerConnection {
+    pub stream: Box<dyn Duplex>,
+    /// The node id in the peer's certificate; `None` without TLS.
+    pub certificate_node: Option<NodeId>,
+}
+
+/// A connection that is being established.
+pub type Connecting = Pin<Box<dyn Future<Output = io::Result<PeerConnection>> + Send>>;
+
+/// Opens connections to peers. Implemented for TCP, TLS and the simulator.
+pub trait Network: Send + Sync + 'static {
+    /// Connects to a peer address.
+    fn dial(&self, address: String) -> Connecting;
+}
+
+/// An inbound connection and its source address.
+pub struct InboundConnection {
+    pub connection: Connecting,
+    pub from: String,
+}
+
+/// The future returned by [`Listener::accept`].
+pub type AcceptFuture<'a> =
+    Pin<Box<dyn Future<Output = io::Result<InboundConnection>> + Send + 'a>>;
+
+/// Accepts connections from peers; the counterpart of [`Network`].
+pub trait Listener: Send + 'static {
+    /// Waits for the next inbound connection.
+    fn accept(&mut self) -> AcceptFuture<'_>;
+}
+
+/// Performs the server side of the transport setup, such as TLS, on an accepted socket.
+pub trait TransportAcceptor: Send + Sync + 'static {
+    fn accept_stream(&self, stream: TcpStream) -> Connecting;
+}
+
+/// A [`Listener`] on a TCP port.
+pub struct PeerListener {
+    pub listener: TcpListener,
+    pub acceptor: Arc<dyn TransportAcceptor>,
+}
+
+impl Listener for PeerListener {
+    fn accept(&mut self) -> AcceptFuture<'_> {
+        Box::pin(async move {
+            let (stream, from) = self.listener.accept().await?;
+            // Failing to disable Nagle's algorithm only costs latency.
+            let _ = stream.set_nodelay(true);
+            Ok(InboundConnection {
+                connection: self.acceptor.accept_stream(stream),
+                from: from.ip().to_string(),
+            })
+        })
+    }
+}
+
+/// Peeks at the first byte. Returns `None` if the peer closes the connection first.
+pub(super) async fn first_byte(stream: &TcpStream) -> io::Result<Option<u8>> {
+    let mut first = [0];
+    let read = stream.peek(&mut first).await?;
+    Ok((read > 0).then_some(first[0]))
+}

@@ -1,0 +1,12 @@
+//! Write access to the store.
+
+use super::checkpoint_meta::CheckpointMeta;
+use super::fault::StoreResult;
+use crate::state::record::layer::Layer;
+
+/// Writes a checkpoint.
+pub trait CheckpointWriter: Send + Sync {
+    /// Writes the buffered changes in `layer` and the checkpoint's metadata, atomically and
+    /// durably.
+    fn write(&self, layer: &Layer, meta: &CheckpointMeta) -> StoreResult<()>;
+}
