@@ -3,27 +3,27 @@
 
 use std::sync::Arc;
 
-use super::core::{NodeChoice, StartDecision};
+use super::context::ExecutorContext;
+use super::core::{PlacementChoice, StartDecision};
 use super::flow::FlowKey;
-use super::inner::Inner;
 use super::prepared_attempt::PreparedAttempt;
 use super::pushback::Pushback;
-use super::remote::route::{Route, Try};
+use super::remote::route::{AttemptRoute, RouteTry};
 use super::slot::AttemptSlot;
 use crate::model::{Level, LogEvent, RetryUncounted, Snooze, Time, Verdict};
 
-impl Inner {
+impl ExecutorContext {
     /// Spawns the task that starts and runs an attempt.
     pub fn spawn(self: &Arc<Self>, prepared: Box<PreparedAttempt>, slot: AttemptSlot) {
-        let inner = self.clone();
+        let context = self.clone();
         self.deliveries.spawn_on(
             async move {
                 let mut slot = slot;
                 slot.polled = true;
                 tokio::select! {
                     biased;
-                    () = inner.abandon.cancelled() => {}
-                    () = inner.run_attempt(prepared, &mut slot) => {}
+                    () = context.abandon.cancelled() => {}
+                    () = context.run_attempt(prepared, &mut slot) => {}
                 }
             },
             &self.runtime,
@@ -43,7 +43,9 @@ impl Inner {
             let mut core = self.lock();
             let waited_for = core.wait_reason(key, reference);
             let decision = core.try_start(key, reference, wall, monotonic);
-            if let (StartDecision::Started, NodeChoice::Remote(node)) = (decision, &slot.choice) {
+            if let (StartDecision::Started, PlacementChoice::Remote(node)) =
+                (decision, &slot.choice)
+            {
                 core.attempts.set_remote_executor(reference.id, *node);
             }
             (
@@ -62,8 +64,8 @@ impl Inner {
         let start = (wall, waited_for);
         let level = prepared.dispatch.level;
         let key = prepared.key.clone();
-        let route = Route {
-            inner: self,
+        let route = AttemptRoute {
+            context: self,
             key: &key,
             reference: prepared.reference,
             start,
@@ -75,9 +77,9 @@ impl Inner {
         } else if slot.is_remote() {
             let event = Box::pin(self.execute_remotely(prepared, start, lease_expiry, slot)).await;
             match (event, &slot.choice) {
-                (Some(event), &NodeChoice::Remote(node)) => {
+                (Some(event), &PlacementChoice::Remote(node)) => {
                     route
-                        .finish(node, Try::Ended(event, slot.feedback), slot)
+                        .finish(node, RouteTry::Ended(event, slot.feedback), slot)
                         .await
                 }
                 (event, _) => event,
@@ -90,11 +92,11 @@ impl Inner {
             if !may_wait {
                 record();
             }
-            let first = Try::from(
+            let first = RouteTry::from(
                 self.execute(prepared, start, routing.connect_timeout())
                     .await,
             );
-            if may_wait && matches!(first, Try::Ended(..)) {
+            if may_wait && matches!(first, RouteTry::Ended(..)) {
                 record();
             }
             if has_detour && first.reached_receiver() {

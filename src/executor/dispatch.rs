@@ -8,9 +8,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::core::{Core, NodeChoice};
+use super::context::{ExecutorContext, LOOKUP_BATCH_SIZE};
+use super::core::{Core, PlacementChoice};
 use super::flow::{AttemptRef, DeliveryPermit, FlowKey, TargetFeedback};
-use super::inner::{Inner, LOOKUP_BATCH_SIZE};
 use super::prepare::{Lookup, LookupRequest};
 use super::prepared_attempt::PreparedAttempt;
 use super::slot::AttemptSlot;
@@ -23,7 +23,7 @@ const OFFLOAD_AFTER: Duration = Duration::from_secs(1);
 /// scans all targets.
 const OFFLOAD_INTERVAL: Duration = Duration::from_millis(20);
 
-impl Inner {
+impl ExecutorContext {
     /// Reads the due attempts from the replicated state. Starts those for which a concurrency
     /// permit is available immediately, and queues the rest.
     pub fn dispatch_due(self: &Arc<Self>, due: Vec<AttemptRef>) {
@@ -94,7 +94,7 @@ impl Inner {
                 match found {
                     Ok(prepared) => {
                         let placed = if runs_locally(&prepared.reference) {
-                            Some(self.with_slot(prepared, NodeChoice::Local, Some(permit)))
+                            Some(self.with_slot(prepared, PlacementChoice::Local, Some(permit)))
                         } else {
                             is_last = false;
                             let mut core = self.lock();
@@ -194,7 +194,7 @@ impl Inner {
             };
         let run_locally = |core: &mut Core, prepared, permit| {
             let (prepared, permit) = acquire(core, prepared, permit)?;
-            Some(self.with_slot(prepared, NodeChoice::Local, Some(permit)))
+            Some(self.with_slot(prepared, PlacementChoice::Local, Some(permit)))
         };
         let empty_view = LiveNodes::default();
         let view = match view {
@@ -226,9 +226,9 @@ impl Inner {
         );
         let threshold = (self.settings.placement_threshold, false);
         match core.choose(query, view, threshold, monotonic) {
-            NodeChoice::Local => run_locally(core, prepared, permit),
-            NodeChoice::Unavailable if offloadable => run_locally(core, prepared, permit),
-            NodeChoice::Unavailable if !self.is_past_deadline(prepared.reference) => {
+            PlacementChoice::Local => run_locally(core, prepared, permit),
+            PlacementChoice::Unavailable if offloadable => run_locally(core, prepared, permit),
+            PlacementChoice::Unavailable if !self.is_past_deadline(prepared.reference) => {
                 let id = prepared.reference.id;
                 let key = &prepared.key;
                 core.attempts.mark_waiting_for_node(id);
@@ -245,7 +245,7 @@ impl Inner {
     fn with_slot(
         self: &Arc<Self>,
         prepared: Box<PreparedAttempt>,
-        choice: NodeChoice,
+        choice: PlacementChoice,
         permit: Option<DeliveryPermit>,
     ) -> (Box<PreparedAttempt>, AttemptSlot) {
         let slot = AttemptSlot::new(self, &prepared, choice, permit);
@@ -259,7 +259,7 @@ impl Inner {
         self: &Arc<Self>,
         core: &mut Core,
         prepared: Box<PreparedAttempt>,
-        choice: NodeChoice,
+        choice: PlacementChoice,
         permit: Option<DeliveryPermit>,
     ) -> (Box<PreparedAttempt>, AttemptSlot) {
         for node in choice.nodes() {
@@ -302,7 +302,7 @@ impl Inner {
         while offloaded.len() < LOOKUP_BATCH_SIZE {
             let query = (&Placement::Owner, 0, None);
             let choice = core.choose(query, &view, (threshold, is_late), monotonic);
-            let NodeChoice::Remote(node) = choice else {
+            let PlacementChoice::Remote(node) = choice else {
                 break;
             };
             let Some((key, reference)) = core.dequeue_for_offload(&mut candidates) else {
@@ -324,7 +324,7 @@ impl Inner {
                     placed.push(self.assign_remote(
                         &mut core,
                         prepared,
-                        NodeChoice::Remote(node),
+                        PlacementChoice::Remote(node),
                         None,
                     ));
                 }

@@ -318,7 +318,7 @@ impl Handlers {
 
     /// Calls a handler with a timeout. The result is expressed as an HTTP status: 200 for success,
     /// 500 for a retryable failure and 410 for a permanent one.
-    pub(super) async fn call(&self, handled: Handled, attempt: AttemptContext) -> DeliveryResult {
+    pub(super) async fn call(&self, handled: Handled, attempt: HandlerContext) -> DeliveryResult {
         let call = match invocation(handled, attempt) {
             Ok(call) => call,
             Err(error) => return failed(410, &format!("the target cannot be read: {error}")),
@@ -359,7 +359,7 @@ impl fmt::Debug for Handlers {
 }
 
 /// The attempt details needed to build an `Invocation`.
-pub(super) struct AttemptContext {
+pub(super) struct HandlerContext {
     pub key: Key,
     pub fence: Fence,
     pub due: Time,
@@ -369,7 +369,7 @@ pub(super) struct AttemptContext {
     pub timeout: Span,
 }
 
-fn invocation(handled: Handled, attempt: AttemptContext) -> Result<Invocation, InvokeError> {
+fn invocation(handled: Handled, attempt: HandlerContext) -> Result<Invocation, InvokeError> {
     let parsed: Invoke = handled.invoke.parse()?;
     Ok(Invocation {
         handler: parsed.name().to_owned(),

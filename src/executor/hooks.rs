@@ -25,9 +25,9 @@ impl ExecutorHooks for Executor {
     /// Every triggered attempt must eventually be reported here as ended, whatever its outcome.
     /// Otherwise the executor would track a started attempt forever.
     fn on_changes(&self, changes: &[Change]) {
-        let mut core = self.inner.lock();
+        let mut core = self.context.lock();
         let before = core.next_at();
-        let wall = self.inner.clock.wall();
+        let wall = self.context.clock.wall();
         changes.iter().for_each(|change| core.change(change, wall));
         let dispatch_requested = core.dispatch_requested;
         let earlier = match (before, core.next_at()) {
@@ -36,48 +36,48 @@ impl ExecutorHooks for Executor {
         };
         drop(core);
         if earlier || dispatch_requested {
-            self.inner.timer.wake();
+            self.context.timer.wake();
         }
     }
 
     fn on_reconfigured(&self, app: Option<&str>) {
-        self.inner.lock().reread(app);
-        self.inner.timer.wake();
+        self.context.lock().reread(app);
+        self.context.timer.wake();
     }
 
     fn renew_lease(&self, until: Duration) {
-        let mut core = self.inner.lock();
-        let renewed = core.renew_lease(until, self.inner.clock.steady());
+        let mut core = self.context.lock();
+        let renewed = core.renew_lease(until, self.context.clock.steady());
         // Wake the timer loop if this node may start attempts again. Also wake it if attempts are
         // queued, because they may now be able to move to another node and nothing else would
         // trigger that check.
         if renewed || core.flows.queued() > 0 {
             core.dispatch_requested = true;
             drop(core);
-            self.inner.timer.wake();
+            self.context.timer.wake();
         }
     }
 
     /// Keeps an attempt from starting while a cancel or update of its task commits. Returns false
     /// if it is too late. Works even if the executor has not been told about the attempt yet.
     fn withdraw(&self, seq: Seq, fence: Fence) -> bool {
-        let monotonic = self.inner.clock.steady();
-        let mut core = self.inner.lock();
+        let monotonic = self.context.clock.steady();
+        let mut core = self.context.lock();
         core.attempts.withdraw((seq, fence), monotonic)
     }
 
     fn restore(&self, seq: Seq, fence: Fence) {
-        self.inner.lock().restore((seq, fence));
-        self.inner.timer.wake();
+        self.context.lock().restore((seq, fence));
+        self.context.timer.wake();
     }
 
     fn release(&self, release: &ShardRelease) -> Vec<AttemptId> {
-        self.inner.lock().release(release)
+        self.context.lock().release(release)
     }
 
     fn on_new_term(&self, term: u64) {
-        self.inner.lock().new_term(term);
-        self.inner.timer.wake();
+        self.context.lock().new_term(term);
+        self.context.timer.wake();
     }
 
     /// Returns, for each attempt, whether the executor is still handling it or has lost it.
@@ -87,8 +87,8 @@ impl ExecutorHooks for Executor {
     /// sample and assumes that the rest are fine. A lost attempt is then detected slightly later,
     /// but a long pause does not cause its whole backlog to be read.
     fn tracks(&self, open: &[OpenAttempt]) -> Vec<bool> {
-        let monotonic = self.inner.clock.steady();
-        let core = self.inner.lock();
+        let monotonic = self.context.clock.steady();
+        let core = self.context.lock();
         let mut known: Vec<bool> = open
             .iter()
             .map(|open| core.is_tracked(open, monotonic))
@@ -113,8 +113,8 @@ impl ExecutorHooks for Executor {
             .iter()
             .map(|n| (open[*n].seq, open[*n].fence))
             .collect();
-        let found = (self.inner.source.dispatch)(&ids);
-        let core = self.inner.lock();
+        let found = (self.context.source.dispatch)(&ids);
+        let core = self.context.lock();
         for (n, dispatch) in sample.into_iter().zip(found) {
             // Skip an attempt that has ended in the meantime; it is not lost.
             let Some(dispatch) = dispatch else { continue };
@@ -134,22 +134,22 @@ impl ExecutorHooks for Executor {
         &self,
         attempt: RemoteAttempt,
     ) -> BoxFuture<'static, Result<Option<RemoteOutcome>, AttemptRejection>> {
-        self.inner.clone().attempt(attempt).boxed()
+        self.context.clone().attempt(attempt).boxed()
     }
 
     fn load(&self) -> f64 {
-        self.inner.lock().load()
+        self.context.lock().load()
     }
 
     fn queue_age(&self) -> Duration {
-        let monotonic = self.inner.clock.steady();
-        let oldest = self.inner.lock().flows.oldest_queued(monotonic);
-        let now = self.inner.clock.wall();
+        let monotonic = self.context.clock.steady();
+        let oldest = self.context.lock().flows.oldest_queued(monotonic);
+        let now = self.context.clock.wall();
         oldest.map_or(Duration::ZERO, |at| now.since(at).std())
     }
 
     fn credentials_error(&self, app: &str, endpoint: &Arc<ActiveEndpoint>) -> Option<String> {
-        self.inner.delivery.credentials_error(app, endpoint)
+        self.context.delivery.credentials_error(app, endpoint)
     }
 
     fn target_problem(
@@ -158,7 +158,7 @@ impl ExecutorHooks for Executor {
         endpoint: Option<Arc<ActiveEndpoint>>,
     ) -> Option<TargetProblem> {
         let key = flow_key(&task.key.app, endpoint, &Spec::decode(&task.spec));
-        let monotonic = self.inner.clock.steady();
-        self.inner.lock().flows.target_problem(&key, monotonic)
+        let monotonic = self.context.clock.steady();
+        self.context.lock().flows.target_problem(&key, monotonic)
     }
 }

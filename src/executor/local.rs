@@ -6,10 +6,10 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
+use super::context::ExecutorContext;
 use super::delivery::{DeliveryFailure, DeliveryRequest, DeliveryResult, FailureKind, RouteError};
 use super::flow::{AttemptRef, FlowKey, TargetFeedback};
-use super::handlers::AttemptContext;
-use super::inner::Inner;
+use super::handlers::HandlerContext;
 use super::metrics::AttemptResult;
 use super::prepared_attempt::PreparedAttempt;
 #[cfg(feature = "otlp")]
@@ -45,7 +45,7 @@ struct InFlightDelivery<'a> {
     span: Option<AttemptSpan>,
 }
 
-impl Inner {
+impl ExecutorContext {
     /// Returns an `Expired` outcome if the attempt starts at or after the task's `expires_at`.
     pub fn expired_outcome(
         &self,
@@ -187,7 +187,7 @@ impl Inner {
                 }
             }
             Target::Handler(handled) => {
-                let attempt = AttemptContext {
+                let attempt = HandlerContext {
                     key,
                     fence,
                     due,
@@ -241,7 +241,7 @@ impl Inner {
         self.start_again_after(key, reference, delay)
     }
 
-    /// Puts back a started attempt that was not sent. Returns an event as [`Inner::defer_start`]
+    /// Puts back a started attempt that was not sent. Returns an event as [`ExecutorContext::defer_start`]
     /// does.
     pub fn start_again_after(
         &self,

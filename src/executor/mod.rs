@@ -32,7 +32,7 @@
 //! lease and fencing token, and proposes the outcome.
 //!
 //! Layers, from the bottom: `http/` sends requests, `flow/` has the queues,
-//! `core/` decides under the lock, and `inner.rs` ties them together.
+//! `core/` decides under the lock, and `context.rs` ties them together.
 //! `attempt.rs` drives one attempt, `dispatch.rs` picks the next attempt and its node,
 //! and `timer.rs` waits for due times. Each uses only lower layers, except that a finished attempt
 //! passes its permit on.
@@ -42,6 +42,7 @@
 //! reject stale attempts.
 
 mod attempt;
+mod context;
 mod core;
 pub mod credentials;
 mod delivery;
@@ -50,7 +51,6 @@ mod flow;
 mod handlers;
 mod hooks;
 mod http;
-mod inner;
 mod local;
 mod metrics;
 mod outcome;
@@ -58,6 +58,7 @@ mod prepare;
 mod prepared_attempt;
 mod pushback;
 mod remote;
+mod remote_nodes;
 pub(crate) mod rule_secrets;
 mod settings;
 pub mod signing;
@@ -88,14 +89,14 @@ pub use http::Connector;
 pub(crate) use http::InvalidProxy;
 pub use http::TrustStore;
 pub use http::{Guard, HttpDelivery, Proxy, Rule};
-pub use inner::RemoteNodes;
 pub(crate) use local::UNSENT_CAUSE;
 pub use metrics::AttemptResult;
 pub use prepare::target_of;
+pub use remote_nodes::RemoteNodes;
 pub use settings::{Settings, TimerMode};
 pub use state_reader::{ListOpenFn, LookupFn, StateReader};
 
-use inner::Inner;
+use context::ExecutorContext;
 
 /// Identifies an attempt: the task's sequence number and the attempt's fencing token.
 type AttemptId = (Seq, Fence);
@@ -104,7 +105,7 @@ type AttemptId = (Seq, Fence);
 /// [`ExecutorHooks`](crate::raft::ExecutorHooks).
 #[derive(Clone)]
 pub struct Executor {
-    inner: Arc<Inner>,
+    context: Arc<ExecutorContext>,
 }
 
 impl Executor {
@@ -118,9 +119,11 @@ impl Executor {
         delivery: Arc<dyn Delivery>,
         outcomes: tokio::sync::mpsc::Sender<LogEvent>,
     ) -> Executor {
-        let inner = Arc::new(Inner::new(settings, clock, source, delivery, outcomes));
-        let timer_inner = inner.clone();
-        match inner.settings.timer_mode {
+        let context = Arc::new(ExecutorContext::new(
+            settings, clock, source, delivery, outcomes,
+        ));
+        let timer_inner = context.clone();
+        match context.settings.timer_mode {
             TimerMode::Thread => {
                 #[allow(clippy::expect_used)]
                 // A node that cannot spawn its timer thread cannot run.
@@ -130,17 +133,17 @@ impl Executor {
                         timer_inner.run_timer_thread()
                     }))
                     .expect("cannot spawn the executor's timer thread");
-                store_handle(&inner.timer_thread, thread);
+                store_handle(&context.timer_thread, thread);
             }
             TimerMode::Task => store_handle(
-                &inner.timer_task,
-                inner
+                &context.timer_task,
+                context
                     .runtime
                     .spawn(essential("the executor", timer_inner.run_timer_task())),
             ),
         }
-        let reporter_inner = inner.clone();
-        let reporter = inner
+        let reporter_inner = context.clone();
+        let reporter = context
             .runtime
             .spawn(essential("the attempt reporter", async move {
                 tokio::select! {
@@ -149,8 +152,8 @@ impl Executor {
                     () = reporter_inner.run_sweeper() => {}
                 }
             }));
-        store_handle(&inner.reporter, reporter);
-        Executor { inner }
+        store_handle(&context.reporter, reporter);
+        Executor { context }
     }
 
     /// Lets the executor send attempts to other nodes. Until this is called, all attempts run
@@ -158,56 +161,56 @@ impl Executor {
     pub fn set_remote_nodes(&self, remote_nodes: Arc<dyn RemoteNodes>) {
         // Ignore the "already set" error: this is called only once, after the node has joined the
         // cluster.
-        let _ = self.inner.remote_nodes.set(remote_nodes);
+        let _ = self.context.remote_nodes.set(remote_nodes);
     }
 
     /// Makes the timer loop report its rounds.
     pub(crate) fn watch_timer(&self, monitor: LoopMonitor) {
         // Called only once, like `set_remote_nodes`.
-        let _ = self.inner.timer_monitor.set(monitor);
+        let _ = self.context.timer_monitor.set(monitor);
     }
 
     /// Returns the number of deliveries that are in flight, or have finished and are waiting to
     /// hand over their outcome.
     pub fn in_flight(&self) -> usize {
-        self.inner.lock().flows.in_flight()
+        self.context.lock().flows.in_flight()
     }
 
     /// Returns since when the oldest attempt has been waiting that no pause, breaker or endpoint
     /// limit holds back. The time is in the future if none is due.
     pub(crate) fn oldest_runnable(&self) -> Option<Time> {
-        let steady = self.inner.clock.steady();
-        let core = self.inner.lock();
+        let steady = self.context.clock.steady();
+        let core = self.context.lock();
         let queued = core.flows.oldest_queued(steady);
         queued.into_iter().chain(core.next_at()).min()
     }
 
     /// Returns the targets that this node is delivering to or has delivered to recently.
     pub fn targets(&self) -> Vec<TargetView> {
-        let steady = self.inner.clock.steady();
-        self.inner.lock().flows.target_views(steady)
+        let steady = self.context.clock.steady();
+        self.context.lock().flows.target_views(steady)
     }
 
     /// Returns how many attempts had this result since the executor started.
     pub fn result_count(&self, result: AttemptResult) -> u64 {
-        self.inner.metrics.result_count(result)
+        self.context.metrics.result_count(result)
     }
 
     /// Returns how many attempts another node has sent because this one could not.
     pub(crate) fn rerouted_count(&self) -> u64 {
-        self.inner.metrics.rerouted.get()
+        self.context.metrics.rerouted.get()
     }
 
     /// Returns the span export counters, if an OTLP collector is configured.
     #[cfg(feature = "otlp")]
     pub fn span_counts(&self) -> Option<[(&'static str, u64); 2]> {
-        let spans = self.inner.settings.spans.as_ref();
+        let spans = self.context.settings.spans.as_ref();
         spans.map(|spans| spans.counted())
     }
 
     /// Returns the histogram of delays between due time and attempt start, in seconds.
     pub fn lateness(&self) -> Histogram {
-        self.inner.metrics.lateness.clone()
+        self.context.metrics.lateness.clone()
     }
 
     /// Shuts down gracefully: starts no more attempts, joins the timer, waits up to `grace` for
@@ -216,30 +219,30 @@ impl Executor {
     /// Abandoned attempts have no outcome. The cluster dispatches them again once this node's
     /// dispatch lease (its time-limited right to start attempts) has expired.
     pub async fn stop(&self, grace: Duration) {
-        let inner = &self.inner;
-        inner.lock().stopping = true;
-        inner
+        let context = &self.context;
+        context.lock().stopping = true;
+        context
             .timer_monitor
             .get()
             .inspect(|monitor| monitor.finish());
-        inner.timer.wake();
-        if let Some(thread) = take_handle(&inner.timer_thread) {
+        context.timer.wake();
+        if let Some(thread) = take_handle(&context.timer_thread) {
             // A panic in the thread has already been reported.
             let _ = tokio::time::timeout(grace, tokio::task::spawn_blocking(move || thread.join()))
                 .await;
         }
-        if let Some(timer_task) = take_handle(&inner.timer_task) {
+        if let Some(timer_task) = take_handle(&context.timer_task) {
             let _ = tokio::time::timeout(grace, timer_task).await;
         }
-        inner.deliveries.close();
-        let _ = tokio::time::timeout(grace, inner.deliveries.wait()).await;
-        inner.abandon.cancel();
-        inner.deliveries.wait().await;
-        if let Some(reporter) = take_handle(&inner.reporter) {
+        context.deliveries.close();
+        let _ = tokio::time::timeout(grace, context.deliveries.wait()).await;
+        context.abandon.cancel();
+        context.deliveries.wait().await;
+        if let Some(reporter) = take_handle(&context.reporter) {
             let _ = reporter.await;
         }
         #[cfg(feature = "otlp")]
-        if let Some(spans) = &inner.settings.spans {
+        if let Some(spans) = &context.settings.spans {
             spans.stop().await;
         }
     }

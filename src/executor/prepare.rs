@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::AttemptId;
+use super::context::ExecutorContext;
 use super::flow::{AttemptRef, FlowKey};
-use super::inner::Inner;
 use super::metrics::AttemptResult;
 use super::prepared_attempt::PreparedAttempt;
 use crate::model::{
@@ -29,7 +29,7 @@ pub(super) type LookupRequest = (Option<FlowKey>, AttemptRef);
 /// recalled. The caller must then release any concurrency permit that it holds.
 pub(super) type Lookup = Result<Box<PreparedAttempt>, Box<LookupRequest>>;
 
-impl Inner {
+impl ExecutorContext {
     /// Reads the attempts from the replicated state and decodes their task definitions.
     pub fn prepare(&self, requests: Vec<LookupRequest>) -> Vec<Lookup> {
         let ids: Vec<AttemptId> = requests.iter().map(|(_, reference)| reference.id).collect();

@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use super::AttemptId;
-use super::core::NodeChoice;
+use super::context::ExecutorContext;
+use super::core::PlacementChoice;
 use super::flow::{DeliveryPermit, FlowKey, TargetFeedback};
-use super::inner::Inner;
 use super::prepared_attempt::PreparedAttempt;
 
 /// RAII guard for the capacity that an attempt occupies: its concurrency permit, and its count in
 /// the load of any other nodes that execute it. Releases them on drop, even after a panic.
 pub(super) struct AttemptSlot {
-    pub(super) inner: Arc<Inner>,
+    pub(super) context: Arc<ExecutorContext>,
     pub(super) id: AttemptId,
-    pub choice: NodeChoice,
+    pub choice: PlacementChoice,
     /// This node's concurrency permit for the attempt, or `None` if the attempt was moved from its
     /// queue to another node without taking one.
     pub permit: Option<(FlowKey, DeliveryPermit)>,
@@ -25,13 +25,13 @@ pub(super) struct AttemptSlot {
 
 impl AttemptSlot {
     pub fn new(
-        inner: &Arc<Inner>,
+        context: &Arc<ExecutorContext>,
         prepared: &PreparedAttempt,
-        choice: NodeChoice,
+        choice: PlacementChoice,
         grant: Option<DeliveryPermit>,
     ) -> AttemptSlot {
         AttemptSlot {
-            inner: inner.clone(),
+            context: context.clone(),
             id: prepared.reference.id,
             choice,
             permit: grant.map(|grant| (prepared.key.clone(), grant)),
@@ -41,18 +41,18 @@ impl AttemptSlot {
         }
     }
 
-    /// Returns `false` only if the attempt is placed on this node alone (`NodeChoice::Local`).
+    /// Returns `false` only if the attempt is placed on this node alone (`PlacementChoice::Local`).
     /// Returns `true` if it goes to another node, is broadcast, or has no node available.
     pub fn is_remote(&self) -> bool {
-        self.choice != NodeChoice::Local
+        self.choice != PlacementChoice::Local
     }
 }
 
 impl Drop for AttemptSlot {
     fn drop(&mut self) {
-        let wall = self.inner.clock.wall();
-        let monotonic = self.inner.clock.steady();
-        let mut core = self.inner.lock();
+        let wall = self.context.clock.wall();
+        let monotonic = self.context.clock.steady();
+        let mut core = self.context.lock();
         for node in self.choice.nodes() {
             core.outbound.remove(*node);
         }
@@ -69,10 +69,10 @@ impl Drop for AttemptSlot {
         core.dispatch_requested |= self.is_remote();
         drop(core);
         if self.is_remote() {
-            self.inner.timer.wake();
+            self.context.timer.wake();
         }
         if self.permit.is_some() {
-            self.inner.dispatch_queued();
+            self.context.dispatch_queued();
         }
     }
 }

@@ -9,9 +9,9 @@
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use super::context::{ExecutorContext, LOOKUP_BATCH_SIZE};
 use super::core::Core;
 use super::flow::AttemptRef;
-use super::inner::{Inner, LOOKUP_BATCH_SIZE};
 use crate::model::Time;
 use crate::raft::BEAT_INTERVAL;
 
@@ -38,7 +38,7 @@ enum TimerStep {
     Stop,
 }
 
-impl Inner {
+impl ExecutorContext {
     /// Runs the timer loop on the current thread until the executor stops.
     pub fn run_timer_thread(self: Arc<Self>) {
         let mut busy = 0u32;

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::inner::{Inner, LOOKUP_BATCH_SIZE};
+use super::context::{ExecutorContext, LOOKUP_BATCH_SIZE};
 use crate::model::{Fence, NodeId, Seq, Started, Time};
 
 /// How long an attempt must run before its start is recorded in the log.
@@ -27,7 +27,7 @@ const SWEEP_EVERY: Duration = Duration::from_secs(60);
 /// be forgotten.
 const STALE_AGE: Duration = Duration::from_secs(600);
 
-impl Inner {
+impl ExecutorContext {
     /// Records the starts of long-running attempts in the Raft log, in batches. Sleeps while there
     /// are none.
     pub(super) async fn run_reporter(self: &Arc<Self>) {

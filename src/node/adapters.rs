@@ -50,9 +50,9 @@ pub(super) fn state_reader(
 
 /// Gives the executor access to the other nodes. The reference is weak because the cluster owns the
 /// executor.
-pub(super) struct ClusterRemoteNodes(pub(super) WeakCluster);
+pub(super) struct RemoteNodesAdapter(pub(super) WeakCluster);
 
-impl RemoteNodes for ClusterRemoteNodes {
+impl RemoteNodes for RemoteNodesAdapter {
     fn cluster_view(&self) -> LiveNodes {
         self.0
             .upgrade()

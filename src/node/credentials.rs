@@ -34,7 +34,7 @@ type Fingerprint = Vec<Option<blake3::Hash>>;
 
 /// The credentials that a node has read from files.
 #[derive(Default)]
-pub(super) struct Credentials {
+pub(super) struct NodeCredentials {
     all: Vec<Credential>,
     api_tls: Option<Arc<ServerTls>>,
     /// Whether some member has yet to accept the peer credentials that were last reloaded.
@@ -63,7 +63,7 @@ enum Cause {
     Request,
 }
 
-impl Credentials {
+impl NodeCredentials {
     fn add(
         &mut self,
         setting: &'static str,

@@ -60,7 +60,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::AbortOnDropHandle;
 
 use self::advertised_address::reachable_address;
-use self::credentials::Credentials;
+use self::credentials::NodeCredentials;
 use crate::api::{self, AccessLog, AccessRotation, Api, ServerTls};
 use crate::bridge::{self, Bridges};
 use crate::console;
@@ -90,7 +90,7 @@ pub struct Node {
     running: DropGuard,
     bridges: Bridges,
     member: Part,
-    credentials: Arc<Credentials>,
+    credentials: Arc<NodeCredentials>,
     credential_watcher: AbortOnDropHandle<()>,
     server: JoinHandle<()>,
     stop_server: CancellationToken,
@@ -182,7 +182,7 @@ impl Node {
         let executor = Arc::new(OnceLock::new());
         let stop_server = CancellationToken::new();
         let certificate_expiry = peer_network.certificate_expiry();
-        let mut credentials = Credentials::default();
+        let mut credentials = NodeCredentials::default();
         credentials.add_certificates(
             &config,
             peer_network.tls(),
@@ -395,7 +395,7 @@ fn api_state(
     clock: &Arc<dyn Clock>,
     (cluster, executor): (&Arc<OnceLock<Cluster>>, &Arc<OnceLock<Executor>>),
     certificate_expiry: impl Fn() -> Option<Time> + Send + Sync + 'static,
-    credentials: Arc<Credentials>,
+    credentials: Arc<NodeCredentials>,
     stop: &CancellationToken,
 ) -> anyhow::Result<Arc<Api>> {
     let open = |(dir, days, rotation): &(PathBuf, usize, AccessRotation)| {

@@ -68,7 +68,7 @@ impl Part {
         let executor = slot.get().cloned();
         let executor = executor.context("the executor was not started")?;
         executor.watch_timer(cluster.loops().watch(ControlLoop::Delivery));
-        executor.set_remote_nodes(Arc::new(adapters::ClusterRemoteNodes(cluster.downgrade())));
+        executor.set_remote_nodes(Arc::new(adapters::RemoteNodesAdapter(cluster.downgrade())));
         let stop_queue_owner = CancellationToken::new();
         let queue_owner =
             queue::start_owner(&cluster, queue_clock, tracer, stop_queue_owner.clone());

@@ -23,12 +23,12 @@ const SECRET_CHARS_RECOMMENDED: usize = 16;
 
 /// Why a credential is unusable. Never includes the credential.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum CredentialError {
+pub(super) enum SecretFileError {
     #[error("{key}_file: {path}: {problem}")]
     File {
         key: String,
         path: PathBuf,
-        problem: FileProblem,
+        problem: SecretFileProblem,
     },
     #[error(
         "cluster.secret: has fewer than {SECRET_CHARS_MIN} characters and could be guessed: use a \
@@ -49,7 +49,7 @@ pub(super) enum CredentialError {
 
 /// What is wrong with a credential file.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum FileProblem {
+pub(super) enum SecretFileProblem {
     #[error("cannot be read: {0}")]
     Unreadable(#[source] io::Error),
     /// The file is not valid UTF-8. Holds the error message from [`utf8`].
@@ -73,17 +73,17 @@ pub struct SecretFiles {
 ///
 /// # Errors
 /// The error names the setting, the file and the problem.
-pub(super) fn read(key: &str, file: &Path) -> Result<String, CredentialError> {
-    let invalid = |problem| CredentialError::File {
+pub(super) fn read(key: &str, file: &Path) -> Result<String, SecretFileError> {
+    let invalid = |problem| SecretFileError::File {
         key: key.to_owned(),
         path: file.to_owned(),
         problem,
     };
-    let bytes = std::fs::read(file).map_err(|e| invalid(FileProblem::Unreadable(e)))?;
-    let text = utf8(&bytes).map_err(|reason| invalid(FileProblem::Encoding(reason)))?;
+    let bytes = std::fs::read(file).map_err(|e| invalid(SecretFileProblem::Unreadable(e)))?;
+    let text = utf8(&bytes).map_err(|reason| invalid(SecretFileProblem::Encoding(reason)))?;
     let text = credential_values(text).collect::<Vec<_>>().join("\n");
     if !is_credential(&text) {
-        return Err(invalid(FileProblem::Format));
+        return Err(invalid(SecretFileProblem::Format));
     }
     Ok(text)
 }
@@ -106,10 +106,10 @@ fn values_in(line: &str) -> impl Iterator<Item = &str> {
 
 /// Checks that `text` has no guessable value that is shorter than all `current` ones, as a file has
 /// whose writer has failed halfway.
-pub(super) fn check_not_weaker(text: &str, current: &Credential) -> Result<(), CredentialError> {
+pub(super) fn check_not_weaker(text: &str, current: &Credential) -> Result<(), SecretFileError> {
     let chars = Credential::new(text).shortest_chars();
     if chars < current.shortest_chars().min(SECRET_CHARS_RECOMMENDED) {
-        return Err(CredentialError::Weaker { chars });
+        return Err(SecretFileError::Weaker { chars });
     }
     Ok(())
 }
@@ -127,10 +127,10 @@ pub(super) fn is_credential(text: &str) -> bool {
 }
 
 /// Checks that no key in a whitespace-separated list of master keys is short enough to be guessed.
-pub(super) fn check_master_keys(masters: &str) -> Result<(), CredentialError> {
+pub(super) fn check_master_keys(masters: &str) -> Result<(), SecretFileError> {
     let short = |master: &str| master.len() < MASTER_CHARS_MIN;
     if masters.split_ascii_whitespace().any(short) {
-        Err(CredentialError::WeakMasterKey)
+        Err(SecretFileError::WeakMasterKey)
     } else {
         Ok(())
     }
@@ -141,7 +141,7 @@ pub(super) fn check_master_keys(masters: &str) -> Result<(), CredentialError> {
 ///
 /// # Errors
 /// The error says how to proceed.
-pub(super) fn check_strength(config: &Config, identity: &Identity) -> Result<(), CredentialError> {
+pub(super) fn check_strength(config: &Config, identity: &Identity) -> Result<(), SecretFileError> {
     let reachable = !is_loopback(config.http.ip()) || !is_loopback(config.peer.ip());
     let values = config
         .secret
@@ -154,7 +154,7 @@ pub(super) fn check_strength(config: &Config, identity: &Identity) -> Result<(),
     };
     let bootstraps = identity.cluster == 0 && !matches!(config.origin, Origin::Join(_));
     if bootstraps && chars < SECRET_CHARS_MIN {
-        return Err(CredentialError::WeakClusterSecret);
+        return Err(SecretFileError::WeakClusterSecret);
     }
     tracing::warn!(
         "cluster.secret: has fewer than {SECRET_CHARS_RECOMMENDED} characters and could be \

@@ -14,7 +14,7 @@
 
 use std::time::Duration;
 
-use super::messages::GrantedTask;
+use super::fetch::GrantedTask;
 use super::poll::GRANT_TIMEOUT;
 use super::poll::Poll;
 use super::selection::{LEASE_AHEAD, SelectedTask};

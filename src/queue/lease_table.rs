@@ -15,7 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::AttemptId;
-use super::messages::{ExtensionRequest, Fetch, GrantedTask};
+use super::fetch::{Fetch, GrantedTask};
+use super::messages::ExtensionRequest;
 use super::settings::settings_of;
 use super::workers::{Scope, covers};
 use crate::model::{Epoch, NodeId, Progress, Time};

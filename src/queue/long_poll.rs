@@ -12,7 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-use super::messages::{Fetch, GrantedTask, OwnerRequest, OwnerResponse};
+use super::fetch::{Fetch, GrantedTask};
+use super::messages::{OwnerRequest, OwnerResponse};
 use super::owner_client::{by_owner, call_owner};
 use super::poll::GRANT_TIMEOUT;
 use super::{RETRY_DELAY, sleep};

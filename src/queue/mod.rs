@@ -14,7 +14,7 @@
 //!
 //! * `long_poll.rs`, `owner_client.rs`: requests to the owners, from the node that the worker is
 //!   connected to.
-//! * `messages.rs`, `owner_handler.rs`: those messages, and their handlers.
+//! * `fetch.rs`, `messages.rs`, `owner_handler.rs`: those messages, and their handlers.
 //! * `waiting_polls.rs`, `selection.rs`, `rate_limiter.rs`: matching polls with ready tasks,
 //!   within the limits in `settings.rs`.
 //! * `grant.rs`: committing leases, and why an attempt has only one holder.
@@ -22,6 +22,7 @@
 //!   worker was promised.
 //! * `workers.rs`: recently seen and deregistered workers.
 
+mod fetch;
 mod grant;
 mod lease_expiry;
 mod lease_table;
@@ -46,15 +47,16 @@ use tokio_util::task::TaskTracker;
 use crate::model::{Clock, Fence, NodeId, Seq};
 use crate::raft::{Cluster, ControlLoop, WeakCluster};
 use lease_table::LeaseTable;
-use rate_limiter::RateLimiter;
+use rate_limiter::QueueRateLimiter;
 use selection::PendingLeases;
 use waiting_polls::WaitingPolls;
 use workers::Workers;
 
 pub use crate::model::Rate;
+pub use fetch::{Fetch, GrantedTask};
 pub use grant::release_event;
 pub use long_poll::{ClaimedTasks, WorkerDeregistered, fetch};
-pub use messages::{ExtensionRequest, Fetch, GrantedTask, OwnedQueueStatus, RecentWorker};
+pub use messages::{ExtensionRequest, OwnedQueueStatus, RecentWorker};
 pub use owner_client::{OwnerUnavailable, deregister, extend, owner_status, save_progress};
 pub use settings::{
     InvalidQueueSettings, KeyLimits, PerKeyLimits, QueueLimits, QueuePause, QueueSettings, memo_of,
@@ -79,7 +81,7 @@ struct OwnerState {
     waiting: WaitingPolls,
     leases: LeaseTable,
     workers: Workers,
-    rate_limiter: RateLimiter,
+    rate_limiter: QueueRateLimiter,
     pending: PendingLeases,
     /// When the last successful read barrier started, on the monotonic clock.
     synced_at: Option<Duration>,

@@ -4,8 +4,9 @@ use futures::future::BoxFuture;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::fetch::Fetch;
 use super::lease_table::OWNERSHIP_GRACE;
-use super::messages::{ExtensionRequest, Fetch, OwnedQueueStatus, OwnerRequest, OwnerResponse};
+use super::messages::{ExtensionRequest, OwnedQueueStatus, OwnerRequest, OwnerResponse};
 use super::settings::settings_of;
 use super::{AttemptId, Inner, OwnerState};
 use crate::model::{Time, decode, encode};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 use tokio::sync::oneshot;
 
+use super::fetch::{Fetch, GrantedTask};
 use super::lease_table::OWNERSHIP_GRACE;
-use super::messages::{Fetch, GrantedTask};
 
 /// If a poll that was woken for a ready task does not lease it within this time, all waiting polls
 /// are woken, because the first may have been abandoned.

@@ -29,7 +29,7 @@ struct TokenBucket {
 }
 
 #[derive(Default)]
-pub(super) struct RateLimiter {
+pub(super) struct QueueRateLimiter {
     buckets: HashMap<BucketKey, TokenBucket>,
     sweep_at: usize,
 }
@@ -38,7 +38,7 @@ fn per_second(rate: Rate) -> f64 {
     f64::from(rate.count) / rate.per.std().as_secs_f64()
 }
 
-impl RateLimiter {
+impl QueueRateLimiter {
     /// Refills the bucket. Returns the available tokens and the time until the next one.
     pub fn available(&mut self, key: &BucketKey, rate: Rate, now: Duration) -> (usize, Duration) {
         let refill_rate = per_second(rate);
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn burst_exceeds_rate_by_at_most_a_tenth() {
-        let mut limiter = RateLimiter::default();
+        let mut limiter = QueueRateLimiter::default();
         let key = ("mail".into(), None);
         let rate: Rate = "500/s".parse().unwrap();
         let mut taken = Vec::new();
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn reports_time_until_next_token() {
-        let mut limiter = RateLimiter::default();
+        let mut limiter = QueueRateLimiter::default();
         let key = ("mail".into(), None);
         let rate: Rate = "6/m".parse().unwrap();
         assert_eq!(limiter.available(&key, rate, Duration::ZERO).0, 1);

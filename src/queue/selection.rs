@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::messages::Fetch;
+use super::fetch::Fetch;
 use super::poll::WAKEUP_TIMEOUT;
 use super::settings::{QueueSettings, settings_of};
 use super::{AttemptId, OwnerState};
@@ -86,7 +86,7 @@ impl SelectedTask {
 }
 
 /// The state of one round of matching waiting polls with ready tasks.
-pub(super) struct Round<'a> {
+pub(super) struct SelectionRound<'a> {
     state: &'a State,
     pub owner_state: &'a mut OwnerState,
     now: (Time, Duration),
@@ -110,14 +110,14 @@ impl NextRound {
     }
 }
 
-impl<'a> Round<'a> {
+impl<'a> SelectionRound<'a> {
     pub fn new(
         state: &'a State,
         owner_state: &'a mut OwnerState,
         now: (Time, Duration),
         node: NodeId,
-    ) -> Round<'a> {
-        Round {
+    ) -> SelectionRound<'a> {
+        SelectionRound {
             state,
             owner_state,
             now,

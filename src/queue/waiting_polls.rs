@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
+use super::fetch::{Fetch, GrantedTask};
 use super::grant::LeaseGrant;
-use super::messages::{Fetch, GrantedTask};
 use super::poll::{Poll, WAKEUP_TIMEOUT};
-use super::selection::{NextRound, Round};
+use super::selection::{NextRound, SelectionRound};
 use super::workers::Workers;
 use super::{Inner, RETRY_DELAY, sleep};
 use crate::bugs::{self, Bug};
@@ -26,9 +26,9 @@ const WAITING_MAX: usize = 10_000;
 /// For each queue, how many waiting polls have been told that a task is ready but have not yet come
 /// back to lease it, and since when. Used to avoid waking every idle worker for a single task.
 #[derive(Default)]
-pub(super) struct Wakeups(BTreeMap<Arc<str>, (usize, Duration)>);
+pub(super) struct PollWakeups(BTreeMap<Arc<str>, (usize, Duration)>);
 
-impl Wakeups {
+impl PollWakeups {
     pub fn unclaimed(&self, queue: &str, now: Duration) -> usize {
         let recent = self
             .0
@@ -58,7 +58,7 @@ impl Wakeups {
 pub(super) struct WaitingPolls {
     polls: VecDeque<Poll>,
     closed: bool,
-    pub wakeups: Wakeups,
+    pub wakeups: PollWakeups,
     /// For each queue, the (application, fairness key) pair whose task was leased last. Round-robin
     /// selection continues after it.
     pub cursors: HashMap<Arc<str>, FairnessGroup>,
@@ -149,7 +149,7 @@ impl Inner {
         let (claims, watches): (Vec<_>, Vec<_>) = polls.partition(|poll| poll.fetch.max > 0);
         let mut grants = Vec::new();
         let next = cluster.state().read(|state| {
-            let mut round = Round::new(state, &mut owner_state, now, self.node);
+            let mut round = SelectionRound::new(state, &mut owner_state, now, self.node);
             for poll in claims.into_iter().chain(watches) {
                 match round.serve(&poll.fetch) {
                     Some(chosen) if !chosen.is_empty() => {

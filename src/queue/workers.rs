@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::messages::{Fetch, RecentWorker};
+use super::fetch::Fetch;
+use super::messages::RecentWorker;
 use crate::model::Time;
 
 /// How long polls under the name of a deregistered worker are rejected.

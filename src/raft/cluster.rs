@@ -6,8 +6,8 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use super::common::control_loop::ControlLoops;
-use super::common::executor_hooks::RemoteAttempt;
 use super::common::local_status::LocalStatus;
+use super::common::remote_attempt::RemoteAttempt;
 use super::consensus::history::ClusterEvent;
 use super::consensus::replica::Replica;
 use super::disk::DiskManager;
@@ -19,11 +19,12 @@ use super::leader::Leader;
 use super::leader::check_report::CheckReport;
 use super::leader::scheduler_hooks::SchedulerHooks;
 use super::membership::MembershipManager;
-use super::peers::Nodes;
+use super::peers::Peers;
 use super::peers::live_nodes::LiveNodes;
+use super::proposal::busy::Busy;
 use super::proposal::proposer::Proposer;
 use super::proposal::queue::ProposalClass;
-use super::proposal::result::{Busy, CommittedEvent};
+use super::proposal::result::CommittedEvent;
 use crate::feed::{Feed, FeedChunk, FeedGone, FeedPosition};
 use crate::model::{Key, Level, LogEvent, NodeId, Seq, Task, Time};
 use crate::state::{
@@ -32,11 +33,11 @@ use crate::state::{
 };
 
 /// The components of the replication layer on one node.
-pub(super) struct Components {
+pub(super) struct ClusterComponents {
     pub(super) local: Arc<LocalStatus>,
     pub(super) replica: Arc<Replica>,
     pub(super) proposer: Arc<Proposer>,
-    pub(super) nodes: Arc<Nodes>,
+    pub(super) peers: Arc<Peers>,
     pub(super) disk: Arc<DiskManager>,
     pub(super) forward: Arc<Forwarder>,
     pub(super) leader: Arc<Leader>,
@@ -50,11 +51,11 @@ pub(super) struct Components {
 
 /// A cloneable handle to this node's replica and its view of the cluster.
 #[derive(Clone)]
-pub struct Cluster(pub(super) Arc<Components>);
+pub struct Cluster(pub(super) Arc<ClusterComponents>);
 
 /// A non-owning [`Cluster`] handle. Avoids a reference cycle in objects that the cluster owns.
 #[derive(Clone)]
-pub struct WeakCluster(Weak<Components>);
+pub struct WeakCluster(Weak<ClusterComponents>);
 
 impl WeakCluster {
     /// Returns `None` if the node has shut down.
@@ -77,7 +78,7 @@ impl Cluster {
     /// values in `text`. Two nodes can connect if they have any secret in common. Open connections
     /// are unaffected, and an empty `text` is ignored.
     pub fn renew_secret(&self, text: &str) {
-        self.0.replica.peers.reload_secret(text);
+        self.0.replica.client.reload_secret(text);
     }
 
     /// Opens a new connection to every other member, and returns the failures.
@@ -86,7 +87,7 @@ impl Cluster {
         let mut others = replica.members();
         others.remove(&self.node());
         let handshakes = others.into_iter().map(|(id, member)| async move {
-            let result = replica.peers.test_handshake(id, &member.peer).await;
+            let result = replica.client.test_handshake(id, &member.peer).await;
             result.err().map(|error| (id, error))
         });
         let failures = futures::future::join_all(handshakes).await;
@@ -121,7 +122,7 @@ impl Cluster {
 
     /// Returns the unique cluster id.
     pub fn id(&self) -> u128 {
-        self.0.replica.peers.me().cluster
+        self.0.replica.client.me().cluster
     }
 
     /// Returns the local state, which may be stale. Call [`Cluster::barrier`] first for a
@@ -230,12 +231,12 @@ impl Cluster {
     /// Returns the current leader and the nodes that are available to deliver task attempts on
     /// behalf of other nodes.
     pub fn live_nodes(&self) -> LiveNodes {
-        self.0.nodes.live_nodes()
+        self.0.peers.live_nodes()
     }
 
     /// Returns whether the cluster has other members.
     pub(crate) fn has_peers(&self) -> bool {
-        self.0.nodes.has_peers()
+        self.0.peers.has_peers()
     }
 
     /// Asks `node` to deliver a task attempt on behalf of this node, which owns the task's shard
@@ -392,7 +393,7 @@ impl Cluster {
 
     /// Returns the leader, if this node has recently heard from one that has a quorum.
     pub fn leader(&self) -> Option<NodeId> {
-        self.0.nodes.live_leader().ok()
+        self.0.peers.live_leader().ok()
     }
 
     /// Returns the round counters of this node's control loops.

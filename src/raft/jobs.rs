@@ -5,10 +5,10 @@ use openraft::async_runtime::WatchReceiver;
 use std::time::Duration;
 use tokio::time::Instant;
 
-use super::cluster::{Cluster, Components};
-use super::common::maintenance::{JobCounts, MaintenanceJob};
+use super::cluster::{Cluster, ClusterComponents};
+use super::common::maintenance::{MaintenanceCounts, MaintenanceJob};
 use super::common::retry_timer::{LEADER_TIMEOUT, RetryTimer};
-use super::proposal::result::{Busy, from_wire};
+use super::proposal::busy::{Busy, from_wire};
 use crate::bugs::{self, Bug};
 use crate::model::NodeId;
 use crate::rpc::kind;
@@ -94,7 +94,7 @@ impl Cluster {
     }
 
     async fn run_job_locally(&self, job: MaintenanceJob) -> Result<JobResult, Busy> {
-        let Components {
+        let ClusterComponents {
             replica,
             proposer,
             disk,
@@ -105,7 +105,7 @@ impl Cluster {
             return Err(Busy::NoLeader);
         }
         let started = Instant::now();
-        let JobCounts {
+        let MaintenanceCounts {
             examined,
             processed,
         } = match job {

@@ -3,25 +3,21 @@
 use futures::FutureExt;
 use openraft::async_runtime::WatchReceiver;
 use openraft::storage::RaftStateMachine;
-use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::cluster::{Cluster, Components};
-use super::common::cadence::Cadence;
+use super::cluster::{Cluster, ClusterComponents};
 use super::common::context::NodeContext;
 use super::common::control_loop::{ControlLoop, ControlLoops};
-use super::common::executor_hooks::{ExecutorHooks, HandlerNames};
-use super::common::job_settings::{Retention, Watch};
+use super::common::executor_hooks::ExecutorHooks;
 use super::common::local_status::LocalStatus;
 use super::common::node_timing::NodeTiming;
-use super::common::runner::{BlockingRunner, blocking};
-use super::common::store_dir::StoreDir;
-use super::common::timing::{TimingProfile, openraft_config};
+use super::common::runner::blocking;
+use super::common::timing::openraft_config;
 use super::consensus::apply_context::ApplyContext;
+use super::consensus::checkpoint_metadata::CheckpointMetadata;
 use super::consensus::data_dir;
 use super::consensus::log_storage::LogStorage;
 use super::consensus::network::NetworkFactory;
@@ -29,10 +25,8 @@ use super::consensus::replica::Replica;
 use super::consensus::snapshot::receiver::SnapshotReceiver;
 use super::consensus::snapshot::store::SnapshotStore;
 use super::consensus::state_machine::StateMachine;
-use super::consensus::types::{CheckpointMetadata, Raft};
+use super::consensus::types::Raft;
 use super::disk::DiskManager;
-use super::disk::scrub::ScrubPace;
-use super::disk::space::Watermark;
 use super::forward::Forwarder;
 use super::health::HealthMonitor;
 use super::leader::Leader;
@@ -40,81 +34,21 @@ use super::leader::scheduler_context::SchedulerContext;
 use super::leader::scheduler_hooks::NewScheduler;
 use super::leader::transfer::LeadershipTransfer;
 use super::membership::MembershipManager;
-use super::membership::bootstrap::{BootstrapResult, Origin};
-use super::membership::error::BootstrapError;
-use super::peers::Nodes;
+use super::membership::bootstrap::BootstrapResult;
+use super::membership::origin::Origin;
+use super::options::RaftOptions;
+use super::peers::Peers;
 use super::proposal::proposer::Proposer;
 use super::service::RpcService;
 use super::shards::ShardContext;
-use crate::feed::Feed;
-use crate::log::{Identity, LogFault, LogStore, RECOVERY_ADVICE};
-use crate::model::{Clock, Level};
-use crate::rpc::{self, ClusterSecret, Listener, Network, NodeIdentity, PeerClient};
+use super::start_error::RaftStartError;
+use crate::model::Level;
+use crate::rpc::{self, ClusterSecret, Listener, NodeIdentity, PeerClient};
 use crate::state::SharedState;
 use crate::supervisor::{self, essential, guarded};
 
 /// How long shutdown waits for each component before abandoning it.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Configuration and dependencies of the replication layer.
-pub struct RaftOptions {
-    pub dir: PathBuf,
-    /// The ids of the cluster, the node and its data directory, and the number of process starts on
-    /// that directory, including the current one.
-    pub identity: Identity,
-    pub log: LogStore,
-    /// The peer address advertised to other nodes.
-    pub peer_address: String,
-    pub http_address: String,
-    pub listener: Box<dyn Listener>,
-    pub network: Arc<dyn Network>,
-    /// Holds the store and partially received snapshots.
-    pub store_dir: Arc<dyn StoreDir>,
-    pub runner: Arc<dyn BlockingRunner>,
-    pub secret: Option<String>,
-    pub origin: Origin,
-    /// The `raft.timing` setting, if it is set: the timing until the cluster has a replicated one.
-    pub timing: Option<TimingProfile>,
-    /// Node labels, matched by task placement rules.
-    pub labels: BTreeMap<String, String>,
-    /// Names of the in-process task handlers on this node, registered by the program that embeds
-    /// horolog as a library.
-    pub handlers: HandlerNames,
-    pub retention: Retention,
-    pub cadence: Cadence,
-    pub scrub: ScrubPace,
-    pub watchdog: Watch,
-    /// Rate limit per application, in submits per second; 0 disables it.
-    pub app_rate: u32,
-    /// The change feed, or `None` to disable it.
-    pub feed: Option<Feed>,
-    /// The highest feature level that this node supports: its release's, or a lower configured one.
-    pub level: Level,
-    pub disk: Watermark,
-    /// A node that has missed heartbeats for this long is reported as dead.
-    pub node_timeout: Duration,
-    pub clock: Arc<dyn Clock>,
-    /// Called on a fatal error, after which the node must stop.
-    pub fault: Arc<dyn Fn(String) + Send + Sync>,
-}
-
-/// An error that prevents the node from starting.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    #[error(transparent)]
-    Log(#[from] LogFault),
-    #[error(transparent)]
-    Io(#[from] std::io::Error),
-    #[error(transparent)]
-    Membership(#[from] BootstrapError),
-    #[error(
-        "the checkpoint ends at log index {applied}, but the log was purged up to {purged}: \
-         files in the data directory are missing or older than the others; {RECOVERY_ADVICE}"
-    )]
-    Store { purged: u64, applied: u64 },
-    #[error("Raft: {0}")]
-    Raft(String),
-}
 
 /// A started replication layer, with its background tasks.
 pub struct RunningRaft {
@@ -129,12 +63,12 @@ pub struct RunningRaft {
 /// `hooks` builds the executor from a handle to the state.
 ///
 /// # Errors
-/// See [`StartError`].
+/// See [`RaftStartError`].
 pub(crate) async fn start(
     options: RaftOptions,
     hooks: impl FnOnce(&SharedState) -> Arc<dyn ExecutorHooks>,
     new_scheduler: NewScheduler,
-) -> Result<RunningRaft, StartError> {
+) -> Result<RunningRaft, RaftStartError> {
     let tasks = TaskTracker::new();
     let apply_ctx = Arc::new(ApplyContext::new(
         &options.cadence,
@@ -152,7 +86,7 @@ pub(crate) async fn start(
     )?;
     let purged = options.log.bounds().purged.map_or(0, |at| at.index);
     if purged > machine.applied_index() {
-        return Err(StartError::Store {
+        return Err(RaftStartError::Store {
             purged,
             applied: machine.applied_index(),
         });
@@ -175,22 +109,22 @@ pub(crate) async fn start(
     );
     let (service, transfer, listener, origin) = built;
     let cluster = service.cluster.clone();
-    let Components {
+    let ClusterComponents {
         replica,
-        nodes,
+        peers,
         disk,
         members,
         ..
     } = &*cluster.0;
     let stop = &replica.ctx.stop;
     if !is_fresh {
-        nodes.require_stale_check();
+        peers.require_stale_check();
     }
     if matches!(origin, Origin::Join(_)) {
         members.want_promotion();
     }
-    let peers = rpc::serve(listener, Arc::new(service), secret, stop.clone());
-    tasks.spawn(essential("the peer listener", peers));
+    let server = rpc::serve(listener, Arc::new(service), secret, stop.clone());
+    tasks.spawn(essential("the peer listener", server));
 
     // Measure free space before replay, so that checkpoints during replay are sized to fit.
     disk.check_space();
@@ -206,7 +140,7 @@ pub(crate) async fn start(
                 // rolled back to an older copy, even if it holds no log entries. Require the peers
                 // to confirm that it was not.
                 if cluster == members.me().cluster {
-                    nodes.require_stale_check();
+                    peers.require_stale_check();
                 }
                 cluster
             }
@@ -220,7 +154,7 @@ pub(crate) async fn start(
     if let Some(members) = initial_members {
         raft.initialize(members)
             .await
-            .map_err(|e| StartError::Raft(e.to_string()))?;
+            .map_err(|e| RaftStartError::Raft(e.to_string()))?;
     }
     spawn_loops(&tasks, &cluster.0, raft, origin);
     let rewriter = disk.clone().run_store_rewriter(snapshots);
@@ -233,8 +167,8 @@ pub(crate) async fn start(
 }
 
 /// Starts the background tasks that need Raft.
-fn spawn_loops(tasks: &TaskTracker, components: &Components, raft: Raft, origin: Origin) {
-    let nodes = &components.nodes;
+fn spawn_loops(tasks: &TaskTracker, components: &ClusterComponents, raft: Raft, origin: Origin) {
+    let peers = &components.peers;
     let disk = &components.disk;
     let members = &components.members;
     let state = components.replica.state.clone();
@@ -245,8 +179,8 @@ fn spawn_loops(tasks: &TaskTracker, components: &Components, raft: Raft, origin:
         .clone()
         .run(raft.clone(), state, stop.clone(), monitor);
     tasks.spawn(essential("the proposer", proposer));
-    tasks.spawn(essential("the heartbeat loop", nodes.clone().run()));
-    let election_timer = nodes.clone().run_election_timer(raft.clone());
+    tasks.spawn(essential("the heartbeat loop", peers.clone().run()));
+    let election_timer = peers.clone().run_election_timer(raft.clone());
     tasks.spawn(essential("the election timer", election_timer));
     tasks.spawn(essential(
         "the leader loop",
@@ -254,7 +188,7 @@ fn spawn_loops(tasks: &TaskTracker, components: &Components, raft: Raft, origin:
     ));
     tasks.spawn(essential(
         "the lease loop",
-        nodes.clone().renew_leader_lease(),
+        peers.clone().renew_leader_lease(),
     ));
     let scheduler = components.scheduler.clone();
     let recalls = stop
@@ -271,11 +205,11 @@ fn spawn_loops(tasks: &TaskTracker, components: &Components, raft: Raft, origin:
         local: components.local.clone(),
         replica: components.replica.clone(),
         proposer: components.proposer.clone(),
-        nodes: nodes.clone(),
+        peers: peers.clone(),
         disk: disk.clone(),
     };
     tasks.spawn(essential("the health monitor", monitor.run()));
-    let exchange = nodes.clone().exchange_health();
+    let exchange = peers.clone().exchange_health();
     tasks.spawn(essential("the health exchange", exchange));
     let step_down = components.leader.clone().step_down_when_unfit();
     tasks.spawn(essential("the step-down check", step_down));
@@ -349,12 +283,12 @@ fn build(
         fault: options.fault,
     });
     let local = Arc::new(LocalStatus::default());
-    let peers = Arc::new(PeerClient::new(me, secret.clone(), options.network));
-    let replica = Replica::new(ctx, options.log, state, apply_ctx.clone(), peers);
+    let client = Arc::new(PeerClient::new(me, secret.clone(), options.network));
+    let replica = Replica::new(ctx, options.log, state, apply_ctx.clone(), client);
     let replica = Arc::new(replica);
     let proposer = Proposer::new(options.clock, local.clone(), apply_ctx, options.app_rate);
     let proposer = Arc::new(proposer);
-    let nodes = Arc::new(Nodes::new(
+    let peers = Arc::new(Peers::new(
         local.clone(),
         replica.clone(),
         proposer.clone(),
@@ -366,7 +300,7 @@ fn build(
         local.clone(),
         replica.clone(),
         proposer.clone(),
-        nodes.clone(),
+        peers.clone(),
         options.disk,
         options.cadence,
         options.scrub,
@@ -375,7 +309,7 @@ fn build(
         local.clone(),
         replica.clone(),
         proposer.clone(),
-        nodes.clone(),
+        peers.clone(),
         disk.clone(),
         hooks.clone(),
     ));
@@ -391,29 +325,29 @@ fn build(
         local.clone(),
         replica.clone(),
         proposer.clone(),
-        nodes.clone(),
+        peers.clone(),
         disk.clone(),
         scheduler.clone(),
     ));
     let leader = Leader::new(
         local.clone(),
-        nodes.clone(),
-        ShardContext::new(local.clone(), replica.clone(), nodes.clone(), hooks.clone()),
+        peers.clone(),
+        ShardContext::new(local.clone(), replica.clone(), peers.clone(), hooks.clone()),
         transfer.clone(),
     );
     let members = MembershipManager::new(
         local.clone(),
         replica.clone(),
-        nodes.clone(),
+        peers.clone(),
         transfer.clone(),
         me,
     );
     let snapshot_receiver = SnapshotReceiver::new(replica.clone(), local.clone(), snapshots);
-    let components = Components {
+    let components = ClusterComponents {
         local,
         replica,
         proposer,
-        nodes,
+        peers,
         disk,
         forward,
         leader: Arc::new(leader),
@@ -430,10 +364,10 @@ fn build(
     (service, transfer, options.listener, options.origin)
 }
 
-async fn run_raft(replica: &Replica, machine: StateMachine) -> Result<Raft, StartError> {
-    let failed = |e: String| StartError::Raft(e);
+async fn run_raft(replica: &Replica, machine: StateMachine) -> Result<Raft, RaftStartError> {
+    let failed = |e: String| RaftStartError::Raft(e);
     let ctx = &replica.ctx;
-    let cluster = replica.peers.me().cluster;
+    let cluster = replica.client.me().cluster;
     let config = openraft::Config {
         // A follower whose log was rolled back normally detects that and stops. If no peer can
         // prove the loss, the leader must replicate the entries again instead of panicking.
@@ -446,7 +380,7 @@ async fn run_raft(replica: &Replica, machine: StateMachine) -> Result<Raft, Star
         ctx.node,
         Arc::new(config),
         NetworkFactory {
-            peers: replica.peers.clone(),
+            client: replica.client.clone(),
             snapshot_transfers: replica.snapshot_transfers.clone(),
             runner: ctx.runner.clone(),
             vote_hold: replica.vote_hold.clone(),
@@ -469,7 +403,7 @@ impl RunningRaft {
     /// transfers leadership if this node leads. Waits up to `limit` for each step. Running attempts
     /// continue.
     pub async fn drain_and_step_down(&self, limit: Duration) {
-        let Components {
+        let ClusterComponents {
             replica, members, ..
         } = &*self.cluster.0;
         let node = replica.ctx.node;

@@ -3,7 +3,7 @@
 use openraft::async_runtime::WatchReceiver;
 
 use super::cluster::Cluster;
-use super::common::local_status::Stall;
+use super::common::stall::Stall;
 use super::peers::leader_tracker::{CatchingUp, NoLiveLeader};
 use crate::model::Level;
 
@@ -67,8 +67,8 @@ impl Cluster {
         let stall = self.0.local.stall();
         // A missing leader or an unfinished catch-up explains why entries are not applied.
         if matches!(stall, None | Some(Stall::Apply | Stall::Lagging)) {
-            self.0.nodes.live_leader()?;
-            self.0.nodes.check_caught_up(applied)?;
+            self.0.peers.live_leader()?;
+            self.0.peers.check_caught_up(applied)?;
         }
         if let Some(stall) = stall {
             return Err(Unready::Stalled(stall));

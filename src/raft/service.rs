@@ -4,14 +4,14 @@ use bincode::Encode;
 use bytes::Bytes;
 use std::sync::Arc;
 
-use super::cluster::{Cluster, Components};
+use super::cluster::{Cluster, ClusterComponents};
 use super::common::executor_hooks::ExecutorHooks;
 use super::consensus::messages::AppendResponse;
 use super::consensus::snapshot::receiver::SnapshotReceiver;
 use super::consensus::{diverged, messages};
 use super::membership::error::WipedNode;
 use super::peers::authorization::CallerStatus;
-use super::proposal::result::to_wire;
+use super::proposal::busy::to_wire;
 use super::rpc_error::RpcError;
 use crate::model::{decode, encode};
 use crate::rpc::{Hello, NodeIdentity, PeerRejection, ResponseFuture, RpcHandler, kind};
@@ -81,32 +81,32 @@ fn encode_result(result: Result<impl Encode, impl std::error::Error>) -> RpcResu
 
 impl RpcService {
     async fn route(&self, hello: &Hello, kind: u8, body: &Bytes) -> RpcResult {
-        let Components { nodes, members, .. } = &*self.cluster.0;
-        let caller = nodes.classify_caller(hello, self.me().cluster);
+        let ClusterComponents { peers, members, .. } = &*self.cluster.0;
+        let caller = peers.classify_caller(hello, self.me().cluster);
         match kind {
             kind::PING if caller == CallerStatus::NonMember => {
                 let same_cluster = hello.cluster != 0 && hello.cluster == self.me().cluster;
-                let notice = nodes.removal_notice().filter(|_| same_cluster);
+                let notice = peers.removal_notice().filter(|_| same_cluster);
                 encode_response(&notice.ok_or(RpcError::UnknownCaller)?)
             }
             _ if !caller.allows(kind) => Err(RpcError::NotMember(hello.from)),
             kind::STATUS => encode_response(&members.bootstrap_status()),
             kind::JOIN => encode_result(members.join(decode(body)?).await),
-            kind::PING => encode_response(&nodes.handle_heartbeat(hello.from, decode(body)?)),
+            kind::PING => encode_response(&peers.handle_heartbeat(hello.from, decode(body)?)),
             kind::TIMED_PING => {
-                encode_response(&nodes.handle_timed_heartbeat(hello.from, decode(body)?))
+                encode_response(&peers.handle_timed_heartbeat(hello.from, decode(body)?))
             }
-            kind::HEALTH => encode_response(&nodes.handle_health(hello.from, decode(body)?)),
+            kind::HEALTH => encode_response(&peers.handle_health(hello.from, decode(body)?)),
             kind::PROBE => {
-                nodes.handle_probe(hello.from);
+                peers.handle_probe(hello.from);
                 Ok(Vec::new())
             }
             kind::HIGH_WATER_MARK => {
-                nodes.check_high_water_mark(hello.from, decode(body)?);
+                peers.check_high_water_mark(hello.from, decode(body)?);
                 Ok(Vec::new())
             }
             kind::APPEND | kind::VOTE | kind::PRE_VOTE | kind::TRANSFER | kind::SNAPSHOT
-                if !nodes.trusts(hello.from) =>
+                if !peers.trusts(hello.from) =>
             {
                 Err(RpcError::Unverified)
             }
@@ -118,9 +118,9 @@ impl RpcService {
     }
 
     async fn route_with_raft(&self, caller: CallerStatus, kind: u8, body: &Bytes) -> RpcResult {
-        let Components {
+        let ClusterComponents {
             replica,
-            nodes,
+            peers,
             forward,
             members,
             ..
@@ -140,23 +140,23 @@ impl RpcService {
                 let response = AppendResponse::from(&result);
                 let accepted_leader = !matches!(response, AppendResponse::HigherVote(_));
                 if accepted_leader && caller == CallerStatus::Member {
-                    nodes.record_leader_contact();
+                    peers.record_leader_contact();
                 }
                 encode_response(&response)
             }
             kind::VOTE => {
                 let request = messages::read_vote_request(body)?;
-                let response = nodes.handle_vote(raft, request).await;
+                let response = peers.handle_vote(raft, request).await;
                 Ok(messages::vote_response(&response.map_err(Box::new)?).to_vec())
             }
             kind::PRE_VOTE => {
                 let request = messages::read_vote_request(body)?;
-                let response = nodes.handle_pre_vote(raft, request).await;
+                let response = peers.handle_pre_vote(raft, request).await;
                 Ok(messages::vote_response(&response.map_err(Box::new)?).to_vec())
             }
             kind::TRANSFER => {
                 let request = messages::read_transfer_request(body)?;
-                nodes.hold_votes();
+                peers.hold_votes();
                 let result = raft.handle_transfer_leader(request).await;
                 result.map_err(Box::new)?.map_err(Box::new)?;
                 Ok(Vec::new())
@@ -164,9 +164,9 @@ impl RpcService {
             kind::SNAPSHOT => {
                 encode_response(&self.snapshot_receiver.receive_chunk(decode(body)?).await)
             }
-            kind::REPORT => encode_response(&nodes.full_report()),
-            kind::PROFILE => encode_response(&nodes.own_profile()),
-            kind::OWNERS => encode_response(&nodes.applied_owners()),
+            kind::REPORT => encode_response(&peers.full_report()),
+            kind::PROFILE => encode_response(&peers.own_profile()),
+            kind::OWNERS => encode_response(&peers.applied_owners()),
             kind::PROPOSE => {
                 let result = forward.handle_propose(decode(body)?).await;
                 encode_response(&result?)
@@ -234,5 +234,5 @@ pub(crate) fn fuzz_decoders(bytes: &[u8]) {
     let _ = decode::<peers::health::HealthReport>(bytes);
     let _ = decode::<forward::feed::FeedResponse>(bytes);
     let _ = decode::<membership::bootstrap::JoinRequest>(bytes);
-    let _ = decode::<peers::stale_check::HighWaterMark>(bytes);
+    let _ = decode::<peers::stale_check::StaleCheckMark>(bytes);
 }

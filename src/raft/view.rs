@@ -9,9 +9,9 @@ use super::common::executor_hooks::HandlerNames;
 use super::common::local_status::ScrubStats;
 use super::common::maintenance::{JobStats, MaintenanceJob};
 use super::common::timing::TimingProfile;
-use super::consensus::types::Member;
+use super::consensus::member::Member;
 use super::peers::impairment::Impairment;
-use super::peers::registry::NodeReport;
+use super::peers::node_report::NodeReport;
 use crate::model::{Level, NodeId, Time};
 use crate::rpc::kind;
 
@@ -94,7 +94,7 @@ impl Cluster {
 
     /// Returns why `node` takes no work, if it does not.
     pub(crate) fn impairment_of(&self, node: NodeId) -> Option<Impairment> {
-        self.0.nodes.impairment_of(node)
+        self.0.peers.impairment_of(node)
     }
 
     /// Returns the members that take no work, each with the reason.
@@ -111,7 +111,7 @@ impl Cluster {
     /// Returns the timing that `node` uses: the cluster's, or else its `raft.timing` setting, if it
     /// has reported that.
     pub(crate) fn timing_of(&self, node: NodeId) -> Option<TimingProfile> {
-        let setting = || Some(self.0.nodes.profile(node)?.timing?.profile());
+        let setting = || Some(self.0.peers.profile(node)?.timing?.profile());
         self.timing().or_else(setting)
     }
 
@@ -120,7 +120,7 @@ impl Cluster {
         let replica = &self.0.replica;
         let now = self.0.replica.ctx.now();
         let is_dead = |id: &NodeId| {
-            let since = self.0.nodes.registry.time_since_report(*id, now);
+            let since = self.0.peers.registry.time_since_report(*id, now);
             *id != self.node() && since.is_none_or(|since| since >= self.0.node_timeout)
         };
         replica.members().keys().filter(|id| is_dead(id)).count() as u64
@@ -128,7 +128,7 @@ impl Cluster {
 
     /// Returns how far this node's clock is ahead of the cluster's median, in microseconds.
     pub fn skew_us(&self) -> i64 {
-        self.0.nodes.skew_us()
+        self.0.peers.skew_us()
     }
 
     /// Returns the wall-clock time corrected for this node's clock skew.
@@ -169,7 +169,7 @@ impl Cluster {
         let voters = replica.voters();
         let term = replica.term();
         let mut members = replica.members();
-        if self.0.nodes.is_removed() {
+        if self.0.peers.is_removed() {
             // This node has been removed from the cluster, so leave it out. Its own membership may
             // still list it, because a removed node may never receive the log entry that removes
             // it.
@@ -188,7 +188,7 @@ impl Cluster {
             self.node_view(*id, member, role, report)
         });
         let nodes = nodes.collect();
-        let owners = self.0.nodes.current_owners().await;
+        let owners = self.0.peers.current_owners().await;
         let mut shards_owned: BTreeMap<NodeId, u64> = BTreeMap::new();
         for (owner, _) in owners.iter().filter(|(owner, _)| *owner != 0) {
             *shards_owned.entry(*owner).or_default() += 1;
@@ -218,11 +218,11 @@ impl Cluster {
 
     async fn fetch_report(&self, id: NodeId, member: &Member) -> Option<NodeReport> {
         if id == self.node() {
-            return Some(self.0.nodes.full_report());
+            return Some(self.0.peers.full_report());
         }
         let to = (id, member.peer.as_str());
-        let peers = &self.0.replica.peers;
-        peers
+        let client = &self.0.replica.client;
+        client
             .request(to, kind::REPORT, &(), REPORT_TIMEOUT)
             .await
             .ok()
@@ -235,7 +235,7 @@ impl Cluster {
         role: &'static str,
         fresh: Option<NodeReport>,
     ) -> NodeView {
-        let registry = &self.0.nodes.registry;
+        let registry = &self.0.peers.registry;
         let now = self.0.replica.ctx.now();
         let me = id == self.node();
         let (cached, offset_us) = registry.report(id).unwrap_or_default();

@@ -8,7 +8,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Mutex as AsyncMutex;
 
-use super::connection::{CallError, PendingCall, RpcConnection};
+use super::call_error::CallError;
+use super::connection::{PendingCall, RpcConnection};
 use super::handshake::{self, FrameMacs, NodeIdentity};
 use super::limiter::HANDSHAKE_TIMEOUT;
 use super::rejection::{PeerRejection, RejectionLog};

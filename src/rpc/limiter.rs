@@ -55,18 +55,18 @@ struct Inner {
 
 /// Tracks and limits all inbound connections of a node.
 #[derive(Clone, Default)]
-pub(super) struct ConnectionLimiter(Arc<Mutex<Inner>>);
+pub(super) struct PeerConnectionLimiter(Arc<Mutex<Inner>>);
 
 /// One connection's slot in the limiter. Released on drop.
 pub(super) struct PeerConnectionPermit {
-    limiter: ConnectionLimiter,
+    limiter: PeerConnectionLimiter,
     id: u64,
     peer: Option<(u64, u128, u8)>,
     /// Cancelled when the connection is evicted.
     pub(super) close: CancellationToken,
 }
 
-impl ConnectionLimiter {
+impl PeerConnectionLimiter {
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn evicts_oldest_unauthenticated_connection() {
-        let limiter = ConnectionLimiter::default();
+        let limiter = PeerConnectionLimiter::default();
         let others: Vec<PeerConnectionPermit> =
             (0..MAX_PER_ADDRESS).map(|_| limiter.admit("b")).collect();
         let mut idle = Vec::new();
@@ -153,7 +153,7 @@ mod tests {
 
     #[test]
     fn authenticated_connections_survive_flood() {
-        let limiter = ConnectionLimiter::default();
+        let limiter = PeerConnectionLimiter::default();
         let connect_peer = |node| {
             let mut permit = limiter.admit("a");
             permit.authenticate(&Hello::for_test(node));

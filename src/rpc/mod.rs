@@ -16,6 +16,7 @@
 //! that the peer declined to start with [`CallError::Failed`]. [`CallError::Lost`] means that the
 //! outcome is unknown.
 
+mod call_error;
 mod client;
 mod connection;
 mod connection_class;
@@ -23,6 +24,7 @@ mod frame;
 mod handshake;
 pub(crate) mod kind;
 mod limiter;
+mod listener;
 mod rejection;
 mod secret;
 mod server;
@@ -32,10 +34,11 @@ mod tests;
 mod tls;
 mod transport;
 
+pub(crate) use call_error::{CallError, UNKNOWN_KIND};
 pub(crate) use client::PeerClient;
-pub(crate) use connection::{CallError, UNKNOWN_KIND};
 pub(crate) use connection_class::ConnectionClass;
 pub(crate) use handshake::{Hello, NodeIdentity};
+pub use listener::{AcceptFuture, InboundConnection, Listener, PeerListener};
 pub(crate) use rejection::PeerRejection;
 pub(crate) use secret::ClusterSecret;
 pub(crate) use server::{ResponseFuture, RpcHandler, serve};
@@ -45,7 +48,4 @@ pub use tls::{
     TlsFiles, add_ca_certificates, certificate_expiry, load_certified_key,
 };
 pub(crate) use tls::{chain_expiry, check_validity_start};
-pub use transport::{
-    AcceptFuture, Connecting, Duplex, InboundConnection, Listener, Network, PeerConnection,
-    PeerListener, TransportAcceptor,
-};
+pub use transport::{Connecting, Duplex, Network, PeerConnection, TransportAcceptor};

@@ -15,7 +15,7 @@ use tokio_util::task::TaskTracker;
 
 use super::frame::{BODY_BYTES_MAX, FAILED, Frame, FrameMac};
 use super::handshake::{self, FrameMacs, Hello, NodeIdentity};
-use super::limiter::{ConnectionLimiter, HANDSHAKE_TIMEOUT, PeerConnectionPermit};
+use super::limiter::{HANDSHAKE_TIMEOUT, PeerConnectionLimiter, PeerConnectionPermit};
 use super::rejection::{PeerRejection, RejectionLog};
 use super::secret::ClusterSecret;
 use super::tls::explain_tls_error;
@@ -52,7 +52,7 @@ pub(crate) async fn serve(
     stop: CancellationToken,
 ) {
     let rejections = Arc::new(RejectionLog::default());
-    let limiter = ConnectionLimiter::default();
+    let limiter = PeerConnectionLimiter::default();
     let tracker = TaskTracker::new();
     loop {
         let accepted = tokio::select! {

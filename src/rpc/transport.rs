@@ -2,9 +2,8 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 
 use crate::model::NodeId;
 
@@ -29,45 +28,9 @@ pub trait Network: Send + Sync + 'static {
     fn dial(&self, address: String) -> Connecting;
 }
 
-/// An inbound connection and its source address.
-pub struct InboundConnection {
-    pub connection: Connecting,
-    pub from: String,
-}
-
-/// The future returned by [`Listener::accept`].
-pub type AcceptFuture<'a> =
-    Pin<Box<dyn Future<Output = io::Result<InboundConnection>> + Send + 'a>>;
-
-/// Accepts connections from peers; the counterpart of [`Network`].
-pub trait Listener: Send + 'static {
-    /// Waits for the next inbound connection.
-    fn accept(&mut self) -> AcceptFuture<'_>;
-}
-
 /// Performs the server side of the transport setup, such as TLS, on an accepted socket.
 pub trait TransportAcceptor: Send + Sync + 'static {
     fn accept_stream(&self, stream: TcpStream) -> Connecting;
-}
-
-/// A [`Listener`] on a TCP port.
-pub struct PeerListener {
-    pub listener: TcpListener,
-    pub acceptor: Arc<dyn TransportAcceptor>,
-}
-
-impl Listener for PeerListener {
-    fn accept(&mut self) -> AcceptFuture<'_> {
-        Box::pin(async move {
-            let (stream, from) = self.listener.accept().await?;
-            // Failing to disable Nagle's algorithm only costs latency.
-            let _ = stream.set_nodelay(true);
-            Ok(InboundConnection {
-                connection: self.acceptor.accept_stream(stream),
-                from: from.ip().to_string(),
-            })
-        })
-    }
 }
 
 /// Peeks at the first byte. Returns `None` if the peer closes the connection first.

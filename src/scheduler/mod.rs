@@ -30,7 +30,8 @@ use tokio::sync::Notify;
 
 use crate::model::LogEvent;
 use crate::raft::{
-    Busy, CheckReport, JobCounts, LeaderTerm, Retention, SchedulerContext, SchedulerHooks, Watch,
+    Busy, CheckReport, LeaderTerm, MaintenanceCounts, Retention, SchedulerContext, SchedulerHooks,
+    Watch,
 };
 use purger::Purger;
 use watchdog::Watchdog;
@@ -83,15 +84,15 @@ impl SchedulerHooks for Scheduler {
         trigger::plan(&self.ctx)
     }
 
-    fn purge(&self) -> BoxFuture<'_, Result<JobCounts, Busy>> {
+    fn purge(&self) -> BoxFuture<'_, Result<MaintenanceCounts, Busy>> {
         self.purger.purge().boxed()
     }
 
-    fn scan_cluster(&self) -> BoxFuture<'_, Result<JobCounts, Busy>> {
+    fn scan_cluster(&self) -> BoxFuture<'_, Result<MaintenanceCounts, Busy>> {
         self.watchdog.scan().boxed()
     }
 
-    fn scan_local(&self) -> BoxFuture<'_, Result<JobCounts, Busy>> {
+    fn scan_local(&self) -> BoxFuture<'_, Result<MaintenanceCounts, Busy>> {
         self.watchdog.scan_local().boxed()
     }
 

@@ -2,8 +2,8 @@
 
 use crate::model::{Outcome, Retire, Span, Time};
 use crate::raft::{
-    Busy, JobCounts, MaintenanceJob, ProposalClass, ProposalResult, Retention, SchedulerContext,
-    run_periodically,
+    Busy, MaintenanceCounts, MaintenanceJob, ProposalClass, ProposalResult, Retention,
+    SchedulerContext, run_periodically,
 };
 use crate::state::archive_cutoff;
 
@@ -70,13 +70,13 @@ impl Purger {
     ///
     /// # Errors
     /// A batch could not be committed. Earlier batches stay purged.
-    pub(crate) async fn purge(&self) -> Result<JobCounts, Busy> {
+    pub(crate) async fn purge(&self) -> Result<MaintenanceCounts, Busy> {
         self.ctx
             .run_job(MaintenanceJob::Retire, self.purge_all())
             .await
     }
 
-    async fn purge_all(&self) -> Result<JobCounts, Busy> {
+    async fn purge_all(&self) -> Result<MaintenanceCounts, Busy> {
         let ctx = &self.ctx;
         let retention = &self.retention;
         let mut cutoff = self.cutoff.lock().await;
@@ -91,7 +91,7 @@ impl Purger {
             history_up_to: before(retention.history).max(by_size),
             max: 1,
         };
-        let mut counts = JobCounts::default();
+        let mut counts = MaintenanceCounts::default();
         while ctx.value_or_fail(ctx.state().read(|s| s.has_purgeable(&event))) {
             event.max = ctx.max_batch_size() as u32;
             let events = vec![event.clone().into()];

@@ -13,7 +13,8 @@ use std::time::Duration;
 use crate::model::limits::ASSIGN_MAX;
 use crate::model::{Again, NodeId, Outcome, Seq, Time};
 use crate::raft::{
-    Busy, JobCounts, MaintenanceJob, ProposalClass, SchedulerContext, Watch, run_periodically,
+    Busy, MaintenanceCounts, MaintenanceJob, ProposalClass, SchedulerContext, Watch,
+    run_periodically,
 };
 use crate::state::OpenAttempt;
 
@@ -49,17 +50,17 @@ impl Watchdog {
     ///
     /// # Errors
     /// No node could scan, or a redispatch could not be committed.
-    pub(crate) async fn scan(&self) -> Result<JobCounts, Busy> {
+    pub(crate) async fn scan(&self) -> Result<MaintenanceCounts, Busy> {
         self.ctx
             .run_job(MaintenanceJob::Watchdog, self.scan_all_nodes())
             .await
     }
 
-    async fn scan_all_nodes(&self) -> Result<JobCounts, Busy> {
+    async fn scan_all_nodes(&self) -> Result<MaintenanceCounts, Busy> {
         let members = self.ctx.members();
         let scans = members.iter().map(|id| self.scan_node(*id));
         let results = futures::future::join_all(scans).await;
-        let mut sum = JobCounts::default();
+        let mut sum = MaintenanceCounts::default();
         let mut failed = None;
         for counts in results {
             match counts {
@@ -78,7 +79,7 @@ impl Watchdog {
         }
     }
 
-    async fn scan_node(&self, node: NodeId) -> Result<JobCounts, Busy> {
+    async fn scan_node(&self, node: NodeId) -> Result<MaintenanceCounts, Busy> {
         if node == self.ctx.node() {
             return self.scan_local().await;
         }
@@ -89,9 +90,9 @@ impl Watchdog {
     ///
     /// # Errors
     /// The redispatch could not be committed.
-    pub(crate) async fn scan_local(&self) -> Result<JobCounts, Busy> {
+    pub(crate) async fn scan_local(&self) -> Result<MaintenanceCounts, Busy> {
         let until = self.ctx.wall().since(Time(self.settings.after.0));
-        let mut counts = JobCounts::default();
+        let mut counts = MaintenanceCounts::default();
         let mut lost = Vec::new();
         let mut after = None;
         loop {

@@ -28,7 +28,7 @@ use outbound::OutboundAttempts;
 use prepared_cache::PreparedCache;
 use released_shards::ReleasedShards;
 
-pub(super) use placement::NodeChoice;
+pub(super) use placement::PlacementChoice;
 
 /// Interval of the periodic check for attempts that were dropped from memory and can now be
 /// reloaded, and for queued attempts that have expired.

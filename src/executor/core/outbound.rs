@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::attempt_table::AttemptPhase;
-use super::placement::{NodeChoice, PlacementContext};
+use super::placement::{PlacementChoice, PlacementContext};
 use super::{AttemptRef, Core, FlowKey};
 use crate::bugs::{self, Bug};
 use crate::executor::flow::FlowHash;
@@ -78,7 +78,7 @@ impl Core {
         cluster: &LiveNodes,
         (threshold, late): (f64, bool),
         monotonic: Duration,
-    ) -> NodeChoice {
+    ) -> PlacementChoice {
         let own = self.load();
         // If attempts have been queued here for too long, treat this node as fully loaded, even if
         // it has free concurrency permits.
@@ -106,8 +106,8 @@ impl Core {
         let choice = view.choose(placement, hash, handler);
         self.outbound.round_robin += u64::from(*placement == Placement::RoundRobin);
         match choice {
-            NodeChoice::Remote(node) if !self.outbound.accepts(node, monotonic) => {
-                NodeChoice::Unavailable
+            PlacementChoice::Remote(node) if !self.outbound.accepts(node, monotonic) => {
+                PlacementChoice::Unavailable
             }
             choice => choice,
         }

@@ -6,7 +6,7 @@ use crate::raft::{LiveNode, LiveNodes};
 
 /// Where an attempt executes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NodeChoice {
+pub enum PlacementChoice {
     Local,
     Remote(NodeId),
     /// The attempt runs once on each of these nodes.
@@ -15,14 +15,14 @@ pub enum NodeChoice {
     Unavailable,
 }
 
-impl NodeChoice {
+impl PlacementChoice {
     /// Returns the nodes chosen for a remote or broadcast attempt. Empty if the attempt runs
     /// locally or no node is available.
     pub fn nodes(&self) -> &[NodeId] {
         match self {
-            NodeChoice::Local | NodeChoice::Unavailable => &[],
-            NodeChoice::Remote(node) => std::slice::from_ref(node),
-            NodeChoice::Broadcast(nodes) => nodes,
+            PlacementChoice::Local | PlacementChoice::Unavailable => &[],
+            PlacementChoice::Remote(node) => std::slice::from_ref(node),
+            PlacementChoice::Broadcast(nodes) => nodes,
         }
     }
 }
@@ -45,7 +45,12 @@ pub struct PlacementContext<'a, L, D> {
 impl<L: Fn(&LiveNode) -> Option<f64>, D: Fn(usize) -> usize> PlacementContext<'_, L, D> {
     /// Chooses the node for a task whose key hashes to `hash`. If `handler` is set, only nodes with
     /// that handler are eligible.
-    pub fn choose(&self, placement: &Placement, hash: u64, handler: Option<&str>) -> NodeChoice {
+    pub fn choose(
+        &self,
+        placement: &Placement,
+        hash: u64,
+        handler: Option<&str>,
+    ) -> PlacementChoice {
         let has_handler =
             |peer: &&LiveNode| handler.is_none_or(|name| peer.handlers.contains(name));
         let live: Vec<&LiveNode> = self.cluster.live.iter().filter(has_handler).collect();
@@ -59,9 +64,9 @@ impl<L: Fn(&LiveNode) -> Option<f64>, D: Fn(usize) -> usize> PlacementContext<'_
                 self.to_choice(self.least_loaded(&available).map(|(node, _)| node))
             }
             Placement::Owner => self.owner_or_offload(&available),
-            Placement::Broadcast if live.is_empty() => NodeChoice::Unavailable,
+            Placement::Broadcast if live.is_empty() => PlacementChoice::Unavailable,
             Placement::Broadcast => {
-                NodeChoice::Broadcast(live.iter().map(|peer| peer.node).collect())
+                PlacementChoice::Broadcast(live.iter().map(|peer| peer.node).collect())
             }
             Placement::Leader => {
                 let leads = |node: &NodeId| live.iter().any(|peer| peer.node == *node);
@@ -75,7 +80,7 @@ impl<L: Fn(&LiveNode) -> Option<f64>, D: Fn(usize) -> usize> PlacementContext<'_
                     .unwrap_or(0);
                 self.to_choice(node(available.get(next as usize)))
             }
-            Placement::Random if available.is_empty() => NodeChoice::Unavailable,
+            Placement::Random if available.is_empty() => PlacementChoice::Unavailable,
             Placement::Random => {
                 self.to_choice(node(available.get((self.random)(available.len()))))
             }
@@ -95,11 +100,11 @@ impl<L: Fn(&LiveNode) -> Option<f64>, D: Fn(usize) -> usize> PlacementContext<'_
         }
     }
 
-    fn to_choice(&self, node: Option<NodeId>) -> NodeChoice {
+    fn to_choice(&self, node: Option<NodeId>) -> PlacementChoice {
         match node {
-            None => NodeChoice::Unavailable,
-            Some(node) if node == self.me => NodeChoice::Local,
-            Some(node) => NodeChoice::Remote(node),
+            None => PlacementChoice::Unavailable,
+            Some(node) if node == self.me => PlacementChoice::Local,
+            Some(node) => PlacementChoice::Remote(node),
         }
     }
 
@@ -116,14 +121,14 @@ impl<L: Fn(&LiveNode) -> Option<f64>, D: Fn(usize) -> usize> PlacementContext<'_
 
     /// Chooses this node, which owns the task's shard, unless it is overloaded and another node is
     /// not.
-    fn owner_or_offload(&self, available: &[&LiveNode]) -> NodeChoice {
+    fn owner_or_offload(&self, available: &[&LiveNode]) -> PlacementChoice {
         let mine = available.iter().find(|peer| peer.node == self.me);
         let mine = mine.and_then(|peer| (self.load)(peer)).unwrap_or(0.0);
         match self.least_loaded(available) {
             Some((node, load)) if mine >= self.threshold && load < self.threshold.min(mine) => {
                 self.to_choice(Some(node))
             }
-            _ => NodeChoice::Local,
+            _ => PlacementChoice::Local,
         }
     }
 }
@@ -151,7 +156,7 @@ mod tests {
         hash: u64,
         round_robin: u64,
         unavailable: &[NodeId],
-    ) -> NodeChoice {
+    ) -> PlacementChoice {
         choose_for(cluster, placement, hash, round_robin, unavailable, None)
     }
 
@@ -162,7 +167,7 @@ mod tests {
         round_robin: u64,
         unavailable: &[NodeId],
         handler: Option<&str>,
-    ) -> NodeChoice {
+    ) -> PlacementChoice {
         let view = PlacementContext {
             me: 1,
             cluster,
@@ -190,11 +195,11 @@ mod tests {
     fn owner_offloads_only_to_less_loaded_node() {
         let owner =
             |loads, unavailable: &[NodeId]| choose(&three_nodes(loads), "owner", 7, 0, unavailable);
-        assert_eq!(owner([0.79, 0.0, 0.0], &[]), NodeChoice::Local);
-        assert_eq!(owner([0.8, 0.3, 0.2], &[]), NodeChoice::Remote(3));
-        assert_eq!(owner([0.8, 0.3, 0.2], &[3]), NodeChoice::Remote(2));
-        assert_eq!(owner([0.9, 0.8, 0.85], &[]), NodeChoice::Local);
-        assert_eq!(owner([0.9, 0.3, 0.2], &[2, 3]), NodeChoice::Local);
+        assert_eq!(owner([0.79, 0.0, 0.0], &[]), PlacementChoice::Local);
+        assert_eq!(owner([0.8, 0.3, 0.2], &[]), PlacementChoice::Remote(3));
+        assert_eq!(owner([0.8, 0.3, 0.2], &[3]), PlacementChoice::Remote(2));
+        assert_eq!(owner([0.9, 0.8, 0.85], &[]), PlacementChoice::Local);
+        assert_eq!(owner([0.9, 0.3, 0.2], &[2, 3]), PlacementChoice::Local);
     }
 
     #[test]
@@ -208,16 +213,16 @@ mod tests {
         };
         assert_eq!(
             at("owner", &[]),
-            NodeChoice::Remote(3),
+            PlacementChoice::Remote(3),
             "least loaded node with the handler"
         );
-        assert_eq!(at("owner", &[3]), NodeChoice::Remote(2));
-        assert_eq!(at("owner", &[2, 3]), NodeChoice::Unavailable);
-        assert_eq!(at("broadcast", &[]), NodeChoice::Broadcast(vec![2, 3]));
-        assert_eq!(at("leader", &[]), NodeChoice::Remote(2));
-        assert_eq!(at("round_robin", &[]), NodeChoice::Remote(2));
-        assert_eq!(at("label:gpu=yes", &[]), NodeChoice::Remote(3));
-        assert!(matches!(at("hash", &[]), NodeChoice::Remote(2 | 3)));
+        assert_eq!(at("owner", &[3]), PlacementChoice::Remote(2));
+        assert_eq!(at("owner", &[2, 3]), PlacementChoice::Unavailable);
+        assert_eq!(at("broadcast", &[]), PlacementChoice::Broadcast(vec![2, 3]));
+        assert_eq!(at("leader", &[]), PlacementChoice::Remote(2));
+        assert_eq!(at("round_robin", &[]), PlacementChoice::Remote(2));
+        assert_eq!(at("label:gpu=yes", &[]), PlacementChoice::Remote(3));
+        assert!(matches!(at("hash", &[]), PlacementChoice::Remote(2 | 3)));
         let own = |placement| choose_for(&cluster, placement, 7, 0, &[], Some("x.y"));
         for placement in [
             "owner",
@@ -229,7 +234,7 @@ mod tests {
         ] {
             assert_eq!(
                 own(placement),
-                NodeChoice::Unavailable,
+                PlacementChoice::Unavailable,
                 "{placement}: nobody has it"
             );
         }
@@ -239,36 +244,39 @@ mod tests {
     fn follows_explicit_placements() {
         let idle = three_nodes([0.0; 3]);
         let pick = |placement: &str, round_robin| choose(&idle, placement, 7, round_robin, &[]);
-        let turns: Vec<NodeChoice> = (0..4)
+        let turns: Vec<PlacementChoice> = (0..4)
             .map(|round_robin| pick("round_robin", round_robin))
             .collect();
-        let two = NodeChoice::Remote(2);
-        let three_ = NodeChoice::Remote(3);
+        let two = PlacementChoice::Remote(2);
+        let three_ = PlacementChoice::Remote(3);
         assert_eq!(
             turns,
             [
-                NodeChoice::Local,
+                PlacementChoice::Local,
                 two.clone(),
                 three_.clone(),
-                NodeChoice::Local
+                PlacementChoice::Local
             ]
         );
         assert_eq!(pick("random", 0), three_, "the last that can be drawn");
         assert_eq!(pick("leader", 0), two);
-        assert_eq!(pick("broadcast", 0), NodeChoice::Broadcast(vec![1, 2, 3]));
+        assert_eq!(
+            pick("broadcast", 0),
+            PlacementChoice::Broadcast(vec![1, 2, 3])
+        );
         assert_eq!(pick("label:gpu=yes", 0), two);
-        assert_eq!(pick("label:gpu=no", 0), NodeChoice::Unavailable);
+        assert_eq!(pick("label:gpu=no", 0), PlacementChoice::Unavailable);
         let busy = three_nodes([0.0, 0.9, 0.5]);
         assert_eq!(choose(&busy, "label:gpu=yes", 7, 0, &[]), three_);
         assert_eq!(
             choose(&busy, "label:gpu=yes", 7, 0, &[2, 3]),
-            NodeChoice::Unavailable
+            PlacementChoice::Unavailable
         );
         let none = LiveNodes::default();
         for placement in ["leader", "random", "round_robin", "hash", "label:a=b"] {
             assert_eq!(
                 choose(&none, placement, 7, 5, &[]),
-                NodeChoice::Unavailable,
+                PlacementChoice::Unavailable,
                 "{placement}"
             );
         }
@@ -289,8 +297,8 @@ mod tests {
             fewer.remove(&gone);
             let place = |nodes: &BTreeSet<NodeId>, hash| {
                 match choose(&cluster(nodes), "hash", hash, 0, &[]) {
-                    NodeChoice::Local => 1,
-                    NodeChoice::Remote(node) => node,
+                    PlacementChoice::Local => 1,
+                    PlacementChoice::Remote(node) => node,
                     other => panic!("{other:?}"),
                 }
             };

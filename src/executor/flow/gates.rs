@@ -17,7 +17,7 @@ use super::circuit_breaker::{BreakerGeneration, BreakerState, CircuitBreaker};
 use super::concurrency_limit::ConcurrencyLimit;
 use super::key::{FlowHash, GateId};
 use super::pacer::Pacer;
-use super::rate_limiter::{RateLimiter, Spacing};
+use super::rate_limiter::{RateLimiter, RateSpacing};
 use super::{FlowKey, FlowLimits, TargetFeedback};
 use crate::model::{Seq, Time};
 
@@ -42,7 +42,7 @@ pub fn reachable_concurrency(total: usize) -> usize {
 
 /// How a delivery passes its path's circuit breaker.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Admission {
+pub(super) enum GateAdmission {
     Regular,
     EarlyProbe,
 }
@@ -122,16 +122,16 @@ pub(super) struct Gates {
 }
 
 /// Returns the configured limits of a flow's key and endpoint: the gate, spacing and concurrency.
-fn configured(key: &FlowKey) -> impl Iterator<Item = (GateId, Option<Spacing>, Option<u32>)> {
+fn configured(key: &FlowKey) -> impl Iterator<Item = (GateId, Option<RateSpacing>, Option<u32>)> {
     let policy = key.policy();
     let per_key = key.gates.key.zip(policy.and_then(|p| p.per_key.as_ref()));
     let per_key = per_key.map(|(gate, limits)| {
-        let spacing = limits.rate.map(|rate| Spacing::of_rate(rate, 1));
+        let spacing = limits.rate.map(|rate| RateSpacing::of_rate(rate, 1));
         (gate, spacing, limits.concurrency)
     });
     let endpoint = key.gates.endpoint.zip(policy).map(|(gate, policy)| {
         let burst = policy.burst.unwrap_or(1);
-        let spacing = policy.rate.map(|rate| Spacing::of_rate(rate, burst));
+        let spacing = policy.rate.map(|rate| RateSpacing::of_rate(rate, burst));
         (gate, spacing, policy.concurrency)
     });
     per_key.into_iter().chain(endpoint)
@@ -158,7 +158,7 @@ impl Gates {
         &mut self,
         key: &FlowKey,
         (limits, free_permits): (&FlowLimits, usize),
-        admission: Admission,
+        admission: GateAdmission,
         now: Duration,
     ) -> Result<(), ClosedGate> {
         let ids = key.gates;
@@ -174,7 +174,7 @@ impl Gates {
             }
         }
         if let Some(path) = self.paths.get_mut(&ids.path) {
-            if admission == Admission::Regular {
+            if admission == GateAdmission::Regular {
                 check_breaker(&mut path.breaker, limits, now).map_err(|until| (ids.path, until))?;
             }
             let pacer = self
@@ -258,7 +258,7 @@ impl Gates {
         &mut self,
         key: &FlowKey,
         limits: &FlowLimits,
-        admission: Admission,
+        admission: GateAdmission,
         now: Duration,
     ) -> GatePass {
         for (id, spacing, _) in configured(key) {
@@ -297,8 +297,8 @@ impl Gates {
         GatePass {
             target: target.breaker.on_start(),
             path: match admission {
-                Admission::Regular => path.breaker.on_start(),
-                Admission::EarlyProbe => path.breaker.on_early_probe(),
+                GateAdmission::Regular => path.breaker.on_start(),
+                GateAdmission::EarlyProbe => path.breaker.on_early_probe(),
             },
             is_paced: path.is_throttled && pacer.is_some_and(|pacer| pacer.on_start(now)),
         }

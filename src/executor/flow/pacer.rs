@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::rate_limiter::{RateLimiter, Spacing};
+use super::rate_limiter::{RateLimiter, RateSpacing};
 use crate::model::Seq;
 
 /// Pacing starts when this many different tasks were rejected within [`START_WINDOW`].
@@ -78,7 +78,7 @@ impl Pacer {
 
     /// Returns when the next delivery may start, or `None` if it may start now.
     pub fn closed_until(&mut self, now: Duration) -> Option<Duration> {
-        let spacing = Spacing::per_second(self.rate(now)?);
+        let spacing = RateSpacing::per_second(self.rate(now)?);
         self.limiter.closed_until(spacing, now)
     }
 
@@ -90,7 +90,7 @@ impl Pacer {
         let Some(rate) = self.rate(now) else {
             return false;
         };
-        self.limiter.take(Spacing::per_second(rate), now);
+        self.limiter.take(RateSpacing::per_second(rate), now);
         self.sample.sent += 1;
         true
     }
@@ -98,7 +98,7 @@ impl Pacer {
     /// Undoes the start of a paced delivery that sent nothing.
     pub fn refund(&mut self, now: Duration) {
         if let Some(rate) = self.rate(now) {
-            self.limiter.refund(Spacing::per_second(rate));
+            self.limiter.refund(RateSpacing::per_second(rate));
             self.sample.sent = self.sample.sent.saturating_sub(1);
         }
     }

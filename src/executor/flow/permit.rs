@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::gates::{Admission, GatePass};
+use super::gates::{GateAdmission, GatePass};
 use super::{AttemptRef, FlowKey, Flows, TargetFeedback};
 use crate::model::{Seq, Time};
 
@@ -66,7 +66,7 @@ impl Flows {
         if must_queue {
             return self.try_early_probe(key, reference, now);
         }
-        Some(self.issue_permit(key, reference, Admission::Regular, now))
+        Some(self.issue_permit(key, reference, GateAdmission::Regular, now))
     }
 
     /// Acquires a permit to deliver an attempt on behalf of another node, which has already counted
@@ -143,7 +143,7 @@ impl Flows {
         &mut self,
         key: &FlowKey,
         reference: AttemptRef,
-        admission: Admission,
+        admission: GateAdmission,
         now: Duration,
     ) -> DeliveryPermit {
         self.in_flight += 1;

@@ -7,7 +7,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use super::gates::Admission;
+use super::gates::GateAdmission;
 use super::key::{FlowHash, GateId};
 use super::{AttemptRef, DeliveryPermit, Flow, FlowKey, Flows};
 
@@ -30,9 +30,9 @@ impl Flows {
         (is_allowed
             && self
                 .gates
-                .check(key, limits, Admission::EarlyProbe, now)
+                .check(key, limits, GateAdmission::EarlyProbe, now)
                 .is_ok())
-        .then(|| self.issue_permit(key, reference, Admission::EarlyProbe, now))
+        .then(|| self.issue_permit(key, reference, GateAdmission::EarlyProbe, now))
     }
 
     /// Returns the index of the attempt that starts next in a flow's queue.

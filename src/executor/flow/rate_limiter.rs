@@ -13,24 +13,24 @@ const PERIOD_MARGIN: Duration = Duration::from_millis(50);
 
 /// The spacing of deliveries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Spacing {
+pub(super) struct RateSpacing {
     interval: Duration,
     /// How far deliveries may run ahead of even spacing.
     tolerance: Duration,
 }
 
-impl Spacing {
+impl RateSpacing {
     /// Allows at most `rate.count + burst - 1` deliveries in any period.
-    pub fn of_rate(rate: Rate, burst: u32) -> Spacing {
+    pub fn of_rate(rate: Rate, burst: u32) -> RateSpacing {
         let interval = (rate.per.std() + PERIOD_MARGIN) / rate.count.max(1);
-        Spacing {
+        RateSpacing {
             interval,
             tolerance: interval.saturating_mul(burst.saturating_sub(1)) + TIMER_SLACK,
         }
     }
 
-    pub fn per_second(rate: f64) -> Spacing {
-        Spacing {
+    pub fn per_second(rate: f64) -> RateSpacing {
+        RateSpacing {
             interval: Duration::from_secs_f64(1.0 / rate),
             tolerance: TIMER_SLACK,
         }
@@ -46,18 +46,18 @@ pub(super) struct RateLimiter {
 
 impl RateLimiter {
     /// Returns when the next delivery may start, or `None` if it may start now.
-    pub fn closed_until(&mut self, spacing: Spacing, now: Duration) -> Option<Duration> {
+    pub fn closed_until(&mut self, spacing: RateSpacing, now: Duration) -> Option<Duration> {
         // If the rate has been raised, do not wait out the old interval.
         self.next = self.next.min(now + spacing.tolerance + spacing.interval);
         Some(self.next.saturating_sub(spacing.tolerance)).filter(|until| *until > now)
     }
 
-    pub fn take(&mut self, spacing: Spacing, now: Duration) {
+    pub fn take(&mut self, spacing: RateSpacing, now: Duration) {
         self.next = self.next.max(now) + spacing.interval;
     }
 
     /// Undoes a [`RateLimiter::take`] for which nothing was sent.
-    pub fn refund(&mut self, spacing: Spacing) {
+    pub fn refund(&mut self, spacing: RateSpacing) {
         self.next = self.next.saturating_sub(spacing.interval);
     }
 
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     /// Returns the start times for a caller that always has work and whose timer is `lag` late.
-    fn starts(spacing: Spacing, lag: Duration, count: usize) -> Vec<Duration> {
+    fn starts(spacing: RateSpacing, lag: Duration, count: usize) -> Vec<Duration> {
         let mut limiter = RateLimiter::default();
         let mut now = Duration::from_secs(100);
         let mut start = || {
@@ -99,7 +99,7 @@ mod tests {
             let count = rate.count as usize;
             let period = rate.per.std();
             let starts = starts(
-                Spacing::of_rate(rate, burst),
+                RateSpacing::of_rate(rate, burst),
                 Duration::from_millis(3),
                 20 * count,
             );
@@ -117,7 +117,8 @@ mod tests {
 
     #[test]
     fn raised_rate_applies_at_once() {
-        let [slow, fast] = ["1/h", "10/s"].map(|rate| Spacing::of_rate(rate.parse().unwrap(), 1));
+        let [slow, fast] =
+            ["1/h", "10/s"].map(|rate| RateSpacing::of_rate(rate.parse().unwrap(), 1));
         let mut limiter = RateLimiter::default();
         let now = Duration::from_secs(100);
         limiter.take(slow, now);

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use super::gates::{Admission, ClosedGate};
+use super::gates::{ClosedGate, GateAdmission};
 use super::key::{FlowHash, GateId};
 use super::{AttemptRef, DeliveryPermit, FlowKey, FlowState, Flows};
 
@@ -47,7 +47,7 @@ impl Flows {
             }
             self.remove_if_unused(hash);
             if let Some(reference) = granted {
-                let permit = self.issue_permit(&key, reference, Admission::Regular, now);
+                let permit = self.issue_permit(&key, reference, GateAdmission::Regular, now);
                 return Some((key, reference, permit));
             }
         }
@@ -63,7 +63,7 @@ impl Flows {
         now: Duration,
     ) -> Option<ClosedGate> {
         let limits = (&self.limits, self.free_permits());
-        if let Err(closed) = self.gates.check(key, limits, Admission::Regular, now) {
+        if let Err(closed) = self.gates.check(key, limits, GateAdmission::Regular, now) {
             return Some(closed);
         }
         if was_woken || self.waiters.is_empty() {

@@ -133,7 +133,7 @@ impl Connector {
         Ok(())
     }
 
-    async fn connect(self, uri: http::Uri) -> Result<TokioIo<Stream>, ConnectError> {
+    async fn connect(self, uri: http::Uri) -> Result<TokioIo<ConnectorStream>, ConnectError> {
         let (host, port, tls) = destination(&uri);
         let proxy = self.proxy.as_ref().filter(|proxy| proxy.applies_to(host));
         let stream = match proxy {
@@ -145,7 +145,7 @@ impl Connector {
                 if !tls {
                     let stream =
                         AckDeadline::new(stream, self.has_ack_deadline.load(Ordering::Relaxed));
-                    return Ok(TokioIo::new(Stream::Proxied(stream)));
+                    return Ok(TokioIo::new(ConnectorStream::Proxied(stream)));
                 }
                 let tunnel = proxy.tunnel(stream, host, port).await;
                 tunnel.map_err(|e| ConnectError::new(e.to_string()))?
@@ -155,7 +155,7 @@ impl Connector {
         let _ = stream.set_nodelay(true);
         let stream = AckDeadline::new(stream, self.has_ack_deadline.load(Ordering::Relaxed));
         if !tls {
-            return Ok(TokioIo::new(Stream::Plain(stream)));
+            return Ok(TokioIo::new(ConnectorStream::Plain(stream)));
         }
         let bare = host.trim_matches(['[', ']']).to_owned();
         let name = ServerName::try_from(bare)
@@ -165,7 +165,7 @@ impl Connector {
         let connected = connector.connect(name, stream).await;
         let stream =
             connected.map_err(|e| ConnectError::new(self.trust.describe_tls_error(host, &e)))?;
-        Ok(TokioIo::new(Stream::Tls(Box::new(stream))))
+        Ok(TokioIo::new(ConnectorStream::Tls(Box::new(stream))))
     }
 
     /// Resolves a host name or parses an IP literal.
@@ -277,9 +277,9 @@ async fn connect_to_any(addresses: &[IpAddr], port: u16) -> Result<TcpStream, Co
 }
 
 impl tower::Service<http::Uri> for Connector {
-    type Response = TokioIo<Stream>;
+    type Response = TokioIo<ConnectorStream>;
     type Error = ConnectError;
-    type Future = BoxFuture<'static, Result<TokioIo<Stream>, ConnectError>>;
+    type Future = BoxFuture<'static, Result<TokioIo<ConnectorStream>, ConnectError>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), ConnectError>> {
         Poll::Ready(Ok(()))
@@ -297,21 +297,21 @@ impl tower::Service<http::Uri> for Connector {
 pub(super) struct HasResponded(pub Arc<AtomicBool>);
 
 /// A connection with or without TLS.
-pub enum Stream {
+pub enum ConnectorStream {
     Plain(AckDeadline),
     /// A connection to a proxy for plain `http://` requests.
     Proxied(AckDeadline),
     Tls(Box<TlsStream<AckDeadline>>),
 }
 
-impl Connection for Stream {
+impl Connection for ConnectorStream {
     fn connected(&self) -> Connected {
         let connected = Connected::new().extra(HasResponded::default());
         match self {
-            Stream::Tls(tls) if tls.get_ref().1.alpn_protocol() == Some(b"h2") => {
+            ConnectorStream::Tls(tls) if tls.get_ref().1.alpn_protocol() == Some(b"h2") => {
                 connected.negotiated_h2()
             }
-            Stream::Proxied(_) => {
+            ConnectorStream::Proxied(_) => {
                 // The proxy resolves the name again for each request, so disable connection reuse
                 // to make each request pass the SSRF guard.
                 connected.poison();
@@ -322,15 +322,15 @@ impl Connection for Stream {
     }
 }
 
-/// Forwards a method call to the stream inside whichever `Stream` variant this is.
+/// Forwards a method call to the stream inside whichever `ConnectorStream` variant this is.
 macro_rules! either {
     ($stream:expr, $inner:ident => $call:expr) => {
         match $stream.get_mut() {
-            Stream::Plain($inner) | Stream::Proxied($inner) => {
+            ConnectorStream::Plain($inner) | ConnectorStream::Proxied($inner) => {
                 let $inner = Pin::new($inner);
                 $call
             }
-            Stream::Tls($inner) => {
+            ConnectorStream::Tls($inner) => {
                 let $inner = Pin::new(&mut **$inner);
                 $call
             }
@@ -338,7 +338,7 @@ macro_rules! either {
     };
 }
 
-impl AsyncRead for Stream {
+impl AsyncRead for ConnectorStream {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -348,7 +348,7 @@ impl AsyncRead for Stream {
     }
 }
 
-impl AsyncWrite for Stream {
+impl AsyncWrite for ConnectorStream {
     fn poll_write(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -375,8 +375,10 @@ impl AsyncWrite for Stream {
 
     fn is_write_vectored(&self) -> bool {
         match self {
-            Stream::Plain(stream) | Stream::Proxied(stream) => stream.is_write_vectored(),
-            Stream::Tls(stream) => stream.is_write_vectored(),
+            ConnectorStream::Plain(stream) | ConnectorStream::Proxied(stream) => {
+                stream.is_write_vectored()
+            }
+            ConnectorStream::Tls(stream) => stream.is_write_vectored(),
         }
     }
 }

@@ -9,7 +9,7 @@ use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderName, StatusCode};
 use tokio::time::Instant;
 
-use super::oauth2::TokenSource;
+use super::oauth2::OAuth2TokenSource;
 use super::token_request::{TokenRequest, secret_header};
 use super::{HttpClient, Transport};
 use crate::executor::credentials::{
@@ -55,7 +55,7 @@ pub(super) struct RequestCredentials {
     pub headers: HeaderMap,
     /// The endpoint's own connection pool, if it has a client certificate.
     pub client: Option<HttpClient>,
-    tokens: Option<Arc<TokenSource>>,
+    tokens: Option<Arc<OAuth2TokenSource>>,
 }
 
 impl Entry {
@@ -167,7 +167,7 @@ impl RequestCredentials {
         if let Some(oauth2) = &stored.oauth2 {
             let secret = cipher.decrypt(&oauth2.client_secret)?;
             let request = TokenRequest::new(transport, oauth2, &secret)?;
-            credentials.tokens = Some(TokenSource::new(label.to_owned(), request));
+            credentials.tokens = Some(OAuth2TokenSource::new(label.to_owned(), request));
         }
         if let Some(client) = &stored.client_certificate {
             let key = cipher.decrypt(&client.key)?;

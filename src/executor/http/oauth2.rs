@@ -36,7 +36,7 @@ const DISCARD_INTERVAL: Duration = Duration::from_secs(10);
 const RESENT_MAX: usize = 16_384;
 
 /// The access token of one endpoint on this node.
-pub(super) struct TokenSource {
+pub(super) struct OAuth2TokenSource {
     /// `app/name`, for the log.
     endpoint: String,
     request: TokenRequest,
@@ -44,7 +44,7 @@ pub(super) struct TokenSource {
 }
 
 /// There is no valid token now.
-pub(super) struct NoToken {
+pub(super) struct NoOAuth2Token {
     pub retry_in: Duration,
     /// Why the last fetch failed, if it did.
     pub error: Option<String>,
@@ -73,9 +73,9 @@ struct TokenState {
     resent: BTreeSet<AttemptId>,
 }
 
-impl TokenSource {
-    pub fn new(endpoint: String, request: TokenRequest) -> Arc<TokenSource> {
-        Arc::new(TokenSource {
+impl OAuth2TokenSource {
+    pub fn new(endpoint: String, request: TokenRequest) -> Arc<OAuth2TokenSource> {
+        Arc::new(OAuth2TokenSource {
             endpoint,
             request,
             state: Mutex::default(),
@@ -84,7 +84,7 @@ impl TokenSource {
 
     /// Returns the value of the `Authorization` header. Starts a fetch if the token is missing or
     /// will expire soon.
-    pub fn authorization(self: &Arc<Self>) -> Result<HeaderValue, NoToken> {
+    pub fn authorization(self: &Arc<Self>) -> Result<HeaderValue, NoOAuth2Token> {
         let mut state = self.lock();
         let now = Instant::now();
         let is_fresh = (state.token.as_ref()).is_some_and(|token| now < token.refresh_at);
@@ -98,7 +98,7 @@ impl TokenSource {
         let fetch_age = (state.fetch.as_ref()).map_or(Duration::ZERO, |(_, since)| now - *since);
         let pending_delay = fetch_age.clamp(PENDING_DELAY.0, PENDING_DELAY.1);
         let failure = state.failure.as_ref();
-        Err(NoToken {
+        Err(NoOAuth2Token {
             retry_in: failure.map_or(pending_delay, |f| f.backoff.min(FAILURE_BACKOFF.1)),
             error: failure.map(|failure| failure.error.clone()),
         })

@@ -15,7 +15,7 @@ use hyper::body::{Body as HttpBody, Frame, SizeHint};
 
 use super::proxy::Proxy;
 use crate::executor::delivery::DeliveryRequest;
-use crate::executor::signing::{KeyError, Keyring};
+use crate::executor::signing::{Keyring, KeyringError};
 use crate::model::Body;
 
 /// The headers that every request has, in the order of [`RequestContent::header_values`].
@@ -48,7 +48,10 @@ pub(super) struct RequestContent {
 impl RequestContent {
     /// # Errors
     /// Fails if the application has signing keys that this node cannot use.
-    pub fn signed(call: &DeliveryRequest, keyring: &Keyring) -> Result<RequestContent, KeyError> {
+    pub fn signed(
+        call: &DeliveryRequest,
+        keyring: &Keyring,
+    ) -> Result<RequestContent, KeyringError> {
         let url = call.http.called_url();
         let key = &call.key;
         let body = match &call.http.body {

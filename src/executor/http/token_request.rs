@@ -79,7 +79,7 @@ pub(super) enum TokenError {
     #[error("the token URL responded with HTTP {0}, and asked to wait {1:?}")]
     Throttled(u16, Duration),
     #[error("the response is not JSON with a valid `access_token`")]
-    NoToken,
+    NoOAuth2Token,
     #[error("the response's `token_type` is not Bearer")]
     TokenType,
     #[error("the response's `expires_in` is not a number of seconds")]
@@ -186,7 +186,7 @@ fn parse_response(status: StatusCode, body: &[u8]) -> Result<IssuedToken, TokenE
     }
     let token = json["access_token"].as_str().filter(|t| !t.is_empty());
     let authorization = token.and_then(|token| secret_header(&format!("Bearer {token}")));
-    let authorization = authorization.ok_or(TokenError::NoToken)?;
+    let authorization = authorization.ok_or(TokenError::NoOAuth2Token)?;
     // Contrary to the RFC, some servers omit `token_type`, or send `expires_in` as a string. Apigee
     // calls the type `BearerToken`.
     let token_type = json["token_type"].as_str().map(str::to_ascii_lowercase);
@@ -223,7 +223,7 @@ mod tests {
                 token(r#","token_type":"mac""#),
                 Err(TokenError::TokenType),
             ),
-            (200, "<html>".into(), Err(TokenError::NoToken)),
+            (200, "<html>".into(), Err(TokenError::NoOAuth2Token)),
             (302, token(""), Err(TokenError::Status(302))),
             (
                 400,

@@ -16,14 +16,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::executor::core::NodeChoice;
+use crate::executor::context::ExecutorContext;
+use crate::executor::core::PlacementChoice;
 use crate::executor::flow::AttemptRef;
-use crate::executor::inner::Inner;
 use crate::executor::slot::AttemptSlot;
 use crate::model::{Time, Wait};
 use crate::raft::{AttemptRejection, RemoteAttempt, RemoteOutcome};
 
-impl Inner {
+impl ExecutorContext {
     /// Executes an attempt on behalf of the node that owns its task, if the attempt is still
     /// current and this node has capacity.
     ///
@@ -57,36 +57,36 @@ impl Inner {
             };
             permit.ok_or(AttemptRejection::NoCapacity)?
         };
-        let slot = AttemptSlot::new(&self, &prepared, NodeChoice::Local, Some(permit));
-        let inner = self.clone();
+        let slot = AttemptSlot::new(&self, &prepared, PlacementChoice::Local, Some(permit));
+        let context = self.clone();
         let call = async move {
             let mut slot = slot;
             slot.polled = true;
-            let mut wall_us = inner.clock.wall_us();
+            let mut wall_us = context.clock.wall_us();
             // Wait until the attempt is due by this node's clock, which may be a little behind that
             // of the node that sent the attempt.
             while wall_us < attempt.at.0.saturating_mul(1_000) {
-                if inner.clock.steady() >= attempt.lease_end {
+                if context.clock.steady() >= attempt.lease_end {
                     return Err(AttemptRejection::ClockBehind);
                 }
                 #[allow(clippy::disallowed_methods)] // Waits for the wall clock, which can jump.
                 tokio::time::sleep(Duration::from_millis(1)).await;
-                wall_us = inner.clock.wall_us();
+                wall_us = context.clock.wall_us();
             }
-            if inner.clock.steady() >= attempt.lease_end {
+            if context.clock.steady() >= attempt.lease_end {
                 return Err(AttemptRejection::LeaseExpired);
             }
-            inner
+            context
                 .metrics
                 .record_lateness(wall_us.saturating_sub(attempt.at.0.saturating_mul(1_000)));
             // Leave the reason for waiting at its default. The node that sent the attempt fills it
             // in, because only that node knows why the attempt was queued.
             let start = (Time(wall_us / 1_000), Wait::default());
-            let connect_timeout = inner.routing(&prepared).connect_timeout();
+            let connect_timeout = context.routing(&prepared).connect_timeout();
             let (event, feedback) = tokio::select! {
                 biased;
-                () = inner.abandon.cancelled() => return Ok(None),
-                result = inner.execute(prepared, start, connect_timeout) => {
+                () = context.abandon.cancelled() => return Ok(None),
+                result = context.execute(prepared, start, connect_timeout) => {
                     result.map_err(|failure| AttemptRejection::ResourceExhausted(failure.text))?
                 }
             };

@@ -17,9 +17,9 @@ use std::time::Duration;
 
 use super::broadcast::{self, BroadcastPart};
 use crate::bugs::{self, Bug};
-use crate::executor::core::NodeChoice;
+use crate::executor::context::ExecutorContext;
+use crate::executor::core::PlacementChoice;
 use crate::executor::flow::{AttemptRef, TargetFeedback};
-use crate::executor::inner::Inner;
 use crate::executor::local::redispatch;
 use crate::executor::metrics::AttemptResult;
 use crate::executor::prepare::PLACEMENT_RETRY_DELAY;
@@ -53,7 +53,7 @@ fn no_eligible_node_error(handler: Option<&str>) -> String {
     format!("no node {requirement} until its max_age had passed")
 }
 
-impl Inner {
+impl ExecutorContext {
     /// Executes a started attempt on other nodes, or fails it if no node is eligible. Returns
     /// `None` if the attempt did not start after all and was requeued.
     pub async fn execute_remotely(
@@ -67,7 +67,7 @@ impl Inner {
         let terminal = self.expired_outcome(&prepared, start).or_else(|| {
             let report = self.outcome_builder(prepared.reference, start);
             let reason = || no_eligible_node_error(prepared.handler());
-            (slot.choice == NodeChoice::Unavailable)
+            (slot.choice == PlacementChoice::Unavailable)
                 .then(|| report.overdue(&reason(), &self.metrics))
         });
         if terminal.is_some() {
@@ -75,7 +75,7 @@ impl Inner {
         }
         let attempt = self.remote_request(&prepared, lease_expiry, slot);
         let (event, feedback) = match &slot.choice {
-            NodeChoice::Remote(node) => self.execute_on_node(*node, attempt, &prepared).await,
+            PlacementChoice::Remote(node) => self.execute_on_node(*node, attempt, &prepared).await,
             choice => {
                 let nodes = choice.nodes().to_vec();
                 let (event, feedback) = self.execute_broadcast(nodes, attempt, started).await;

@@ -13,10 +13,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::bugs::{self, Bug};
-use crate::executor::core::NodeChoice;
+use crate::executor::context::ExecutorContext;
+use crate::executor::core::PlacementChoice;
 use crate::executor::delivery::{DeliveryFailure, FailureKind};
 use crate::executor::flow::{AttemptRef, FlowKey, TargetFeedback};
-use crate::executor::inner::Inner;
 use crate::executor::local::{UNSENT_CAUSE, redispatch};
 use crate::executor::prepared_attempt::PreparedAttempt;
 use crate::executor::slot::AttemptSlot;
@@ -45,37 +45,37 @@ impl Routing {
 }
 
 /// The result of one node's try.
-pub(in crate::executor) enum Try {
+pub(in crate::executor) enum RouteTry {
     Ended(LogEvent, TargetFeedback),
     /// This node lacks a resource or the endpoint's credentials.
     Deferred(DeliveryFailure),
 }
 
-impl From<Result<(LogEvent, TargetFeedback), DeliveryFailure>> for Try {
-    fn from(result: Result<(LogEvent, TargetFeedback), DeliveryFailure>) -> Try {
-        result.map_or_else(Try::Deferred, |(event, feedback)| {
-            Try::Ended(event, feedback)
+impl From<Result<(LogEvent, TargetFeedback), DeliveryFailure>> for RouteTry {
+    fn from(result: Result<(LogEvent, TargetFeedback), DeliveryFailure>) -> RouteTry {
+        result.map_or_else(RouteTry::Deferred, |(event, feedback)| {
+            RouteTry::Ended(event, feedback)
         })
     }
 }
 
-impl Try {
+impl RouteTry {
     pub fn reached_receiver(&self) -> bool {
-        matches!(self, Try::Ended(_, feedback) if feedback.was_sent() && !feedback.unreachable && !feedback.lost)
+        matches!(self, RouteTry::Ended(_, feedback) if feedback.was_sent() && !feedback.unreachable && !feedback.lost)
     }
 
     /// Returns why the try failed.
     fn error(&self) -> Option<&str> {
         match self {
-            Try::Ended(LogEvent::Failed(failed), _) => failed.end.error.as_deref(),
-            Try::Ended(..) => None,
-            Try::Deferred(failure) => Some(&failure.text),
+            RouteTry::Ended(LogEvent::Failed(failed), _) => failed.end.error.as_deref(),
+            RouteTry::Ended(..) => None,
+            RouteTry::Deferred(failure) => Some(&failure.text),
         }
     }
 
     /// If the node could not connect or was not allowed to, returns how long it tried.
     fn failed_to_connect(&self) -> Option<Duration> {
-        let Try::Ended(LogEvent::Failed(failed), feedback) = self else {
+        let RouteTry::Ended(LogEvent::Failed(failed), feedback) = self else {
             return None;
         };
         let is_unsent = feedback.unreachable || !feedback.was_sent();
@@ -83,7 +83,7 @@ impl Try {
     }
 }
 
-impl Inner {
+impl ExecutorContext {
     pub fn routing(&self, prepared: &PreparedAttempt) -> Routing {
         let is_request =
             prepared.spec.is_ok() && prepared.handler().is_none() && !prepared.reference.overdue;
@@ -106,26 +106,27 @@ impl Inner {
 
 /// A started attempt on its way to the receiver. The methods that return an optional event return
 /// `None` if they have put the attempt back.
-pub(in crate::executor) struct Route<'a> {
-    pub inner: &'a Arc<Inner>,
+pub(in crate::executor) struct AttemptRoute<'a> {
+    pub context: &'a Arc<ExecutorContext>,
     pub key: &'a FlowKey,
     pub reference: AttemptRef,
     pub start: (Time, Wait),
     pub routing: Routing,
 }
 
-impl Route<'_> {
+impl AttemptRoute<'_> {
     /// Returns the node to try last: the one that lost the task's previous request, or this one if
     /// it was chosen but has recently failed to reach the target.
-    pub fn suspect(&self, choice: &NodeChoice) -> Option<NodeId> {
-        if self.routing == Routing::Fixed || *choice == NodeChoice::Unavailable {
+    pub fn suspect(&self, choice: &PlacementChoice) -> Option<NodeId> {
+        if self.routing == Routing::Fixed || *choice == PlacementChoice::Unavailable {
             return None;
         }
-        let now = self.inner.clock.steady();
-        let detours = &mut self.inner.lock().detours;
+        let now = self.context.clock.steady();
+        let detours = &mut self.context.lock().detours;
         detours.lost_by(self.reference.id).or_else(|| {
-            let applies = *choice == NodeChoice::Local && detours.applies(&self.key.target, now);
-            applies.then_some(self.inner.settings.node)
+            let applies =
+                *choice == PlacementChoice::Local && detours.applies(&self.key.target, now);
+            applies.then_some(self.context.settings.node)
         })
     }
 
@@ -133,7 +134,7 @@ impl Route<'_> {
     pub async fn finish(
         &self,
         node: NodeId,
-        first: Try,
+        first: RouteTry,
         slot: &mut AttemptSlot,
     ) -> Option<LogEvent> {
         if self.routing != Routing::Fixed && self.may_work_elsewhere(&first) {
@@ -144,15 +145,15 @@ impl Route<'_> {
 
     /// Repeats the request if `node` has lost it and it was not a repeat already. Otherwise makes
     /// `result` the attempt's result.
-    fn conclude(&self, node: NodeId, result: Try, slot: &mut AttemptSlot) -> Option<LogEvent> {
-        let is_lost = matches!(result, Try::Ended(_, feedback) if feedback.lost);
+    fn conclude(&self, node: NodeId, result: RouteTry, slot: &mut AttemptSlot) -> Option<LogEvent> {
+        let is_lost = matches!(result, RouteTry::Ended(_, feedback) if feedback.lost);
         if is_lost && !self.is_repeat() && !bugs::on(Bug::LostRequestCounted) {
-            let now = self.inner.clock.steady();
-            self.inner
+            let now = self.context.clock.steady();
+            self.context
                 .lock()
                 .detours
                 .record_loss(self.reference.id, node, now);
-            if node == self.inner.settings.node {
+            if node == self.context.settings.node {
                 self.start_detour(Some("a request was lost"));
             }
             return Some(redispatch(self.reference.id, UNSENT_CAUSE));
@@ -161,23 +162,23 @@ impl Route<'_> {
     }
 
     fn is_repeat(&self) -> bool {
-        let core = self.inner.lock();
+        let core = self.context.lock();
         core.detours.lost_by(self.reference.id).is_some()
     }
 
     /// Returns whether a repeat that the other nodes have declined should ask them again.
     fn may_wait_for_peers(&self) -> bool {
-        let now = self.inner.clock.steady();
-        let mut core = self.inner.lock();
+        let now = self.context.clock.steady();
+        let mut core = self.context.lock();
         core.detours.may_wait_for_peers(self.reference.id, now)
     }
 
-    fn may_work_elsewhere(&self, result: &Try) -> bool {
-        let Try::Deferred(failure) = result else {
+    fn may_work_elsewhere(&self, result: &RouteTry) -> bool {
+        let RouteTry::Deferred(failure) = result else {
             return result.failed_to_connect().is_some();
         };
         let has_credentials_error = |endpoint| {
-            self.inner
+            self.context
                 .delivery
                 .credentials_error(&self.key.app, endpoint)
                 .is_some()
@@ -193,7 +194,7 @@ impl Route<'_> {
             }
             _ => true,
         };
-        is_stuck && !self.inner.lock().detours.was_declined(&self.key.target)
+        is_stuck && !self.context.lock().detours.was_declined(&self.key.target)
     }
 
     /// Tries the nodes in turn. The `suspect` comes last, unless it has already made the `first`
@@ -201,21 +202,21 @@ impl Route<'_> {
     pub async fn try_other_nodes(
         &self,
         suspect: NodeId,
-        first: Option<Try>,
+        first: Option<RouteTry>,
         slot: &mut AttemptSlot,
     ) -> Option<LogEvent> {
-        let me = self.inner.settings.node;
+        let me = self.context.settings.node;
         let mut last = first;
         let Some(prepared) = self.read() else {
             return self.put_back();
         };
         let avoids_me = suspect == me;
-        let cause = last.as_ref().and_then(Try::error).map(str::to_owned);
+        let cause = last.as_ref().and_then(RouteTry::error).map(str::to_owned);
         let mut nodes = self.candidates(&prepared);
         let majority = nodes.len() / 2 + 1;
         nodes.retain(|node| *node != suspect || last.is_none());
         nodes.sort_by_key(|node| (*node == suspect, *node != me));
-        let mut failures = Vec::from_iter(last.as_ref().and_then(Try::failed_to_connect));
+        let mut failures = Vec::from_iter(last.as_ref().and_then(RouteTry::failed_to_connect));
         let mut was_declined = false;
         for node in nodes {
             if node == suspect && was_declined && self.may_wait_for_peers() {
@@ -227,7 +228,7 @@ impl Route<'_> {
             };
             let Some(took) = result.failed_to_connect() else {
                 if avoids_me && node != me && result.reached_receiver() {
-                    self.inner.metrics.rerouted.inc();
+                    self.context.metrics.rerouted.inc();
                     self.start_detour(cause.as_deref());
                 }
                 return self.conclude(node, result, slot);
@@ -242,21 +243,24 @@ impl Route<'_> {
         // fault.
         let is_undecided = (was_declined && failures.len() < majority) || !self.may_send();
         match last {
-            Some(deferred @ Try::Deferred(_)) => {
-                let now = self.inner.clock.steady();
-                self.inner
+            Some(deferred @ RouteTry::Deferred(_)) => {
+                let now = self.context.clock.steady();
+                self.context
                     .lock()
                     .detours
                     .record_declined(&self.key.target, now);
                 self.settle(deferred, slot)
             }
             Some(failed) if !is_undecided => {
-                self.inner.lock().detours.end(&self.key.target);
+                self.context.lock().detours.end(&self.key.target);
                 let limit = self.routing.connect_timeout();
                 let was_cut_short =
                     limit.is_some_and(|limit| failures.iter().any(|took| *took >= limit));
                 let result = if was_cut_short {
-                    self.inner.execute(prepared, self.start, None).await.into()
+                    self.context
+                        .execute(prepared, self.start, None)
+                        .await
+                        .into()
                 } else {
                     failed
                 };
@@ -269,12 +273,12 @@ impl Route<'_> {
     /// Returns the live nodes that the placement allows, starting at a random one.
     fn candidates(&self, prepared: &PreparedAttempt) -> Vec<NodeId> {
         let view = self
-            .inner
+            .context
             .remote_nodes
             .get()
             .map(|nodes| nodes.cluster_view());
         let mut live = view.unwrap_or_default().live;
-        if let Placement::Label { name, value } = self.inner.placement(prepared) {
+        if let Placement::Label { name, value } = self.context.placement(prepared) {
             live.retain(|node| node.labels.get(name) == Some(value));
         }
         let first = random_below(live.len().max(1));
@@ -288,49 +292,49 @@ impl Route<'_> {
         node: NodeId,
         prepared: &PreparedAttempt,
         slot: &AttemptSlot,
-    ) -> Option<Try> {
-        let inner = self.inner;
+    ) -> Option<RouteTry> {
+        let context = self.context;
         if !self.may_send() {
             return None;
         }
-        if node == inner.settings.node {
-            let sent = inner.execute(self.read()?, self.start, self.routing.connect_timeout());
+        if node == context.settings.node {
+            let sent = context.execute(self.read()?, self.start, self.routing.connect_timeout());
             return Some(sent.await.into());
         }
         let lease_end = {
-            let mut core = inner.lock();
-            if !core.outbound.accepts(node, inner.clock.steady()) {
+            let mut core = context.lock();
+            if !core.outbound.accepts(node, context.clock.steady()) {
                 return None;
             }
             core.outbound.add(node);
             core.attempts.set_remote_executor(self.reference.id, node);
             core.lease_expiry()
         };
-        let request = inner.remote_request(prepared, lease_end, slot);
-        let result = inner.send_to_node(node, request).await;
-        inner.lock().outbound.remove(node);
+        let request = context.remote_request(prepared, lease_end, slot);
+        let result = context.send_to_node(node, request).await;
+        context.lock().outbound.remove(node);
         let (event, feedback) = result?;
-        let event = inner.with_queue_delay(event, self.reference, self.start.1);
-        Some(Try::Ended(event, feedback))
+        let event = context.with_queue_delay(event, self.reference, self.start.1);
+        Some(RouteTry::Ended(event, feedback))
     }
 
     /// Returns whether the lease is still valid, and the application has not been paused since.
     fn may_send(&self) -> bool {
-        let now = self.inner.clock.steady();
-        let core = self.inner.lock();
+        let now = self.context.clock.steady();
+        let core = self.context.lock();
         now < core.lease_expiry() && !core.flows.is_paused(self.key)
     }
 
     /// Reads the attempt again, unless it has ended or been replaced.
     fn read(&self) -> Option<Box<PreparedAttempt>> {
         let request = (Some(self.key.clone()), self.reference);
-        self.inner.prepare(vec![request]).pop()?.ok()
+        self.context.prepare(vec![request]).pop()?.ok()
     }
 
     fn start_detour(&self, cause: Option<&str>) {
         let target = &self.key.target;
-        let now = self.inner.clock.steady();
-        let is_new = self.inner.lock().detours.start(target, now);
+        let now = self.context.clock.steady();
+        let is_new = self.context.lock().detours.start(target, now);
         if is_new {
             tracing::warn!(
                 cause,
@@ -341,25 +345,25 @@ impl Route<'_> {
 
     /// Starts the attempt again later, at no cost in retries.
     fn put_back(&self) -> Option<LogEvent> {
-        self.inner
+        self.context
             .start_again_after(self.key, self.reference, RETRY_DELAY)
     }
 
     /// Makes `result` the attempt's result.
-    fn settle(&self, result: Try, slot: &mut AttemptSlot) -> Option<LogEvent> {
+    fn settle(&self, result: RouteTry, slot: &mut AttemptSlot) -> Option<LogEvent> {
         match result {
-            Try::Ended(event, feedback) => {
+            RouteTry::Ended(event, feedback) => {
                 slot.feedback = feedback;
                 Some(event)
             }
-            Try::Deferred(failure) => {
+            RouteTry::Deferred(failure) => {
                 if let FailureKind::AwaitingCredentials { was_sent: true, .. } = failure.kind {
                     // The rejected request counts against the endpoint's rate.
                     slot.feedback.health.succeeded = Some(true);
                     // The resend with a new token belongs to the same attempt.
-                    self.inner.lock().attempts.allow_resend(self.reference.id);
+                    self.context.lock().attempts.allow_resend(self.reference.id);
                 }
-                self.inner.defer_start(self.key, self.reference, &failure)
+                self.context.defer_start(self.key, self.reference, &failure)
             }
         }
     }

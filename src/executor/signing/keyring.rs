@@ -29,14 +29,14 @@ pub struct Keyring {
 struct CachedKeys {
     version: u64,
     /// Each secret with its expiry time, or the reason why the keys are unusable.
-    keys: Result<Arc<[DecryptedKey]>, KeyError>,
+    keys: Result<Arc<[DecryptedKey]>, KeyringError>,
 }
 
 type DecryptedKey = (Secret, Option<Time>);
 
 /// Why this node cannot use an application's signing keys.
 #[derive(Clone, Debug, thiserror::Error)]
-pub(crate) enum KeyError {
+pub(crate) enum KeyringError {
     #[error("the signing keys of {app} cannot be read: {source}")]
     Unreadable {
         app: Arc<str>,
@@ -109,7 +109,7 @@ impl Keyring {
         now: Time,
         (id, timestamp): (&str, &str),
         body: &[u8],
-    ) -> Result<Option<String>, KeyError> {
+    ) -> Result<Option<String>, KeyringError> {
         if !self.has_keys.load(Relaxed) {
             return Ok(None);
         }
@@ -139,16 +139,16 @@ impl Keyring {
     fn load(&self, app: &Arc<str>, memo: &Memo) {
         let master_keys = self.seal();
         let decrypt = |key: Key| {
-            let secret = key
-                .secret(app, &master_keys)
-                .ok_or_else(|| KeyError::Undecryptable {
-                    app: app.clone(),
-                    id: key.id.clone(),
-                })?;
+            let secret =
+                key.secret(app, &master_keys)
+                    .ok_or_else(|| KeyringError::Undecryptable {
+                        app: app.clone(),
+                        id: key.id.clone(),
+                    })?;
             Ok((secret, key.ends))
         };
         let keys = parse_keys(&memo.text)
-            .map_err(|error| KeyError::Unreadable {
+            .map_err(|error| KeyringError::Unreadable {
                 app: app.clone(),
                 source: Arc::new(error),
             })

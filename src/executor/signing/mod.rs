@@ -15,7 +15,7 @@ mod master_keys;
 mod secret;
 
 pub use key::{KEYS_MAX, Key, memo_of, parse_keys, serialize_keys};
-pub(crate) use keyring::KeyError;
 pub use keyring::Keyring;
+pub(crate) use keyring::KeyringError;
 pub use master_keys::{MASTER_CHARS_MIN, MasterKeys};
 pub use secret::{InvalidSecret, Secret};

@@ -65,13 +65,13 @@ async fn never_early_with_oscillating_clock() {
         }
     };
     let clock = fixture.clock.clone();
-    let inner = fixture.executor.inner.clone();
+    let context = fixture.executor.context.clone();
     let drive = tokio::spawn(async move {
         for step in 0u64.. {
             // The clock moves forward twice and then jumps back, repeatedly.
             let ms = step / 3 * 10 + [20, 30, 5][(step % 3) as usize];
             clock.set_wall_us(after(ms).0 * 1000);
-            inner.timer.wake();
+            context.timer.wake();
             tokio::time::sleep(Duration::from_micros(200)).await;
         }
     });

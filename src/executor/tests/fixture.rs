@@ -249,12 +249,12 @@ impl ExecutorFixture {
 
     /// Returns the number of attempts in memory that wait for their due time or a permit.
     pub fn waiting(&self) -> usize {
-        self.executor.inner.lock().waiting()
+        self.executor.context.lock().waiting()
     }
 
     /// Returns the number of attempts that wait for a permit.
     pub fn queued(&self) -> usize {
-        self.executor.inner.lock().flows.queued()
+        self.executor.context.lock().flows.queued()
     }
 
     pub fn unleased(settings: Settings) -> ExecutorFixture {
@@ -318,8 +318,8 @@ impl ExecutorFixture {
         self.clock.set_wall_us(to);
         // Take the lock so that the wake-up below is not lost. The timer thread is then either
         // already asleep, or will read the new time before it sleeps.
-        drop(self.executor.inner.lock());
-        self.executor.inner.timer.wake();
+        drop(self.executor.context.lock());
+        self.executor.context.timer.wake();
     }
 
     /// Waits until exactly these attempts have started, in any order.

@@ -156,7 +156,7 @@ async fn stop_waits_for_in_flight_deliveries() {
     fixture.expect_started(vec![1]).await;
     let executor = fixture.executor.clone();
     let stopping = tokio::spawn(async move { executor.stop(STOP_GRACE).await });
-    until(|| fixture.executor.inner.lock().stopping).await;
+    until(|| fixture.executor.context.lock().stopping).await;
     fixture.trigger(2, START, "http://a/");
     fixture.delivery.gate.add_permits(1);
     stopping.await.unwrap();
@@ -200,7 +200,7 @@ fn dropping_runtime_stops_executor() {
     fixture.executor.on_changes(&changes);
     second.block_on(until(|| fixture.queued() == 49_999));
     drop(first);
-    second.block_on(until(|| fixture.executor.inner.lock().stopping));
+    second.block_on(until(|| fixture.executor.context.lock().stopping));
     second.block_on(fixture.executor.stop(STOP_GRACE));
 }
 
@@ -278,7 +278,7 @@ async fn watchdog_finds_lost_attempt_despite_spill() {
     // missing ones, and the full queue has dropped the excess again.
     let lost = open(900, fence(1, 1));
     until(|| {
-        let core = fixture.executor.inner.lock();
+        let core = fixture.executor.context.lock();
         core.held() == 0 && !core.is_tracked(&lost, fixture.clock.steady())
     })
     .await;
@@ -356,7 +356,7 @@ async fn paused_application_waits_and_resumes() {
     for seq in 0..300 {
         fixture.trigger(seq, START, "http://quick/");
     }
-    until(|| fixture.executor.inner.lock().held() == 0).await;
+    until(|| fixture.executor.context.lock().held() == 0).await;
     assert_eq!(
         tracked(&fixture, 0..300).len(),
         300,

@@ -108,11 +108,11 @@ async fn sweep_removes_only_stale_attempts() {
     fixture.trigger(2, START, "http://a/");
     fixture.outcomes.recv().await.unwrap();
     let now = fixture.clock.steady() + Duration::from_secs(1);
-    let left = || fixture.executor.inner.lock().attempts.stale(now, 9).len();
+    let left = || fixture.executor.context.lock().attempts.stale(now, 9).len();
     until(|| left() == 2).await;
-    fixture.executor.inner.remove_stale(now);
+    fixture.executor.context.remove_stale(now);
     assert_eq!(left(), 1, "the second is still current");
     fixture.state.close(Seq(2), fence(1, 1));
-    fixture.executor.inner.remove_stale(now);
+    fixture.executor.context.remove_stale(now);
     assert_eq!(left(), 0);
 }

@@ -253,7 +253,7 @@ async fn pause_blocks_remote_attempts() {
     };
     fixture.executor.on_changes(&[pause(&["shop"])]);
     fixture.trigger(1, START, "http://a/");
-    until(|| fixture.executor.inner.lock().flows.queued() == 1).await;
+    until(|| fixture.executor.context.lock().flows.queued() == 1).await;
     assert!(fake.requests().is_empty());
     fixture.executor.on_changes(&[pause(&[])]);
     assert!(matches!(fixture.outcome().await, LogEvent::Done(e) if e.seq == Seq(1)));
@@ -544,8 +544,8 @@ async fn inbound_attempt_aborted_by_shutdown_is_not_rejected() {
 fn trigger_repeat(fixture: &ExecutorFixture) {
     let now = fixture.clock.steady();
     let lost = (Seq(1), fence(1, 1));
-    let inner = &fixture.executor.inner;
-    inner.lock().detours.record_loss(lost, NODE, now);
+    let context = &fixture.executor.context;
+    context.lock().detours.record_loss(lost, NODE, now);
     let repeat = fixture
         .state
         .trigger(1, fence(1, 2), START, &spec("http://a/"));
@@ -602,8 +602,8 @@ async fn first_loss_on_a_detour_spends_no_retry() {
         })
     });
     let now = fixture.clock.steady();
-    let inner = &fixture.executor.inner;
-    inner.lock().detours.start(&"http://a:80".into(), now);
+    let context = &fixture.executor.context;
+    context.lock().detours.start(&"http://a:80".into(), now);
     fixture.trigger(1, START, "http://a/");
     let event = fixture.outcome().await;
     assert!(matches!(event, LogEvent::Again(_)), "{event:?}");

@@ -14,7 +14,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 use tokio::io::AsyncWriteExt as _;
 
-use super::s3_client::{HyperConnector, variable};
+use super::s3_client::{S3Connector, variable};
 
 /// Minimum size of a part of a multipart upload.
 const PART_BYTES_MIN: u64 = 16 << 20;
@@ -79,7 +79,7 @@ impl Object {
             store = store.with_checksum_algorithm(Checksum::SHA256);
         }
         store
-            .with_http_connector(HyperConnector::from_env()?)
+            .with_http_connector(S3Connector::from_env()?)
             .build()
             .map_err(concise)
     }

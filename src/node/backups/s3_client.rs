@@ -52,15 +52,15 @@ fn duration(name: &str, default: Duration) -> io::Result<Duration> {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct HyperConnector {
+pub(super) struct S3Connector {
     allows_http: bool,
     proxy: Option<Arc<Proxy>>,
     request_timeout: Duration,
     read_timeout: Duration,
 }
 
-impl HyperConnector {
-    pub fn from_env() -> io::Result<HyperConnector> {
+impl S3Connector {
+    pub fn from_env() -> io::Result<S3Connector> {
         let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
         let mut options = names.filter(|name| {
             name.strip_prefix("AWS_")
@@ -103,7 +103,7 @@ impl HyperConnector {
         let is_off = |value: String| {
             ["false", "0", "no", "n", "off"].contains(&value.to_lowercase().as_str())
         };
-        Ok(HyperConnector {
+        Ok(S3Connector {
             allows_http: !variable("AWS_ALLOW_HTTP").is_some_and(is_off),
             proxy: proxy.map(Arc::new),
             request_timeout: duration("AWS_TIMEOUT", REQUEST_TIMEOUT)?,
@@ -112,7 +112,7 @@ impl HyperConnector {
     }
 }
 
-impl HttpConnector for HyperConnector {
+impl HttpConnector for S3Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         // The library asks for plain HTTP itself only to fetch an instance's credentials.
         let is_metadata = options
@@ -120,7 +120,7 @@ impl HttpConnector for HyperConnector {
             .as_deref()
             == Some("true")
             && !self.allows_http;
-        let settings = HyperConnector {
+        let settings = S3Connector {
             allows_http: self.allows_http || is_metadata,
             ..self.clone()
         };
@@ -140,7 +140,7 @@ impl HttpConnector for HyperConnector {
 struct HyperService {
     client: Client<Connector, HttpRequestBody>,
     user_agent: Option<http::HeaderValue>,
-    settings: HyperConnector,
+    settings: S3Connector,
 }
 
 #[async_trait]

@@ -9,7 +9,7 @@ use super::error::InvalidSetting;
 use crate::executor::signing::Keyring;
 use crate::executor::{BreakerSettings, Proxy};
 use crate::model::{Placement, Span};
-use crate::node::secret_files::{CredentialError, check_master_keys};
+use crate::node::secret_files::{SecretFileError, check_master_keys};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -83,7 +83,7 @@ impl Callbacks {
     ///
     /// # Errors
     /// Fails if a master key is too short.
-    pub(super) fn check_master_key(&self) -> Result<(), CredentialError> {
+    pub(super) fn check_master_key(&self) -> Result<(), SecretFileError> {
         match &self.master_key {
             Some(Hidden(masters)) => check_master_keys(masters),
             None => Ok(()),

@@ -8,7 +8,7 @@ use crate::executor::InvalidProxy;
 use crate::executor::spans::InvalidCollector;
 use crate::model::limits::{LABEL_BYTES_MAX, LABELS_MAX};
 use crate::model::{Level, NodeId, PlacementError, Span};
-use crate::node::secret_files::{CREDENTIAL_FORMAT, CredentialError};
+use crate::node::secret_files::{CREDENTIAL_FORMAT, SecretFileError};
 use crate::raft::SCRUB_BYTES_PER_SECOND_MIN;
 
 /// A setting is missing or has an invalid value.
@@ -55,7 +55,7 @@ pub(in crate::node) enum InvalidSetting {
     #[error("{key}: {CREDENTIAL_FORMAT}")]
     CredentialFormat { key: &'static str },
     #[error(transparent)]
-    Credential(#[from] CredentialError),
+    Credential(#[from] SecretFileError),
     #[error("{key}: must be greater than 0")]
     Zero { key: &'static str },
     #[error("placement.default: {0}")]

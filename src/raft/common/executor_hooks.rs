@@ -1,98 +1,18 @@
 //! The interface through which the replication layer notifies and queries the executor.
 
-use bincode::{Decode, Encode};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::model::{Change, Fence, LogEvent, Seq, Span, Task, Time};
+use super::remote_attempt::{AttemptRejection, RemoteAttempt, RemoteOutcome};
+use super::target_health::TargetProblem;
+use crate::model::{Change, Fence, Seq, Task};
 use crate::state::{ActiveEndpoint, OpenAttempt, ShardRelease};
 
 /// The names of the handlers registered on a node.
 pub type HandlerNames = Arc<BTreeSet<String>>;
-
-/// A task attempt that the node owning the task's shard has started and asks another node to
-/// deliver.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RemoteAttempt {
-    pub seq: Seq,
-    pub fence: Fence,
-    /// The earliest wall-clock time at which delivery may start.
-    pub at: Time,
-    /// When the shard owner's right to start attempts (its dispatch lease) expires, on the local
-    /// monotonic clock. Delivery must start before then.
-    pub lease_end: Duration,
-    /// Only the leader may deliver the attempt.
-    pub leader_only: bool,
-    /// Whether the shard's owner has already counted this attempt against the target's concurrency
-    /// limit. If so, the delivering node starts it without queueing it again.
-    pub has_permit: bool,
-    /// The delivery timeout.
-    pub timeout: Span,
-}
-
-/// The result of a task attempt that another node delivered to completion on behalf of the shard's
-/// owner.
-#[derive(Clone, Debug, PartialEq)]
-pub struct RemoteOutcome {
-    /// The event that records how the attempt ended. The shard's owner proposes it to the Raft log.
-    pub event: LogEvent,
-    pub health: TargetHealth,
-}
-
-/// Why a node declined to deliver a task attempt on behalf of the shard's owner. Delivery has
-/// certainly not begun.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum AttemptRejection {
-    #[error("this node has restarted")]
-    Restarted,
-    #[error("this node lags behind the log")]
-    Lagging,
-    #[error("this node is not the leader")]
-    NotLeader,
-    #[error("this node is not accepting work")]
-    NotAcceptingWork,
-    #[error("the executor has not started yet")]
-    NotStarted,
-    #[error("the attempt is not current any more")]
-    Stale,
-    #[error("this node has no handler {name}")]
-    NoHandler { name: String },
-    #[error("this node is about to stop")]
-    Stopping,
-    #[error("this node has no room for it")]
-    NoCapacity,
-    #[error("this node's clock is behind")]
-    ClockBehind,
-    #[error("the lease under which it was to begin has run out")]
-    LeaseExpired,
-    /// The node has run out of a local resource. The string is the delivery's error message, which
-    /// names the resource.
-    #[error("{0}")]
-    ResourceExhausted(String),
-}
-
-/// What a delivery revealed about the health of its target. A field is `None` if the delivery
-/// revealed nothing about it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
-pub struct TargetHealth {
-    /// `true` if the circuit breaker should count a success, `false` for a failure, `None` for
-    /// neither.
-    pub succeeded: Option<bool>,
-    /// Whether the adaptive concurrency limit should rise (`Some(true)`) or fall (`Some(false)`).
-    pub has_capacity: Option<bool>,
-}
-
-/// Why a node holds back its deliveries to a target.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub enum TargetProblem {
-    /// The circuit breaker of the target or of the path is open or half-open.
-    BreakerOpen { target: Arc<str> },
-    /// The receiver responds with 429.
-    Paced { target: Arc<str> },
-}
 
 /// Callbacks into the executor. A trait, because the executor is in a higher layer than this
 /// module.

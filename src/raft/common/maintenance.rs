@@ -62,7 +62,7 @@ impl MaintenanceJob {
 
 /// How many tasks one run of a maintenance job examined and processed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct JobCounts {
+pub(crate) struct MaintenanceCounts {
     pub(crate) examined: u64,
     /// How many tasks the job acted on: depending on the job, it prefetched, redispatched or purged
     /// them, or wrote them to the store.
@@ -90,12 +90,12 @@ impl JobStats {
 
 /// Per-job statistics and locks of one node.
 #[derive(Default)]
-pub(crate) struct JobTracker {
+pub(crate) struct MaintenanceTracker {
     stats: [Mutex<JobStats>; 4],
     run_locks: [tokio::sync::Mutex<()>; 4],
 }
 
-impl JobTracker {
+impl MaintenanceTracker {
     fn lock(&self, job: MaintenanceJob) -> MutexGuard<'_, JobStats> {
         let stats = self.stats[job as usize].lock();
         stats.unwrap_or_else(PoisonError::into_inner)
@@ -123,8 +123,8 @@ impl JobTracker {
     pub(crate) async fn run<E>(
         &self,
         job: MaintenanceJob,
-        work: impl Future<Output = Result<JobCounts, E>>,
-    ) -> Result<JobCounts, E> {
+        work: impl Future<Output = Result<MaintenanceCounts, E>>,
+    ) -> Result<MaintenanceCounts, E> {
         let _guard = self.lock_job(job).await;
         let started = Instant::now();
         let counts = work.await?;
@@ -139,7 +139,7 @@ pub(crate) async fn run_periodically<W, E>(
     period: Duration,
     run: impl Fn() -> W,
 ) where
-    W: Future<Output = Result<JobCounts, E>>,
+    W: Future<Output = Result<MaintenanceCounts, E>>,
     E: Display,
 {
     let mut ticks = tokio::time::interval(period);
@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn stats_are_tracked_per_job() {
-        let tracker = JobTracker::default();
+        let tracker = MaintenanceTracker::default();
         let started = Instant::now() - Duration::from_millis(30);
         assert!(tracker.get(MaintenanceJob::Retire).age().is_none());
         tracker.record(MaintenanceJob::Retire, started, 7);

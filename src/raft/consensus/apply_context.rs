@@ -15,7 +15,7 @@ use crate::feed::Feed;
 use crate::model::{Fence, Level, Seq};
 use crate::raft::common::buckets::latency_histogram;
 use crate::raft::common::cadence::Cadence;
-use crate::raft::common::maintenance::JobTracker;
+use crate::raft::common::maintenance::MaintenanceTracker;
 use crate::state::State;
 
 /// Notifications and counters that the state machine publishes to the other replication components.
@@ -42,7 +42,7 @@ pub(crate) struct ApplyContext {
     pub(crate) finished: tokio::sync::broadcast::Sender<Seq>,
     /// The size of the changes not yet covered by a checkpoint.
     pub(crate) dirty: Arc<DirtyState>,
-    pub(crate) jobs: JobTracker,
+    pub(crate) jobs: MaintenanceTracker,
     /// The log index of the latest shard assignment.
     pub(crate) last_assignment: AtomicU64,
     /// The epoch (version number of the shard assignment) in which this process first owned a
@@ -84,7 +84,7 @@ impl ApplyContext {
             plan: Notify::new(),
             finished: tokio::sync::broadcast::Sender::new(FINISHED_BACKLOG),
             dirty: Arc::new(DirtyState::new(cadence.tasks, cadence.bytes)),
-            jobs: JobTracker::default(),
+            jobs: MaintenanceTracker::default(),
             last_assignment: AtomicU64::new(0),
             owner_since: AtomicU64::new(0),
             owners_changed: Notify::new(),

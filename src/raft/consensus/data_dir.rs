@@ -6,8 +6,9 @@
 
 use std::io;
 
-use super::types::decode_metadata;
-use super::types::{CheckpointMetadata, Vote, VoteBytes};
+use super::checkpoint_metadata::CheckpointMetadata;
+use super::checkpoint_metadata::decode_metadata;
+use super::types::{Vote, VoteBytes};
 use crate::bugs::{self, Bug};
 use crate::log::{Identity, LogFault, LogStore};
 use crate::model::decode;

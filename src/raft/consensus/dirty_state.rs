@@ -46,7 +46,7 @@ const CREATED_PERCENT: u64 = 75;
 
 /// Which submits must wait for the running checkpoint to finish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Throttle {
+pub(crate) enum DirtyThrottle {
     None,
     /// Those of applications that have many queued. Purges wait too.
     Bulk,
@@ -236,11 +236,11 @@ impl DirtyState {
         *self.checkpointing.borrow()
     }
 
-    pub(crate) fn submit_throttle(&self) -> Throttle {
+    pub(crate) fn submit_throttle(&self) -> DirtyThrottle {
         match self.is_checkpointing() {
-            true if self.created_exceed(125) || self.exceeds(175) => Throttle::All,
-            true if self.created_exceed(100) || self.exceeds(150) => Throttle::Bulk,
-            _ => Throttle::None,
+            true if self.created_exceed(125) || self.exceeds(175) => DirtyThrottle::All,
+            true if self.created_exceed(100) || self.exceeds(150) => DirtyThrottle::Bulk,
+            _ => DirtyThrottle::None,
         }
     }
 
@@ -304,7 +304,7 @@ mod tests {
         );
         assert_eq!(
             dirty.submit_throttle(),
-            Throttle::None,
+            DirtyThrottle::None,
             "no checkpoint is running yet"
         );
         let checkpoint = dirty.begin_checkpoint();
@@ -312,18 +312,18 @@ mod tests {
         assert_eq!(dirty.bytes_at_checkpoint(), 999);
         dirty.record(1, 1_000);
         assert!(dirty.is_full());
-        assert_eq!(dirty.submit_throttle(), Throttle::None);
+        assert_eq!(dirty.submit_throttle(), DirtyThrottle::None);
         assert!(dirty.wait_to_trigger().now_or_never().is_none());
         dirty.record(15, 0);
-        assert_eq!(dirty.submit_throttle(), Throttle::Bulk);
+        assert_eq!(dirty.submit_throttle(), DirtyThrottle::Bulk);
         dirty.record(18, 0);
-        assert_eq!(dirty.submit_throttle(), Throttle::All);
+        assert_eq!(dirty.submit_throttle(), DirtyThrottle::All);
         assert!(
             dirty.wait_to_apply().now_or_never().is_some(),
             "apply is not blocked"
         );
         drop(checkpoint);
-        assert_eq!(dirty.submit_throttle(), Throttle::None);
+        assert_eq!(dirty.submit_throttle(), DirtyThrottle::None);
         assert!(dirty.wait_to_trigger().now_or_never().is_some());
         assert!(
             dirty.full.notified().now_or_never().is_some(),
@@ -340,16 +340,16 @@ mod tests {
         assert!(!dirty.is_lagging());
         dirty.record_created_or_purged(7);
         assert!(dirty.is_lagging());
-        assert_eq!(dirty.submit_throttle(), Throttle::None);
+        assert_eq!(dirty.submit_throttle(), DirtyThrottle::None);
         dirty.record_created_or_purged(8);
-        assert_eq!(dirty.submit_throttle(), Throttle::Bulk);
+        assert_eq!(dirty.submit_throttle(), DirtyThrottle::Bulk);
         dirty.record_created_or_purged(10);
-        assert_eq!(dirty.submit_throttle(), Throttle::All);
+        assert_eq!(dirty.submit_throttle(), DirtyThrottle::All);
         drop(checkpoint);
-        assert_eq!(dirty.submit_throttle(), Throttle::None);
+        assert_eq!(dirty.submit_throttle(), DirtyThrottle::None);
         assert!(!dirty.is_lagging());
         let _next = dirty.begin_checkpoint();
-        assert_eq!(dirty.submit_throttle(), Throttle::None);
+        assert_eq!(dirty.submit_throttle(), DirtyThrottle::None);
     }
 
     #[test]

@@ -3,14 +3,14 @@
 use serde_json::{Value, json};
 use std::error::Error;
 
-use super::types::decode_membership;
+use super::member::decode_membership;
 use crate::log::{Entry, LogEntryKind};
 use crate::model::LogBatch;
 
 /// A log entry that cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 #[error("entry {index}")]
-pub struct EntryError {
+pub struct EntryExportError {
     index: u64,
     source: Box<dyn Error + Send + Sync>,
 }
@@ -19,9 +19,9 @@ pub struct EntryError {
 ///
 /// # Errors
 /// The entry cannot be decoded.
-pub fn entry_to_json(entry: &Entry) -> Result<Vec<Value>, EntryError> {
+pub fn entry_to_json(entry: &Entry) -> Result<Vec<Value>, EntryExportError> {
     let index = entry.at.index;
-    render(entry).map_err(|source| EntryError { index, source })
+    render(entry).map_err(|source| EntryExportError { index, source })
 }
 
 fn render(entry: &Entry) -> Result<Vec<Value>, Box<dyn Error + Send + Sync>> {

@@ -2,6 +2,7 @@
 
 mod append_pipeline;
 pub(crate) mod apply_context;
+pub(crate) mod checkpoint_metadata;
 pub(crate) mod data_dir;
 pub(crate) mod dirty_state;
 pub(crate) mod diverged;
@@ -10,6 +11,7 @@ pub(crate) mod export;
 pub(crate) mod feature_levels;
 pub(crate) mod history;
 pub(crate) mod log_storage;
+pub(crate) mod member;
 pub(crate) mod messages;
 pub(crate) mod network;
 pub(crate) mod removed_nodes;

@@ -20,13 +20,14 @@ use tokio::sync::watch;
 use super::append_pipeline::{AppendTransport, PendingResponse, pipeline};
 use super::apply_context::ApplyContext;
 use super::election_backoff::ElectionBackoff;
+use super::member::Member;
 use super::messages;
 use super::messages::{AppendRange, Candidacy};
 use super::rpc_error::{RaftRpcError, failed};
 use super::snapshot::sender;
 use super::snapshot::store::SnapshotData;
 use super::snapshot::transfers::SnapshotTransfers;
-use super::types::{Member, Types, Vote};
+use super::types::{Types, Vote};
 use super::vote_hold::VoteHold;
 use crate::bugs::{self, Bug};
 use crate::model::{Clock, CodecError, Level, NodeId, decode, encode};
@@ -49,7 +50,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Creates openraft's per-peer clients.
 #[derive(Clone)]
 pub(crate) struct NetworkFactory {
-    pub(crate) peers: Arc<PeerClient>,
+    pub(crate) client: Arc<PeerClient>,
     pub(crate) snapshot_transfers: Arc<SnapshotTransfers>,
     pub(crate) runner: Arc<dyn BlockingRunner>,
     pub(crate) vote_hold: Arc<VoteHold>,
@@ -129,7 +130,7 @@ impl RaftClient {
         timeout: Duration,
     ) -> Result<Bytes, RaftRpcError> {
         let to = (self.node, self.address.as_str());
-        let response = self.shared.peers.call(to, class, kind, body, timeout);
+        let response = self.shared.client.call(to, class, kind, body, timeout);
         response.await.map_err(to_rpc_error)
     }
 
@@ -187,9 +188,9 @@ impl AppendTransport for RaftClient {
         self.check_not_resigned(request)?;
         let to = (self.node, self.address.as_str());
         let class = ConnectionClass::Append;
-        let peers = &self.shared.peers;
+        let client = &self.shared.client;
         let body = messages::append_request(request);
-        let sent = peers.send(to, class, kind::APPEND, body, APPEND_TIMEOUT);
+        let sent = client.send(to, class, kind::APPEND, body, APPEND_TIMEOUT);
         let call = sent.await.map_err(to_rpc_error)?;
         let range = AppendRange::from(request);
         Ok(Box::pin(async move {

@@ -38,7 +38,7 @@ impl RemovedNodes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::consensus::types::Member;
+    use crate::raft::consensus::member::Member;
     use openraft::Membership;
     use std::collections::BTreeMap;
 

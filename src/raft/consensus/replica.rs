@@ -11,8 +11,9 @@ use bincode::{Decode, Encode};
 
 use super::apply_context::ApplyContext;
 use super::election_backoff::ElectionBackoff;
+use super::member::Member;
 use super::snapshot::transfers::SnapshotTransfers;
-use super::types::{Member, Raft, Types, Vote};
+use super::types::{Raft, Types, Vote};
 use super::vote_hold::VoteHold;
 use crate::log::LogStore;
 use crate::model::NodeId;
@@ -30,7 +31,7 @@ pub(crate) struct Replica {
     pub(crate) log: LogStore,
     pub(crate) state: SharedState,
     pub(crate) apply_ctx: Arc<ApplyContext>,
-    pub(crate) peers: Arc<PeerClient>,
+    pub(crate) client: Arc<PeerClient>,
     /// Snapshots being sent to other nodes.
     pub(crate) snapshot_transfers: Arc<SnapshotTransfers>,
     pub(crate) vote_hold: Arc<VoteHold>,
@@ -56,7 +57,7 @@ impl Replica {
         log: LogStore,
         state: SharedState,
         apply_ctx: Arc<ApplyContext>,
-        peers: Arc<PeerClient>,
+        client: Arc<PeerClient>,
     ) -> Replica {
         Replica {
             snapshot_transfers: SnapshotTransfers::new(ctx.clock.clone()),
@@ -72,7 +73,7 @@ impl Replica {
             log,
             state,
             apply_ctx,
-            peers,
+            client,
         }
     }
 
@@ -132,7 +133,7 @@ impl Replica {
     }
 
     /// Returns the node to which leader-only requests are routed. The node may be dead;
-    /// `Nodes::live_leader` also checks heartbeats.
+    /// `Peers::live_leader` also checks heartbeats.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         let raft = self.raft()?;
         let metrics = raft.server_metrics();
@@ -255,7 +256,7 @@ impl Replica {
             reason: "not a member of the cluster".into(),
         })?;
         let to = (node, member.peer.as_str());
-        self.peers.request(to, kind, body, timeout).await
+        self.client.request(to, kind, body, timeout).await
     }
 
     /// Like [`Replica::request`], but treats the request as lost soon after another node has replaced

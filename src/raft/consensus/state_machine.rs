@@ -14,12 +14,11 @@ use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
 
 use super::apply_context::ApplyContext;
+use super::checkpoint_metadata::{CheckpointMetadata, decode_metadata};
 use super::dirty_state::CheckpointGuard;
 use super::log_storage::load_payload;
 use super::snapshot::store::{SnapshotData, SnapshotStore};
-use super::types::{
-    CheckpointMetadata, Entry, LogId, RaftMembership, Reply, Types, decode_metadata,
-};
+use super::types::{Entry, EntryOutcomes, LogId, RaftMembership, Types};
 use crate::bugs::{self, Bug};
 use crate::log::LogStore;
 use crate::model::{Boot, Change, Epoch, Handling, LogBatch, NodeId, encode};
@@ -120,7 +119,7 @@ impl StateMachine {
     }
 
     /// Applies one entry. `since` is when the entry started waiting.
-    fn apply_entry(&mut self, entry: Entry, since: Instant) -> io::Result<Reply> {
+    fn apply_entry(&mut self, entry: Entry, since: Instant) -> io::Result<EntryOutcomes> {
         let index = entry.log_id.index();
         let term = entry.log_id.committed_leader_id().term;
         let new_term = std::mem::replace(&mut self.term, term) < term;
@@ -128,7 +127,7 @@ impl StateMachine {
             let node = entry.log_id.committed_leader_id().node_id;
             self.apply_ctx.history.record_term(node, term);
         }
-        let mut reply = Reply::default();
+        let mut reply = EntryOutcomes::default();
         let mut feed_events = Vec::new();
         match entry.payload {
             EntryPayload::Blank => self.advance(index),

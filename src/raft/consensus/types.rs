@@ -3,12 +3,12 @@
 
 use bincode::{Decode, Encode};
 use bytes::Bytes;
+use openraft::EntryPayload;
 use openraft::type_config::alias::{EntryOf, LogIdOf, StoredMembershipOf, VoteOf};
 use openraft::vote::RaftLeaderId;
-use openraft::{EntryPayload, Membership, StoredMembership};
-use std::collections::{BTreeMap, BTreeSet};
-use std::{fmt, io};
+use std::fmt;
 
+use super::member::{Member, MembershipBytes};
 use super::state_machine::StateMachine;
 use crate::log;
 use crate::model::{CodecError, NodeId, Outcome, decode, encode};
@@ -17,7 +17,7 @@ openraft::declare_raft_types!(
     /// The openraft type configuration.
     pub(crate) Types:
         D = Payload,
-        R = Reply,
+        R = EntryOutcomes,
         Node = Member,
         AsyncRuntime = crate::raft::common::runtime::Runtime,
 );
@@ -53,21 +53,12 @@ impl fmt::Display for Payload {
 
 /// The state machine's response to applying a log entry: one outcome for each event in the entry.
 #[derive(Debug, Default)]
-pub(crate) struct Reply(pub(crate) Vec<Outcome>);
+pub(crate) struct EntryOutcomes(pub(crate) Vec<Outcome>);
 
-impl fmt::Display for Reply {
+impl fmt::Display for EntryOutcomes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} outcomes", self.0.len())
     }
-}
-
-/// A member's addresses and incarnation (the random id of its data directory). The same node id
-/// with another incarnation is a different node.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
-pub(crate) struct Member {
-    pub(crate) peer: String,
-    pub(crate) http: String,
-    pub(crate) incarnation: u128,
 }
 
 pub(crate) fn position(id: &LogId) -> log::LogPosition {
@@ -128,99 +119,6 @@ pub(crate) fn from_position_bytes((term, node, index): PositionBytes) -> LogId {
     log_id(log::LogPosition { term, node, index })
 }
 
-/// The serialised form of a membership.
-#[derive(Clone, Debug, Encode, Decode)]
-pub(crate) struct MembershipBytes {
-    configs: Vec<BTreeSet<NodeId>>,
-    nodes: BTreeMap<NodeId, Member>,
-}
-
-impl From<&Membership<u64, Member>> for MembershipBytes {
-    fn from(membership: &Membership<u64, Member>) -> MembershipBytes {
-        MembershipBytes {
-            configs: membership.get_joint_config().clone(),
-            nodes: membership
-                .nodes()
-                .map(|(id, node)| (*id, node.clone()))
-                .collect(),
-        }
-    }
-}
-
-/// A membership log entry, decoded for display.
-#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
-pub struct MembershipView {
-    /// The voters. There are two sets during joint consensus.
-    pub voters: Vec<BTreeSet<NodeId>>,
-    /// All nodes, including learners.
-    pub nodes: BTreeMap<NodeId, MemberAddresses>,
-}
-
-/// The addresses of one member, for display.
-#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
-pub struct MemberAddresses {
-    pub peer: String,
-    pub http: String,
-}
-
-/// Decodes the payload of a membership entry.
-///
-/// # Errors
-/// The payload is malformed.
-pub fn decode_membership(payload: &[u8]) -> Result<MembershipView, CodecError> {
-    let MembershipBytes { configs, nodes } = decode(payload)?;
-    let addresses = |(id, member): (NodeId, Member)| {
-        let Member { peer, http, .. } = member;
-        (id, MemberAddresses { peer, http })
-    };
-    Ok(MembershipView {
-        voters: configs,
-        nodes: nodes.into_iter().map(addresses).collect(),
-    })
-}
-
-impl MembershipBytes {
-    fn into_membership(self) -> Result<Membership<u64, Member>, CodecError> {
-        if self.configs.is_empty() && self.nodes.is_empty() {
-            return Ok(Membership::default());
-        }
-        Membership::new(self.configs, self.nodes).map_err(|e| CodecError::Malformed(e.to_string()))
-    }
-}
-
-/// The Raft metadata stored with a checkpoint: the last applied log id and the membership.
-#[derive(Clone, Debug, Default, Encode, Decode)]
-pub(crate) struct CheckpointMetadata {
-    pub(crate) applied: Option<PositionBytes>,
-    pub(crate) members_at: Option<PositionBytes>,
-    pub(crate) members: Option<MembershipBytes>,
-}
-
-impl CheckpointMetadata {
-    pub(crate) fn new(applied: Option<&LogId>, members: &RaftMembership) -> CheckpointMetadata {
-        CheckpointMetadata {
-            applied: applied.map(position_bytes),
-            members_at: members.log_id().as_ref().map(position_bytes),
-            members: Some(members.membership().into()),
-        }
-    }
-
-    pub(crate) fn applied(&self) -> Option<LogId> {
-        self.applied.map(from_position_bytes)
-    }
-
-    pub(crate) fn members(&self) -> RaftMembership {
-        let members = self
-            .members
-            .clone()
-            .and_then(|members| members.into_membership().ok());
-        let at = self.members_at.map(from_position_bytes);
-        members.map_or_else(RaftMembership::default, |members| {
-            StoredMembership::new(at, members)
-        })
-    }
-}
-
 /// Converts an openraft entry to its stored form.
 pub(crate) fn to_log(entry: &Entry) -> log::Entry {
     let at = position(&entry.log_id);
@@ -248,9 +146,4 @@ pub(crate) fn from_log(entry: log::Entry) -> Result<Entry, CodecError> {
         log_id: log_id(entry.at),
         payload,
     })
-}
-
-/// Decodes the Raft metadata stored with a checkpoint.
-pub(crate) fn decode_metadata(bytes: &[u8]) -> io::Result<CheckpointMetadata> {
-    decode(bytes).map_err(io::Error::other)
 }

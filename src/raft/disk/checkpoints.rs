@@ -10,9 +10,9 @@ use std::time::Duration;
 use super::DiskManager;
 use super::log_retention::LogRetention;
 use crate::raft::common::cadence::Cadence;
-use crate::raft::common::maintenance::{JobCounts, MaintenanceJob};
+use crate::raft::common::maintenance::{MaintenanceCounts, MaintenanceJob};
 use crate::raft::consensus::types::{LogId, Types};
-use crate::raft::proposal::result::Busy;
+use crate::raft::proposal::busy::Busy;
 
 /// How often to check whether a checkpoint or a purge is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -112,7 +112,7 @@ impl DiskManager {
     ///
     /// # Errors
     /// Raft is not running, or the checkpoint timed out.
-    pub(crate) async fn checkpoint(&self) -> Result<JobCounts, Busy> {
+    pub(crate) async fn checkpoint(&self) -> Result<MaintenanceCounts, Busy> {
         let jobs = &self.replica.apply_ctx.jobs;
         let _guard = jobs.lock_job(MaintenanceJob::Checkpoint).await;
         let raft = self.replica.raft().ok_or(Busy::NoLeader)?;
@@ -132,7 +132,7 @@ impl DiskManager {
         // loop does so.
         self.replica.record_checkpoint(index(&result));
         let written = jobs.get(MaintenanceJob::Checkpoint).processed - before;
-        Ok(JobCounts {
+        Ok(MaintenanceCounts {
             examined: written,
             processed: written,
         })

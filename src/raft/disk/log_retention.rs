@@ -8,7 +8,7 @@
 
 use std::collections::VecDeque;
 
-use crate::raft::consensus::snapshot::transfers::LogPin;
+use crate::raft::consensus::snapshot::transfers::TransferPin;
 
 /// Decides how much of the Raft log to keep after a checkpoint. Holds the limits in entries and
 /// bytes, and samples from which the size of a range of entries is estimated.
@@ -59,7 +59,7 @@ impl LogRetention {
         &mut self,
         snapshot: u64,
         purged: u64,
-        pin: Option<LogPin>,
+        pin: Option<TransferPin>,
     ) -> Option<u64> {
         while self.samples.get(1).is_some_and(|(at, _)| *at <= purged) {
             self.samples.pop_front();
@@ -157,7 +157,7 @@ mod tests {
         let mut retention = LogRetention::new(100, 1_000);
         retention.record(500, 0);
         retention.record(1_000, 5_000);
-        let sent = |bytes| Some(LogPin { after: 500, bytes });
+        let sent = |bytes| Some(TransferPin { after: 500, bytes });
         assert_eq!(retention.purge_target(1_000, 0, sent(10)), Some(500));
         assert_eq!(retention.purge_target(1_000, 500, sent(10)), None);
         retention.record(2_000, 7_999);

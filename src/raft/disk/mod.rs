@@ -8,6 +8,7 @@ mod prefetch;
 mod rewriter;
 pub(crate) mod scrub;
 pub(crate) mod space;
+pub(crate) mod watermark;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -17,12 +18,13 @@ use crate::raft::common::cadence::Cadence;
 use crate::raft::common::context::NodeContext;
 use crate::raft::common::local_status::LocalStatus;
 use crate::raft::consensus::replica::Replica;
-use crate::raft::peers::Nodes;
+use crate::raft::peers::Peers;
 use crate::raft::proposal::proposer::Proposer;
 
 use corruption_marker::CorruptionMarker;
 use scrub::{ScrubControl, ScrubPace};
-use space::{DiskSpace, Watermark};
+use space::DiskSpace;
+use watermark::Watermark;
 
 /// The state shared by this node's disk-related background tasks.
 pub(crate) struct DiskManager {
@@ -30,7 +32,7 @@ pub(crate) struct DiskManager {
     local: Arc<LocalStatus>,
     replica: Arc<Replica>,
     proposer: Arc<Proposer>,
-    nodes: Arc<Nodes>,
+    peers: Arc<Peers>,
     /// Submits are rejected when free space falls below this.
     watermark: Watermark,
     space: DiskSpace,
@@ -57,7 +59,7 @@ impl DiskManager {
         local: Arc<LocalStatus>,
         replica: Arc<Replica>,
         proposer: Arc<Proposer>,
-        nodes: Arc<Nodes>,
+        peers: Arc<Peers>,
         watermark: Watermark,
         cadence: Cadence,
         scrub_pace: ScrubPace,
@@ -70,7 +72,7 @@ impl DiskManager {
             local,
             replica,
             proposer,
-            nodes,
+            peers,
             watermark,
             space: DiskSpace::default(),
             cadence,

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::DiskManager;
-use crate::raft::common::maintenance::{JobCounts, MaintenanceJob, run_periodically};
+use crate::raft::common::maintenance::{MaintenanceCounts, MaintenanceJob, run_periodically};
 use crate::raft::common::runner::blocking;
-use crate::raft::proposal::result::Busy;
+use crate::raft::proposal::busy::Busy;
 use crate::state::StoreFault;
 
 impl DiskManager {
@@ -20,12 +20,12 @@ impl DiskManager {
     ///
     /// # Errors
     /// The store is unreadable, which also fails the node.
-    pub(crate) async fn prefetch(&self) -> Result<JobCounts, Busy> {
+    pub(crate) async fn prefetch(&self) -> Result<MaintenanceCounts, Busy> {
         let jobs = &self.replica.apply_ctx.jobs;
         jobs.run(MaintenanceJob::Load, self.prefetch_window()).await
     }
 
-    async fn prefetch_window(&self) -> Result<JobCounts, Busy> {
+    async fn prefetch_window(&self) -> Result<MaintenanceCounts, Busy> {
         let until = self.ctx.clock.wall().plus(self.cadence.window);
         let budget = self.cadence.window_bytes as usize;
         let state = self.replica.state.clone();
@@ -41,7 +41,7 @@ impl DiskManager {
         };
         let loaded = blocking(&*self.ctx.runner, "loading ahead", load).await;
         let tasks = self.ctx.value_or_fail(loaded.map_err(|_| Busy::Fault)?);
-        Ok(JobCounts {
+        Ok(MaintenanceCounts {
             examined: tasks,
             processed: tasks,
         })

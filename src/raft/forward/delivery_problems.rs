@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::Forwarder;
 use crate::model::{Key, NodeId};
-use crate::raft::common::executor_hooks::TargetProblem;
+use crate::raft::common::target_health::TargetProblem;
 use crate::rpc::kind;
 
 /// A node that takes longer is left out, because the result only adds detail to a response.

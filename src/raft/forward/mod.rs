@@ -18,7 +18,7 @@ use super::common::executor_hooks::ExecutorHooks;
 use super::common::local_status::LocalStatus;
 use super::consensus::replica::Replica;
 use super::disk::DiskManager;
-use super::peers::Nodes;
+use super::peers::Peers;
 use super::proposal::proposer::Proposer;
 use crate::model::{CodecError, EncodedEvents, LogBatch, LogEvent, Time};
 
@@ -28,7 +28,7 @@ pub(crate) struct Forwarder {
     local: Arc<LocalStatus>,
     replica: Arc<Replica>,
     proposer: Arc<Proposer>,
-    nodes: Arc<Nodes>,
+    peers: Arc<Peers>,
     disk: Arc<DiskManager>,
     executor: Arc<dyn ExecutorHooks>,
     query_handler: OnceLock<Arc<dyn query::QueryHandler>>,
@@ -50,7 +50,7 @@ impl Forwarder {
         local: Arc<LocalStatus>,
         replica: Arc<Replica>,
         proposer: Arc<Proposer>,
-        nodes: Arc<Nodes>,
+        peers: Arc<Peers>,
         disk: Arc<DiskManager>,
         executor: Arc<dyn ExecutorHooks>,
     ) -> Forwarder {
@@ -59,7 +59,7 @@ impl Forwarder {
             local,
             replica,
             proposer,
-            nodes,
+            peers,
             disk,
             executor,
             query_handler: OnceLock::new(),

@@ -9,8 +9,9 @@ use super::{Forwarder, MalformedRequest, encode_events};
 use crate::bugs::{self, Bug};
 use crate::model::{Handling, Level, LogBatch, LogEvent, NodeId, Outcome, Refusal, Repeat, Span};
 use crate::raft::common::retry_timer::{OUTCOME_TIMEOUT, RetryTimer};
+use crate::raft::proposal::busy::Busy;
 use crate::raft::proposal::queue::ProposalClass;
-use crate::raft::proposal::result::{Busy, CommittedEvent, ProposalResult};
+use crate::raft::proposal::result::{CommittedEvent, ProposalResult};
 use crate::rpc::kind;
 
 /// How soon a client is told to retry when its submit was rejected only because the leader's disk

@@ -6,7 +6,7 @@ use openraft::raft::ReadPolicy;
 use super::Forwarder;
 use crate::bugs::{self, Bug};
 use crate::raft::common::retry_timer::{LEADER_TIMEOUT, RetryTimer};
-use crate::raft::proposal::result::Busy;
+use crate::raft::proposal::busy::Busy;
 use crate::rpc::kind;
 
 impl Forwarder {
@@ -62,8 +62,8 @@ impl Forwarder {
         let Some(raft) = self.replica.raft().filter(|_| self.proposer.is_open()) else {
             return 0;
         };
-        let leased = (self.nodes.leases).is_valid(self.ctx.now(), self.ctx.timing.leases())
-            && !self.nodes.has_legacy_member();
+        let leased = (self.peers.leases).is_valid(self.ctx.now(), self.ctx.timing.leases())
+            && !self.peers.has_legacy_member();
         let by_lease = leased.then_some(ReadPolicy::LeaseRead);
         for policy in by_lease.into_iter().chain([ReadPolicy::ReadIndex]) {
             let response = raft.get_read_log_id(policy);

@@ -28,9 +28,8 @@ use std::time::Duration;
 
 use super::{Forwarder, decode_event, encode_events};
 use crate::model::{Boot, Fence, NodeId, Seq, Span, Time};
-use crate::raft::common::executor_hooks::{
-    AttemptRejection, RemoteAttempt, RemoteOutcome, TargetHealth,
-};
+use crate::raft::common::remote_attempt::{AttemptRejection, RemoteAttempt, RemoteOutcome};
+use crate::raft::common::target_health::TargetHealth;
 use crate::rpc::kind;
 
 /// The cause recorded when an attempt is redispatched because the node delivering it for the owner
@@ -85,7 +84,7 @@ impl Forwarder {
         remote_attempt: RemoteAttempt,
     ) -> RemoteResult {
         let Some((boot, lease_end)) = self
-            .nodes
+            .peers
             .registry
             .to_peer_clock(node, remote_attempt.lease_end)
         else {
@@ -126,8 +125,8 @@ impl Forwarder {
         let timing = self.ctx.timing.waits();
         let lost = |silent: Duration| silent >= timing.owner_timeout();
         loop {
-            let silent = self.nodes.registry.time_since_report(node, self.ctx.now());
-            if silent.is_none_or(lost) || self.nodes.is_link_broken(node) {
+            let silent = self.peers.registry.time_since_report(node, self.ctx.now());
+            if silent.is_none_or(lost) || self.peers.is_link_broken(node) {
                 return;
             }
             #[allow(clippy::disallowed_methods)]

@@ -16,23 +16,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::common::control_loop::{ControlLoop, ticker};
-use super::common::local_status::{LocalStatus, Stall};
-use super::consensus::dirty_state::Throttle;
+use super::common::local_status::LocalStatus;
+use super::common::stall::Stall;
+use super::consensus::dirty_state::DirtyThrottle;
 use super::consensus::replica::Replica;
 use super::disk::DiskManager;
-use super::peers::Nodes;
+use super::peers::Peers;
 use super::peers::health::LogPace;
 use super::proposal::proposer::Proposer;
 use crate::bugs::{self, Bug};
 use probation::Probation;
-use stall_detector::{SAMPLE_INTERVAL, Sample, StallDetector};
+use stall_detector::{SAMPLE_INTERVAL, StallDetector, StallSample};
 
 /// Samples the node's progress. Touches neither the disk nor the state lock, because both may hang.
 pub(crate) struct HealthMonitor {
     pub(crate) local: Arc<LocalStatus>,
     pub(crate) replica: Arc<Replica>,
     pub(crate) proposer: Arc<Proposer>,
-    pub(crate) nodes: Arc<Nodes>,
+    pub(crate) peers: Arc<Peers>,
     pub(crate) disk: Arc<DiskManager>,
 }
 
@@ -53,7 +54,7 @@ impl HealthMonitor {
             self.local
                 .set_outcomes_stuck(detector.is_hung(ControlLoop::Outcomes));
             self.replica
-                .override_leader(stall.and_then(|_| self.nodes.remote_leader()));
+                .override_leader(stall.and_then(|_| self.peers.remote_leader()));
             if before.is_none() {
                 led = self.replica.leader_term();
             } else if stall.is_none() {
@@ -67,7 +68,7 @@ impl HealthMonitor {
                 continue;
             }
             self.local.set_stall(stall);
-            self.nodes.announce_status();
+            self.peers.announce_status();
             match stall {
                 Some(stall) => tracing::error!("this node is stalled: {stall}"),
                 None => tracing::info!("this node is no longer stalled"),
@@ -77,28 +78,28 @@ impl HealthMonitor {
 
     fn publish_pace(&self, detector: &StallDetector, stall: Option<Stall>) {
         let is_throttled = self.proposer.waits_for_follower()
-            || self.replica.apply_ctx.dirty.submit_throttle() != Throttle::None;
-        self.nodes.set_log_pace(LogPace {
+            || self.replica.apply_ctx.dirty.submit_throttle() != DirtyThrottle::None;
+        self.peers.set_log_pace(LogPace {
             write_time: detector.write_time(),
             delays_proposals: is_throttled || stall.is_some() || detector.is_delayed(),
         });
     }
 
-    fn sample(&self) -> Sample {
+    fn sample(&self) -> StallSample {
         let log = &self.replica.log;
-        let nodes = &self.nodes;
+        let peers = &self.peers;
         let (accepted, durable) = log.write_counts();
         let logged = log.bounds().last.map_or(0, |at| at.index);
         let committed = log.committed().map_or(0, |at| at.index);
-        let remote_leader = nodes.remote_leader();
-        let leader_report = remote_leader.and_then(|id| nodes.registry.report(id));
-        let leader = remote_leader.or_else(|| nodes.live_leader().ok());
-        let leader_health = leader.and_then(|id| nodes.health_of(id));
+        let remote_leader = peers.remote_leader();
+        let leader_report = remote_leader.and_then(|id| peers.registry.report(id));
+        let leader = remote_leader.or_else(|| peers.live_leader().ok());
+        let leader_health = leader.and_then(|id| peers.health_of(id));
         let can_lead = self.replica.leader_term().is_some()
             && !self.local.is_clock_skewed()
             && !self.local.is_stopping()
-            && nodes.is_majority(|id| nodes.is_reachable(id));
-        Sample {
+            && peers.is_majority(|id| peers.is_reachable(id));
+        StallSample {
             accepted,
             durable,
             is_saving_vote: self.replica.election.is_saving_vote(),
@@ -109,7 +110,7 @@ impl HealthMonitor {
                 && (committed < logged
                     || (self.replica.applied() >= logged && !self.proposer.is_open())),
             is_leader_responsive: leader_health.is_some_and(|health| !health.pace.delays_proposals),
-            is_cut_off: nodes.is_cut_off(),
+            is_cut_off: peers.is_cut_off(),
             cluster_write_time: self.cluster_write_time(),
             rounds: std::array::from_fn(|n| self.replica.ctx.loops.rounds(ControlLoop::ALL[n])),
             free: self.disk.measured_free(),
@@ -119,7 +120,7 @@ impl HealthMonitor {
     /// Returns the write time of the slowest node in the fastest majority, as far as it is known.
     fn cluster_write_time(&self) -> Duration {
         let voters = self.replica.voters();
-        let reports = voters.iter().filter_map(|id| self.nodes.health_of(*id));
+        let reports = voters.iter().filter_map(|id| self.peers.health_of(*id));
         let mut times: Vec<Duration> = reports.map(|report| report.pace.write_time).collect();
         times.sort_unstable();
         times.truncate(voters.len() / 2 + 1);

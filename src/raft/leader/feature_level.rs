@@ -24,7 +24,7 @@ impl Leader {
             if node == self.ctx.node {
                 levels.supported()
             } else {
-                let report = self.nodes.registry.report(node);
+                let report = self.peers.registry.report(node);
                 report.map_or(Level::default(), |(report, _)| report.level)
             }
         };

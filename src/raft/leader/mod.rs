@@ -14,7 +14,7 @@ use std::sync::Arc;
 use super::common::context::NodeContext;
 use super::common::local_status::LocalStatus;
 use super::consensus::replica::Replica;
-use super::peers::Nodes;
+use super::peers::Peers;
 use super::proposal::proposer::Proposer;
 use super::shards::ShardContext;
 use scheduler_hooks::SchedulerHooks;
@@ -26,7 +26,7 @@ pub(crate) struct Leader {
     local: Arc<LocalStatus>,
     replica: Arc<Replica>,
     proposer: Arc<Proposer>,
-    nodes: Arc<Nodes>,
+    peers: Arc<Peers>,
     shards: ShardContext,
     transfer: Arc<LeadershipTransfer>,
     scheduler: Arc<dyn SchedulerHooks>,
@@ -35,7 +35,7 @@ pub(crate) struct Leader {
 impl Leader {
     pub(crate) fn new(
         local: Arc<LocalStatus>,
-        nodes: Arc<Nodes>,
+        peers: Arc<Peers>,
         shards: ShardContext,
         transfer: Arc<LeadershipTransfer>,
     ) -> Leader {
@@ -45,7 +45,7 @@ impl Leader {
             scheduler: transfer.scheduler.clone(),
             replica: transfer.replica.clone(),
             proposer: transfer.proposer.clone(),
-            nodes,
+            peers,
             shards,
             transfer,
         }

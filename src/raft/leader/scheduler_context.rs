@@ -8,13 +8,14 @@ use crate::model::{Boot, Fence, Level, LogEvent, NodeId, Time};
 use crate::raft::common::control_loop::{ControlLoop, LoopMonitor};
 use crate::raft::common::executor_hooks::ExecutorHooks;
 use crate::raft::common::local_status::LocalStatus;
-use crate::raft::common::maintenance::{JobCounts, MaintenanceJob};
+use crate::raft::common::maintenance::{MaintenanceCounts, MaintenanceJob};
 use crate::raft::common::runner::{WorkAborted, blocking};
 use crate::raft::consensus::replica::Replica;
 use crate::raft::forward::Forwarder;
+use crate::raft::proposal::busy::{Busy, from_wire};
 use crate::raft::proposal::proposer::Proposer;
 use crate::raft::proposal::queue::ProposalClass;
-use crate::raft::proposal::result::{Busy, CommittedEvent, ProposalResult, from_wire};
+use crate::raft::proposal::result::{CommittedEvent, ProposalResult};
 use crate::rpc::kind;
 use crate::state::{SharedState, StoreFault};
 
@@ -64,8 +65,8 @@ impl SchedulerContext {
     pub(crate) async fn run_job(
         &self,
         job: MaintenanceJob,
-        work: impl Future<Output = Result<JobCounts, Busy>>,
-    ) -> Result<JobCounts, Busy> {
+        work: impl Future<Output = Result<MaintenanceCounts, Busy>>,
+    ) -> Result<MaintenanceCounts, Busy> {
         self.replica.apply_ctx.jobs.run(job, work).await
     }
 
@@ -205,12 +206,12 @@ impl SchedulerContext {
         &self,
         node: NodeId,
         timeout: Duration,
-    ) -> Result<JobCounts, Busy> {
+    ) -> Result<MaintenanceCounts, Busy> {
         let response = self
             .replica
             .request(node, kind::WATCHDOG_SCAN, &(), timeout);
         let (examined, processed) = from_wire(response.await)?;
-        Ok(JobCounts {
+        Ok(MaintenanceCounts {
             examined,
             processed,
         })

@@ -7,10 +7,11 @@ use tokio::sync::Notify;
 use super::check_report::CheckReport;
 use super::scheduler_context::SchedulerContext;
 use crate::model::LogEvent;
-use crate::raft::common::job_settings::{Retention, Watch};
-use crate::raft::common::maintenance::JobCounts;
+use crate::raft::common::maintenance::MaintenanceCounts;
+use crate::raft::common::retention::Retention;
+use crate::raft::common::watch::Watch;
+use crate::raft::proposal::busy::Busy;
 use crate::raft::proposal::leader_term::LeaderTerm;
-use crate::raft::proposal::result::Busy;
 
 /// Builds the scheduler once the components that it needs exist.
 pub(crate) type NewScheduler = fn(SchedulerContext, Retention, Watch) -> Arc<dyn SchedulerHooks>;
@@ -28,13 +29,13 @@ pub(crate) trait SchedulerHooks: Send + Sync {
     fn plan_trigger(&self) -> Option<LogEvent>;
 
     /// Purges everything whose retention has expired.
-    fn purge(&self) -> BoxFuture<'_, Result<JobCounts, Busy>>;
+    fn purge(&self) -> BoxFuture<'_, Result<MaintenanceCounts, Busy>>;
 
     /// Asks every member to redispatch the attempts that it has lost.
-    fn scan_cluster(&self) -> BoxFuture<'_, Result<JobCounts, Busy>>;
+    fn scan_cluster(&self) -> BoxFuture<'_, Result<MaintenanceCounts, Busy>>;
 
     /// Redispatches the attempts that this node has lost.
-    fn scan_local(&self) -> BoxFuture<'_, Result<JobCounts, Busy>>;
+    fn scan_local(&self) -> BoxFuture<'_, Result<MaintenanceCounts, Busy>>;
 
     /// Checks the local state for consistency, and commits repairs where possible.
     fn check(&self) -> BoxFuture<'_, Result<CheckReport, Busy>>;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::Leader;
 use crate::raft::common::control_loop::ticker;
-use crate::raft::common::local_status::Stall;
+use crate::raft::common::stall::Stall;
 use crate::raft::proposal::leader_term::LeaderTerm;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(125);
@@ -51,7 +51,7 @@ impl Leader {
 
     fn is_unfit(&self, term: &LeaderTerm, stalled_for: Duration) -> bool {
         let grace = match self.local.stall() {
-            Some(Stall::Commit) if !self.nodes.can_be_replaced() => COMMIT_GRACE,
+            Some(Stall::Commit) if !self.peers.can_be_replaced() => COMMIT_GRACE,
             _ => STALL_GRACE,
         };
         // The successor needs the latest membership, which may have been written in this term.

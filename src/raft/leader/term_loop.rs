@@ -33,7 +33,7 @@ impl Leader {
                         () = self.lead(&term, &monitor) => {}
                     }
                     self.proposer.open(0);
-                    self.nodes.leases.clear();
+                    self.peers.leases.clear();
                     continue;
                 }
                 if let Ok(Err(_)) = tokio::time::timeout(BEAT_INTERVAL, metrics.changed()).await {
@@ -53,7 +53,7 @@ impl Leader {
             return;
         }
         self.proposer.open(term.number);
-        self.nodes.start_leases();
+        self.peers.start_leases();
         tracing::info!(term = term.number, "this node is now the leader");
         self.init_feature_level(term).await;
         let settled = Notify::new();
@@ -101,7 +101,7 @@ impl Leader {
             let fresh = self.ctx.timing.waits().heartbeat() * 8;
             // Compute the clock skew directly, because the clock-skew flag is updated only after a
             // full heartbeat round.
-            let skew = self.nodes.measure_skew_us(fresh);
+            let skew = self.peers.measure_skew_us(fresh);
             let clock_ok = skew.is_some_and(|skew| skew.abs() <= SKEW_MAX_US);
             if applied && clock_ok && !self.local.is_clock_skewed() {
                 return true;

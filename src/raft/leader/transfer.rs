@@ -22,7 +22,7 @@ use crate::raft::common::local_status::LocalStatus;
 use crate::raft::consensus::replica::{Replica, acknowledged};
 use crate::raft::consensus::types::Types;
 use crate::raft::disk::DiskManager;
-use crate::raft::peers::Nodes;
+use crate::raft::peers::Peers;
 use crate::raft::proposal::leader_term::LeaderTerm;
 use crate::raft::proposal::proposer::Proposer;
 use crate::raft::proposal::queue::ProposalClass;
@@ -43,7 +43,7 @@ pub(crate) struct LeadershipTransfer {
     local: Arc<LocalStatus>,
     pub(super) replica: Arc<Replica>,
     pub(super) proposer: Arc<Proposer>,
-    nodes: Arc<Nodes>,
+    peers: Arc<Peers>,
     disk: Arc<DiskManager>,
     /// The term that this node is giving up, or 0.
     abandoned_term: watch::Sender<u64>,
@@ -65,7 +65,7 @@ impl LeadershipTransfer {
         local: Arc<LocalStatus>,
         replica: Arc<Replica>,
         proposer: Arc<Proposer>,
-        nodes: Arc<Nodes>,
+        peers: Arc<Peers>,
         disk: Arc<DiskManager>,
         scheduler: Arc<dyn SchedulerHooks>,
     ) -> LeadershipTransfer {
@@ -74,7 +74,7 @@ impl LeadershipTransfer {
             local,
             replica,
             proposer,
-            nodes,
+            peers,
             disk,
             abandoned_term: watch::Sender::new(0),
             scheduler,
@@ -85,13 +85,13 @@ impl LeadershipTransfer {
     /// full disk or a recent stall, then by free disk space and by applied index.
     fn successors(&self) -> Vec<NodeId> {
         let me = self.ctx.node;
-        let nodes = &self.nodes;
+        let peers = &self.peers;
         let others = self.replica.voters().into_iter().filter(|id| *id != me);
         let candidates = others
-            .filter(|id| nodes.is_reachable(*id))
+            .filter(|id| peers.is_reachable(*id))
             .filter_map(|id| {
-                let (report, _) = nodes.registry.report(id)?;
-                let healthy = !nodes.declines_shards(id);
+                let (report, _) = peers.registry.report(id)?;
+                let healthy = !peers.declines_shards(id);
                 (healthy || self.is_healthier_standby(id)).then_some((
                     healthy,
                     !report.disk_low,
@@ -108,7 +108,7 @@ impl LeadershipTransfer {
     /// healthier than this one. Equally healthy nodes would pass leadership back and forth.
     fn is_healthier_standby(&self, id: NodeId) -> bool {
         let local = &self.local;
-        let peer = self.nodes.profile(id).filter(|peer| peer.standby);
+        let peer = self.peers.profile(id).filter(|peer| peer.standby);
         (local.declines_shards() || local.is_clock_skewed())
             && peer.is_some_and(|peer| peer.stall.is_none() || !local.is_standby())
     }
@@ -122,7 +122,7 @@ impl LeadershipTransfer {
     /// only because this leader's own disk is low on space.
     fn successor_with_space(&self) -> Option<NodeId> {
         let helps = self.local.is_disk_low() && self.disk.majority_has_space();
-        let low = self.nodes.registry.low_disk_nodes();
+        let low = self.peers.registry.low_disk_nodes();
         let to = self.successor().filter(|_| helps);
         to.filter(|id| !low.contains(id))
     }
@@ -157,7 +157,7 @@ impl LeadershipTransfer {
     /// falling silent, which needs neither the disk nor the network. Resumes leading if no other node
     /// is elected in time.
     pub(super) async fn abandon_term(&self, term: &LeaderTerm) {
-        let can_be_replaced = self.nodes.can_be_replaced();
+        let can_be_replaced = self.peers.can_be_replaced();
         let successor = self.successor();
         let permit = match successor {
             Some(to) => self.prepare(to).await,
@@ -181,7 +181,7 @@ impl LeadershipTransfer {
         // Raft cannot end the term until the disk has saved the successor's vote, so this node may know
         // of the successor only from heartbeats.
         while timeout(SUCCESSION_TIMEOUT, term.ended()).await.is_err()
-            && self.nodes.remote_leader().is_some()
+            && self.peers.remote_leader().is_some()
         {}
         self.replica.resigned_term.store(0, Ordering::SeqCst);
         self.abandoned_term.send_replace(0);
@@ -243,7 +243,7 @@ impl LeadershipTransfer {
 
     /// Returns how long a log write takes on `node`, or zero if its disk is not noticeably slow.
     fn slow_write_time(&self, node: NodeId) -> Duration {
-        self.nodes
+        self.peers
             .health_of(node)
             .unwrap_or_default()
             .pace
@@ -311,7 +311,7 @@ impl LeadershipTransfer {
                 return id == to;
             }
             // Raft cannot end the term until this node's disk has saved the successor's vote.
-            if let Some(leader) = self.nodes.remote_leader() {
+            if let Some(leader) = self.peers.remote_leader() {
                 return leader == to;
             }
             tracing::warn!(to = id, "the voter did not take over leadership in time");

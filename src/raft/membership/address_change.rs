@@ -17,7 +17,7 @@ use super::change::change_members;
 use super::error::{MembershipError, WipedNode};
 use crate::model::NodeId;
 use crate::raft::common::retry_timer::OUTCOME_TIMEOUT;
-use crate::raft::consensus::types::Member;
+use crate::raft::consensus::member::Member;
 use crate::rpc::{Hello, kind};
 
 /// Delay between retries.
@@ -97,7 +97,7 @@ impl MembershipManager {
             id: self.ctx.node,
             peer: chosen(&self.ctx.peer, recorded.map(|recorded| &recorded.peer)),
             http: chosen(&self.ctx.http, recorded.map(|recorded| &recorded.http)),
-            incarnation: self.replica.peers.me().incarnation,
+            incarnation: self.replica.client.me().incarnation,
             voter: true,
         }
     }
@@ -111,7 +111,7 @@ impl MembershipManager {
     ) -> Result<(), MembershipError> {
         let id = join.id;
         let address = &join.peer;
-        if id == hello.from && self.replica.peers.set_discovered_address(id, address) {
+        if id == hello.from && self.replica.client.set_discovered_address(id, address) {
             tracing::info!(node = id, address, "a peer announced a new address");
         }
         self.record_address(join).await

@@ -11,8 +11,9 @@ use std::time::Duration;
 
 use super::MembershipManager;
 use super::error::{BootstrapError, WipedNode};
+use super::origin::Origin;
 use crate::model::NodeId;
-use crate::raft::consensus::types::Member;
+use crate::raft::consensus::member::Member;
 use crate::rpc::{CallError, PeerClient, kind};
 
 /// Timeout for one status request.
@@ -47,18 +48,6 @@ pub(crate) struct JoinRequest {
 
 /// The id of the joined cluster, or the reason for the rejection.
 pub(crate) type JoinResponse = Result<u128, String>;
-
-/// How a node with an empty data directory finds its cluster.
-#[derive(Clone, Debug, Default)]
-pub enum Origin {
-    /// Bootstrap a single-node cluster.
-    #[default]
-    Alone,
-    /// Bootstrap a cluster of these nodes, given as peer addresses by id.
-    Listed(BTreeMap<NodeId, String>),
-    /// Join a running cluster through the member at this peer address.
-    Join(String),
-}
 
 /// The result of bootstrapping or joining.
 pub(crate) enum BootstrapResult {
@@ -105,8 +94,8 @@ impl MembershipManager {
             incarnation: self.me().incarnation,
         };
         let node = self.ctx.node;
-        self.replica.peers.set_cluster_id(0);
-        bootstrap(&self.replica.peers, origin, &LocalNode { node, member }).await
+        self.replica.client.set_cluster_id(0);
+        bootstrap(&self.replica.client, origin, &LocalNode { node, member }).await
     }
 
     /// Returns this node's response to a status request.

@@ -8,7 +8,8 @@ use std::time::Duration;
 use super::bootstrap::JoinRequest;
 use super::error::{ChangeError, MembershipError};
 use crate::model::NodeId;
-use crate::raft::consensus::types::{Member, Raft};
+use crate::raft::consensus::member::Member;
+use crate::raft::consensus::types::Raft;
 
 /// How long a membership change may take to commit. It needs up to two entries.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -16,7 +17,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The leader's response to an operator's membership command that it did not reject: done, or to be
 /// sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub(crate) enum CommandStatus {
+pub(crate) enum ChangeStatus {
     Done,
     /// Leadership was transferred; send the command to the new leader.
     Transferred,
@@ -53,7 +54,7 @@ pub(super) async fn change_members(
 pub(super) async fn add_learner(
     raft: &Raft,
     join: &JoinRequest,
-) -> Result<CommandStatus, MembershipError> {
+) -> Result<ChangeStatus, MembershipError> {
     let added = await_change(raft.add_learner(join.id, member(join), false)).await?;
     status_of(added.map(drop))
 }
@@ -62,14 +63,14 @@ pub(super) async fn add_learner(
 pub(super) async fn apply_change(
     raft: &Raft,
     change: ChangeMembers<NodeId, Member>,
-) -> Result<CommandStatus, MembershipError> {
+) -> Result<ChangeStatus, MembershipError> {
     status_of(change_members(raft, change, false).await?)
 }
 
-fn status_of(change: Result<(), ChangeError>) -> Result<CommandStatus, MembershipError> {
+fn status_of(change: Result<(), ChangeError>) -> Result<ChangeStatus, MembershipError> {
     match change {
-        Ok(()) => Ok(CommandStatus::Done),
-        Err(e) if is_retryable(&e) => Ok(CommandStatus::Retry),
+        Ok(()) => Ok(ChangeStatus::Done),
+        Err(e) if is_retryable(&e) => Ok(ChangeStatus::Retry),
         Err(e) => Err(Box::new(e).into()),
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use super::MembershipManager;
 use super::bootstrap::{JoinRequest, JoinResponse, fetch_status};
-use super::change::{CommandStatus, add_learner, apply_change};
+use super::change::{ChangeStatus, add_learner, apply_change};
 use super::error::{MembershipError, WipedNode};
 use crate::model::NodeId;
 use crate::raft::common::retry_timer::{LEADER_TIMEOUT, OUTCOME_TIMEOUT, RetryTimer};
@@ -58,7 +58,7 @@ impl MembershipManager {
         id: NodeId,
         removal: impl Future<Output = Result<T, MembershipError>>,
     ) -> Result<T, MembershipError> {
-        if !self.nodes.is_reachable(id) {
+        if !self.peers.is_reachable(id) {
             return removal.await;
         }
         if self.drain(id, true).await.is_ok() {
@@ -99,7 +99,7 @@ impl MembershipManager {
         self.command(AdminCommand::TransferLeadership { to })
             .await?;
         let moved = |members: &MembershipManager| {
-            let leader = members.nodes.live_leader().ok();
+            let leader = members.peers.live_leader().ok();
             match to {
                 Some(to) => leader == Some(to),
                 None => leader.is_some() && leader != before,
@@ -149,9 +149,9 @@ impl MembershipManager {
         let mut transfers = 0;
         loop {
             match self.send_to_leader(&command).await {
-                Ok(CommandStatus::Done) => return Ok(()),
+                Ok(ChangeStatus::Done) => return Ok(()),
                 Ok(status) => {
-                    transfers += u32::from(status == CommandStatus::Transferred);
+                    transfers += u32::from(status == ChangeStatus::Transferred);
                     if let AdminCommand::Replace { old, new } = &command {
                         // Keep waiting for the new node to catch up, without a deadline, as long as
                         // it responds.
@@ -171,13 +171,13 @@ impl MembershipManager {
     async fn send_to_leader(
         &self,
         command: &AdminCommand,
-    ) -> Result<CommandStatus, MembershipError> {
+    ) -> Result<ChangeStatus, MembershipError> {
         let leader = self.replica.leader().ok_or(MembershipError::NoLeader)?;
         if leader == self.ctx.node {
             return self.execute(command.clone()).await;
         }
         if !self.is_member(leader) {
-            return Ok(CommandStatus::Retry);
+            return Ok(ChangeStatus::Retry);
         }
         let limit = match command {
             // A leader of an older release responds only after the new node has caught up.
@@ -195,7 +195,7 @@ impl MembershipManager {
     /// Waits until `new`, the node that is to replace `old`, responds to a status request.
     async fn wait_reachable(&self, old: NodeId, new: &JoinRequest) -> Result<(), MembershipError> {
         let retry = RetryTimer::start();
-        while let Err(source) = fetch_status(&self.replica.peers, new.id, &new.peer).await {
+        while let Err(source) = fetch_status(&self.replica.client, new.id, &new.peer).await {
             // Retry for a while before giving up, because the new node may be restarting.
             if !retry.wait_to_retry(UNREACHABLE_TIMEOUT).await {
                 return Err(MembershipError::ReplacementUnreachable {
@@ -217,7 +217,7 @@ impl MembershipManager {
     ) -> Result<JoinRequest, MembershipError> {
         let retry = RetryTimer::start();
         let status = loop {
-            let status = fetch_status(&self.replica.peers, id, &peer).await;
+            let status = fetch_status(&self.replica.client, id, &peer).await;
             let may_be_starting = matches!(
                 status,
                 Err(CallError::Unsent { .. } | CallError::Lost { .. })
@@ -283,7 +283,7 @@ impl MembershipManager {
             Some(_) => {}
             None => {
                 let retry = RetryTimer::start();
-                while add_learner(raft, &join).await? == CommandStatus::Retry {
+                while add_learner(raft, &join).await? == ChangeStatus::Retry {
                     if !retry.wait_to_retry(ADD_TIMEOUT).await {
                         return Err(MembershipError::ChangeInProgress);
                     }
@@ -314,10 +314,10 @@ impl MembershipManager {
     pub(crate) async fn execute(
         &self,
         command: AdminCommand,
-    ) -> Result<CommandStatus, MembershipError> {
+    ) -> Result<ChangeStatus, MembershipError> {
         let raft = self.replica.raft().ok_or(MembershipError::NotRunning)?;
         if self.replica.leader() != Some(self.ctx.node) {
-            return Ok(CommandStatus::Retry);
+            return Ok(ChangeStatus::Retry);
         }
         match command {
             AdminCommand::Remove { id } => self.remove_as_leader(raft, id).await,
@@ -330,7 +330,7 @@ impl MembershipManager {
         &self,
         raft: &Raft,
         id: NodeId,
-    ) -> Result<CommandStatus, MembershipError> {
+    ) -> Result<ChangeStatus, MembershipError> {
         let voters = self.replica.voters();
         if !self.is_member(id) {
             return Err(MembershipError::NotMember(id));
@@ -350,10 +350,10 @@ impl MembershipManager {
         self.check_quorum(&remaining)?;
         if id == self.ctx.node {
             let transferred = self.transfer_to(self.transfer.successor()).await;
-            return transferred.map(|_| CommandStatus::Transferred);
+            return transferred.map(|_| ChangeStatus::Transferred);
         }
         let status = apply_change(raft, ChangeMembers::RemoveVoters([id].into())).await?;
-        if status == CommandStatus::Done {
+        if status == ChangeStatus::Done {
             tracing::warn!(node = id, "removed a node from the cluster");
         }
         Ok(status)
@@ -362,7 +362,7 @@ impl MembershipManager {
     /// Checks that a quorum of the remaining voters is reachable. Otherwise the cluster could
     /// commit nothing after the change.
     fn check_quorum(&self, remaining: &[NodeId]) -> Result<(), MembershipError> {
-        let reachable = remaining.iter().filter(|id| self.nodes.is_reachable(**id));
+        let reachable = remaining.iter().filter(|id| self.peers.is_reachable(**id));
         let reachable = reachable.count();
         let needed = remaining.len() / 2 + 1;
         if reachable >= needed {
@@ -381,7 +381,7 @@ impl MembershipManager {
         raft: &Raft,
         old: NodeId,
         new: JoinRequest,
-    ) -> Result<CommandStatus, MembershipError> {
+    ) -> Result<ChangeStatus, MembershipError> {
         let id = new.id;
         if old == id {
             return Err(MembershipError::ReplacementHasSameId);
@@ -390,7 +390,7 @@ impl MembershipManager {
         if !members.contains_key(&old) {
             return if members.contains_key(&id) {
                 // Already done: this is a retry after a lost response.
-                Ok(CommandStatus::Done)
+                Ok(ChangeStatus::Done)
             } else {
                 Err(MembershipError::NotMember(old))
             };
@@ -401,11 +401,11 @@ impl MembershipManager {
         {
             return Err(WipedNode(id).into());
         }
-        if !members.contains_key(&id) && add_learner(raft, &new).await? == CommandStatus::Retry {
-            return Ok(CommandStatus::Retry);
+        if !members.contains_key(&id) && add_learner(raft, &new).await? == ChangeStatus::Retry {
+            return Ok(ChangeStatus::Retry);
         }
         if !self.has_caught_up(raft, id, CATCH_UP_TIMEOUT).await {
-            return Ok(CommandStatus::Retry);
+            return Ok(ChangeStatus::Retry);
         }
         self.after_handover(old, self.swap(raft, old, id)).await
     }
@@ -416,7 +416,7 @@ impl MembershipManager {
         raft: &Raft,
         old: NodeId,
         id: NodeId,
-    ) -> Result<CommandStatus, MembershipError> {
+    ) -> Result<ChangeStatus, MembershipError> {
         let voters = self.replica.voters();
         if !voters.contains(&old) {
             return apply_change(raft, ChangeMembers::RemoveNodes([old].into())).await;
@@ -432,14 +432,14 @@ impl MembershipManager {
         self.check_quorum(&remaining)?;
         if old == self.ctx.node {
             let transferred = self.transfer_to(self.transfer.successor()).await;
-            return transferred.map(|_| CommandStatus::Transferred);
+            return transferred.map(|_| ChangeStatus::Transferred);
         }
         let status = apply_change(
             raft,
             ChangeMembers::ReplaceAllVoters(remaining.into_iter().collect()),
         )
         .await?;
-        if status == CommandStatus::Done {
+        if status == ChangeStatus::Done {
             tracing::warn!(node = old, by = id, "replaced a node");
         }
         Ok(status)
@@ -448,16 +448,16 @@ impl MembershipManager {
     async fn transfer_as_leader(
         &self,
         to: Option<NodeId>,
-    ) -> Result<CommandStatus, MembershipError> {
+    ) -> Result<ChangeStatus, MembershipError> {
         match to {
-            Some(to) if to == self.ctx.node => return Ok(CommandStatus::Done),
+            Some(to) if to == self.ctx.node => return Ok(ChangeStatus::Done),
             Some(to) if !self.replica.voters().contains(&to) => {
                 return Err(MembershipError::NotVoter(to));
             }
-            Some(to) if !self.nodes.is_reachable(to) => {
+            Some(to) if !self.peers.is_reachable(to) => {
                 return Err(MembershipError::NotResponding(to));
             }
-            Some(to) if self.nodes.declines_shards(to) => {
+            Some(to) if self.peers.declines_shards(to) => {
                 return Err(MembershipError::DeclinesLeadership(to));
             }
             _ => {}
@@ -468,9 +468,9 @@ impl MembershipManager {
         // If the node was merely slow, the retry finds it leading. If not, the retry repeats the
         // transfer.
         Ok(if self.transfer_to(to).await? || any_target {
-            CommandStatus::Done
+            ChangeStatus::Done
         } else {
-            CommandStatus::Transferred
+            ChangeStatus::Transferred
         })
     }
 
@@ -481,7 +481,7 @@ impl MembershipManager {
         // Spawned, because a transfer must not be cancelled halfway.
         let transferred = tokio::spawn(async move { transfer.transfer_to(to).await });
         transferred.await?.map_err(|lagging| {
-            if self.nodes.is_reachable(to) {
+            if self.peers.is_reachable(to) {
                 lagging.into()
             } else {
                 MembershipError::NotResponding(to)

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::MembershipManager;
-use super::bootstrap::{Origin, fetch_status};
+use super::bootstrap::fetch_status;
+use super::origin::Origin;
 
 /// Delay between probing rounds.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -44,7 +45,7 @@ impl MembershipManager {
                      unreachable members will be probed there too"
                 );
             }
-            let unreachable = |id| !self.nodes.is_reachable(id);
+            let unreachable = |id| !self.peers.is_reachable(id);
             if !members.into_keys().any(unreachable) {
                 continue;
             }
@@ -68,8 +69,8 @@ impl MembershipManager {
         let mut addresses: BTreeSet<String> = configured.iter().cloned().collect();
         addresses.extend(members.values().map(|member| member.peer.clone()));
         for (id, member) in &members {
-            if *id != self.ctx.node && self.nodes.is_reachable(*id) {
-                addresses.remove(&self.replica.peers.resolve(*id, &member.peer));
+            if *id != self.ctx.node && self.peers.is_reachable(*id) {
+                addresses.remove(&self.replica.client.resolve(*id, &member.peer));
             }
         }
         addresses.remove(&self.ctx.peer);
@@ -79,7 +80,7 @@ impl MembershipManager {
     /// Identifies the node at `address` and, if it is an unreachable member, dials it there from
     /// now on.
     async fn probe(&self, address: &str) {
-        let Ok(peer) = fetch_status(&self.replica.peers, 0, address).await else {
+        let Ok(peer) = fetch_status(&self.replica.client, 0, address).await else {
             return;
         };
         let id = peer.node;
@@ -87,7 +88,7 @@ impl MembershipManager {
         if id == self.ctx.node || known != Ok(Some(peer.incarnation)) {
             return;
         }
-        if !self.nodes.is_reachable(id) && self.replica.peers.set_discovered_address(id, address) {
+        if !self.peers.is_reachable(id) && self.replica.client.set_discovered_address(id, address) {
             tracing::info!(node = id, address, "found a member at a new address");
         }
     }

@@ -41,7 +41,7 @@ impl MembershipManager {
         } else {
             tracing::info!("this node is no longer draining and can own shards again")
         }
-        self.nodes.announce_status();
+        self.peers.announce_status();
         if !drain {
             return Ok(());
         }
@@ -53,7 +53,7 @@ impl MembershipManager {
     /// them.
     pub(crate) async fn drain_for_shutdown(&self) {
         self.local.set_stopping();
-        self.nodes.announce_status();
+        self.peers.announce_status();
         let no_successor = async {
             while self.has_successor() {
                 #[allow(clippy::disallowed_methods)]
@@ -72,7 +72,7 @@ impl MembershipManager {
         let now = self.ctx.now();
         let lease = self.ctx.timing.waits().owner_lease();
         let me = self.ctx.node;
-        let registry = &self.nodes.registry;
+        let registry = &self.peers.registry;
         let others = self.replica.voters().into_iter().filter(|id| *id != me);
         let accepts_shards = |id: NodeId| {
             let last_heard = registry.time_since_report(id, now);
@@ -93,7 +93,7 @@ impl MembershipManager {
     async fn wait_until_drained(&self) {
         let mut applied = self.replica.apply_ctx.applied.subscribe();
         let is_own = |(owner, _): &(NodeId, u64)| *owner == self.ctx.node;
-        while self.nodes.current_owners().await.iter().any(is_own) {
+        while self.peers.current_owners().await.iter().any(is_own) {
             // Wait for the next applied entry, but with a timeout, because a node whose disk or
             // state machine is stuck applies no entries and would never wake up.
             let _ =

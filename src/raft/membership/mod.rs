@@ -8,6 +8,7 @@ pub(crate) mod discovery;
 pub(crate) mod drain;
 pub(crate) mod error;
 pub(crate) mod offline_backup;
+pub(crate) mod origin;
 pub(crate) mod promotion;
 pub(crate) mod recovery;
 pub(crate) mod replay;
@@ -19,7 +20,7 @@ use super::common::context::NodeContext;
 use super::common::local_status::LocalStatus;
 use super::consensus::replica::Replica;
 use super::leader::transfer::LeadershipTransfer;
-use super::peers::Nodes;
+use super::peers::Peers;
 use crate::log::{Identity, LogFault};
 use crate::rpc::NodeIdentity;
 use promotion::PendingPromotions;
@@ -29,7 +30,7 @@ pub(crate) struct MembershipManager {
     ctx: Arc<NodeContext>,
     local: Arc<LocalStatus>,
     replica: Arc<Replica>,
-    nodes: Arc<Nodes>,
+    peers: Arc<Peers>,
     transfer: Arc<LeadershipTransfer>,
     /// The identity that this node presents to peers.
     me: Mutex<NodeIdentity>,
@@ -40,7 +41,7 @@ impl MembershipManager {
     pub(crate) fn new(
         local: Arc<LocalStatus>,
         replica: Arc<Replica>,
-        nodes: Arc<Nodes>,
+        peers: Arc<Peers>,
         transfer: Arc<LeadershipTransfer>,
         me: NodeIdentity,
     ) -> MembershipManager {
@@ -48,7 +49,7 @@ impl MembershipManager {
             ctx: replica.ctx.clone(),
             local,
             replica,
-            nodes,
+            peers,
             transfer,
             me: Mutex::new(me),
             promotions: PendingPromotions::default(),
@@ -78,7 +79,7 @@ impl MembershipManager {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .cluster = cluster;
-        self.replica.peers.set_cluster_id(cluster);
+        self.replica.client.set_cluster_id(cluster);
         Ok(())
     }
 }

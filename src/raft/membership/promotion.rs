@@ -108,7 +108,7 @@ impl MembershipManager {
             let to = (id, join.peer.as_str());
             let limit = POLL_INTERVAL * 10;
             let reminder = replica
-                .peers
+                .client
                 .request::<JoinResponse>(to, kind::JOIN, join, limit);
             drop(reminder.await);
             if self.has_caught_up(raft, id, REQUEST_INTERVAL).await {
@@ -144,7 +144,7 @@ impl MembershipManager {
     fn has_applied(&self, raft: &Raft, id: NodeId, last: Option<u64>) -> bool {
         let acknowledged = acknowledged(&raft.metrics().borrow_watched(), id);
         let applied = self
-            .nodes
+            .peers
             .registry
             .report(id)
             .map(|(report, _)| report.applied);

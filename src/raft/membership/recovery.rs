@@ -21,10 +21,10 @@ use super::replay::{check_level, replay};
 use crate::log::{Identity, LogEntryKind, LogPosition, LogStore};
 use crate::model::{NodeId, Time, decode, encode};
 use crate::raft::common::store_dir::FsStoreDir;
+use crate::raft::consensus::checkpoint_metadata::CheckpointMetadata;
+use crate::raft::consensus::member::Member;
 use crate::raft::consensus::snapshot::store::SnapshotStore;
-use crate::raft::consensus::types::{
-    CheckpointMetadata, Member, Vote, VoteBytes, from_log, log_id,
-};
+use crate::raft::consensus::types::{Vote, VoteBytes, from_log, log_id};
 use crate::raft::peers::heartbeat::REMOVED;
 use crate::state::State;
 

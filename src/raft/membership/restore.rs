@@ -14,8 +14,10 @@ use crate::calendar::Plan;
 use crate::log::{EngineKind, Identity, LogPosition, LogStore};
 use crate::model::{By, NodeId, Schedule, Time, encode};
 use crate::raft::common::store_dir::{FsStoreDir, StoreDir as _};
+use crate::raft::consensus::checkpoint_metadata::CheckpointMetadata;
+use crate::raft::consensus::member::Member;
 use crate::raft::consensus::snapshot::store::STORE_FILE;
-use crate::raft::consensus::types::{CheckpointMetadata, Member, log_id};
+use crate::raft::consensus::types::log_id;
 use crate::state::{BackupHeader, BackupReader, Overdue, State};
 
 /// The new cluster's first term. Any value works, because nodes of the old cluster cannot connect.

@@ -8,7 +8,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::Nodes;
+use super::Peers;
 use crate::rpc::{Hello, kind};
 
 /// A peer's membership status, as far as this node can tell.
@@ -39,7 +39,7 @@ impl CallerStatus {
     }
 }
 
-impl Nodes {
+impl Peers {
     /// Classifies the peer that sent `hello`.
     pub(crate) fn classify_caller(&self, hello: &Hello, cluster: u128) -> CallerStatus {
         if hello.cluster == 0 || hello.cluster != cluster {

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::Nodes;
+use super::Peers;
 
 /// A clock further than this from the voters' median is not trusted.
 pub(crate) const SKEW_MAX_US: i64 = 500_000;
@@ -13,7 +13,7 @@ fn larger_offset(one: i64, other: i64) -> i64 {
     if one.abs() >= other.abs() { one } else { other }
 }
 
-impl Nodes {
+impl Peers {
     /// Returns this node's clock skew in microseconds, computed from heartbeats no older than
     /// `fresh`, or `None` unless the clocks of a majority are known.
     ///

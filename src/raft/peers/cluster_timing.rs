@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use super::Nodes;
+use super::Peers;
 use super::heartbeat::{Heartbeat, TimedHeartbeat};
 use crate::model::{Level, NodeId};
 use crate::raft::common::node_timing::{NodeTiming, PROMISE_TIME};
 use crate::raft::common::timing::TimingProfile;
 
-impl Nodes {
+impl Peers {
     /// Moves this node towards the cluster's timing. `reported` is the replicated timing that the
     /// previous call saw.
     pub(super) fn follow_cluster_timing(&self, reported: &mut Option<TimingProfile>) {

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-use super::Nodes;
+use super::Peers;
 use super::heartbeat::CONTROL_TIMEOUT;
 use crate::bugs::{self, Bug};
 use crate::model::NodeId;
@@ -34,7 +34,7 @@ async fn sleep(duration: Duration) {
     tokio::time::sleep(duration).await;
 }
 
-impl Nodes {
+impl Peers {
     /// Sends Raft heartbeats while this node leads and watches the leader otherwise, until shutdown.
     pub(crate) async fn run_election_timer(self: Arc<Self>, raft: Raft) {
         let timers = async {
@@ -151,10 +151,10 @@ impl Nodes {
     /// Asks one voter until it agrees, because its lease may end a little later than this node's. Gives
     /// up once the election is no longer needed.
     async fn request_pre_vote(&self, to: (NodeId, &str), request: &Candidacy) -> bool {
-        let peers = &self.replica.peers;
+        let client = &self.replica.client;
         while self.wants_election() {
             let body = messages::vote_request(request);
-            let call = peers.call(
+            let call = client.call(
                 to,
                 ConnectionClass::Urgent,
                 kind::PRE_VOTE,

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::Nodes;
+use super::Peers;
 use super::impairment::Impairment;
 use super::link::{Link, LinkState};
 use crate::bugs::{self, Bug};
@@ -82,7 +82,7 @@ impl PeerHealth {
     }
 }
 
-impl Nodes {
+impl Peers {
     /// Sends reports and probes until shutdown, at most one of each per peer at a time.
     pub(crate) async fn exchange_health(self: Arc<Self>) {
         let mut ticks = ticker(INTERVAL);
@@ -164,7 +164,7 @@ impl Nodes {
         } else {
             &PROBE
         });
-        let call = self.replica.peers.call(
+        let call = self.replica.client.call(
             (id, &address),
             ConnectionClass::Probe,
             kind::PROBE,

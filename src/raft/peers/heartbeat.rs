@@ -11,15 +11,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Nodes;
+use super::Peers;
 
 use super::liveness::LivenessLog;
-use super::registry::NodeReport;
+use super::node_report::NodeReport;
 use crate::bugs::{self, Bug};
 use crate::model::{Level, NodeId};
 use crate::raft::common::control_loop::ticker;
 use crate::raft::common::timing::TimingProfile;
-use crate::raft::consensus::types::Member;
+use crate::raft::consensus::member::Member;
 use crate::rpc::{CallError, kind};
 
 /// Text in the fatal error with which a node stops after being removed from its cluster. The CLI
@@ -49,7 +49,7 @@ pub(crate) struct Heartbeat {
     pub(crate) lease_age_us: Option<u64>,
 }
 
-impl Nodes {
+impl Peers {
     /// Pings every peer, and checks clock skew and state hashes, until shutdown.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut ticks = ticker(self.heartbeat_interval());
@@ -114,14 +114,14 @@ impl Nodes {
         pings: &FuturesUnordered<BoxFuture<'static, NodeId>>,
     ) {
         for (id, member) in self.replica.members() {
-            self.replica.peers.set_recorded_address(id, &member.peer);
+            self.replica.client.set_recorded_address(id, &member.peer);
             if id != self.ctx.node && in_flight.insert(id) {
-                let nodes = self.clone();
+                let peers = self.clone();
                 let ping = async move {
                     // Time out after the length of a dispatch lease. A lease counts from the
                     // request, so one granted in a later response would already have expired.
-                    let timeout = nodes.ctx.timing.waits().owner_lease();
-                    nodes.ping(id, member, timeout).await;
+                    let timeout = peers.ctx.timing.waits().owner_lease();
+                    peers.ping(id, member, timeout).await;
                     id
                 };
                 pings.push(ping.boxed());
@@ -196,9 +196,9 @@ impl Nodes {
         sent: Duration,
         timeout: Duration,
     ) -> Result<(Heartbeat, Option<TimingProfile>), CallError> {
-        let peers = &self.replica.peers;
+        let client = &self.replica.client;
         if self.supports_timed_ping(to.0) {
-            let request = peers.request::<TimedHeartbeat>(to, kind::TIMED_PING, ping, timeout);
+            let request = client.request::<TimedHeartbeat>(to, kind::TIMED_PING, ping, timeout);
             match request.await {
                 Ok(response) => {
                     self.accept_promise(to.0, &response, sent);
@@ -211,7 +211,7 @@ impl Nodes {
                 Err(error) => return Err(error),
             }
         }
-        let response = peers.request(to, kind::PING, ping, timeout).await?;
+        let response = client.request(to, kind::PING, ping, timeout).await?;
         Ok((response, None))
     }
 
@@ -307,7 +307,7 @@ mod tests {
         const DEADLINE: Duration = Duration::from_secs(20);
         let (watchdog, retention) = manual_only();
         let node = TestNode::start(watchdog, retention, Cadence::default()).await;
-        let nodes = node.cluster.0.nodes.clone();
+        let peers = node.cluster.0.peers.clone();
         let state = node.cluster.state();
         let (progress, steps) = mpsc::channel();
         let finished = state.read(|_| {
@@ -322,15 +322,15 @@ mod tests {
             let all_wait = (0..READERS).all(|_| steps.recv_timeout(DEADLINE).is_ok());
             tokio::spawn(async move {
                 let ping = Heartbeat {
-                    report: nodes.report(),
+                    report: peers.report(),
                     removed_in: 0,
                     wall_us: 0,
                     wants_lease_or_leads: true,
                     lease_age_us: None,
                 };
-                let response = nodes.handle_timed_heartbeat(1, ping).heartbeat;
+                let response = peers.handle_timed_heartbeat(1, ping).heartbeat;
                 assert!(response.wants_lease_or_leads);
-                nodes.check_state_hashes();
+                peers.check_state_hashes();
                 progress.send(()).unwrap();
             });
             all_wait && steps.recv_timeout(DEADLINE).is_ok()

@@ -4,10 +4,10 @@
 use bincode::{Decode, Encode};
 use std::fmt;
 
-use super::Nodes;
+use super::Peers;
 use super::link::LinkState;
 use crate::model::NodeId;
-use crate::raft::common::local_status::Stall;
+use crate::raft::common::stall::Stall;
 
 /// Why a node should neither lead nor own shards. Completes the sentence "node 2 …".
 // The order of the variants is their encoding in health reports.
@@ -76,7 +76,7 @@ impl fmt::Display for Impairment {
     }
 }
 
-impl Nodes {
+impl Peers {
     pub(super) fn own_impairment(&self) -> Option<Impairment> {
         let local = &self.local;
         if let Some(stall) = local.stall() {

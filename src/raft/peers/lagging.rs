@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use super::Nodes;
+use super::Peers;
 use crate::model::NodeId;
 
 /// The longest that submits wait for a follower. Below the timeout of a forwarded submit.
@@ -65,7 +65,7 @@ impl LaggingPeers {
     }
 }
 
-impl Nodes {
+impl Peers {
     /// Tells the proposer whether bulk submits must wait for a follower.
     pub(super) fn check_follower_checkpoints(&self) {
         let counts = |node| {

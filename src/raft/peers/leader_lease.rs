@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-use super::Nodes;
+use super::Peers;
 use crate::raft::common::control_loop::ControlLoop;
 
 /// How many times the leader renews its lease within one lease duration: often enough that one late
@@ -16,7 +16,7 @@ const RENEWALS_PER_LEASE: u32 = 10;
 /// advances this much more than the clock that stops.
 const SUSPEND_THRESHOLD: Duration = Duration::from_millis(25);
 
-impl Nodes {
+impl Peers {
     /// Keeps renewing the leader lease from Raft's quorum acknowledgements, until shutdown. Skips
     /// renewal while this node's clock is skewed. Also ignores acknowledgements from before the
     /// machine was suspended, because openraft's clock stops during suspension and makes them look

@@ -8,7 +8,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::Nodes;
+use super::Peers;
 use crate::model::NodeId;
 
 /// A node whose state is further behind the leader's than this reports that it is still catching
@@ -99,7 +99,7 @@ impl LeaderTracker {
     }
 }
 
-impl Nodes {
+impl Peers {
     /// Returns the leader if it is alive and has a quorum.
     ///
     /// # Errors

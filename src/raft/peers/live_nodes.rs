@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Nodes;
+use super::Peers;
 use crate::model::NodeId;
 use crate::raft::common::executor_hooks::HandlerNames;
 
@@ -28,7 +28,7 @@ pub struct LiveNodes {
     pub live: Vec<LiveNode>,
 }
 
-impl Nodes {
+impl Peers {
     /// Returns the leader and the nodes that are available to deliver task attempts.
     pub(crate) fn live_nodes(&self) -> LiveNodes {
         let now = self.ctx.now();

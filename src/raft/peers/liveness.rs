@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::Nodes;
+use super::Peers;
 use crate::model::NodeId;
 
 /// Remembers whether each member was last logged as up or down, so that only changes are logged.
@@ -18,13 +18,13 @@ struct Liveness {
 
 impl LivenessLog {
     /// Logs each member whose liveness has changed.
-    pub(crate) fn update(&mut self, nodes: &Nodes) {
-        let now = nodes.ctx.now();
-        let members = nodes.replica.members();
+    pub(crate) fn update(&mut self, peers: &Peers) {
+        let now = peers.ctx.now();
+        let members = peers.replica.members();
         self.0.retain(|id, _| members.contains_key(id));
-        for (id, member) in members.iter().filter(|(id, _)| **id != nodes.ctx.node) {
-            let silent = nodes.registry.time_since_report(*id, now);
-            match self.changed(*id, silent, now, nodes.ctx.timing.waits().owner_timeout()) {
+        for (id, member) in members.iter().filter(|(id, _)| **id != peers.ctx.node) {
+            let silent = peers.registry.time_since_report(*id, now);
+            match self.changed(*id, silent, now, peers.ctx.timing.waits().owner_timeout()) {
                 Some(true) => tracing::warn!("node {id} at {} is not responding", member.peer),
                 Some(false) => tracing::info!("node {id} at {} is responding again", member.peer),
                 None => {}

@@ -14,6 +14,7 @@ pub(crate) mod leader_tracker;
 mod link;
 pub(crate) mod live_nodes;
 pub(crate) mod liveness;
+pub(crate) mod node_report;
 pub(crate) mod owner_leases;
 mod owner_report;
 pub(crate) mod profiles;
@@ -37,16 +38,17 @@ use crate::raft::proposal::proposer::Proposer;
 use health::PeerHealth;
 use lagging::LaggingPeers;
 use leader_tracker::LeaderTracker;
-use owner_leases::Leases;
+use node_report::NodeReport;
+use owner_leases::OwnerLeases;
 use profiles::PeerProfiles;
-use registry::{NodeReport, PeerRegistry};
+use registry::PeerRegistry;
 use stale_check::StaleCheck;
 
 /// Number of state hashes in a heartbeat.
 const HEARTBEAT_HASHES: usize = 3;
 
 /// This node's knowledge of its peers, maintained by heartbeats.
-pub(crate) struct Nodes {
+pub(crate) struct Peers {
     ctx: Arc<NodeContext>,
     local: Arc<LocalStatus>,
     replica: Arc<Replica>,
@@ -56,7 +58,7 @@ pub(crate) struct Nodes {
     labels: BTreeMap<String, String>,
     handlers: HandlerNames,
     pub(crate) registry: PeerRegistry,
-    pub(crate) leases: Leases,
+    pub(crate) leases: OwnerLeases,
     lagging_peers: LaggingPeers,
     leader_tracker: LeaderTracker,
     stale_check: StaleCheck,
@@ -74,7 +76,7 @@ pub(crate) struct Nodes {
     became_leader: Notify,
 }
 
-impl Nodes {
+impl Peers {
     pub(crate) fn new(
         local: Arc<LocalStatus>,
         replica: Arc<Replica>,
@@ -82,8 +84,8 @@ impl Nodes {
         executor: Arc<dyn ExecutorHooks>,
         labels: BTreeMap<String, String>,
         handlers: HandlerNames,
-    ) -> Nodes {
-        Nodes {
+    ) -> Peers {
+        Peers {
             ctx: replica.ctx.clone(),
             local,
             replica,
@@ -92,7 +94,7 @@ impl Nodes {
             labels,
             handlers,
             registry: PeerRegistry::default(),
-            leases: Leases::default(),
+            leases: OwnerLeases::default(),
             lagging_peers: LaggingPeers::default(),
             leader_tracker: LeaderTracker::default(),
             stale_check: StaleCheck::default(),
@@ -106,7 +108,7 @@ impl Nodes {
         }
     }
 
-    /// Like [`Nodes::report`], but with all recent hashes and that of the current state, for
+    /// Like [`Peers::report`], but with all recent hashes and that of the current state, for
     /// comparison between replicas. Takes the state lock.
     pub(crate) fn full_report(&self) -> NodeReport {
         let report = self.report();

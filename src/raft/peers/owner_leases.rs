@@ -27,8 +27,8 @@ use std::sync::atomic::Ordering;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::Nodes;
-use super::registry::NodeReport;
+use super::Peers;
+use super::node_report::NodeReport;
 use crate::bugs::{self, Bug};
 use crate::model::NodeId;
 use crate::raft::common::timing::TimingProfile;
@@ -36,7 +36,7 @@ use crate::raft::common::timing::TimingProfile;
 /// What the leader remembers about one shard owner: its latest request for a dispatch lease (the
 /// time-limited right to start attempts), and the latest lease granted to it.
 #[derive(Clone, Debug)]
-pub(crate) struct LeaseRequest {
+pub(crate) struct OwnerLeaseRequest {
     pub(crate) report: NodeReport,
     pub(crate) at: Duration,
     /// The start of the latest dispatch lease granted to this shard owner, or `None` if it has had
@@ -48,7 +48,7 @@ pub(crate) struct LeaseRequest {
 struct Inner {
     /// When this leader last confirmed a quorum.
     quorum: Option<Duration>,
-    requests: BTreeMap<NodeId, LeaseRequest>,
+    requests: BTreeMap<NodeId, OwnerLeaseRequest>,
     /// Nodes whose dispatch lease is not renewed, because their shards are being reassigned.
     denied: BTreeSet<NodeId>,
     /// Nodes whose dispatch lease is not renewed, because they have not released shards on request.
@@ -58,9 +58,9 @@ struct Inner {
 /// The leader's record of its quorum and of granted leases. All times are on the monotonic clock,
 /// which keeps running during suspension.
 #[derive(Default)]
-pub(crate) struct Leases(Mutex<Inner>);
+pub(crate) struct OwnerLeases(Mutex<Inner>);
 
-impl Leases {
+impl OwnerLeases {
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -108,7 +108,7 @@ impl Leases {
             .requests
             .get(&report.node)
             .and_then(|request| request.contact);
-        let request = LeaseRequest {
+        let request = OwnerLeaseRequest {
             at: now,
             contact: before.max(granted),
             report,
@@ -118,12 +118,12 @@ impl Leases {
     }
 
     /// Returns the node's latest request for a dispatch lease, if any.
-    pub(crate) fn last_request(&self, node: NodeId) -> Option<LeaseRequest> {
+    pub(crate) fn last_request(&self, node: NodeId) -> Option<OwnerLeaseRequest> {
         self.lock().requests.get(&node).cloned()
     }
 
     /// If the node has not renewed its dispatch lease in time, stops granting it leases until
-    /// [`Leases::allow`] is called, so that its shards can be reassigned. Returns whether the node
+    /// [`OwnerLeases::allow`] is called, so that its shards can be reassigned. Returns whether the node
     /// is now denied.
     pub(crate) fn deny(&self, node: NodeId, now: Duration, timing: TimingProfile) -> bool {
         let mut inner = self.lock();
@@ -151,7 +151,7 @@ impl Leases {
     }
 }
 
-impl Nodes {
+impl Peers {
     /// Handles a shard owner's heartbeat, which may request a dispatch lease of the profile `lease`.
     /// If that is granted, returns the time since the leader last confirmed a quorum.
     ///
@@ -208,7 +208,7 @@ mod tests {
 
     #[test]
     fn leader_lease_expires_with_time_or_term() {
-        let leases = Leases::default();
+        let leases = OwnerLeases::default();
         assert!(!leases.is_valid(ms(10_000), T));
         leases.record_quorum(ms(9_000));
         assert!(leases.is_valid(ms(10_000), T));
@@ -220,7 +220,7 @@ mod tests {
 
     #[test]
     fn grant_requires_recent_quorum() {
-        let leases = Leases::default();
+        let leases = OwnerLeases::default();
         assert_eq!(leases.try_grant(report(2), true, ms(9_000), T), None);
         leases.record_quorum(ms(9_000));
         leases.record_quorum(ms(8_000));
@@ -236,7 +236,7 @@ mod tests {
 
     #[test]
     fn deny_waits_for_expiry_and_blocks_grants() {
-        let leases = Leases::default();
+        let leases = OwnerLeases::default();
         leases.record_quorum(ms(9_000));
         leases.try_grant(report(2), true, ms(9_200), T);
         // A rejected request does not end an earlier lease.

@@ -1,7 +1,7 @@
 //! Reports which node owns each shard, for operators. A node whose disk or state machine is stuck
 //! has outdated assignments, so it asks the leader.
 
-use super::Nodes;
+use super::Peers;
 use super::heartbeat::CONTROL_TIMEOUT;
 use crate::model::NodeId;
 use crate::rpc::kind;
@@ -9,7 +9,7 @@ use crate::rpc::kind;
 /// Owner (0 for none) and epoch, by shard number. The response to [`rpc_kind::OWNERS`].
 pub(crate) type ShardOwners = Vec<(NodeId, u64)>;
 
-impl Nodes {
+impl Peers {
     /// The owners according to this node's state machine.
     pub(crate) fn applied_owners(&self) -> ShardOwners {
         self.replica.state.read(|state| {

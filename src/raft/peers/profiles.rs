@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::Nodes;
+use super::Peers;
 use super::heartbeat::{CONTROL_TIMEOUT, Heartbeat};
 use crate::model::{Boot, Level, NodeId};
-use crate::raft::common::local_status::Stall;
 use crate::raft::common::node_timing::NodeTiming;
+use crate::raft::common::stall::Stall;
 use crate::raft::common::timing::{Timing, TimingProfile};
 use crate::rpc::kind;
 
@@ -72,7 +72,7 @@ impl PeerProfiles {
     }
 }
 
-impl Nodes {
+impl Peers {
     fn own_setting(&self) -> Timing {
         NodeTiming::unreplicated(self.ctx.timing.setting)
     }

@@ -23,28 +23,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::Nodes;
+use super::Peers;
 use super::heartbeat::CONTROL_TIMEOUT;
-use super::registry::NodeReport;
+use super::node_report::NodeReport;
 use crate::log::Identity;
 use crate::model::{Boot, Level, NodeId};
+use crate::raft::consensus::member::Member;
 use crate::raft::consensus::replica::acknowledged;
-use crate::raft::consensus::types::Member;
 use crate::rpc::{CallError, kind};
 
 /// How far a node's data directory is known to have progressed, in process starts and log entries.
 /// A directory that is later found behind this point has been rolled back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
-pub(crate) struct HighWaterMark {
+pub(crate) struct StaleCheckMark {
     /// The directory's boot counter: how many times a process has started on it.
     pub(crate) boot: Boot,
     /// The last log index that was durable in the directory.
     pub(crate) index: u64,
 }
 
-impl HighWaterMark {
-    fn merge(self, other: HighWaterMark) -> HighWaterMark {
-        HighWaterMark {
+impl StaleCheckMark {
+    fn merge(self, other: StaleCheckMark) -> StaleCheckMark {
+        StaleCheckMark {
             boot: self.boot.max(other.boot),
             index: self.index.max(other.index),
         }
@@ -52,7 +52,7 @@ impl HighWaterMark {
 
     /// Returns whether this high-water mark is ahead of the directory's `actual` position, which
     /// proves that the directory is stale.
-    fn is_ahead_of(self, actual: HighWaterMark) -> bool {
+    fn is_ahead_of(self, actual: StaleCheckMark) -> bool {
         self.boot > actual.boot || self.index > actual.index
     }
 }
@@ -63,7 +63,7 @@ struct PeerMark {
     /// The random id of the peer's data directory. If it changes, the peer has a new directory, and
     /// the progress recorded for the old one is discarded.
     incarnation: u128,
-    mark: HighWaterMark,
+    mark: StaleCheckMark,
     sent: Option<SentMark>,
 }
 
@@ -114,7 +114,7 @@ impl StaleCheck {
         incarnation: u128,
         report: &NodeReport,
         logged_boot: Boot,
-    ) -> Option<HighWaterMark> {
+    ) -> Option<StaleCheckMark> {
         // Ignore the log index reported by older releases, because they may report entries that are
         // not fsynced yet.
         let index = if report.level >= Level::GUARDED {
@@ -122,13 +122,13 @@ impl StaleCheck {
         } else {
             0
         };
-        let now = HighWaterMark {
+        let now = StaleCheckMark {
             boot: report.boot.max(logged_boot),
             index,
         };
         let new = || PeerMark {
             incarnation,
-            mark: HighWaterMark::default(),
+            mark: StaleCheckMark::default(),
             sent: None,
         };
         let mut peers = lock(&self.peers);
@@ -148,7 +148,7 @@ impl StaleCheck {
         None
     }
 
-    fn record_sent(&self, report: &NodeReport, mark: HighWaterMark) {
+    fn record_sent(&self, report: &NodeReport, mark: StaleCheckMark) {
         if let Some(peer) = lock(&self.peers).get_mut(&report.node) {
             peer.sent = Some(SentMark {
                 boot: report.boot,
@@ -197,7 +197,7 @@ impl StaleCheck {
     }
 }
 
-impl Nodes {
+impl Peers {
     /// Called when a node starts with existing data. Requires peers to confirm that the data was
     /// not rolled back to an older copy, and withholds votes until any lease from before the
     /// restart has expired.
@@ -236,8 +236,8 @@ impl Nodes {
             mark.index = mark.index.max(self.committed_on(report.node).unwrap_or(0));
         }
         let to = (report.node, member.peer.as_str());
-        let peers = &self.replica.peers;
-        let result = peers
+        let client = &self.replica.client;
+        let result = client
             .request(to, kind::HIGH_WATER_MARK, &mark, CONTROL_TIMEOUT)
             .await;
         // An error response counts as delivered, because it comes from an older release that does
@@ -260,8 +260,8 @@ impl Nodes {
     ///
     /// Before stopping, undoes this start's increment of the boot counter. Otherwise repeated
     /// restarts would raise the counter until the check passes.
-    pub(crate) fn check_high_water_mark(&self, by: NodeId, mark: HighWaterMark) {
-        let actual = HighWaterMark {
+    pub(crate) fn check_high_water_mark(&self, by: NodeId, mark: StaleCheckMark) {
+        let actual = StaleCheckMark {
             boot: self.ctx.boot,
             index: (self.replica.durable()).max(self.replica.applied()),
         };
@@ -276,7 +276,7 @@ impl Nodes {
         if self.stale_check.is_stale.swap(true, Ordering::SeqCst) {
             return;
         }
-        let me = self.replica.peers.me();
+        let me = self.replica.client.me();
         let before = Identity {
             cluster: me.cluster,
             node: me.node,
@@ -328,8 +328,8 @@ mod tests {
         }
     }
 
-    fn at(boot: Boot, index: u64) -> HighWaterMark {
-        HighWaterMark { boot, index }
+    fn at(boot: Boot, index: u64) -> StaleCheckMark {
+        StaleCheckMark { boot, index }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use openraft::raft::{VoteRequest, VoteResponse};
 use std::io;
 use std::time::Duration;
 
-use super::Nodes;
+use super::Peers;
 use crate::raft::common::timing::TimingProfile;
 use crate::raft::consensus::log_storage::saved_vote;
 use crate::raft::consensus::messages::Candidacy;
@@ -28,7 +28,7 @@ pub(crate) enum NoVote {
     Stopped(#[from] RaftError<Types>),
 }
 
-impl Nodes {
+impl Peers {
     /// Answers a pre-vote, which changes nothing on this node.
     ///
     /// # Errors

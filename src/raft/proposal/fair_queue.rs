@@ -47,7 +47,7 @@ impl RequestSize {
 
 /// Why a request was not queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PushError {
+pub(crate) enum FairQueueError {
     /// The application's share of the queue is full.
     ShareFull,
     /// The application exceeded its rate limit.
@@ -92,7 +92,7 @@ impl<T> FairQueue<T> {
         size: RequestSize,
         item: T,
         now: Duration,
-    ) -> Result<(), PushError> {
+    ) -> Result<(), FairQueueError> {
         let used = self
             .queues
             .get(app)
@@ -105,7 +105,7 @@ impl<T> FairQueue<T> {
         let has_capacity = fits(used.events, size.events, self.size.events, self.max.events)
             && fits(used.bytes, size.bytes, self.size.bytes, self.max.bytes);
         if !has_capacity && self.size.events > 0 {
-            return Err(PushError::ShareFull);
+            return Err(FairQueueError::ShareFull);
         }
         self.take_tokens(app, size.events, now)?;
         let app_queue = self.queues.entry(app.clone()).or_insert_with(|| {
@@ -134,7 +134,7 @@ impl<T> FairQueue<T> {
         app: &Arc<str>,
         events: usize,
         now: Duration,
-    ) -> Result<(), PushError> {
+    ) -> Result<(), FairQueueError> {
         if self.rate == 0 {
             return Ok(());
         }
@@ -148,7 +148,7 @@ impl<T> FairQueue<T> {
         *at = now;
         if *left < 1.0 {
             let millis = ((1.0 - *left) / rate * 1000.0).ceil() as u64;
-            return Err(PushError::RateLimited {
+            return Err(FairQueueError::RateLimited {
                 retry_after: Span(millis.max(1)),
             });
         }
@@ -254,7 +254,7 @@ mod tests {
         }
         assert_eq!(
             queue.push(&hot, size(1, 1), 'h', NOW),
-            Err(PushError::ShareFull)
+            Err(FairQueueError::ShareFull)
         );
         assert_eq!(drain(&mut queue, 1_000).len(), 700);
         let large = size(5_000, 1 << 31);
@@ -271,7 +271,7 @@ mod tests {
         let limited = queue.push(&a, size(1, 1), 'a', NOW);
         assert_eq!(
             limited,
-            Err(PushError::RateLimited {
+            Err(FairQueueError::RateLimited {
                 retry_after: Span(410)
             })
         );

@@ -24,8 +24,8 @@ use crate::raft::common::buckets::latency_histogram;
 use crate::raft::common::control_loop::{BEAT_INTERVAL, LoopMonitor, ticker};
 use crate::raft::common::local_status::LocalStatus;
 use crate::raft::consensus::apply_context::ApplyContext;
-use crate::raft::consensus::dirty_state::Throttle;
-use crate::raft::consensus::types::{Payload, Raft, Reply, Types};
+use crate::raft::consensus::dirty_state::DirtyThrottle;
+use crate::raft::consensus::types::{EntryOutcomes, Payload, Raft, Types};
 use crate::state::SharedState;
 
 /// Maximum number of entries in flight. Two keep the disk and the network busy at the same time.
@@ -255,9 +255,9 @@ impl Proposer {
         // dequeue them so that they are rejected, because the checkpoint that they wait for may
         // never finish.
         let throttle = match self.is_open() {
-            true if self.waits_for_follower() => dirty.submit_throttle().max(Throttle::Bulk),
+            true if self.waits_for_follower() => dirty.submit_throttle().max(DirtyThrottle::Bulk),
             true => dirty.submit_throttle(),
-            false => Throttle::None,
+            false => DirtyThrottle::None,
         };
         lock(&self.queue).next_batch(throttle, dirty.max_batch_size())
     }
@@ -345,7 +345,7 @@ fn reject_not_leader(requests: Vec<Proposal>) {
     }
 }
 
-fn send_results(requests: Vec<Proposal>, index: u64, reply: Reply) {
+fn send_results(requests: Vec<Proposal>, index: u64, reply: EntryOutcomes) {
     let mut outcomes = reply.0.into_iter();
     for request in requests {
         let results = outcomes.by_ref().take(request.count());

@@ -13,11 +13,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-use super::fair_queue::{FairQueue, PushError, RequestSize};
+use super::fair_queue::{FairQueue, FairQueueError, RequestSize};
 use super::result::ProposalResult;
 use crate::model::limits::{BATCH_BYTES_MAX, BATCH_EVENTS_MAX};
 use crate::model::{EncodedEvents, Handling, LogEvent, Span};
-use crate::raft::consensus::dirty_state::Throttle;
+use crate::raft::consensus::dirty_state::DirtyThrottle;
 
 /// The priority of a proposal, highest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -180,8 +180,8 @@ impl ProposalQueue {
             }
             let pushed = self.submits.push(app, size, request, now);
             return pushed.map_err(|full| match full {
-                PushError::ShareFull => overloaded(),
-                PushError::RateLimited { retry_after } => ProposalResult::RateLimited {
+                FairQueueError::ShareFull => overloaded(),
+                FairQueueError::RateLimited { retry_after } => ProposalResult::RateLimited {
                     retry_after_ms: retry_after.0,
                 },
             });
@@ -215,8 +215,8 @@ impl ProposalQueue {
 
     /// Dequeues whole requests for one entry of up to `max_events` events, in priority order. Under
     /// backpressure, submits and purges stay queued so that due tasks are not delayed.
-    pub fn next_batch(&mut self, throttle: Throttle, max_events: usize) -> Vec<Proposal> {
-        let throttled = throttle != Throttle::None;
+    pub fn next_batch(&mut self, throttle: DirtyThrottle, max_events: usize) -> Vec<Proposal> {
+        let throttled = throttle != DirtyThrottle::None;
         let mut entry = EntryBuilder {
             requests: Vec::new(),
             size: RequestSize::default(),
@@ -227,7 +227,7 @@ impl ProposalQueue {
             submits += self.fill_with_submits(&mut entry, STARVED_SUBMIT_SHARE);
         }
         // These go first, because a flood of outcomes could otherwise starve them.
-        while throttle == Throttle::Bulk
+        while throttle == DirtyThrottle::Bulk
             && entry.size.events < STARVED_SUBMIT_SHARE
             && let Some(request) = self.submits.next_light(|size| entry.fits(size))
         {
@@ -398,12 +398,12 @@ mod tests {
         push(&mut queue, ProposalClass::Submit, submit("a", 1)).unwrap();
         assert_eq!(queue.linger_time(NOW), None);
         assert_eq!(
-            kinds(&queue.next_batch(Throttle::None, BATCH_EVENTS_MAX)),
+            kinds(&queue.next_batch(DirtyThrottle::None, BATCH_EVENTS_MAX)),
             ["Done", "Submit"]
         );
         push(&mut queue, ProposalClass::Outcome, cancel()).unwrap();
         assert_eq!(queue.linger_time(NOW), None, "a client is waiting");
-        queue.next_batch(Throttle::None, BATCH_EVENTS_MAX);
+        queue.next_batch(DirtyThrottle::None, BATCH_EVENTS_MAX);
         for n in 0..MAX_LINGERING {
             push(&mut queue, ProposalClass::Outcome, report(n)).unwrap();
         }
@@ -427,16 +427,18 @@ mod tests {
         }
         one_of_each(&mut queue);
         assert_eq!(
-            kinds(&queue.next_batch(Throttle::Bulk, BATCH_EVENTS_MAX)),
+            kinds(&queue.next_batch(DirtyThrottle::Bulk, BATCH_EVENTS_MAX)),
             ["Submit", "Trigger", "Cancel"]
         );
         assert!(
             queue
-                .next_batch(Throttle::Bulk, BATCH_EVENTS_MAX)
+                .next_batch(DirtyThrottle::Bulk, BATCH_EVENTS_MAX)
                 .is_empty()
         );
         assert_eq!(
-            queue.next_batch(Throttle::None, BATCH_EVENTS_MAX).len(),
+            queue
+                .next_batch(DirtyThrottle::None, BATCH_EVENTS_MAX)
+                .len(),
             201
         );
     }
@@ -446,15 +448,15 @@ mod tests {
         let mut queue = ProposalQueue::new(0);
         one_of_each(&mut queue);
         assert_eq!(
-            kinds(&queue.next_batch(Throttle::All, BATCH_EVENTS_MAX)),
+            kinds(&queue.next_batch(DirtyThrottle::All, BATCH_EVENTS_MAX)),
             ["Trigger", "Cancel"]
         );
         assert_eq!(
-            kinds(&queue.next_batch(Throttle::All, BATCH_EVENTS_MAX)),
+            kinds(&queue.next_batch(DirtyThrottle::All, BATCH_EVENTS_MAX)),
             [""; 0]
         );
         assert_eq!(
-            kinds(&queue.next_batch(Throttle::None, BATCH_EVENTS_MAX)),
+            kinds(&queue.next_batch(DirtyThrottle::None, BATCH_EVENTS_MAX)),
             ["Retire", "Submit"]
         );
     }
@@ -470,7 +472,7 @@ mod tests {
             for _ in 0..2 * BATCH_EVENTS_MAX {
                 push(&mut queue, ProposalClass::Cancel, cancel()).unwrap();
             }
-            let entry = queue.next_batch(Throttle::None, BATCH_EVENTS_MAX);
+            let entry = queue.next_batch(DirtyThrottle::None, BATCH_EVENTS_MAX);
             assert_eq!(entry.len(), BATCH_EVENTS_MAX);
             let submits = kinds(&entry).into_iter().filter(|kind| *kind == "Submit");
             submitted += submits.count();
@@ -493,7 +495,12 @@ mod tests {
         ] {
             push(&mut queue, class, event).unwrap();
         }
-        assert_eq!(queue.next_batch(Throttle::None, BATCH_EVENTS_MAX).len(), 3);
+        assert_eq!(
+            queue
+                .next_batch(DirtyThrottle::None, BATCH_EVENTS_MAX)
+                .len(),
+            3
+        );
         queue.disk_full = false;
         push(&mut queue, ProposalClass::Submit, submit("a", 1)).unwrap();
     }
@@ -531,7 +538,7 @@ mod tests {
         );
         push(&mut queue, ProposalClass::Trigger, trigger()).unwrap();
         push(&mut queue, ProposalClass::Submit, submit("calm", 1)).unwrap();
-        let first = queue.next_batch(Throttle::None, BATCH_EVENTS_MAX);
+        let first = queue.next_batch(DirtyThrottle::None, BATCH_EVENTS_MAX);
         assert_eq!(kinds(&first)[0], "Trigger");
         assert!(first.len() <= BATCH_EVENTS_MAX, "an entry is bounded, too");
     }

@@ -9,14 +9,14 @@ use super::common::context::NodeContext;
 use super::common::executor_hooks::ExecutorHooks;
 use super::common::local_status::LocalStatus;
 use super::consensus::replica::Replica;
-use super::peers::Nodes;
+use super::peers::Peers;
 
 /// The components that shard assignment depends on.
 pub(crate) struct ShardContext {
     ctx: Arc<NodeContext>,
     local: Arc<LocalStatus>,
     replica: Arc<Replica>,
-    nodes: Arc<Nodes>,
+    peers: Arc<Peers>,
     executor: Arc<dyn ExecutorHooks>,
 }
 
@@ -24,14 +24,14 @@ impl ShardContext {
     pub(crate) fn new(
         local: Arc<LocalStatus>,
         replica: Arc<Replica>,
-        nodes: Arc<Nodes>,
+        peers: Arc<Peers>,
         executor: Arc<dyn ExecutorHooks>,
     ) -> ShardContext {
         ShardContext {
             ctx: replica.ctx.clone(),
             local,
             replica,
-            nodes,
+            peers,
             executor,
         }
     }

@@ -33,11 +33,11 @@ pub enum PeerTlsError {
 pub struct TlsFileError {
     setting: String,
     path: PathBuf,
-    problem: Box<FileProblem>,
+    problem: Box<TlsFileProblem>,
 }
 
 impl TlsFileError {
-    pub(super) fn new(setting: &str, path: &Path, problem: FileProblem) -> TlsFileError {
+    pub(super) fn new(setting: &str, path: &Path, problem: TlsFileProblem) -> TlsFileError {
         TlsFileError {
             setting: setting.to_owned(),
             path: path.to_owned(),
@@ -56,7 +56,7 @@ impl From<TlsFileError> for String {
 /// What is wrong with a certificate or key file. Each message is worded to follow the file's name,
 /// as in "is empty".
 #[derive(Debug, thiserror::Error)]
-pub(super) enum FileProblem {
+pub(super) enum TlsFileProblem {
     #[error("cannot be read: {0}")]
     Unreadable(io::Error),
     #[error("is accessible to other users (mode {mode:03o}): run chmod 600 on it")]

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::error::{FileProblem, PemItem, TlsFileError};
+use super::error::{PemItem, TlsFileError, TlsFileProblem};
 use super::node_id_of;
 use crate::model::{NodeId, Time, unmarked};
 
@@ -52,14 +52,14 @@ impl TlsMaterial {
         let (first, intermediates) = self
             .chain
             .split_first()
-            .ok_or_else(|| bad(FileProblem::Empty))?;
-        let named = node_id_of(first).map_err(|e| bad(FileProblem::NodeName(e)))?;
+            .ok_or_else(|| bad(TlsFileProblem::Empty))?;
+        let named = node_id_of(first).map_err(|e| bad(TlsFileProblem::NodeName(e)))?;
         if named != node {
-            return Err(bad(FileProblem::WrongNode { named, node }));
+            return Err(bad(TlsFileProblem::WrongNode { named, node }));
         }
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let parsed =
-            ParsedCertificate::try_from(first).map_err(|e| bad(FileProblem::Unparsable(e)))?;
+            ParsedCertificate::try_from(first).map_err(|e| bad(TlsFileProblem::Unparsable(e)))?;
         let roots = Arc::new(self.roots.clone());
         let algorithms = provider.signature_verification_algorithms.all;
         let as_server = |at: UnixTime| {
@@ -74,11 +74,11 @@ impl TlsMaterial {
         let as_client =
             WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
                 .build()
-                .map_err(|e| bad(FileProblem::Verifier(e)))?;
+                .map_err(|e| bad(TlsFileProblem::Verifier(e)))?;
         let at = UnixTime::since_unix_epoch(Duration::from_millis(now.0));
-        as_server(at).map_err(|e| bad(FileProblem::InvalidForServer(e)))?;
+        as_server(at).map_err(|e| bad(TlsFileProblem::InvalidForServer(e)))?;
         let client = as_client.verify_client_cert(first, intermediates, at);
-        client.map_err(|e| bad(FileProblem::InvalidForClient(e)))?;
+        client.map_err(|e| bad(TlsFileProblem::InvalidForClient(e)))?;
         Ok(chain_expiry(&self.chain, now))
     }
 }
@@ -118,7 +118,7 @@ pub(crate) fn check_validity_start(
         .and_then(|parsed| verify_without_roots(&parsed, now))
     {
         Err(error @ Error::InvalidCertificate(CertificateError::NotValidYetContext { .. })) => Err(
-            TlsFileError::new(setting, path, FileProblem::InvalidForServer(error)),
+            TlsFileError::new(setting, path, TlsFileProblem::InvalidForServer(error)),
         ),
         _ => Ok(()),
     }
@@ -141,13 +141,13 @@ fn verify_without_roots(certificate: &ParsedCertificate<'_>, at: Time) -> Result
 
 /// Reads a PEM file, trimming the whitespace that copy and paste leaves around lines.
 fn read_pem(key: &str, path: &Path) -> Result<Vec<u8>, TlsFileError> {
-    let unreadable = |e| TlsFileError::new(key, path, FileProblem::Unreadable(e));
+    let unreadable = |e| TlsFileError::new(key, path, TlsFileProblem::Unreadable(e));
     if std::fs::metadata(path).map_err(unreadable)?.len() > FILE_BYTES_MAX {
-        return Err(TlsFileError::new(key, path, FileProblem::TooLarge));
+        return Err(TlsFileError::new(key, path, TlsFileProblem::TooLarge));
     }
     let bytes = std::fs::read(path).map_err(unreadable)?;
     let text = unmarked(&bytes)
-        .map_err(|reason| TlsFileError::new(key, path, FileProblem::Encoding(reason)))?;
+        .map_err(|reason| TlsFileError::new(key, path, TlsFileProblem::Encoding(reason)))?;
     let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
     Ok(lines.collect::<Vec<_>>().join(&b'\n'))
 }
@@ -164,9 +164,9 @@ fn read_certificates(key: &str, path: &Path) -> Result<Vec<CertificateDer<'stati
             diagnose_content(&pem, PemItem::Certificate),
         )),
         Err(pem::Error::MissingSectionEnd { .. }) => {
-            Err(TlsFileError::new(key, path, FileProblem::Truncated))
+            Err(TlsFileError::new(key, path, TlsFileProblem::Truncated))
         }
-        Err(e) => Err(TlsFileError::new(key, path, FileProblem::Malformed(e))),
+        Err(e) => Err(TlsFileError::new(key, path, TlsFileProblem::Malformed(e))),
     }
 }
 
@@ -180,7 +180,7 @@ pub fn add_ca_certificates(
     path: &Path,
 ) -> Result<(), TlsFileError> {
     for root in read_certificates(key, path)? {
-        let unusable = |e: Error| TlsFileError::new(key, path, FileProblem::InvalidCa(e));
+        let unusable = |e: Error| TlsFileError::new(key, path, TlsFileProblem::InvalidCa(e));
         roots.add(root).map_err(unusable)?;
     }
     Ok(())
@@ -217,7 +217,7 @@ pub fn load_certified_key(
 }
 
 /// Determines what a file contains instead of the `wanted` item.
-fn diagnose_content(pem: &[u8], wanted: PemItem) -> FileProblem {
+fn diagnose_content(pem: &[u8], wanted: PemItem) -> TlsFileProblem {
     let text = String::from_utf8_lossy(pem);
     let labels = text
         .lines()
@@ -226,21 +226,21 @@ fn diagnose_content(pem: &[u8], wanted: PemItem) -> FileProblem {
         .map(|label| label.trim_end_matches('-').to_owned())
         .collect();
     if wanted == PemItem::PrivateKey && text.contains("ENCRYPTED") {
-        return FileProblem::Encrypted;
+        return TlsFileProblem::Encrypted;
     }
     match pem {
-        [] => FileProblem::Empty,
+        [] => TlsFileProblem::Empty,
         // An ASN.1 SEQUENCE, with which DER and PKCS #12 files start.
-        [0x30, 0x80..=0xff, ..] => FileProblem::Binary(wanted),
-        _ if labels.is_empty() => FileProblem::NotPem(wanted),
-        _ => FileProblem::OtherItems { wanted, labels },
+        [0x30, 0x80..=0xff, ..] => TlsFileProblem::Binary(wanted),
+        _ if labels.is_empty() => TlsFileProblem::NotPem(wanted),
+        _ => TlsFileProblem::OtherItems { wanted, labels },
     }
 }
 
 /// Checks that only the owner can access a key file. Group read is allowed if root owns the file,
 /// as with mounted secrets.
 fn check_key_permissions(key: &str, path: &Path) -> Result<(), TlsFileError> {
-    let unreadable = |e| TlsFileError::new(key, path, FileProblem::Unreadable(e));
+    let unreadable = |e| TlsFileError::new(key, path, TlsFileProblem::Unreadable(e));
     let meta = std::fs::metadata(path).map_err(unreadable)?;
     let mode = meta.mode() & 0o777;
     let excess = match meta.uid() {
@@ -253,6 +253,6 @@ fn check_key_permissions(key: &str, path: &Path) -> Result<(), TlsFileError> {
     Err(TlsFileError::new(
         key,
         path,
-        FileProblem::Permissions { mode },
+        TlsFileProblem::Permissions { mode },
     ))
 }

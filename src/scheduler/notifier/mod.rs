@@ -14,14 +14,14 @@ use crate::model::{
 use crate::raft::{LeaderTerm, ProposalClass, SchedulerContext};
 use crate::state::ActiveRule;
 use evaluation::{BacklogSample, BacklogSamples, evaluate};
-use pacer::Pacer;
+use pacer::NotificationPacer;
 
 /// Runs until the term ends.
 pub(crate) async fn run(ctx: &SchedulerContext, term: &LeaderTerm) {
     let mut ticks = tokio::time::interval(RULE_EVALUATION_INTERVAL.std());
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut backlogs = BacklogSamples::new();
-    let mut pacer = Pacer::default();
+    let mut pacer = NotificationPacer::default();
     while term.is_current() {
         ticks.tick().await;
         let rules = ctx

@@ -12,9 +12,9 @@ const HISTORY: Span = Span::minutes(63);
 
 /// The times of the recent notifications to each URL, oldest first.
 #[derive(Default)]
-pub(super) struct Pacer(BTreeMap<String, VecDeque<Time>>);
+pub(super) struct NotificationPacer(BTreeMap<String, VecDeque<Time>>);
 
-impl Pacer {
+impl NotificationPacer {
     /// Returns whether a notification may go to `url` now, and if so counts it.
     pub fn admit(&mut self, url: &str, rate: Option<Rate>, now: Time) -> bool {
         let sent = self.0.entry(url.to_owned()).or_default();
@@ -45,7 +45,7 @@ mod tests {
 
     #[test]
     fn limits_each_url_in_every_period() {
-        let mut pacer = Pacer::default();
+        let mut pacer = NotificationPacer::default();
         let rate = "2/m".parse().ok();
         for (url, at, expected) in [
             ("a", 0, true),

@@ -19,12 +19,12 @@ const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// The occurrences of one batch.
 #[derive(Clone, Copy, Default)]
-pub(super) struct BatchLoad {
+pub(super) struct BurstLoad {
     weight: u32,
     is_urgent: bool,
 }
 
-impl BatchLoad {
+impl BurstLoad {
     /// Adds a schedule whose first occurrence in the batch is `planned`.
     pub(super) fn add(&mut self, planned: Time, skipped_after: Option<Span>, now: Time) {
         self.weight += if planned > now { EARLY_WEIGHT } else { 1 };
@@ -43,7 +43,7 @@ pub(super) struct BurstPacer {
 
 impl BurstPacer {
     /// Records a committed batch.
-    pub(super) fn record(&mut self, batch: BatchLoad, started: Duration, now: Duration) {
+    pub(super) fn record(&mut self, batch: BurstLoad, started: Duration, now: Duration) {
         let took = now.saturating_sub(started);
         let load = took - *self.fastest.insert(self.fastest.unwrap_or(took).min(took));
         let pause = load * batch.weight / SCHEDULES_PER_EVENT as u32;
@@ -72,14 +72,14 @@ mod tests {
             pacer.remaining(ms(ended))
         };
         let [early, full, urgent] = [999, 16_000, 16_001].map(|now| {
-            let mut batch = BatchLoad::default();
+            let mut batch = BurstLoad::default();
             (0..SCHEDULES_PER_EVENT)
                 .for_each(|_| batch.add(Time(1_000), Some(Span::minutes(1)), Time(now)));
             batch
         });
         assert_eq!(pause(full, 0, 30), None, "only latency");
         assert_eq!(
-            pause(BatchLoad::default(), 100, 200),
+            pause(BurstLoad::default(), 100, 200),
             None,
             "only new schedules"
         );

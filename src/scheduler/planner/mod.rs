@@ -29,7 +29,7 @@ use crate::raft::{
     BEAT_INTERVAL, ControlLoop, LeaderTerm, ProposalClass, ProposalResult, SchedulerContext,
 };
 use crate::state::{IndexedAs, PlannerInput};
-use burst_pacer::{BatchLoad, BurstPacer};
+use burst_pacer::{BurstLoad, BurstPacer};
 use calendar_cache::CalendarCache;
 use full_scan::FullScan;
 use index_reader::IndexReader;
@@ -65,7 +65,7 @@ struct Planner {
 struct Proposals {
     ranges: Vec<(Stretch, Plan)>,
     deletions: Vec<LogEvent>,
-    load: BatchLoad,
+    load: BurstLoad,
 }
 
 /// Proposes each schedule's occurrences shortly before they are due, until this node's term as

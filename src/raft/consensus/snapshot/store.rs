@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::raft::common::store_dir::StoreDir;
-use crate::raft::consensus::types::CheckpointMetadata;
-use crate::raft::consensus::types::decode_metadata;
+use crate::raft::consensus::checkpoint_metadata::CheckpointMetadata;
+use crate::raft::consensus::checkpoint_metadata::decode_metadata;
 use crate::state::{RedbStore, SnapshotEncoder, SnapshotRestorer, State, StoreFault, StoreImage};
 
 /// Manages the database files in a node's store directory: the one in use, and temporary ones for

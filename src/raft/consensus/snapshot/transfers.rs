@@ -35,7 +35,7 @@ struct TransferState {
 
 /// The part of the log that the receiver of a snapshot will need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct LogPin {
+pub(crate) struct TransferPin {
     /// Retain the entries after this index.
     pub(crate) after: u64,
     /// Snapshot bytes transferred so far. Once the retained log is larger than this, sending a new
@@ -100,7 +100,7 @@ impl SnapshotTransfers {
     }
 
     /// Returns the part of the log that active transfers need, if any.
-    pub(crate) fn log_pin(&self) -> Option<LogPin> {
+    pub(crate) fn log_pin(&self) -> Option<TransferPin> {
         let now = self.clock.steady();
         let mut inner = self.lock();
         let is_active = |state: &TransferState| state.bytes > 0 && now <= state.deadline;
@@ -109,7 +109,7 @@ impl SnapshotTransfers {
             .retain(|_, state| !state.ended || is_active(state));
         let active = inner.by_id.values().filter(|state| is_active(state));
         let first = active.min_by_key(|state| state.index)?;
-        Some(LogPin {
+        Some(TransferPin {
             after: first.index,
             bytes: first.bytes,
         })
@@ -152,7 +152,7 @@ mod tests {
         second.record_progress(20, TIMEOUT);
         let after = 50;
         let bytes = 20;
-        assert_eq!(transfers.log_pin(), Some(LogPin { after, bytes }));
+        assert_eq!(transfers.log_pin(), Some(TransferPin { after, bytes }));
         clock.0.store(25, Ordering::Relaxed);
         first.record_progress(11, TIMEOUT);
         drop(second);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::bugs::{self, Bug};
 use crate::raft::common::control_loop::{BEAT_INTERVAL, ControlLoop};
-use crate::raft::common::local_status::Stall;
+use crate::raft::common::stall::Stall;
 
 pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 /// The node counts as stalled if log writes are pending and none completes for this long.
@@ -43,7 +43,7 @@ const FULL_UNTIL: u64 = 512 << 10;
 
 /// A node's progress counters at one moment.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Sample {
+pub(super) struct StallSample {
     /// Number of log writes accepted.
     pub accepted: u64,
     /// Number of log writes fsynced.
@@ -114,7 +114,7 @@ pub(super) struct StallDetector {
 impl StallDetector {
     /// Returns the stall that the samples so far show. If there are several, returns the one that
     /// may cause the others.
-    pub(super) fn observe(&mut self, sample: Sample) -> Option<Stall> {
+    pub(super) fn observe(&mut self, sample: StallSample) -> Option<Stall> {
         if !bugs::on(Bug::SlownessNotShared) {
             self.allowance = (sample.cluster_write_time * ALLOWANCE_WRITES).min(ALLOWANCE_MAX);
         }
@@ -149,7 +149,7 @@ impl StallDetector {
             || proposer.stuck_for > BEAT_INTERVAL
     }
 
-    fn observe_log(&mut self, sample: &Sample) -> Option<Stall> {
+    fn observe_log(&mut self, sample: &StallSample) -> Option<Stall> {
         let syncs = if sample.is_saving_vote { 2 } else { 1 };
         let append = self
             .append
@@ -169,7 +169,7 @@ impl StallDetector {
         (sample.applied < self.catch_up_to).then_some(Stall::Apply)
     }
 
-    fn observe_disk(&mut self, sample: &Sample) -> Option<Stall> {
+    fn observe_disk(&mut self, sample: &StallSample) -> Option<Stall> {
         if sample.durable != self.append.last {
             // A write that just one sample has seen may have taken no time at all.
             let took = Some(self.append.stuck_for).filter(|took| *took > SAMPLE_INTERVAL);
@@ -189,7 +189,7 @@ impl StallDetector {
         (slow_for >= SLOW_DISK_TIMEOUT).then_some(Stall::SlowDisk)
     }
 
-    fn observe_lag(&mut self, sample: &Sample) -> Option<Stall> {
+    fn observe_lag(&mut self, sample: &StallSample) -> Option<Stall> {
         let samples_max = (LAG_MAX + self.allowance).div_duration_f64(SAMPLE_INTERVAL) as usize;
         self.unapplied.push_front(sample.committed);
         self.unapplied.truncate(samples_max + 1);
@@ -198,7 +198,7 @@ impl StallDetector {
         is_lagging.then_some(Stall::Lagging)
     }
 
-    fn observe_commits(&mut self, sample: &Sample) -> Option<Stall> {
+    fn observe_commits(&mut self, sample: &StallSample) -> Option<Stall> {
         let stuck_for = self.commit.observe(sample.committed, sample.should_commit);
         let is_stuck =
             stuck_for >= COMMIT_TIMEOUT + self.allowance && !bugs::on(Bug::CommitStallIgnored);
@@ -206,7 +206,7 @@ impl StallDetector {
     }
 
     /// A loop's timer stands still while the loop may be waiting for something with its own deadline.
-    fn observe_loops(&mut self, sample: &Sample) -> Option<Stall> {
+    fn observe_loops(&mut self, sample: &StallSample) -> Option<Stall> {
         let waits_for_log = sample.applied == self.apply.last && sample.applied < sample.logged;
         for &which in ControlLoop::ALL {
             let may_wait = match which {

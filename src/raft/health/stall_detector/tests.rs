@@ -4,7 +4,7 @@ use super::*;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-fn hold(detector: &mut StallDetector, sample: Sample, time: Duration) -> Option<Stall> {
+fn hold(detector: &mut StallDetector, sample: StallSample, time: Duration) -> Option<Stall> {
     let samples = time.as_millis() / SAMPLE_INTERVAL.as_millis();
     (0..samples).fold(None, |_, _| detector.observe(sample))
 }
@@ -12,7 +12,7 @@ fn hold(detector: &mut StallDetector, sample: Sample, time: Duration) -> Option<
 #[test]
 fn one_pending_write_stalls_an_idle_node() {
     let mut detector = StallDetector::default();
-    let mut sample = Sample::default();
+    let mut sample = StallSample::default();
     assert_eq!(hold(&mut detector, sample, MINUTE), None);
     sample.accepted = 1;
     assert_eq!(
@@ -28,11 +28,11 @@ fn one_pending_write_stalls_an_idle_node() {
 fn growing_backlog_of_writes_is_not_a_stall() {
     let mut detector = StallDetector::default();
     for step in 1..100 {
-        let sample = Sample {
+        let sample = StallSample {
             accepted: step * 10_000,
             durable: step,
             cluster_write_time: Duration::from_secs(2),
-            ..Sample::default()
+            ..StallSample::default()
         };
         assert_eq!(hold(&mut detector, sample, Duration::from_secs(2)), None);
     }
@@ -41,10 +41,10 @@ fn growing_backlog_of_writes_is_not_a_stall() {
 #[test]
 fn stall_lasts_until_missed_entries_are_applied() {
     let mut detector = StallDetector::default();
-    let at = |applied, committed| Sample {
+    let at = |applied, committed| StallSample {
         applied,
         committed,
-        ..Sample::default()
+        ..StallSample::default()
     };
     assert_eq!(
         hold(&mut detector, at(0, 9), APPLY_TIMEOUT),
@@ -64,9 +64,9 @@ fn full_disk_has_hysteresis() {
         (FULL_BELOW, full),
         (FULL_UNTIL, None),
     ] {
-        let sample = Sample {
+        let sample = StallSample {
             free: Some(free),
-            ..Sample::default()
+            ..StallSample::default()
         };
         assert_eq!(detector.observe(sample), stall, "{free} bytes free");
     }
@@ -76,10 +76,10 @@ fn full_disk_has_hysteresis() {
 fn follower_that_falls_behind_is_stalled_although_it_applies() {
     let mut detector = StallDetector::default();
     let stalled_at = (1..100).find(|step| {
-        let sample = Sample {
+        let sample = StallSample {
             committed: step * 1_000,
             applied: *step,
-            ..Sample::default()
+            ..StallSample::default()
         };
         detector.observe(sample) == Some(Stall::Lagging)
     });
@@ -89,9 +89,9 @@ fn follower_that_falls_behind_is_stalled_although_it_applies() {
 #[test]
 fn leader_that_cannot_commit_is_stalled() {
     let mut detector = StallDetector::default();
-    let sample = Sample {
+    let sample = StallSample {
         should_commit: true,
-        ..Sample::default()
+        ..StallSample::default()
     };
     assert_eq!(
         hold(&mut detector, sample, COMMIT_TIMEOUT - SAMPLE_INTERVAL),
@@ -106,17 +106,17 @@ fn slow_disk_is_a_stall_only_among_faster_ones() {
         [(0, 2, Some(Stall::SlowDisk)), (2, 2, None), (5, 5, None)]
     {
         let mut detector = StallDetector::default();
-        let write = |n| Sample {
+        let write = |n| StallSample {
             durable: n,
             accepted: n + 1,
             cluster_write_time: Duration::from_secs(cluster_seconds),
-            ..Sample::default()
+            ..StallSample::default()
         };
         let stalls: Vec<_> = (0..5)
             .map(|n| hold(&mut detector, write(n), Duration::from_secs(write_seconds)))
             .collect();
         assert_eq!(stalls[4], stall);
-        let idle = Sample {
+        let idle = StallSample {
             accepted: 5,
             ..write(5)
         };
@@ -127,10 +127,10 @@ fn slow_disk_is_a_stall_only_among_faster_ones() {
 #[test]
 fn slow_cluster_extends_deadlines_only_so_far() {
     let mut detector = StallDetector::default();
-    let sample = Sample {
+    let sample = StallSample {
         accepted: 1,
         cluster_write_time: MINUTE,
-        ..Sample::default()
+        ..StallSample::default()
     };
     assert_eq!(hold(&mut detector, sample, ALLOWANCE_MAX), None);
     assert_eq!(
@@ -142,9 +142,9 @@ fn slow_cluster_extends_deadlines_only_so_far() {
 #[test]
 fn loop_is_not_blamed_while_it_waits_for_others() {
     let mut detector = StallDetector::default();
-    let mut sample = Sample {
+    let mut sample = StallSample {
         logged: 1,
-        ..Sample::default()
+        ..StallSample::default()
     };
     sample.rounds[ControlLoop::Trigger as usize] = Some(0);
     sample.rounds[ControlLoop::Outcomes as usize] = Some(0);

@@ -84,13 +84,13 @@ pub(crate) struct ShardAssigner<'a> {
 impl<'a> ShardAssigner<'a> {
     /// Creates the assigner. Must be called at the very start of the term.
     pub(crate) fn new(deps: &'a ShardContext, term: &'a LeaderTerm) -> ShardAssigner<'a> {
-        deps.nodes.leases.clear();
+        deps.peers.leases.clear();
         let now = deps.ctx.now();
         ShardAssigner {
             deps,
             term,
             term_start: now,
-            prior_leases_expired: !deps.nodes.is_holding_votes(now),
+            prior_leases_expired: !deps.peers.is_holding_votes(now),
             budget: MoveBudget::new(now),
             uneven_since: None,
             last_shed: now,
@@ -142,7 +142,7 @@ impl<'a> ShardAssigner<'a> {
     /// Returns whether no reassignment is imminent, so that tasks triggered now will reach their
     /// owner.
     pub(crate) fn is_settled(&self) -> bool {
-        let nodes = &self.deps.nodes;
+        let peers = &self.deps.peers;
         let ctx = &self.deps.ctx;
         if ctx.now() >= self.term_start + ctx.timing.waits().owner_timeout() {
             return true;
@@ -153,7 +153,7 @@ impl<'a> ShardAssigner<'a> {
             let Some(status) = statuses.get(&ownership.node) else {
                 return false; // The shard has no owner.
             };
-            let reported_boot = nodes
+            let reported_boot = peers
                 .registry
                 .report(ownership.node)
                 .map(|(report, _)| report.boot);
@@ -170,7 +170,7 @@ impl<'a> ShardAssigner<'a> {
     pub(crate) async fn run_once(&mut self) {
         self.reassign().await;
         let unresponsive = self.unfinished.iter().map(|step| step.from);
-        self.deps.nodes.leases.withhold(unresponsive.collect());
+        self.deps.peers.leases.withhold(unresponsive.collect());
     }
 
     async fn reassign(&mut self) {

@@ -15,7 +15,7 @@ use crate::state::ShardRelease;
 impl ShardAssigner<'_> {
     /// Takes shards from an owner whose lease has expired, or assigns shards that have no owner.
     pub(super) async fn revoke(&self, from: NodeId, to: (NodeId, Boot), shards: Vec<Shard>) {
-        let nodes = &self.deps.nodes;
+        let peers = &self.deps.peers;
         let ctx = &self.deps.ctx;
         if from == 0 {
             return self.assign(to, shards, MoveCause::Start, &[]).await;
@@ -23,9 +23,9 @@ impl ShardAssigner<'_> {
         // The old owner may come back at any moment, so refuse to renew its dispatch lease until
         // the new assignment is committed. From then on, it gets no lease until it has applied that
         // assignment and so knows that it lost the shards.
-        if !nodes
+        if !peers
             .leases
-            .deny(from, ctx.now(), nodes.lease_bound(ctx.timing.waits()))
+            .deny(from, ctx.now(), peers.lease_bound(ctx.timing.waits()))
         {
             return;
         }
@@ -38,7 +38,7 @@ impl ShardAssigner<'_> {
         // Ask the old owner which attempts it is running, so that it can finish them and they need
         // not be redispatched. It may still respond, because its dispatch lease may have expired
         // only due to clock skew.
-        let last_heard = nodes.registry.time_since_report(from, ctx.now());
+        let last_heard = peers.registry.time_since_report(from, ctx.now());
         let still_running =
             if last_heard.is_some_and(|silent| silent < ctx.timing.waits().owner_lease()) {
                 self.release_shards(from, &shards).await.unwrap_or_default()
@@ -47,7 +47,7 @@ impl ShardAssigner<'_> {
             };
         self.assign(to, shards, MoveCause::Lease, &still_running)
             .await;
-        nodes.leases.allow(from);
+        peers.leases.allow(from);
     }
 
     /// Moves shards gracefully: the owner releases them first and finishes its running attempts.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::ShardAssigner;
 use crate::model::{Boot, NodeId};
 use crate::raft::common::timing::TimingProfile;
-use crate::raft::peers::owner_leases::LeaseRequest;
+use crate::raft::peers::owner_leases::OwnerLeaseRequest;
 use crate::raft::shards::plan::{self, OwnerCandidate};
 use crate::state::Ownership;
 
@@ -53,7 +53,7 @@ impl ShardAssigner<'_> {
         let deps = self.deps;
         let ctx = &self.deps.ctx;
         let now = ctx.now();
-        let timing = deps.nodes.lease_bound(ctx.timing.waits());
+        let timing = deps.peers.lease_bound(ctx.timing.waits());
         if node == ctx.node {
             let draining = deps.local.declines_shards();
             return OwnerStatus {
@@ -66,7 +66,7 @@ impl ShardAssigner<'_> {
                 load: deps.executor.load(),
             };
         }
-        let request = deps.nodes.leases.last_request(node);
+        let request = deps.peers.leases.last_request(node);
         let contact = request.as_ref().and_then(|request| request.contact);
         let has_lease = contact.is_some_and(|at| now < at + timing.owner_lease());
         let lease_expired = match contact {
@@ -79,13 +79,13 @@ impl ShardAssigner<'_> {
             && (self.prior_leases_expired
                 || now >= self.term_start + TimingProfile::SLOWEST.lease_with_margin());
         let fresh =
-            |request: &&LeaseRequest| now.saturating_sub(request.at) < timing.owner_timeout();
+            |request: &&OwnerLeaseRequest| now.saturating_sub(request.at) < timing.owner_timeout();
         let report = request
             .as_ref()
             .filter(fresh)
             .map(|request| &request.report);
         let draining =
-            report.is_some_and(|report| report.declines_shards) || deps.nodes.blames_link_on(node);
+            report.is_some_and(|report| report.declines_shards) || deps.peers.blames_link_on(node);
         let behind = |applied: u64| deps.replica.applied() > applied + MAX_LAG_ENTRIES;
         let able = voter && has_lease && report.is_some_and(|report| !behind(report.applied));
         OwnerStatus {
@@ -94,7 +94,7 @@ impl ShardAssigner<'_> {
             lease_expired,
             draining,
             eligible: able && !draining,
-            standby: able && deps.nodes.profile(node).is_some_and(|peer| peer.standby),
+            standby: able && deps.peers.profile(node).is_some_and(|peer| peer.standby),
             load: report.map_or(0.0, |report| f64::from(report.load) / 1_000.0),
         }
     }
@@ -102,7 +102,7 @@ impl ShardAssigner<'_> {
     /// For a node to which this leader has granted no dispatch lease, returns the time by which any
     /// lease from an earlier leader has certainly expired.
     fn lease_deadline(&self, node: NodeId) -> Duration {
-        let timing = self.deps.nodes.lease_bound(self.deps.ctx.timing.waits());
+        let timing = self.deps.peers.lease_bound(self.deps.ctx.timing.waits());
         if self.prior_leases_expired && self.was_silent(node) {
             self.term_start + timing.lease_margin()
         } else {
@@ -116,7 +116,7 @@ impl ShardAssigner<'_> {
     pub(super) fn was_silent(&self, node: NodeId) -> bool {
         let now = self.deps.ctx.now();
         let lease = self.deps.ctx.timing.waits().owner_lease();
-        let silent = self.deps.nodes.registry.time_since_report(node, now);
+        let silent = self.deps.peers.registry.time_since_report(node, now);
         silent.is_some_and(|silent| silent >= now.saturating_sub(self.term_start) + lease)
     }
 

@@ -1,6 +1,4 @@
-//! Settings of the maintenance jobs that purge finished tasks and recover lost attempts.
-
-use serde::{Deserialize, Serialize};
+//! Settings of the maintenance job that purges finished tasks.
 
 use crate::model::Span;
 
@@ -35,28 +33,6 @@ impl Retention {
             self.finished.min(FAILURES_ONLY_RETENTION)
         } else {
             self.finished
-        }
-    }
-}
-
-/// Settings of the watchdog that recovers lost attempts: how often it scans, and how overdue an
-/// attempt must be before it is checked.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct Watch {
-    pub period: Span,
-    /// Only attempts overdue by at least this long are checked.
-    pub after: Span,
-}
-
-impl Default for Watch {
-    /// Scans every 10 s, which is cheap: a millisecond per ten thousand overdue attempts. Checks
-    /// only attempts that are at least 30 s overdue, because a more recent one may still be in
-    /// transit between two threads of a node.
-    fn default() -> Watch {
-        Watch {
-            period: Span::seconds(10),
-            after: Span::seconds(30),
         }
     }
 }

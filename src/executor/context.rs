@@ -2,7 +2,6 @@
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinHandle;
@@ -12,28 +11,13 @@ use tokio_util::task::TaskTracker;
 use super::core::Core;
 use super::delivery::Delivery;
 use super::metrics::Metrics;
+use super::remote_nodes::RemoteNodes;
 use super::{Settings, StateReader};
-use crate::model::{Clock, LogEvent, NodeId};
-use crate::raft::{LiveNodes, LoopMonitor, RemoteAttempt, RemoteResult};
+use crate::model::{Clock, LogEvent};
+use crate::raft::LoopMonitor;
 
 /// Maximum number of attempts looked up per acquisition of the state lock.
 pub(super) const LOOKUP_BATCH_SIZE: usize = 256;
-
-/// The executor's interface to the other nodes of the cluster.
-pub trait RemoteNodes: Send + Sync + 'static {
-    /// Returns the current view of the live nodes and their load.
-    fn cluster_view(&self) -> LiveNodes;
-    /// Returns whether the cluster has other members. Called for every attempt.
-    fn has_peers(&self) -> bool {
-        self.cluster_view().live.len() > 1
-    }
-    /// Asks `node` to execute an attempt that this node has started.
-    fn execute_remote(
-        &self,
-        node: NodeId,
-        execute_remote: RemoteAttempt,
-    ) -> BoxFuture<'static, RemoteResult>;
-}
 
 /// Wakes the timer loop, whether it runs as a thread or as a task.
 #[derive(Default)]
@@ -50,7 +34,7 @@ impl TimerWaker {
 }
 
 /// The state behind an `Executor` handle.
-pub(super) struct Inner {
+pub(super) struct ExecutorContext {
     pub settings: Settings,
     pub clock: Arc<dyn Clock>,
     pub source: StateReader,
@@ -72,15 +56,15 @@ pub(super) struct Inner {
     pub metrics: Metrics,
 }
 
-impl Inner {
+impl ExecutorContext {
     pub fn new(
         settings: Settings,
         clock: Arc<dyn Clock>,
         source: StateReader,
         delivery: Arc<dyn Delivery>,
         outcomes: mpsc::Sender<LogEvent>,
-    ) -> Inner {
-        Inner {
+    ) -> ExecutorContext {
+        ExecutorContext {
             core: Mutex::new(Core::new(&settings)),
             settings,
             clock,
