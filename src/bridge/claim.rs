@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::context::BridgeContext;
-use super::error::{ApiError, BridgeError};
+use super::error::{BridgeApiError, BridgeError};
 use crate::api::Kind;
 use crate::api::bridges::{self, BridgeStatus};
 use crate::model::Level;
@@ -195,7 +195,7 @@ impl BridgeClaim {
                     }
                 }
                 Err(problem) if problem.retry_after.is_none() && problem.kind != Kind::Outcome => {
-                    return Err(ApiError::SaveStatus(Box::new(problem)).into());
+                    return Err(BridgeApiError::SaveStatus(Box::new(problem)).into());
                 }
                 Err(_) => poll_delay(RETRY_DELAY).await,
             }

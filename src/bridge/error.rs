@@ -33,7 +33,7 @@ pub enum BridgeError {
     #[error(transparent)]
     Sql(#[from] SqlError),
     #[error(transparent)]
-    Api(#[from] ApiError),
+    Api(#[from] BridgeApiError),
     #[error(transparent)]
     Cluster(#[from] Busy),
     /// The offset from which a sink should resume, whether saved or given by an operator, is not a
@@ -134,7 +134,7 @@ impl From<InvalidSection> for String {
 
 /// Why a task target cannot be registered.
 #[derive(Debug, thiserror::Error)]
-pub enum TargetError {
+pub enum BridgeTargetError {
     #[cfg(feature = "kafka")]
     #[error(transparent)]
     Kafka(#[from] KafkaBridgeError),
@@ -148,7 +148,7 @@ pub enum TargetError {
 
 /// A failed call to the node's own API.
 #[derive(Debug, thiserror::Error)]
-pub enum ApiError {
+pub enum BridgeApiError {
     #[error(transparent)]
     Request(#[from] axum::http::Error),
     #[error(transparent)]

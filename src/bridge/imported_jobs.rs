@@ -5,7 +5,7 @@ use super::record::id::to_id_within;
 use crate::model::limits::{APP_BYTES_MAX, LABEL_BYTES_MAX, SCHEDULE_NAME_BYTES_MAX};
 use crate::model::{schedule_id, split_schedule_id};
 use crate::raft::{Busy, Cluster};
-use crate::state::Listing;
+use crate::state::ScheduleListing;
 
 /// The label that holds an imported job's original name.
 pub const NAME_LABEL: &str = "name";
@@ -53,7 +53,7 @@ pub(super) fn find_schedule(
     let label = (NAME_LABEL, name_label(name));
     let mut ids = Vec::new();
     let mut after = None;
-    let has_name = |id: &str, listing: &Listing<'_>| {
+    let has_name = |id: &str, listing: &ScheduleListing<'_>| {
         listing.labels.contains(&label) && !listing.deleted && split_schedule_id(id).0 == group
     };
     loop {

@@ -17,7 +17,7 @@
 //! A topic or list can also be a task's target instead of an HTTP endpoint; see
 //! `targets.rs`.
 //!
-//! `settings.rs` has the configuration and `record/` maps records to submits.
+//! `settings/` has the configuration and `record/` maps records to submits.
 //! `source_loop.rs` and `sink_loop.rs` have the loops that all systems share. Each system is a
 //! Cargo feature.
 
@@ -42,6 +42,7 @@ pub mod settings;
 mod setup;
 mod sink;
 mod sink_loop;
+mod source;
 mod source_loop;
 mod source_options;
 mod source_requests;
@@ -52,13 +53,13 @@ mod targets;
 mod time_format;
 
 pub use context::{BRIDGE_ACTOR, BridgeContext};
-pub use error::{ConfigError, TargetError};
+pub use error::{BridgeTargetError, ConfigError};
 pub use imported_jobs::NAME_LABEL;
 pub use imported_jobs::imported_schedule_id;
 pub use imported_jobs::name_label;
-pub use record::id::SourceRecord;
-pub use record::mapping::Request;
+pub use record::mapping::MappedRequest;
 pub use record::mapping::{RecordAction, Records};
+pub use record::source::SourceRecord;
 pub use settings::{SinkSettings, SourceSettings, TargetSettings};
 pub use source_options::SourceOptions;
 pub use source_options::earlier_consumer;

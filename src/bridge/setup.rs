@@ -2,8 +2,9 @@
 //! and creates tables and topics.
 
 use super::error::{BridgeError, ConfigError};
-use super::record::id::{Record, SourceRecord};
+use super::record::id::IdentifiedRecord;
 use super::record::mapping::RecordAction;
+use super::record::source::SourceRecord;
 use super::settings::{Destination, Origin, SinkSettings, SourceSettings, TargetSettings};
 use crate::api::Compat;
 
@@ -27,14 +28,14 @@ impl SourceSettings {
     /// The external system is unreachable, or the topic, key or table does not exist.
     pub async fn check(&self, compat: &Compat) -> Result<Option<RecordPreview>, String> {
         let record = self.preview("").await.map_err(|error| error.to_string())?;
-        Ok(record.map(|Record { data, .. }| RecordPreview {
+        Ok(record.map(|IdentifiedRecord { data, .. }| RecordPreview {
             action: self.records.read(&data, compat),
             record: data,
         }))
     }
 
     /// Tests the permissions and objects that the source `name` needs, and returns one of its records.
-    pub async fn preview(&self, name: &str) -> Result<Option<Record>, BridgeError> {
+    pub async fn preview(&self, name: &str) -> Result<Option<IdentifiedRecord>, BridgeError> {
         peek(self, name).await
     }
 
@@ -132,7 +133,10 @@ impl TargetSettings {
     }
 }
 
-async fn peek(source: &SourceSettings, name: &str) -> Result<Option<Record>, BridgeError> {
+async fn peek(
+    source: &SourceSettings,
+    name: &str,
+) -> Result<Option<IdentifiedRecord>, BridgeError> {
     match &source.origin {
         #[cfg(feature = "kafka")]
         Origin::Kafka(topics) => Ok(kafka::check_source(topics, name).await?),

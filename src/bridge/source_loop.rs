@@ -6,8 +6,9 @@
 
 use super::claim::{BridgeClaim, StopReason};
 use super::error::RecordError;
-use super::record::id::{Record, SourceRecord};
-use super::record::mapping::{Records, Request};
+use super::record::id::IdentifiedRecord;
+use super::record::mapping::{MappedRequest, Records};
+use super::source::{DeadLetter, Source};
 use super::source_options::SourceOptions;
 use super::source_requests::{REQUEST_BYTES, run_job, submit_tasks};
 
@@ -20,39 +21,8 @@ pub const BATCH_BYTES: usize = REQUEST_BYTES;
 /// The size of a source's first batch, while the size of its records is unknown.
 pub const FIRST_BATCH: usize = 16;
 
-/// An invalid record, and the reason.
-pub type DeadLetter<'a> = (&'a SourceRecord, String);
-
-/// An external system whose records become tasks.
-pub trait Source: Send {
-    /// Whether committing deletes the records. Such a source has no offsets, and dead-letters the
-    /// records that it would skip, because no other reader could see them.
-    const DELETES_RECORDS: bool;
-
-    /// Returns the next batch, which is empty if no record arrives within a few seconds.
-    fn next(
-        &mut self,
-        claim: &mut BridgeClaim,
-    ) -> impl Future<Output = Result<Vec<Record>, StopReason>> + Send;
-
-    /// Stores dead letters, no later than the next commit.
-    fn reject(
-        &mut self,
-        letters: &[DeadLetter<'_>],
-    ) -> impl Future<Output = Result<(), StopReason>> + Send;
-
-    /// Acknowledges the last batch, whose tasks are in the Raft log.
-    fn commit(
-        &mut self,
-        claim: &mut BridgeClaim,
-    ) -> impl Future<Output = Result<(), StopReason>> + Send;
-
-    /// Returns the number of unread records, if known.
-    fn lag(&self) -> Option<u64>;
-}
-
 /// Returns how many records to request after `last`, for a system that cannot limit a read by size.
-pub fn next_batch_size(size: usize, last: &[Record], max: usize) -> usize {
+pub fn next_batch_size(size: usize, last: &[IdentifiedRecord], max: usize) -> usize {
     let bytes = last
         .iter()
         .filter_map(|record| record.data.value.as_ref())
@@ -114,7 +84,7 @@ pub async fn run<S: Source>(
 /// Makes the requests that a batch asks for. Returns how many succeeded, and the dead letters.
 async fn process<'a, S: Source>(
     claim: &mut BridgeClaim,
-    batch: &'a [Record],
+    batch: &'a [IdentifiedRecord],
     mapping: &Records,
     options: &SourceOptions,
 ) -> Result<(u64, Vec<DeadLetter<'a>>), StopReason> {
@@ -128,12 +98,14 @@ async fn process<'a, S: Source>(
             continue;
         }
         match mapping.request(record, &claim.context.compat, options.due_from) {
-            Ok(Request::Submit(fields)) => submits.push((record, fields)),
-            Ok(Request::Run(run)) => results.push((record, run_job(claim, record, &run).await?)),
-            Ok(Request::Skip(reason)) if S::DELETES_RECORDS => {
+            Ok(MappedRequest::Submit(fields)) => submits.push((record, fields)),
+            Ok(MappedRequest::Run(run)) => {
+                results.push((record, run_job(claim, record, &run).await?))
+            }
+            Ok(MappedRequest::Skip(reason)) if S::DELETES_RECORDS => {
                 results.push((record, Err(RecordError::Skipped(reason))))
             }
-            Ok(Request::Skip(_)) => {}
+            Ok(MappedRequest::Skip(_)) => {}
             Err(error) => results.push((record, Err(error))),
         }
     }

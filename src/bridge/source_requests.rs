@@ -11,11 +11,11 @@ use tokio::time::Instant;
 use tower::ServiceExt as _;
 
 use super::claim::{BridgeClaim, StopReason, poll_delay};
-use super::error::{ApiError, RecordError};
+use super::error::{BridgeApiError, RecordError};
 use super::imported_jobs::find_schedule;
-use super::record::id::{Record, RecordId};
+use super::record::id::{IdentifiedRecord, RecordId};
 use super::record::json::{field, raw};
-use super::record::mapping::RunRequest;
+use super::record::mapping::MappedRun;
 
 use crate::api::{BatchDelimiter, RawFields};
 use crate::model::limits::TASK_BYTES_MAX;
@@ -43,7 +43,7 @@ struct Submit {
 }
 
 impl Submit {
-    fn new(record: &Record, fields: &RawFields) -> Submit {
+    fn new(record: &IdentifiedRecord, fields: &RawFields) -> Submit {
         let text = |name| field::<String>(fields, name).unwrap_or_default();
         let body = String::from(Box::<str>::from(raw(fields)));
         let key = (text("app"), text("id"));
@@ -72,7 +72,7 @@ impl Submit {
 /// Submits tasks in order, and returns one result for each.
 pub async fn submit_tasks(
     claim: &mut BridgeClaim,
-    tasks: &[(&Record, RawFields)],
+    tasks: &[(&IdentifiedRecord, RawFields)],
 ) -> Result<Vec<RecordResult>, StopReason> {
     let mut submits: Vec<Submit> = tasks
         .iter()
@@ -142,8 +142,8 @@ fn repeat_dependent_submits(submits: &mut [&mut Submit]) {
 /// Starts a manual run of the job that a record names.
 pub async fn run_job(
     claim: &mut BridgeClaim,
-    record: &Record,
-    run: &RunRequest,
+    record: &IdentifiedRecord,
+    run: &MappedRun,
 ) -> Result<RecordResult, StopReason> {
     claim.context.cluster.barrier().await?;
     let id = match find_schedule(&claim.context.cluster, &run.job)? {
@@ -224,7 +224,7 @@ async fn send(
     claim: &BridgeClaim,
     request: request::Builder,
     body: Vec<u8>,
-) -> Result<(bool, Bytes), ApiError> {
+) -> Result<(bool, Bytes), BridgeApiError> {
     let request = request.body(Body::from(body))?;
     let Ok(response) = claim.context.api.clone().oneshot(request).await;
     let is_ok = response.status().is_success();
@@ -238,7 +238,7 @@ mod tests {
 
     #[test]
     fn results_that_depend_on_an_unresolved_submit_are_discarded() {
-        let record = Record::named(Default::default());
+        let record = IdentifiedRecord::named(Default::default());
         let submit = |(id, replace, status): (&str, &str, u16)| {
             let fields = json!({ "app": "shop", "id": id, "replace": replace }).to_string();
             let mut submit = Submit::new(&record, &serde_json::from_str(&fields).unwrap());

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use super::error::{ConfigError, TargetError};
+use super::error::{BridgeTargetError, ConfigError};
 use super::settings::TargetSettings;
 use crate::executor::Handlers;
 
@@ -23,7 +23,7 @@ use crate::executor::{HandlerError, Invocation};
 pub fn add_targets(
     targets: &BTreeMap<String, TargetSettings>,
     mut handlers: Handlers,
-) -> Result<Handlers, TargetError> {
+) -> Result<Handlers, BridgeTargetError> {
     for (name, target) in targets {
         handlers = match target {
             #[cfg(feature = "kafka")]
@@ -43,7 +43,7 @@ pub fn add_targets(
                 })
             }
             #[allow(unreachable_patterns)] // reason: unreachable if all bridge features are enabled
-            _ => Err(TargetError::Config {
+            _ => Err(BridgeTargetError::Config {
                 name: name.clone(),
                 source: ConfigError::UnsupportedTarget,
             }),
@@ -58,7 +58,7 @@ fn register_sender<Sent, E>(
     handlers: Handlers,
     name: &str,
     send: impl Fn(Invocation, String) -> Sent + Send + Sync + 'static,
-) -> Result<Handlers, TargetError>
+) -> Result<Handlers, BridgeTargetError>
 where
     Sent: Future<Output = Result<(), E>> + Send + 'static,
     E: std::error::Error,
@@ -74,7 +74,7 @@ where
         }
     };
     let added = handlers.handler(&format!("{name}.{SEND_METHOD}"), handler);
-    added.map_err(|source| TargetError::Register {
+    added.map_err(|source| BridgeTargetError::Register {
         name: name.to_owned(),
         source,
     })

@@ -3,8 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::cron::{Cron, LocalSeconds, to_datetime};
+use super::dst::{Gap, OverlapRule};
 use super::plan::{Plan, PlanRule};
-use super::time_zone::{Gap, OffsetPeriod, OverlapRule};
+use super::time_zone::OffsetPeriod;
 use crate::model::limits::OCCURRENCES_LISTED_MAX;
 use crate::model::{Span, Time};
 

@@ -34,22 +34,22 @@ pub fn forecast<'a>(
     until: Time,
     busiest: usize,
 ) -> Forecast {
-    let mut counter = PeakCounter::new(from, until);
+    let mut counter = ForecastCounter::new(from, until);
     counter.add(plans);
     counter.finish(busiest)
 }
 
 /// Computes a [`Forecast`] from batches of plans, which need not be in memory together.
-pub(crate) struct PeakCounter {
+pub(crate) struct ForecastCounter {
     from: Time,
     until: Time,
     seconds: BTreeMap<u64, u64>,
 }
 
-impl PeakCounter {
-    pub(crate) fn new(from: Time, until: Time) -> PeakCounter {
+impl ForecastCounter {
+    pub(crate) fn new(from: Time, until: Time) -> ForecastCounter {
         let seconds = BTreeMap::new();
-        PeakCounter {
+        ForecastCounter {
             from,
             until,
             seconds,

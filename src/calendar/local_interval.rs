@@ -6,8 +6,9 @@
 
 use jiff::civil::DateTime;
 
+use super::dst::DstPolicy;
 use super::error::PlanError;
-use super::time_zone::{DstPolicy, Zone};
+use super::time_zone::Zone;
 
 /// The word that marks an interval as local.
 const SUFFIX: &str = "local";

@@ -34,7 +34,7 @@
 //! * `cron` finds matching local times.
 //! * `time_zone` handles UTC offsets and daylight saving time (DST).
 //! * `plan` combines them into timestamps.
-//! * `named` implements calendars that several plans share.
+//! * `named_calendar` implements calendars that several plans share.
 //! * `normalise` cleans up user input.
 //! * `cron::dialect` selects the rules by which an expression is interpreted.
 //!
@@ -44,6 +44,7 @@ mod bits;
 mod cron;
 mod day_range;
 mod difference;
+mod dst;
 mod dst_preview;
 mod error;
 mod exclusions;
@@ -53,7 +54,7 @@ mod forecast;
 mod local_interval;
 mod month_layout;
 mod name_hash;
-mod named;
+mod named_calendar;
 pub(crate) mod normalise;
 mod plan;
 mod plan_spec;
@@ -72,14 +73,19 @@ pub use day_range::DayRange;
 #[doc(hidden)]
 pub use day_range::DaySet;
 pub use difference::{Difference, Foreseen, Move, compare, moved};
+#[doc(hidden)]
+pub use dst::DstPolicy;
+#[doc(hidden)]
+pub use dst::OverlapRule;
+pub use dst::{Dst, Gap, Overlap};
 pub use dst_preview::{Effect, Jump, preview};
 pub use error::PlanError;
 pub use exclusions::ExclusionSpec;
-pub(crate) use forecast::PeakCounter;
+pub(crate) use forecast::ForecastCounter;
 pub use forecast::{Forecast, forecast};
 #[doc(hidden)]
-pub use named::CalendarExtras;
-pub use named::{Calendar, CalendarSpec, CalendarsSpec, Freeze, Ruling, Then};
+pub use named_calendar::CalendarExtras;
+pub use named_calendar::{Calendar, CalendarSpec, CalendarsSpec, Freeze, Ruling, Then};
 pub use plan::{Count, Occurrences, Plan};
 pub use plan_spec::PlanSpec;
 pub use stored_calendar::{
@@ -90,9 +96,5 @@ pub(crate) use stored_plan::with_extensions;
 pub(crate) use stored_plan::with_options;
 pub use stored_plan::{from_text, to_text};
 #[doc(hidden)]
-pub use time_zone::DstPolicy;
-#[doc(hidden)]
-pub use time_zone::OverlapRule;
-#[doc(hidden)]
 pub use time_zone::time_zone;
-pub use time_zone::{Dst, Gap, Overlap, tz_version, zone_names};
+pub use time_zone::{tz_version, zone_names};

@@ -7,15 +7,16 @@ use std::sync::Arc;
 use super::cron::dialect::Reading;
 use super::cron::field::YEAR_LAST;
 use super::cron::{Cron, Dialect, LocalSeconds};
+use super::dst::{DstPolicy, Gap, OverlapRule};
 use super::error::PlanError;
 use super::exclusions::Exclusions;
 use super::fixed_interval::FixedInterval;
 use super::local_interval::LocalInterval;
 use super::name_hash;
-use super::named::{AttachedCalendars, Calendar, CalendarsSpec, Ruling, Then};
+use super::named_calendar::{AttachedCalendars, Calendar, CalendarsSpec, Ruling, Then};
 use super::normalise::normalise_expression;
 use super::plan_spec::PlanSpec;
-use super::time_zone::{DstPolicy, Gap, OffsetPeriod, OverlapRule, Zone};
+use super::time_zone::{OffsetPeriod, Zone};
 use crate::bugs::{self, Bug};
 use crate::model::limits::{
     EXPRESSIONS_MAX, NEXT_DAY_WITHIN, OCCURRENCES_ENUMERATED_MAX, PASSED_OVER_MAX,

@@ -2,10 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::dst::Dst;
 use super::error::PlanError;
 use super::exclusions::ExclusionSpec;
 use super::normalise::normalise_for_storage;
-use super::time_zone::Dst;
 use crate::model::{Span, Time};
 
 /// The timing rules of a schedule, as submitted. The plan fires at the union of `crons`, `every`

@@ -4,7 +4,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::error::PlanError;
-use super::named::{Calendar, CalendarExtras, CalendarSpec};
+use super::named_calendar::{Calendar, CalendarExtras, CalendarSpec};
 use crate::model::Time;
 use crate::model::limits::{MEMO_BYTES_MAX, VERSIONS_KEPT};
 
@@ -59,17 +59,19 @@ pub fn calendar_versions(text: &str) -> Result<Vec<CalendarVersion>, String> {
 
 /// Why the text of a calendar's memo is unreadable.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum DecodeError {
+pub(crate) enum StoredCalendarError {
     #[error(transparent)]
     Json(#[from] serde_json::Error),
     #[error("the calendar has no versions")]
     NoVersions,
 }
 
-pub(crate) fn decode_versions<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, DecodeError> {
+pub(crate) fn decode_versions<T: DeserializeOwned>(
+    text: &str,
+) -> Result<Vec<T>, StoredCalendarError> {
     let versions: Vec<T> = serde_json::from_str(text)?;
     if versions.is_empty() {
-        return Err(DecodeError::NoVersions);
+        return Err(StoredCalendarError::NoVersions);
     }
     Ok(versions)
 }

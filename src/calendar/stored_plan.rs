@@ -5,10 +5,10 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::cron::dialect::Reading;
-use super::named::CalendarsSpec;
+use super::dst::{DstPolicy, OverlapRule};
+use super::named_calendar::CalendarsSpec;
 use super::plan::Plan;
 use super::plan_spec::PlanSpec;
-use super::time_zone::{DstPolicy, OverlapRule};
 use crate::model::ScheduleOptions;
 
 /// The stored JSON form of a plan.

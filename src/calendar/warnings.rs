@@ -3,9 +3,10 @@
 
 use jiff::civil::{Date, Weekday};
 
-use super::named::Calendar;
+use super::dst::{DstPolicy, Gap};
+use super::named_calendar::Calendar;
 use super::plan::Plan;
-use super::time_zone::{DstPolicy, Gap, Zone};
+use super::time_zone::Zone;
 use crate::model::Time;
 use crate::model::limits::CALENDAR_WARNING_LEAD;
 

@@ -35,7 +35,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
 use crate::bugs::{self, Bug};
-use crate::log::{RecordLocation, Segments};
+use crate::log::{SegmentLocation, Segments};
 use crate::model::{News, Span};
 use crate::supervisor::guarded_blocking;
 use block::BlockHeader;
@@ -103,7 +103,7 @@ struct FeedInner {
 /// Invariant: `from <= written <= upto`, so an event can be both on disk and in memory.
 #[derive(Default)]
 struct FeedIndex {
-    blocks: VecDeque<(BlockHeader, RecordLocation)>,
+    blocks: VecDeque<(BlockHeader, SegmentLocation)>,
     recent: VecDeque<(FeedPosition, News)>,
     from: FeedPosition,
     written: FeedPosition,
@@ -139,7 +139,7 @@ impl FeedIndex {
 /// The result of looking up a position: a page from memory, or a block to read from disk.
 enum FeedLookup {
     InMemory(FeedChunk),
-    OnDisk(BlockHeader, RecordLocation),
+    OnDisk(BlockHeader, SegmentLocation),
 }
 
 impl Feed {

@@ -6,7 +6,7 @@ use std::io;
 use super::block::{self, BlockError, BlockHeader, HEADER_BYTES};
 use super::position::FeedPosition;
 use super::{FeedIndex, FeedInner, Keep};
-use crate::log::{RecordLocation, Segments};
+use crate::log::{SegmentLocation, Segments};
 use crate::model::{News, Time};
 
 /// Events are grouped into one on-disk block once they use this many bytes of memory. Similar
@@ -18,7 +18,7 @@ pub(super) const FILE_BYTES: u64 = 8 << 20;
 /// that readers who are caught up need no disk reads.
 const RECENT_BYTES_MAX: usize = 4 << 20;
 
-type BlockIndex = VecDeque<(BlockHeader, RecordLocation)>;
+type BlockIndex = VecDeque<(BlockHeader, SegmentLocation)>;
 
 /// The owner of the feed's segment files.
 pub(super) struct FeedWriter {
@@ -34,7 +34,7 @@ impl FeedWriter {
     /// resynchronise by listing.
     pub(super) fn new(
         segments: Segments,
-        locations: Vec<RecordLocation>,
+        locations: Vec<SegmentLocation>,
         retention: Keep,
     ) -> io::Result<(FeedWriter, BlockIndex)> {
         let mut writer = FeedWriter {

@@ -21,8 +21,8 @@
 //!   stops, reports the fault once through [`LogStore::on_fault`] and rejects all further requests.
 //!
 //! On the write path, [`LogStore`] validates a request and updates the in-memory state. The
-//! [`LogWriter`] turns the queued requests into one atomic write, a [`Frame`], and an [`Engine`]
-//! makes it durable. [`Identity`] records which node owns the data directory.
+//! [`LogWriter`] turns the queued requests into one atomic write, an [`EngineFrame`], and an
+//! [`Engine`] makes it durable. [`Identity`] records which node owns the data directory.
 //!
 //! Each submodule depends only on earlier ones in this list: `error`, `format`, `disk`, `engine`,
 //! `tail_cache`, `state`, `shared_state`, `read`, `writer`, `store`,
@@ -54,16 +54,18 @@ pub use disk::{
 };
 #[cfg(feature = "sled")]
 pub use engine::SledEngine;
-pub use engine::{AppendEngine, Engine, Frame, RedbEngine, RowOp, SWEEP_ROWS, page_bytes};
+pub use engine::{
+    AppendEngine, Engine, EngineFrame, EngineKind, RedbEngine, RowOp, SWEEP_ROWS, page_bytes,
+};
 pub use error::LogFault;
 pub(crate) use error::RECOVERY_ADVICE;
 pub use format::{
     Entry, HEADER_BYTES, LogBounds, LogEntryKind, LogHead, LogPosition, PAYLOAD_BYTES_MAX,
 };
-pub use open::{EngineKind, check_directory};
+pub use open::check_directory;
 pub(crate) use salvage::SalvagedLog;
 pub use scrub::{LogScrub, LogScrubStep};
-pub use segments::{RecordLocation, SegmentScan, Segments};
+pub use segments::{SegmentLocation, SegmentScan, Segments};
 pub use state::{QUEUE_BYTES_MAX, QUEUE_REQUESTS_MAX, WriteCallback};
 pub use store::{LogStatus, LogStore};
 pub use tail_cache::TAIL_BYTES_MAX;

@@ -8,10 +8,8 @@
 use std::fs;
 use std::path::Path;
 
-use serde::{Deserialize, Serialize};
-
 use super::disk::{HighWaterMark, Identity, atomic};
-use super::engine::{AppendEngine, Engine, Frame, RedbEngine};
+use super::engine::{AppendEngine, Engine, EngineFrame, EngineKind, RedbEngine};
 use super::error::LogFault;
 use super::format::LogHead;
 use super::store::LogStore;
@@ -19,50 +17,6 @@ use super::store::LogStore;
 /// Paths in the data directory that are created only after the log. If one exists without a log,
 /// the log was lost.
 const DERIVED_PATHS: [&str; 2] = ["state/state.redb", "feed"];
-
-/// The storage engine of a log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum EngineKind {
-    /// The engine of the existing log, or [`EngineKind::Append`] for a new one.
-    #[default]
-    Auto,
-    /// A single append-only ring file.
-    Append,
-    Redb,
-    /// Requires the `sled` feature. Without it, opening the log fails.
-    Sled,
-}
-
-impl EngineKind {
-    /// The file or folder that each engine uses in a data directory.
-    const FILES: [(EngineKind, &str); 3] = [
-        (EngineKind::Append, atomic::APPEND_FILE),
-        (EngineKind::Redb, atomic::REDB_FILE),
-        (EngineKind::Sled, atomic::SLED_FOLDER),
-    ];
-
-    /// Returns the engine of the log in `dir`, if there is a log.
-    pub fn found(dir: &Path) -> Option<EngineKind> {
-        let mut files = EngineKind::FILES.into_iter();
-        files.find_map(|(engine, file)| dir.join(file).exists().then_some(engine))
-    }
-
-    fn file(self) -> &'static str {
-        let mut files = EngineKind::FILES.into_iter();
-        let entry = files.find(|(engine, _)| *engine == self);
-        entry.map_or(atomic::APPEND_FILE, |(_, file)| file)
-    }
-
-    fn name(self) -> &'static str {
-        match self {
-            EngineKind::Auto => "auto",
-            EngineKind::Append => "append",
-            EngineKind::Redb => "redb",
-            EngineKind::Sled => "sled",
-        }
-    }
-}
 
 /// Checks that a data directory is either new, or has an up-to-date identity file and a log.
 /// Returns the node's identity, if there is one, and changes nothing.
@@ -134,7 +88,7 @@ impl LogStore {
             frame: self.frame(),
             ..LogHead::default()
         };
-        let frame = Frame {
+        let frame = EngineFrame {
             ops: Vec::new(),
             head: head.encode(),
         };

@@ -3,10 +3,10 @@
 
 use std::path::Path;
 
-use super::engine::{AppendEngine, Engine};
+use super::engine::{AppendEngine, Engine, EngineKind};
 use super::error::LogFault;
 use super::format::Entry;
-use super::open::{EngineKind, open_engine};
+use super::open::open_engine;
 use super::read::read_entry;
 
 /// A log opened without its consistency checks. Each entry is still verified by its checksum.

@@ -1,7 +1,7 @@
 //! An append-only record store made of fixed-size segment files. Old records are dropped one file
 //! at a time.
 //!
-//! The store does not interpret or index records: the caller keeps the [`RecordLocation`] of each
+//! The store does not interpret or index records: the caller keeps the [`SegmentLocation`] of each
 //! one. A dropped file is recycled as the next segment, so its blocks stay allocated and fsync is
 //! cheap.
 //!
@@ -35,14 +35,14 @@ const SPARE_FILE: &str = "spare";
 
 /// The location of a record. Keeps the record's file readable, even after the segment is dropped.
 #[derive(Clone, Debug)]
-pub struct RecordLocation {
+pub struct SegmentLocation {
     file: Arc<File>,
     offset: u64,
     length: u32,
     checksum: u32,
 }
 
-impl RecordLocation {
+impl SegmentLocation {
     /// Reads the record and verifies its checksum.
     ///
     /// # Errors
@@ -79,7 +79,7 @@ struct Segment {
 }
 
 /// The segment files in one folder. There is a single writer, but any thread can read through a
-/// `RecordLocation`.
+/// `SegmentLocation`.
 pub struct Segments {
     dir: PathBuf,
     file_bytes: u64,
@@ -98,7 +98,7 @@ pub struct Segments {
 pub struct SegmentScan {
     /// The locations of the usable records, in order. If records are missing in the middle, only
     /// those after the last such gap are included.
-    pub locations: Vec<RecordLocation>,
+    pub locations: Vec<SegmentLocation>,
     /// A description of each corruption found, except damage that a crash during the last write
     /// could explain.
     pub corruption: Vec<String>,
@@ -115,7 +115,7 @@ impl Segments {
     ///
     /// # Errors
     /// The folder cannot be read or written.
-    pub fn open(dir: &Path, file_bytes: u64) -> io::Result<(Segments, Vec<RecordLocation>)> {
+    pub fn open(dir: &Path, file_bytes: u64) -> io::Result<(Segments, Vec<SegmentLocation>)> {
         create_folder(dir)?;
         let (segments, scan) = Segments::load(dir, file_bytes)?;
         for finding in &scan.corruption {
@@ -212,7 +212,7 @@ impl Segments {
         number: u64,
         file: File,
         is_last: bool,
-        locations: &mut Vec<RecordLocation>,
+        locations: &mut Vec<SegmentLocation>,
     ) -> io::Result<()> {
         let bytes = file.metadata()?.len();
         let file = Arc::new(file);
@@ -222,7 +222,7 @@ impl Segments {
             let mut header = [0; RECORD_HEADER_BYTES];
             file.read_exact_at(&mut header, end)?;
             let [checksum, payload_checksum, length] = [0, 4, 8].map(|at| read_u32(&header, at));
-            let location = RecordLocation {
+            let location = SegmentLocation {
                 file: file.clone(),
                 offset: end + RECORD_HEADER_BYTES as u64,
                 length,
@@ -277,7 +277,7 @@ impl Segments {
     ///
     /// # Errors
     /// The write failed. The store is unchanged and the call can be retried.
-    pub fn append(&mut self, record: &[u8]) -> io::Result<RecordLocation> {
+    pub fn append(&mut self, record: &[u8]) -> io::Result<SegmentLocation> {
         let length = u32::try_from(record.len()).map_err(io::Error::other)?;
         let needed = (RECORD_HEADER_BYTES + record.len()) as u64;
         let fits = |last: &Segment| self.end + needed <= last.bytes;
@@ -293,7 +293,7 @@ impl Segments {
         last.file
             .write_all_at(&[header.as_flattened(), record].concat(), self.end)?;
         last.records += 1;
-        let location = RecordLocation {
+        let location = SegmentLocation {
             file: last.file.clone(),
             offset: self.end + RECORD_HEADER_BYTES as u64,
             length,
@@ -356,7 +356,7 @@ impl Segments {
         (self.files.len() > 1).then(|| self.files.front().map_or(0, |file| file.records))
     }
 
-    /// Drops the oldest file. It is kept for reuse as a future segment, unless a `RecordLocation`
+    /// Drops the oldest file. It is kept for reuse as a future segment, unless a `SegmentLocation`
     /// still refers to it.
     ///
     /// # Errors

@@ -10,7 +10,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::disk::HighWaterMark;
-use super::engine::{Engine, Frame, RowOp};
+use super::engine::{Engine, EngineFrame, RowOp};
 use super::error::LogFault;
 use super::format::{LogHead, LogPosition};
 use super::shared_state::SharedLogState;
@@ -125,7 +125,7 @@ impl LogWriter {
 
     fn write_frame(&mut self, mut ops: Vec<RowOp>, has_vote: bool) -> io::Result<()> {
         self.stage_sweep(&mut ops)?;
-        self.engine.write(&Frame {
+        self.engine.write(&EngineFrame {
             ops,
             head: self.head.encode(),
         })?;

@@ -49,14 +49,15 @@ pub(crate) use event::upsert::UpsertEffect;
 pub use event::upsert::{RequestId, SubmitCondition, SubmitIf, Upsert, UpsertMode};
 pub use event::*;
 pub use news::{News, Notice, NoticeKind};
+#[doc(hidden)]
+pub use notification::alert::Alert;
 pub(crate) use notification::message::{
-    AlertState, FailedTask, Message, NOTIFICATION_LABEL, TEST_SUFFIX, shorten,
+    AlertState, FailedTask, NOTIFICATION_LABEL, NotificationMessage, TEST_SUFFIX, shorten,
 };
 pub(crate) use notification::rule::NotificationRule;
 pub use notification::rule_id::RuleId;
-#[doc(hidden)]
-pub use notification::status::Alert;
-pub(crate) use notification::status::{Failure, RuleStatus, Streak};
+pub(crate) use notification::status::{Failure, RuleStatus};
+pub(crate) use notification::streak::Streak;
 pub(crate) use notification::subject::{Subject, SubjectKind};
 pub use outcome::{Outcome, Refusal, ScheduleBound};
 pub use primitives::clock::Clock;
@@ -97,7 +98,7 @@ pub(crate) use spec::normalized_url::NormalizedUrl;
 pub use spec::placement::{Placement, PlacementError};
 pub use spec::redaction::{HEADERS_MASKED, MASK, SIGNING_SECRET, is_secret};
 pub use spec::retry::{Backoff, Retry};
-pub(crate) use spec::routing::{Destination, RoutingFields, is_notification};
+pub(crate) use spec::routing::{RoutingDestination, RoutingFields, is_notification};
 pub use spec::run_of::{Cause, RunOf};
 pub use spec::target::{Handled, Target};
 pub use spec::trace::{TRACEPARENT, TRACESTATE, Trace, TraceParent};

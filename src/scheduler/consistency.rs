@@ -9,7 +9,7 @@ use crate::calendar::Plan;
 use crate::model::limits::SCHEDULES_MAX;
 use crate::model::{Mend, Outcome, Schedule};
 use crate::raft::{Busy, CheckFinding, CheckReport, FINDINGS_MAX, ProposalClass, SchedulerContext};
-use crate::state::{CheckBatch, Inconsistency, SharedState, State, StoreFault};
+use crate::state::{ConsistencyBatch, Inconsistency, SharedState, State, StoreFault};
 
 /// How many schedules are checked each time the state lock is taken. Small enough to block the
 /// state machine for about a millisecond at most.
@@ -111,7 +111,7 @@ async fn scan<T>(
     state: &SharedState,
     findings: &mut Vec<Inconsistency>,
     pause: Option<Duration>,
-    check_chunk: impl Fn(&State, &Option<T>) -> Result<CheckBatch<T>, StoreFault>,
+    check_chunk: impl Fn(&State, &Option<T>) -> Result<ConsistencyBatch<T>, StoreFault>,
 ) -> Result<u64, Busy> {
     let mut examined = 0;
     let mut after = None;

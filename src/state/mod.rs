@@ -45,7 +45,7 @@ pub use apply::State;
 pub use apply::flows::UNFETCHED_ERROR;
 pub use apply::memos::SIGNING_KEYS_MEMO_PREFIX;
 pub use apply::shards::{OpenAttempt, ShardRelease};
-pub use query::consistency::{CheckBatch, Inconsistency};
+pub use query::consistency::{ConsistencyBatch, Inconsistency};
 pub use query::dry_run::DryRunSpan;
 pub use query::flows::{OutdatedAttempt, OutdatedScan};
 pub use query::forecast::ForecastScan;
@@ -56,25 +56,26 @@ pub use query::time_window::TimeWindowScan;
 pub use query::timeline::{TimelinePage, TimelinePosition, TimelineScan};
 pub use query::{Dispatch, ListScan, TaskFilter, TaskListPage};
 pub use record::archive::{ArchiveSize, ArchivedTask};
-pub use record::delay_stats::{DELAY_BUCKETS_MS, DelayStats, MINUTES_KEPT, MinuteStats};
+pub use record::delay_stats::{DELAY_BUCKETS_MS, DelayStats, MINUTES_KEPT, MinuteDelayStats};
 pub use record::label_index::LabelHash;
 pub use record::layer::{IndexEntry, Layer, TaskDelta};
 pub use record::progress::CommittedPosition;
 pub(crate) use record::rule_table::ActiveRule;
-pub(crate) use record::schedule_index::{Due, Listing};
+pub(crate) use record::schedule_index::{ScheduleDue, ScheduleListing};
 pub use record::state_hash::StateHash;
-pub use record::task::Record;
+pub use record::task::TaskRecord;
 pub use record::upsert::Successor;
 pub use record::{CompletionMark, Memo, Ownership, RetentionClass};
 pub use shared::SharedState;
 pub use snapshot::backup::{BackupEncoder, BackupHeader, BackupReader};
-pub use snapshot::encoder::{SnapshotEncoder, SnapshotError};
+pub use snapshot::checkpoint::{Checkpoint, CheckpointImage};
+pub use snapshot::encoder::SnapshotEncoder;
+pub use snapshot::error::SnapshotError;
 pub use snapshot::new_cluster::{HeldWork, Overdue};
 pub use snapshot::restorer::SnapshotRestorer;
-pub use snapshot::{Checkpoint, CheckpointImage};
 pub use store::{
-    CheckpointMeta, CheckpointWriter, MemoryStore, RedbStore, RewriteProgress, Store, StoreFault,
-    StoreFormat, StoreImage, StoreRewrite, StoreScrub, VerifyReport, verify_store,
+    CheckpointMeta, CheckpointWriter, IntegrityReport, MemoryStore, RedbStore, RewriteProgress,
+    Store, StoreFault, StoreFormat, StoreImage, StoreRewrite, StoreScrub, verify_store,
 };
 pub use table::cache::PrefetchProgress;
 pub use table::flows::EndpointBacklog;

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use crate::model::limits::{FLOWS_MAX, GROUP_ACTIVE_FLOWS_MAX};
 use crate::model::{FlowAction, Seq, Span, Stage, Time, TriggerFlows};
 use crate::state::apply::State;
-use crate::state::record::flow_descriptor::{FlowDescriptor, GroupKind};
+use crate::state::record::flow_descriptor::{FlowDescriptor, FlowGroupKind};
 use crate::state::record::flow_index::{FlowId, Position};
 use crate::state::store::StoreResult;
 use crate::state::table::flows::failing::FAILING_BATCH;
@@ -201,7 +201,7 @@ impl State {
         flow.history.on_turn(flow.load(), now);
         let is_stalled = flow.is_stalled(now);
         let descriptor = flow.descriptor.clone();
-        let is_expiry = descriptor.group.kind == GroupKind::Expiry;
+        let is_expiry = descriptor.group.kind == FlowGroupKind::Expiry;
         let until = if is_expiry || flow.is_ordered() {
             now
         } else {
@@ -358,7 +358,7 @@ impl State {
             return Ok(true);
         }
         // Notifications are never re-indexed, and must not wait for the tasks that are.
-        if !key.is_ordered() || key.kind == GroupKind::Notification {
+        if !key.is_ordered() || key.kind == FlowGroupKind::Notification {
             return Ok(false);
         }
         let flows = &self.table.flows;

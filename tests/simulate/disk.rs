@@ -9,7 +9,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use horolog::log::sim_disk::SimDisk;
-use horolog::log::{AppendEngine, BlockChecker, Engine, Entry, Frame, LogFault, LogHead, RowOp};
+use horolog::log::{
+    AppendEngine, BlockChecker, Engine, EngineFrame, Entry, LogFault, LogHead, RowOp,
+};
 use horolog::raft::StoreDir;
 use horolog::rng::SplitMix64;
 use horolog::state::{RedbStore, StoreFault};
@@ -263,7 +265,7 @@ impl LogArchive {
         state.entries.extend(entries);
     }
 
-    fn write(&self, frame: &Frame) -> Result<(), LogFault> {
+    fn write(&self, frame: &EngineFrame) -> Result<(), LogFault> {
         let head = LogHead::decode(&frame.head)?;
         let mut state = lock(&self.0);
         for op in &frame.ops {
@@ -294,7 +296,7 @@ fn is_purge(rows: &Range<u64>, purged_until: u64) -> bool {
 
 /// Classifies a log write by its most significant operation: `truncate`, `purge`, `append` or
 /// `vote`.
-fn step_name(frame: &Frame) -> Result<&'static str, LogFault> {
+fn step_name(frame: &EngineFrame) -> Result<&'static str, LogFault> {
     let swept = LogHead::decode(&frame.head)?.swept;
     let steps = frame.ops.iter().map(|op| match op {
         RowOp::Put(_) => "append",
@@ -333,7 +335,7 @@ impl Engine for RecordingEngine {
         self.engine.read(range, max_bytes)
     }
 
-    fn write(&self, frame: &Frame) -> io::Result<()> {
+    fn write(&self, frame: &EngineFrame) -> io::Result<()> {
         (self.on_step)(step_name(frame).map_err(io::Error::other)?);
         self.engine.write(frame)?;
         self.archive.write(frame).map_err(io::Error::other)

@@ -25,7 +25,7 @@ use crate::executor::credentials::SecretCipher;
 use crate::executor::rule_secrets::RuleSecrets;
 use crate::model::limits::APP_RULES_MAX;
 use crate::model::{
-    By, Key, Level, Message, NameKind, NotificationRule, RuleId, Spec, Submit, When,
+    By, Key, Level, NameKind, NotificationMessage, NotificationRule, RuleId, Spec, Submit, When,
 };
 use crate::raft::ProposalClass;
 use crate::state::ActiveRule;
@@ -129,7 +129,7 @@ pub async fn send_test(
         );
         return Err(Problem::invalid(detail));
     }
-    let spec = Message::test(&id, api.clock.wall()).to_spec(&id, &active.rule);
+    let spec = NotificationMessage::test(&id, api.clock.wall()).to_spec(&id, &active.rule);
     let mut spec = spec.map_err(|error| Problem::invalid_field("body", error))?;
     spec.retry.get_or_insert_default().attempts = Some(1);
     let key = Key::new(

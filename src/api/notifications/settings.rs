@@ -17,8 +17,8 @@ use crate::model::limits::{
     RULE_EVALUATION_INTERVAL,
 };
 use crate::model::{
-    Level, MASK, Message, NotificationRule, Rate, RuleId, Span, Time, check_header, check_label,
-    check_url, join_schedule_id, schedule_id,
+    Level, MASK, NotificationMessage, NotificationRule, Rate, RuleId, Span, Time, check_header,
+    check_label, check_url, join_schedule_id, schedule_id,
 };
 
 /// A notification rule. It needs at least one of `failures`, `no_success_for` and `backlog_age`.
@@ -221,7 +221,7 @@ impl RuleSettings {
             None if level >= Level::WORK_ITEMS => revealed.encrypt_into(&mut rule, cipher)?,
             None => {}
         }
-        let sample = Message::test(id, now).to_spec(id, &rule);
+        let sample = NotificationMessage::test(id, now).to_spec(id, &rule);
         sample.map_err(|error| Problem::invalid_field("body", error))?;
         match serde_json::json!(rule).to_string().len() {
             ..=RULE_BYTES_MAX => Ok(rule),

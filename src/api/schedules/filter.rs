@@ -16,7 +16,7 @@ use crate::api::types::problem::Problem;
 use crate::model::limits::{SCHEDULE_SEARCH_TIME_MAX, SCHEDULES_READ_MAX, SCHEDULES_SEARCHED_MAX};
 use crate::model::{Schedule, Time, split_schedule_id};
 use crate::raft::Cluster;
-use crate::state::Listing;
+use crate::state::ScheduleListing;
 
 /// Number of schedules read before yielding to the runtime.
 const YIELD_EVERY: usize = 64;
@@ -89,8 +89,9 @@ impl ScheduleFilter {
         loop {
             let group = self.group.as_deref();
             let from = after.as_deref();
-            let may_match =
-                |id: &str, listing: &Listing<'_>| self.may_match(id, listing, search.as_deref());
+            let may_match = |id: &str, listing: &ScheduleListing<'_>| {
+                self.may_match(id, listing, search.as_deref())
+            };
             let page = cluster
                 .read(|state| state.search_schedules(group, from, ENTRIES_PER_BATCH, may_match))?;
             for id in &page.items {
@@ -122,7 +123,7 @@ impl ScheduleFilter {
     }
 
     /// Decides everything but whether the schedule has finished. `search` is in lower case.
-    fn may_match(&self, id: &str, listing: &Listing<'_>, search: Option<&str>) -> bool {
+    fn may_match(&self, id: &str, listing: &ScheduleListing<'_>, search: Option<&str>) -> bool {
         let (group, _) = split_schedule_id(id);
         let has_state = match self.state.as_deref() {
             None => !listing.deleted,

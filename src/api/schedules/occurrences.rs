@@ -16,7 +16,7 @@ use crate::api::request::propose::{json, unexpected_outcome};
 use crate::api::types::lenient::OpenEnum;
 use crate::api::types::params::Params;
 use crate::api::types::problem::{ApiResult, Problem};
-use crate::calendar::{Effect, Forecast, Jump, PeakCounter, preview, tz_version};
+use crate::calendar::{Effect, Forecast, ForecastCounter, Jump, preview, tz_version};
 use crate::model::limits::{OCCURRENCES_LISTED_MAX, SCHEDULES_MAX};
 use crate::model::{Span, Time};
 
@@ -213,7 +213,7 @@ pub async fn peaks(State(api): State<Arc<Api>>, params: Params) -> ApiResult {
     let calendars = CalendarSet::snapshot(cluster.state());
     let now = api.clock.wall();
     let work = move || {
-        let mut counter = PeakCounter::new(from, from.plus(span));
+        let mut counter = ForecastCounter::new(from, from.plus(span));
         let mut plans = Vec::new();
         for_each_schedule(&cluster, None, |s| {
             let is_active = s.deleted.is_none() && s.paused.is_none();

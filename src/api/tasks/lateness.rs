@@ -14,7 +14,7 @@ use crate::api::types::problem::ApiResult;
 use crate::api::types::task_view::TaskView;
 use crate::model::limits::PAGE_MAX;
 use crate::model::{Span, Stage, Task, Time};
-use crate::state::{DELAY_BUCKETS_MS, MINUTES_KEPT, MinuteStats, TaskFilter, TimelineScan};
+use crate::state::{DELAY_BUCKETS_MS, MINUTES_KEPT, MinuteDelayStats, TaskFilter, TimelineScan};
 
 /// By default, a task that has not started counts as overdue this long after its due time. Nodes
 /// record the start of an attempt in the Raft log only after about a second, so a lower threshold
@@ -149,7 +149,7 @@ pub async fn lateness(State(api): State<Arc<Api>>, params: Params) -> ApiResult 
             failed: 0,
         })
         .collect();
-    let (since, minutes): (_, Vec<(Time, MinuteStats)>) = cluster.state().read(|state| {
+    let (since, minutes): (_, Vec<(Time, MinuteDelayStats)>) = cluster.state().read(|state| {
         let pace = state.delay_stats();
         (pace.since(), pace.minutes(bucket_start(first)).collect())
     });

@@ -7,13 +7,13 @@ use rdkafka::producer::{FutureProducer, FutureRecord};
 use rdkafka::util::Timeout;
 
 use super::client::{
-    Detached, PRODUCER_DEFAULTS, REQUEST_TIMEOUT, config, is_unacceptable, partitions,
+    DetachedClient, PRODUCER_DEFAULTS, REQUEST_TIMEOUT, config, is_unacceptable, partitions,
 };
 use super::dead_letters::DeadLetterTopic;
-use super::probe::Probe;
+use super::probe::KafkaProbe;
 use super::source::to_record;
 use crate::bridge::error::KafkaBridgeError;
-use crate::bridge::record::id::Record;
+use crate::bridge::record::id::IdentifiedRecord;
 use crate::bridge::settings::{Client, KafkaTopic, KafkaTopics};
 
 /// How far from a partition's end to look for a record. The last offsets may be transaction markers.
@@ -25,11 +25,11 @@ const WRITE_TEST_BYTES_MAX: usize = 64 << 20;
 pub async fn check_source(
     settings: &KafkaTopics,
     bridge: &str,
-) -> Result<Option<Record>, KafkaBridgeError> {
+) -> Result<Option<IdentifiedRecord>, KafkaBridgeError> {
     let dead_letters = DeadLetterTopic::new(settings)?;
-    let probe = Detached::new(Probe::new(settings)?);
+    let probe = DetachedClient::new(KafkaProbe::new(settings)?);
     let topics = settings.topics.clone();
-    let read = move |probe: &Probe| {
+    let read = move |probe: &KafkaProbe| {
         let mut found = None;
         for topic in &topics {
             let marks = probe.watermarks(topic)?;
@@ -57,7 +57,7 @@ pub async fn check_source(
 }
 
 pub async fn create_dead_letter_topic(settings: &KafkaTopics) -> Result<(), KafkaBridgeError> {
-    let probe = Detached::new(Probe::new(settings)?);
+    let probe = DetachedClient::new(KafkaProbe::new(settings)?);
     DeadLetterTopic::new(settings)?
         .ensure_exists(&probe, false)
         .await
@@ -67,7 +67,7 @@ pub async fn create_dead_letter_topic(settings: &KafkaTopics) -> Result<(), Kafk
 /// Checks that the topic of a sink or target exists and may be written.
 pub async fn check_destination(settings: &KafkaTopic) -> Result<(), KafkaBridgeError> {
     let config = config(&settings.brokers, &[], &settings.client)?;
-    let consumer = Detached::new(config.create::<BaseConsumer>()?);
+    let consumer = DetachedClient::new(config.create::<BaseConsumer>()?);
     let topic = settings.topic.clone();
     consumer
         .blocking(move |consumer| partitions(consumer, &topic))
@@ -83,7 +83,7 @@ async fn check_write(
     topic: &str,
 ) -> Result<(), KafkaBridgeError> {
     let mut config = config(brokers, &PRODUCER_DEFAULTS, client)?;
-    let admin = Detached::new(config.create::<AdminClient<DefaultClientContext>>()?);
+    let admin = DetachedClient::new(config.create::<AdminClient<DefaultClientContext>>()?);
     let options = AdminOptions::new().request_timeout(Some(REQUEST_TIMEOUT));
     let resource = ResourceSpecifier::Topic(topic);
     let described = admin.describe_configs([&resource], &options);

@@ -31,14 +31,14 @@ pub const CONSUMER_DEFAULTS: [(&str, &str); 4] = [
 
 /// A client that is dropped on a thread of its own, because closing it can block for as long as its
 /// broker is unreachable.
-pub struct Detached<T: Send + Sync + 'static> {
+pub struct DetachedClient<T: Send + Sync + 'static> {
     client: Arc<T>,
     /// Dropping this lets the thread release its reference.
     _closed: mpsc::Sender<()>,
 }
 
-impl<T: Send + Sync + 'static> Detached<T> {
-    pub fn new(client: T) -> Detached<T> {
+impl<T: Send + Sync + 'static> DetachedClient<T> {
+    pub fn new(client: T) -> DetachedClient<T> {
         let client = Arc::new(client);
         let (_closed, wait) = mpsc::channel();
         let last = client.clone();
@@ -49,7 +49,7 @@ impl<T: Send + Sync + 'static> Detached<T> {
                 let _ = wait.recv();
                 drop(last);
             });
-        Detached { client, _closed }
+        DetachedClient { client, _closed }
     }
 
     /// Runs blocking broker requests.
@@ -62,7 +62,7 @@ impl<T: Send + Sync + 'static> Detached<T> {
     }
 }
 
-impl<T: Send + Sync + 'static> Deref for Detached<T> {
+impl<T: Send + Sync + 'static> Deref for DetachedClient<T> {
     type Target = T;
 
     fn deref(&self) -> &T {

@@ -8,12 +8,12 @@ use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use rdkafka::util::Timeout;
 
-use super::client::{Detached, PRODUCER_DEFAULTS, REQUEST_TIMEOUT, config, is_unacceptable};
-use super::probe::Probe;
+use super::client::{DetachedClient, PRODUCER_DEFAULTS, REQUEST_TIMEOUT, config, is_unacceptable};
+use super::probe::KafkaProbe;
 use crate::bridge::error::{ConfigError, KafkaBridgeError};
-use crate::bridge::record::id::SourceRecord;
+use crate::bridge::record::source::SourceRecord;
 use crate::bridge::settings::KafkaTopics;
-use crate::bridge::source_loop::DeadLetter;
+use crate::bridge::source::DeadLetter;
 
 /// Maximum length of the reason in a dead letter's header, in characters.
 const REASON_MAX: usize = 1_000;
@@ -44,7 +44,7 @@ impl DeadLetterTopic {
     /// Returns whether it existed.
     pub async fn ensure_exists(
         &self,
-        probe: &Detached<Probe>,
+        probe: &DetachedClient<KafkaProbe>,
         validate_only: bool,
     ) -> Result<bool, KafkaBridgeError> {
         let name = self.name.clone();
@@ -52,7 +52,7 @@ impl DeadLetterTopic {
             Err(KafkaBridgeError::UnknownTopic { .. }) => {}
             found => return found.map(|_| true),
         }
-        let admin = Detached::new(self.config.create::<AdminClient<DefaultClientContext>>()?);
+        let admin = DetachedClient::new(self.config.create::<AdminClient<DefaultClientContext>>()?);
         let topic = NewTopic::new(
             &self.name,
             BROKER_DEFAULT,
@@ -73,7 +73,7 @@ impl DeadLetterTopic {
     pub async fn send(
         &self,
         letters: &[DeadLetter<'_>],
-        probe: &Detached<Probe>,
+        probe: &DetachedClient<KafkaProbe>,
     ) -> Result<(), KafkaBridgeError> {
         self.ensure_exists(probe, false).await?;
         let copies = letters

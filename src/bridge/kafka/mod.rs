@@ -9,10 +9,12 @@ mod check;
 mod client;
 mod dead_letters;
 mod probe;
-mod producers;
+mod sink;
 mod source;
 mod start_offsets;
+mod target;
 
 pub use check::{check_destination, check_source, create_dead_letter_topic};
-pub use producers::{KafkaSink, KafkaTarget};
+pub use sink::KafkaSink;
 pub use source::KafkaSource;
+pub use target::KafkaTarget;

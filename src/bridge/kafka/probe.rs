@@ -13,22 +13,23 @@ use std::time::Duration;
 use super::client::{CONSUMER_DEFAULTS, REQUEST_TIMEOUT, config, partitions};
 use crate::api::bridges::TopicAnchor;
 use crate::bridge::error::KafkaBridgeError;
-use crate::bridge::record::id::{SourceRecord, fingerprint};
+use crate::bridge::record::id::fingerprint;
+use crate::bridge::record::source::SourceRecord;
 use crate::bridge::settings::KafkaTopics;
 use crate::model::Time;
 
 /// The offsets of a partition's first record and of its next one, by partition number.
 pub type Watermarks = BTreeMap<i32, (i64, i64)>;
 
-pub struct Probe(BaseConsumer);
+pub struct KafkaProbe(BaseConsumer);
 
 /// Returns the name under which a partition's offset is saved, such as `orders/0`.
 pub fn partition_name(topic: &str, partition: i32) -> String {
     format!("{topic}/{partition}")
 }
 
-impl Probe {
-    pub fn new(settings: &KafkaTopics) -> Result<Probe, KafkaBridgeError> {
+impl KafkaProbe {
+    pub fn new(settings: &KafkaTopics) -> Result<KafkaProbe, KafkaBridgeError> {
         let mut config = config(&settings.brokers, &CONSUMER_DEFAULTS, &settings.client)?;
         config
             .set("group.id", &settings.group)
@@ -38,7 +39,7 @@ impl Probe {
             // A broker always returns at least one batch, which is all that a probe needs.
             .set("max.partition.fetch.bytes", "1024")
             .set("queued.min.messages", "1");
-        Ok(Probe(config.create()?))
+        Ok(KafkaProbe(config.create()?))
     }
 
     pub fn partitions(&self, topic: &str) -> Result<Vec<i32>, KafkaBridgeError> {

@@ -8,16 +8,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-use super::client::{CONSUMER_DEFAULTS, Detached, config};
+use super::client::{CONSUMER_DEFAULTS, DetachedClient, config};
 use super::dead_letters::DeadLetterTopic;
-use super::probe::{Probe, partition_name, to_source_record};
-use super::start_offsets::{Start, TopicPosition, locate};
+use super::probe::{KafkaProbe, partition_name, to_source_record};
+use super::start_offsets::{StartPosition, TopicPosition, locate};
 use crate::bridge::claim::{BridgeClaim, StopReason};
 use crate::bridge::error::KafkaBridgeError;
-use crate::bridge::record::id::{Record, SourceRecord};
+use crate::bridge::record::id::IdentifiedRecord;
+use crate::bridge::record::source::SourceRecord;
 use crate::bridge::seek::Seek;
 use crate::bridge::settings::KafkaTopics;
-use crate::bridge::source_loop::{self, BATCH_BYTES, DeadLetter};
+use crate::bridge::source::{DeadLetter, Source};
+use crate::bridge::source_loop::BATCH_BYTES;
 
 /// Maximum number of records per batch.
 const BATCH_MAX: usize = 1_000;
@@ -29,8 +31,8 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// A source that reads every partition of the configured topics.
 pub struct KafkaSource {
     settings: KafkaTopics,
-    consumer: Detached<StreamConsumer>,
-    probe: Detached<Probe>,
+    consumer: DetachedClient<StreamConsumer>,
+    probe: DetachedClient<KafkaProbe>,
     dead_letters: DeadLetterTopic,
     /// By topic, the next offsets to read, and the end offsets at the last refresh.
     topics: BTreeMap<String, TopicPosition>,
@@ -38,10 +40,10 @@ pub struct KafkaSource {
 }
 
 /// Wraps a record that `bridge` has read.
-pub fn to_record(data: SourceRecord, bridge: &str, is_old: bool) -> Record {
+pub fn to_record(data: SourceRecord, bridge: &str, is_old: bool) -> IdentifiedRecord {
     // The record's timestamp tells it from an earlier one at its offset, so the id needs no generation.
     let position = data.name.clone();
-    Record::at(data, bridge, &position, (!is_old).then_some(0))
+    IdentifiedRecord::at(data, bridge, &position, (!is_old).then_some(0))
 }
 
 impl KafkaSource {
@@ -56,8 +58,8 @@ impl KafkaSource {
         let consumer = consumer.set("group.id", &settings.group).create();
         let mut source = KafkaSource {
             settings: settings.clone(),
-            consumer: Detached::new(consumer.map_err(KafkaBridgeError::Client)?),
-            probe: Detached::new(Probe::new(settings)?),
+            consumer: DetachedClient::new(consumer.map_err(KafkaBridgeError::Client)?),
+            probe: DetachedClient::new(KafkaProbe::new(settings)?),
             dead_letters,
             topics: BTreeMap::new(),
             refresh_at: Instant::now(),
@@ -66,9 +68,13 @@ impl KafkaSource {
         Ok(source)
     }
 
-    async fn start_of(&self, topic: &str, claim: &BridgeClaim) -> Result<Start, StopReason> {
+    async fn start_of(
+        &self,
+        topic: &str,
+        claim: &BridgeClaim,
+    ) -> Result<StartPosition, StopReason> {
         if let Some(seek) = Seek::pending(&claim.status) {
-            return Ok(Start::Requested(seek));
+            return Ok(StartPosition::Requested(seek));
         }
         let saved = claim.status.places.iter().filter_map(|(name, offset)| {
             let partition = name.strip_prefix(topic)?.strip_prefix('/')?;
@@ -76,12 +82,12 @@ impl KafkaSource {
         });
         let saved: BTreeMap<i32, i64> = saved.collect();
         if !saved.is_empty() {
-            return Ok(Start::Saved(saved));
+            return Ok(StartPosition::Saved(saved));
         }
         let is_shared = claim
             .shares_group(&self.settings.group, &partition_name(topic, 0))
             .await?;
-        Ok(Start::First {
+        Ok(StartPosition::First {
             begin: self.settings.begin,
             inherit: !is_shared,
         })
@@ -96,7 +102,7 @@ impl KafkaSource {
         let mut failure = None;
         for topic in &self.settings.topics {
             let start = self.start_of(topic, claim).await?;
-            let is_first = matches!(start, Start::First { .. });
+            let is_first = matches!(start, StartPosition::First { .. });
             let name = topic.clone();
             let known = status.reader.anchors.get(topic).copied();
             let position = match self
@@ -179,7 +185,7 @@ fn accept(
     message: &BorrowedMessage<'_>,
     topics: &mut BTreeMap<String, TopicPosition>,
     claim: &BridgeClaim,
-) -> Record {
+) -> IdentifiedRecord {
     let reader = &claim.status.reader;
     let old_below = reader.old_ids_below.get(message.topic());
     let old_below = old_below.and_then(|ends| ends.get(usize::try_from(message.partition()).ok()?));
@@ -193,10 +199,10 @@ fn accept(
     to_record(to_source_record(message), &claim.name, is_old)
 }
 
-impl source_loop::Source for KafkaSource {
+impl Source for KafkaSource {
     const DELETES_RECORDS: bool = false;
 
-    async fn next(&mut self, claim: &mut BridgeClaim) -> Result<Vec<Record>, StopReason> {
+    async fn next(&mut self, claim: &mut BridgeClaim) -> Result<Vec<IdentifiedRecord>, StopReason> {
         if Instant::now() >= self.refresh_at {
             self.refresh(claim).await?;
         }
@@ -228,7 +234,8 @@ impl source_loop::Source for KafkaSource {
         // These are a topic's first records. Its anchor must be saved with their offsets.
         for topic in unanchored {
             let name = topic.clone();
-            let find = move |probe: &Probe| probe.anchor(&name, &probe.watermarks(&name)?, None);
+            let find =
+                move |probe: &KafkaProbe| probe.anchor(&name, &probe.watermarks(&name)?, None);
             let (anchor, _) = self.probe.blocking(find).await?;
             claim
                 .status

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::probe::{Probe, Watermarks};
+use super::probe::{KafkaProbe, Watermarks};
 use crate::api::bridges::TopicAnchor;
 use crate::bridge::error::KafkaBridgeError;
 use crate::bridge::seek::Seek;
@@ -11,7 +11,7 @@ use crate::model::Time;
 
 /// Where to start in a topic.
 #[derive(Clone, Debug)]
-pub enum Start {
+pub enum StartPosition {
     /// The source has never read the topic. It continues from the consumer group's offsets if it may
     /// inherit them.
     First { begin: Begin, inherit: bool },
@@ -31,30 +31,30 @@ pub struct TopicPosition {
 
 /// Blocks on broker requests.
 pub fn locate(
-    probe: &Probe,
+    probe: &KafkaProbe,
     topic: &str,
-    start: &Start,
+    start: &StartPosition,
     known: Option<TopicAnchor>,
 ) -> Result<TopicPosition, KafkaBridgeError> {
     let marks = probe.watermarks(topic)?;
     let (anchor, mut is_recreated) = probe.anchor(topic, &marks, known)?;
     let (found, otherwise) = match start {
-        Start::First {
+        StartPosition::First {
             begin,
             inherit: true,
         } => (probe.committed(topic, &marks)?, *begin),
-        Start::First {
+        StartPosition::First {
             begin,
             inherit: false,
         } => (BTreeMap::new(), *begin),
-        Start::Requested(Seek::Oldest) => (BTreeMap::new(), Begin::Oldest),
-        Start::Requested(Seek::Newest) => (BTreeMap::new(), Begin::Newest),
-        Start::Requested(Seek::To(from)) => match Time::parse(from) {
+        StartPosition::Requested(Seek::Oldest) => (BTreeMap::new(), Begin::Oldest),
+        StartPosition::Requested(Seek::Newest) => (BTreeMap::new(), Begin::Newest),
+        StartPosition::Requested(Seek::To(from)) => match Time::parse(from) {
             Ok(time) => (probe.offsets_at(topic, &marks, time)?, Begin::Newest),
             Err(_) => (BTreeMap::new(), Begin::Newest),
         },
         // A partition without a saved offset was added later, so none of its records was read.
-        Start::Saved(saved) => {
+        StartPosition::Saved(saved) => {
             let is_past_end = |(partition, offset): (&i32, &i64)| {
                 marks.get(partition).is_some_and(|(_, high)| offset > high)
             };

@@ -1,4 +1,4 @@
-//! Records, and the ids of the tasks that come from them.
+//! The ids of the tasks that come from records.
 //!
 //! A record that is read again must get the same id, and two records must not. A derived id
 //! therefore combines the bridge's name, the record's position and a hash that changes if another
@@ -9,31 +9,17 @@
 
 use serde_json::value::RawValue;
 
+use super::source::SourceRecord;
 use crate::bridge::error::RecordError;
-
 use crate::model::limits::ID_BYTES_MAX;
-use crate::model::{Key, Time, encode};
+use crate::model::{Key, encode};
 
 /// Hex digits of the hash that ends a shortened id, if there is room for them.
 const HASH_DIGITS: usize = 32;
 
-/// A raw record from a source.
-#[derive(Clone, Debug, Default)]
-pub struct SourceRecord {
-    /// The record's partition and the offset to resume from. Empty if the source has no offsets.
-    pub offset: (String, String),
-    /// A stable name for the record, used as the task id if the record has none.
-    pub name: String,
-    pub key: Option<Vec<u8>>,
-    pub value: Option<Vec<u8>>,
-    pub headers: Vec<(String, Vec<u8>)>,
-    /// The time at which the record was written.
-    pub at: Option<Time>,
-}
-
 /// A record, and the id of its task if it names none.
 #[derive(Clone, Debug)]
-pub struct Record {
+pub struct IdentifiedRecord {
     pub data: SourceRecord,
     pub id: RecordId,
 }
@@ -45,20 +31,25 @@ pub enum RecordId {
     Derived(String),
 }
 
-impl Record {
+impl IdentifiedRecord {
     /// Wraps a record whose id is its name.
-    pub fn named(data: SourceRecord) -> Record {
+    pub fn named(data: SourceRecord) -> IdentifiedRecord {
         let id = RecordId::Derived(data.name.clone());
-        Record { data, id }
+        IdentifiedRecord { data, id }
     }
 
     /// Wraps a record that `bridge` read at `position`. Without a `generation` it keeps its old id.
-    pub fn at(data: SourceRecord, bridge: &str, position: &str, generation: Option<u64>) -> Record {
+    pub fn at(
+        data: SourceRecord,
+        bridge: &str,
+        position: &str,
+        generation: Option<u64>,
+    ) -> IdentifiedRecord {
         let id = generation.map_or(RecordId::Old, |generation| {
             let hash = fingerprint(&data, generation);
             RecordId::Derived(format!("{bridge}-{position}-{hash:016x}"))
         });
-        Record { data, id }
+        IdentifiedRecord { data, id }
     }
 
     /// Returns the text from which the default task id is made.
@@ -79,7 +70,10 @@ pub(crate) fn fingerprint(record: &SourceRecord, generation: u64) -> u64 {
 }
 
 /// Returns the task id for a record whose `id` field is `given`.
-pub(crate) fn task_id(given: Option<&RawValue>, record: &Record) -> Result<String, RecordError> {
+pub(crate) fn task_id(
+    given: Option<&RawValue>,
+    record: &IdentifiedRecord,
+) -> Result<String, RecordError> {
     let Some(given) = given.map(RawValue::get) else {
         return Ok(to_id(record.identity().as_bytes()));
     };
@@ -128,6 +122,7 @@ pub fn to_id_within(name: &[u8], max_len: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::Time;
 
     #[test]
     fn distinct_names_give_distinct_ids() {
@@ -145,14 +140,14 @@ mod tests {
         assert!(a != b && a.len() == 32, "{a}");
     }
 
-    fn record(generation: Option<u64>) -> Record {
+    fn record(generation: Option<u64>) -> IdentifiedRecord {
         let data = SourceRecord {
             name: "outbox-1".into(),
             value: Some(b"{}".to_vec()),
             at: Some(Time(7)),
             ..SourceRecord::default()
         };
-        Record::at(data, "shop", "1", generation)
+        IdentifiedRecord::at(data, "shop", "1", generation)
     }
 
     #[test]

@@ -3,4 +3,5 @@
 pub(crate) mod id;
 pub(crate) mod json;
 pub(crate) mod mapping;
+pub(crate) mod source;
 pub(crate) mod template;

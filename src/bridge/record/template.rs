@@ -4,8 +4,9 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
-use super::id::{SourceRecord, to_id};
+use super::id::to_id;
 use super::json::raw;
+use super::source::SourceRecord;
 use crate::api::RawFields;
 use crate::bridge::error::{InvalidSection, RecordError};
 use crate::bridge::time_format::{TimeFormat, TimeUnit};

@@ -5,12 +5,16 @@
 //! * a target that pushes due tasks to a list.
 
 mod connection;
-mod list;
+mod list_source;
+mod list_target;
 mod sentinel;
-mod sinks;
+mod stage_mirror;
 mod stream;
+mod stream_sink;
 mod stream_source;
 
-pub use list::{ListSource, ListTarget};
-pub use sinks::{StageMirror, StreamSink};
+pub use list_source::ListSource;
+pub use list_target::ListTarget;
+pub use stage_mirror::StageMirror;
+pub use stream_sink::StreamSink;
 pub use stream_source::StreamSource;

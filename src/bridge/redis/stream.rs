@@ -12,20 +12,20 @@ const TIMESTAMP_MIN: u64 = 1_000_000_000_000;
 
 /// The id of a stream entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct EntryId(pub u64, pub u64);
+pub struct StreamEntryId(pub u64, pub u64);
 
-impl EntryId {
-    pub fn parse(text: &str) -> Option<EntryId> {
+impl StreamEntryId {
+    pub fn parse(text: &str) -> Option<StreamEntryId> {
         let (time, sequence) = text.split_once('-')?;
-        Some(EntryId(time.parse().ok()?, sequence.parse().ok()?))
+        Some(StreamEntryId(time.parse().ok()?, sequence.parse().ok()?))
     }
 
     /// Returns the greatest id below this one.
-    pub fn previous(self) -> EntryId {
+    pub fn previous(self) -> StreamEntryId {
         match self {
-            EntryId(0, 0) => self,
-            EntryId(time, 0) => EntryId(time - 1, u64::MAX),
-            EntryId(time, sequence) => EntryId(time, sequence - 1),
+            StreamEntryId(0, 0) => self,
+            StreamEntryId(time, 0) => StreamEntryId(time - 1, u64::MAX),
+            StreamEntryId(time, sequence) => StreamEntryId(time, sequence - 1),
         }
     }
 
@@ -36,15 +36,15 @@ impl EntryId {
     }
 }
 
-impl fmt::Display for EntryId {
+impl fmt::Display for StreamEntryId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{}", self.0, self.1)
     }
 }
 
 /// A stream entry. Its field names and values are arbitrary bytes.
-pub struct Entry {
-    pub id: EntryId,
+pub struct StreamEntry {
+    pub id: StreamEntryId,
     pub fields: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
@@ -52,17 +52,17 @@ pub struct Entry {
 #[derive(Default)]
 pub struct StreamInfo {
     pub length: u64,
-    pub first: Option<EntryId>,
+    pub first: Option<StreamEntryId>,
     /// The greatest id that the stream has ever had.
-    pub last: EntryId,
+    pub last: StreamEntryId,
     /// The number of entries ever added. Reported from Redis 7 on.
     pub added: Option<u64>,
-    pub group: Option<GroupInfo>,
+    pub group: Option<StreamGroupInfo>,
 }
 
 #[derive(Clone, Copy)]
-pub struct GroupInfo {
-    pub delivered: EntryId,
+pub struct StreamGroupInfo {
+    pub delivered: StreamEntryId,
     /// The number of entries up to `delivered`, if known.
     pub read: Option<u64>,
 }
@@ -79,23 +79,26 @@ fn get<T: FromRedisValue>(info: &Info, name: &str) -> Option<T> {
     T::from_redis_value_ref(info.get(name)?).ok()
 }
 
-fn get_id(info: &Info, name: &str) -> Option<EntryId> {
-    EntryId::parse(&get::<String>(info, name)?)
+fn get_id(info: &Info, name: &str) -> Option<StreamEntryId> {
+    StreamEntryId::parse(&get::<String>(info, name)?)
 }
 
-fn parse_entry(entry: &Value) -> Option<Entry> {
+fn parse_entry(entry: &Value) -> Option<StreamEntry> {
     let [id, fields] = entry.as_sequence()? else {
         return None;
     };
     let fields = Vec::<Vec<u8>>::from_redis_value_ref(fields).ok()?;
     let mut parts = fields.into_iter();
-    Some(Entry {
-        id: EntryId::parse(&String::from_redis_value_ref(id).ok()?)?,
+    Some(StreamEntry {
+        id: StreamEntryId::parse(&String::from_redis_value_ref(id).ok()?)?,
         fields: std::iter::from_fn(|| parts.next().zip(parts.next())).collect(),
     })
 }
 
-fn parse_entries(entries: &Value, command: &'static str) -> Result<Vec<Entry>, RedisBridgeError> {
+fn parse_entries(
+    entries: &Value,
+    command: &'static str,
+) -> Result<Vec<StreamEntry>, RedisBridgeError> {
     let entries = entries
         .as_sequence()
         .and_then(|entries| entries.iter().map(parse_entry).collect());
@@ -134,7 +137,7 @@ impl Stream {
             last: get_id(&stream, "last-generated-id")
                 .ok_or(RedisBridgeError::UnexpectedResponse("XINFO"))?,
             added: get(&stream, "entries-added"),
-            group: group.map(|group| GroupInfo {
+            group: group.map(|group| StreamGroupInfo {
                 delivered: get_id(group, "last-delivered-id").unwrap_or_default(),
                 read: get(group, "entries-read"),
             }),
@@ -142,7 +145,11 @@ impl Stream {
     }
 
     /// Waits briefly for up to `count` entries after `after`.
-    pub async fn read(&self, after: EntryId, count: usize) -> Result<Vec<Entry>, RedisBridgeError> {
+    pub async fn read(
+        &self,
+        after: StreamEntryId,
+        count: usize,
+    ) -> Result<Vec<StreamEntry>, RedisBridgeError> {
         let mut read = cmd("XREAD");
         read.arg("COUNT")
             .arg(count)
@@ -161,7 +168,10 @@ impl Stream {
     }
 
     /// Returns the last entry whose id is at most `id`.
-    pub async fn at_or_before(&self, id: EntryId) -> Result<Option<Entry>, RedisBridgeError> {
+    pub async fn at_or_before(
+        &self,
+        id: StreamEntryId,
+    ) -> Result<Option<StreamEntry>, RedisBridgeError> {
         let mut range = cmd("XREVRANGE");
         range
             .arg(&self.key)
@@ -178,7 +188,7 @@ impl Stream {
         group: &str,
         consumer: &str,
         count: usize,
-    ) -> Result<Vec<EntryId>, RedisBridgeError> {
+    ) -> Result<Vec<StreamEntryId>, RedisBridgeError> {
         let mut pending = cmd("XPENDING");
         pending
             .arg(&self.key)
@@ -190,7 +200,7 @@ impl Stream {
         let pending: Vec<Vec<String>> = self.connection.query(&pending).await?;
         Ok(pending
             .iter()
-            .filter_map(|entry| EntryId::parse(entry.first()?))
+            .filter_map(|entry| StreamEntryId::parse(entry.first()?))
             .collect())
     }
 }

@@ -8,14 +8,16 @@ use redis::cmd;
 use std::collections::BTreeMap;
 
 use super::connection::RedisConnection;
-use super::stream::{Entry, EntryId, Stream, StreamInfo};
+use super::stream::{Stream, StreamEntry, StreamEntryId, StreamInfo};
 use crate::api::bridges::ReaderState;
 use crate::bridge::claim::{BridgeClaim, StopReason};
 use crate::bridge::error::RedisBridgeError;
-use crate::bridge::record::id::{Record, SourceRecord};
+use crate::bridge::record::id::IdentifiedRecord;
+use crate::bridge::record::source::SourceRecord;
 use crate::bridge::seek::Seek;
 use crate::bridge::settings::{Begin, RedisStream};
-use crate::bridge::source_loop::{self, DeadLetter, FIRST_BATCH, next_batch_size};
+use crate::bridge::source::{DeadLetter, Source};
+use crate::bridge::source_loop::{FIRST_BATCH, next_batch_size};
 use crate::model::Time;
 
 /// Maximum number of entries per batch.
@@ -32,11 +34,11 @@ pub struct StreamSource {
     group: String,
     dead_letters: String,
     /// The last entry that was read.
-    cursor: EntryId,
+    cursor: StreamEntryId,
     /// The number of entries up to `cursor`, if known.
     read: Option<u64>,
     /// Entries that an older version read but did not acknowledge.
-    pending: Vec<EntryId>,
+    pending: Vec<StreamEntryId>,
     batch_size: usize,
     lag: Option<u64>,
 }
@@ -54,7 +56,7 @@ impl StreamSource {
                 key,
             },
             group: settings.group.clone(),
-            cursor: EntryId::default(),
+            cursor: StreamEntryId::default(),
             read: None,
             pending: Vec::new(),
             batch_size: FIRST_BATCH,
@@ -79,7 +81,7 @@ impl StreamSource {
             .status
             .places
             .get(&settings.stream)
-            .and_then(|id| EntryId::parse(id));
+            .and_then(|id| StreamEntryId::parse(id));
         let inherits = match saved {
             // An older version kept its position in the group.
             Some(_) => claim.status.reader.group.is_none(),
@@ -97,9 +99,11 @@ impl StreamSource {
             saved,
             settings.begin,
         ) {
-            (Some(Seek::Oldest), ..) | (None, None, None, Begin::Oldest) => EntryId::default(),
+            (Some(Seek::Oldest), ..) | (None, None, None, Begin::Oldest) => {
+                StreamEntryId::default()
+            }
             (Some(Seek::To(from)), ..) => {
-                Time::parse(&from).map_or(info.last, |time| EntryId(time.0, 0).previous())
+                Time::parse(&from).map_or(info.last, |time| StreamEntryId(time.0, 0).previous())
             }
             (None, Some(inherited), ..) => inherited,
             (None, None, Some(saved), _) => source.resume_from(saved, &info, claim).await?,
@@ -123,10 +127,10 @@ impl StreamSource {
     /// describes it.
     async fn resume_from(
         &self,
-        cursor: EntryId,
+        cursor: StreamEntryId,
         info: &StreamInfo,
         claim: &mut BridgeClaim,
-    ) -> Result<EntryId, StopReason> {
+    ) -> Result<StreamEntryId, StopReason> {
         // A position from `bridge seek` may lie in the future.
         let has_shrunk = info.last < cursor && cursor.1 != u64::MAX;
         match (info.group.is_some(), cursor.is_timestamp()) {
@@ -155,7 +159,7 @@ impl StreamSource {
             "stream {} was recreated",
             self.stream.key
         );
-        Ok(EntryId::default())
+        Ok(StreamEntryId::default())
     }
 
     /// Saves the cursor, and then creates the group if it is missing.
@@ -195,8 +199,8 @@ impl StreamSource {
     }
 
     /// Logs how many entries after the cursor were trimmed unread. `batch` was read before `info`.
-    fn report_deleted(&mut self, info: &StreamInfo, batch: &[Entry]) {
-        let is_gone = |id: EntryId| info.first.is_none_or(|first| id < first);
+    fn report_deleted(&mut self, info: &StreamInfo, batch: &[StreamEntry]) {
+        let is_gone = |id: StreamEntryId| info.first.is_none_or(|first| id < first);
         let Some((added, read)) = info.added.zip(self.read).filter(|_| is_gone(self.cursor)) else {
             return;
         };
@@ -232,7 +236,7 @@ impl StreamSource {
     pub async fn check(
         settings: &RedisStream,
         bridge: &str,
-    ) -> Result<Option<Record>, RedisBridgeError> {
+    ) -> Result<Option<IdentifiedRecord>, RedisBridgeError> {
         let source = StreamSource::connect(settings).await?;
         let redis = &source.stream.connection;
         let group = settings.group.as_str();
@@ -247,7 +251,7 @@ impl StreamSource {
         source.stream.info(group).await?;
         let last = source
             .stream
-            .at_or_before(EntryId(u64::MAX, u64::MAX))
+            .at_or_before(StreamEntryId(u64::MAX, u64::MAX))
             .await?;
         let reader = ReaderState {
             generation: Some(0),
@@ -256,8 +260,11 @@ impl StreamSource {
         Ok(last.map(|entry| source.record(entry, bridge, &reader)))
     }
 
-    fn record(&self, entry: Entry, bridge: &str, reader: &ReaderState) -> Record {
-        let old_until = reader.old_ids_until.as_deref().and_then(EntryId::parse);
+    fn record(&self, entry: StreamEntry, bridge: &str, reader: &ReaderState) -> IdentifiedRecord {
+        let old_until = reader
+            .old_ids_until
+            .as_deref()
+            .and_then(StreamEntryId::parse);
         let generation = reader
             .generation
             .filter(|_| old_until.is_none_or(|until| entry.id > until));
@@ -281,7 +288,7 @@ impl StreamSource {
             at: Some(Time(entry.id.0)).filter(|_| entry.id.is_timestamp() || generation.is_none()),
             key: None,
         };
-        Record::at(data, bridge, &entry.id.to_string(), generation)
+        IdentifiedRecord::at(data, bridge, &entry.id.to_string(), generation)
     }
 }
 
@@ -303,10 +310,10 @@ fn value_of(fields: &[(String, Vec<u8>)]) -> Vec<u8> {
     }
 }
 
-impl source_loop::Source for StreamSource {
+impl Source for StreamSource {
     const DELETES_RECORDS: bool = false;
 
-    async fn next(&mut self, claim: &mut BridgeClaim) -> Result<Vec<Record>, StopReason> {
+    async fn next(&mut self, claim: &mut BridgeClaim) -> Result<Vec<IdentifiedRecord>, StopReason> {
         let entries = self.stream.read(self.cursor, self.batch_size).await?;
         // Check afterwards that the entries came from the stream that the cursor belongs to.
         let info = self.stream.info(&self.group).await?;
@@ -324,7 +331,7 @@ impl source_loop::Source for StreamSource {
         let batch = entries
             .into_iter()
             .map(|entry| self.record(entry, &claim.name, &claim.status.reader));
-        let batch: Vec<Record> = batch.collect();
+        let batch: Vec<IdentifiedRecord> = batch.collect();
         self.batch_size = next_batch_size(self.batch_size, &batch, BATCH_MAX);
         Ok(batch)
     }

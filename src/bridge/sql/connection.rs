@@ -21,15 +21,15 @@ pub enum SqlConnection {
 
 /// The value of a bind parameter.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Param {
+pub enum SqlParam {
     Text(Option<String>),
     Int(i64),
     Bytes(Vec<u8>),
 }
 
-impl Param {
-    pub fn text(text: impl ToString) -> Param {
-        Param::Text(Some(text.to_string()))
+impl SqlParam {
+    pub fn text(text: impl ToString) -> SqlParam {
+        SqlParam::Text(Some(text.to_string()))
     }
 }
 
@@ -107,9 +107,9 @@ macro_rules! statement {
         $params.iter().fold(
             sqlx::query(AssertSqlSafe($text.to_owned())),
             |query, param| match param {
-                Param::Text(text) => query.bind(text.clone()),
-                Param::Int(number) => query.bind(*number),
-                Param::Bytes(bytes) => query.bind(bytes.clone()),
+                SqlParam::Text(text) => query.bind(text.clone()),
+                SqlParam::Int(number) => query.bind(*number),
+                SqlParam::Bytes(bytes) => query.bind(bytes.clone()),
             },
         )
     };
@@ -161,14 +161,14 @@ impl SqlConnection {
     }
 
     /// Executes a statement and returns the number of affected rows.
-    pub async fn execute(&mut self, text: &str, params: &[Param]) -> Result<u64, SqlError> {
+    pub async fn execute(&mut self, text: &str, params: &[SqlParam]) -> Result<u64, SqlError> {
         with_driver!(self, |connection| {
             let result = with_timeout(statement!(text, params).execute(connection)).await?;
             Ok(result.rows_affected())
         })
     }
 
-    pub async fn query(&mut self, text: &str, params: &[Param]) -> Result<Vec<Row>, SqlError> {
+    pub async fn query(&mut self, text: &str, params: &[SqlParam]) -> Result<Vec<Row>, SqlError> {
         with_driver!(self, |connection| {
             let rows = with_timeout(statement!(text, params).fetch_all(connection)).await?;
             let rows = rows.iter().map(|row| {
@@ -193,7 +193,10 @@ impl SqlConnection {
                 let query = "SELECT format_type(atttypid, -1) FROM pg_attribute WHERE attrelid = to_regclass($1) AND attname = $2";
                 self.query(
                     query,
-                    &[Param::text(dialect.quote_name(table)), Param::text(column)],
+                    &[
+                        SqlParam::text(dialect.quote_name(table)),
+                        SqlParam::text(column),
+                    ],
                 )
                 .await?
             }
@@ -207,7 +210,11 @@ impl SqlConnection {
                     });
                 self.query(
                     query,
-                    &[Param::Text(schema), Param::text(table), Param::text(column)],
+                    &[
+                        SqlParam::Text(schema),
+                        SqlParam::text(table),
+                        SqlParam::text(column),
+                    ],
                 )
                 .await?
             }

@@ -6,7 +6,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
-use super::connection::{Param, SqlConnection};
+use super::connection::{SqlConnection, SqlParam};
 use super::dialect::Dialect;
 use crate::bridge::error::SqlError;
 use crate::bridge::settings::SqlOutbox;
@@ -21,7 +21,7 @@ pub struct DeadLetterTable {
 }
 
 /// A row of the table.
-pub struct Letter {
+pub struct DeadLetterRow {
     pub record: String,
     pub payload: Option<Vec<u8>>,
     pub reason: String,
@@ -83,7 +83,7 @@ impl DeadLetterTable {
     pub async fn insert(
         &self,
         database: &mut SqlConnection,
-        letter: &Letter,
+        letter: &DeadLetterRow,
     ) -> Result<(), SqlError> {
         let reason: String = letter.reason.chars().take(REASON_MAX).collect();
         let text = letter
@@ -145,9 +145,9 @@ impl DeadLetterTable {
                 .execute(
                     &insert,
                     &[
-                        Param::text(record),
-                        Param::Text(part.map(str::to_owned)),
-                        Param::text(reason),
+                        SqlParam::text(record),
+                        SqlParam::Text(part.map(str::to_owned)),
+                        SqlParam::text(reason),
                     ],
                 )
                 .await?;

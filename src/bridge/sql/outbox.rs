@@ -11,14 +11,16 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::connection::{SqlConnection, text_at};
-use super::dead_letters::{DeadLetterTable, Letter};
+use super::dead_letters::{DeadLetterRow, DeadLetterTable};
 use super::dialect::Dialect;
 use super::outbox_table::{OutboxRow, OutboxTable};
 use crate::bridge::claim::{BridgeClaim, StopReason, poll_delay};
 use crate::bridge::error::SqlError;
-use crate::bridge::record::id::{Record, SourceRecord};
+use crate::bridge::record::id::IdentifiedRecord;
+use crate::bridge::record::source::SourceRecord;
 use crate::bridge::settings::SqlOutbox;
-use crate::bridge::source_loop::{self, DeadLetter, FIRST_BATCH, next_batch_size};
+use crate::bridge::source::{DeadLetter, Source};
+use crate::bridge::source_loop::{FIRST_BATCH, next_batch_size};
 
 /// Maximum number of rows per batch.
 const BATCH_MAX: usize = 500;
@@ -34,7 +36,7 @@ pub struct OutboxSource {
     batch_size: usize,
     /// The rows of the current batch, and its dead letters.
     rows: Vec<OutboxRow>,
-    letters: Vec<Letter>,
+    letters: Vec<DeadLetterRow>,
     /// Whether the last read returned every visible row. `None` before the first.
     is_drained: Option<bool>,
     /// The number of rows that were waiting in the outbox table when they were last counted.
@@ -86,7 +88,10 @@ impl OutboxSource {
     }
 
     /// Tests the statements that the source uses, and returns the next row without deleting it.
-    pub(crate) async fn check(&mut self, bridge: &str) -> Result<Option<Record>, SqlError> {
+    pub(crate) async fn check(
+        &mut self,
+        bridge: &str,
+    ) -> Result<Option<IdentifiedRecord>, SqlError> {
         let next = self.table.read(&mut self.database, 1).await?.pop();
         self.database
             .run(&format!("DELETE FROM {} WHERE 1 = 0", self.table.quoted))
@@ -107,7 +112,7 @@ impl OutboxSource {
         key: Option<Vec<u8>>,
         bridge: &str,
         generation: Option<u64>,
-    ) -> Record {
+    ) -> IdentifiedRecord {
         let data = SourceRecord {
             offset: (self.settings.table.clone(), row.id_text()),
             name: self.name_of(row),
@@ -115,7 +120,7 @@ impl OutboxSource {
             value: row.payload.clone(),
             ..SourceRecord::default()
         };
-        Record::at(data, bridge, &row.id_text(), generation)
+        IdentifiedRecord::at(data, bridge, &row.id_text(), generation)
     }
 
     async fn update_lag(&mut self) -> Result<(), SqlError> {
@@ -141,10 +146,10 @@ impl OutboxSource {
     }
 }
 
-impl source_loop::Source for OutboxSource {
+impl Source for OutboxSource {
     const DELETES_RECORDS: bool = true;
 
-    async fn next(&mut self, claim: &mut BridgeClaim) -> Result<Vec<Record>, StopReason> {
+    async fn next(&mut self, claim: &mut BridgeClaim) -> Result<Vec<IdentifiedRecord>, StopReason> {
         if self.rows.is_empty() && self.is_drained.is_some() {
             poll_delay(self.settings.every.std()).await;
         }
@@ -173,7 +178,7 @@ impl source_loop::Source for OutboxSource {
         self.dead_letters
             .prepare(&mut self.database, &self.table.quoted)
             .await?;
-        let letters = letters.iter().map(|(record, reason)| Letter {
+        let letters = letters.iter().map(|(record, reason)| DeadLetterRow {
             record: record.name.clone(),
             payload: record.value.clone(),
             reason: reason.clone(),

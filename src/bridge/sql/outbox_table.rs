@@ -2,26 +2,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::connection::{Param, Row, SqlConnection, text_at};
+use super::connection::{Row, SqlConnection, SqlParam, text_at};
 use super::dialect::Dialect;
 use crate::bridge::error::SqlError;
 use crate::bridge::settings::SqlOutbox;
 
-const NULL: Param = Param::Text(None);
+const NULL: SqlParam = SqlParam::Text(None);
 
 /// What identifies a row. The id alone does not, because it may be reused or not be unique.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OutboxRow {
-    pub id: Param,
+    pub id: SqlParam,
     pub payload: Option<Vec<u8>>,
 }
 
 impl OutboxRow {
     pub fn id_text(&self) -> String {
         match &self.id {
-            Param::Text(text) => text.clone().unwrap_or_else(|| "null".to_owned()),
-            Param::Int(number) => number.to_string(),
-            Param::Bytes(bytes) => bytes.iter().map(|byte| format!("{byte:02x}")).collect(),
+            SqlParam::Text(text) => text.clone().unwrap_or_else(|| "null".to_owned()),
+            SqlParam::Int(number) => number.to_string(),
+            SqlParam::Bytes(bytes) => bytes.iter().map(|byte| format!("{byte:02x}")).collect(),
         }
     }
 }
@@ -108,7 +108,9 @@ impl OutboxTable {
             self.id,
             self.dialect.placeholder(1)
         );
-        let rows = database.query(&query, &[Param::Int(limit as i64)]).await?;
+        let rows = database
+            .query(&query, &[SqlParam::Int(limit as i64)])
+            .await?;
         Ok(rows.into_iter().map(parse_row).collect())
     }
 
@@ -121,8 +123,9 @@ impl OutboxTable {
     }
 
     /// Returns a condition that matches any of `ids`, and its parameters.
-    fn any_of<'a>(&self, ids: impl Iterator<Item = &'a Param>) -> (String, Vec<Param>) {
-        let (null, params): (Vec<Param>, Vec<Param>) = ids.cloned().partition(|id| *id == NULL);
+    fn any_of<'a>(&self, ids: impl Iterator<Item = &'a SqlParam>) -> (String, Vec<SqlParam>) {
+        let (null, params): (Vec<SqlParam>, Vec<SqlParam>) =
+            ids.cloned().partition(|id| *id == NULL);
         let list: Vec<String> = (1..=params.len())
             .map(|number| self.id_placeholder(number))
             .collect();
@@ -140,7 +143,7 @@ impl OutboxTable {
         rows: &'a [OutboxRow],
     ) -> Result<BTreeSet<&'a OutboxRow>, SqlError> {
         let read: BTreeSet<&OutboxRow> = rows.iter().collect();
-        let ids: BTreeSet<&Param> = rows.iter().map(|row| &row.id).collect();
+        let ids: BTreeSet<&SqlParam> = rows.iter().map(|row| &row.id).collect();
         let (condition, params) = self.any_of(ids.into_iter());
         let current = database
             .query(&format!("{} WHERE {condition}", self.select), &params)
@@ -166,7 +169,7 @@ impl OutboxTable {
         }
         for row in ambiguous {
             let (condition, mut params) = self.any_of([&row.id].into_iter());
-            params.extend(row.payload.clone().map(Param::Bytes));
+            params.extend(row.payload.clone().map(SqlParam::Bytes));
             let comparison = match row.payload {
                 Some(_) => format!("= {}", self.dialect.placeholder(params.len())),
                 None => "IS NULL".to_owned(),
@@ -196,9 +199,9 @@ fn parse_row(mut row: Row) -> (OutboxRow, Option<Vec<u8>>) {
     let kind = text_at(&row, 1);
     let id = match (row[0].take(), kind.as_str(), text.parse()) {
         (None, ..) => NULL,
-        (Some(bytes), "blob", _) => Param::Bytes(bytes),
-        (_, "integer", Ok(number)) => Param::Int(number),
-        _ => Param::text(text),
+        (Some(bytes), "blob", _) => SqlParam::Bytes(bytes),
+        (_, "integer", Ok(number)) => SqlParam::Int(number),
+        _ => SqlParam::text(text),
     };
     (
         OutboxRow {

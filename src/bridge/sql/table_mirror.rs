@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::connection::{Param, SqlConnection, text_at};
+use super::connection::{SqlConnection, SqlParam, text_at};
 use super::dialect::Dialect;
 use crate::bridge::claim::StopReason;
 use crate::bridge::error::SqlError;
@@ -42,8 +42,8 @@ fn format_time(at: Time, dialect: Dialect) -> String {
     }
 }
 
-fn log_index(index: u64) -> Param {
-    Param::Int(i64::try_from(index).unwrap_or(i64::MAX))
+fn log_index(index: u64) -> SqlParam {
+    SqlParam::Int(i64::try_from(index).unwrap_or(i64::MAX))
 }
 
 /// Returns the values of a task's row. `encode` is applied to text that comes from users.
@@ -51,19 +51,19 @@ fn row_values(
     (task, index): (&Task, u64),
     dialect: Dialect,
     encode: fn(&str) -> String,
-) -> [Param; 11] {
+) -> [SqlParam; 11] {
     let labels: BTreeMap<&str, &str> = Spec::labels_of(&task.spec).into_iter().collect();
     [
-        Param::text(&task.key.app),
-        Param::text(&task.key.id),
-        Param::text(task.stage.name()),
-        Param::text(format_time(task.due, dialect)),
-        Param::text(format_time(task.created, dialect)),
-        Param::Text(task.finished.map(|at| format_time(at, dialect))),
-        Param::Int(task.fence.attempt.into()),
-        Param::Text(task.outcome.as_deref().map(encode)),
-        Param::Text(task.error.as_deref().map(encode)),
-        Param::text(encode(&serde_json::to_string(&labels).unwrap_or_default())),
+        SqlParam::text(&task.key.app),
+        SqlParam::text(&task.key.id),
+        SqlParam::text(task.stage.name()),
+        SqlParam::text(format_time(task.due, dialect)),
+        SqlParam::text(format_time(task.created, dialect)),
+        SqlParam::Text(task.finished.map(|at| format_time(at, dialect))),
+        SqlParam::Int(task.fence.attempt.into()),
+        SqlParam::Text(task.outcome.as_deref().map(encode)),
+        SqlParam::Text(task.error.as_deref().map(encode)),
+        SqlParam::text(encode(&serde_json::to_string(&labels).unwrap_or_default())),
         log_index(index),
     ]
 }
@@ -109,10 +109,10 @@ impl TableMirror {
             id: id.into(),
         });
         let dialect = self.database.dialect();
-        let text = |text: &str| Param::text(text);
+        let text = |text: &str| SqlParam::text(text);
         self.database.begin().await?;
         for key in &keys {
-            let time = || Param::text(format_time(Time(1_000_000_000_000), dialect));
+            let time = || SqlParam::text(format_time(Time(1_000_000_000_000), dialect));
             let row = [
                 text(&key.app),
                 text(&key.id),
@@ -120,11 +120,11 @@ impl TableMirror {
                 time(),
                 time(),
                 time(),
-                Param::Int(0),
-                Param::Text(None),
-                Param::Text(None),
+                SqlParam::Int(0),
+                SqlParam::Text(None),
+                SqlParam::Text(None),
                 text("{}"),
-                Param::Int(0),
+                SqlParam::Int(0),
             ];
             let written = self
                 .database
@@ -150,7 +150,7 @@ impl TableMirror {
         encode: fn(&str) -> String,
     ) -> Result<(), SqlError> {
         let dialect = self.database.dialect();
-        let values: Vec<Param> = tasks
+        let values: Vec<SqlParam> = tasks
             .iter()
             .flat_map(|task| row_values(*task, dialect, encode))
             .collect();
@@ -206,9 +206,13 @@ impl TableMirror {
             };
             let rows: Vec<String> = (0..keys.len()).map(row).collect();
             let params = keys.iter().flat_map(|(key, at)| {
-                [Param::text(&key.app), Param::text(&key.id), log_index(*at)]
+                [
+                    SqlParam::text(&key.app),
+                    SqlParam::text(&key.id),
+                    log_index(*at),
+                ]
             });
-            let params: Vec<Param> = params.collect();
+            let params: Vec<SqlParam> = params.collect();
             self.database
                 .execute(
                     &format!("DELETE FROM {table} WHERE {}", rows.join(" OR ")),
@@ -223,7 +227,7 @@ impl TableMirror {
     async fn keys_where(
         &mut self,
         condition: &str,
-        params: &[Param],
+        params: &[SqlParam],
     ) -> Result<Vec<Key>, SqlError> {
         let dialect = self.database.dialect();
         let [table, app, id, _] = &self.names;
@@ -254,9 +258,9 @@ impl TableMirror {
             )
         };
         let condition = format!("1 = 0{}", (0..keys.len()).map(row).collect::<String>());
-        let params: Vec<Param> = keys
+        let params: Vec<SqlParam> = keys
             .iter()
-            .flat_map(|key| [Param::text(&key.app), Param::text(&key.id)])
+            .flat_map(|key| [SqlParam::text(&key.app), SqlParam::text(&key.id)])
             .collect();
         self.keys_where(&condition, &params).await
     }
@@ -315,9 +319,9 @@ impl Sink for TableMirror {
         loop {
             let params = [
                 log_index(copied),
-                Param::text(&after.app),
-                Param::text(&after.id),
-                Param::Text(own_app.map(str::to_owned)),
+                SqlParam::text(&after.app),
+                SqlParam::text(&after.id),
+                SqlParam::Text(own_app.map(str::to_owned)),
             ];
             let stale = self.keys_where(&condition, &params).await?;
             let mut purged = Vec::new();

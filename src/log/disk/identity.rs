@@ -1,4 +1,4 @@
-//! The identity file and the lock of a data directory.
+//! The identity file of a data directory.
 //!
 //! A node whose log was wiped must not vote again under its old id, and a log copied from another
 //! node must not be mistaken for this node's own. Each directory therefore has a small file with
@@ -9,19 +9,16 @@
 //! Format 1, little-endian: `"hlgi"`, format u8, cluster u128, node u64, incarnation u128, boot
 //! u64, CRC-32C of the preceding bytes. The file is replaced atomically.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use bytes::{Buf, BufMut};
-use rustix::fs::{FlockOperation, flock};
 
 use super::atomic;
 use crate::log::error::LogFault;
 
 const IDENTITY_FILE: &str = "identity";
-/// The file that is locked for exclusive access to the directory.
-const LOCK_FILE: &str = "LOCK";
 /// The log's possible file names. A directory with a log contains one of them.
 const LOG_FILES: [&str; 3] = [atomic::APPEND_FILE, atomic::REDB_FILE, atomic::SLED_FOLDER];
 
@@ -124,44 +121,6 @@ impl Identity {
     }
 }
 
-/// An exclusive lock on a data directory. Released on drop, or by the kernel when the process
-/// exits.
-#[derive(Debug)]
-pub struct DirLock {
-    file: File,
-}
-
-impl DirLock {
-    /// Locks `dir`, creating it if necessary.
-    ///
-    /// # Errors
-    /// [`LogFault::InUse`] if the directory is already locked.
-    pub fn acquire(dir: &Path) -> Result<DirLock, LogFault> {
-        atomic::create_folder(dir)?;
-        let path: PathBuf = dir.join(LOCK_FILE);
-        let file = OpenOptions::new()
-            .create(true)
-            .truncate(false)
-            .write(true)
-            .open(&path)
-            .map_err(|source| atomic::io_fault("opening", &path, source))?;
-        match flock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => Ok(DirLock { file }),
-            Err(rustix::io::Errno::WOULDBLOCK) => Err(LogFault::InUse {
-                dir: dir.to_owned(),
-            }),
-            Err(errno) => Err(atomic::io_fault("locking", &path, errno.into())),
-        }
-    }
-}
-
-impl Drop for DirLock {
-    fn drop(&mut self) {
-        // Unlock explicitly: closing is not enough if a child process has inherited the descriptor.
-        let _ = flock(&self.file, FlockOperation::Unlock);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -243,20 +202,5 @@ mod tests {
                 .contains("belongs to node 3, not to node 4"),
             "{fault}"
         );
-    }
-
-    #[test]
-    fn directory_lock_is_exclusive() {
-        let dir = tempfile::tempdir().unwrap();
-        let lock = DirLock::acquire(dir.path()).unwrap();
-        let fault = DirLock::acquire(dir.path()).unwrap_err();
-        assert!(
-            fault
-                .to_string()
-                .contains("another process uses this directory"),
-            "{fault}"
-        );
-        drop(lock);
-        DirLock::acquire(dir.path()).unwrap();
     }
 }

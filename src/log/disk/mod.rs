@@ -3,6 +3,7 @@
 
 pub(super) mod atomic;
 mod checksummed_file;
+mod dir_lock;
 mod full_buffer;
 mod high_water;
 mod identity;
@@ -11,11 +12,12 @@ mod ring_file;
 pub mod sim_disk;
 
 pub use checksummed_file::{BlockChecker, ChecksummedFile};
+pub use dir_lock::DirLock;
 pub use full_buffer::BLOCK_BYTES;
 pub use full_buffer::fail_when_disk_is_full;
 pub(super) use high_water::HighWaterMark;
-pub use identity::{DirLock, Identity};
+pub use identity::Identity;
 pub use panic_guard::{
     EnginePanic, GuardedDatabase, catch_engine_panic, install_engine_panic_hook,
 };
-pub(super) use ring_file::Ring;
+pub(super) use ring_file::RingFile;

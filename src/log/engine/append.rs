@@ -23,10 +23,10 @@ use bytes::{Buf, BufMut, Bytes};
 use redb::backends::FileBackend;
 use redb::{BackendError, StorageBackend};
 
-use super::{Engine, Frame, RowOp};
+use super::{Engine, EngineFrame, RowOp};
 use crate::bugs::{self, Bug};
 use crate::log::disk::atomic::{self, APPEND_FILE};
-use crate::log::disk::{BlockChecker, ChecksummedFile, Ring};
+use crate::log::disk::{BlockChecker, ChecksummedFile, RingFile};
 use crate::log::error::LogFault;
 
 /// Temporary name of the file while it is being created.
@@ -59,7 +59,7 @@ struct EntryIndex {
 
 /// A log engine backed by a ring file.
 pub struct AppendEngine {
-    ring: Ring,
+    ring: RingFile,
     rows: Mutex<EntryIndex>,
     blocks: Option<BlockChecker>,
 }
@@ -96,7 +96,7 @@ impl AppendEngine {
                 return Err(LogFault::io("locking the log's file", error));
             }
         }
-        AppendEngine::open_ring(backend, Ring::SLOT_BYTES, Some(blocks))
+        AppendEngine::open_ring(backend, RingFile::SLOT_BYTES, Some(blocks))
     }
 
     /// Opens a copy of a corrupt log for reading, and returns it with the highest log index found
@@ -116,7 +116,7 @@ impl AppendEngine {
             .open(copy.join(APPEND_FILE));
         let backend = FileBackend::new(file.map_err(failed)?);
         let backend = backend.map_err(|error| failed(io::Error::other(error)))?;
-        AppendEngine::salvage_from(backend, Ring::SLOT_BYTES, first).map_err(failed)
+        AppendEngine::salvage_from(backend, RingFile::SLOT_BYTES, first).map_err(failed)
     }
 
     pub(in crate::log) fn salvage_from(
@@ -126,14 +126,14 @@ impl AppendEngine {
     ) -> io::Result<(AppendEngine, Option<u64>)> {
         let mut runs = Vec::<EntryIndex>::new();
         let mut end = None;
-        let ring = Ring::salvage(Box::new(backend), slot_bytes, &mut |position, frame| {
+        let ring = RingFile::salvage(Box::new(backend), slot_bytes, &mut |position, frame| {
             if end != Some(position) {
                 runs.push(EntryIndex::default());
             }
             let replayed = runs
                 .last_mut()
                 .and_then(|run| run.replay_frame(position, &frame));
-            end = replayed.map(|()| position + Ring::HEADER_BYTES + frame.len() as u64);
+            end = replayed.map(|()| position + RingFile::HEADER_BYTES + frame.len() as u64);
         })?;
         let last = runs.iter().filter_map(|run| run.rows.back());
         let last = last.map(|row| row.index).max();
@@ -148,7 +148,7 @@ impl AppendEngine {
 
     /// Opens a log on a custom storage backend, such as a simulated disk.
     pub fn with_backend(backend: impl StorageBackend) -> Result<AppendEngine, LogFault> {
-        AppendEngine::open_ring(backend, Ring::SLOT_BYTES, None)
+        AppendEngine::open_ring(backend, RingFile::SLOT_BYTES, None)
     }
 
     /// Opens a log whose ring file is divided into tiny slots (one data block each), so that even
@@ -171,7 +171,7 @@ impl AppendEngine {
                 io::Error::new(io::ErrorKind::InvalidData, reason)
             })
         };
-        let ring = Ring::open(Box::new(backend), slot_bytes, &mut replay)
+        let ring = RingFile::open(Box::new(backend), slot_bytes, &mut replay)
             .map_err(|e| classify_error("opening the log's file", e))?;
         Ok(AppendEngine {
             ring,
@@ -292,7 +292,7 @@ impl Engine for AppendEngine {
             }
             let read = |row: &EntryLocation| {
                 let mut bytes = vec![0; row.length as usize];
-                let position = row.frame + Ring::HEADER_BYTES + u64::from(row.offset);
+                let position = row.frame + RingFile::HEADER_BYTES + u64::from(row.offset);
                 self.ring.read(position, &mut bytes)?;
                 Ok((row.index, Bytes::from(bytes)))
             };
@@ -306,7 +306,7 @@ impl Engine for AppendEngine {
         }
     }
 
-    fn write(&self, frame: &Frame) -> io::Result<()> {
+    fn write(&self, frame: &EngineFrame) -> io::Result<()> {
         let bytes = |op: &RowOp| match op {
             RowOp::Put(entry) => PUT_HEADER_BYTES + entry.encoded_len(),
             RowOp::Remove(_) => REMOVE_BYTES,

@@ -14,6 +14,7 @@ use super::error::LogFault;
 use super::format::Entry;
 
 mod append;
+mod kind;
 mod redb;
 #[cfg(feature = "sled")]
 mod sled;
@@ -22,6 +23,7 @@ pub use self::redb::{RedbEngine, page_bytes};
 #[cfg(feature = "sled")]
 pub use self::sled::SledEngine;
 pub use append::AppendEngine;
+pub use kind::EngineKind;
 
 /// Purged entries are deleted from disk gradually, this many with each write. Small enough not to
 /// delay the new entries in the same write, and large enough to keep up with any append rate.
@@ -38,7 +40,7 @@ pub enum RowOp {
 
 /// One atomic, durable write: a batch of changes to the entries, and the log's new metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Frame {
+pub struct EngineFrame {
     /// The operations, applied in order.
     pub ops: Vec<RowOp>,
     /// The log's encoded metadata (bounds, vote, committed position) after the operations.
@@ -66,7 +68,7 @@ pub trait Engine: Send + Sync {
 
     /// Writes the frame atomically and returns once it is durable. After an error the contents of
     /// the disk are unknown, and the engine must not be used again.
-    fn write(&self, frame: &Frame) -> io::Result<()>;
+    fn write(&self, frame: &EngineFrame) -> io::Result<()>;
 
     /// Returns how many purged entries one write can delete without delaying its other operations.
     fn sweep_batch_size(&self) -> u64 {

@@ -25,7 +25,7 @@ use redb::{
     TableDefinition, TableStats,
 };
 
-use super::{Engine, Frame, RowOp};
+use super::{Engine, EngineFrame, RowOp};
 use crate::bugs::{self, Bug};
 use crate::log::disk::atomic::{self, REDB_FILE};
 use crate::log::disk::{BlockChecker, ChecksummedFile, GuardedDatabase, catch_engine_panic};
@@ -152,7 +152,7 @@ impl Engine for RedbEngine {
         })
     }
 
-    fn write(&self, frame: &Frame) -> io::Result<()> {
+    fn write(&self, frame: &EngineFrame) -> io::Result<()> {
         guarded("writing a frame", || {
             let mut txn = self.db.begin_write()?;
             if bugs::on(Bug::AckBeforeSync) {

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Engine, Frame, RowOp};
+use super::{Engine, EngineFrame, RowOp};
 use crate::log::disk::atomic::{self, SLED_FOLDER};
 use crate::log::disk::catch_engine_panic;
 use crate::log::error::LogFault;
@@ -114,7 +114,7 @@ impl Engine for SledEngine {
             .collect()
     }
 
-    fn write(&self, frame: &Frame) -> io::Result<()> {
+    fn write(&self, frame: &EngineFrame) -> io::Result<()> {
         let written = guarded("writing a frame", || {
             let mut batch = sled::Batch::default();
             let mut put = BTreeSet::new();

@@ -483,7 +483,7 @@ impl Engine for MemoryEngine {
             .collect())
     }
 
-    fn write(&self, frame: &Frame) -> std::io::Result<()> {
+    fn write(&self, frame: &EngineFrame) -> std::io::Result<()> {
         if let Some(gate) = &self.gate {
             gate.pass();
         }

@@ -14,7 +14,7 @@ fn file(frames: impl IntoIterator<Item = Vec<RowOp>>) -> Vec<u8> {
     let engine = AppendEngine::with_small_slots(disk.clone()).unwrap();
     for ops in frames {
         let head = LogHead::default().encode();
-        engine.write(&Frame { ops, head }).unwrap();
+        engine.write(&EngineFrame { ops, head }).unwrap();
     }
     disk.bytes()
 }

@@ -4,8 +4,8 @@ use bincode::{Decode, Encode};
 use serde::Serialize;
 
 use super::tasks::SubmitV1;
+use crate::model::notification::alert::Alert;
 use crate::model::notification::rule_id::RuleId;
-use crate::model::notification::status::Alert;
 
 /// Fires or ends an alert, and submits the task that reports it. Either both happen or neither.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]

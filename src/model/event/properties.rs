@@ -17,7 +17,7 @@ const SLOW_FIRE_SCHEDULES: usize = 64;
 /// What the API, the forwarder and the leader need to know about an event. It borrows from the
 /// event, so that reading it does not allocate.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Properties<'a> {
+pub(crate) struct EventProperties<'a> {
     pub access: Access<'a>,
     pub repeat: Repeat,
     pub handling: Handling<'a>,
@@ -73,11 +73,11 @@ pub(crate) enum Handling<'a> {
 impl LogEvent {
     /// Inlined, so that a caller computes only the property that it reads.
     #[inline]
-    pub(crate) fn properties(&self) -> Properties<'_> {
+    pub(crate) fn properties(&self) -> EventProperties<'_> {
         use Access::{Cluster, Unchecked};
         use Handling::{FairShare, Plain, Policy, Report, Slow, Withdraw};
         use Repeat::{Safe, Unsafe};
-        let of = Properties::new;
+        let of = EventProperties::new;
         match self {
             // `LogEvent::into_repeat` keeps a repeated submit from creating a second task.
             LogEvent::Submit(e) => new_task(e, Safe, false, None),
@@ -144,9 +144,9 @@ impl LogEvent {
     }
 }
 
-impl<'a> Properties<'a> {
-    fn new(access: Access<'a>, repeat: Repeat, handling: Handling<'a>) -> Properties<'a> {
-        Properties {
+impl<'a> EventProperties<'a> {
+    fn new(access: Access<'a>, repeat: Repeat, handling: Handling<'a>) -> EventProperties<'a> {
+        EventProperties {
             access,
             repeat,
             handling,
@@ -177,24 +177,24 @@ fn new_task(
     repeat: Repeat,
     may_replace: bool,
     request: Option<RequestId>,
-) -> Properties<'_> {
+) -> EventProperties<'_> {
     let access = task(&submit.by, &submit.key, Some(&submit.spec));
     let handling = Handling::NewTask {
         submit,
         may_replace,
         request,
     };
-    Properties::new(access, repeat, handling)
+    EventProperties::new(access, repeat, handling)
 }
 
 /// Describes work that the leader has planned for `count` tasks or schedules.
-fn leader_batch(count: usize, slow_from: usize) -> Properties<'static> {
+fn leader_batch(count: usize, slow_from: usize) -> EventProperties<'static> {
     let handling = if count >= slow_from {
         Handling::Slow
     } else {
         Handling::Plain
     };
-    Properties::new(Access::Unchecked, Repeat::Safe, handling)
+    EventProperties::new(Access::Unchecked, Repeat::Safe, handling)
 }
 
 fn app<'a>(by: &'a By, app: &'a str, spec: Option<&'a [u8]>) -> Access<'a> {

@@ -3,9 +3,10 @@
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
+use super::alert::Alert;
 use super::rule::NotificationRule;
 use super::rule_id::RuleId;
-use super::status::{Alert, Failure};
+use super::status::Failure;
 use super::template::{TemplateError, render};
 use crate::model::primitives::limits::{NOTIFICATION_ATTEMPTS, NOTIFICATION_BACKOFF_MAX};
 use crate::model::primitives::span::Span;
@@ -29,7 +30,7 @@ pub enum AlertState {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Message {
+pub struct NotificationMessage {
     /// `None` for a test.
     pub change: Option<(Alert, AlertState)>,
     /// Whether the alert has been reported before.
@@ -62,9 +63,9 @@ pub fn shorten(text: &str, bytes: usize) -> String {
         .collect()
 }
 
-impl Message {
-    pub fn test(id: &RuleId, at: Time) -> Message {
-        Message {
+impl NotificationMessage {
+    pub fn test(id: &RuleId, at: Time) -> NotificationMessage {
+        NotificationMessage {
             change: None,
             summary: format!("The notification rule {id} works"),
             is_reminder: false,

@@ -6,7 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::limits::{APP_BYTES_MAX, ID_BYTES_MAX};
-use super::name_kind::{Flaw, check_name};
+use super::name_kind::{NameFlaw, check_name};
 
 /// A node id, as set by `--id`. Never reused after a node's data is wiped. 0 means no node.
 pub type NodeId = u64;
@@ -91,15 +91,15 @@ pub struct Key {
 /// An invalid application name or task id.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdError {
-    #[error("`{field}` {}", Flaw::Empty)]
+    #[error("`{field}` {}", NameFlaw::Empty)]
     Empty { field: &'static str },
-    #[error("`{field}` {}", Flaw::Long(*.len, *.max))]
+    #[error("`{field}` {}", NameFlaw::Long(*.len, *.max))]
     Long {
         field: &'static str,
         len: usize,
         max: usize,
     },
-    #[error("`{field}` {}", Flaw::Character(*.found))]
+    #[error("`{field}` {}", NameFlaw::Character(*.found))]
     Character { field: &'static str, found: char },
 }
 
@@ -134,9 +134,9 @@ impl fmt::Display for Key {
 
 fn validate_id(field: &'static str, text: &str, max: usize) -> Result<(), IdError> {
     check_name(text, max).map_err(|flaw| match flaw {
-        Flaw::Empty => IdError::Empty { field },
-        Flaw::Long(len, max) => IdError::Long { field, len, max },
-        Flaw::Character(found) => IdError::Character { field, found },
+        NameFlaw::Empty => IdError::Empty { field },
+        NameFlaw::Long(len, max) => IdError::Long { field, len, max },
+        NameFlaw::Character(found) => IdError::Character { field, found },
     })
 }
 

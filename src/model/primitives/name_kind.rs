@@ -19,12 +19,12 @@ pub(crate) enum NameKind {
 #[error("{subject} {flaw}")]
 pub(crate) struct InvalidName {
     subject: &'static str,
-    flaw: Flaw,
+    flaw: NameFlaw,
 }
 
 /// The rule that a name breaks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Flaw {
+pub(super) enum NameFlaw {
     #[error("must not be empty")]
     Empty,
     #[error("has {0} bytes, at most {1} are allowed")]
@@ -50,16 +50,16 @@ impl NameKind {
     }
 }
 
-pub(super) fn check_name(name: &str, max: usize) -> Result<(), Flaw> {
+pub(super) fn check_name(name: &str, max: usize) -> Result<(), NameFlaw> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || "._~:-".contains(c);
     if name.is_empty() {
-        return Err(Flaw::Empty);
+        return Err(NameFlaw::Empty);
     }
     if let Some(found) = name.chars().find(|c| !allowed(*c)) {
-        return Err(Flaw::Character(found));
+        return Err(NameFlaw::Character(found));
     }
     if name.len() > max {
-        return Err(Flaw::Long(name.len(), max));
+        return Err(NameFlaw::Long(name.len(), max));
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use super::routing::{Destination, RoutingFields};
+use super::routing::{RoutingDestination, RoutingFields};
 use crate::model::task::Task;
 
 /// When errors are grouped, a word that contains a digit is replaced by a placeholder if it is
@@ -51,9 +51,9 @@ impl Mistake {
 
 /// Returns a URL without its query and ids, or the name of a handler or a queue. Notification rules
 /// store the result, so changing it needs a new feature level.
-pub(crate) fn target_group(destination: Destination<'_>) -> String {
+pub(crate) fn target_group(destination: RoutingDestination<'_>) -> String {
     match destination {
-        Destination::Url(url) => {
+        RoutingDestination::Url(url) => {
             let url = url.split(['?', '#']).next().unwrap_or_default();
             // The host is kept as it is, because its digits distinguish one server from another.
             let path = url
@@ -62,7 +62,9 @@ pub(crate) fn target_group(destination: Destination<'_>) -> String {
                 .map_or(url.len(), |(at, _)| at);
             format!("{}{}", &url[..path], mask_ids(&url[path..], 1))
         }
-        Destination::Handler(name) | Destination::Queue { name, .. } => name.to_owned(),
+        RoutingDestination::Handler(name) | RoutingDestination::Queue { name, .. } => {
+            name.to_owned()
+        }
     }
 }
 

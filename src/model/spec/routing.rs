@@ -12,7 +12,7 @@ use crate::model::primitives::time::Time;
 
 /// Where a task goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Destination<'a> {
+pub(crate) enum RoutingDestination<'a> {
     Url(&'a str),
     /// A handler's name, without arguments.
     Handler(&'a str),
@@ -27,7 +27,7 @@ pub(crate) enum Destination<'a> {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct RoutingFields<'a> {
     pub labels: Vec<(&'a str, &'a str)>,
-    pub destination: Destination<'a>,
+    pub destination: RoutingDestination<'a>,
     pub expires_at: Option<Time>,
     pub max_age: Option<Span>,
     pub placement: Option<Placement>,
@@ -107,16 +107,16 @@ impl<'a> RoutingFields<'a> {
             }
         };
         let destination = match target {
-            EncodedTarget::Http { url, .. } => Destination::Url(url),
+            EncodedTarget::Http { url, .. } => RoutingDestination::Url(url),
             EncodedTarget::Handler { invoke, .. } => {
-                Destination::Handler(invoke.split('(').next().unwrap_or_default().trim())
+                RoutingDestination::Handler(invoke.split('(').next().unwrap_or_default().trim())
             }
             EncodedTarget::Queue {
                 name,
                 key,
                 priority,
                 ..
-            } => Destination::Queue {
+            } => RoutingDestination::Queue {
                 name,
                 key,
                 priority,
@@ -165,7 +165,7 @@ mod tests {
                 body,
                 timeout: Some(Span(1)),
             });
-            (target, Destination::Url("http://shop/hook"))
+            (target, RoutingDestination::Url("http://shop/hook"))
         };
         let handler = Target::Handler(Handled {
             invoke: "mail.send (1)".into(),
@@ -183,7 +183,7 @@ mod tests {
             run_of,
             trace: Some("00".into()),
         });
-        let in_queue = Destination::Queue {
+        let in_queue = RoutingDestination::Queue {
             name: "mail",
             key: Some("tenant"),
             priority: 9,
@@ -193,7 +193,7 @@ mod tests {
             http(Body::Text("a".into())),
             http(Body::Json("1".into())),
             http(Body::Bytes(vec![0xff])),
-            (handler, Destination::Handler("mail.send")),
+            (handler, RoutingDestination::Handler("mail.send")),
             (queue, in_queue),
         ] {
             let spec = Spec {

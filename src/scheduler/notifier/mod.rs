@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use crate::model::limits::RULE_EVALUATION_INTERVAL;
 use crate::model::{
-    Alert, AlertState, Key, LogEvent, Message, Notify, RuleId, Span, Spec, Submit, When,
+    Alert, AlertState, Key, LogEvent, NotificationMessage, Notify, RuleId, Span, Spec, Submit, When,
 };
 use crate::raft::{LeaderTerm, ProposalClass, SchedulerContext};
 use crate::state::ActiveRule;
@@ -93,7 +93,7 @@ async fn sample_backlogs(
 fn to_event(
     ctx: &SchedulerContext,
     (id, active): (&RuleId, &ActiveRule),
-    mut message: Message,
+    mut message: NotificationMessage,
     number: u64,
 ) -> Option<LogEvent> {
     if let Some(schedule) = message.schedule(id, &active.rule) {

@@ -6,7 +6,7 @@
 use super::next_step::wake_time;
 use super::wake_queue::WakeQueue;
 use crate::model::{Span, Time};
-use crate::state::{Due, ScheduleSet, State, StoreFault};
+use crate::state::{ScheduleDue, ScheduleSet, State, StoreFault};
 
 /// The window is extended once less than this remains. It covers the planner's longest sleep and its
 /// lookahead.
@@ -49,7 +49,7 @@ impl IndexReader {
     ) -> Result<bool, StoreFault> {
         let until = self.extend_window(now);
         state.watch_schedules(Some(until));
-        let mut insert = |due: Option<Due>, id| {
+        let mut insert = |due: Option<ScheduleDue>, id| {
             let wake = due.map(|due| wake_time(due.at, due.allows_overlap));
             queue.insert(wake.unwrap_or(now), id);
         };

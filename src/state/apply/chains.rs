@@ -16,7 +16,7 @@ use crate::model::{
 use crate::state::apply::State;
 use crate::state::record::EntryContext;
 use crate::state::record::task::NewRow;
-use crate::state::record::work_item::Origin;
+use crate::state::record::work_item::WorkItemOrigin;
 use crate::state::store::StoreFault;
 
 /// The message recorded in a task's history when its follow-up task cannot be submitted because a
@@ -53,7 +53,7 @@ impl State {
             by: format!("task {parent}").into(),
         };
         let work = self.table.work(seq);
-        let origin = Origin {
+        let origin = WorkItemOrigin {
             parent: parent.hash(),
             work: (seq, work.since),
             handles_failure: end == Stage::Dead || work.handles_failure(),
@@ -87,7 +87,12 @@ impl State {
     }
 
     /// Returns whether `task` is the follow-up of an earlier work item of the parent in `origin`.
-    fn is_earlier_follow_up(&self, task: &Task, origin: Origin, has_default_id: bool) -> bool {
+    fn is_earlier_follow_up(
+        &self,
+        task: &Task,
+        origin: WorkItemOrigin,
+        has_default_id: bool,
+    ) -> bool {
         let (parent_seq, parent_since) = origin.work;
         if !self.table.has_work_items {
             return has_default_id

@@ -13,11 +13,11 @@ use crate::model::{
 };
 use crate::state::apply::State;
 use crate::state::record::EntryContext;
-use crate::state::record::flow_descriptor::{GroupKey, GroupKind};
+use crate::state::record::flow_descriptor::{FlowGroupKey, FlowGroupKind};
 use crate::state::record::flow_index::FlowId;
 use crate::state::record::task::NewRow;
 use crate::state::store::StoreFault;
-use crate::state::table::flows::Admission;
+use crate::state::table::flows::FlowAdmission;
 
 /// The error of a queue task that stayed in the backlog until its `max_age`. Part of the state.
 pub const UNFETCHED_ERROR: &str = "no worker fetched it until its max_age had passed";
@@ -84,7 +84,7 @@ impl State {
             FlowAction::TriggerAfterBacklog => Some(FlowAction::BACKLOG_CAUSE),
             FlowAction::TriggerAfterPause => Some(FlowAction::PAUSE_CAUSE),
             FlowAction::Reindex => return self.reindex(entry, seq, None),
-            FlowAction::Promote => return self.reindex(entry, seq, Some(Admission::Always)),
+            FlowAction::Promote => return self.reindex(entry, seq, Some(FlowAdmission::Always)),
             FlowAction::Expire => return self.expire(entry, seq),
         };
         let flows = &self.table.flows;
@@ -105,7 +105,7 @@ impl State {
         true
     }
 
-    fn reindex(&mut self, entry: EntryContext, seq: Seq, admission: Option<Admission>) -> bool {
+    fn reindex(&mut self, entry: EntryContext, seq: Seq, admission: Option<FlowAdmission>) -> bool {
         if self.table.current_flow(seq).is_some() {
             return false;
         }
@@ -164,8 +164,8 @@ impl State {
             && !self.is_handing_over(group)
     }
 
-    pub(in crate::state) fn is_group_paused(&self, group: &GroupKey) -> bool {
-        if group.kind == GroupKind::Notification {
+    pub(in crate::state) fn is_group_paused(&self, group: &FlowGroupKey) -> bool {
+        if group.kind == FlowGroupKind::Notification {
             return self.is_held_by_restore(&group.app);
         }
         let policies = &self.table.flows.policies;
@@ -176,7 +176,7 @@ impl State {
 
     /// Returns whether a limited endpoint's previous owner still has attempts in flight. The new
     /// owner cannot count those against the limits, so it gets none until they have ended.
-    pub(in crate::state) fn is_handing_over(&self, key: &GroupKey) -> bool {
+    pub(in crate::state) fn is_handing_over(&self, key: &FlowGroupKey) -> bool {
         let Some((hash, group)) = key
             .shard_hash()
             .and_then(|hash| Some((hash, self.table.flows.group(key)?)))

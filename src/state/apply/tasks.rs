@@ -13,9 +13,9 @@ use crate::model::{
 use crate::state::apply::{MARKED_DONE, MARKED_DONE_EARLY, State};
 use crate::state::record::purged_ids::Tombstone;
 use crate::state::record::task::NewRow;
-use crate::state::record::work_item::{Origin, WorkItem};
+use crate::state::record::work_item::{WorkItem, WorkItemOrigin};
 use crate::state::record::{CompletionMark, EntryContext};
-use crate::state::table::Lookup;
+use crate::state::table::TableLookup;
 
 impl State {
     pub(super) fn submit(&mut self, entry: EntryContext, event: Submit) -> Outcome {
@@ -53,7 +53,7 @@ impl State {
         entry: EntryContext,
         event: Submit,
         previous: Option<&Task>,
-        origin: Option<Origin>,
+        origin: Option<WorkItemOrigin>,
     ) -> Outcome {
         let group = match self.validate_group(&event) {
             Ok(group) => group,
@@ -304,7 +304,7 @@ impl State {
             by: event.by,
         };
         let existing = self.table.lookup_mark(&event.key);
-        if !matches!(existing, Lookup::Found(mark) if Tombstone::of(mark).is_none()) {
+        if !matches!(existing, TableLookup::Found(mark) if Tombstone::of(mark).is_none()) {
             let mut floor = self.memos.purge_floor();
             self.forget_mark(&event.key, &mut floor);
             self.store_purge_floor(entry, floor);

@@ -26,7 +26,7 @@ use crate::state::apply::State;
 use crate::state::record::EntryContext;
 use crate::state::record::task::NewRow;
 use crate::state::record::upsert::{Successor, UpsertState};
-use crate::state::record::work_item::{Origin, WorkItem};
+use crate::state::record::work_item::{WorkItem, WorkItemOrigin};
 
 impl State {
     /// Handles `"replace": "final"` without an idempotency key. A recent task with the same content
@@ -92,7 +92,7 @@ impl State {
         previous: Option<&Task>,
         request: Option<RequestId>,
         pending_since: Option<Time>,
-        origin: Option<Origin>,
+        origin: Option<WorkItemOrigin>,
     ) -> Outcome {
         let mut state = self.next_upsert_state(previous, request);
         state.pending_since = pending_since;
@@ -124,7 +124,7 @@ impl State {
         mut submit: Submit,
         max_delay: Option<Span>,
         request: Option<RequestId>,
-        origin: Option<Origin>,
+        origin: Option<WorkItemOrigin>,
     ) -> Outcome {
         let seq = task.seq;
         // The log shows whether a worker has leased a task, but not whether a delivery has started.
@@ -176,7 +176,7 @@ impl State {
         seq: Seq,
         next: Successor,
         mut state: UpsertState,
-        origin: Option<Origin>,
+        origin: Option<WorkItemOrigin>,
     ) {
         let row = upsert_row(&next, UpsertEffect::Replaced);
         let due = next.due();

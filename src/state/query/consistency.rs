@@ -26,7 +26,7 @@ pub struct Inconsistency {
 
 /// The result of one batch of the consistency check.
 #[derive(Debug, Default)]
-pub struct CheckBatch<T> {
+pub struct ConsistencyBatch<T> {
     /// Number of schedules or tasks examined.
     pub examined: u64,
     pub findings: Vec<Inconsistency>,
@@ -54,9 +54,9 @@ impl State {
         after: Option<&str>,
         max: usize,
         also: impl Fn(&Schedule) -> Option<Inconsistency>,
-    ) -> Result<CheckBatch<Arc<str>>, StoreFault> {
+    ) -> Result<ConsistencyBatch<Arc<str>>, StoreFault> {
         let page = self.table.schedules_after(after, max)?;
-        let mut checked = CheckBatch {
+        let mut checked = ConsistencyBatch {
             examined: page.items.len() as u64,
             findings: Vec::new(),
             next: page.next,
@@ -127,20 +127,20 @@ impl State {
         &self,
         after: Option<(Time, Seq)>,
         max: usize,
-    ) -> Result<CheckBatch<(Time, Seq)>, StoreFault> {
+    ) -> Result<ConsistencyBatch<(Time, Seq)>, StoreFault> {
         if self.has_flows() {
-            return Ok(CheckBatch::default());
+            return Ok(ConsistencyBatch::default());
         }
         let positions = self
             .table
             .store
             .waiting_after(after, self.core.triggered_until, max)?;
-        let mut checked = CheckBatch {
+        let mut checked = ConsistencyBatch {
             examined: positions.len() as u64,
             next: (positions.len() == max)
                 .then(|| positions.last().copied())
                 .flatten(),
-            ..CheckBatch::default()
+            ..ConsistencyBatch::default()
         };
         for (_, seq) in positions {
             let task = self.task_by_seq(seq)?;
@@ -153,9 +153,9 @@ impl State {
 
     /// Finds in-memory tasks that are still waiting although they should already have been
     /// triggered, starting after the sequence number `after`.
-    pub fn check_in_memory(&self, after: Option<Seq>, max: usize) -> CheckBatch<Seq> {
+    pub fn check_in_memory(&self, after: Option<Seq>, max: usize) -> ConsistencyBatch<Seq> {
         let from = after.map_or(Seq(0), |seq| Seq(seq.0.saturating_add(1)));
-        let mut checked = CheckBatch::default();
+        let mut checked = ConsistencyBatch::default();
         let layers = self.table.layers();
         let batches = layers.map(|layer| layer.deltas.range(from..).map(|(seq, _)| *seq).take(max));
         let batches: Vec<Vec<Seq>> = batches.map(Iterator::collect).collect();

@@ -3,11 +3,13 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use crate::model::{Destination, Fence, NodeId, NormalizedUrl, RoutingFields, Seq, Stage, Task};
+use crate::model::{
+    Fence, NodeId, NormalizedUrl, RoutingDestination, RoutingFields, Seq, Stage, Task,
+};
 use crate::model::{Time, is_fetched};
 use crate::state::apply::State;
 use crate::state::record::flow_index::{DueEntry, FIRST_POSITION, FlowId, Position};
-use crate::state::record::task::Record;
+use crate::state::record::task::TaskRecord;
 use crate::state::store::StoreResult;
 use crate::state::table::flows::EndpointBacklog;
 use crate::state::table::flows::policies::ActiveEndpoint;
@@ -46,7 +48,7 @@ pub struct EndpointFilter {
 impl EndpointFilter {
     pub(super) fn covers(&self, task: &Task) -> bool {
         let fields = RoutingFields::of(&task.spec).filter(|f| f.notification.is_none());
-        let Some(Destination::Url(url)) = fields.map(|fields| fields.destination) else {
+        let Some(RoutingDestination::Url(url)) = fields.map(|fields| fields.destination) else {
             return false;
         };
         let url = NormalizedUrl::parse(url);
@@ -93,7 +95,7 @@ impl State {
         self.endpoints_of(&task.key.app).next()?;
         let fields = RoutingFields::of(&task.spec).filter(|f| f.notification.is_none())?;
         match fields.destination {
-            Destination::Url(url) => self.endpoint_for_url(&task.key.app, url),
+            RoutingDestination::Url(url) => self.endpoint_for_url(&task.key.app, url),
             _ => None,
         }
     }
@@ -252,7 +254,7 @@ impl State {
     }
 
     /// Returns whether an open attempt must not start, because another policy now covers it.
-    pub(super) fn is_outdated(&self, record: &Record) -> bool {
+    pub(super) fn is_outdated(&self, record: &TaskRecord) -> bool {
         match record.extras.slot {
             Some(slot) => self.table.flows.retired.contains(&slot.flow),
             None => self.endpoint_for(&record.task).is_some(),

@@ -4,7 +4,7 @@ use crate::model::{Key, Row, Task, Time};
 use crate::state::apply::State;
 use crate::state::record::RetentionClass;
 use crate::state::record::archive::{ArchiveEntry, ArchiveSize, ArchivedTask};
-use crate::state::record::task::Record;
+use crate::state::record::task::TaskRecord;
 use crate::state::store::{StoreFault, StoreImage, StoreResult};
 
 /// A live or archived task with its history of events.
@@ -141,7 +141,7 @@ pub fn for_each_history<E: From<StoreFault>>(
         let batch = image.records_after(after, READ_BATCH)?;
         let Some((last, _)) = batch.last() else { break };
         after = Some(last.task.seq);
-        for (Record { task, .. }, rows) in batch {
+        for (TaskRecord { task, .. }, rows) in batch {
             let purged = false;
             each(TaskHistory { task, rows, purged })?;
         }

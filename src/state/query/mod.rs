@@ -27,10 +27,10 @@ use crate::state::apply::shards::OpenAttempt;
 use crate::state::apply::{MARKED_DONE, MARKED_DONE_EARLY, State};
 use crate::state::record::delay_stats::DelayStats;
 use crate::state::record::label_index::LabelHash;
-use crate::state::record::task::Record;
+use crate::state::record::task::TaskRecord;
 use crate::state::record::upsert::Successor;
 use crate::state::store::StoreFault;
-use crate::state::table::Lookup;
+use crate::state::table::TableLookup;
 
 pub use dispatch::Dispatch;
 pub use list_scan::{ListScan, TaskListPage};
@@ -146,7 +146,7 @@ impl State {
         if seq.0 >= self.core.next_seq {
             return Ok(false);
         }
-        let finished = |Record { task, .. }: &Record| {
+        let finished = |TaskRecord { task, .. }: &TaskRecord| {
             if task.fence == fence {
                 !task.stage.is_open()
             } else {
@@ -227,9 +227,9 @@ impl State {
 
     fn seq(&self, key: &Key) -> StoreResult<Option<Seq>> {
         match self.table.lookup_key(key) {
-            Lookup::Found(seq) => Ok(Some(seq)),
-            Lookup::Absent => Ok(None),
-            Lookup::NotCached => self.table.store.seq(key),
+            TableLookup::Found(seq) => Ok(Some(seq)),
+            TableLookup::Absent => Ok(None),
+            TableLookup::NotCached => self.table.store.seq(key),
         }
     }
 
@@ -239,11 +239,15 @@ impl State {
         self.read_record(seq, |record| record.reported(self.table.flows.watermark))
     }
 
-    fn read_record<T>(&self, seq: Seq, read: impl FnOnce(&Record) -> T) -> StoreResult<Option<T>> {
+    fn read_record<T>(
+        &self,
+        seq: Seq,
+        read: impl FnOnce(&TaskRecord) -> T,
+    ) -> StoreResult<Option<T>> {
         match self.table.lookup_record(seq) {
-            Lookup::Found(record) => Ok(Some(read(record))),
-            Lookup::Absent => Ok(None),
-            Lookup::NotCached => Ok(self.table.store.record(seq)?.as_ref().map(read)),
+            TableLookup::Found(record) => Ok(Some(read(record))),
+            TableLookup::Absent => Ok(None),
+            TableLookup::NotCached => Ok(self.table.store.record(seq)?.as_ref().map(read)),
         }
     }
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use crate::model::limits::ALERT_ERROR_BYTES_MAX;
 use crate::model::{
-    Destination, FailedTask, Key, Paused, RoutingFields, RuleId, Task, Time, is_notification,
-    shorten,
+    FailedTask, Key, Paused, RoutingDestination, RoutingFields, RuleId, Task, Time,
+    is_notification, shorten,
 };
 use crate::state::apply::State;
 use crate::state::apply::restore_hold::RESTORE_MEMO;
@@ -52,7 +52,7 @@ impl State {
         let live = histories.first().filter(|history| !history.purged);
         let fields = live.and_then(|history| RoutingFields::of(&history.task.spec));
         let url = fields.as_ref().and_then(|fields| match fields.destination {
-            Destination::Url(url) => url.split(['?', '#']).next(),
+            RoutingDestination::Url(url) => url.split(['?', '#']).next(),
             _ => None,
         });
         let labels = fields.iter().flat_map(|fields| &fields.labels);

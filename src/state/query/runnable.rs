@@ -2,7 +2,7 @@
 
 use crate::model::Time;
 use crate::state::apply::State;
-use crate::state::record::flow_descriptor::GroupKind;
+use crate::state::record::flow_descriptor::FlowGroupKind;
 use crate::state::store::StoreResult;
 
 impl State {
@@ -24,7 +24,7 @@ impl State {
             let group = &flow.descriptor.group;
             flow.descriptor.backlog > 0
                 && flow.triggered.is_empty()
-                && group.kind != GroupKind::Expiry
+                && group.kind != FlowGroupKind::Expiry
                 && !group.is_ordered()
                 && !self.is_group_paused(group)
         });

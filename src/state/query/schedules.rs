@@ -5,14 +5,14 @@ use std::sync::Arc;
 use crate::model::{Schedule, ScheduleLimits, Time, decode_borrowed, join_schedule_id};
 use crate::state::apply::State;
 use crate::state::record::schedule_index::{
-    Due, Listing, PlanFields, Section, decode_due, indexed_id,
+    IndexSection, PlanFields, ScheduleDue, ScheduleListing, decode_due, indexed_id,
 };
 use crate::state::record::schedule_stats::ScheduleStats;
 use crate::state::store::StoreFault;
-use crate::state::table::schedule_scans::ScanPage;
+use crate::state::table::schedule_scans::ScheduleScanPage;
 
 /// A batch of schedules, or of their index entries, that continues after an opaque position.
-pub type IndexPage<T> = ScanPage<T, Vec<u8>>;
+pub type IndexPage<T> = ScheduleScanPage<T, Vec<u8>>;
 
 /// A set of schedules whose ids the index lists.
 #[derive(Clone, Copy, Debug)]
@@ -49,7 +49,7 @@ impl State {
         &self,
         after: Option<&str>,
         max: usize,
-    ) -> Result<ScanPage<Arc<Schedule>, Arc<str>>, StoreFault> {
+    ) -> Result<ScheduleScanPage<Arc<Schedule>, Arc<str>>, StoreFault> {
         self.table.schedules_after(after, max)
     }
 
@@ -60,11 +60,11 @@ impl State {
         group: Option<&str>,
         after: Option<&str>,
         max: usize,
-        matches: impl Fn(&str, &Listing<'_>) -> bool,
-    ) -> Result<ScanPage<String, String>, StoreFault> {
+        matches: impl Fn(&str, &ScheduleListing<'_>) -> bool,
+    ) -> Result<ScheduleScanPage<String, String>, StoreFault> {
         let prefix = group.map(|group| join_schedule_id(group, ""));
-        let prefix = Section::Listing.key(&[prefix.unwrap_or_default().as_bytes()]);
-        let after = after.map(|id| Section::Listing.key(&[id.as_bytes()]));
+        let prefix = IndexSection::Listing.key(&[prefix.unwrap_or_default().as_bytes()]);
+        let after = after.map(|id| IndexSection::Listing.key(&[id.as_bytes()]));
         let page = (self.table).schedule_index((&prefix, &prefix), after.as_deref(), max)?;
         let mut items = Vec::new();
         for (key, value) in &page.items {
@@ -75,7 +75,7 @@ impl State {
             }
         }
         let next = page.next.map(|key| indexed_id(&key).to_owned());
-        Ok(ScanPage { items, next })
+        Ok(ScheduleScanPage { items, next })
     }
 
     /// Returns the ids of about `max` schedules of a set.
@@ -86,10 +86,12 @@ impl State {
         max: usize,
     ) -> Result<IndexPage<Arc<str>>, StoreFault> {
         let prefix = match set {
-            ScheduleSet::Ready => Section::Ready.key(&[]),
-            ScheduleSet::RecentlyRun => Section::LastRun.key(&[]),
-            ScheduleSet::UsingCalendar(name) => Section::Calendar.key(&[name.as_bytes(), &[0]]),
-            ScheduleSet::Active => Section::Sample.key(&[]),
+            ScheduleSet::Ready => IndexSection::Ready.key(&[]),
+            ScheduleSet::RecentlyRun => IndexSection::LastRun.key(&[]),
+            ScheduleSet::UsingCalendar(name) => {
+                IndexSection::Calendar.key(&[name.as_bytes(), &[0]])
+            }
+            ScheduleSet::Active => IndexSection::Sample.key(&[]),
         };
         let page = self.table.schedule_index((&prefix, &prefix), after, max)?;
         Ok(page.map(|(key, _)| indexed_id(&key).into()))
@@ -101,9 +103,9 @@ impl State {
         (from, until): (Time, Time),
         after: Option<&[u8]>,
         max: usize,
-    ) -> Result<IndexPage<(Due, Arc<str>)>, StoreFault> {
+    ) -> Result<IndexPage<(ScheduleDue, Arc<str>)>, StoreFault> {
         let first = &self.table.schedules.first_due;
-        let key = |at: Time| Section::Due.key(&[&at.0.to_be_bytes()]);
+        let key = |at: Time| IndexSection::Due.key(&[&at.0.to_be_bytes()]);
         let range = (key(from.max(first.get())), key(until));
         let page = (self.table).schedule_index((&range.0, &range.1), after, max)?;
         if after.is_none() && from <= first.get() {

@@ -16,7 +16,7 @@ use crate::model::{Key, Seq, Stage, Task, Time};
 use crate::state::apply::State;
 use crate::state::record::RetentionClass;
 use crate::state::record::layer::Layer;
-use crate::state::record::task::Record;
+use crate::state::record::task::TaskRecord;
 use crate::state::store::StoreResult;
 
 /// Number of stored records read per step while the state is locked, at about 10 µs each.
@@ -194,7 +194,7 @@ impl<'a> TimelineScan<'a> {
         }
     }
 
-    fn add_record(&mut self, record: &Record, watermark: TimelinePosition) {
+    fn add_record(&mut self, record: &TaskRecord, watermark: TimelinePosition) {
         match record.is_backlogged(watermark) {
             true if self.stage == Stage::Triggered => {
                 self.add_candidate(&record.reported(watermark))
@@ -207,7 +207,10 @@ impl<'a> TimelineScan<'a> {
 
 /// Returns one batch of the changed tasks in `layer` after `after`, and the last sequence number if
 /// more may follow.
-fn layer_tasks(layer: &Layer, after: Option<Seq>) -> (impl Iterator<Item = &Record>, Option<Seq>) {
+fn layer_tasks(
+    layer: &Layer,
+    after: Option<Seq>,
+) -> (impl Iterator<Item = &TaskRecord>, Option<Seq>) {
     let from = after.map_or(Bound::Unbounded, Bound::Excluded);
     let cells = || {
         layer

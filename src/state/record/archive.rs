@@ -12,7 +12,7 @@
 use bincode::{Decode, Encode};
 
 use crate::model::{Http, Row, Seq, Spec, Stage, Target, Task, Time};
-use crate::state::record::task::{Record, history_matches};
+use crate::state::record::task::{TaskRecord, history_matches};
 
 /// A checkpoint deletes at most this many expired archive entries, or twice as many as it adds if
 /// that is more. Deletion thus keeps up with growth without making any checkpoint slow. Small in
@@ -43,8 +43,8 @@ pub struct ArchiveSize {
 }
 
 impl ArchivedTask {
-    pub(crate) fn of(record: Record) -> ArchivedTask {
-        let Record {
+    pub(crate) fn of(record: TaskRecord) -> ArchivedTask {
+        let TaskRecord {
             mut task,
             rows,
             history_hash,

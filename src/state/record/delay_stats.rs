@@ -16,7 +16,7 @@ const MINUTE_MS: u64 = 60_000;
 
 /// Delivery statistics for one minute.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct MinuteStats {
+pub struct MinuteDelayStats {
     /// Attempts started in this minute, bucketed by delay as in [`DELAY_BUCKETS_MS`].
     pub late: [u32; DELAY_BUCKETS_MS.len() + 1],
     /// Attempts that failed in this minute.
@@ -29,11 +29,11 @@ pub struct DelayStats {
     /// The time at which recording began.
     since: Option<Time>,
     /// Keyed by minutes since the Unix epoch.
-    minutes: BTreeMap<u64, MinuteStats>,
+    minutes: BTreeMap<u64, MinuteDelayStats>,
 }
 
 impl DelayStats {
-    fn minute(&mut self, at: Time) -> &mut MinuteStats {
+    fn minute(&mut self, at: Time) -> &mut MinuteDelayStats {
         let number = at.0 / MINUTE_MS;
         if !self.minutes.contains_key(&number) {
             let newest = self
@@ -69,7 +69,7 @@ impl DelayStats {
     }
 
     /// Returns the start time and statistics of each minute with activity, beginning at `from`.
-    pub fn minutes(&self, from: Time) -> impl Iterator<Item = (Time, MinuteStats)> {
+    pub fn minutes(&self, from: Time) -> impl Iterator<Item = (Time, MinuteDelayStats)> {
         let minutes = self.minutes.range(from.0 / MINUTE_MS..);
         minutes.map(|(number, minute)| (Time(number * MINUTE_MS), *minute))
     }
@@ -88,7 +88,7 @@ mod tests {
         }
         stats.record_start(now, Time(now.0 + MINUTE_MS), now);
         stats.record_failure(now);
-        let minute = MinuteStats {
+        let minute = MinuteDelayStats {
             late: [3, 1, 1, 0, 0, 0, 1],
             failed: 1,
         };

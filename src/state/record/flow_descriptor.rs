@@ -10,15 +10,15 @@ use crate::model::{Endpoint, encode};
 
 /// Identifies a group: the flows of one application that share a policy.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
-pub(crate) struct GroupKey {
+pub(crate) struct FlowGroupKey {
     /// First, so that the groups of a queue are adjacent.
     pub queue: Option<Arc<str>>,
     pub app: Arc<str>,
-    pub kind: GroupKind,
+    pub kind: FlowGroupKind,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
-pub(crate) enum GroupKind {
+pub(crate) enum FlowGroupKind {
     /// Handlers, and URLs without an endpoint.
     Default,
     /// One flow, which lists the application's waiting tasks by the time at which they expire.
@@ -40,34 +40,34 @@ pub(crate) enum GroupKind {
     Notification,
 }
 
-impl GroupKey {
+impl FlowGroupKey {
     /// Returns the key that sorts before all groups of `queue` and `app`.
-    pub fn first(queue: Option<&str>, app: &str) -> GroupKey {
-        GroupKey {
+    pub fn first(queue: Option<&str>, app: &str) -> FlowGroupKey {
+        FlowGroupKey {
             queue: queue.map(Into::into),
             app: app.into(),
-            kind: GroupKind::Default,
+            kind: FlowGroupKind::Default,
         }
     }
 
     pub fn is_ordered(&self) -> bool {
         matches!(
             self.kind,
-            GroupKind::OrderedQueue
-                | GroupKind::Notification
-                | GroupKind::Endpoint { ordered: true, .. }
+            FlowGroupKind::OrderedQueue
+                | FlowGroupKind::Notification
+                | FlowGroupKind::Endpoint { ordered: true, .. }
         )
     }
 
     pub fn endpoint(&self) -> Option<&Arc<str>> {
         match &self.kind {
-            GroupKind::Endpoint { name, .. } => Some(name),
+            FlowGroupKind::Endpoint { name, .. } => Some(name),
             _ => None,
         }
     }
 
     pub fn is_limited(&self) -> bool {
-        matches!(self.kind, GroupKind::Endpoint { limited: true, .. })
+        matches!(self.kind, FlowGroupKind::Endpoint { limited: true, .. })
     }
 
     /// For a limited endpoint, returns the hash that selects the shard of all its attempts.
@@ -83,7 +83,7 @@ impl GroupKey {
 /// The replicated part of a flow.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(crate) struct FlowDescriptor {
-    pub group: Arc<GroupKey>,
+    pub group: Arc<FlowGroupKey>,
     /// The hash of the path class, handler or key that the flow's tasks share. `None` for the
     /// group's overflow flow.
     pub lane: Option<u64>,

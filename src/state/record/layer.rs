@@ -15,8 +15,8 @@ use crate::state::record::archive::{ArchiveEntry, ArchivedTask};
 use crate::state::record::flow_index::FlowIndexChanges;
 use crate::state::record::key_filter::KeyFilter;
 use crate::state::record::label_index::{LabelHash, labels};
-use crate::state::record::schedule_index::{IndexChanges, Indexed};
-use crate::state::record::task::Record;
+use crate::state::record::schedule_index::{IndexChanges, IndexedSchedule};
+use crate::state::record::task::TaskRecord;
 use crate::state::record::{CompletionMark, RetentionClass};
 
 /// The secondary index in which the store lists a task, derived from the task's stage and time.
@@ -33,7 +33,7 @@ pub enum IndexEntry {
 }
 
 impl IndexEntry {
-    pub(crate) fn of(record: &Record) -> IndexEntry {
+    pub(crate) fn of(record: &TaskRecord) -> IndexEntry {
         let task = &record.task;
         match (task.stage.is_waiting(), RetentionClass::of(task.stage)) {
             (true, _) if record.extras.slot.is_some() => IndexEntry::InFlow(task.at),
@@ -51,7 +51,7 @@ pub struct TaskDelta {
     /// `None` for a new task.
     pub old_index: Option<IndexEntry>,
     /// The current record, or `None` if the task was purged.
-    pub record: Option<Box<Record>>,
+    pub record: Option<Box<TaskRecord>>,
     /// History events added since the previous checkpoint, oldest first. Empty if the task was
     /// purged and its history is not being archived.
     pub rows: Vec<Row>,
@@ -64,7 +64,7 @@ impl TaskDelta {
     /// `record` is this delta's record. A full history keeps row 0 and the newest rows.
     pub(crate) fn history_changes(
         &self,
-        record: &Record,
+        record: &TaskRecord,
     ) -> impl Iterator<Item = (u32, Option<&Row>)> {
         let last_evicted = |written: u32| written.saturating_sub(HISTORY_ROWS_MAX as u32);
         let first_new = record.rows.saturating_sub(self.rows.len() as u32);
@@ -223,7 +223,7 @@ impl Layer {
     }
 
     /// Adds a task with its whole history, for a store that does not have it yet.
-    pub(crate) fn import_task(&mut self, record: Record, rows: Vec<Row>) {
+    pub(crate) fn import_task(&mut self, record: TaskRecord, rows: Vec<Row>) {
         self.index_task(&record.task);
         for (key, value) in record.flow_entries() {
             self.flow_index.insert(key, value);
@@ -239,7 +239,9 @@ impl Layer {
 
     /// Adds a schedule with its index entries, for a store that does not have it yet.
     pub(crate) fn import_schedule(&mut self, schedule: Arc<Schedule>) {
-        let rows = Indexed::of(&schedule).rows(&schedule.id).into_iter();
+        let rows = IndexedSchedule::of(&schedule)
+            .rows(&schedule.id)
+            .into_iter();
         self.schedule_index
             .extend(rows.map(|(key, value)| (key, Some(value))));
         self.schedule_weight += schedule_weight(&schedule);
@@ -280,12 +282,12 @@ impl Layer {
 }
 
 /// Returns whether the task is waiting and due at exactly `at`.
-pub(crate) fn is_due_at(record: &Record, at: Time) -> bool {
+pub(crate) fn is_due_at(record: &TaskRecord, at: Time) -> bool {
     record.task.stage.is_waiting() && record.task.at == at
 }
 
 /// Returns whether the task has a deadline at exactly `at`.
-pub(crate) fn has_deadline_at(record: &Record, at: Time) -> bool {
+pub(crate) fn has_deadline_at(record: &TaskRecord, at: Time) -> bool {
     has_deadline(record.task.stage) && record.task.at == at
 }
 

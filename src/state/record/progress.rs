@@ -15,7 +15,7 @@ use crate::model::limits::{PROGRESS_BUCKET_BITS, PROGRESS_BUCKETS_MAX};
 
 /// The unfinished tasks that were submitted in one range of log indexes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub(crate) struct ProgressBucket {
+struct ProgressBucket {
     /// Number of unfinished tasks. Never 0.
     pub(crate) open: u64,
     /// None of this bucket's unfinished tasks was submitted before this log index.

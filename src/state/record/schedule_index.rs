@@ -8,7 +8,7 @@
 //! Ready     -                               -                needs the planner now
 //! Due       time                            runs may overlap needs the planner at that time
 //! LastRun   log index, time; both inverted  -                has run
-//! Listing   -                               `Listing`        exists
+//! Listing   -                               `ScheduleListing`        exists
 //! Calendar  name, a zero byte               -                uses the calendar
 //! Sample    hash of the id                  -                is neither paused nor deleted
 //! Deleted   -                               -                is deleted
@@ -27,7 +27,7 @@ pub(crate) type IndexRow = (Vec<u8>, Vec<u8>);
 pub(crate) type IndexChanges = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Section {
+pub(crate) enum IndexSection {
     Ready = 1,
     Due = 2,
     LastRun = 3,
@@ -37,7 +37,7 @@ pub(crate) enum Section {
     Deleted = 7,
 }
 
-impl Section {
+impl IndexSection {
     /// Returns a key, or the prefix of keys, that consists of the section and `parts`.
     pub(crate) fn key(self, parts: &[&[u8]]) -> Vec<u8> {
         let mut key = Vec::with_capacity(1 + parts.iter().map(|part| part.len()).sum::<usize>());
@@ -49,12 +49,12 @@ impl Section {
 
 /// Returns the schedule id at the end of an index key, or an empty string if the key is invalid.
 pub(crate) fn indexed_id(key: &[u8]) -> &str {
-    let is = |section: Section| key.first() == Some(&(section as u8));
-    let start = if is(Section::Due) || is(Section::Sample) {
+    let is = |section: IndexSection| key.first() == Some(&(section as u8));
+    let start = if is(IndexSection::Due) || is(IndexSection::Sample) {
         9
-    } else if is(Section::LastRun) {
+    } else if is(IndexSection::LastRun) {
         17
-    } else if is(Section::Calendar) {
+    } else if is(IndexSection::Calendar) {
         key.iter()
             .position(|byte| *byte == 0)
             .map_or(0, |at| at + 1)
@@ -65,10 +65,10 @@ pub(crate) fn indexed_id(key: &[u8]) -> &str {
     id.and_then(Result::ok).unwrap_or_default()
 }
 
-/// Decodes an entry of [`Section::Due`].
-pub(crate) fn decode_due((key, value): &IndexRow) -> Due {
+/// Decodes an entry of [`IndexSection::Due`].
+pub(crate) fn decode_due((key, value): &IndexRow) -> ScheduleDue {
     let at = key.get(1..9).and_then(|bytes| bytes.try_into().ok());
-    Due {
+    ScheduleDue {
         at: Time(at.map_or(0, u64::from_be_bytes)),
         allows_overlap: value.first() == Some(&1),
     }
@@ -76,7 +76,7 @@ pub(crate) fn decode_due((key, value): &IndexRow) -> Due {
 
 /// The time of a schedule's next occurrence, or of the end of a replaced version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Due {
+pub struct ScheduleDue {
     pub at: Time,
     /// Whether the occurrence is independent of earlier runs, and can be processed early.
     pub allows_overlap: bool,
@@ -84,7 +84,7 @@ pub struct Due {
 
 /// What listings can filter by without reading the schedule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, BorrowDecode)]
-pub struct Listing<'a> {
+pub struct ScheduleListing<'a> {
     pub paused: bool,
     pub deleted: bool,
     pub description: &'a str,
@@ -94,9 +94,9 @@ pub struct Listing<'a> {
 /// The parts of a schedule that determine its index entries. Two values are compared to find the
 /// entries that a change affects.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Indexed {
+pub(crate) struct IndexedSchedule {
     pub(crate) ready: bool,
-    pub(crate) due: Option<Due>,
+    pub(crate) due: Option<ScheduleDue>,
     last_run: Option<(u64, Time)>,
     definition: Option<IndexedDefinition>,
 }
@@ -128,11 +128,11 @@ struct CalendarNames {
     except: Vec<String>,
 }
 
-impl Indexed {
-    pub(crate) fn of(s: &Schedule) -> Indexed {
+impl IndexedSchedule {
+    pub(crate) fn of(s: &Schedule) -> IndexedSchedule {
         let (is_unplanned, due) = next_due(s);
         let last_run = s.fires.iter().rev().find(|fire| fire.seq.is_some());
-        Indexed {
+        IndexedSchedule {
             ready: is_unplanned || s.has_startable_occurrence() || s.awaits_deletion(),
             due,
             last_run: last_run.map(|fire| (fire.index, fire.planned)),
@@ -147,24 +147,24 @@ impl Indexed {
 
     /// Returns all index entries of the schedule `id`.
     pub(crate) fn rows(&self, id: &str) -> Vec<IndexRow> {
-        self.rows_unlike(&Indexed::default(), id)
+        self.rows_unlike(&IndexedSchedule::default(), id)
     }
 
     /// Returns the index entries for the fields that differ from `other`.
-    pub(crate) fn rows_unlike(&self, other: &Indexed, id: &str) -> Vec<IndexRow> {
+    pub(crate) fn rows_unlike(&self, other: &IndexedSchedule, id: &str) -> Vec<IndexRow> {
         let mut rows = Vec::new();
         let id = id.as_bytes();
         if self.ready && !other.ready {
-            rows.push((Section::Ready.key(&[id]), Vec::new()));
+            rows.push((IndexSection::Ready.key(&[id]), Vec::new()));
         }
         if let Some(due) = self.due.filter(|_| self.due != other.due) {
-            let key = Section::Due.key(&[&due.at.0.to_be_bytes(), id]);
+            let key = IndexSection::Due.key(&[&due.at.0.to_be_bytes(), id]);
             rows.push((key, vec![u8::from(due.allows_overlap)]));
         }
         if let Some((index, at)) = self.last_run.filter(|_| self.last_run != other.last_run) {
             let index = (!index).to_be_bytes();
             let at = (!at.0).to_be_bytes();
-            rows.push((Section::LastRun.key(&[&index, &at, id]), Vec::new()));
+            rows.push((IndexSection::LastRun.key(&[&index, &at, id]), Vec::new()));
         }
         if let Some(definition) = &self.definition
             && self.definition != other.definition
@@ -178,29 +178,29 @@ impl Indexed {
 impl IndexedDefinition {
     fn add_rows(&self, id: &[u8], rows: &mut Vec<IndexRow>) {
         let fields = PlanFields::of(&self.plan);
-        let listing = Listing {
+        let listing = ScheduleListing {
             paused: self.paused,
             deleted: self.deleted,
             description: &fields.description,
             labels: Spec::labels_of(&self.task),
         };
-        rows.push((Section::Listing.key(&[id]), encode(&listing)));
+        rows.push((IndexSection::Listing.key(&[id]), encode(&listing)));
         if self.deleted {
-            return rows.push((Section::Deleted.key(&[id]), Vec::new()));
+            return rows.push((IndexSection::Deleted.key(&[id]), Vec::new()));
         }
         for name in fields.calendars.into_iter().flat_map(|names| names.except) {
-            let key = Section::Calendar.key(&[name.as_bytes(), &[0], id]);
+            let key = IndexSection::Calendar.key(&[name.as_bytes(), &[0], id]);
             rows.push((key, Vec::new()));
         }
         if !self.paused {
             let hash = xxhash_rust::xxh3::xxh3_64(id).to_be_bytes();
-            rows.push((Section::Sample.key(&[&hash, id]), Vec::new()));
+            rows.push((IndexSection::Sample.key(&[&hash, id]), Vec::new()));
         }
     }
 }
 
 /// Returns whether the planner has yet to compute the next occurrence, and when it is due if known.
-fn next_due(s: &Schedule) -> (bool, Option<Due>) {
+fn next_due(s: &Schedule) -> (bool, Option<ScheduleDue>) {
     let Some((version, _)) = s.due_version() else {
         return (false, None);
     };
@@ -210,9 +210,13 @@ fn next_due(s: &Schedule) -> (bool, Option<Due>) {
         Some(delay) => (false, s.next.max(Some(s.delayed_until(version, delay)))),
     };
     let next = next.filter(|at| *at != Schedule::NEVER);
-    let due = next.into_iter().chain(version.until).min().map(|at| Due {
-        at,
-        allows_overlap: version.definition.overlap == OverlapPolicy::Allow,
-    });
+    let due = next
+        .into_iter()
+        .chain(version.until)
+        .min()
+        .map(|at| ScheduleDue {
+            at,
+            allows_overlap: version.definition.overlap == OverlapPolicy::Allow,
+        });
     (is_unplanned, due)
 }

@@ -16,7 +16,7 @@ use crate::state::record::work_item::WorkItem;
 
 /// A task with the length and hash of its history.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Record {
+pub struct TaskRecord {
     pub(crate) task: Task,
     /// Number of history events ever written for the task, including evicted ones.
     pub(crate) rows: u32,
@@ -84,7 +84,7 @@ impl<Context> Decode<Context> for RecordExtras {
 /// Set in the encoded row count if [`RecordExtras`] follow the record.
 const HAS_EXTRAS: u32 = 1 << 31;
 
-impl Encode for Record {
+impl Encode for TaskRecord {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         let has_extras = !self.extras.is_empty();
         self.task.encode(encoder)?;
@@ -97,15 +97,15 @@ impl Encode for Record {
     }
 }
 
-impl Decode<()> for Record {
-    fn decode<D: Decoder<Context = ()>>(decoder: &mut D) -> Result<Record, DecodeError> {
+impl Decode<()> for TaskRecord {
+    fn decode<D: Decoder<Context = ()>>(decoder: &mut D) -> Result<TaskRecord, DecodeError> {
         let (task, rows, history_hash, spec_hash, hash): (_, u32, _, _, _) =
             Decode::decode(decoder)?;
         let extras = match rows & HAS_EXTRAS {
             0 => RecordExtras::default(),
             _ => Decode::decode(decoder)?,
         };
-        Ok(Record {
+        Ok(TaskRecord {
             task,
             rows: rows & !HAS_EXTRAS,
             history_hash,
@@ -143,10 +143,10 @@ impl NewRow {
     }
 }
 
-impl Record {
-    pub(crate) fn new(task: Task) -> Record {
+impl TaskRecord {
+    pub(crate) fn new(task: Task) -> TaskRecord {
         let spec_hash = xxhash_rust::xxh3::xxh3_64(&task.spec);
-        Record {
+        TaskRecord {
             task,
             rows: 0,
             history_hash: 0,
@@ -304,7 +304,7 @@ impl Record {
     }
 
     /// Checks for corruption by recomputing the record's hash, and the cached spec and history
-    /// hashes that [`Record::content_hash`] relies on. `rows` is the task's history.
+    /// hashes that [`TaskRecord::content_hash`] relies on. `rows` is the task's history.
     ///
     /// A history that has lost events to its size limit cannot be verified this way. Only the
     /// checksums on disk and in snapshots protect it.

@@ -33,14 +33,14 @@ pub(crate) struct WorkItem {
     /// Whether it has had an attempt in an ordered key, so that no other task may overtake it.
     pub holds_key: bool,
     /// Set for a follow-up task.
-    pub origin: Option<Origin>,
+    pub origin: Option<WorkItemOrigin>,
     /// The origin of the task's successor, if that is a follow-up task.
-    pub successor_origin: Option<Origin>,
+    pub successor_origin: Option<WorkItemOrigin>,
 }
 
 /// The work item that has started a follow-up task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-pub(crate) struct Origin {
+pub(crate) struct WorkItemOrigin {
     /// The hash of the parent's key.
     pub parent: u64,
     /// The parent's sequence number and [`WorkItem::since`].

@@ -13,7 +13,8 @@ use serde::Serialize;
 use std::io::{self, Read};
 use std::sync::Arc;
 
-use super::encoder::{SnapshotEncoder, SnapshotError};
+use super::encoder::SnapshotEncoder;
+use super::error::SnapshotError;
 use crate::model::{Level, Time, decode, encode};
 use crate::state::record::flow_descriptor::flows_hash;
 use crate::state::record::full_state_hash;

@@ -18,10 +18,11 @@ use bincode::{Decode, Encode};
 use bytes::BytesMut;
 use std::sync::Arc;
 
+use super::error::SnapshotError;
 use crate::bugs::{self, Bug};
 use crate::model::{Level, Seq, Time, encode};
-use crate::state::record::task::Record;
-use crate::state::store::{CheckpointMeta, StoreFault, StoreImage};
+use crate::state::record::task::TaskRecord;
+use crate::state::store::{CheckpointMeta, StoreImage};
 
 pub(crate) const MAGIC: &[u8; 5] = b"HSNP\x05";
 /// Magic bytes of snapshot format 6, which adds memos to the header. Older versions
@@ -47,17 +48,6 @@ const FRAME_BYTES: usize = 256 << 10;
 /// Number of records read from the checkpoint at a time. With the largest tasks, one batch takes 64
 /// MiB.
 const READ_BATCH: usize = 64;
-
-/// An error in creating or restoring a snapshot.
-#[derive(Debug, thiserror::Error)]
-pub enum SnapshotError {
-    #[error("snapshot: {0}")]
-    Io(#[from] std::io::Error),
-    #[error("snapshot is corrupt: {0}")]
-    Corrupt(String),
-    #[error(transparent)]
-    Store(#[from] StoreFault),
-}
 
 /// The number of records of each kind in a snapshot. Stored in its last frame, so that the reader
 /// can check that none is missing.
@@ -162,7 +152,7 @@ impl SnapshotEncoder {
 
     fn encode_records(&mut self, after: Option<Seq>) -> Result<SnapshotSection, SnapshotError> {
         let batch = self.image.records_after(after, READ_BATCH)?;
-        let last = batch.last().map(|(Record { task, .. }, _)| task.seq);
+        let last = batch.last().map(|(TaskRecord { task, .. }, _)| task.seq);
         self.totals.records += batch.len() as u64;
         batch
             .iter()

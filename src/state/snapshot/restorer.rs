@@ -18,12 +18,12 @@ use crate::state::record::layer::Layer;
 use crate::state::record::schedule_hash::{is_intact, schedule_hash};
 use crate::state::record::schedule_stats::ScheduleStats;
 use crate::state::record::state_hash::StateHash;
-use crate::state::record::task::Record;
+use crate::state::record::task::TaskRecord;
 use crate::state::snapshot::encoder::{
     ARCHIVE, END, HEADER, MAGIC, MAGIC_WITH_FLOWS, MAGIC_WITH_MEMOS, MAGIC_WITH_TOTALS,
-    MAGIC_WITH_WORK_ITEMS, MARKS, RECORDS, SCHEDULES, SnapshotError, SnapshotTotals, checksum,
-    corrupt,
+    MAGIC_WITH_WORK_ITEMS, MARKS, RECORDS, SCHEDULES, SnapshotTotals, checksum, corrupt,
 };
+use crate::state::snapshot::error::SnapshotError;
 use crate::state::store::{CheckpointMeta, Store};
 
 /// Maximum size of a snapshot frame. A frame must fit one task (at most 1 MiB) plus its history.
@@ -205,7 +205,7 @@ impl SnapshotRestorer {
         Ok(self.store.refresh()?)
     }
 
-    fn restore_record(&mut self, (record, rows): (Record, Vec<Row>)) -> RestoreResult {
+    fn restore_record(&mut self, (record, rows): (TaskRecord, Vec<Row>)) -> RestoreResult {
         if !record.is_intact(&rows) {
             return Err(corrupt("a record does not match its hash"));
         }

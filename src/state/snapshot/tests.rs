@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use crate::model::format_tests::assert_frozen;
 use crate::model::*;
 use crate::state::tests::*;
-use crate::state::{BackupEncoder, BackupReader, MemoryStore, Record, State};
+use crate::state::{BackupEncoder, BackupReader, MemoryStore, State, TaskRecord};
 
 /// Builds a small state with a task in every stage, a completion for a task that was not submitted
 /// yet, and two archived tasks.
@@ -108,9 +108,9 @@ fn backup_1_matches_golden_file() {
 #[test]
 fn record_and_snapshot_5_match_golden_file() {
     let fx = sample_state();
-    let records: Vec<Record> = fx.state.table.all().into_iter().map(|(r, _)| r).collect();
+    let records: Vec<TaskRecord> = fx.state.table.all().into_iter().map(|(r, _)| r).collect();
     for record in &records {
-        assert_eq!(decode::<Record>(&encode(record)).as_ref(), Ok(record));
+        assert_eq!(decode::<TaskRecord>(&encode(record)).as_ref(), Ok(record));
     }
     let retrying = records
         .iter()

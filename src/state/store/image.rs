@@ -5,14 +5,17 @@ use super::fault::StoreResult;
 use crate::model::{Key, Row, Schedule, Seq, Time};
 use crate::state::record::CompletionMark;
 use crate::state::record::archive::{ArchiveEntry, ArchiveSize};
-use crate::state::record::task::Record;
+use crate::state::record::task::TaskRecord;
 
 /// A read-only view of one checkpoint that later writes do not affect.
 pub trait StoreImage: Send {
     fn checkpoint_meta(&self) -> StoreResult<Option<CheckpointMeta>>;
     /// Returns up to `max` records after `after` with their histories, by sequence number.
-    fn records_after(&self, after: Option<Seq>, max: usize)
-    -> StoreResult<Vec<(Record, Vec<Row>)>>;
+    fn records_after(
+        &self,
+        after: Option<Seq>,
+        max: usize,
+    ) -> StoreResult<Vec<(TaskRecord, Vec<Row>)>>;
     /// Returns up to `max` schedules after the id `after`, in order.
     fn schedules_after(&self, after: Option<&str>, max: usize) -> StoreResult<Vec<Schedule>>;
     /// Returns all completions that arrived before their task was submitted.

@@ -11,12 +11,12 @@ use crate::state::record::flow_index::{FlowId, FlowKey};
 use crate::state::record::label_index::LabelHash;
 use crate::state::record::layer::{IndexEntry, Layer, TaskDelta};
 use crate::state::record::schedule_index::IndexRow;
-use crate::state::record::task::{self, Record};
+use crate::state::record::task::{self, TaskRecord};
 use crate::state::record::{CompletionMark, RetentionClass};
 
 #[derive(Clone, Default)]
 struct MemoryTables {
-    records: BTreeMap<Seq, (Record, Vec<Row>)>,
+    records: BTreeMap<Seq, (TaskRecord, Vec<Row>)>,
     keys: BTreeMap<Key, Seq>,
     labels: BTreeMap<(LabelHash, Key), Seq>,
     waiting: BTreeSet<(Time, Seq)>,
@@ -176,7 +176,7 @@ impl CheckpointWriter for MemoryStore {
 }
 
 impl Store for MemoryStore {
-    fn record(&self, seq: Seq) -> StoreResult<Option<Record>> {
+    fn record(&self, seq: Seq) -> StoreResult<Option<TaskRecord>> {
         Ok(self
             .lock()
             .records
@@ -351,7 +351,7 @@ impl StoreImage for MemoryTables {
         &self,
         after: Option<Seq>,
         max: usize,
-    ) -> StoreResult<Vec<(Record, Vec<Row>)>> {
+    ) -> StoreResult<Vec<(TaskRecord, Vec<Row>)>> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         Ok(self
             .records

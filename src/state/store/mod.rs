@@ -17,10 +17,10 @@ use crate::state::record::archive::{ArchiveEntry, ArchiveSize};
 use crate::state::record::flow_index::FlowId;
 use crate::state::record::label_index::LabelHash;
 use crate::state::record::schedule_index::IndexRow;
-use crate::state::record::task::Record;
+use crate::state::record::task::TaskRecord;
 use crate::state::record::{CompletionMark, RetentionClass};
 
-pub use self::redb::{RedbStore, StoreScrub, VerifyReport, verify_store};
+pub use self::redb::{IntegrityReport, RedbStore, StoreScrub, verify_store};
 pub use checkpoint_meta::CheckpointMeta;
 pub use checkpoint_writer::CheckpointWriter;
 pub use fault::StoreFault;
@@ -33,7 +33,7 @@ pub use rewrite::{RewriteProgress, StoreRewrite};
 /// Read access to the last checkpoint.
 pub trait Store: Send {
     /// Returns a task's record.
-    fn record(&self, seq: Seq) -> StoreResult<Option<Record>>;
+    fn record(&self, seq: Seq) -> StoreResult<Option<TaskRecord>>;
     /// Returns a task's history, oldest event first.
     fn rows(&self, seq: Seq) -> StoreResult<Vec<Row>>;
     /// Returns the sequence number of the task with `key`.

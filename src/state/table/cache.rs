@@ -7,11 +7,11 @@ use std::sync::Arc;
 use crate::model::{Key, Seq, Time};
 use crate::state::record::RetentionClass;
 use crate::state::record::layer::{Layer, has_deadline_at, is_due_at};
-use crate::state::record::task::Record;
+use crate::state::record::task::TaskRecord;
 use crate::state::store::StoreFault;
 use crate::state::table::merge::complete_until;
-use crate::state::table::timer_queue::{Liveness, TimerQueue};
-use crate::state::table::{Lookup, Table};
+use crate::state::table::timer_queue::{TimerLiveness, TimerQueue};
+use crate::state::table::{Table, TableLookup};
 
 type PrefetchResult = Result<(), StoreFault>;
 
@@ -32,7 +32,7 @@ pub struct PrefetchProgress {
     pub done: bool,
 }
 
-fn is_finished(record: &Record, class: RetentionClass, at: Time) -> bool {
+fn is_finished(record: &TaskRecord, class: RetentionClass, at: Time) -> bool {
     RetentionClass::of(record.task.stage) == Some(class) && record.task.at == at
 }
 
@@ -40,15 +40,15 @@ impl Table {
     /// Loads the task with `key`, and any completion that was reported before its submit. Returns
     /// the task's sequence number.
     pub(crate) fn prefetch_key(&mut self, key: &Key) -> Result<Option<Seq>, StoreFault> {
-        if matches!(self.lookup_mark(key), Lookup::NotCached)
+        if matches!(self.lookup_mark(key), TableLookup::NotCached)
             && let Some(mark) = self.store.mark(key)?
         {
             self.cached_marks.insert(key.clone(), mark);
         }
         let seq = match self.lookup_key(key) {
-            Lookup::Found(seq) => Some(seq),
-            Lookup::Absent => None,
-            Lookup::NotCached => {
+            TableLookup::Found(seq) => Some(seq),
+            TableLookup::Absent => None,
+            TableLookup::NotCached => {
                 let stored = self.store.seq(key)?;
                 if let Some(seq) = stored {
                     self.cached_keys.insert(key.clone(), seq);
@@ -62,7 +62,7 @@ impl Table {
 
     /// Loads a task, and its schedule if it is a run.
     pub(crate) fn prefetch_seq(&mut self, seq: Seq) -> PrefetchResult {
-        if matches!(self.lookup_record(seq), Lookup::NotCached)
+        if matches!(self.lookup_record(seq), TableLookup::NotCached)
             && let Some(record) = self.store.record(seq)?
         {
             self.read_cache[0].insert(seq, Box::new(record));
@@ -115,7 +115,7 @@ impl Table {
         until: Time,
         mut ready: usize,
         limit: usize,
-        is_valid: fn(&Record, Time) -> bool,
+        is_valid: fn(&TaskRecord, Time) -> bool,
     ) -> Result<usize, StoreFault> {
         let mut last = None;
         let front_checked = ready > 0;
@@ -126,7 +126,7 @@ impl Table {
             last = Some((at, seq));
             self.prefetch_seq(seq)?;
             match self.liveness(seq, |record| is_valid(record, at)) {
-                Liveness::Valid => ready += 1,
+                TimerLiveness::Valid => ready += 1,
                 _ => queue.drop_front(at, seq),
             }
         }
@@ -137,7 +137,8 @@ impl Table {
             }
             for (at, seq) in due {
                 self.prefetch_seq(seq)?;
-                let alive = self.liveness(seq, |record| is_valid(record, at)) == Liveness::Valid;
+                let alive =
+                    self.liveness(seq, |record| is_valid(record, at)) == TimerLiveness::Valid;
                 if alive && queue.push_front(at, seq) {
                     ready += 1;
                 }
@@ -234,7 +235,9 @@ impl Table {
             self.purge_cursor[class_index] = Some(*last);
             for (at, seq) in rows {
                 self.prefetch_seq(seq)?;
-                if self.liveness(seq, |record| is_finished(record, class, at)) == Liveness::Valid {
+                if self.liveness(seq, |record| is_finished(record, class, at))
+                    == TimerLiveness::Valid
+                {
                     self.purge_candidates[class_index].insert((at, seq));
                 }
             }
@@ -256,7 +259,8 @@ impl Table {
             };
             after = Some(*last);
             let alive = |(at, seq): &(Time, Seq)| {
-                self.liveness(*seq, |record| is_finished(record, class, *at)) != Liveness::Stale
+                self.liveness(*seq, |record| is_finished(record, class, *at))
+                    != TimerLiveness::Stale
             };
             if rows.iter().any(alive) {
                 return Ok(true);
@@ -269,7 +273,7 @@ impl Table {
     pub(crate) fn prefetch_marks(&mut self, until: Time, limit: usize) -> PrefetchResult {
         let shadowed = self.layers().map(|layer| layer.marks.len()).sum::<usize>();
         for (at, key) in self.store.marks_until(until, limit + shadowed)? {
-            if matches!(self.lookup_mark(&key), Lookup::NotCached)
+            if matches!(self.lookup_mark(&key), TableLookup::NotCached)
                 && let Some(mark) = self.store.mark(&key)?
             {
                 self.cached_marks.insert(key.clone(), mark);
@@ -289,7 +293,7 @@ impl Table {
         let stored = self.store.marks_until(until, shadowed + 1)?;
         Ok(stored
             .iter()
-            .any(|(_, key)| !matches!(self.lookup_mark(key), Lookup::Absent)))
+            .any(|(_, key)| !matches!(self.lookup_mark(key), TableLookup::Absent)))
     }
 
     /// Loads the tasks that have an unfinished attempt and whose key hash satisfies `chosen`.
@@ -303,7 +307,7 @@ impl Table {
 
     /// Freezes the buffered changes, so that a checkpoint can write them. Also returns the older
     /// half of the read cache, so that it can be freed outside the lock.
-    pub(crate) fn freeze(&mut self) -> (Arc<Layer>, BTreeMap<Seq, Box<Record>>) {
+    pub(crate) fn freeze(&mut self) -> (Arc<Layer>, BTreeMap<Seq, Box<TaskRecord>>) {
         let layer = Arc::new(std::mem::take(&mut self.dirty));
         self.schedules.clear_cache();
         self.frozen = Some(layer.clone());

@@ -1,18 +1,18 @@
 //! Completion marks: completions that arrived before their task was submitted.
 
-use super::{Lookup, Table};
+use super::{Table, TableLookup};
 use crate::model::{Key, Time};
 use crate::state::record::CompletionMark;
 
 impl Table {
-    pub(crate) fn lookup_mark(&self, key: &Key) -> Lookup<&CompletionMark> {
+    pub(crate) fn lookup_mark(&self, key: &Key) -> TableLookup<&CompletionMark> {
         match self.layers().find_map(|layer| layer.marks.get(key)) {
-            Some(Some(mark)) => Lookup::Found(mark),
-            Some(None) => Lookup::Absent,
+            Some(Some(mark)) => TableLookup::Found(mark),
+            Some(None) => TableLookup::Absent,
             None => self
                 .cached_marks
                 .get(key)
-                .map_or(Lookup::NotCached, Lookup::Found),
+                .map_or(TableLookup::NotCached, TableLookup::Found),
         }
     }
 
@@ -22,7 +22,7 @@ impl Table {
     }
 
     pub(crate) fn take_mark(&mut self, key: &Key) -> Option<CompletionMark> {
-        let Lookup::Found(mark) = self.lookup_mark(key) else {
+        let TableLookup::Found(mark) = self.lookup_mark(key) else {
             return None;
         };
         let mark = mark.clone();
@@ -53,7 +53,9 @@ impl Table {
                 .filter(|(at, _)| *at <= until)
                 .cloned(),
         );
-        found.retain(|(at, key)| matches!(self.lookup_mark(key), Lookup::Found(m) if m.at == *at));
+        found.retain(
+            |(at, key)| matches!(self.lookup_mark(key), TableLookup::Found(m) if m.at == *at),
+        );
         found.sort_unstable();
         found.dedup();
         let more = found.len() > max;

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use super::{Lookup, Table};
+use super::{Table, TableLookup};
 use crate::model::{Key, Row, Seq, Time};
 use crate::state::record::CompletionMark;
 use crate::state::record::archive::ArchiveEntry;
 use crate::state::record::layer::Layer;
 use crate::state::record::schedule_hash::schedule_hash;
 use crate::state::record::state_hash::StateHash;
-use crate::state::record::task::Record;
+use crate::state::record::task::TaskRecord;
 
 impl Table {
     pub(crate) fn all_archived(&self, floor: Time) -> Vec<ArchiveEntry> {
@@ -30,11 +30,11 @@ impl Table {
     }
 
     /// Returns every record with its history, by sequence number, as a snapshot would contain them.
-    pub(crate) fn all(&self) -> Vec<(Record, Vec<Row>)> {
+    pub(crate) fn all(&self) -> Vec<(TaskRecord, Vec<Row>)> {
         let mut seqs = std::collections::BTreeSet::new();
         let image = self.store.image().unwrap();
         let stored = image.records_after(None, usize::MAX).unwrap();
-        let stored: BTreeMap<Seq, Record> = stored
+        let stored: BTreeMap<Seq, TaskRecord> = stored
             .into_iter()
             .map(|(record, _)| (record.task.seq, record))
             .collect();
@@ -42,9 +42,9 @@ impl Table {
         self.layers()
             .for_each(|layer| seqs.extend(layer.deltas.keys().copied()));
         let record = |seq: &Seq| match self.lookup_record(*seq) {
-            Lookup::Found(record) => Some(record.clone()),
-            Lookup::Absent => None,
-            Lookup::NotCached => stored.get(seq).cloned(),
+            TableLookup::Found(record) => Some(record.clone()),
+            TableLookup::Absent => None,
+            TableLookup::NotCached => stored.get(seq).cloned(),
         };
         let records = seqs.iter().filter_map(record);
         records

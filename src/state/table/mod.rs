@@ -40,11 +40,11 @@ use crate::state::record::archive::{ArchivedTask, without_content};
 use crate::state::record::flow_index::FlowId;
 use crate::state::record::layer::{IndexEntry, Layer, TaskDelta};
 use crate::state::record::state_hash::StateHash;
-use crate::state::record::task::{NewRow, Record};
+use crate::state::record::task::{NewRow, TaskRecord};
 use crate::state::record::work_item::WorkItem;
 use crate::state::record::{CompletionMark, EntryContext};
 use crate::state::store::Store;
-use flows::{Admission, FlowTable};
+use flows::{FlowAdmission, FlowTable};
 use schedules::ScheduleTable;
 use timer_queue::TimerQueue;
 use worker_queues::WorkerQueues;
@@ -76,7 +76,7 @@ pub(crate) struct Table {
     pub(crate) settled: Option<Arc<Layer>>,
     /// Cache of task records read from the store. Element 0 holds those read since the latest
     /// checkpoint began, and element 1 those from the checkpoint interval before.
-    pub(crate) read_cache: [BTreeMap<Seq, Box<Record>>; 2],
+    pub(crate) read_cache: [BTreeMap<Seq, Box<TaskRecord>>; 2],
     /// Read cache for key look-ups.
     pub(crate) cached_keys: BTreeMap<Key, Seq>,
     /// Read cache for completions that arrived before their task was submitted.
@@ -111,7 +111,7 @@ pub(crate) struct Table {
 }
 
 /// The result of an in-memory look-up.
-pub(crate) enum Lookup<T> {
+pub(crate) enum TableLookup<T> {
     Found(T),
     /// The item was removed or never existed.
     Absent,
@@ -163,40 +163,40 @@ impl Table {
         std::iter::once(&self.dirty).chain(older)
     }
 
-    pub(crate) fn lookup_record(&self, seq: Seq) -> Lookup<&Record> {
+    pub(crate) fn lookup_record(&self, seq: Seq) -> TableLookup<&TaskRecord> {
         if let Some(record) = self
             .read_cache
             .iter()
             .find_map(|read_cache| read_cache.get(&seq))
         {
-            return Lookup::Found(record);
+            return TableLookup::Found(record);
         }
         match self.layers().find_map(|layer| layer.deltas.get(&seq)) {
             Some(TaskDelta {
                 record: Some(record),
                 ..
-            }) => Lookup::Found(record),
-            Some(_) => Lookup::Absent,
-            None => Lookup::NotCached,
+            }) => TableLookup::Found(record),
+            Some(_) => TableLookup::Absent,
+            None => TableLookup::NotCached,
         }
     }
 
-    pub(crate) fn lookup_key(&self, key: &Key) -> Lookup<Seq> {
+    pub(crate) fn lookup_key(&self, key: &Key) -> TableLookup<Seq> {
         let hash = key.hash();
         let layered = self.layers().find_map(|layer| layer.ids.get(key, hash));
         match layered.or_else(|| self.cached_keys.get(key).map(|seq| Some(*seq))) {
-            Some(Some(seq)) => Lookup::Found(seq),
-            Some(None) => Lookup::Absent,
-            None => Lookup::NotCached,
+            Some(Some(seq)) => TableLookup::Found(seq),
+            Some(None) => TableLookup::Absent,
+            None => TableLookup::NotCached,
         }
     }
 
-    pub(crate) fn record(&self, seq: Seq) -> Option<&Record> {
+    pub(crate) fn record(&self, seq: Seq) -> Option<&TaskRecord> {
         match self.lookup_record(seq) {
-            Lookup::Found(record) => Some(record),
+            TableLookup::Found(record) => Some(record),
             // Replicas would diverge by the content of their caches.
             #[cfg(test)]
-            Lookup::NotCached
+            TableLookup::NotCached
                 if self.is_applying && matches!(self.store.record(seq), Ok(Some(_))) =>
             {
                 panic!("`prepare` did not load task {seq:?}")
@@ -210,10 +210,10 @@ impl Table {
     }
 
     pub(crate) fn work(&self, seq: Seq) -> WorkItem {
-        self.record(seq).map(Record::work).unwrap_or_default()
+        self.record(seq).map(TaskRecord::work).unwrap_or_default()
     }
 
-    /// See [`Record::reported`].
+    /// See [`TaskRecord::reported`].
     pub(crate) fn reported(&self, seq: Seq) -> Option<Task> {
         Some(self.record(seq)?.reported(self.flows.watermark))
     }
@@ -239,7 +239,7 @@ impl Table {
         }
         let task = self.task(seq).filter(|_| self.flows.enabled)?.clone();
         let fields = RoutingFields::of(&task.spec);
-        Some(self.flows.admit(&task, fields.as_ref(), Admission::Due))
+        Some(self.flows.admit(&task, fields.as_ref(), FlowAdmission::Due))
     }
 
     /// Returns the hash that selects the shard of a delivery: that of its endpoint if the endpoint is
@@ -252,9 +252,11 @@ impl Table {
 
     pub(crate) fn find(&self, key: &Key) -> Option<&Task> {
         match self.lookup_key(key) {
-            Lookup::Found(seq) => self.task(seq),
+            TableLookup::Found(seq) => self.task(seq),
             #[cfg(test)]
-            Lookup::NotCached if self.is_applying && matches!(self.store.seq(key), Ok(Some(_))) => {
+            TableLookup::NotCached
+                if self.is_applying && matches!(self.store.seq(key), Ok(Some(_))) =>
+            {
                 panic!("`prepare` did not load task {key}")
             }
             _ => None,
@@ -308,7 +310,7 @@ impl Table {
 
     /// Inserts a new task with its first history event.
     pub(crate) fn create(&mut self, entry: EntryContext, task: Task, work: WorkItem, row: NewRow) {
-        let mut record = Record::new(task);
+        let mut record = TaskRecord::new(task);
         if self.has_work_items {
             record.set_work(work);
         }
@@ -395,7 +397,7 @@ impl Table {
     }
 
     /// Gives a task its next version, and returns the history event for the change.
-    fn record_change(&mut self, entry: EntryContext, record: &mut Record, row: NewRow) -> Row {
+    fn record_change(&mut self, entry: EntryContext, record: &mut TaskRecord, row: NewRow) -> Row {
         record.task.index = entry.index;
         record.task.version = record.task.version.wrapping_add(1);
         let row = record.append_row(entry, row);
@@ -404,7 +406,12 @@ impl Table {
     }
 
     /// Assigns a waiting task to a flow again, without changing the task or its history.
-    pub(crate) fn reassign(&mut self, entry: EntryContext, seq: Seq, admission: Option<Admission>) {
+    pub(crate) fn reassign(
+        &mut self,
+        entry: EntryContext,
+        seq: Seq,
+        admission: Option<FlowAdmission>,
+    ) {
         let Some(mut delta) = self.take_delta(seq) else {
             return;
         };
@@ -500,7 +507,7 @@ impl Table {
         let record = match cached {
             Some(record) => record,
             None => match self.lookup_record(seq) {
-                Lookup::Found(record) => Box::new(record.clone()),
+                TableLookup::Found(record) => Box::new(record.clone()),
                 _ => return None,
             },
         };
@@ -515,7 +522,7 @@ impl Table {
 
 /// Returns whether `row` ends an attempt in an ordered flow that the receiver may have seen. The task
 /// then holds its key.
-fn takes_key(record: &Record, row: &NewRow) -> bool {
+fn takes_key(record: &TaskRecord, row: &NewRow) -> bool {
     let stage = record.task.stage;
     record.extras.slot.is_some_and(|slot| slot.ordered)
         && (stage.is_open() || stage == Stage::Accepted)

@@ -4,31 +4,31 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 
-use super::{Lookup, Table};
+use super::{Table, TableLookup};
 use crate::model::Schedule;
 use crate::state::record::schedule_index::{IndexChanges, IndexRow};
 use crate::state::store::StoreFault;
 
 /// A batch of a scan. It may be empty although the scan continues.
 #[derive(Debug)]
-pub struct ScanPage<T, Cursor> {
+pub struct ScheduleScanPage<T, Cursor> {
     pub items: Vec<T>,
     /// The position after which the scan continues, or `None` at its end.
     pub next: Option<Cursor>,
 }
 
-impl<T, Cursor> Default for ScanPage<T, Cursor> {
+impl<T, Cursor> Default for ScheduleScanPage<T, Cursor> {
     fn default() -> Self {
-        ScanPage {
+        ScheduleScanPage {
             items: Vec::new(),
             next: None,
         }
     }
 }
 
-impl<T, Cursor> ScanPage<T, Cursor> {
-    pub(crate) fn map<U>(self, f: impl FnMut(T) -> U) -> ScanPage<U, Cursor> {
-        ScanPage {
+impl<T, Cursor> ScheduleScanPage<T, Cursor> {
+    pub(crate) fn map<U>(self, f: impl FnMut(T) -> U) -> ScheduleScanPage<U, Cursor> {
+        ScheduleScanPage {
             items: self.items.into_iter().map(f).collect(),
             next: self.next,
         }
@@ -41,7 +41,7 @@ fn overlay<K: Ord + Clone, V>(
     stored: Vec<(K, V)>,
     changes: Vec<Vec<(K, Option<V>)>>,
     max: usize,
-) -> ScanPage<(K, V), K> {
+) -> ScheduleScanPage<(K, V), K> {
     let ends = changes.iter().filter_map(|batch| batch.get(max - 1));
     let stored_end = stored.get(max - 1).map(|(key, _)| key);
     let next = ends.map(|(key, _)| key).chain(stored_end).min().cloned();
@@ -58,16 +58,16 @@ fn overlay<K: Ord + Clone, V>(
         );
         items.sort_by(|a, b| a.0.cmp(&b.0));
     }
-    ScanPage { items, next }
+    ScheduleScanPage { items, next }
 }
 
 impl Table {
     /// Reads a schedule without caching it.
     pub(crate) fn read_schedule(&self, id: &str) -> Result<Option<Arc<Schedule>>, StoreFault> {
         Ok(match self.lookup_schedule(id) {
-            Lookup::Found(schedule) => Some(schedule.clone()),
-            Lookup::Absent => None,
-            Lookup::NotCached => self.store.schedule(id)?.map(Arc::new),
+            TableLookup::Found(schedule) => Some(schedule.clone()),
+            TableLookup::Absent => None,
+            TableLookup::NotCached => self.store.schedule(id)?.map(Arc::new),
         })
     }
 
@@ -76,7 +76,7 @@ impl Table {
         &self,
         after: Option<&str>,
         max: usize,
-    ) -> Result<ScanPage<Arc<Schedule>, Arc<str>>, StoreFault> {
+    ) -> Result<ScheduleScanPage<Arc<Schedule>, Arc<str>>, StoreFault> {
         let stored = self.store.schedules_after(after, max)?.into_iter();
         let stored = stored.map(|s| (s.id.clone(), Arc::new(s))).collect();
         let range = (after.map_or(Unbounded, Excluded), Unbounded);
@@ -94,13 +94,13 @@ impl Table {
         (from, to): (&[u8], &[u8]),
         after: Option<&[u8]>,
         max: usize,
-    ) -> Result<ScanPage<IndexRow, Vec<u8>>, StoreFault> {
+    ) -> Result<ScheduleScanPage<IndexRow, Vec<u8>>, StoreFault> {
         let after = after.map(|key| [key, &[0]].concat());
         let from = after.as_deref().unwrap_or_default().max(from);
         // Sorts after any sort key, and the ASCII id that follows it.
         let to = &*[to, &[0xff; 17]].concat();
         if from > to {
-            return Ok(ScanPage::default());
+            return Ok(ScheduleScanPage::default());
         }
         let batch = |changes: &IndexChanges| {
             let changes = changes

@@ -8,17 +8,19 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{Lookup, Table};
+use super::{Table, TableLookup};
 use crate::bugs::{self, Bug};
 use crate::model::{Schedule, ScheduleLimits, Seq, Time, schedule_of_run};
 use crate::state::record::layer::schedule_weight;
 use crate::state::record::schedule_hash::schedule_hash;
-use crate::state::record::schedule_index::{Due, IndexChanges, Indexed, Section, indexed_id};
+use crate::state::record::schedule_index::{
+    IndexChanges, IndexSection, IndexedSchedule, ScheduleDue, indexed_id,
+};
 use crate::state::record::schedule_stats::{ScheduleCounts, ScheduleStats};
 use crate::state::store::StoreFault;
 
 /// A schedule that needs the planner: at a time, or now if there is none.
-pub type Wakeup = (Option<Due>, Arc<str>);
+pub type Wakeup = (Option<ScheduleDue>, Arc<str>);
 
 pub(crate) struct ScheduleTable {
     /// The schedules that are never evicted. Deleted ones are among them, so that any deletion can
@@ -42,8 +44,8 @@ pub(crate) struct ScheduleTable {
 
 /// What was derived from a schedule before a change.
 #[derive(Default)]
-pub(crate) struct Derived {
-    indexed: Indexed,
+pub(crate) struct DerivedSchedule {
+    indexed: IndexedSchedule,
     counts: ScheduleCounts,
     /// The schedule's share of the dirty layer's weight.
     weight: usize,
@@ -87,14 +89,14 @@ impl ScheduleTable {
         deleted.min().map(|(_, id)| id.clone())
     }
 
-    pub(crate) fn indexed(&self, s: &Schedule) -> Indexed {
-        let mut indexed = Indexed::of(s);
+    pub(crate) fn indexed(&self, s: &Schedule) -> IndexedSchedule {
+        let mut indexed = IndexedSchedule::of(s);
         // Below feature level 13, `next` may be left over from an earlier version.
         indexed.ready |= !self.is_on_disk() && s.due_version().is_some();
         indexed
     }
 
-    fn wake_planner(&mut self, id: &Arc<str>, indexed: &Indexed) {
+    fn wake_planner(&mut self, id: &Arc<str>, indexed: &IndexedSchedule) {
         let Some(until) = self.watched_until else {
             return;
         };
@@ -115,7 +117,7 @@ impl Table {
         let Some(stats) = stats else {
             for schedule in self.store.schedules_after(None, usize::MAX)? {
                 let indexed = self.schedules.indexed(&schedule);
-                self.reindex(&schedule.id, &Indexed::default(), &indexed);
+                self.reindex(&schedule.id, &IndexedSchedule::default(), &indexed);
                 self.schedules.stats.add(&schedule);
                 let id = schedule.id.clone();
                 self.schedules.resident.insert(id, Arc::new(schedule));
@@ -124,8 +126,8 @@ impl Table {
         };
         self.schedules.stats = stats;
         self.schedules.memory_index = None;
-        let from = Section::Deleted.key(&[]);
-        let to = Section::Deleted.key(&[&[0xff]]);
+        let from = IndexSection::Deleted.key(&[]);
+        let to = IndexSection::Deleted.key(&[&[0xff]]);
         for (key, _) in self.store.schedule_index(&from, &to, usize::MAX)? {
             let id = indexed_id(&key);
             let missing = || StoreFault(format!("deleted schedule {id} is not in the store"));
@@ -145,19 +147,19 @@ impl Table {
         self.schedules.memory_index = None;
         for (mut schedule, old) in taken {
             Arc::make_mut(&mut schedule).next = None;
-            let indexed = Indexed::default();
-            self.insert_schedule(schedule, Derived { indexed, ..old });
+            let indexed = IndexedSchedule::default();
+            self.insert_schedule(schedule, DerivedSchedule { indexed, ..old });
         }
     }
 
-    pub(super) fn lookup_schedule(&self, id: &str) -> Lookup<&Arc<Schedule>> {
+    pub(super) fn lookup_schedule(&self, id: &str) -> TableLookup<&Arc<Schedule>> {
         match self.layers().find_map(|layer| layer.schedules.get(id)) {
-            Some(Some(schedule)) => Lookup::Found(schedule),
-            Some(None) => Lookup::Absent,
+            Some(Some(schedule)) => TableLookup::Found(schedule),
+            Some(None) => TableLookup::Absent,
             None => match (self.schedules.resident.get(id)).or(self.schedules.cache.get(id)) {
-                Some(schedule) => Lookup::Found(schedule),
-                None if self.schedules.is_on_disk() => Lookup::NotCached,
-                None => Lookup::Absent,
+                Some(schedule) => TableLookup::Found(schedule),
+                None if self.schedules.is_on_disk() => TableLookup::NotCached,
+                None => TableLookup::Absent,
             },
         }
     }
@@ -165,9 +167,9 @@ impl Table {
     /// Returns a schedule that was prefetched. One that is being edited is absent.
     pub(crate) fn schedule(&self, id: &str) -> Option<&Arc<Schedule>> {
         match self.lookup_schedule(id) {
-            Lookup::Found(schedule) => Some(schedule),
-            Lookup::Absent => None,
-            Lookup::NotCached => {
+            TableLookup::Found(schedule) => Some(schedule),
+            TableLookup::Absent => None,
+            TableLookup::NotCached => {
                 debug_assert!(
                     bugs::on(Bug::RunEndMissed) || !matches!(self.store.schedule(id), Ok(Some(_))),
                     "schedule {id} was not prefetched"
@@ -190,7 +192,7 @@ impl Table {
     }
 
     pub(crate) fn prefetch_schedule(&mut self, id: &str) -> Result<(), StoreFault> {
-        if matches!(self.lookup_schedule(id), Lookup::NotCached)
+        if matches!(self.lookup_schedule(id), TableLookup::NotCached)
             && let Some(schedule) = self.store.schedule(id)?
         {
             self.schedules.cache_weight += schedule_weight(&schedule);
@@ -212,7 +214,7 @@ impl Table {
     }
 
     /// Removes a schedule, so that the caller can change it and insert it again.
-    pub(crate) fn take_schedule(&mut self, id: &str) -> Option<(Arc<Schedule>, Derived)> {
+    pub(crate) fn take_schedule(&mut self, id: &str) -> Option<(Arc<Schedule>, DerivedSchedule)> {
         let schedule = self.schedule(id)?.clone();
         let weight = schedule_weight(&schedule);
         let was_dirty = self.dirty.schedules.insert(schedule.id.clone(), None);
@@ -221,7 +223,7 @@ impl Table {
             self.schedules.cache_weight -= weight;
         }
         self.hash.remove(schedule_hash(&schedule));
-        let derived = Derived {
+        let derived = DerivedSchedule {
             indexed: self.schedules.indexed(&schedule),
             counts: ScheduleCounts::of(&schedule),
             weight: was_dirty.flatten().map_or(0, |_| weight),
@@ -230,7 +232,7 @@ impl Table {
     }
 
     /// `old` comes from [`Table::take_schedule`], or is the default for a new schedule.
-    pub(crate) fn insert_schedule(&mut self, schedule: Arc<Schedule>, old: Derived) {
+    pub(crate) fn insert_schedule(&mut self, schedule: Arc<Schedule>, old: DerivedSchedule) {
         let id = schedule.id.clone();
         let indexed = self.schedules.indexed(&schedule);
         self.hash.add(schedule_hash(&schedule));
@@ -250,7 +252,7 @@ impl Table {
         if let Some((_, old)) = self.take_schedule(id) {
             let none = ScheduleCounts::default();
             self.schedules.stats.replace(id, old.counts, none);
-            self.reindex(id, &old.indexed, &Indexed::default());
+            self.reindex(id, &old.indexed, &IndexedSchedule::default());
             self.dirty.schedule_weight = self.dirty.schedule_weight - old.weight + 1;
         }
     }
@@ -262,7 +264,7 @@ impl Table {
         }
     }
 
-    fn reindex(&mut self, id: &str, old: &Indexed, new: &Indexed) {
+    fn reindex(&mut self, id: &str, old: &IndexedSchedule, new: &IndexedSchedule) {
         let schedules = &mut self.schedules;
         if let Some(due) = new.due {
             schedules

@@ -1,15 +1,15 @@
 //! The indexes that depend on a task's stage: counts, timers, open attempts and finish order.
 
-use super::timer_queue::{Liveness, TimerQueue};
-use super::{Lookup, OpenAttemptEntry, Table};
+use super::timer_queue::{TimerLiveness, TimerQueue};
+use super::{OpenAttemptEntry, Table, TableLookup};
 use crate::bugs::{self, Bug};
 use crate::model::{Seq, Stage, Task, Ticket, Time};
 use crate::state::record::RetentionClass;
 use crate::state::record::layer::{has_deadline, has_deadline_at, is_due_at};
-use crate::state::record::task::Record;
+use crate::state::record::task::TaskRecord;
 
 impl Table {
-    pub(super) fn count(&mut self, record: &Record, increment: bool) {
+    pub(super) fn count(&mut self, record: &TaskRecord, increment: bool) {
         let task = &record.task;
         let stage = record.reported_stage(self.flows.watermark);
         let row = match self.counts.get_mut(&task.key.app) {
@@ -23,7 +23,7 @@ impl Table {
         }
     }
 
-    pub(super) fn recount(&mut self, record: &Record, before: Stage) {
+    pub(super) fn recount(&mut self, record: &TaskRecord, before: Stage) {
         let stage = record.reported_stage(self.flows.watermark);
         if stage != before
             && let Some(row) = self.counts.get_mut(&record.task.key.app)
@@ -40,7 +40,7 @@ impl Table {
     }
 
     /// Adds a task to every index that its stage requires.
-    pub(super) fn index(&mut self, record: &Record) {
+    pub(super) fn index(&mut self, record: &TaskRecord) {
         let Task { stage, at, seq, .. } = record.task;
         let lost = bugs::on(Bug::RetryLost) && stage == Stage::Retrying;
         if let Some(slot) = record.waiting_slot() {
@@ -73,7 +73,7 @@ impl Table {
     }
 
     /// Adds a task to the indexes that exist only in memory: deadlines and unfinished attempts.
-    pub(crate) fn index_open(&mut self, record: &Record) {
+    pub(crate) fn index_open(&mut self, record: &TaskRecord) {
         let task = &record.task;
         let slot = record.extras.slot;
         if task.stage.is_open() || task.stage == Stage::Accepted {
@@ -101,7 +101,7 @@ impl Table {
         }
     }
 
-    pub(super) fn unindex(&mut self, record: &Record) {
+    pub(super) fn unindex(&mut self, record: &TaskRecord) {
         let task = &record.task;
         let stage = task.stage;
         let at = task.at;
@@ -153,11 +153,15 @@ impl Table {
         taken
     }
 
-    pub(crate) fn liveness(&self, seq: Seq, is_valid: impl Fn(&Record) -> bool) -> Liveness {
+    pub(crate) fn liveness(
+        &self,
+        seq: Seq,
+        is_valid: impl Fn(&TaskRecord) -> bool,
+    ) -> TimerLiveness {
         match self.lookup_record(seq) {
-            Lookup::Found(record) if is_valid(record) => Liveness::Valid,
-            Lookup::NotCached => Liveness::Unknown,
-            _ => Liveness::Stale,
+            TableLookup::Found(record) if is_valid(record) => TimerLiveness::Valid,
+            TableLookup::NotCached => TimerLiveness::Unknown,
+            _ => TimerLiveness::Stale,
         }
     }
 

@@ -17,7 +17,7 @@ use crate::wheel::{Slot, Wheel};
 
 /// Whether a timer entry still matches its task's record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Liveness {
+pub(crate) enum TimerLiveness {
     Valid,
     Stale,
     /// The record is not in memory.
@@ -79,10 +79,10 @@ impl TimerQueue {
     }
 
     /// Removes stale entries from the wheel when they are the majority.
-    pub(crate) fn sweep(&mut self, liveness: impl Fn(Time, Seq) -> Liveness) {
+    pub(crate) fn sweep(&mut self, liveness: impl Fn(Time, Seq) -> TimerLiveness) {
         if self.wheel.wants_sweep() {
             self.wheel
-                .sweep(|slot| liveness(Time(slot.due), Seq(slot.key)) != Liveness::Stale);
+                .sweep(|slot| liveness(Time(slot.due), Seq(slot.key)) != TimerLiveness::Stale);
         }
     }
 
@@ -139,20 +139,21 @@ impl TimerQueue {
         &mut self,
         until: Time,
         max: usize,
-        liveness: impl Fn(Time, Seq) -> Liveness,
+        liveness: impl Fn(Time, Seq) -> TimerLiveness,
     ) -> (Vec<Seq>, bool) {
         let unknown = self.pull_cached(until, &liveness);
         let mut taken = Vec::new();
         let mut more = unknown;
         while let Some((at, seq)) = self.front.first().copied().filter(|(at, _)| *at <= until) {
             let liveness = liveness(at, seq);
-            if liveness == Liveness::Unknown || (liveness == Liveness::Valid && taken.len() == max)
+            if liveness == TimerLiveness::Unknown
+                || (liveness == TimerLiveness::Valid && taken.len() == max)
             {
                 more = true;
                 break;
             }
             self.front.remove(&(at, seq));
-            if liveness == Liveness::Valid {
+            if liveness == TimerLiveness::Valid {
                 taken.push(seq);
             }
         }
@@ -163,7 +164,7 @@ impl TimerQueue {
     /// Moves the entries due by `until` that still match their task's record from the timing wheel
     /// to the sorted set of earliest entries. Returns `true` if it had to stop at an entry whose
     /// record is not in memory.
-    fn pull_cached(&mut self, until: Time, liveness: &impl Fn(Time, Seq) -> Liveness) -> bool {
+    fn pull_cached(&mut self, until: Time, liveness: &impl Fn(Time, Seq) -> TimerLiveness) -> bool {
         const PULL_BATCH: usize = 256;
         loop {
             let due = self.pull(until, PULL_BATCH);
@@ -172,12 +173,12 @@ impl TimerQueue {
             }
             let mut due = due.into_iter();
             let unknown = due.find(|(at, seq)| match liveness(*at, *seq) {
-                Liveness::Unknown => true,
-                Liveness::Valid => {
+                TimerLiveness::Unknown => true,
+                TimerLiveness::Valid => {
                     self.front.insert((*at, *seq));
                     false
                 }
-                Liveness::Stale => false,
+                TimerLiveness::Stale => false,
             });
             if let Some(first) = unknown {
                 for (at, seq) in std::iter::once(first).chain(due) {

@@ -5,7 +5,7 @@ use crate::model::Seq;
 use crate::state::record::EntryContext;
 use crate::state::record::task::NewRow;
 use crate::state::record::upsert::{Successor, UpsertState};
-use crate::state::record::work_item::{Origin, WorkItem};
+use crate::state::record::work_item::{WorkItem, WorkItemOrigin};
 
 impl Table {
     pub(crate) fn upsert_state(&self, seq: Seq) -> Option<&UpsertState> {
@@ -25,7 +25,7 @@ impl Table {
         entry: EntryContext,
         seq: Seq,
         state: UpsertState,
-        successor_origin: Option<Origin>,
+        successor_origin: Option<WorkItemOrigin>,
         row: Option<NewRow>,
     ) {
         let Some(mut delta) = self.take_delta(seq) else {

@@ -42,7 +42,7 @@ pub struct QueueLease {
 
 /// The ready tasks and lease count of one (application, fairness key) pair in a worker queue.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct FairnessGroupIndex {
+struct FairnessGroupIndex {
     /// Ready tasks in dispatch order.
     ready: BTreeMap<(u64, Seq), ReadyTask>,
     /// Number of worker leases. Includes revoked leases, whose task has ended but may still be

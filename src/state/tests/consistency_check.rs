@@ -3,7 +3,7 @@
 use super::schedules::{every, fire, planned_range, put};
 use super::*;
 use crate::state::table::timer_queue::TimerQueue;
-use crate::state::{CheckBatch, Inconsistency};
+use crate::state::{ConsistencyBatch, Inconsistency};
 
 impl State {
     /// Runs the whole consistency check with a batch size of one.
@@ -20,7 +20,7 @@ impl State {
 
 fn collect_findings<T>(
     findings: &mut Vec<Inconsistency>,
-    next_batch: impl Fn(&Option<T>) -> CheckBatch<T>,
+    next_batch: impl Fn(&Option<T>) -> ConsistencyBatch<T>,
 ) {
     let mut after = None;
     loop {

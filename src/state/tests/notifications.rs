@@ -83,7 +83,9 @@ impl Fixture {
             status,
             ..
         } = self.rule();
-        let spec = Message::test(&id(), Time(0)).to_spec(&id(), &rule).unwrap();
+        let spec = NotificationMessage::test(&id(), Time(0))
+            .to_spec(&id(), &rule)
+            .unwrap();
         Notify {
             rule: id(),
             version,

@@ -14,7 +14,7 @@ use super::output::{cell, print_line, print_rows};
 use horolog::api::response_types::{Bridges, NamedBridge};
 use horolog::api::{Compat, check_submission};
 use horolog::bridge::{
-    ConfigError, Request, SinkSettings, SourceOptions, SourceSettings, TargetSettings,
+    ConfigError, MappedRequest, SinkSettings, SourceOptions, SourceSettings, TargetSettings,
     earlier_consumer,
 };
 
@@ -197,7 +197,7 @@ async fn check_source(
         .get(name)
         .and_then(|options| options.due_from);
     let action = match source.records.request(&record, &bridges.compat, due_from) {
-        Ok(Request::Submit(fields)) => {
+        Ok(MappedRequest::Submit(fields)) => {
             let body = serde_json::to_string_pretty(&fields)?;
             match check_submission(body.as_bytes()) {
                 Ok(()) => format!("be submitted as\n{body}"),
@@ -207,8 +207,8 @@ async fn check_source(
                 ),
             }
         }
-        Ok(Request::Run(run)) => format!("run the schedule {}", run.job),
-        Ok(Request::Skip(reason)) => format!("be skipped: {reason}"),
+        Ok(MappedRequest::Run(run)) => format!("run the schedule {}", run.job),
+        Ok(MappedRequest::Skip(reason)) => format!("be skipped: {reason}"),
         Err(reason) => format!("be dead-lettered: {reason}"),
     };
     Ok(format!("record {} would {action}", record.data.name))

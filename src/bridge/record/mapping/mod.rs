@@ -7,8 +7,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
-use super::id::{Record, SourceRecord, task_id};
+use super::id::{IdentifiedRecord, task_id};
 use super::json::{field, raw, read_json, strip_java_header};
+use super::source::SourceRecord;
 use super::template::{fill_template, time_format};
 use crate::api::{Compat, RawFields, to_v1_submission};
 use crate::bridge::error::RecordError;
@@ -54,17 +55,17 @@ pub enum RecordAction {
 
 /// Like [`RecordAction`], without the loss of precision that a `Value` brings.
 #[derive(Debug)]
-pub enum Request {
+pub enum MappedRequest {
     /// The fields of `POST /v1/tasks`.
     Submit(RawFields),
-    Run(RunRequest),
+    Run(MappedRun),
     /// The record is not for this bridge, for the given reason.
     Skip(String),
 }
 
 /// A request to run a job now.
 #[derive(Debug)]
-pub struct RunRequest {
+pub struct MappedRun {
     /// A schedule id, or an imported job's `group.name`.
     pub job: String,
     /// A JSON object.
@@ -95,17 +96,17 @@ impl Records {
     /// # Errors
     /// The record is invalid.
     pub fn read(&self, record: &SourceRecord, compat: &Compat) -> Result<RecordAction, String> {
-        let record = Record::named(record.clone());
+        let record = IdentifiedRecord::named(record.clone());
         let request = self
             .request(&record, compat, None)
             .map_err(|error| error.to_string())?;
         Ok(match request {
-            Request::Submit(fields) => {
+            MappedRequest::Submit(fields) => {
                 let body = serde_json::to_value(fields).map_err(|error| error.to_string())?;
                 RecordAction::Submit(body)
             }
-            Request::Run(run) => RecordAction::Run(run.job),
-            Request::Skip(_) => RecordAction::Skip,
+            MappedRequest::Run(run) => RecordAction::Run(run.job),
+            MappedRequest::Skip(_) => RecordAction::Skip,
         })
     }
 
@@ -114,7 +115,7 @@ impl Records {
     /// # Errors
     /// The record does not describe a valid task, or the task's target is not allowed.
     pub fn submission(&self, record: &SourceRecord, compat: &Compat) -> Result<Value, String> {
-        let fields = self.fields(&Record::named(record.clone()), compat);
+        let fields = self.fields(&IdentifiedRecord::named(record.clone()), compat);
         let fields = fields.and_then(|fields| self.check_targets(&fields).map(|()| fields));
         let fields = fields.map_err(|error| error.to_string())?;
         serde_json::to_value(fields).map_err(|error| error.to_string())
@@ -123,19 +124,20 @@ impl Records {
     /// Converts a record. Tasks that are due before `due_from` are skipped.
     pub fn request(
         &self,
-        record: &Record,
+        record: &IdentifiedRecord,
         compat: &Compat,
         due_from: Option<Time>,
-    ) -> Result<Request, RecordError> {
+    ) -> Result<MappedRequest, RecordError> {
         let other_app = |app: &str| {
             let is_listed = self.apps.is_empty() || self.apps.iter().any(|own| own == app);
-            (!is_listed)
-                .then(|| Request::Skip(format!("the application {app:?} is not listed in `apps`")))
+            (!is_listed).then(|| {
+                MappedRequest::Skip(format!("the application {app:?} is not listed in `apps`"))
+            })
         };
         if self.format == Format::Cron {
             let run = parse_run_request(record.data.value.as_deref().unwrap_or_default())?;
             let (group, _) = crate::model::split_schedule_id(&run.job);
-            return Ok(other_app(group).unwrap_or(Request::Run(run)));
+            return Ok(other_app(group).unwrap_or(MappedRequest::Run(run)));
         }
         let fields = self.fields(record, compat)?;
         // A record without an application is invalid, not another bridge's.
@@ -148,15 +150,15 @@ impl Records {
             record.data.at
         };
         if let Some((due, _)) = due.zip(due_from).filter(|(due, from)| due < from) {
-            return Ok(Request::Skip(format!(
+            return Ok(MappedRequest::Skip(format!(
                 "it is due at {due}, before `due_from`"
             )));
         }
         self.check_targets(&fields)?;
-        Ok(Request::Submit(fields))
+        Ok(MappedRequest::Submit(fields))
     }
 
-    fn fields(&self, record: &Record, compat: &Compat) -> Result<RawFields, RecordError> {
+    fn fields(&self, record: &IdentifiedRecord, compat: &Compat) -> Result<RawFields, RecordError> {
         let value = read_json(record.data.value.as_deref().ok_or(RecordError::Tombstone)?)?;
         let mut fields = match (&self.map, self.format) {
             (Some(map), _) => fill_template(map, &record.data, &value)?,
@@ -227,7 +229,7 @@ fn is_under_prefix(url: &str, prefix: &str) -> bool {
 /// Parses a message from the legacy cron platform: `{"taskId": "group.name", "taskData": …}`, or just
 /// the id, with or without quotes. If the message names a node to run on, that is ignored, because
 /// the schedule itself defines where it runs.
-fn parse_run_request(message: &[u8]) -> Result<RunRequest, RecordError> {
+fn parse_run_request(message: &[u8]) -> Result<MappedRun, RecordError> {
     let json = read_json(message).ok();
     let fields: Option<RawFields> = json
         .as_ref()
@@ -249,7 +251,7 @@ fn parse_run_request(message: &[u8]) -> Result<RunRequest, RecordError> {
         Some(object) if object.starts_with('{') => Some(object.to_owned()),
         Some(other) => Some(format!(r#"{{"taskData":{other}}}"#)),
     };
-    Ok(RunRequest { job, params })
+    Ok(MappedRun { job, params })
 }
 
 #[cfg(test)]

@@ -155,9 +155,13 @@ fn enforces_url_allow_list() {
     }
 }
 
-fn request(records: &Records, value: &str, due_from: Option<Time>) -> Result<Request, RecordError> {
+fn request(
+    records: &Records,
+    value: &str,
+    due_from: Option<Time>,
+) -> Result<MappedRequest, RecordError> {
     records.request(
-        &Record::named(record("1", value)),
+        &IdentifiedRecord::named(record("1", value)),
         &Compat::default(),
         due_from,
     )
@@ -182,7 +186,7 @@ fn payload_passes_byte_for_byte() {
             format!(r#"{{"x":[{body}]}}"#),
         ),
     ] {
-        let Ok(Request::Submit(fields)) = request(&records(settings), &value, None) else {
+        let Ok(MappedRequest::Submit(fields)) = request(&records(settings), &value, None) else {
             panic!("{settings}")
         };
         assert!(fields["target"].get().contains(body), "{settings}");
@@ -210,7 +214,7 @@ fn skips_tasks_due_before_due_from() {
         let value = format!(r#"{{"app":"a","target":{{"queue":"q"}}{due}}}"#);
         matches!(
             request(&Records::default(), &value, Some(from)),
-            Ok(Request::Skip(_))
+            Ok(MappedRequest::Skip(_))
         )
     };
     assert!(is_skipped(r#","due_at":"2029-12-31T23:59:59.999Z""#));

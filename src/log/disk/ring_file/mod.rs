@@ -89,7 +89,7 @@ struct SlotTable {
 
 /// A ring file of records. Supports one writer and concurrent readers.
 #[derive(Debug)]
-pub struct Ring {
+pub struct RingFile {
     backend: Box<dyn StorageBackend>,
     slot_bytes: u64,
     slots: Mutex<SlotTable>,
@@ -124,7 +124,7 @@ fn encode_record_header(position: u64, bytes: &[u8]) -> [u8; RECORD_HEADER_BYTES
     header
 }
 
-impl Ring {
+impl RingFile {
     /// Size of a record header, in bytes.
     pub const HEADER_BYTES: u64 = RECORD_HEADER_BYTES as u64;
 
@@ -132,9 +132,9 @@ impl Ring {
     /// file format; only tests use another size.
     pub const SLOT_BYTES: u64 = 4 << 20;
 
-    /// Creates a `Ring` that has not yet read which parts of the file hold which records.
-    fn new(backend: Box<dyn StorageBackend>, slot_bytes: u64) -> Ring {
-        Ring {
+    /// Creates a `RingFile` that has not yet read which parts of the file hold which records.
+    fn new(backend: Box<dyn StorageBackend>, slot_bytes: u64) -> RingFile {
+        RingFile {
             backend,
             slot_bytes,
             slots: Mutex::default(),
@@ -170,14 +170,14 @@ impl Ring {
 
     /// Reads the record at `position`. Returns `None` if there is no intact record.
     fn read_record(&self, position: u64) -> io::Result<Option<Vec<u8>>> {
-        if !self.contains_range(position, Ring::HEADER_BYTES) {
+        if !self.contains_range(position, RingFile::HEADER_BYTES) {
             return Ok(None);
         }
         let mut header = [0; RECORD_HEADER_BYTES];
         self.read(position, &mut header)?;
         let length = u32::from_le_bytes([header[8], header[9], header[10], header[11]]);
         if header[..8] != position.to_le_bytes()
-            || !self.contains_range(position, Ring::HEADER_BYTES + u64::from(length))
+            || !self.contains_range(position, RingFile::HEADER_BYTES + u64::from(length))
         {
             return Ok(None);
         }
@@ -200,8 +200,8 @@ impl Ring {
         ))
     }
 
-    /// Reads bytes from the record stream. If [`Ring::release`] frees the range concurrently, its
-    /// space may be reused and the bytes read are unspecified.
+    /// Reads bytes from the record stream. If [`RingFile::release`] frees the range concurrently,
+    /// its space may be reused and the bytes read are unspecified.
     ///
     /// # Errors
     /// The read fails, or the position is not in the file.
@@ -218,8 +218,8 @@ impl Ring {
     }
 
     /// Appends a record of `length` bytes, all of which `fill` must write. Returns the record's
-    /// position; its payload starts [`Ring::HEADER_BYTES`] later. The record is durable on return
-    /// if `sync` is set.
+    /// position; its payload starts [`RingFile::HEADER_BYTES`] later. The record is durable on
+    /// return if `sync` is set.
     ///
     /// # Errors
     /// A write or sync fails. The contents of the file are then unknown, and the ring must not be
@@ -326,7 +326,7 @@ impl Ring {
     /// reused.
     ///
     /// # Errors
-    /// Same as [`Ring::append`].
+    /// Same as [`RingFile::append`].
     pub fn release(&self, before: u64) -> io::Result<()> {
         let mut writer = lock(&self.writer);
         let first = before / self.chunk_bytes();
@@ -367,7 +367,7 @@ impl Ring {
     }
 }
 
-impl Drop for Ring {
+impl Drop for RingFile {
     fn drop(&mut self) {
         // Closing releases the file locks.
         let _ = self.backend.close();

@@ -19,11 +19,11 @@ use std::io;
 use redb::StorageBackend;
 
 use super::{
-    BLOCK, BLOCK_BYTES, MAGIC, RECORD_HEADER_BYTES, Ring, corruption_error, encode_record_header,
-    lock,
+    BLOCK, BLOCK_BYTES, MAGIC, RECORD_HEADER_BYTES, RingFile, corruption_error,
+    encode_record_header, lock,
 };
 
-impl Ring {
+impl RingFile {
     /// Opens a ring file, which may be empty, and passes each record and its position to `each`, in
     /// order. All records are durable when this returns.
     ///
@@ -35,8 +35,8 @@ impl Ring {
         backend: Box<dyn StorageBackend>,
         slot_bytes: u64,
         each: &mut dyn FnMut(u64, Vec<u8>) -> io::Result<()>,
-    ) -> io::Result<Ring> {
-        let ring = Ring::new(backend, slot_bytes);
+    ) -> io::Result<RingFile> {
+        let ring = RingFile::new(backend, slot_bytes);
         ring.check_magic()?;
         let (start, headerless) = ring.load_slots()?;
         let mut last = start;

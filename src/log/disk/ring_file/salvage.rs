@@ -4,9 +4,9 @@ use std::io;
 
 use redb::StorageBackend;
 
-use super::{BLOCK, RECORD_HEADER_BYTES, Ring, lock};
+use super::{BLOCK, RECORD_HEADER_BYTES, RingFile, lock};
 
-impl Ring {
+impl RingFile {
     /// Passes every intact record and its position to `each`, in order. Corrupt records are
     /// skipped, so the caller must check whether a record starts where the previous one ended.
     ///
@@ -18,8 +18,8 @@ impl Ring {
         backend: Box<dyn StorageBackend>,
         slot_bytes: u64,
         each: &mut dyn FnMut(u64, Vec<u8>),
-    ) -> io::Result<Ring> {
-        let ring = Ring::new(backend, slot_bytes);
+    ) -> io::Result<RingFile> {
+        let ring = RingFile::new(backend, slot_bytes);
         let total = ring
             .backend
             .len()?

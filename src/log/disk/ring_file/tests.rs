@@ -3,23 +3,23 @@
 use super::*;
 use crate::log::disk::sim_disk::SimDisk;
 
-const SLOT_BYTES: u64 = Ring::SLOT_BYTES;
+const SLOT_BYTES: u64 = RingFile::SLOT_BYTES;
 
 fn offset(slot: u64) -> u64 {
     BLOCK + slot * SLOT_BYTES
 }
 
-fn open(disk: &SimDisk) -> (Ring, Vec<(u64, Vec<u8>)>) {
+fn open(disk: &SimDisk) -> (RingFile, Vec<(u64, Vec<u8>)>) {
     let mut records = Vec::new();
     let mut keep = |position, record| {
         records.push((position, record));
         Ok(())
     };
-    let ring = Ring::open(Box::new(disk.clone()), SLOT_BYTES, &mut keep).unwrap();
+    let ring = RingFile::open(Box::new(disk.clone()), SLOT_BYTES, &mut keep).unwrap();
     (ring, records)
 }
 
-fn append(ring: &Ring, record: &[u8]) -> u64 {
+fn append(ring: &RingFile, record: &[u8]) -> u64 {
     let fill = |out: &mut [u8]| out.copy_from_slice(record);
     ring.append(record.len(), true, fill).unwrap()
 }
@@ -81,7 +81,7 @@ fn records_span_slots_and_slots_are_reused() {
     let (ring, found) = open(&disk);
     assert_eq!(found.last(), Some(&(last, b"smaller".to_vec())));
     let mut out = [0; 7];
-    ring.read(last + Ring::HEADER_BYTES, &mut out).unwrap();
+    ring.read(last + RingFile::HEADER_BYTES, &mut out).unwrap();
     assert_eq!(&out, b"smaller");
 }
 
@@ -94,23 +94,23 @@ fn rejects_corruption_before_last_record() {
     }
     drop(ring);
     disk.write(offset(0) + BLOCK + 500_000, b"!").unwrap();
-    let opened = Ring::open(Box::new(disk.clone()), SLOT_BYTES, &mut |_, _| Ok(()));
+    let opened = RingFile::open(Box::new(disk.clone()), SLOT_BYTES, &mut |_, _| Ok(()));
     let error = opened.unwrap_err().to_string();
     assert!(error.contains("later record"), "{error}");
     disk.write(offset(1), &[0; 64]).unwrap();
-    let opened = Ring::open(Box::new(disk.clone()), SLOT_BYTES, &mut |_, _| Ok(()));
+    let opened = RingFile::open(Box::new(disk.clone()), SLOT_BYTES, &mut |_, _| Ok(()));
     assert!(opened.unwrap_err().to_string().contains("is missing"));
     disk.write(4, &[2]).unwrap();
-    let opened = Ring::open(Box::new(disk), SLOT_BYTES, &mut |_, _| Ok(()));
+    let opened = RingFile::open(Box::new(disk), SLOT_BYTES, &mut |_, _| Ok(()));
     assert!(opened.unwrap_err().to_string().contains("newer version"));
 }
 
 const SMALL_SLOT: u64 = 3 * BLOCK;
 
 /// Opens a ring with small slots. Also returns the position of its last record.
-fn open_small(disk: &SimDisk) -> io::Result<(Ring, Option<u64>)> {
+fn open_small(disk: &SimDisk) -> io::Result<(RingFile, Option<u64>)> {
     let mut last = None;
-    let ring = Ring::open(Box::new(disk.clone()), SMALL_SLOT, &mut |position, _| {
+    let ring = RingFile::open(Box::new(disk.clone()), SMALL_SLOT, &mut |position, _| {
         last = Some(position);
         Ok(())
     })?;
@@ -119,7 +119,7 @@ fn open_small(disk: &SimDisk) -> io::Result<(Ring, Option<u64>)> {
 
 /// Creates a ring file that has wrapped around and reused its space, and returns the positions of
 /// the records still in it. The most recently used slot holds several records.
-fn reused_ring() -> (SimDisk, Ring, Vec<u64>) {
+fn reused_ring() -> (SimDisk, RingFile, Vec<u64>) {
     let disk = SimDisk::new();
     let ring = open_small(&disk).unwrap().0;
     let mut positions = Vec::new();
@@ -211,10 +211,10 @@ fn rejects_truncated_slot_with_records() {
 /// Returns a payload, for the record at `position`, that consists of fake empty records. Recovery
 /// must not mistake them for real ones. `chunks` is how many chunks further along in the stream
 /// they claim to be.
-fn imitation(ring: &Ring, position: u64, chunks: u64) -> Vec<u8> {
+fn imitation(ring: &RingFile, position: u64, chunks: u64) -> Vec<u8> {
     let header = |n| {
         encode_record_header(
-            position + n * Ring::HEADER_BYTES + chunks * ring.chunk_bytes(),
+            position + n * RingFile::HEADER_BYTES + chunks * ring.chunk_bytes(),
             b"",
         )
     };
@@ -245,7 +245,7 @@ fn drops_torn_record_despite_imitations_of_another_chunk() {
     append(&ring, &imitation(&ring, 0, 1));
     let end = lock(&ring.writer).end;
     append(&ring, &imitation(&ring, end, 1));
-    let content = ring.locate(end + Ring::HEADER_BYTES).unwrap().0;
+    let content = ring.locate(end + RingFile::HEADER_BYTES).unwrap().0;
     disk.write(content, &[0; 8]).unwrap();
     assert_eq!(open_small(&disk).unwrap().1, Some(0));
 }

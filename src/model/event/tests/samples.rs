@@ -21,8 +21,8 @@ use crate::model::event::tasks::{
     ReplaceV1, ResumeV1, RunV1, StartedV1, SubmitV1, TriggerV1, Verdict,
 };
 use crate::model::event::upsert::{RequestId, SubmitCondition, SubmitIf, Upsert, UpsertMode};
+use crate::model::notification::alert::Alert;
 use crate::model::notification::rule_id::RuleId;
-use crate::model::notification::status::Alert;
 use crate::model::primitives::ids::{By, Epoch, Fence, Key, Seq, Shard};
 use crate::model::primitives::span::Span;
 use crate::model::primitives::time::Time;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use crate::model::AlertState::{Closed, Firing, Recovered};
 use crate::model::limits::{OUTCOME_RESOLUTION, RULE_ALERTS_MAX, TARGET_ALERT_LIFETIME};
 use crate::model::{
-    Alert, AlertState, FailedTask, Failure, Message, RuleId, Span, Streak, Subject, SubjectKind,
-    Time, join_schedule_id,
+    Alert, AlertState, FailedTask, Failure, NotificationMessage, RuleId, Span, Streak, Subject,
+    SubjectKind, Time, join_schedule_id,
 };
 use crate::state::ActiveRule;
 
@@ -32,7 +32,7 @@ pub(super) fn evaluate(
     active: &ActiveRule,
     backlogs: &BacklogSamples,
     now: Time,
-) -> Vec<Message> {
+) -> Vec<NotificationMessage> {
     let mut evaluation = Evaluation {
         id,
         active,
@@ -51,7 +51,7 @@ struct Evaluation<'a> {
     id: &'a RuleId,
     active: &'a ActiveRule,
     now: Time,
-    messages: Vec<Message>,
+    messages: Vec<NotificationMessage>,
 }
 
 impl Evaluation<'_> {
@@ -257,7 +257,7 @@ impl Evaluation<'_> {
     }
 
     fn push(&mut self, alert: Alert, state: AlertState, summary: String) {
-        self.messages.push(Message {
+        self.messages.push(NotificationMessage {
             is_reminder: state == Firing && self.is_firing(&alert),
             failure: self.failure(&alert).filter(|_| state == Firing).cloned(),
             failed_task: FailedTask::default(),

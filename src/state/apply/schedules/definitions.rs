@@ -14,7 +14,7 @@ use crate::model::{
 };
 use crate::state::apply::State;
 use crate::state::record::EntryContext;
-use crate::state::table::schedules::Derived;
+use crate::state::table::schedules::DerivedSchedule;
 
 impl State {
     pub(in crate::state) fn create_schedule(
@@ -103,7 +103,8 @@ impl State {
                 lost: Time(0),
                 chain: 0,
             });
-            self.table.insert_schedule(schedule, Derived::default());
+            self.table
+                .insert_schedule(schedule, DerivedSchedule::default());
         }
         self.edit_schedule(&event.id, |_, s| {
             // End the previous version where the new one begins: `after` at the earliest. Past

@@ -353,9 +353,9 @@ impl ModelChecker {
 
     /// Returns whether a task exists but is not in memory, so that a look-up must read the store.
     fn only_on_disk(&mut self, key: &Key) -> bool {
-        use crate::state::table::Lookup;
+        use crate::state::table::TableLookup;
         let known = self.model.contains_key(key);
-        known && matches!(self.state().table.lookup_key(key), Lookup::NotCached)
+        known && matches!(self.state().table.lookup_key(key), TableLookup::NotCached)
     }
 
     /// Asserts that a look-up of every key matches the model.

@@ -8,7 +8,7 @@ use redb::{CompactionError, Database, backends::InMemoryBackend};
 use std::sync::Arc;
 
 use super::RedbStore;
-use super::database::{StoreDatabase, View};
+use super::database::{DatabaseView, StoreDatabase};
 use super::errors::read_error;
 use super::format2::create_tables;
 use crate::log::GuardedDatabase;
@@ -64,7 +64,7 @@ pub(super) fn compact(db: &mut GuardedDatabase) -> StoreResult<()> {
 }
 
 /// Returns a view of an empty in-memory store.
-fn empty_view() -> StoreResult<View> {
+fn empty_view() -> StoreResult<DatabaseView> {
     let db = Database::builder().create_with_backend(InMemoryBackend::new());
     let db = db.map_err(read_error)?;
     create_tables(&db).map_err(read_error)?;

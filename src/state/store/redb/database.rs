@@ -3,8 +3,8 @@
 use redb::{Durability, ReadableDatabase};
 
 use super::errors::{READING, WRITING, catch_corruption, read_error, write_error};
-use super::format2::{self, BTreeView, KeyFilter};
-use super::format3::{self, ManifestCache, RunView};
+use super::format2::{self, Format2View, KeyFilter};
+use super::format3::{self, Format3View, ManifestCache};
 use super::rows::{CHECKPOINT_META, META, StoreHeader, encode_checked};
 use super::tables::Tables;
 use crate::log::{BlockChecker, GuardedDatabase};
@@ -20,18 +20,18 @@ pub(super) struct StoreDatabase {
 
 /// A read transaction on the latest checkpoint. While it is open, redb cannot reuse the pages that
 /// later checkpoints free.
-pub(super) enum View {
-    BTrees(Box<BTreeView>),
-    SortedRuns(Box<RunView>),
+pub(super) enum DatabaseView {
+    BTrees(Box<Format2View>),
+    SortedRuns(Box<Format3View>),
 }
 
-impl std::ops::Deref for View {
+impl std::ops::Deref for DatabaseView {
     type Target = dyn Tables;
 
     fn deref(&self) -> &Self::Target {
         match self {
-            View::BTrees(view) => &**view,
-            View::SortedRuns(view) => &**view,
+            DatabaseView::BTrees(view) => &**view,
+            DatabaseView::SortedRuns(view) => &**view,
         }
     }
 }
@@ -45,15 +45,19 @@ impl StoreDatabase {
         }
     }
 
-    pub(super) fn view(&self) -> StoreResult<View> {
+    pub(super) fn view(&self) -> StoreResult<DatabaseView> {
         catch_corruption(READING, || {
             let txn = self.db.begin_read().map_err(read_error)?;
             let header = StoreHeader::read(&txn)?;
             Ok(match header.format {
-                StoreFormat::BTrees => View::BTrees(Box::new(BTreeView::new(txn, header)?)),
-                StoreFormat::SortedRuns => {
-                    View::SortedRuns(Box::new(RunView::new(txn, header, &self.manifest)?))
+                StoreFormat::BTrees => {
+                    DatabaseView::BTrees(Box::new(Format2View::new(txn, header)?))
                 }
+                StoreFormat::SortedRuns => DatabaseView::SortedRuns(Box::new(Format3View::new(
+                    txn,
+                    header,
+                    &self.manifest,
+                )?)),
             })
         })
     }
@@ -89,12 +93,12 @@ impl StoreDatabase {
             }
             let manifest = self.commit(|txn| {
                 let manifest = match &view {
-                    View::BTrees(_) => {
+                    DatabaseView::BTrees(_) => {
                         key_filter.inspect(|filter| filter.add(layer));
                         format2::write(txn, layer, meta).map_err(write_error)?;
                         None
                     }
-                    View::SortedRuns(view) => Some(format3::write(txn, view, layer, meta)?),
+                    DatabaseView::SortedRuns(view) => Some(format3::write(txn, view, layer, meta)?),
                 };
                 let mut table = txn.open_table(META).map_err(write_error)?;
                 let inserted = table.insert(CHECKPOINT_META, &*encode_checked(meta));

@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use super::database::{StoreDatabase, View};
+use super::database::{DatabaseView, StoreDatabase};
 use super::errors::{READING, catch_corruption};
 use crate::model::{Key, Row, Schedule, Seq, Time};
 use crate::state::record::CompletionMark;
 use crate::state::record::archive::{ArchiveEntry, ArchiveSize};
-use crate::state::record::task::Record;
+use crate::state::record::task::TaskRecord;
 use crate::state::store::{CheckpointMeta, StoreImage, StoreResult};
 
 /// A read-only view of one checkpoint. It keeps the database open, so that a snapshot being sent
 /// from it stays readable even if this node replaces its store meanwhile.
 pub(super) struct RedbImage {
-    pub(super) view: View,
+    pub(super) view: DatabaseView,
     pub(super) database: Arc<StoreDatabase>,
 }
 
@@ -26,7 +26,7 @@ impl StoreImage for RedbImage {
         &self,
         after: Option<Seq>,
         max: usize,
-    ) -> StoreResult<Vec<(Record, Vec<Row>)>> {
+    ) -> StoreResult<Vec<(TaskRecord, Vec<Row>)>> {
         catch_corruption(READING, || self.view.records_after(after, max))
     }
 

@@ -11,7 +11,7 @@ use crate::state::record::archive::{ArchiveEntry, ArchiveSize};
 use crate::state::record::schedule_hash::{is_intact, schedule_hash};
 use crate::state::record::schedule_stats::ScheduleStats;
 use crate::state::record::state_hash::StateHash;
-use crate::state::record::task::Record;
+use crate::state::record::task::TaskRecord;
 use crate::state::store::CheckpointMeta;
 
 /// Maximum number of problems listed individually.
@@ -19,7 +19,7 @@ const FINDINGS_MAX: usize = 1_000;
 
 /// The result of verifying a store.
 #[derive(Debug, Default)]
-pub struct VerifyReport {
+pub struct IntegrityReport {
     /// The log index of the checkpoint, or `None` if there is no checkpoint yet.
     pub index: Option<u64>,
     pub tasks: u64,
@@ -35,7 +35,7 @@ pub struct VerifyReport {
 /// Checks decoded rows, and keeps running totals. If all rows come from one checkpoint, the totals
 /// must match the counts and the hash saved with it. The caller counts the rows in `report`.
 pub(super) struct IntegrityChecker {
-    pub(super) report: VerifyReport,
+    pub(super) report: IntegrityReport,
     sum: StateHash,
     counts: BTreeMap<Arc<str>, [u64; 8]>,
     archive_bytes: u64,
@@ -43,7 +43,7 @@ pub(super) struct IntegrityChecker {
 }
 
 /// Names a task in a finding.
-pub(super) fn task_subject(record: &Record) -> String {
+pub(super) fn task_subject(record: &TaskRecord) -> String {
     format!("task {} ({})", record.task.seq.0, record.task.key)
 }
 
@@ -56,9 +56,9 @@ pub(super) fn archived_subject((archived, _): &ArchiveEntry) -> String {
 impl IntegrityChecker {
     pub(super) fn new(header: &StoreHeader) -> IntegrityChecker {
         IntegrityChecker {
-            report: VerifyReport {
+            report: IntegrityReport {
                 index: header.checkpoint.as_ref().map(|meta| meta.core.applied),
-                ..VerifyReport::default()
+                ..IntegrityReport::default()
             },
             sum: StateHash::ZERO,
             counts: BTreeMap::new(),
@@ -75,7 +75,7 @@ impl IntegrityChecker {
         }
     }
 
-    pub(super) fn check_record(&mut self, header: &StoreHeader, record: &Record, rows: &[Row]) {
+    pub(super) fn check_record(&mut self, header: &StoreHeader, record: &TaskRecord, rows: &[Row]) {
         let task = &record.task;
         self.report.history += rows.len() as u64;
         self.sum.add(record.content_hash());

@@ -25,7 +25,7 @@ mod scrub;
 mod tables;
 mod verify;
 
-use self::database::{StoreDatabase, View};
+use self::database::{DatabaseView, StoreDatabase};
 use self::errors::{READING, catch_corruption, fault, read_error};
 use self::format2::KeyFilter;
 use super::{CheckpointMeta, CheckpointWriter, Store, StoreFormat, StoreImage, StoreResult};
@@ -36,14 +36,14 @@ use crate::state::record::flow_index::FlowId;
 use crate::state::record::label_index::LabelHash;
 use crate::state::record::layer::Layer;
 use crate::state::record::schedule_index::IndexRow;
-use crate::state::record::task::Record;
+use crate::state::record::task::TaskRecord;
 use crate::state::record::{CompletionMark, RetentionClass};
 use compaction::{compact, should_compact};
 use file::{builder, check_pages, create, open_database};
 use image::RedbImage;
 
 pub use self::scrub::StoreScrub;
-pub use integrity::VerifyReport;
+pub use integrity::IntegrityReport;
 pub use verify::verify_store;
 
 /// When a store file of at most this size is opened, every page is verified, including redb's own
@@ -54,7 +54,7 @@ const CHECK_ON_OPEN_MAX_BYTES: u64 = 256 << 20;
 
 /// A store in a redb database.
 pub struct RedbStore {
-    view: View,
+    view: DatabaseView,
     /// Only in format 2; format 3 stores its filters in the file.
     key_filter: Option<KeyFilter>,
     database: Arc<StoreDatabase>,
@@ -135,15 +135,15 @@ impl RedbStore {
 
     fn update_key_filter(&mut self) -> StoreResult<()> {
         match &self.view {
-            View::SortedRuns(_) => self.key_filter = None,
-            View::BTrees(_) if self.key_filter.as_ref().is_none_or(KeyFilter::is_full) => {
+            DatabaseView::SortedRuns(_) => self.key_filter = None,
+            DatabaseView::BTrees(_) if self.key_filter.as_ref().is_none_or(KeyFilter::is_full) => {
                 // Simulations are single-threaded, and their stores are small.
                 let in_background = self.database.blocks.is_some();
-                if let View::BTrees(view) = self.database.view()? {
+                if let DatabaseView::BTrees(view) = self.database.view()? {
                     self.key_filter = Some(KeyFilter::fill(view, in_background)?);
                 }
             }
-            View::BTrees(_) => {}
+            DatabaseView::BTrees(_) => {}
         }
         Ok(())
     }
@@ -155,7 +155,7 @@ impl RedbStore {
 }
 
 /// Checks and compacts a newly opened file of `length` bytes, and opens a view.
-fn first_view(database: &mut StoreDatabase, length: u64) -> StoreResult<View> {
+fn first_view(database: &mut StoreDatabase, length: u64) -> StoreResult<DatabaseView> {
     if length <= CHECK_ON_OPEN_MAX_BYTES {
         check_pages(&mut database.db)?;
     }
@@ -182,7 +182,7 @@ impl CheckpointWriter for RedbWriter {
 }
 
 impl Store for RedbStore {
-    fn record(&self, seq: Seq) -> StoreResult<Option<Record>> {
+    fn record(&self, seq: Seq) -> StoreResult<Option<TaskRecord>> {
         catch_corruption(READING, || self.view.record(seq))
     }
 

@@ -6,11 +6,11 @@
 
 use std::sync::Arc;
 
-use super::database::{StoreDatabase, View};
+use super::database::{DatabaseView, StoreDatabase};
 use super::errors::{READING, catch_corruption, read_error};
-use super::format2::BTreeScrub;
-use super::format3::RunScrub;
-use super::integrity::{IntegrityChecker, VerifyReport};
+use super::format2::Format2Scrub;
+use super::format3::Format3Scrub;
+use super::integrity::{IntegrityChecker, IntegrityReport};
 use crate::log::{BLOCK_BYTES, LogScrubStep};
 use crate::state::store::StoreResult;
 
@@ -23,8 +23,8 @@ pub struct StoreScrub {
 }
 
 enum Phase {
-    BTrees(Box<BTreeScrub>),
-    SortedRuns(RunScrub),
+    BTrees(Box<Format2Scrub>),
+    SortedRuns(Format3Scrub),
     /// Checking file blocks, from this block number.
     Blocks(u64),
     Done,
@@ -36,19 +36,19 @@ impl StoreScrub {
         Ok(StoreScrub {
             checker: IntegrityChecker::new(view.header()),
             phase: match view {
-                View::BTrees(view) => Phase::BTrees(Box::new(BTreeScrub::new(view))),
-                View::SortedRuns(view) => Phase::SortedRuns(RunScrub::new(&view)),
+                DatabaseView::BTrees(view) => Phase::BTrees(Box::new(Format2Scrub::new(view))),
+                DatabaseView::SortedRuns(view) => Phase::SortedRuns(Format3Scrub::new(&view)),
             },
             database,
         })
     }
 
     /// Returns the results so far.
-    pub fn report(&self) -> &VerifyReport {
+    pub fn report(&self) -> &IntegrityReport {
         &self.checker.report
     }
 
-    pub(super) fn into_report(self) -> VerifyReport {
+    pub(super) fn into_report(self) -> IntegrityReport {
         self.checker.report
     }
 
@@ -83,7 +83,7 @@ impl StoreScrub {
             let (step, next) = match &mut self.phase {
                 Phase::BTrees(scrub) => (scrub.step(&mut self.checker, bytes)?, Phase::Blocks(0)),
                 Phase::SortedRuns(scrub) => {
-                    let View::SortedRuns(view) = self.database.view()? else {
+                    let DatabaseView::SortedRuns(view) = self.database.view()? else {
                         return Err(read_error("the format number has disappeared"));
                     };
                     let step = scrub.step(&view, &mut self.checker, bytes)?;

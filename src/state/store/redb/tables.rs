@@ -6,7 +6,7 @@ use crate::state::record::archive::ArchiveEntry;
 use crate::state::record::flow_index::FlowId;
 use crate::state::record::label_index::LabelHash;
 use crate::state::record::schedule_index::IndexRow;
-use crate::state::record::task::Record;
+use crate::state::record::task::TaskRecord;
 use crate::state::record::{CompletionMark, RetentionClass};
 use crate::state::store::StoreResult;
 
@@ -17,10 +17,13 @@ pub(super) type Position = (Time, Seq);
 /// and `StoreImage`, except that they may panic on a corrupt page.
 pub(super) trait Tables: Send {
     fn header(&self) -> &StoreHeader;
-    fn record(&self, seq: Seq) -> StoreResult<Option<Record>>;
+    fn record(&self, seq: Seq) -> StoreResult<Option<TaskRecord>>;
     fn rows(&self, seq: Seq) -> StoreResult<Vec<Row>>;
-    fn records_after(&self, after: Option<Seq>, max: usize)
-    -> StoreResult<Vec<(Record, Vec<Row>)>>;
+    fn records_after(
+        &self,
+        after: Option<Seq>,
+        max: usize,
+    ) -> StoreResult<Vec<(TaskRecord, Vec<Row>)>>;
     fn seq(&self, key: &Key) -> StoreResult<Option<Seq>>;
     fn keys_after(&self, after: Option<&Key>, max: usize) -> StoreResult<Vec<(Key, Seq)>>;
     fn labelled_after(

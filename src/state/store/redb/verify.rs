@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::RedbStore;
 use super::database::StoreDatabase;
 use super::file::{check_pages, open_database};
-use super::integrity::VerifyReport;
+use super::integrity::IntegrityReport;
 use super::scrub::StoreScrub;
 use crate::log::GuardedDatabase;
 use crate::state::store::StoreResult;
@@ -20,7 +20,7 @@ const STEP_BYTES: usize = 8 << 20;
 ///
 /// # Errors
 /// The file cannot be opened or is in use.
-pub fn verify_store(path: &Path) -> StoreResult<VerifyReport> {
+pub fn verify_store(path: &Path) -> StoreResult<IntegrityReport> {
     let (db, blocks) = open_database(path)?;
     let mut db = GuardedDatabase::new(db);
     let mut findings = Vec::new();
@@ -41,10 +41,10 @@ pub fn verify_store(path: &Path) -> StoreResult<VerifyReport> {
 
 /// Runs a scrub (a full integrity check of the store) to completion. A read error is listed as a
 /// problem in the report instead of being returned, because corrupt pages may make rows unreadable.
-fn run_scrub(database: Arc<StoreDatabase>) -> VerifyReport {
-    let failed = |message: String| VerifyReport {
+fn run_scrub(database: Arc<StoreDatabase>) -> IntegrityReport {
+    let failed = |message: String| IntegrityReport {
         findings: vec![message],
-        ..VerifyReport::default()
+        ..IntegrityReport::default()
     };
     let mut scrub = match StoreScrub::new(database) {
         Ok(scrub) => scrub,
@@ -64,7 +64,7 @@ fn run_scrub(database: Arc<StoreDatabase>) -> VerifyReport {
 
 impl RedbStore {
     /// Verifies the last checkpoint of an open store. Free pages are not checked.
-    pub fn verify(&self) -> VerifyReport {
+    pub fn verify(&self) -> IntegrityReport {
         run_scrub(self.database.clone())
     }
 }

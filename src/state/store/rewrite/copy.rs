@@ -13,7 +13,7 @@ use crate::state::store::{StoreImage, StoreResult};
 /// How much of the store has been copied. Tasks precede the archive, because archiving a task
 /// reads its history from the same store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Copied {
+pub(super) enum CopyProgress {
     Nothing,
     /// All marks, and the schedules up to this id.
     Schedules(Option<Arc<str>>),
@@ -24,45 +24,45 @@ pub(super) enum Copied {
     All,
 }
 
-impl Copied {
+impl CopyProgress {
     /// Returns the next rows of `image`, and advances past them.
     pub(super) fn advance(&mut self, image: &dyn StoreImage, floor: Time) -> StoreResult<Layer> {
         let mut layer = Layer::default();
         let mut bytes = 0;
         while layer.deltas.len() + layer.schedule_weight < STEP_ROWS && bytes < STEP_BYTES {
             *self = match *self {
-                Copied::Nothing => {
+                CopyProgress::Nothing => {
                     let marks = image.marks()?.into_iter();
                     layer.marks = marks.map(|(key, mark)| (key, Some(mark))).collect();
-                    Copied::Schedules(None)
+                    CopyProgress::Schedules(None)
                 }
-                Copied::Schedules(ref after) => {
-                    let mut next = Copied::Tasks(None);
+                CopyProgress::Schedules(ref after) => {
+                    let mut next = CopyProgress::Tasks(None);
                     for schedule in image.schedules_after(after.as_deref(), READ_BATCH)? {
-                        next = Copied::Schedules(Some(schedule.id.clone()));
+                        next = CopyProgress::Schedules(Some(schedule.id.clone()));
                         bytes += schedule.bytes();
                         layer.import_schedule(Arc::new(schedule));
                     }
                     next
                 }
-                Copied::Tasks(after) => {
-                    let mut next = Copied::Archive(None);
+                CopyProgress::Tasks(after) => {
+                    let mut next = CopyProgress::Archive(None);
                     for (record, rows) in image.records_after(after, READ_BATCH)? {
-                        next = Copied::Tasks(Some(record.task.seq));
+                        next = CopyProgress::Tasks(Some(record.task.seq));
                         bytes += record.task.spec.len();
                         layer.import_task(record, rows);
                     }
                     next
                 }
-                Copied::Archive(after) => {
-                    let mut next = Copied::All;
+                CopyProgress::Archive(after) => {
+                    let mut next = CopyProgress::All;
                     for entry in image.unexpired_archived_after(floor, after, READ_BATCH)? {
-                        next = Copied::Archive(Some(entry.0.position()));
+                        next = CopyProgress::Archive(Some(entry.0.position()));
                         layer.import_archived(entry);
                     }
                     next
                 }
-                Copied::All => break,
+                CopyProgress::All => break,
             };
         }
         Ok(layer)
@@ -71,11 +71,11 @@ impl Copied {
     /// Returns the changes in `layer` that affect copied rows. Later steps pick up the others.
     pub(super) fn part_of(&self, layer: &Layer) -> Layer {
         let (last_task, last_archived) = match *self {
-            Copied::Nothing => return Layer::default(),
-            Copied::Schedules(_) => (None, None),
-            Copied::Tasks(last) => (last, None),
-            Copied::Archive(last) => (Some(Seq(u64::MAX)), last),
-            Copied::All => (Some(Seq(u64::MAX)), Some((Time(u64::MAX), Seq(u64::MAX)))),
+            CopyProgress::Nothing => return Layer::default(),
+            CopyProgress::Schedules(_) => (None, None),
+            CopyProgress::Tasks(last) => (last, None),
+            CopyProgress::Archive(last) => (Some(Seq(u64::MAX)), last),
+            CopyProgress::All => (Some(Seq(u64::MAX)), Some((Time(u64::MAX), Seq(u64::MAX)))),
         };
         let is_copied = |seq: &Seq| Some(*seq) <= last_task;
         let deltas = layer.deltas.iter().take_while(|(seq, _)| is_copied(seq));
@@ -84,7 +84,7 @@ impl Copied {
         let labels = layer.labels.iter();
         let labels = labels.map(|(key, seq)| (key.clone(), seq.filter(is_copied)));
         let has_schedule = |id: &str| match self {
-            Copied::Schedules(last) => Some(id) <= last.as_deref(),
+            CopyProgress::Schedules(last) => Some(id) <= last.as_deref(),
             _ => true,
         };
         let schedules = layer.schedules.iter().filter(|(id, _)| has_schedule(id));

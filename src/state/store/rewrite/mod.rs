@@ -19,8 +19,8 @@ mod verify;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use self::copy::Copied;
-use self::verify::Verification;
+use self::copy::CopyProgress;
+use self::verify::RewriteVerification;
 use crate::state::record::layer::Layer;
 use crate::state::store::{
     CheckpointMeta, CheckpointWriter, Store, StoreFault, StoreImage, StoreResult,
@@ -73,8 +73,8 @@ struct Progress {
 enum Phase {
     #[default]
     Idle,
-    Copying(Copied),
-    Verifying(Box<Verification>),
+    Copying(CopyProgress),
+    Verifying(Box<RewriteVerification>),
     Verified,
     /// A checkpoint could not be written to the copy.
     Failed(StoreFault),
@@ -100,7 +100,7 @@ impl StoreRewrite {
     /// Starts a rewrite into the empty store `copy`. Any previous one must have ended.
     pub fn begin(&self, copy: Box<dyn Store>) {
         let mut progress = lock(&self.0.progress);
-        progress.phase = Phase::Copying(Copied::Nothing);
+        progress.phase = Phase::Copying(CopyProgress::Nothing);
         progress.rows = 0;
         progress.rows_owed = 0;
         *lock(&self.0.copy) = Some(copy);
@@ -157,8 +157,9 @@ impl StoreRewrite {
                 let layer = copied.advance(image, meta.core.history_floor)?;
                 self.write_copy(&layer, meta)?;
                 progress.rows += (layer.deltas.len() + layer.schedules.len()) as u64;
-                if *copied == Copied::All {
-                    let verification = Verification::new(self.with_copy(|copy| copy.image())?);
+                if *copied == CopyProgress::All {
+                    let verification =
+                        RewriteVerification::new(self.with_copy(|copy| copy.image())?);
                     progress.phase = Phase::Verifying(Box::new(verification));
                 }
             }
@@ -239,7 +240,7 @@ impl StoreRewrite {
             progress.rows_owed += CATCH_UP_FACTOR * (added.count() + layer.archived.len()) as u64;
         }
         let mirrored = match &progress.phase {
-            Phase::Idle | Phase::Failed(_) | Phase::Copying(Copied::Nothing) => Ok(()),
+            Phase::Idle | Phase::Failed(_) | Phase::Copying(CopyProgress::Nothing) => Ok(()),
             Phase::Copying(copied) => self.write_copy(&copied.part_of(layer), meta),
             Phase::Verifying(_) | Phase::Verified => self.write_copy(layer, meta),
         };

@@ -10,16 +10,16 @@ use crate::state::store::{StoreFault, StoreImage, StoreResult};
 
 /// Recomputes the state hash of one checkpoint, which covers every task with its spec and history,
 /// and every mark and schedule.
-pub(super) struct Verification {
+pub(super) struct RewriteVerification {
     image: Box<dyn StoreImage>,
     after: Option<Seq>,
     last_schedule: Option<Arc<str>>,
     sum: StateHash,
 }
 
-impl Verification {
-    pub(super) fn new(image: Box<dyn StoreImage>) -> Verification {
-        Verification {
+impl RewriteVerification {
+    pub(super) fn new(image: Box<dyn StoreImage>) -> RewriteVerification {
+        RewriteVerification {
             image,
             after: None,
             last_schedule: None,

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use super::FlowTable;
-use super::policies::{Route, app_destination};
+use super::policies::{PolicyRoute, app_destination};
 use crate::bugs::{self, Bug};
 use crate::model::limits::{FLOWS_MAX, GROUP_ACTIVE_FLOWS_MAX, GROUP_FLOWS_AHEAD_MAX};
-use crate::model::{Destination, RoutingFields, Stage, Task, Time};
-use crate::state::record::flow_descriptor::{FlowDescriptor, GroupKey, GroupKind};
+use crate::model::{RoutingDestination, RoutingFields, Stage, Task, Time};
+use crate::state::record::flow_descriptor::{FlowDescriptor, FlowGroupKey, FlowGroupKind};
 use crate::state::record::flow_index::{FlowId, FlowSlot};
-use crate::state::record::task::Record;
+use crate::state::record::task::TaskRecord;
 
 /// Tasks that are not due get new flows only while there are fewer than this many in total, which
 /// leaves the rest of [`FLOWS_MAX`] to tasks that are.
@@ -17,7 +17,7 @@ const FLOWS_AHEAD_MAX: usize = FLOWS_MAX / 4;
 
 /// How readily a task gets a new flow, instead of waiting in its group's overflow flow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Admission {
+pub(crate) enum FlowAdmission {
     NotDue,
     Due,
     Always,
@@ -27,7 +27,7 @@ pub(crate) enum Admission {
 /// HTTP task that is late is still delivered, unless its circuit breaker is open.
 pub(crate) fn expiry_time(task: &Task, fields: &RoutingFields<'_>) -> Option<Time> {
     let expires = fields.expires_at.filter(|_| task.may_expire());
-    let is_queued = matches!(fields.destination, Destination::Queue { .. });
+    let is_queued = matches!(fields.destination, RoutingDestination::Queue { .. });
     let age = fields.max_age.filter(|_| is_queued);
     expires
         .into_iter()
@@ -38,7 +38,7 @@ pub(crate) fn expiry_time(task: &Task, fields: &RoutingFields<'_>) -> Option<Tim
 impl FlowTable {
     /// Updates the slot of a record that is not indexed at the moment. `admission` is `None` to
     /// decide by the task's stage and time.
-    pub fn assign(&mut self, record: &mut Record, now: Time, admission: Option<Admission>) {
+    pub fn assign(&mut self, record: &mut TaskRecord, now: Time, admission: Option<FlowAdmission>) {
         let task = &record.task;
         if !self.enabled || matches!(task.stage, Stage::Running | Stage::Accepted) {
             return;
@@ -52,9 +52,9 @@ impl FlowTable {
         let holds_key = record.work().holds_key;
         let admission = match admission {
             Some(admission) => admission,
-            None if !is_waiting || holds_key => Admission::Always,
-            None if task.at <= now.max(self.watermark.0) => Admission::Due,
-            None => Admission::NotDue,
+            None if !is_waiting || holds_key => FlowAdmission::Always,
+            None if task.at <= now.max(self.watermark.0) => FlowAdmission::Due,
+            None => FlowAdmission::NotDue,
         };
         let current = self.current_flow(record);
         let needs_fields = is_waiting || current.is_none();
@@ -78,7 +78,7 @@ impl FlowTable {
     }
 
     /// Returns a record's flow, if attempts can still be triggered from it.
-    pub fn current_flow(&self, record: &Record) -> Option<FlowId> {
+    pub fn current_flow(&self, record: &TaskRecord) -> Option<FlowId> {
         let id = record.extras.slot?.flow;
         self.flows.get(&id)?.takes_attempts().then_some(id)
     }
@@ -88,9 +88,9 @@ impl FlowTable {
         &mut self,
         task: &Task,
         fields: Option<&RoutingFields<'_>>,
-        admission: Admission,
+        admission: FlowAdmission,
     ) -> FlowId {
-        let Route {
+        let PolicyRoute {
             group: key,
             lane,
             destination,
@@ -106,9 +106,9 @@ impl FlowTable {
         let has_room =
             |flows_max| group.lanes.len() < GROUP_FLOWS_AHEAD_MAX && self.flows.len() < flows_max;
         let admitted = match admission {
-            Admission::Always => true,
-            Admission::NotDue => has_room(FLOWS_AHEAD_MAX),
-            Admission::Due => {
+            FlowAdmission::Always => true,
+            FlowAdmission::NotDue => has_room(FLOWS_AHEAD_MAX),
+            FlowAdmission::Due => {
                 let waiting = overflow.and_then(|id| self.flows.get(&id));
                 has_room(FLOWS_MAX)
                     || (waiting.is_none_or(|flow| flow.descriptor.backlog == 0)
@@ -119,7 +119,7 @@ impl FlowTable {
         match (admitted, overflow) {
             (true, _) => self.create_flow(key, Some(lane), destination),
             (false, Some(overflow)) => overflow,
-            (false, None) if key.kind == GroupKind::Default => {
+            (false, None) if key.kind == FlowGroupKind::Default => {
                 self.create_flow(key, None, app_destination(&task.key.app))
             }
             (false, None) => self.create_flow(key, None, destination),
@@ -127,10 +127,10 @@ impl FlowTable {
     }
 
     fn expiry_flow(&mut self, app: &Arc<str>) -> FlowId {
-        let key = GroupKey {
+        let key = FlowGroupKey {
             queue: None,
             app: app.clone(),
-            kind: GroupKind::Expiry,
+            kind: FlowGroupKind::Expiry,
         };
         let existing = self
             .groups
@@ -139,7 +139,7 @@ impl FlowTable {
         (existing.copied()).unwrap_or_else(|| self.create_flow(key, Some(0), 0))
     }
 
-    fn create_flow(&mut self, group: GroupKey, lane: Option<u64>, destination: u64) -> FlowId {
+    fn create_flow(&mut self, group: FlowGroupKey, lane: Option<u64>, destination: u64) -> FlowId {
         let id = self.next_id;
         self.next_id.0 += 1;
         let descriptor = FlowDescriptor {

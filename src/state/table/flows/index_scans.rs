@@ -12,8 +12,8 @@ use crate::state::record::layer::Layer;
 use crate::state::store::StoreResult;
 use crate::state::table::cache::PrefetchProgress;
 use crate::state::table::merge::complete_until;
-use crate::state::table::timer_queue::{Liveness, TimerQueue};
-use crate::state::table::{Lookup, Table};
+use crate::state::table::timer_queue::{TimerLiveness, TimerQueue};
+use crate::state::table::{Table, TableLookup};
 
 /// Estimated memory per cached position, in B-tree nodes that are half full.
 const CACHED_ENTRY_BYTES: usize = 32;
@@ -161,7 +161,7 @@ impl Table {
                 let liveness = self.liveness(*seq, |record| {
                     record.is_unassigned() && record.task.at == *at
                 });
-                liveness != Liveness::Stale && last.is_none_or(|last| (*at, *seq) <= last)
+                liveness != TimerLiveness::Stale && last.is_none_or(|last| (*at, *seq) <= last)
             };
             let found: Vec<Position> = sources.concat().into_iter().filter(is_unassigned).collect();
             let ahead = &mut self.flows.unassigned.ahead;
@@ -175,7 +175,7 @@ impl Table {
         let layers = [Some(&self.dirty), self.frozen.as_deref()];
         let seqs = layers.into_iter().flatten().flat_map(|l| l.deltas.keys());
         let recent = seqs.filter_map(|seq| match self.lookup_record(*seq) {
-            Lookup::Found(record) if record.is_unassigned() => Some((record.task.at, *seq)),
+            TableLookup::Found(record) if record.is_unassigned() => Some((record.task.at, *seq)),
             _ => None,
         });
         self.flows.unassigned.recent = recent.collect();

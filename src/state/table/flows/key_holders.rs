@@ -7,7 +7,7 @@
 use super::FlowTable;
 use crate::model::{RoutingFields, Seq, Stage};
 use crate::state::record::flow_index::FlowId;
-use crate::state::record::task::Record;
+use crate::state::record::task::TaskRecord;
 
 impl FlowTable {
     pub fn set_holder(&mut self, id: FlowId, holder: Option<Seq>) {
@@ -33,7 +33,7 @@ impl FlowTable {
     }
 
     /// Returns whether a finished task keeps its key.
-    pub(super) fn blocks_key(&self, record: &Record) -> bool {
+    pub(super) fn blocks_key(&self, record: &TaskRecord) -> bool {
         let task = &record.task;
         task.stage == Stage::Dead
             && record.work().holds_key
@@ -49,7 +49,7 @@ impl FlowTable {
     }
 
     /// Takes a task whose spec has changed out of its flow. It cannot take a hold to another key.
-    pub fn leave_flow(&mut self, record: &mut Record) {
+    pub fn leave_flow(&mut self, record: &mut TaskRecord) {
         if let Some(held) = record.held_flow().and_then(|id| self.flows.get(&id)) {
             let task = &record.task;
             let fields = RoutingFields::of(&task.spec);

@@ -6,7 +6,7 @@ use super::run_queue::Wakeup;
 use super::{CacheBudget, Flow, FlowTable};
 use crate::model::{Stage, Task};
 use crate::state::record::flow_index::{FlowId, FlowSlot, Position};
-use crate::state::record::task::Record;
+use crate::state::record::task::TaskRecord;
 
 /// Maximum number of positions that are cached in advance for one flow.
 const CACHED_MAX: usize = 4_096;
@@ -36,7 +36,7 @@ fn adjust_count<K: Ord + Clone>(counts: &mut BTreeMap<K, usize>, key: &K, add: b
 
 impl FlowTable {
     /// Adds a waiting task to its flows.
-    pub fn add_waiting(&mut self, record: &Record, slot: FlowSlot) {
+    pub fn add_waiting(&mut self, record: &TaskRecord, slot: FlowSlot) {
         let task = &record.task;
         if record.is_backlogged(self.watermark) {
             self.adjust_backlog(slot.flow, 1);
@@ -49,7 +49,7 @@ impl FlowTable {
         }
     }
 
-    pub fn remove_waiting(&mut self, record: &Record, slot: FlowSlot) {
+    pub fn remove_waiting(&mut self, record: &TaskRecord, slot: FlowSlot) {
         let task = &record.task;
         if record.is_backlogged(self.watermark) {
             self.adjust_backlog(slot.flow, -1);

@@ -20,6 +20,7 @@
 mod assignment;
 #[cfg(test)]
 mod audit;
+mod backlog;
 mod credit;
 pub mod failing;
 mod index_scans;
@@ -28,7 +29,6 @@ mod membership;
 pub mod policies;
 pub mod read_ahead;
 pub mod run_queue;
-mod statistics;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,21 +36,21 @@ use std::sync::Arc;
 use crate::bugs::{self, Bug};
 use crate::model::{NodeId, Seq, Time};
 use crate::state::record::flow_descriptor::{
-    FlowDescriptor, GroupKey, GroupKind, StoredFlows, flows_hash,
+    FlowDescriptor, FlowGroupKey, FlowGroupKind, StoredFlows, flows_hash,
 };
 use crate::state::record::flow_index::{FIRST_POSITION, FlowId, Position};
 use crate::state::record::state_hash::StateHash;
 use crate::state::record::{Memo, Memos};
-use policies::{Outdated, Policies};
+use backlog::DrainMeter;
+use policies::{OutdatedFlows, Policies};
 use read_ahead::ReadAhead;
 use run_queue::{RunQueue, Wakeup};
-use statistics::DrainMeter;
 
-pub(crate) use assignment::{Admission, expiry_time};
+pub(crate) use assignment::{FlowAdmission, expiry_time};
+pub(crate) use backlog::AppBacklog;
+pub use backlog::EndpointBacklog;
 pub(crate) use credit::CreditHistory;
 pub(crate) use index_scans::WatermarkStep;
-pub(crate) use statistics::AppBacklog;
-pub use statistics::EndpointBacklog;
 
 /// One flow.
 #[derive(Debug)]
@@ -95,7 +95,7 @@ impl Flow {
     /// Returns when the leader has to act on a task whose position has the time `at`.
     pub fn wakeup_time(&self, at: Time) -> Time {
         // An ordered flow gets no lead, since a task that is due earlier may still arrive.
-        if self.is_ordered() || self.descriptor.group.kind == GroupKind::Expiry {
+        if self.is_ordered() || self.descriptor.group.kind == FlowGroupKind::Expiry {
             at
         } else {
             run_queue::trigger_time(at)
@@ -110,9 +110,9 @@ impl Flow {
     }
 }
 
-/// The flows with one [`GroupKey`].
+/// The flows with one [`FlowGroupKey`].
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Group {
+pub(crate) struct FlowGroup {
     /// The flows that are not retired, by lane.
     lanes: BTreeMap<Option<u64>, FlowId>,
     members: BTreeSet<FlowId>,
@@ -123,7 +123,7 @@ pub(crate) struct Group {
     pub owners: BTreeMap<NodeId, usize>,
 }
 
-impl Group {
+impl FlowGroup {
     pub fn overflow(&self) -> Option<FlowId> {
         self.lanes.get(&None).copied()
     }
@@ -146,7 +146,7 @@ pub(crate) struct FlowTable {
     /// See [`StoredFlows::watermark`].
     pub watermark: Position,
     pub flows: BTreeMap<FlowId, Flow>,
-    groups: BTreeMap<Arc<GroupKey>, Group>,
+    groups: BTreeMap<Arc<FlowGroupKey>, FlowGroup>,
     pub retired: BTreeSet<FlowId>,
     /// The flows to delete at the end of the log entry, if they are empty then.
     prune_candidates: Vec<FlowId>,
@@ -229,7 +229,7 @@ impl FlowTable {
         flows_hash(self.next_id, self.watermark)
     }
 
-    pub fn group(&self, key: &GroupKey) -> Option<&Group> {
+    pub fn group(&self, key: &FlowGroupKey) -> Option<&FlowGroup> {
         self.groups.get(key)
     }
 
@@ -238,9 +238,9 @@ impl FlowTable {
         &self,
         queue: Option<&str>,
         app: Option<&str>,
-    ) -> impl Iterator<Item = (&Arc<GroupKey>, &Group)> {
-        let first = GroupKey::first(queue, app.unwrap_or_default());
-        let groups = self.groups.range::<GroupKey, _>(&first..);
+    ) -> impl Iterator<Item = (&Arc<FlowGroupKey>, &FlowGroup)> {
+        let first = FlowGroupKey::first(queue, app.unwrap_or_default());
+        let groups = self.groups.range::<FlowGroupKey, _>(&first..);
         groups.take_while(move |(key, _)| {
             key.queue.as_deref() == queue && app.is_none_or(|app| app == &*key.app)
         })
@@ -317,29 +317,29 @@ impl FlowTable {
     }
 
     fn endpoint_flows(&self, app: &str, name: &str) -> impl Iterator<Item = FlowId> {
-        let first = GroupKey {
-            kind: GroupKind::Endpoint {
+        let first = FlowGroupKey {
+            kind: FlowGroupKind::Endpoint {
                 name: name.into(),
                 ordered: false,
                 limited: false,
             },
-            ..GroupKey::first(None, app)
+            ..FlowGroupKey::first(None, app)
         };
-        let groups = self.groups.range::<GroupKey, _>(&first..);
+        let groups = self.groups.range::<FlowGroupKey, _>(&first..);
         groups
             .take_while(move |(key, _)| key.app == first.app && key.endpoint() == first.endpoint())
             .flat_map(|(_, group)| group.members.iter().copied())
     }
 
-    fn outdated_flows(&self, outdated: &Outdated) -> Vec<FlowId> {
+    fn outdated_flows(&self, outdated: &OutdatedFlows) -> Vec<FlowId> {
         match outdated {
-            Outdated::Queue(name) => {
+            OutdatedFlows::Queue(name) => {
                 let groups = self.groups_of(Some(name), None);
                 groups.flat_map(|(_, g)| g.members.clone()).collect()
             }
-            Outdated::Endpoint { app, name } => self.endpoint_flows(app, name).collect(),
-            Outdated::Default { app, destination } => {
-                let group = self.groups.get(&GroupKey::first(None, app));
+            OutdatedFlows::Endpoint { app, name } => self.endpoint_flows(app, name).collect(),
+            OutdatedFlows::Default { app, destination } => {
+                let group = self.groups.get(&FlowGroupKey::first(None, app));
                 let lanes = group.into_iter().flat_map(|group| &group.lanes);
                 let is_affected = |(lane, id): &(&Option<u64>, &FlowId)| {
                     let flow = self.flows.get(id);

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::model::{Destination, Endpoint, NormalizedUrl, Placement, RoutingFields};
+use crate::model::{Endpoint, NormalizedUrl, Placement, RoutingDestination, RoutingFields};
 use crate::state::record::Memo;
-use crate::state::record::flow_descriptor::{GroupKey, GroupKind};
+use crate::state::record::flow_descriptor::{FlowGroupKey, FlowGroupKind};
 
 /// The prefix of the memos that hold queue settings.
 pub const QUEUE_MEMO_PREFIX: &str = "queue.";
@@ -49,8 +49,8 @@ struct AppEndpoints {
 }
 
 /// The flow that a task belongs in, by the current policies.
-pub(super) struct Route {
-    pub group: GroupKey,
+pub(super) struct PolicyRoute {
+    pub group: FlowGroupKey,
     pub lane: u64,
     pub destination: u64,
     /// Whether a dead task keeps holding its ordered key.
@@ -59,7 +59,7 @@ pub(super) struct Route {
 
 /// The flows whose tasks may belong elsewhere after a change of policy.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Outdated {
+pub(super) enum OutdatedFlows {
     Queue(Arc<str>),
     Endpoint {
         app: Arc<str>,
@@ -131,7 +131,7 @@ impl Policies {
     }
 
     /// Takes note of a written or deleted memo.
-    pub(super) fn update(&mut self, name: &str, memo: Option<&Memo>) -> Vec<Outdated> {
+    pub(super) fn update(&mut self, name: &str, memo: Option<&Memo>) -> Vec<OutdatedFlows> {
         if let Some((app, name)) = Endpoint::parse_memo_name(name) {
             let parse = |memo: &Memo| {
                 let policy = serde_json::from_str(&memo.text).ok()?;
@@ -149,7 +149,7 @@ impl Policies {
             None => self.ordered_queues.remove(queue),
         };
         let changed = old != order;
-        Vec::from_iter(changed.then(|| Outdated::Queue(queue.into())))
+        Vec::from_iter(changed.then(|| OutdatedFlows::Queue(queue.into())))
     }
 
     fn set_endpoint(
@@ -157,11 +157,11 @@ impl Policies {
         app: Arc<str>,
         name: Arc<str>,
         new: Option<ActiveEndpoint>,
-    ) -> Vec<Outdated> {
+    ) -> Vec<OutdatedFlows> {
         let old = self.remove_endpoint(&app, &name);
         let mut outdated = Vec::new();
         if old.as_deref().map(ActiveEndpoint::layout) != new.as_ref().map(ActiveEndpoint::layout) {
-            let of_endpoint = |name: &Arc<str>| Outdated::Endpoint {
+            let of_endpoint = |name: &Arc<str>| OutdatedFlows::Endpoint {
                 app: app.clone(),
                 name: name.clone(),
             };
@@ -172,7 +172,7 @@ impl Policies {
             outdated.extend(new.as_ref().filter(moved).map(|new| {
                 match self.matching(&app, &new.prefix) {
                     Some(parent) => of_endpoint(&parent.name),
-                    None => Outdated::Default {
+                    None => OutdatedFlows::Default {
                         app: app.clone(),
                         destination: origin_destination(&app, &new.prefix),
                     },
@@ -204,12 +204,12 @@ impl Policies {
     }
 
     /// `fields` is `None` for a spec that cannot be decoded.
-    pub(super) fn route(&self, app: &Arc<str>, fields: Option<&RoutingFields<'_>>) -> Route {
-        let mut route = Route {
-            group: GroupKey {
+    pub(super) fn route(&self, app: &Arc<str>, fields: Option<&RoutingFields<'_>>) -> PolicyRoute {
+        let mut route = PolicyRoute {
+            group: FlowGroupKey {
                 queue: None,
                 app: app.clone(),
-                kind: GroupKind::Default,
+                kind: FlowGroupKind::Default,
             },
             lane: 0,
             destination: 0,
@@ -217,7 +217,7 @@ impl Policies {
         };
         let Some(fields) = fields else { return route };
         if fields.notification.is_some() {
-            route.group.kind = GroupKind::Notification;
+            route.group.kind = FlowGroupKind::Notification;
             route.lane = key_lane(fields.notification);
             return route;
         }
@@ -229,8 +229,10 @@ impl Policies {
             _ => lane,
         };
         match fields.destination {
-            Destination::Handler(name) => route.lane = by_placement(xxh3_64(name.as_bytes())),
-            Destination::Queue {
+            RoutingDestination::Handler(name) => {
+                route.lane = by_placement(xxh3_64(name.as_bytes()))
+            }
+            RoutingDestination::Queue {
                 name,
                 key,
                 priority,
@@ -238,21 +240,21 @@ impl Policies {
                 route.group.queue = Some(name.into());
                 let order = key.and(self.ordered_queues.get(name));
                 route.group.kind = match order {
-                    Some(_) => GroupKind::OrderedQueue,
-                    None => GroupKind::Queue { priority },
+                    Some(_) => FlowGroupKind::OrderedQueue,
+                    None => FlowGroupKind::Queue { priority },
                 };
                 route.blocks_on_dead = order.is_some_and(|order| order.block_on_dead);
                 route.lane = key_lane(key);
                 route.destination = xxh3_64(name.as_bytes());
             }
-            Destination::Url(url) => {
+            RoutingDestination::Url(url) => {
                 let url = NormalizedUrl::parse(url);
                 route.lane = by_placement(url.path_class());
                 route.destination = origin_destination(app, &url);
                 if let Some(endpoint) = self.matching(app, &url) {
                     let per_key = endpoint.policy.per_key.as_ref();
                     let key = per_key.and_then(|per_key| fields.label(&per_key.label));
-                    route.group.kind = GroupKind::Endpoint {
+                    route.group.kind = FlowGroupKind::Endpoint {
                         name: endpoint.name.clone(),
                         ordered: key.and(per_key).is_some_and(|per_key| per_key.ordered),
                         limited: endpoint.policy.is_limited(),

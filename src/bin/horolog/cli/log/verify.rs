@@ -10,7 +10,7 @@ use horolog::feed;
 use horolog::log::{Entry, LogEntryKind, LogStore};
 use horolog::model::limits::HASH_EVERY;
 use horolog::model::{LogBatch, Time};
-use horolog::state::{MemoryStore, RedbStore, State, StateHash, VerifyReport, verify_store};
+use horolog::state::{IntegrityReport, MemoryStore, RedbStore, State, StateHash, verify_store};
 
 /// Returns all problems found in the directory.
 pub(super) fn verify(node: &StoppedNode) -> Vec<String> {
@@ -71,7 +71,7 @@ pub(super) fn verify(node: &StoppedNode) -> Vec<String> {
     findings
 }
 
-fn print_store_summary(checked: &VerifyReport) {
+fn print_store_summary(checked: &IntegrityReport) {
     print_note(&format!(
         "store: {}, {}, {} awaiting a task, {} at log index {}",
         plural(checked.tasks, "task"),

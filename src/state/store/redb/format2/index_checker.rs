@@ -7,12 +7,12 @@ use redb::{ReadableTable, ReadableTableMetadata};
 
 use super::super::errors::read_error;
 use super::super::tables::Tables;
-use super::view::{BTreeView, decode_archived, decode_task};
+use super::view::{Format2View, decode_archived, decode_task};
 use crate::model::{Schedule, Seq, Time};
 use crate::state::record::CompletionMark;
 use crate::state::record::label_index::{LabelHash, labels};
 use crate::state::record::layer::IndexEntry;
-use crate::state::record::task::Record;
+use crate::state::record::task::TaskRecord;
 use crate::state::store::StoreResult;
 use crate::state::store::redb::integrity::{IntegrityChecker, archived_subject, task_subject};
 use crate::state::store::redb::rows::*;
@@ -41,7 +41,7 @@ impl IndexChecker<'_> {
 
     pub(super) fn check_task(
         &mut self,
-        view: &BTreeView,
+        view: &Format2View,
         seq: Seq,
         value: &[u8],
     ) -> StoreResult<usize> {
@@ -57,7 +57,12 @@ impl IndexChecker<'_> {
 
     /// Checks one record, its history and its entry in every index. Returns the approximate bytes
     /// read.
-    fn check_record(&mut self, view: &BTreeView, seq: Seq, record: &Record) -> StoreResult<usize> {
+    fn check_record(
+        &mut self,
+        view: &Format2View,
+        seq: Seq,
+        record: &TaskRecord,
+    ) -> StoreResult<usize> {
         let task = &record.task;
         let subject = task_subject(record);
         let mut read = 0;
@@ -110,7 +115,7 @@ impl IndexChecker<'_> {
 
     pub(super) fn check_mark(
         &mut self,
-        view: &BTreeView,
+        view: &Format2View,
         key: &[u8],
         value: &[u8],
     ) -> StoreResult<()> {
@@ -143,7 +148,7 @@ impl IndexChecker<'_> {
     /// Checks an archived task and its index entry.
     pub(super) fn check_archived(
         &mut self,
-        view: &BTreeView,
+        view: &Format2View,
         position: (u64, u64),
         value: &[u8],
     ) -> StoreResult<()> {
@@ -170,7 +175,7 @@ impl IndexChecker<'_> {
     }
 
     /// Checks table sizes, counts and the state hash after all rows were seen.
-    pub(super) fn finish(&mut self, view: &BTreeView) -> StoreResult<()> {
+    pub(super) fn finish(&mut self, view: &Format2View) -> StoreResult<()> {
         if self.check_table_sizes(view)? {
             self.find_orphans(view)?;
         }
@@ -180,7 +185,7 @@ impl IndexChecker<'_> {
 
     /// Compares each table's row count with the count expected from the records scanned. Returns
     /// whether any table has extra rows.
-    fn check_table_sizes(&mut self, view: &BTreeView) -> StoreResult<bool> {
+    fn check_table_sizes(&mut self, view: &Format2View) -> StoreResult<bool> {
         let v = &self.checker.report;
         let [waiting, open, finished] = self.expected.stages;
         let tables = [
@@ -210,12 +215,12 @@ impl IndexChecker<'_> {
     }
 
     /// Scans the indexes and reports every entry that has no matching record.
-    fn find_orphans(&mut self, view: &BTreeView) -> StoreResult<()> {
-        let record = |seq: u64| -> StoreResult<Option<Record>> {
+    fn find_orphans(&mut self, view: &Format2View) -> StoreResult<()> {
+        let record = |seq: u64| -> StoreResult<Option<TaskRecord>> {
             let row = view.tasks.get(seq).map_err(read_error)?;
             // Treat an undecodable task record as missing. An earlier check has already reported
             // it.
-            Ok(row.and_then(|row| decode_checked::<Record>("", row.value()).ok()))
+            Ok(row.and_then(|row| decode_checked::<TaskRecord>("", row.value()).ok()))
         };
         let index_entry = |seq: u64| Ok(record(seq)?.map(|record| IndexEntry::of(&record)));
         for row in view.ids.iter().map_err(read_error)? {

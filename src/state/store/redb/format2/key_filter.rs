@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::super::errors::{READING, catch_corruption, fault, read_error};
 use super::bloom::BloomFilter;
-use super::view::BTreeView;
+use super::view::Format2View;
 use crate::model::Key;
 use crate::state::record::layer::Layer;
 use crate::state::store::StoreResult;
@@ -25,7 +25,7 @@ struct Shared {
 
 impl KeyFilter {
     /// Creates a filter and fills it from `view`. Until that finishes, no key counts as absent.
-    pub fn fill(view: Box<BTreeView>, in_background: bool) -> StoreResult<KeyFilter> {
+    pub fn fill(view: Box<Format2View>, in_background: bool) -> StoreResult<KeyFilter> {
         let keys = view.ids.len().map_err(read_error)? + view.marks.len().map_err(read_error)?;
         let filter = KeyFilter(Arc::new(Shared {
             bloom: BloomFilter::for_ids(keys),
@@ -50,7 +50,7 @@ impl KeyFilter {
         Ok(filter)
     }
 
-    fn add_stored(&self, view: &BTreeView) -> StoreResult<()> {
+    fn add_stored(&self, view: &Format2View) -> StoreResult<()> {
         let bloom = &self.0.bloom;
         for row in view.ids.iter().map_err(read_error)? {
             if self.0.stop.load(Ordering::Relaxed) {

@@ -14,8 +14,8 @@ mod writer;
 
 pub(super) use key_filter::KeyFilter;
 pub(super) use schema::{create_tables, delete_tables};
-pub(super) use scrub::BTreeScrub;
-pub(super) use view::BTreeView;
+pub(super) use scrub::Format2Scrub;
+pub(super) use view::Format2View;
 pub(super) use writer::write;
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::ops::Bound;
 
 use super::super::errors::read_error;
 use super::index_checker::{ExpectedSizes, IndexChecker};
-use super::view::BTreeView;
+use super::view::Format2View;
 use crate::log::LogScrubStep;
 use crate::model::Seq;
 use crate::state::store::StoreResult;
@@ -13,8 +13,8 @@ use crate::state::store::redb::integrity::IntegrityChecker;
 /// Checking a row's index entries counts as reading this many bytes, to pace the scrub.
 const LOOKUP_BYTES: usize = 256;
 
-pub struct BTreeScrub {
-    view: Box<BTreeView>,
+pub struct Format2Scrub {
+    view: Box<Format2View>,
     expected: ExpectedSizes,
     phase: Phase,
 }
@@ -52,9 +52,9 @@ fn check_rows<K: redb::Key, T>(
     Ok((read, None))
 }
 
-impl BTreeScrub {
-    pub fn new(view: Box<BTreeView>) -> BTreeScrub {
-        BTreeScrub {
+impl Format2Scrub {
+    pub fn new(view: Box<Format2View>) -> Format2Scrub {
+        Format2Scrub {
             view,
             expected: ExpectedSizes::default(),
             phase: Phase::Tasks(None),

@@ -12,7 +12,7 @@ use crate::state::record::archive::ArchiveEntry;
 use crate::state::record::flow_index::FlowId;
 use crate::state::record::label_index::LabelHash;
 use crate::state::record::schedule_index::IndexRow;
-use crate::state::record::task::Record;
+use crate::state::record::task::TaskRecord;
 use crate::state::record::{CompletionMark, RetentionClass};
 use crate::state::store::redb::rows::*;
 use crate::state::store::{StoreFault, StoreResult};
@@ -21,7 +21,7 @@ use crate::state::store::{StoreFault, StoreResult};
 const NEARLY_EMPTY_ROWS: u64 = 10_000;
 
 /// A consistent read-only view of every table.
-pub struct BTreeView {
+pub struct Format2View {
     _txn: ReadTransaction,
     pub(super) tasks: ReadOnlyTable<u64, &'static [u8]>,
     pub(super) ids: ReadOnlyTable<&'static [u8], u64>,
@@ -41,8 +41,8 @@ pub struct BTreeView {
 }
 
 /// Decodes a task record and checks that it has the sequence number `seq`.
-pub(super) fn decode_task(seq: Seq, bytes: &[u8]) -> StoreResult<Record> {
-    let record: Record = decode_checked(&format!("task {}", seq.0), bytes)?;
+pub(super) fn decode_task(seq: Seq, bytes: &[u8]) -> StoreResult<TaskRecord> {
+    let record: TaskRecord = decode_checked(&format!("task {}", seq.0), bytes)?;
     if record.task.seq == seq {
         Ok(record)
     } else {
@@ -53,9 +53,9 @@ pub(super) fn decode_task(seq: Seq, bytes: &[u8]) -> StoreResult<Record> {
     }
 }
 
-impl BTreeView {
-    pub fn new(txn: ReadTransaction, header: StoreHeader) -> StoreResult<BTreeView> {
-        Ok(BTreeView {
+impl Format2View {
+    pub fn new(txn: ReadTransaction, header: StoreHeader) -> StoreResult<Format2View> {
+        Ok(Format2View {
             tasks: txn.open_table(TASKS).map_err(read_error)?,
             ids: txn.open_table(IDS).map_err(read_error)?,
             labels: txn.open_table(LABELS).map_err(read_error)?,
@@ -105,7 +105,7 @@ impl BTreeView {
     }
 }
 
-impl Tables for BTreeView {
+impl Tables for Format2View {
     fn header(&self) -> &StoreHeader {
         &self.header
     }
@@ -138,7 +138,7 @@ impl Tables for BTreeView {
             .map_err(read_error)
     }
 
-    fn record(&self, seq: Seq) -> StoreResult<Option<Record>> {
+    fn record(&self, seq: Seq) -> StoreResult<Option<TaskRecord>> {
         let row = self.tasks.get(seq.0).map_err(read_error)?;
         row.map(|row| decode_task(seq, row.value())).transpose()
     }
@@ -342,7 +342,7 @@ impl Tables for BTreeView {
         &self,
         after: Option<Seq>,
         max: usize,
-    ) -> StoreResult<Vec<(Record, Vec<Row>)>> {
+    ) -> StoreResult<Vec<(TaskRecord, Vec<Row>)>> {
         let from = after.map_or(0, |seq| seq.0.saturating_add(1));
         let rows = self.tasks.range(from..).map_err(read_error)?.take(max);
         rows.map(|row| {

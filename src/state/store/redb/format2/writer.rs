@@ -10,7 +10,7 @@ use crate::model::{Row, Seq, Time};
 use crate::state::record::CompletionMark;
 use crate::state::record::archive::{ArchiveSize, removal_limit};
 use crate::state::record::layer::{IndexEntry, Layer, TaskDelta};
-use crate::state::record::task::{Record, truncate_history};
+use crate::state::record::task::{TaskRecord, truncate_history};
 use crate::state::store::redb::rows::*;
 use crate::state::store::{CheckpointMeta, StoreFault};
 
@@ -33,7 +33,7 @@ pub fn write(txn: &WriteTransaction, layer: &Layer, meta: &CheckpointMeta) -> Wr
 }
 
 /// Returns the changed tasks in `layer` that were not purged, by sequence number.
-fn live_tasks(layer: &Layer) -> impl Iterator<Item = (u64, &Record, &TaskDelta)> {
+fn live_tasks(layer: &Layer) -> impl Iterator<Item = (u64, &TaskRecord, &TaskDelta)> {
     let deltas = layer.deltas.iter();
     deltas.filter_map(|(seq, delta)| Some((seq.0, &**delta.record.as_ref()?, delta)))
 }

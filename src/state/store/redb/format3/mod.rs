@@ -10,15 +10,15 @@ mod view;
 mod writer;
 
 pub(super) use manifest::{ManifestCache, create_tables};
-pub(super) use scrub::RunScrub;
-pub(super) use view::RunView;
+pub(super) use scrub::Format3Scrub;
+pub(super) use view::Format3View;
 pub(super) use writer::write;
 
 #[cfg(test)]
 mod tests {
     use std::path::{Path, PathBuf};
 
-    use super::super::database::View;
+    use super::super::database::DatabaseView;
     use super::super::lsm::{BLOCKS, BlockWriter, Flush};
     use super::manifest::Manifest;
     use super::schema::*;
@@ -39,8 +39,8 @@ mod tests {
 
     fn manifest(store: &RedbStore) -> Manifest {
         match &store.view {
-            View::SortedRuns(view) => Manifest::clone(&view.manifest),
-            View::BTrees(_) => panic!("the store has format 2"),
+            DatabaseView::SortedRuns(view) => Manifest::clone(&view.manifest),
+            DatabaseView::BTrees(_) => panic!("the store has format 2"),
         }
     }
 

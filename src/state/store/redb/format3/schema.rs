@@ -17,7 +17,7 @@ use crate::state::record::RetentionClass;
 use crate::state::record::flow_index::FlowKey;
 use crate::state::record::label_index::LabelHash;
 use crate::state::record::layer::IndexEntry;
-use crate::state::record::task::{Record, RecordExtras};
+use crate::state::record::task::{RecordExtras, TaskRecord};
 use crate::state::store::StoreResult;
 use crate::state::store::redb::rows::encode_key;
 
@@ -30,7 +30,7 @@ pub(super) const LABEL_BYTES: usize = 16;
 /// level can add trees without a migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TreeId {
-    /// seq → [`Header`]
+    /// seq → [`RecordHeader`]
     Headers = 1,
     /// seq → encoded spec
     Specs = 2,
@@ -143,7 +143,7 @@ impl TreeId {
 
 /// A record without its spec and without the hashes that can be recomputed.
 #[derive(Encode, Decode)]
-pub(super) struct Header {
+pub(super) struct RecordHeader {
     /// With an empty spec, and 0 for the sequence number, which is the key.
     pub(super) task: Task,
     rows: u32,
@@ -177,9 +177,9 @@ impl<Context> Decode<Context> for TrailingExtras {
 
 bincode::impl_borrow_decode!(TrailingExtras);
 
-impl Header {
-    pub(super) fn of(record: &Record) -> Header {
-        Header {
+impl RecordHeader {
+    pub(super) fn of(record: &TaskRecord) -> RecordHeader {
+        RecordHeader {
             task: Task {
                 seq: Seq(0),
                 spec: Arc::default(),
@@ -192,9 +192,9 @@ impl Header {
         }
     }
 
-    pub(super) fn into_record(self, seq: Seq, spec: Option<Arc<[u8]>>) -> StoreResult<Record> {
+    pub(super) fn into_record(self, seq: Seq, spec: Option<Arc<[u8]>>) -> StoreResult<TaskRecord> {
         let fault = |reason| corrupt(&format!("task {}", seq.0), reason);
-        let mut record = Record::new(Task {
+        let mut record = TaskRecord::new(Task {
             seq,
             spec: spec.ok_or_else(|| fault("its spec is missing"))?,
             ..self.task

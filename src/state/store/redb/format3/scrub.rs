@@ -6,14 +6,14 @@
 
 use super::super::tables::Tables;
 use super::schema::*;
-use super::view::RunView;
+use super::view::Format3View;
 use crate::log::LogScrubStep;
 use crate::model::{Seq, Time};
 use crate::state::record::CompletionMark;
 use crate::state::record::archive::ArchiveEntry;
 use crate::state::record::label_index::labels;
 use crate::state::record::layer::IndexEntry;
-use crate::state::record::schedule_index::{Indexed, indexed_id};
+use crate::state::record::schedule_index::{IndexedSchedule, indexed_id};
 use crate::state::store::StoreResult;
 use crate::state::store::redb::integrity::{IntegrityChecker, archived_subject, task_subject};
 use crate::state::store::redb::rows::{decode_key, encode_key};
@@ -24,7 +24,7 @@ const LOOKUP_BYTES: usize = 256;
 /// The look-ups for a task with one label: spec, history, id, label and stage.
 const LOOKUPS_PER_TASK: usize = 5;
 
-pub struct RunScrub {
+pub struct Format3Scrub {
     /// The manifest's version when the scrub started.
     version: u64,
     /// The index in [`TreeId::ALL`] of the tree being checked, and the key to continue from.
@@ -32,9 +32,9 @@ pub struct RunScrub {
     from: Vec<u8>,
 }
 
-impl RunScrub {
-    pub fn new(view: &RunView) -> RunScrub {
-        RunScrub {
+impl Format3Scrub {
+    pub fn new(view: &Format3View) -> Format3Scrub {
+        Format3Scrub {
             version: view.manifest.version,
             tree: 0,
             from: Vec::new(),
@@ -54,7 +54,7 @@ impl RunScrub {
     /// Checks about `bytes` more bytes in `view`.
     pub(in super::super) fn step(
         &mut self,
-        view: &RunView,
+        view: &Format3View,
         checker: &mut IntegrityChecker,
         bytes: usize,
     ) -> StoreResult<LogScrubStep> {
@@ -93,7 +93,7 @@ impl RunScrub {
 }
 
 struct EntryCheck<'a> {
-    view: &'a RunView,
+    view: &'a Format3View,
     checker: &'a mut IntegrityChecker,
 }
 
@@ -163,7 +163,7 @@ impl EntryCheck<'_> {
             return Ok(());
         }
         let index = self.view.tree(TreeId::ScheduleIndex);
-        for (key, expected) in Indexed::of(&schedule).rows(&id) {
+        for (key, expected) in IndexedSchedule::of(&schedule).rows(&id) {
             if index.get(&key, |value| Ok(value == expected))? != Some(true) {
                 let finding = format!("schedule {id}: missing or wrong entry in `schedule-index`");
                 self.checker.add_finding(finding);
@@ -199,7 +199,7 @@ impl EntryCheck<'_> {
         self.require(subject, (TreeId::ArchiveIds, &id), at)
     }
 
-    fn header(&self, seq: Seq) -> StoreResult<Option<Header>> {
+    fn header(&self, seq: Seq) -> StoreResult<Option<RecordHeader>> {
         self.view.get(TreeId::Headers, &seq_key(seq))
     }
 
@@ -214,7 +214,10 @@ impl EntryCheck<'_> {
             }
             TreeId::ScheduleIndex => {
                 let id = indexed_id(key);
-                let rows = self.view.schedule(id)?.map(|s| Indexed::of(&s).rows(id));
+                let rows = self
+                    .view
+                    .schedule(id)?
+                    .map(|s| IndexedSchedule::of(&s).rows(id));
                 let matches = rows.iter().flatten().any(|(expected, _)| expected == key);
                 return Ok((!matches).then(|| format!("schedule {id}")));
             }

@@ -14,7 +14,7 @@ use crate::state::record::archive::ArchiveEntry;
 use crate::state::record::flow_index::FlowId;
 use crate::state::record::label_index::LabelHash;
 use crate::state::record::schedule_index::IndexRow;
-use crate::state::record::task::Record;
+use crate::state::record::task::TaskRecord;
 use crate::state::record::{CompletionMark, RetentionClass};
 use crate::state::store::StoreResult;
 use crate::state::store::redb::rows::{StoreHeader, bytes_after, decode_key, encode_key};
@@ -22,7 +22,7 @@ use crate::state::store::redb::rows::{StoreHeader, bytes_after, decode_key, enco
 /// See [`Tables::is_nearly_empty`].
 const NEARLY_EMPTY_BYTES: u64 = 8 << 20;
 
-pub struct RunView {
+pub struct Format3View {
     pub(super) blocks: BlockReader,
     _txn: ReadTransaction,
     header: StoreHeader,
@@ -47,13 +47,13 @@ fn collect<T>(
     Ok(found)
 }
 
-impl RunView {
+impl Format3View {
     pub fn new(
         txn: ReadTransaction,
         header: StoreHeader,
         cache: &ManifestCache,
-    ) -> StoreResult<RunView> {
-        Ok(RunView {
+    ) -> StoreResult<Format3View> {
+        Ok(Format3View {
             blocks: BlockReader::new(txn.open_table(BLOCKS).map_err(read_error)?),
             manifest: cache.get(&txn)?,
             header,
@@ -86,7 +86,7 @@ impl RunView {
     }
 
     /// Completes a header with the task's spec.
-    pub(super) fn with_spec(&self, seq: Seq, header: Header) -> StoreResult<Record> {
+    pub(super) fn with_spec(&self, seq: Seq, header: RecordHeader) -> StoreResult<TaskRecord> {
         let specs = self.tree(TreeId::Specs);
         header.into_record(seq, specs.get(&seq_key(seq), |spec| Ok(spec.into()))?)
     }
@@ -126,12 +126,12 @@ impl RunView {
     }
 }
 
-impl Tables for RunView {
+impl Tables for Format3View {
     fn header(&self) -> &StoreHeader {
         &self.header
     }
 
-    fn record(&self, seq: Seq) -> StoreResult<Option<Record>> {
+    fn record(&self, seq: Seq) -> StoreResult<Option<TaskRecord>> {
         let header = self.get(TreeId::Headers, &seq_key(seq))?;
         header.map(|header| self.with_spec(seq, header)).transpose()
     }
@@ -141,7 +141,11 @@ impl Tables for RunView {
         Ok(rows.into_iter().map(|(_, row)| row).collect())
     }
 
-    fn records_after(&self, from: Option<Seq>, max: usize) -> StoreResult<Vec<(Record, Vec<Row>)>> {
+    fn records_after(
+        &self,
+        from: Option<Seq>,
+        max: usize,
+    ) -> StoreResult<Vec<(TaskRecord, Vec<Row>)>> {
         let from = after(from.map(seq_key));
         let decode = |key: &[u8], header: &[u8]| {
             let record = self.with_spec(decode_seq(key)?, decode_value(header)?)?;

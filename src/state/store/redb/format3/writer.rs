@@ -11,7 +11,7 @@ use super::super::lsm::{BLOCKS, BlockWriter, Flush};
 use super::super::tables::{Position, Tables};
 use super::manifest::Manifest;
 use super::schema::*;
-use super::view::RunView;
+use super::view::Format3View;
 use crate::bugs::{self, Bug};
 use crate::model::{Row, Seq, Time};
 use crate::state::record::archive::{ArchiveEntry, ArchiveSize, removal_limit};
@@ -26,7 +26,7 @@ type Changes = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 /// Writes `layer` on top of the checkpoint that `old` shows. Returns the new manifest.
 pub fn write(
     txn: &WriteTransaction,
-    old: &RunView,
+    old: &Format3View,
     layer: &Layer,
     meta: &CheckpointMeta,
 ) -> StoreResult<Manifest> {
@@ -61,7 +61,7 @@ pub fn write(
 struct Writer<'a, 'txn> {
     blocks: BlockWriter<'txn>,
     manifest: Manifest,
-    old: &'a RunView,
+    old: &'a Format3View,
     layer: &'a Layer,
 }
 
@@ -92,7 +92,7 @@ impl<'txn> Writer<'_, 'txn> {
         let mut headers = self.flush(TreeId::Headers);
         for (seq, delta) in &layer.deltas {
             if let Some(record) = &delta.record {
-                let header = encode_value(&Header::of(record), buffer);
+                let header = encode_value(&RecordHeader::of(record), buffer);
                 headers.set(&seq_key(*seq), Some(header))?;
             } else if delta.old_index.is_some() {
                 headers.set(&seq_key(*seq), None)?;

@@ -9,7 +9,7 @@ use super::tree::{Run, Segment};
 use crate::state::store::StoreResult;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Direction {
+pub(super) enum CursorDirection {
     Forward,
     Backward,
 }
@@ -30,7 +30,7 @@ impl<'a> RunCursor<'a> {
         blocks: &'a dyn Blocks,
         run: &'a Run,
         key: &[u8],
-        direction: Direction,
+        direction: CursorDirection,
     ) -> StoreResult<RunCursor<'a>> {
         let mut cursor = RunCursor {
             blocks,
@@ -40,13 +40,13 @@ impl<'a> RunCursor<'a> {
             entry: 0,
         };
         match (run.segments.get(cursor.segment), direction) {
-            (None, Direction::Forward) => {}
-            (Some(segment), Direction::Forward) => cursor.seek(key.max(&segment.first))?,
-            (Some(segment), Direction::Backward) if *segment.first < *key => {
+            (None, CursorDirection::Forward) => {}
+            (Some(segment), CursorDirection::Forward) => cursor.seek(key.max(&segment.first))?,
+            (Some(segment), CursorDirection::Backward) if *segment.first < *key => {
                 cursor.seek(key)?;
                 cursor.step_backward()?;
             }
-            (_, Direction::Backward) => cursor.enter_previous_segment()?,
+            (_, CursorDirection::Backward) => cursor.enter_previous_segment()?,
         }
         Ok(cursor)
     }
@@ -112,7 +112,7 @@ impl<'a> RunCursor<'a> {
 pub(super) struct MergeCursor<'a> {
     /// Newest first.
     pub(super) runs: Vec<RunCursor<'a>>,
-    direction: Direction,
+    direction: CursorDirection,
     /// The indexes of the runs that are at the current key, newest first.
     current: Vec<usize>,
 }
@@ -123,7 +123,7 @@ impl<'a> MergeCursor<'a> {
         blocks: &'a dyn Blocks,
         runs: impl IntoIterator<Item = &'a Run>,
         key: &[u8],
-        direction: Direction,
+        direction: CursorDirection,
     ) -> StoreResult<MergeCursor<'a>> {
         let open = |run| RunCursor::new(blocks, run, key, direction);
         let mut cursor = MergeCursor {
@@ -145,8 +145,8 @@ impl<'a> MergeCursor<'a> {
     pub(super) fn advance(&mut self) -> StoreResult<()> {
         for index in &self.current {
             match self.direction {
-                Direction::Forward => self.runs[*index].step_forward()?,
-                Direction::Backward => self.runs[*index].step_backward()?,
+                CursorDirection::Forward => self.runs[*index].step_forward()?,
+                CursorDirection::Backward => self.runs[*index].step_backward()?,
             }
         }
         self.select();
@@ -160,8 +160,8 @@ impl<'a> MergeCursor<'a> {
         for (index, run) in self.runs.iter().enumerate() {
             let Some(key) = run.key() else { continue };
             let order = best.map_or(Ordering::Less, |best| match self.direction {
-                Direction::Forward => key.cmp(best),
-                Direction::Backward => best.cmp(key),
+                CursorDirection::Forward => key.cmp(best),
+                CursorDirection::Backward => best.cmp(key),
             });
             if order.is_lt() {
                 self.current.clear();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::block_table::BlockWriter;
-use super::merge::{Budget, Merger};
+use super::merge::{MergeBudget, Merger};
 use super::reader::TreeReader;
 use super::segment_builder::{SEGMENT_BYTES_MIN, SegmentBuilder};
 use super::tree::{Run, Segment, Tree, TreeOptions};
@@ -60,7 +60,7 @@ impl<'a, 'txn> Flush<'a, 'txn> {
         self.builder.end_segment();
         self.writer
             .insert(&mut self.builder.finished, &mut self.segments)?;
-        let budget = Budget::earned_by(&self.segments, self.tree);
+        let budget = MergeBudget::earned_by(&self.segments, self.tree);
         let deletes = self.segments.iter().any(|s| s.tombstones > 0);
         self.append_tail();
         if !self.segments.is_empty() {

@@ -7,7 +7,7 @@
 use std::ops::Range;
 
 use super::block_table::BlockWriter;
-use super::cursor::{Direction, MergeCursor};
+use super::cursor::{CursorDirection, MergeCursor};
 use super::reader::TreeReader;
 use super::segment_builder::{SEGMENT_BYTES_MIN, SegmentBuilder};
 use super::tree::{Run, Segment, Tree, TreeOptions};
@@ -32,18 +32,18 @@ const BUDGET_BYTES_MIN: u64 = if cfg!(test) { 1 << 10 } else { 64 << 20 };
 const BUDGET_BYTES_MAX: u64 = 256 << 20;
 
 /// How many entries and uncompressed bytes a checkpoint may still merge in one tree.
-pub(super) struct Budget {
+pub(super) struct MergeBudget {
     entries: u64,
     bytes: u64,
 }
 
-impl Budget {
+impl MergeBudget {
     /// The budget grows with the number of runs, so merges catch up when they fall behind.
-    pub(super) fn earned_by(flushed: &[Segment], tree: &Tree) -> Budget {
+    pub(super) fn earned_by(flushed: &[Segment], tree: &Tree) -> MergeBudget {
         let factor = DELETED_DIVISOR + tree.runs.len() as u64;
         let entries = flushed.iter().map(|s| u64::from(s.values + s.tombstones));
         let bytes: u64 = flushed.iter().map(|s| s.raw_bytes).sum();
-        Budget {
+        MergeBudget {
             entries: BUDGET_ENTRIES_MIN + factor * entries.sum::<u64>(),
             bytes: (factor * bytes).clamp(BUDGET_BYTES_MIN, BUDGET_BYTES_MAX),
         }
@@ -63,7 +63,7 @@ pub(super) struct Merger<'a, 'txn> {
     writer: &'a mut BlockWriter<'txn>,
     tree: &'a mut Tree,
     options: TreeOptions,
-    budget: Budget,
+    budget: MergeBudget,
     builder: SegmentBuilder,
 }
 
@@ -72,7 +72,7 @@ impl<'a, 'txn> Merger<'a, 'txn> {
         writer: &'a mut BlockWriter<'txn>,
         tree: &'a mut Tree,
         options: TreeOptions,
-        budget: Budget,
+        budget: MergeBudget,
     ) -> Self {
         Merger {
             writer,
@@ -153,7 +153,7 @@ impl<'a, 'txn> Merger<'a, 'txn> {
             blocks,
         };
         let runs = &self.tree.runs[inputs.clone()];
-        let mut cursor = MergeCursor::new(blocks, runs, &[], Direction::Forward)?;
+        let mut cursor = MergeCursor::new(blocks, runs, &[], CursorDirection::Forward)?;
         let drop_tombstones = bugs::on(Bug::MergeDropsTombstones);
         while let Some((key, value)) = cursor.entry().filter(|(key, _)| *key <= until) {
             self.budget.spend(key.len() + value.map_or(0, <[u8]>::len));

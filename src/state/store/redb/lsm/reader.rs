@@ -1,7 +1,7 @@
 //! Point look-ups and range scans.
 
 use super::block_table::{BlockReader, Blocks};
-use super::cursor::{Direction, MergeCursor};
+use super::cursor::{CursorDirection, MergeCursor};
 use super::filter;
 use super::tree::{FilterKey, Run, Segment, Tree, TreeOptions};
 use crate::state::store::StoreResult;
@@ -88,7 +88,7 @@ impl<'a> TreeReader<'a> {
             segment.is_some_and(|segment| in_range(&segment.first))
         };
         let runs = self.runs.iter().filter(overlaps);
-        let cursor = MergeCursor::new(self.blocks, runs, from, Direction::Forward)?;
+        let cursor = MergeCursor::new(self.blocks, runs, from, CursorDirection::Forward)?;
         drive(cursor, in_range, visit)
     }
 
@@ -106,7 +106,7 @@ impl<'a> TreeReader<'a> {
         let overlaps = |s: &Segment| *s.first <= *from || s.first.starts_with(prefix);
         let runs = self.candidates(from, overlaps).map(|found| Ok(found?.0));
         let runs = runs.collect::<StoreResult<Vec<&Run>>>()?;
-        let cursor = MergeCursor::new(self.blocks, runs, from, Direction::Forward)?;
+        let cursor = MergeCursor::new(self.blocks, runs, from, CursorDirection::Forward)?;
         drive(cursor, |key| key.starts_with(prefix), visit)
     }
 
@@ -116,7 +116,7 @@ impl<'a> TreeReader<'a> {
         before: &[u8],
         visit: impl FnMut(&[u8], &[u8]) -> StoreResult<bool>,
     ) -> StoreResult<()> {
-        let cursor = MergeCursor::new(self.blocks, self.runs, before, Direction::Backward)?;
+        let cursor = MergeCursor::new(self.blocks, self.runs, before, CursorDirection::Backward)?;
         drive(cursor, |_| true, visit)
     }
 }

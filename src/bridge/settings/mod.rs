@@ -1,72 +1,25 @@
 //! Configuration of sources, sinks and targets in the settings file.
 
+mod begin;
+mod kafka;
+mod redis;
+mod sql;
+mod value;
+
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fmt;
-use std::path::PathBuf;
 
 use super::error::{ConfigError, InvalidSection};
-use super::record::mapping::{Format, Records};
+use super::record::mapping::Records;
 use crate::api::FeedFilter;
-use crate::model::Span;
 
-/// Settings that are passed through to a client library.
-pub type Client = BTreeMap<String, Value>;
-
-/// A setting that may be a secret. It is redacted when logged or serialised.
-#[derive(Clone, PartialEq, Eq, Deserialize)]
-#[serde(untagged)]
-pub enum Value {
-    Text(String),
-    Number(i64),
-    Flag(bool),
-}
-
-impl fmt::Display for Value {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Value::Text(text) => text.fmt(f),
-            Value::Number(number) => number.fmt(f),
-            Value::Flag(flag) => flag.fmt(f),
-        }
-    }
-}
-
-impl fmt::Debug for Value {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("***")
-    }
-}
-
-impl Serialize for Value {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str("***")
-    }
-}
-
-/// Suffix of a setting whose value is read from a file.
-const FILE_SUFFIX: &str = "_file";
-
-/// Returns the settings for a client library as name-value pairs. A setting named `X_file` becomes
-/// `X`, with that file's contents as its value.
-///
-/// # Errors
-/// A file cannot be read.
-pub fn client(settings: &Client) -> Result<Vec<(String, String)>, ConfigError> {
-    let one = |(name, value): (&String, &Value)| match name.strip_suffix(FILE_SUFFIX) {
-        None => Ok((name.clone(), value.to_string())),
-        Some(name) => {
-            let path = PathBuf::from(value.to_string());
-            let text = std::fs::read_to_string(&path).map_err(|source| ConfigError::ReadFile {
-                setting: name.to_owned(),
-                path,
-                source,
-            })?;
-            Ok((name.to_owned(), text.trim_end().to_owned()))
-        }
-    };
-    settings.iter().map(one).collect()
-}
+pub use self::redis::{
+    RedisEvents, RedisList, RedisServers, RedisStages, RedisStream, RedisTarget,
+};
+pub use begin::Begin;
+pub use kafka::{KafkaTopic, KafkaTopics};
+pub use sql::{Database, SqlOutbox, SqlTable};
+pub use value::{Client, Value, client};
 
 /// A source bridge: where it reads records, and how it turns them into tasks.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -205,187 +158,6 @@ impl TryFrom<toml::Table> for TargetSettings {
         require_feature(name)?;
         Ok(target)
     }
-}
-
-/// A Redis list that due tasks are pushed to.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct RedisTarget {
-    pub redis: RedisServers,
-    pub list: String,
-}
-
-/// The initial position of a bridge that has no saved offset.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Begin {
-    Oldest,
-    #[default]
-    Newest,
-}
-
-/// Kafka topics whose records become tasks.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct KafkaTopics {
-    pub brokers: Vec<String>,
-    pub topics: Vec<String>,
-    /// The consumer group under which offsets are committed, for monitoring tools.
-    #[serde(default = "group")]
-    pub group: String,
-    #[serde(default)]
-    pub begin: Begin,
-    /// The topic for rejected records. Defaults to the first topic plus `.rejected`.
-    pub dead_letters: Option<String>,
-    #[serde(default)]
-    pub client: Client,
-}
-
-fn group() -> String {
-    "horolog".to_owned()
-}
-
-/// A Kafka topic that a sink or target writes to.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct KafkaTopic {
-    pub brokers: Vec<String>,
-    pub topic: String,
-    /// The format of the records written: CloudEvents, or the legacy scheduler's task messages.
-    #[serde(default)]
-    pub format: Format,
-    #[serde(default)]
-    pub client: Client,
-}
-
-/// One Redis server, or several nodes of a cluster, as `redis://` or `rediss://` URLs that may
-/// contain a password; or the Sentinels of a master, as `redis+sentinel://` URLs.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct RedisServers {
-    pub servers: Vec<Value>,
-    /// A file with the password, if the URLs have none.
-    pub password_file: Option<PathBuf>,
-}
-
-/// A Redis list whose messages become tasks.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct RedisList {
-    pub redis: RedisServers,
-    pub list: String,
-    /// The list for rejected messages. Defaults to the list's name plus `:rejected`.
-    pub dead_letters: Option<String>,
-}
-
-/// A stream whose entries become tasks.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct RedisStream {
-    pub redis: RedisServers,
-    pub stream: String,
-    #[serde(default = "group")]
-    pub group: String,
-    #[serde(default)]
-    pub begin: Begin,
-    /// The stream for rejected entries. Defaults to the stream's name plus `:rejected`.
-    pub dead_letters: Option<String>,
-}
-
-/// Settings of a sink that keeps one Redis key per task, holding the task's state as the number
-/// that the legacy scheduler uses for it.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct RedisStages {
-    pub redis: RedisServers,
-    /// The prefix of the Redis keys, which have the form `PREFIX:APP:ID`.
-    pub prefix: String,
-    /// If true, tasks that are still waiting are written to Redis as already triggered. This stops
-    /// a legacy scheduler that reads the same keys from running them too.
-    #[serde(default)]
-    pub claim: bool,
-    /// How long a task's Redis key is kept after the task's due time or its last change, whichever
-    /// is later.
-    #[serde(default = "week")]
-    pub ttl: Span,
-}
-
-fn week() -> Span {
-    Span::days(7)
-}
-
-/// A Redis stream that receives change-feed events.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct RedisEvents {
-    pub redis: RedisServers,
-    pub stream: String,
-    /// Approximate maximum length of the stream.
-    #[serde(default = "kept")]
-    pub max_entries: u64,
-}
-
-fn kept() -> u64 {
-    1_000_000
-}
-
-/// A database: `postgres://`, `mysql://` (MariaDB as well) or `sqlite:`.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Database {
-    pub url: Option<Value>,
-    /// A file with the URL, including its password.
-    pub url_file: Option<PathBuf>,
-}
-
-/// An outbox table. Applications insert tasks in the same transaction as their own data.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct SqlOutbox {
-    pub database: Database,
-    pub table: String,
-    /// The column that identifies and orders the rows.
-    #[serde(default = "id")]
-    pub id: String,
-    /// The column with the record, as JSON.
-    #[serde(default = "payload")]
-    pub payload: String,
-    /// The column whose value replaces the `$key` placeholder in the template that maps rows to
-    /// tasks.
-    pub key: Option<String>,
-    /// The table for rejected rows. Defaults to the table's name plus `_rejected`.
-    pub dead_letters: Option<String>,
-    /// The polling interval while the table is empty.
-    #[serde(default = "second")]
-    pub every: Span,
-}
-
-fn id() -> String {
-    "id".to_owned()
-}
-
-fn payload() -> String {
-    "payload".to_owned()
-}
-
-fn second() -> Span {
-    Span::seconds(1)
-}
-
-/// A table that mirrors every task as a row.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct SqlTable {
-    pub database: Database,
-    #[serde(default = "tasks")]
-    pub table: String,
-    /// Column name overrides, such as `app_id = "app"`.
-    #[serde(default)]
-    pub columns: BTreeMap<String, String>,
-}
-
-fn tasks() -> String {
-    "horolog_tasks".to_owned()
 }
 
 /// Selects the events that a sink publishes.

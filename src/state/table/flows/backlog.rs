@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::FlowTable;
 use super::policies::key_lane;
 use crate::model::Time;
-use crate::state::record::flow_descriptor::GroupKind;
+use crate::state::record::flow_descriptor::FlowGroupKind;
 use crate::state::record::flow_index::FlowId;
 
 /// The drain rate is an average over this many seconds.
@@ -108,7 +108,10 @@ impl FlowTable {
         let mut backlogs = BTreeMap::<_, AppBacklog>::new();
         let groups = self.groups.iter().filter(|(key, group)| {
             (group.backlog > 0 || group.active > 0)
-                && !matches!(key.kind, GroupKind::Expiry | GroupKind::Notification)
+                && !matches!(
+                    key.kind,
+                    FlowGroupKind::Expiry | FlowGroupKind::Notification
+                )
                 && is_wanted(&key.app)
         });
         for (key, group) in groups {

@@ -1,4 +1,4 @@
-//! A Redis list as a source of tasks, or as a target that due tasks are pushed to.
+//! A Redis list as a source of tasks.
 //!
 //! The source moves each message to a second Redis list, the processing list, and removes it from
 //! there once its task is in the Raft log. A crash therefore loses nothing: the node that takes
@@ -10,21 +10,22 @@
 //! with the most distant, so an interrupted removal changes no identity.
 
 use redis::cmd;
-use tokio::sync::Mutex;
 
 use super::connection::{BLOCK_TIMEOUT, RedisConnection};
 use crate::bridge::claim::{BridgeClaim, StopReason};
 use crate::bridge::error::RedisBridgeError;
-use crate::bridge::record::id::{Record, RecordId, SourceRecord};
+use crate::bridge::record::id::{IdentifiedRecord, RecordId};
 use crate::bridge::record::mapping::Format;
-use crate::bridge::settings::{RedisList, RedisTarget};
-use crate::bridge::source_loop::{self, BATCH_BYTES, DeadLetter};
+use crate::bridge::record::source::SourceRecord;
+use crate::bridge::settings::RedisList;
+use crate::bridge::source::{DeadLetter, Source};
+use crate::bridge::source_loop::BATCH_BYTES;
 
 /// Maximum number of messages per batch.
 const BATCH_MAX: usize = 500;
 const MARKER_PREFIX: &[u8] = b"\0horolog-batch:";
 /// `LPUSH` has no invalid form, so another write to the key stands in for it.
-const PUSH_PROBES: &[&[&str]] = &[&["LINSERT", "KEY", "nowhere", "", ""]];
+pub const PUSH_PROBES: &[&[&str]] = &[&["LINSERT", "KEY", "nowhere", "", ""]];
 
 /// A source that consumes a Redis list.
 pub struct ListSource {
@@ -73,7 +74,7 @@ impl ListSource {
     }
 
     /// Tests the commands that the source uses, and returns the next message without consuming it.
-    pub async fn check(&self) -> Result<Option<Record>, RedisBridgeError> {
+    pub async fn check(&self) -> Result<Option<IdentifiedRecord>, RedisBridgeError> {
         let redis = &self.connection;
         let processing = self.processing.as_str();
         redis.probe(&self.list, &[&["LLEN", "KEY"]]).await?;
@@ -100,7 +101,7 @@ impl ListSource {
             redis.probe(key, PUSH_PROBES).await?;
         }
         let next: Option<Vec<u8>> = redis.query(cmd("LINDEX").arg(&self.list).arg(-1)).await?;
-        Ok(next.map(|message| Record::named(self.record(message))))
+        Ok(next.map(|message| IdentifiedRecord::named(self.record(message))))
     }
 
     /// Returns the list that has the reason for each dead letter.
@@ -152,10 +153,10 @@ impl ListSource {
     }
 }
 
-impl source_loop::Source for ListSource {
+impl Source for ListSource {
     const DELETES_RECORDS: bool = true;
 
-    async fn next(&mut self, claim: &mut BridgeClaim) -> Result<Vec<Record>, StopReason> {
+    async fn next(&mut self, claim: &mut BridgeClaim) -> Result<Vec<IdentifiedRecord>, StopReason> {
         self.held = self.read_held().await?;
         if self.held.is_empty() {
             // No message can be read a second time now, so the id scheme may change.
@@ -193,9 +194,9 @@ impl source_loop::Source for ListSource {
                 None if is_old => RecordId::Old,
                 None => RecordId::Derived(data.name.clone()),
             };
-            Record { data, id }
+            IdentifiedRecord { data, id }
         };
-        let batch: Vec<Record> = messages.iter().enumerate().map(record).collect();
+        let batch: Vec<IdentifiedRecord> = messages.iter().enumerate().map(record).collect();
         if batch.is_empty() && marker.is_some() {
             self.commit(claim).await?;
         }
@@ -234,39 +235,5 @@ impl source_loop::Source for ListSource {
 
     fn lag(&self) -> Option<u64> {
         Some(self.lag)
-    }
-}
-
-/// A Redis list that due tasks are pushed to.
-pub struct ListTarget {
-    settings: RedisTarget,
-    /// The cached connection, dropped after an error.
-    connection: Mutex<Option<RedisConnection>>,
-}
-
-impl ListTarget {
-    pub fn new(settings: &RedisTarget) -> ListTarget {
-        ListTarget {
-            settings: settings.clone(),
-            connection: Mutex::new(None),
-        }
-    }
-
-    pub async fn check(settings: &RedisTarget) -> Result<(), RedisBridgeError> {
-        let connection = RedisConnection::connect(&settings.redis).await?;
-        connection.probe(&settings.list, PUSH_PROBES).await
-    }
-
-    /// Pushes a message and waits for the server's reply.
-    pub async fn send(&self, value: &str) -> Result<(), RedisBridgeError> {
-        let mut cached = self.connection.lock().await;
-        let connection = match cached.take() {
-            Some(connection) => connection,
-            None => RedisConnection::connect(&self.settings.redis).await?,
-        };
-        let push = cmd("LPUSH").arg(&self.settings.list).arg(value).clone();
-        connection.query::<u64>(&push).await?;
-        *cached = Some(connection);
-        Ok(())
     }
 }

@@ -1,16 +1,15 @@
-//! Two Redis sinks. One keeps a Redis key per task with the task's state, as the number that the
-//! legacy scheduler uses for it. The other appends change-feed events to a stream.
+//! A sink that keeps a Redis key per task with the task's state, as the number that the legacy
+//! scheduler uses for it.
 
 use redis::{Cmd, cmd};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::connection::RedisConnection;
-use super::stream_source::ADD_PROBES;
 use crate::api::Compat;
 use crate::bridge::claim::BridgeClaim;
 use crate::bridge::error::RedisBridgeError;
-use crate::bridge::settings::{RedisEvents, RedisStages};
+use crate::bridge::settings::RedisStages;
 use crate::bridge::sink::{Sink, SinkEvent};
 use crate::model::{Clock, News, Span, Stage, Task};
 
@@ -132,49 +131,5 @@ impl Sink for StageMirror {
     async fn copy_page(&mut self, tasks: &[Task], _: u64) -> Result<(), RedisBridgeError> {
         let all: Vec<Cmd> = tasks.iter().map(|task| self.set(task)).collect();
         self.connection.run_concurrently(&all).await
-    }
-}
-
-/// A sink that appends each event to a Redis stream.
-pub struct StreamSink {
-    connection: RedisConnection,
-    stream: String,
-    max_entries: u64,
-}
-
-impl StreamSink {
-    pub async fn check(settings: &RedisEvents) -> Result<(), RedisBridgeError> {
-        let connection = RedisConnection::connect(&settings.redis).await?;
-        connection.probe(&settings.stream, ADD_PROBES).await
-    }
-
-    pub async fn open(settings: &RedisEvents) -> Result<StreamSink, RedisBridgeError> {
-        Ok(StreamSink {
-            connection: RedisConnection::connect(&settings.redis).await?,
-            stream: settings.stream.clone(),
-            max_entries: settings.max_entries,
-        })
-    }
-}
-
-impl Sink for StreamSink {
-    type Error = RedisBridgeError;
-
-    async fn send(&mut self, events: &[SinkEvent]) -> Result<u64, RedisBridgeError> {
-        let add = |event: &SinkEvent| {
-            let mut add = cmd("XADD");
-            add.arg(&self.stream)
-                .arg("MAXLEN")
-                .arg("~")
-                .arg(self.max_entries)
-                .arg("*");
-            add.arg("id").arg(&event.id).arg("event").arg(&event.json);
-            add
-        };
-        let mut all = redis::pipe();
-        for event in events {
-            all.add_command(add(event)).ignore();
-        }
-        self.connection.run_pipeline(&all).await.map(|()| 0)
     }
 }
