@@ -86,6 +86,7 @@ const SUBMODULES: [(&str, &[&str]); 4] = [
             "shard_sets",
             "cluster",
             "legacy",
+            "bridges",
         ],
     ),
 ];

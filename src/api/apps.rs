@@ -5,14 +5,14 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use crate::api::request::Api;
+use super::types::pause::PauseRequest;
+use crate::api::request::ApiState;
 use crate::api::request::auth::Principal;
 use crate::api::request::auth::scope::Scope;
 use crate::api::request::propose::{json, unexpected_outcome, with_index_header};
 use crate::api::types::body::JsonOrDefault;
 use crate::api::types::params::{Params, Path};
 use crate::api::types::problem::ApiResult;
-use crate::api::types::submission::PauseRequest;
 use crate::model::{LogEvent, NameKind, Outcome, PauseApp, Paused, ResumeApp, Time};
 use crate::raft::ProposalClass;
 
@@ -63,7 +63,7 @@ impl AppView {
     request_body = Option<PauseRequest>,
     responses((status = 200, description = "The application is paused", body = AppView)))]
 pub async fn pause(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     Path(app): Path<String>,
     JsonOrDefault(request): JsonOrDefault<PauseRequest>,
@@ -82,7 +82,7 @@ pub async fn pause(
 #[utoipa::path(post, path = "/v1/apps/{app}/resume", operation_id = "resume_app", tag = "apps",
     responses((status = 200, description = "The application is not paused", body = AppView)))]
 pub async fn resume(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     Path(app): Path<String>,
 ) -> ApiResult {
@@ -98,7 +98,7 @@ pub async fn resume(
 #[utoipa::path(get, path = "/v1/apps", operation_id = "list_apps", tag = "apps",
     params(("read" = Option<String>, Query)),
     responses((status = 200, description = "The paused applications", body = Apps)))]
-pub async fn list(State(api): State<Arc<Api>>, scope: Scope, params: Params) -> ApiResult {
+pub async fn list(State(api): State<Arc<ApiState>>, scope: Scope, params: Params) -> ApiResult {
     let cluster = api.read_barrier(params.local_read()?).await?;
     let apps = cluster.state().read(|state| {
         let view = |(app, paused): (&Arc<str>, &Paused)| AppView::new(app, Some(paused));
@@ -108,7 +108,7 @@ pub async fn list(State(api): State<Arc<Api>>, scope: Scope, params: Params) -> 
     Ok(json(&Apps { apps }))
 }
 
-impl Api {
+impl ApiState {
     async fn propose_app_event(&self, app: &str, event: LogEvent) -> ApiResult {
         let (index, outcome) = self.propose(ProposalClass::Cancel, event).await?;
         let Outcome::App(paused) = outcome else {

@@ -48,7 +48,8 @@ mod tests;
 mod tokens;
 mod types;
 
-pub use feed::{FeedEvent, Filter as FeedFilter};
+pub use feed::FeedEvent;
+pub use feed::filter::FeedFilter;
 pub use legacy::task_format::{SEND_METHOD, to_legacy_record, to_v1_submission};
 pub use request::access_log::{AccessLog, AccessRotation, SkipAccessLog};
 pub(crate) use request::auth::cross_site::is_listed_origin;
@@ -57,7 +58,7 @@ pub use request::auth::permissions::TOKEN_MEMO_PREFIX;
 pub use request::compat::{Compat, CompatStatus};
 pub use request::credential::Credential;
 pub use request::settings::ApiSettings;
-pub use request::{Api, CheckTarget, ListTargets, NewId};
+pub use request::{ApiState, CheckTarget, ListTargets, NewId};
 pub use routes::{internal_router, router};
 pub(crate) use schedules::calendars::set::CalendarSet;
 pub use schedules::dry_run::NO_FUTURE_OCCURRENCES;

@@ -27,31 +27,32 @@ pub use super::endpoints::credentials::{
 };
 pub use super::endpoints::settings::{EndpointKeySettings, EndpointSettings, StatusSettings};
 pub use super::endpoints::view::{EndpointPage, EndpointPauseView, EndpointView};
-pub use super::feed::cloud_event::{FeedData, FeedEvent, NoticeData, TaskState};
+pub use super::feed::event::{FeedData, FeedEvent, FeedNoticeData, FeedTaskState};
 pub use super::notifications::settings::RuleSettings;
 pub use super::notifications::view::{AlertView, RuleList, RuleView};
-pub use super::queues::fetch::{FetchResponse, InvokeView, LeasedTask, RunOfView};
-pub use super::queues::manage::{BlockedBy, QueueView, Queues};
+pub use super::queues::extend::{ExtendedLease, ExtendedLeases};
+pub use super::queues::fetch::FetchResponse;
 pub use super::queues::settle::{SettleResponse, SettleResult};
-pub use super::queues::workers::{
-    Deregistration, ExtendedLease, ExtendedLeases, WorkerView, Workers,
-};
+pub use super::queues::view::{BlockedBy, QueueView, Queues};
+pub use super::queues::view::{InvokeView, LeasedTask, RunOfView};
+pub use super::queues::workers::{WorkerDeregistration, WorkerView, Workers};
 pub use super::request::auth::permissions::Role;
+pub use super::schedules::audit::AuditView;
 pub use super::schedules::audit::{AuditFinding, AuditReport};
-pub use super::schedules::bulk::ScheduleProgress;
+pub use super::schedules::bulk::ScheduleBulkProgress;
 pub use super::schedules::calendars::dto::{
     CalendarDto, CalendarList, CalendarVersionView, CalendarVersions, CalendarView, FreezeDto,
 };
-pub use super::schedules::crud::{ListedSchedule, SchedulePage};
-pub use super::schedules::dry_run::{DifferenceView, ScheduleDryRun};
+pub use super::schedules::dry_run::{DryRunDifference, ScheduleDryRun};
 pub use super::schedules::forecast::{ForecastBucket, ForecastView, NextRunView};
 pub use super::schedules::history::{
-    AuditView, OccurrenceView, RunDetails, RunHistoryPage, RunKey, ScheduleRun, ScheduleRuns,
+    RunDetails, RunHistoryEntry, RunHistoryPage, RunKey, ScheduleRun, ScheduleRuns,
 };
 pub use super::schedules::limits::{ScheduleHeadroom, ScheduleLimitsView};
+pub use super::schedules::list::{ListedSchedule, SchedulePage};
 pub use super::schedules::manual_runs::CreatedRuns;
 pub use super::schedules::occurrences::{
-    ExcludedOccurrence, JumpView, NextOccurrence, NextOccurrences, PeaksView,
+    ExcludedOccurrence, JumpView, NextOccurrence, NextOccurrences, OccurrencePeaks,
 };
 pub use super::schedules::request::CatchUpDto;
 pub use super::schedules::view::{
@@ -59,7 +60,7 @@ pub use super::schedules::view::{
     VersionList, VersionView,
 };
 pub use super::sessions::Session;
-pub use super::shard_sets::{FillView, PoppedView, SetView, SetsView};
+pub use super::shard_sets::{FillView, PoppedView, ShardSetList, ShardSetView};
 pub use super::signing_keys::{CreatedKey, KeyState, KeyView, Keys};
 pub use super::targets::{TargetStatusDto, Targets};
 pub use super::tasks::batch::{BatchLine, BatchResult};
@@ -68,14 +69,15 @@ pub use super::tasks::error_groups::{ErrorGroupList, ErrorGroupView};
 pub use super::tasks::explain::incidents::IncidentView;
 pub use super::tasks::explain::time_window::{TaskAtTime, WindowExplanation};
 pub use super::tasks::history::{
-    AttemptView, EventView, Explanation, PurgeInfo, PurgedTaskView, TaskAttempts, TaskEvents,
+    AttemptView, Explanation, PurgeInfo, PurgedTaskView, TaskAttempts, TaskEvents, TaskHistoryEvent,
 };
 pub use super::tasks::lateness::{LatenessBucket, LatenessHistogram, OverdueTasks};
-pub use super::tasks::list::{AppStats, TaskStats};
+pub use super::tasks::stats::{AppStats, TaskStats};
 pub use super::tokens::{CallerView, CreatedToken, TokenView, Tokens};
 pub use super::types::lenient::{OpenEnum, RawFields};
 pub use super::types::problem::ProblemView;
-pub use super::types::submission::{BackoffDto, RetryDto, TemplateDto};
+pub use super::types::retry::{BackoffDto, RetryDto};
+pub use super::types::submission::TemplateDto;
 pub use super::types::target::{HttpDto, TargetDto};
 pub use super::types::task_view::{GroupView, SuccessorView, TaskPage, TaskView};
 pub use crate::executor::credentials::ClientAuth;

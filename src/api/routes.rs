@@ -12,17 +12,18 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use super::request::auth::Principal;
-use super::request::auth::revocation::Barrier;
+use super::request::auth::revocation::RevocationBarrier;
 use super::request::query_validation::{self, AllowedQueryParams};
-use super::request::{Api, access_log, auth};
+use super::request::{access_log, auth};
 use super::types::problem::{Kind, Problem};
 use super::{
     apps, bridges, cluster, endpoints, feed, legacy, notifications, openapi, queues, schedules,
     sessions, shard_sets, signing_keys, targets, tasks, tokens,
 };
+use crate::api::request::ApiState;
 
 /// Builds the router for the whole API.
-pub fn router(api: impl Into<Arc<Api>>) -> Router {
+pub fn router(api: impl Into<Arc<ApiState>>) -> Router {
     let api = api.into();
     let (routes, mut document) = routes_with_openapi();
     let queries = Arc::new(openapi::allowed_query_params(&mut document));
@@ -40,15 +41,15 @@ pub fn router(api: impl Into<Arc<Api>>) -> Router {
 /// These share one layer because each layer costs several allocations per request; four layers took
 /// a sixth of the time of a submit.
 async fn middleware(
-    State((api, queries)): State<(Arc<Api>, Arc<AllowedQueryParams>)>,
+    State((api, queries)): State<(Arc<ApiState>, Arc<AllowedQueryParams>)>,
     mut request: Request,
     next: Next,
 ) -> Response {
     let log_entry = access_log::begin(&api, &request);
-    let is_legacy = legacy::tasks::is_legacy_route(request.uri().path());
+    let is_legacy = legacy::envelope::is_legacy_route(request.uri().path());
     let mut response = match auth::authenticate(&api, &mut request) {
         Ok((principal, grant)) => {
-            let barrier = Barrier::for_route(request.method(), request.uri().path());
+            let barrier = RevocationBarrier::for_route(request.method(), request.uri().path());
             let handler = pin!(query_validation::validate(&queries, &mut request, next));
             let mut response = match grant {
                 Some(grant) => grant.guard(barrier, handler).await.into_response(),
@@ -60,7 +61,7 @@ async fn middleware(
         Err(problem) => problem.into_response(),
     };
     if is_legacy {
-        response = legacy::tasks::wrap_error(&api, response);
+        response = legacy::envelope::wrap_error(&api, response);
     }
     access_log::end(&api, log_entry, &response);
     response
@@ -68,7 +69,7 @@ async fn middleware(
 
 /// Builds a router for in-process callers. It skips authentication and records `by` as the
 /// principal of every request.
-pub fn internal_router(api: Arc<Api>, by: &str) -> Router {
+pub fn internal_router(api: Arc<ApiState>, by: &str) -> Router {
     let (routes, mut document) = routes_with_openapi();
     let queries = Arc::new(openapi::allowed_query_params(&mut document));
     let read = |State(queries): State<Arc<AllowedQueryParams>>, mut request, next| async move {
@@ -81,7 +82,7 @@ pub fn internal_router(api: Arc<Api>, by: &str) -> Router {
 }
 
 /// Builds the forecast route, the only route with a cache of its own.
-fn forecast_route() -> OpenApiRouter<Arc<Api>> {
+fn forecast_route() -> OpenApiRouter<Arc<ApiState>> {
     let cache = Extension(Arc::<schedules::forecast::ForecastCache>::default());
     OpenApiRouter::new()
         .routes(routes!(schedules::forecast::forecast))
@@ -89,7 +90,7 @@ fn forecast_route() -> OpenApiRouter<Arc<Api>> {
 }
 
 /// Returns all routes and their OpenAPI document.
-pub(super) fn routes_with_openapi() -> (Router<Arc<Api>>, utoipa::openapi::OpenApi) {
+pub(super) fn routes_with_openapi() -> (Router<Arc<ApiState>>, utoipa::openapi::OpenApi) {
     let (routes, mut document) = OpenApiRouter::new()
         .routes(routes!(tasks::crud::submit, tasks::list::list))
         .routes(routes!(
@@ -107,7 +108,7 @@ pub(super) fn routes_with_openapi() -> (Router<Arc<Api>>, utoipa::openapi::OpenA
         .routes(routes!(tasks::history::attempts))
         .routes(routes!(tasks::history::explanation))
         .routes(routes!(tasks::explain::time_window::explain_at))
-        .routes(routes!(tasks::list::stats))
+        .routes(routes!(tasks::stats::stats))
         .routes(routes!(tasks::lateness::late))
         .routes(routes!(tasks::lateness::lateness))
         .routes(routes!(tasks::error_groups::list))
@@ -151,7 +152,7 @@ pub(super) fn routes_with_openapi() -> (Router<Arc<Api>>, utoipa::openapi::OpenA
         .routes(routes!(targets::list))
         .routes(routes!(queues::fetch::fetch))
         .routes(routes!(queues::settle::settle))
-        .routes(routes!(queues::workers::extend))
+        .routes(routes!(queues::extend::extend))
         .routes(routes!(queues::workers::list))
         .routes(routes!(queues::workers::deregister))
         .routes(routes!(queues::manage::list))
@@ -167,7 +168,7 @@ pub(super) fn routes_with_openapi() -> (Router<Arc<Api>>, utoipa::openapi::OpenA
         .routes(routes!(tokens::revoke))
         .routes(routes!(tokens::me))
         .routes(routes!(sessions::create))
-        .routes(routes!(schedules::crud::create, schedules::crud::list))
+        .routes(routes!(schedules::crud::create, schedules::list::list))
         .routes(routes!(
             schedules::crud::read,
             schedules::crud::update,

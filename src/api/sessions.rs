@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::auth::bearer;
 use crate::api::request::auth::revocation::Grant;
 use crate::api::request::propose::json;
@@ -31,7 +31,7 @@ pub struct Session {
 #[utoipa::path(post, path = "/v1/sessions", operation_id = "begin_session", tag = "tokens",
     responses((status = 201, description = "The session", body = Session)))]
 pub async fn create(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     grant: Option<Extension<Arc<Grant>>>,
     headers: HeaderMap,
 ) -> ApiResult {

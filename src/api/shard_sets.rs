@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::auth::Principal;
 use crate::api::request::propose::{json, unexpected_outcome, with_index_header};
 use crate::api::tasks::list::{from_cursor, to_cursor};
@@ -33,7 +33,7 @@ const PAGES_MAX: usize = 32;
 /// use to divide them up.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ShardSet)]
-pub struct SetView {
+pub struct ShardSetView {
     pub name: String,
     /// The number of shards (partitions of the tasks). A change takes effect at the next fill,
     /// which starts a new round of handing each shard to one consumer.
@@ -66,8 +66,8 @@ pub struct FillView {
 /// All shard sets, starting with the built-in set `default`.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = ShardSets)]
-pub struct SetsView {
-    pub sets: Vec<SetView>,
+pub struct ShardSetList {
+    pub sets: Vec<ShardSetView>,
 }
 
 /// A request to create a shard set (a named partitioning of all tasks) or to change its number of
@@ -104,15 +104,15 @@ pub struct PoppedView {
     pub next: Option<String>,
 }
 
-impl From<&ShardSet> for SetView {
-    fn from(set: &ShardSet) -> SetView {
+impl From<&ShardSet> for ShardSetView {
+    fn from(set: &ShardSet) -> ShardSetView {
         let fill = |fill: Fill| FillView {
             index: fill.index,
             total: fill.total,
             until: fill.until,
             next: fill.next,
         };
-        SetView {
+        ShardSetView {
             name: set.name.to_string(),
             total: set.total,
             fill: set.fill.map(fill),
@@ -122,7 +122,7 @@ impl From<&ShardSet> for SetView {
 }
 
 /// The partition of a shard set that was handed to a consumer, with its tasks.
-pub struct PopResult {
+pub struct ShardPop {
     pub index: u64,
     pub fill: Fill,
     pub shard: Option<u16>,
@@ -131,7 +131,7 @@ pub struct PopResult {
 }
 
 /// A consumer's request to take one partition of a shard set and list its tasks.
-pub struct PopRequest {
+pub struct ShardPopRequest {
     pub name: String,
     /// The partition to read. `None` takes the next one that has not been handed to a consumer yet.
     pub shard: Option<u16>,
@@ -139,11 +139,11 @@ pub struct PopRequest {
     pub after: Option<Key>,
 }
 
-impl PopRequest {
+impl ShardPopRequest {
     /// Parses the `shard`, `limit` and `cursor` query parameters.
-    pub fn from_params(name: String, params: &Params) -> Result<PopRequest, Problem> {
+    pub fn from_params(name: String, params: &Params) -> Result<ShardPopRequest, Problem> {
         let max_shard = usize::from(SHARD_SET_TOTAL_MAX);
-        let request = PopRequest {
+        let request = ShardPopRequest {
             name,
             shard: params
                 .number("shard", 0, max_shard)?
@@ -159,7 +159,7 @@ impl PopRequest {
     }
 }
 
-impl Api {
+impl ApiState {
     /// Creates a shard set with `total` partitions, or changes its partition count. Deletes the set
     /// if `total` is `None`.
     pub(crate) async fn put_set(
@@ -211,9 +211,9 @@ impl Api {
     /// call.
     pub(crate) async fn pop_shard(
         &self,
-        request: PopRequest,
+        request: ShardPopRequest,
         by: By,
-    ) -> Result<PopResult, Problem> {
+    ) -> Result<ShardPop, Problem> {
         ShardSet::check_name(&request.name).map_err(Problem::invalid)?;
         let (index, fill, shard) = match request.shard {
             Some(shard) => {
@@ -263,7 +263,7 @@ impl Api {
                 tokio::task::yield_now().await;
             }
         }
-        Ok(PopResult {
+        Ok(ShardPop {
             index,
             fill,
             shard,
@@ -283,12 +283,12 @@ impl Api {
 
 /// Lists the shard sets.
 #[utoipa::path(get, path = "/v1/shards", operation_id = "sets", tag = "shards",
-    responses((status = 200, description = "All shard sets", body = SetsView)))]
-pub async fn list(State(api): State<Arc<Api>>) -> ApiResult {
+    responses((status = 200, description = "All shard sets", body = ShardSetList)))]
+pub async fn list(State(api): State<Arc<ApiState>>) -> ApiResult {
     let cluster = api.read_barrier(false).await?;
     let sets = cluster.state().read(|state| state.sets());
-    let sets = sets.iter().map(SetView::from).collect();
-    Ok(json(&SetsView { sets }))
+    let sets = sets.iter().map(ShardSetView::from).collect();
+    Ok(json(&ShardSetList { sets }))
 }
 
 /// Returns a shard set. If the query names a task by `app` and `id`, also returns the task's shard
@@ -297,11 +297,11 @@ pub async fn list(State(api): State<Arc<Api>>) -> ApiResult {
     ("app" = Option<String>, Query, description = "With `id`: the task to locate, which need not exist"),
     ("id" = Option<String>, Query, description = "With `app`: the task to locate"),
 ), responses(
-    (status = 200, description = "The shard set", body = SetView),
+    (status = 200, description = "The shard set", body = ShardSetView),
     (status = 404, description = "Shard set not found"),
 ))]
 pub async fn get(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Path(name): Path<String>,
     params: Params,
 ) -> ApiResult {
@@ -314,9 +314,9 @@ pub async fn get(
         }
     };
     let (_, set) = api.shard_set(&name).await?;
-    Ok(json(&SetView {
+    Ok(json(&ShardSetView {
         shard: key.map(|key| set.hit(key.hash()).0),
-        ..SetView::from(&set)
+        ..ShardSetView::from(&set)
     }))
 }
 
@@ -326,50 +326,50 @@ pub async fn get(
 /// The built-in set `default` cannot be resized, because the cluster uses it to assign tasks to
 /// nodes.
 #[utoipa::path(put, path = "/v1/shards/{name}", operation_id = "make", tag = "shards", responses(
-    (status = 200, description = "The shard set", body = SetView),
+    (status = 200, description = "The shard set", body = ShardSetView),
     (status = 409, description = "The set is `default`, or the limit on shard sets has been reached"),
 ))]
 pub async fn put(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     Path(name): Path<String>,
     Json(NewSet { total }): Json<NewSet>,
 ) -> ApiResult {
     let (index, set) = api.put_set(&name, Some(total), by).await?;
-    Ok(with_index_header(index, json(&SetView::from(&set))))
+    Ok(with_index_header(index, json(&ShardSetView::from(&set))))
 }
 
 /// Deletes a shard set. Its tasks are not affected.
 #[utoipa::path(delete, path = "/v1/shards/{name}", operation_id = "remove_shard_set", tag = "shards", responses(
-    (status = 200, description = "The shard set before deletion", body = SetView),
+    (status = 200, description = "The shard set before deletion", body = ShardSetView),
     (status = 404, description = "Shard set not found"),
     (status = 409, description = "The `default` set cannot be deleted"),
 ))]
 pub async fn remove(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     Path(name): Path<String>,
 ) -> ApiResult {
     let (index, set) = api.put_set(&name, None, by).await?;
-    Ok(with_index_header(index, json(&SetView::from(&set))))
+    Ok(with_index_header(index, json(&ShardSetView::from(&set))))
 }
 
 /// Fills a shard set: starts a new round in which each shard (a partition of the upcoming tasks) is
 /// handed to one consumer.
 #[utoipa::path(post, path = "/v1/shards/{name}/fill", operation_id = "fill_shard_set", tag = "shards",
     request_body = Option<NewFill>, responses(
-    (status = 200, description = "The shard set", body = SetView),
+    (status = 200, description = "The shard set", body = ShardSetView),
     (status = 404, description = "Shard set not found"),
 ))]
 pub async fn fill(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     Path(name): Path<String>,
     JsonOrDefault(NewFill { window }): JsonOrDefault<NewFill>,
 ) -> ApiResult {
     let index = api.fill_sets(Some(&name), window, by).await?;
     let (_, set) = api.shard_set(&name).await?;
-    Ok(with_index_header(index, json(&SetView::from(&set))))
+    Ok(with_index_header(index, json(&ShardSetView::from(&set))))
 }
 
 /// Hands the caller the next shard (a partition of the tasks), or reads a given shard, and returns
@@ -385,12 +385,12 @@ pub async fn fill(
          number"),
 ))]
 pub async fn pop(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     Path(name): Path<String>,
     params: Params,
 ) -> ApiResult {
-    let request = PopRequest::from_params(name.clone(), &params)?;
+    let request = ShardPopRequest::from_params(name.clone(), &params)?;
     let popped = api.pop_shard(request, by).await?;
     let shards = api.cluster()?.state().read(|state| state.shard_total());
     let tasks = popped.tasks.iter().map(|task| TaskView::new(task, shards));

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::auth::Principal;
 use crate::api::request::memo_write::{MemoWrite, OnConflict};
 use crate::api::request::propose::json;
@@ -83,7 +83,7 @@ pub struct Keys {
 /// Lists the signing keys of an application.
 #[utoipa::path(get, path = "/v1/apps/{app}/keys", operation_id = "list_keys", tag = "apps",
     responses((status = 200, description = "The unexpired keys, oldest first", body = Keys)))]
-pub async fn list(State(api): State<Arc<Api>>, Path(app): Path<String>) -> ApiResult {
+pub async fn list(State(api): State<Arc<ApiState>>, Path(app): Path<String>) -> ApiResult {
     api.read_barrier(false).await?;
     let (_, keys) = api.load_keys(&app)?;
     let keys = keys.iter().map(|key| api.key_view(&app, key));
@@ -100,7 +100,7 @@ pub async fn list(State(api): State<Arc<Api>>, Path(app): Path<String>) -> ApiRe
     (status = 409, description = "The application has reached its key limit"),
 ))]
 pub async fn create(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     Path(app): Path<String>,
     JsonOrDefault(request): JsonOrDefault<NewKey>,
@@ -162,7 +162,7 @@ pub async fn create(
     params(("after" = Option<String>, Query, description = "A grace period during which the key keeps signing")),
     responses((status = 200, description = "The revoked key, or the key with its new expiry", body = KeyView)))]
 pub async fn revoke(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     Path((app, id)): Path<(String, String)>,
     params: Params,
@@ -194,7 +194,7 @@ fn rng_error(error: getrandom::Error) -> Problem {
     )
 }
 
-impl Api {
+impl ApiState {
     /// Returns the version of an application's memo, and its unexpired signing keys.
     fn load_keys(&self, app: &str) -> Result<(u64, Vec<Key>), Problem> {
         NameKind::App.check(app)?;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use utoipa::ToSchema;
 
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::propose::json;
 use crate::api::types::problem::ApiResult;
 use crate::executor::{BreakerState, TargetView};
@@ -68,7 +68,7 @@ impl TargetStatusDto {
 /// Lists the targets that the responding node is delivering to, or recently delivered to.
 #[utoipa::path(get, path = "/v1/targets", operation_id = "list_targets", tag = "cluster",
     responses((status = 200, description = "The node's targets", body = Targets)))]
-pub async fn list(State(api): State<Arc<Api>>) -> ApiResult {
+pub async fn list(State(api): State<Arc<ApiState>>) -> ApiResult {
     let node = api.cluster()?.node();
     let now = api.clock.steady();
     let dto = |view| TargetStatusDto::new(view, now);

@@ -11,9 +11,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tower::ServiceExt;
 
-use super::legacy::tasks;
+use super::legacy::envelope;
 use super::types::{body, submission};
-use super::{AccessLog, Api, ApiSettings, Compat, CompatStatus, Credential, router, routes};
+use super::{AccessLog, ApiSettings, Compat, CompatStatus, Credential, router, routes};
+use crate::api::request::ApiState;
 use crate::model::{Clock, Time};
 
 struct FixedClock;
@@ -30,8 +31,8 @@ impl Clock for FixedClock {
     }
 }
 
-fn api(settings: ApiSettings) -> Api {
-    Api {
+fn api(settings: ApiSettings) -> ApiState {
+    ApiState {
         cluster: Arc::new(OnceLock::new()),
         clock: Arc::new(FixedClock),
         settings,
@@ -407,7 +408,7 @@ fn every_route_is_documented() {
     let source = include_str!("routes.rs");
     assert!(!source.contains(".route(") && !source.contains(".nest("));
     let described = operations();
-    for path in tasks::LEGACY_ROUTES {
+    for path in envelope::LEGACY_ROUTES {
         assert!(described.iter().any(|(_, known)| known == path), "{path}");
     }
 }

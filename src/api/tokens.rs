@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::auth::Principal;
 use crate::api::request::auth::permissions::{Role, Token, token_memo_name};
 use crate::api::request::memo_write::MemoWrite;
@@ -140,7 +140,7 @@ pub struct CallerView {
 #[utoipa::path(get, path = "/v1/me", operation_id = "who_am_i", tag = "tokens", params(("read" = Option<String>, Query)),
     responses((status = 200, description = "The authenticated caller", body = CallerView)))]
 pub async fn me(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     params: Params,
 ) -> ApiResult {
@@ -162,7 +162,7 @@ pub async fn me(
 /// Lists the tokens of the cluster.
 #[utoipa::path(get, path = "/v1/tokens", operation_id = "list_tokens", tag = "tokens",
     responses((status = 200, description = "The tokens, sorted by name", body = Tokens)))]
-pub async fn list(State(api): State<Arc<Api>>) -> ApiResult {
+pub async fn list(State(api): State<Arc<ApiState>>) -> ApiResult {
     api.read_barrier(false).await?;
     let tokens = api.tokens()?.into_iter().map(|(.., token)| token.into());
     let mut tokens: Vec<TokenView> = tokens.collect();
@@ -176,7 +176,7 @@ pub async fn list(State(api): State<Arc<Api>>) -> ApiResult {
     (status = 409, description = "A token with this name already exists"),
 ))]
 pub async fn create(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     Json(request): Json<NewToken>,
 ) -> ApiResult {
@@ -225,7 +225,7 @@ fn name_taken(name: &str) -> Problem {
 /// that use it are aborted.
 #[utoipa::path(delete, path = "/v1/tokens/{name}", operation_id = "remove_token", tag = "tokens",
     responses((status = 200, description = "The revoked token", body = Token)))]
-pub async fn revoke(State(api): State<Arc<Api>>, Path(name): Path<String>) -> ApiResult {
+pub async fn revoke(State(api): State<Arc<ApiState>>, Path(name): Path<String>) -> ApiResult {
     let cluster = api.read_barrier(false).await?;
     let named = api.tokens_named(&name)?;
     let (.., token) = named.first().ok_or_else(|| {

@@ -6,12 +6,13 @@ use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
 use std::sync::Arc;
 
-use super::bulk_report::Report;
-use super::client::{
-    ConsoleClient, ConsoleState, PageResult, REFRESH_HEADER, Visitor, VisitorRole,
-};
+use super::bulk_report::BulkReport;
+use super::client::{ConsoleClient, REFRESH_HEADER};
+use super::error::PageResult;
 use super::layout::error_page;
+use super::state::ConsoleState;
 use super::url::build_url;
+use super::visitor::{Visitor, VisitorRole};
 use crate::api::response_types::{CallerView, Role};
 
 impl FromRequestParts<Arc<ConsoleState>> for Visitor {
@@ -36,7 +37,7 @@ impl Visitor {
         let started = site.clock.steady();
         let client = ConsoleClient::new(site, parts, None);
         let url = parts.uri.path_and_query();
-        let (url, report) = Report::split_from(url.map_or("/ui", |url| url.as_str()));
+        let (url, report) = BulkReport::split_from(url.map_or("/ui", |url| url.as_str()));
         let refresh_hash = parts.headers.get(REFRESH_HEADER).map(|hash| hash.to_str());
         let refresh_hash = refresh_hash.map(|hash| hash.unwrap_or_default().to_owned());
         let mut stale = None;

@@ -7,10 +7,12 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::bulk_report::Report;
-use super::client::{ConsoleClient, PageResult, Visitor, parse_response};
+use super::bulk_report::BulkReport;
+use super::client::{ConsoleClient, parse_response};
 use super::counts::plural;
-use crate::api::response_types::{BulkProgress, ScheduleProgress};
+use super::error::PageResult;
+use super::visitor::Visitor;
+use crate::api::response_types::{BulkProgress, ScheduleBulkProgress};
 
 /// Time limit for counting the items that a bulk action would affect.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,7 +34,7 @@ struct Progress {
 }
 
 /// The result of a dry run.
-pub struct Count {
+pub struct BulkCount {
     pub items: u64,
     /// The number and kind of the items, such as `3 tasks`.
     pub text: String,
@@ -67,8 +69,9 @@ impl BulkRoute {
         let (changed, skipped, next, as_of) = match self {
             BulkRoute::Tasks => parse_response(&response)
                 .map(|page: BulkProgress| (page.changed, page.skipped, page.next, page.as_of)),
-            BulkRoute::Schedules => parse_response(&response)
-                .map(|page: ScheduleProgress| (page.changed, page.skipped, page.next, page.as_of)),
+            BulkRoute::Schedules => parse_response(&response).map(|page: ScheduleBulkProgress| {
+                (page.changed, page.skipped, page.next, page.as_of)
+            }),
         }?;
         Ok(Progress {
             changed,
@@ -79,7 +82,7 @@ impl BulkRoute {
     }
 
     /// Counts the items that the request `body` would affect.
-    pub async fn count(self, visitor: &Visitor, mut body: Value) -> PageResult<Count> {
+    pub async fn count(self, visitor: &Visitor, mut body: Value) -> PageResult<BulkCount> {
         body["dry_run"] = true.into();
         let mut items = 0;
         loop {
@@ -87,7 +90,7 @@ impl BulkRoute {
             items += page.changed as u64;
             if page.next.is_none() || visitor.elapsed() >= COUNT_TIMEOUT {
                 let prefix = page.next.map_or("", |_| "at least ");
-                return Ok(Count {
+                return Ok(BulkCount {
                     items,
                     text: format!("{prefix}{}", plural(items, self.noun())),
                     as_of: page.as_of,
@@ -103,7 +106,7 @@ impl BulkRoute {
         self,
         client: &ConsoleClient,
         mut body: Value,
-        report: &mut Report,
+        report: &mut BulkReport,
     ) -> PageResult<()> {
         loop {
             let page = self.send(client, &body).await?;

@@ -7,12 +7,12 @@ use super::counts::format_count;
 
 /// What an action on many items did. It reaches the next page in its query string.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Report {
+pub struct BulkReport {
     pub changed: u64,
     pub(super) skipped: BTreeMap<String, u64>,
 }
 
-impl Report {
+impl BulkReport {
     /// Appends the report to the URL of a page.
     pub fn append_to(&self, url: &str) -> String {
         let separator = if url.contains('?') { '&' } else { '?' };
@@ -23,11 +23,11 @@ impl Report {
     }
 
     /// Splits a URL into the page's own URL and the report, if it has one.
-    pub fn split_from(url: &str) -> (&str, Option<Report>) {
+    pub fn split_from(url: &str) -> (&str, Option<BulkReport>) {
         let Some(at) = url.rfind("?changed=").or_else(|| url.rfind("&changed=")) else {
             return (url, None);
         };
-        let mut report = Report::default();
+        let mut report = BulkReport::default();
         for (name, count) in url[at + 1..].split('&').filter_map(|p| p.split_once('=')) {
             let is_word = |reason: &&str| reason.bytes().all(|byte| byte.is_ascii_lowercase());
             match (name.strip_prefix("skipped.").filter(is_word), count.parse()) {
@@ -65,15 +65,15 @@ mod tests {
 
     #[test]
     fn report_round_trips_through_url() {
-        let report = || Report {
+        let report = || BulkReport {
             changed: 2,
             skipped: [("newer".to_owned(), 20)].into(),
         };
         for url in ["/ui/dead", "/ui/tasks?app=a"] {
             let reported = report().append_to(url);
-            assert_eq!(Report::split_from(&reported), (url, Some(report())));
-            assert_eq!(Report::split_from(url), (url, None));
+            assert_eq!(BulkReport::split_from(&reported), (url, Some(report())));
+            assert_eq!(BulkReport::split_from(url), (url, None));
         }
-        assert_eq!(Report::split_from("/ui?changed=text").1, None);
+        assert_eq!(BulkReport::split_from("/ui?changed=text").1, None);
     }
 }

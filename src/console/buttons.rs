@@ -7,14 +7,16 @@ use maud::{Markup, html};
 use serde_json::{Map, Value};
 
 use super::bulk_actions::BulkRoute;
-use super::bulk_report::Report;
-use super::client::{ApiFailure, PageResult, Visitor, parse_response};
+use super::bulk_report::BulkReport;
+use super::client::parse_response;
+use super::error::{ApiFailure, PageResult};
 use super::form_fields::FormFields;
 use super::layout::components::{error_message, task_url};
 use super::layout::page;
 use super::layout::row_selection::{ROW_PLACEHOLDER, selected_rows};
-use super::submission::{Submission, return_path};
+use super::posted_form::{PostedForm, return_path};
 use super::url::url_encode;
+use super::visitor::Visitor;
 use crate::api::response_types::{CreatedToken, TaskView};
 
 /// An API request decoded from an HTML form. The form field `call` holds the method and path. Form
@@ -71,7 +73,7 @@ impl FormRequest {
         &self,
         visitor: &Visitor,
         fields: &FormFields,
-        report: &mut Report,
+        report: &mut BulkReport,
     ) -> Vec<ApiFailure> {
         let mut failures = Vec::new();
         for row in selected_rows(fields) {
@@ -90,13 +92,13 @@ impl FormRequest {
 }
 
 /// Sends the API request that a submitted form describes.
-pub async fn execute(Submission { visitor, fields }: Submission) -> Response {
+pub async fn execute(PostedForm { visitor, fields }: PostedForm) -> Response {
     let back = return_path(&fields);
     let call = match FormRequest::from_fields(&fields) {
         Ok(call) => call,
         Err(failure) => return failure_page(&visitor, back, &[failure], None),
     };
-    let mut report = Report::default();
+    let mut report = BulkReport::default();
     let failures = if let Some(route) = BulkRoute::of(&call.method, &call.path) {
         let result = route.run(&visitor.client, call.body, &mut report).await;
         result.err().into_iter().collect()
@@ -140,7 +142,7 @@ fn failure_page(
     visitor: &Visitor,
     back: &str,
     failures: &[ApiFailure],
-    report: Option<&Report>,
+    report: Option<&BulkReport>,
 ) -> Response {
     let body = html! {
         @if let Some(report) = report { (report.render()) }
@@ -156,8 +158,8 @@ fn failure_page(
 
 /// Shows a confirmation page for an irreversible action, with the number of affected items. A form
 /// with several buttons passes the fields of the pressed one in the query.
-pub async fn confirm(Query(button): Query<FormFields>, submission: Submission) -> Response {
-    let Submission {
+pub async fn confirm(Query(button): Query<FormFields>, submission: PostedForm) -> Response {
+    let PostedForm {
         visitor,
         mut fields,
     } = submission;

@@ -1,6 +1,5 @@
-//! The console's visitor, and the client that calls the in-process API on their behalf.
+//! Calls the in-process API on behalf of the console's visitor.
 
-use axum::Router;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, header};
@@ -8,14 +7,14 @@ use axum::response::Response;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::sync::Arc;
-use std::time::Duration;
 use tower::ServiceExt as _;
 
-use super::bulk_report::Report;
+use super::error::{ApiFailure, PageResult};
+use super::state::ConsoleState;
 use crate::api::SkipAccessLog;
 use crate::api::response_types::ProblemView;
 use crate::api::serve::RemoteAddr;
-use crate::model::{Clock, Time};
+use crate::model::Time;
 
 /// Name of the session cookie.
 pub const SESSION_COOKIE: &str = "horolog";
@@ -31,34 +30,10 @@ const FORWARDED_HEADERS: [&str; 5] = [
     "last-event-id",
 ];
 
-/// State shared by all console pages of a node.
-pub struct ConsoleState {
-    pub api: Router,
-    pub clock: Arc<dyn Clock>,
-    pub names: Vec<String>,
-    pub https: bool,
-}
-
-/// An error response from the API.
-#[derive(Debug)]
-pub struct ApiFailure {
-    pub status: StatusCode,
-    pub detail: String,
-}
-
-impl ApiFailure {
-    pub fn new(status: StatusCode, detail: impl Into<String>) -> ApiFailure {
-        let detail = detail.into();
-        ApiFailure { status, detail }
-    }
-}
-
-pub type PageResult<T> = Result<T, ApiFailure>;
-
 /// Calls the API with one visitor's credential.
 #[derive(Clone)]
 pub struct ConsoleClient {
-    site: Arc<ConsoleState>,
+    pub site: Arc<ConsoleState>,
     headers: HeaderMap,
     remote: Option<RemoteAddr>,
     /// True if the request is an automatic refresh and not a user action.
@@ -103,7 +78,8 @@ impl ConsoleClient {
     }
 
     /// Sends a GET that reads this node's local state without waiting for the leader. That is fresh
-    /// enough, because opening a page has already done one linearizable read; see [`Visitor`].
+    /// enough, because opening a page has already done one linearizable read; see
+    /// `Visitor`.
     pub async fn get_local<T: DeserializeOwned>(&self, path: &str) -> PageResult<T> {
         parse_response(&self.get_local_raw(path).await?)
     }
@@ -218,72 +194,6 @@ async fn parse_failure(response: Response) -> ApiFailure {
         Err(_) => "The API gave no reason".to_owned(),
     };
     ApiFailure { status, detail }
-}
-
-/// The visitor's role. Each role includes the permissions of the earlier ones.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum VisitorRole {
-    Read,
-    Manage,
-    Operate,
-}
-
-/// The authenticated user of a page request.
-///
-/// A newly opened page shows every write acknowledged before it: the node catches up once with a
-/// linearizable read, and all later reads are local. An automatic refresh uses only local reads.
-/// Without a leader the node cannot catch up, and the page shows a warning.
-pub struct Visitor {
-    pub client: ConsoleClient,
-    pub name: String,
-    pub role: VisitorRole,
-    /// The applications that the visitor may change; empty means all.
-    pub apps: Vec<String>,
-    /// Whether the visitor may only read `apps`, and nothing about the cluster as a whole.
-    pub is_isolated: bool,
-    /// Path and query of the requested page.
-    pub url: String,
-    /// The result of the bulk action that led to this page.
-    pub report: Option<Report>,
-    /// True if the page is the response to a posted form, so that it cannot be requested again.
-    pub is_submission: bool,
-    /// For an automatic refresh, the hash of the content that the browser already has.
-    pub refresh_hash: Option<String>,
-    /// If this node could not catch up with the leader, the reason why the page may be out of date.
-    pub stale: Option<String>,
-    /// When the request arrived, on the monotonic clock.
-    pub started: Duration,
-}
-
-impl Visitor {
-    /// Returns true if the visitor has at least the role `needs`. If `app` is given, the visitor
-    /// must also be allowed to change that application.
-    pub fn is_allowed(&self, needs: VisitorRole, app: Option<&str>) -> bool {
-        let covered = || match app {
-            Some(app) => self.apps.iter().any(|own| own == app),
-            None => needs == VisitorRole::Read,
-        };
-        self.role >= needs && (self.apps.is_empty() || covered())
-    }
-
-    /// Returns `app`, or if that is empty, one of the applications to which the visitor is
-    /// restricted. It decides whether to offer an action whose application is chosen later.
-    pub fn app_or_own<'a>(&'a self, app: &'a str) -> Option<&'a str> {
-        let given = Some(app).filter(|app| !app.is_empty());
-        given.or(self.apps.first().map(String::as_str))
-    }
-
-    /// Returns false for a page about the whole cluster if the visitor is isolated. This only hides
-    /// links; the API denies the data.
-    pub fn may_open(&self, page: &str) -> bool {
-        !(self.is_isolated && ["/ui/targets", "/ui/bridges", "/ui/cluster"].contains(&page))
-    }
-
-    /// Returns the time spent on this page request so far.
-    pub fn elapsed(&self) -> Duration {
-        let now = self.client.site.clock.steady();
-        now.saturating_sub(self.started)
-    }
 }
 
 /// Returns the session from the cookie header.

@@ -5,11 +5,12 @@
 //! from the API.
 //!
 //! ```text
-//! api_client      the visitor, and API requests on their behalf
+//! visitor         who requested a page, and what they may do
+//! client          API requests on behalf of the visitor
 //! layout          the page frame and shared components: tables, times, buttons
 //! charts          SVG and HTML charts
-//! submission      the origin check and authentication of posted forms
-//! button_actions  buttons, each of which describes one API request
+//! posted_form     the origin check and authentication of posted forms
+//! buttons         buttons, each of which describes one API request
 //! bulk_actions    counting, running and reporting actions on many items
 //! forms           the forms that create and edit resources
 //! relative_urls   support for a path prefix
@@ -26,14 +27,17 @@ mod buttons;
 mod charts;
 mod client;
 mod counts;
+mod error;
 mod form_fields;
 mod forms;
 mod layout;
 mod pages;
+mod posted_form;
 mod relative_urls;
 mod sign_in;
-mod submission;
+mod state;
 mod url;
+mod visitor;
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
@@ -48,9 +52,9 @@ use self::pages::{
     endpoints, live_events, notifications, overview, queues, schedule_detail, schedule_list,
     task_detail, task_list, tokens,
 };
+use self::state::ConsoleState;
 use crate::model::Clock;
 use crate::model::limits::CONSOLE_FORM_BYTES_MAX;
-use client::ConsoleState;
 
 /// Content Security Policy: same-origin resources and forms only, and no framing.
 const CSP: &str = "default-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'self'";

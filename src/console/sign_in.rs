@@ -7,10 +7,11 @@ use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
 use std::sync::Arc;
 
-use super::client::{ConsoleClient, ConsoleState, SESSION_COOKIE, parse_response};
+use super::client::{ConsoleClient, SESSION_COOKIE, parse_response};
 use super::form_fields::FormFields;
 use super::layout::{asset_url, bare_page, error_page};
-use super::submission::{check_origin, return_path};
+use super::posted_form::{check_origin, return_path};
+use super::state::ConsoleState;
 use crate::api::response_types::Session;
 use crate::model::Span;
 

@@ -61,7 +61,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use self::advertised_address::reachable_address;
 use self::credentials::NodeCredentials;
-use crate::api::{self, AccessLog, AccessRotation, Api, ServerTls};
+use crate::api::{self, AccessLog, AccessRotation, ApiState, ServerTls};
 use crate::bridge::{self, Bridges};
 use crate::console;
 use crate::executor::{Executor, HttpDelivery, Settings as ExecutorSettings};
@@ -397,7 +397,7 @@ fn api_state(
     certificate_expiry: impl Fn() -> Option<Time> + Send + Sync + 'static,
     credentials: Arc<NodeCredentials>,
     stop: &CancellationToken,
-) -> anyhow::Result<Arc<Api>> {
+) -> anyhow::Result<Arc<ApiState>> {
     let open = |(dir, days, rotation): &(PathBuf, usize, AccessRotation)| {
         AccessLog::open(dir, *days, *rotation)
             .with_context(|| format!("cannot open the access log in {}", dir.display()))
@@ -434,7 +434,7 @@ fn api_state(
     };
     api::metrics::register(&mut metrics, Box::new(source));
     let guard = config.guard.clone();
-    Ok(Arc::new(Api {
+    Ok(Arc::new(ApiState {
         cluster: cluster.clone(),
         clock: clock.clone(),
         settings: config.api.clone(),

@@ -183,7 +183,7 @@ fn schedule_responses_round_trip() {
     check::<ScheduleRuns>(node.get("/v1/runs"));
     check::<AuditView>(node.get("/v1/audit"));
     check::<ForecastView>(node.get("/v1/forecast"));
-    check::<PeaksView>(node.get("/v1/schedules/forecast"));
+    check::<OccurrencePeaks>(node.get("/v1/schedules/forecast"));
     check::<CalendarList>(node.get("/v1/calendars"));
 }
 
@@ -194,7 +194,7 @@ fn admin_responses_round_trip() {
     check::<ClusterDto>(node.get("/v1/cluster"));
     check::<AppView>(node.post("/v1/apps/shop/pause", &json!({})));
     check::<Apps>(node.get("/v1/apps"));
-    check::<SetsView>(node.get("/v1/shards"));
+    check::<ShardSetList>(node.get("/v1/shards"));
     check::<Bridges>(node.get("/v1/bridges"));
     check::<CallerView>(node.get("/v1/me"));
 

@@ -7,7 +7,7 @@ use axum::response::Response;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::propose::unexpected_outcome;
 use crate::api::request::read::stalled;
 use crate::api::types::problem::{ApiResult, Kind, Problem};
@@ -39,7 +39,7 @@ enum DownloadError {
     (status = 200, description = "The backup", content_type = "application/octet-stream"),
     (status = 503, description = "No leader is available, or this node is stalled"),
 ))]
-pub async fn backup(State(api): State<Arc<Api>>) -> ApiResult {
+pub async fn backup(State(api): State<Arc<ApiState>>) -> ApiResult {
     let cluster = api.cluster().map_err(suggest_offline)?;
     let is_stalled = || cluster.is_blocked() || cluster.stall_of(cluster.node()).is_some();
     let mut prepared = std::pin::pin!(cluster.backup(env!("BUILD_VERSION")));

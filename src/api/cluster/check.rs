@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::propose::json;
 use crate::api::types::problem::ApiResult;
 use crate::model::NodeId;
@@ -66,7 +66,7 @@ impl From<CheckReport> for CheckView {
         (status = 200, description = "The inconsistencies found and whether they were repaired", body = CheckView),
         (status = 504, description = "A repair has not finished yet"),
     ))]
-pub async fn check(State(api): State<Arc<Api>>) -> ApiResult {
+pub async fn check(State(api): State<Arc<ApiState>>) -> ApiResult {
     let report = api.cluster()?.check().await?;
     Ok(json(&CheckView::from(report)))
 }

@@ -6,7 +6,7 @@ use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::propose::json;
 use crate::api::types::problem::{ApiResult, Kind, Problem};
 
@@ -29,7 +29,7 @@ pub async fn livez() -> Response {
     (status = 200, description = "The node is ready; `warning` is set if low disk space restricts it"),
     (status = 503, description = "The node is not ready; the response gives the reason"),
 ))]
-pub async fn readyz(State(api): State<Arc<Api>>) -> ApiResult {
+pub async fn readyz(State(api): State<Arc<ApiState>>) -> ApiResult {
     let cluster = api.cluster()?;
     cluster.ready().map_err(|reason| Problem {
         retry_after: Some(1),
@@ -53,7 +53,7 @@ pub async fn readyz(State(api): State<Arc<Api>>) -> ApiResult {
 /// Returns the metrics of the responding node.
 #[utoipa::path(get, path = "/metrics", tag = "health",
     responses((status = 200, description = "OpenMetrics text", content_type = "application/openmetrics-text")))]
-pub async fn metrics(State(api): State<Arc<Api>>) -> ApiResult {
+pub async fn metrics(State(api): State<Arc<ApiState>>) -> ApiResult {
     let mut text = String::new();
     prometheus_client::encoding::text::encode(&mut text, &api.metrics)
         .map_err(|_| Problem::new(Kind::Fault, "cannot encode the metrics"))?;

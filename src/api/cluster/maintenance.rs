@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::propose::{json, with_index_header};
 use crate::api::types::params::Path;
 use crate::api::types::problem::{ApiResult, Kind, Problem};
@@ -60,7 +60,7 @@ impl MaintenanceRunView {
         (status = 404, description = "Unknown maintenance job"),
         (status = 504, description = "The job timed out and may still be running"),
     ))]
-pub async fn run(State(api): State<Arc<Api>>, Path(duty): Path<String>) -> ApiResult {
+pub async fn run(State(api): State<Arc<ApiState>>, Path(duty): Path<String>) -> ApiResult {
     let duty = MaintenanceJob::from_name(&duty).ok_or_else(|| {
         let names = MaintenanceJob::ALL.map(MaintenanceJob::name).join(", ");
         let detail = format!("unknown maintenance job {duty:?}; expected one of {names}");

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 
 use super::status::ClusterDto;
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::propose::json;
 use crate::api::types::body::Json;
 use crate::api::types::params::Path;
@@ -61,7 +61,7 @@ pub struct DrainRequest {
     (status = 200, description = "The cluster after adding the node", body = ClusterDto),
     (status = 409, description = "The membership was not changed"),
 ))]
-pub async fn add(State(api): State<Arc<Api>>, Json(node): Json<NewNode>) -> ApiResult {
+pub async fn add(State(api): State<Arc<ApiState>>, Json(node): Json<NewNode>) -> ApiResult {
     validate_node(node.id, &node.peer)?;
     let cluster = api.cluster()?;
     let added = cluster.add(node.id, node.peer, node.promote.unwrap_or(true));
@@ -77,7 +77,7 @@ pub async fn add(State(api): State<Arc<Api>>, Json(node): Json<NewNode>) -> ApiR
     (status = 200, description = "The cluster after removing the node", body = ClusterDto),
     (status = 409, description = "The membership was not changed"),
 ))]
-pub async fn remove(State(api): State<Arc<Api>>, Path(id): Path<String>) -> ApiResult {
+pub async fn remove(State(api): State<Arc<ApiState>>, Path(id): Path<String>) -> ApiResult {
     let id = parse_node_id(&id)?;
     let cluster = api.cluster()?;
     change_response(cluster, cluster.remove(id).await).await
@@ -93,7 +93,7 @@ pub async fn remove(State(api): State<Arc<Api>>, Path(id): Path<String>) -> ApiR
     (status = 409, description = "The membership was not changed, or the new node was only added as a learner"),
 ))]
 pub async fn replace(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Path(old): Path<String>,
     Json(ReplacementNode { id, peer }): Json<ReplacementNode>,
 ) -> ApiResult {
@@ -110,7 +110,7 @@ pub async fn replace(
     (status = 409, description = "Leadership was not transferred"),
 ))]
 pub async fn transfer_leadership(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Json(NewLeader { node }): Json<NewLeader>,
 ) -> ApiResult {
     let cluster = api.cluster()?;
@@ -125,7 +125,10 @@ pub async fn transfer_leadership(
     (status = 200, description = "The cluster after the change", body = ClusterDto),
     (status = 409, description = "The node still owns shards"),
 ))]
-pub async fn drain(State(api): State<Arc<Api>>, Json(request): Json<DrainRequest>) -> ApiResult {
+pub async fn drain(
+    State(api): State<Arc<ApiState>>,
+    Json(request): Json<DrainRequest>,
+) -> ApiResult {
     let cluster = api.cluster()?;
     let drained = cluster
         .drain(request.node, request.drain.unwrap_or(true))

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::propose::json;
 use crate::api::types::problem::ApiResult;
 use crate::model::{NodeId, Time};
@@ -121,7 +121,7 @@ pub struct ShardProgressDto {
 /// Returns the nodes, the leader and the shards, as seen by the responding node.
 #[utoipa::path(get, path = "/v1/cluster", tag = "cluster",
     responses((status = 200, description = "The cluster", body = ClusterDto)))]
-pub async fn status(State(api): State<Arc<Api>>) -> ApiResult {
+pub async fn status(State(api): State<Arc<ApiState>>) -> ApiResult {
     Ok(json(&ClusterDto::from_cluster(api.cluster()?).await))
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 
 use super::status::ClusterDto;
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::memo_write::{MemoWrite, OnConflict};
 use crate::api::request::propose::json;
 use crate::api::types::body::Json;
@@ -30,7 +30,7 @@ pub struct NewTiming {
 /// election. Needs feature level 9.
 #[utoipa::path(put, path = "/v1/cluster/timing", operation_id = "set_timing", tag = "cluster",
     responses((status = 200, description = "The cluster with its new timing", body = ClusterDto)))]
-pub async fn put(State(api): State<Arc<Api>>, Json(request): Json<NewTiming>) -> ApiResult {
+pub async fn put(State(api): State<Arc<ApiState>>, Json(request): Json<NewTiming>) -> ApiResult {
     let timing = TimingProfile::parse(&request.timing)
         .ok_or_else(|| Problem::invalid("`timing` must be fast, balanced or steady"))?;
     let cluster = api.cluster()?;

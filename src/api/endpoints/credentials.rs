@@ -129,7 +129,7 @@ impl CredentialSettings {
 }
 
 /// Applies a request to an endpoint's stored credentials.
-pub(super) struct SecretWriter {
+pub(super) struct CredentialWriter {
     cipher: SecretCipher,
     stored: Credentials,
     /// The URL that has changed, if any. No stored secret may then be kept.
@@ -137,14 +137,14 @@ pub(super) struct SecretWriter {
     now: Time,
 }
 
-impl SecretWriter {
+impl CredentialWriter {
     pub fn new(
         cipher: SecretCipher,
         stored: Credentials,
         is_new_url: bool,
         now: Time,
-    ) -> SecretWriter {
-        SecretWriter {
+    ) -> CredentialWriter {
+        CredentialWriter {
             cipher,
             stored,
             changed_url: is_new_url.then_some("url"),

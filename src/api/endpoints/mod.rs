@@ -11,18 +11,18 @@ use axum::http::HeaderMap;
 use axum::response::IntoResponse as _;
 use std::sync::Arc;
 
-use self::credentials::SecretWriter;
+use self::credentials::CredentialWriter;
 use self::settings::EndpointSettings;
 use self::view::{EndpointPage, EndpointView};
-use crate::api::request::Api;
+use super::types::pause::PauseRequest;
+use crate::api::request::ApiState;
 use crate::api::request::auth::Principal;
-use crate::api::request::if_match::{Precondition, etag_header};
 use crate::api::request::memo_write::{MemoWrite, OnConflict};
+use crate::api::request::precondition::{Precondition, etag_header};
 use crate::api::request::propose::{json, with_index_header};
 use crate::api::types::body::{Json, JsonOrDefault};
 use crate::api::types::params::{Params, Path};
 use crate::api::types::problem::{ApiResult, Kind, Problem};
-use crate::api::types::submission::PauseRequest;
 use crate::executor::credentials::{Credentials, SecretCipher};
 use crate::model::limits::MEMO_BYTES_MAX;
 use crate::model::{By, Endpoint, EndpointPause, Level, NameKind, NormalizedUrl};
@@ -37,7 +37,7 @@ const ENDPOINT_BYTES_MAX: usize = MEMO_BYTES_MAX - (4 << 10);
     params(("limit" = Option<usize>, Query), ("cursor" = Option<String>, Query)),
     responses((status = 200, description = "A page of endpoints, sorted by name", body = EndpointPage)))]
 pub async fn list(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Path(app): Path<String>,
     params: Params,
 ) -> ApiResult {
@@ -62,7 +62,10 @@ pub async fn list(
 /// Returns an endpoint and its backlog. Secrets are shown as `***`.
 #[utoipa::path(get, path = "/v1/apps/{app}/endpoints/{name}", operation_id = "read_endpoint", tag = "endpoints",
     responses((status = 200, description = "The endpoint; the ETag is its version", body = EndpointView)))]
-pub async fn read(State(api): State<Arc<Api>>, Path(path): Path<(String, String)>) -> ApiResult {
+pub async fn read(
+    State(api): State<Arc<ApiState>>,
+    Path(path): Path<(String, String)>,
+) -> ApiResult {
     let id = EndpointId::parse(&path)?;
     let cluster = api.read_barrier(false).await?;
     let found = (cluster.state()).read(|state| state.endpoint(&id.app, &id.name).cloned());
@@ -78,7 +81,7 @@ pub async fn read(State(api): State<Arc<Api>>, Path(path): Path<(String, String)
     (status = 409, description = "Another endpoint of the application has this URL"),
 ))]
 pub async fn put(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     Path(path): Path<(String, String)>,
     headers: HeaderMap,
@@ -95,7 +98,7 @@ pub async fn put(
     params(("if-match" = Option<String>, Header)),
     responses((status = 200, description = "The deleted endpoint", body = EndpointView)))]
 pub async fn delete(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     Path(path): Path<(String, String)>,
     headers: HeaderMap,
@@ -110,7 +113,7 @@ pub async fn delete(
     params(("if-match" = Option<String>, Header)), request_body = Option<PauseRequest>,
     responses((status = 200, description = "The endpoint", body = EndpointView)))]
 pub async fn pause(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     Path(path): Path<(String, String)>,
     headers: HeaderMap,
@@ -139,7 +142,7 @@ pub async fn pause(
     params(("if-match" = Option<String>, Header)),
     responses((status = 200, description = "The endpoint", body = EndpointView)))]
 pub async fn resume(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     Path(path): Path<(String, String)>,
     headers: HeaderMap,
@@ -177,7 +180,7 @@ impl EndpointId {
     }
 }
 
-impl Api {
+impl ApiState {
     /// Replaces an endpoint by compare-and-swap, retrying on conflict. `change` maps the current
     /// policy to the new one; `None` means that there is none.
     async fn update_endpoint(
@@ -240,7 +243,7 @@ impl Api {
         let cipher = SecretCipher::new(self.keyring.seal(), &id.app, &id.name);
         let stored = stored.unwrap_or_default();
         let had_oauth2 = stored.oauth2.is_some();
-        let writer = SecretWriter::new(cipher, stored, is_new_url, self.clock.wall());
+        let writer = CredentialWriter::new(cipher, stored, is_new_url, self.clock.wall());
         let credentials = writer.apply(&settings.credentials)?;
         if let Some(oauth2) = &credentials.oauth2 {
             self.check_target_url("credentials.oauth2.token_url", &oauth2.token_url)?;

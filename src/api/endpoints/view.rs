@@ -6,7 +6,7 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 
 use super::settings::EndpointSettings;
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::types::lenient::lenient;
 use crate::api::types::problem::Problem;
 use crate::executor::credentials::{Credentials, SecretCipher};
@@ -65,7 +65,7 @@ pub struct EndpointPage {
 const UNENCRYPTED_WARNING: &str = "the credentials are stored unencrypted in the log, store and \
     backups; set callbacks.master_key on all nodes, then update the endpoint";
 
-impl Api {
+impl ApiState {
     /// Describes endpoints of one application.
     pub(super) async fn endpoint_views(
         &self,

@@ -1,8 +1,9 @@
 //! `GET /v1/feed`: streams the change feed as NDJSON or server-sent events.
 //!
-//! `cloud_event.rs` defines the event format, and `stream.rs` serves one connection.
+//! `event.rs` defines the event format, and `stream.rs` serves one connection.
 
-pub(crate) mod cloud_event;
+pub(crate) mod event;
+pub(crate) mod filter;
 mod stream;
 
 use axum::extract::State;
@@ -10,32 +11,20 @@ use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::{IntoResponse as _, Response};
 use std::sync::Arc;
 
-pub use self::cloud_event::FeedEvent;
+pub use self::event::FeedEvent;
+use self::filter::FeedFilter;
 use self::stream::{FeedStream, StreamFormat};
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::auth::scope::Scope;
-use crate::api::tasks::list::TaskFilterDto;
 use crate::api::types::params::Params;
 use crate::api::types::problem::{ApiResult, Kind, Problem};
 use crate::feed::{FeedGone, FeedPosition};
-use crate::model::{News, Spec};
 use crate::raft::Cluster;
 
 const EVENT_STREAM: &str = "text/event-stream";
 const NDJSON: &str = "application/x-ndjson";
 /// The header in which a reconnecting browser sends its last position.
 const LAST_EVENT_ID: &str = "last-event-id";
-
-/// Selects change feed events by application, task ID, kind and labels.
-#[derive(Clone, Debug, Default)]
-pub struct Filter {
-    app: Option<String>,
-    id: Option<String>,
-    /// `None` matches every kind.
-    kinds: Option<Vec<&'static str>>,
-    labels: Vec<(String, String)>,
-    scope: Scope,
-}
 
 /// Streams the change feed from a given position, delivering each event once and in order.
 ///
@@ -57,12 +46,12 @@ pub struct Filter {
     (status = 410, description = "`/problems/feed-gone`: events after this position have been deleted; list the tasks and \
          resume from there. A server-sent event stream receives `event: reset` instead")))]
 pub async fn feed(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     scope: Scope,
     params: Params,
     headers: HeaderMap,
 ) -> ApiResult {
-    let filter = Filter::from_params(&params, scope)?;
+    let filter = FeedFilter::from_params(&params, scope)?;
     let follow = params.flag_or("follow", true)?;
     let payload = params.flag("payload")?;
     let cluster = api.cluster()?;
@@ -98,13 +87,13 @@ pub async fn feed(
 /// Parses the change feed position that a client asked to resume from. Returns `Ok(Err(_))` if the
 /// position is valid but its events are no longer available.
 async fn resolve_start(
-    api: &Api,
+    api: &ApiState,
     cluster: &Cluster,
     from: &str,
 ) -> Result<Result<FeedPosition, FeedGone>, Problem> {
     let invalid = |reason: String| Problem::invalid(format!("`from`: {reason}"));
-    let (is_same_cluster, position) = match cloud_event::without_kind(from).split_once('/') {
-        Some((id, position)) => (id == cloud_event::cluster_id(cluster), position),
+    let (is_same_cluster, position) = match event::without_kind(from).split_once('/') {
+        Some((id, position)) => (id == event::cluster_id(cluster), position),
         None => (true, from),
     };
     let from: FeedPosition = position.parse().map_err(invalid)?;
@@ -154,62 +143,4 @@ fn streaming_response(stream: FeedStream, media_type: &'static str) -> Response 
         headers.insert(name, HeaderValue::from_static(value));
     }
     response
-}
-
-impl Filter {
-    /// Creates a filter. An omitted criterion matches everything.
-    ///
-    /// # Errors
-    /// Fails on an unknown kind, listing the valid ones.
-    pub fn new(
-        app: Option<String>,
-        kinds: Option<impl IntoIterator<Item = impl AsRef<str>>>,
-        labels: Vec<(String, String)>,
-    ) -> Result<Filter, String> {
-        let kind = |name: &str| {
-            let known = News::kinds().find(|kind| *kind == name);
-            known.ok_or_else(|| {
-                let all: Vec<_> = News::kinds().collect();
-                format!("`kinds`: {name:?} is not one of {}", all.join(", "))
-            })
-        };
-        let kinds = kinds.map(|kinds| kinds.into_iter().map(|name| kind(name.as_ref())).collect());
-        Ok(Filter {
-            app,
-            id: None,
-            kinds: kinds.transpose()?,
-            labels,
-            scope: Scope::default(),
-        })
-    }
-
-    fn from_params(params: &Params, scope: Scope) -> Result<Filter, Problem> {
-        let text = |name| params.get(name).map(str::to_owned);
-        // Validate labels the same way as when listing tasks.
-        let labels = scope.narrow(TaskFilterDto::from_params(params)?)?.labels;
-        let kinds = params.get("kinds").map(|kinds| kinds.split(','));
-        let filter = Filter::new(text("app"), kinds, labels).map_err(Problem::invalid)?;
-        Ok(Filter {
-            id: text("id"),
-            scope,
-            ..filter
-        })
-    }
-
-    pub fn matches(&self, event: &News) -> bool {
-        let app = self.app.as_deref();
-        let id = self.id.as_deref();
-        app.is_none_or(|app| app == event.app())
-            && self.scope.has_app(event.app())
-            && id.is_none_or(|id| event.task().is_some_and(|task| &*task.key.id == id))
-            && (self.kinds.as_ref()).is_none_or(|kinds| kinds.contains(&event.kind()))
-            && (self.labels.is_empty()
-                || event.task().is_some_and(|task| self.has_labels(&task.spec)))
-    }
-
-    fn has_labels(&self, spec: &[u8]) -> bool {
-        let labels = Spec::labels_of(spec);
-        let has = |(name, value): &(String, String)| labels.contains(&(name, value));
-        self.labels.iter().all(has)
-    }
 }

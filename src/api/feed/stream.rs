@@ -5,9 +5,9 @@ use std::convert::Infallible;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-use super::Filter;
-use super::cloud_event::{self, FeedEvent};
-use crate::api::request::Api;
+use super::event::{self, FeedEvent};
+use super::filter::FeedFilter;
+use crate::api::request::ApiState;
 use crate::feed::{FeedGone, FeedPosition};
 use crate::model::{Clock, json_line};
 use crate::raft::Cluster;
@@ -30,7 +30,7 @@ pub struct FeedStream {
     clock: Arc<dyn Clock>,
     /// Cancelled when the server shuts down.
     shutdown: CancellationToken,
-    filter: Filter,
+    filter: FeedFilter,
     format: StreamFormat,
     cluster_id: String,
     pub include_task: bool,
@@ -46,9 +46,14 @@ pub struct FeedStream {
 }
 
 impl FeedStream {
-    pub fn new(api: &Api, cluster: Cluster, filter: Filter, format: StreamFormat) -> FeedStream {
+    pub fn new(
+        api: &ApiState,
+        cluster: Cluster,
+        filter: FeedFilter,
+        format: StreamFormat,
+    ) -> FeedStream {
         FeedStream {
-            cluster_id: cloud_event::cluster_id(&cluster),
+            cluster_id: event::cluster_id(&cluster),
             cluster,
             clock: api.clock.clone(),
             shutdown: api.shutdown.clone(),
@@ -175,14 +180,13 @@ impl FeedStream {
         let json = json_line(&json);
         let text = match (self.format, name) {
             (StreamFormat::Ndjson, _) => format!("{json}\n"),
-            (StreamFormat::Sse, None) => format!(
-                "id: {}\ndata: {json}\n\n",
-                cloud_event::without_kind(event.id())
-            ),
+            (StreamFormat::Sse, None) => {
+                format!("id: {}\ndata: {json}\n\n", event::without_kind(event.id()))
+            }
             (StreamFormat::Sse, Some(name)) => {
                 format!(
                     "event: {name}\nid: {}\ndata: {json}\n\n",
-                    cloud_event::without_kind(event.id())
+                    event::without_kind(event.id())
                 )
             }
         };

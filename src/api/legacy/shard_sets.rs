@@ -10,10 +10,11 @@ use serde_json::Value;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use super::tasks::{Envelope, Json};
-use crate::api::request::Api;
+use super::envelope::Envelope;
+use super::tasks::Json;
+use crate::api::request::ApiState;
 use crate::api::request::auth::Principal;
-use crate::api::shard_sets::PopRequest;
+use crate::api::shard_sets::ShardPopRequest;
 use crate::api::tasks::list::to_cursor;
 use crate::api::types::body::read_json_bytes;
 use crate::api::types::params::Params;
@@ -44,7 +45,7 @@ pub struct LegacyFillRequest {
 #[utoipa::path(post, path = "/shard/create", operation_id = "old_create_shards", tag = "old paths",
     responses((status = 200, body = Envelope)))]
 pub async fn create(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     Json(LegacyShardSet { k, total }): Json<LegacyShardSet>,
 ) -> ApiResult {
@@ -58,7 +59,7 @@ pub async fn create(
 #[utoipa::path(post, path = "/shard/fill", operation_id = "old_fill_shards", tag = "old paths", request_body = LegacyFillRequest,
     responses((status = 200, body = Envelope)))]
 pub async fn fill(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     request: Request,
 ) -> ApiResult {
@@ -81,13 +82,13 @@ pub async fn fill(
     ("cursor" = Option<String>, Query, description = "The `next` value of the previous response; requires `shard`"),
 ), responses((status = 200, body = Envelope)))]
 pub async fn pop(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     params: Params,
 ) -> ApiResult {
     let name = params.get("id").unwrap_or(ShardSet::DEFAULT).to_owned();
     let popped = api
-        .pop_shard(PopRequest::from_params(name, &params)?, by)
+        .pop_shard(ShardPopRequest::from_params(name, &params)?, by)
         .await?;
     let current = popped.shard.map_or(Value::Null, Value::from);
     let shard = [("total", popped.fill.total.into()), ("current", current)];
@@ -101,7 +102,7 @@ pub async fn pop(
     Ok(api.success_envelope(popped.index, data))
 }
 
-impl Api {
+impl ApiState {
     fn legacy_shard_task(&self, task: &Task) -> Value {
         let (number, name) = self.settings.compat.stage(task.stage);
         self.legacy_object([

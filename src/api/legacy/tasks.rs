@@ -1,56 +1,31 @@
-//! The legacy task routes, and the response envelope that all legacy routes use.
+//! The legacy task routes.
 
 use axum::extract::{FromRequest, Request, State};
-use axum::http::StatusCode;
 use axum::response::Response;
 use serde::de::DeserializeOwned;
-use serde_json::{Map, Value};
+use serde_json::Value;
 use std::sync::Arc;
 
+use super::envelope::Envelope;
 use super::task_format::{LegacyTask, LegacyTaskKey, delegate_to_legacy_service};
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::auth::Principal;
-use crate::api::request::compat::CompatStatus;
-use crate::api::request::propose::{TaskWrite, json, with_index_header};
+use crate::api::request::propose::TaskWrite;
 use crate::api::request::submitter::Submitter;
 use crate::api::types::body::read_json_bytes;
 use crate::api::types::problem::{ApiResult, Kind, Problem};
 use crate::model::{Complete, Key, Run, Task};
 use crate::raft::ProposalClass;
 
-/// The routes whose responses use the legacy envelope.
-pub const LEGACY_ROUTES: [&str; 9] = [
-    "/submit",
-    "/uuid",
-    "/api/task/done",
-    "/inner/submit",
-    "/execute",
-    "/done",
-    "/shard/create",
-    "/shard/fill",
-    "/shard/pop",
-];
-
-/// The response envelope of the legacy routes.
-#[derive(serde::Serialize, utoipa::ToSchema)]
-#[schema(as = Envelope)]
-pub struct Envelope {
-    /// 0 on success; otherwise the HTTP status that `/v1` would return.
-    code: u16,
-    success: bool,
-    message: String,
-    data: Option<Value>,
-}
-
 /// Extractor for a JSON body that uses the configured legacy field names.
 ///
 /// It must be named `Json`, because utoipa recognises request bodies by that name.
 pub struct Json<T>(pub T);
 
-impl<T: DeserializeOwned> FromRequest<Arc<Api>> for Json<T> {
+impl<T: DeserializeOwned> FromRequest<Arc<ApiState>> for Json<T> {
     type Rejection = Problem;
 
-    async fn from_request(request: Request, api: &Arc<Api>) -> Result<Json<T>, Problem> {
+    async fn from_request(request: Request, api: &Arc<ApiState>) -> Result<Json<T>, Problem> {
         let bytes = read_json_bytes(request).await?;
         api.settings.compat.parse(&bytes).map(Json)
     }
@@ -60,7 +35,7 @@ impl<T: DeserializeOwned> FromRequest<Arc<Api>> for Json<T> {
 #[utoipa::path(post, path = "/submit", operation_id = "old_submit", tag = "old paths",
     responses((status = 200, body = Envelope)))]
 pub async fn submit(
-    api: State<Arc<Api>>,
+    api: State<Arc<ApiState>>,
     submitter: Submitter,
     task: Json<LegacyTask>,
 ) -> ApiResult {
@@ -71,7 +46,7 @@ pub async fn submit(
 #[utoipa::path(post, path = "/inner/submit", tag = "old paths",
     responses((status = 200, body = Envelope)))]
 pub async fn inner_submit(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     submitter: Submitter,
     Json(task): Json<LegacyTask>,
 ) -> ApiResult {
@@ -85,7 +60,7 @@ pub async fn inner_submit(
 
 /// Generates a new task ID.
 #[utoipa::path(get, path = "/uuid", tag = "old paths", responses((status = 200, body = Envelope)))]
-pub async fn uuid(State(api): State<Arc<Api>>) -> Response {
+pub async fn uuid(State(api): State<Arc<ApiState>>) -> Response {
     api.success_envelope(0, vec![("uuid", (api.new_id)().into())])
 }
 
@@ -93,7 +68,7 @@ pub async fn uuid(State(api): State<Arc<Api>>) -> Response {
 #[utoipa::path(post, path = "/api/task/done", tag = "old paths",
     responses((status = 200, body = Envelope)))]
 pub async fn task_done(
-    api: State<Arc<Api>>,
+    api: State<Arc<ApiState>>,
     by: Principal,
     name: Json<LegacyTaskKey>,
 ) -> ApiResult {
@@ -103,7 +78,7 @@ pub async fn task_done(
 /// Marks a task as done, even if it has not been submitted yet. Requires the internal credential.
 #[utoipa::path(post, path = "/done", tag = "old paths", responses((status = 200, body = Envelope)))]
 pub async fn inner_done(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     Json(name): Json<LegacyTaskKey>,
 ) -> ApiResult {
@@ -128,7 +103,7 @@ pub async fn inner_done(
 /// the outcome.
 #[utoipa::path(post, path = "/execute", tag = "old paths", responses((status = 200, body = Envelope)))]
 pub async fn execute(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     submitter: Submitter,
     Json(task): Json<LegacyTask>,
 ) -> ApiResult {
@@ -143,7 +118,7 @@ pub async fn execute(
     Ok(api.success_envelope(written.index, data))
 }
 
-impl Api {
+impl ApiState {
     async fn submit_legacy(
         &self,
         task: LegacyTask,
@@ -211,59 +186,4 @@ impl Api {
             ("stageName", name.into()),
         ]
     }
-
-    /// Builds a successful response in the legacy format. `index` is the Raft log index of the
-    /// write, or 0 if the request wrote nothing.
-    pub(super) fn success_envelope(
-        &self,
-        index: u64,
-        data: Vec<(&'static str, Value)>,
-    ) -> Response {
-        with_index_header(index, self.wrap(0, "ok", self.legacy_object(data)))
-    }
-
-    /// Builds a JSON object, mapping each field to its configured legacy name.
-    pub(super) fn legacy_object(
-        &self,
-        fields: impl IntoIterator<Item = (&'static str, Value)>,
-    ) -> Value {
-        let compat = &self.settings.compat;
-        let named = |(name, value)| (compat.name(name).to_owned(), value);
-        Value::Object(fields.into_iter().map(named).collect::<Map<_, _>>())
-    }
-
-    fn wrap(&self, code: u16, message: &str, data: Value) -> Response {
-        json(&self.legacy_object([
-            ("code", code.into()),
-            ("success", (code == 0).into()),
-            ("message", message.into()),
-            ("data", data),
-        ]))
-    }
-}
-
-pub fn is_legacy_route(path: &str) -> bool {
-    LEGACY_ROUTES.contains(&path)
-}
-
-/// If `response` is an error, from a handler or from middleware, rewraps it in the legacy envelope.
-pub fn wrap_error(api: &Api, mut response: Response) -> Response {
-    let Some(problem) = response.extensions_mut().remove::<Problem>() else {
-        return response;
-    };
-    let data = match &problem.key {
-        Some(key) => api.legacy_object([("uuid", key.id.to_string().into())]),
-        None => Value::Null,
-    };
-    let mut wrapped = api.wrap(problem.kind.parts().0, &problem.detail, data);
-    *wrapped.status_mut() = match api.settings.compat.status {
-        CompatStatus::Http => problem.status(),
-        CompatStatus::Always200 => StatusCode::OK,
-    };
-    problem.set_headers(&mut wrapped);
-    if let Some(allow) = response.headers().get("allow") {
-        wrapped.headers_mut().insert("allow", allow.clone());
-    }
-    *wrapped.extensions_mut() = std::mem::take(response.extensions_mut());
-    wrapped
 }

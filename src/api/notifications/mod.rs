@@ -11,11 +11,11 @@ use std::sync::Arc;
 
 use self::settings::{RuleSettings, SaveContext};
 use self::view::{RuleList, RuleView};
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::auth::Principal;
 use crate::api::request::auth::scope::Scope;
-use crate::api::request::if_match::{Precondition, etag_header};
 use crate::api::request::memo_write::{MemoWrite, OnConflict};
+use crate::api::request::precondition::{Precondition, etag_header};
 use crate::api::request::propose::{json, with_index_header};
 use crate::api::types::body::Json;
 use crate::api::types::params::{Params, Path};
@@ -34,7 +34,7 @@ use crate::state::ActiveRule;
 #[utoipa::path(get, path = "/v1/notification-rules", operation_id = "list_notification_rules", tag = "notifications",
     params(("app" = Option<String>, Query)),
     responses((status = 200, description = "The rules, sorted by application and name", body = RuleList)))]
-pub async fn list(State(api): State<Arc<Api>>, scope: Scope, params: Params) -> ApiResult {
+pub async fn list(State(api): State<Arc<ApiState>>, scope: Scope, params: Params) -> ApiResult {
     let only = scope.select_app(params.get("app").map(str::to_owned))?;
     let is_wanted = |app: &str| scope.has_app(app) && only.as_ref().is_none_or(|only| only == app);
     let cluster = api.read_barrier(false).await?;
@@ -50,7 +50,10 @@ pub async fn list(State(api): State<Arc<Api>>, scope: Scope, params: Params) -> 
 /// Returns a notification rule and its alerts.
 #[utoipa::path(get, path = "/v1/apps/{app}/notification-rules/{name}", operation_id = "read_notification_rule", tag = "notifications",
     responses((status = 200, description = "The rule; the ETag is its version", body = RuleView)))]
-pub async fn read(State(api): State<Arc<Api>>, Path(path): Path<(String, String)>) -> ApiResult {
+pub async fn read(
+    State(api): State<Arc<ApiState>>,
+    Path(path): Path<(String, String)>,
+) -> ApiResult {
     let id = parse_id(&path)?;
     api.rule_response(
         &id,
@@ -64,7 +67,7 @@ pub async fn read(State(api): State<Arc<Api>>, Path(path): Path<(String, String)
     params(("if-match" = Option<String>, Header)), request_body = RuleSettings,
     responses((status = 200, description = "The rule", body = RuleView)))]
 pub async fn put(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     Path(path): Path<(String, String)>,
     uri: Uri,
@@ -98,7 +101,7 @@ pub async fn put(
     params(("if-match" = Option<String>, Header)),
     responses((status = 200, description = "The deleted rule", body = RuleView)))]
 pub async fn delete(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     Path(path): Path<(String, String)>,
     headers: HeaderMap,
@@ -111,7 +114,7 @@ pub async fn delete(
 #[utoipa::path(post, path = "/v1/apps/{app}/notification-rules/{name}/test", operation_id = "test_notification_rule", tag = "notifications",
     responses((status = 201, description = "The task that delivers it", body = TaskView)))]
 pub async fn send_test(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     Path(path): Path<(String, String)>,
 ) -> ApiResult {
@@ -178,7 +181,7 @@ fn request_origin(uri: &Uri, headers: &HeaderMap, serves_https: bool) -> Option<
     ))
 }
 
-impl Api {
+impl ApiState {
     fn rule_cipher(&self, id: &RuleId) -> SecretCipher {
         RuleSecrets::cipher(self.keyring.seal(), id.sender_app(), &id.sender_name())
     }

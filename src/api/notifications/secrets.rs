@@ -21,17 +21,17 @@ pub struct SignatureSettings {
 
 /// A rule's headers and signature, with the secrets in plain text.
 #[derive(Clone, Default, PartialEq)]
-pub(super) struct Revealed {
+pub(super) struct RevealedSecrets {
     pub headers: BTreeMap<String, String>,
     pub signature: Option<SignatureSettings>,
 }
 
-impl Revealed {
+impl RevealedSecrets {
     /// Converts each stored secret with `reveal`, and leaves out those for which that fails.
     pub fn of(
         rule: &NotificationRule,
         reveal: impl Fn(&StoredSecret) -> Option<String>,
-    ) -> Revealed {
+    ) -> RevealedSecrets {
         let secrets = RuleSecrets::decode(rule.secrets.as_deref()).unwrap_or_default();
         let mut headers = rule.headers.clone();
         for (name, secret) in secrets.headers {
@@ -41,11 +41,11 @@ impl Revealed {
             let secret = reveal(&secret)?;
             Some(SignatureSettings { scheme, secret })
         });
-        Revealed { headers, signature }
+        RevealedSecrets { headers, signature }
     }
 
     /// Replaces each `***` with the value in `stored`.
-    pub fn unmask(&mut self, stored: &Revealed) -> Result<(), Problem> {
+    pub fn unmask(&mut self, stored: &RevealedSecrets) -> Result<(), Problem> {
         let missing = |field: &str, name: &str| {
             let reason =
                 format!("{name} has no stored value for this host and master key; give it again");

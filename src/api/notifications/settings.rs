@@ -5,7 +5,7 @@ use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-use super::secrets::{Revealed, SignatureSettings, is_encrypted};
+use super::secrets::{RevealedSecrets, SignatureSettings, is_encrypted};
 use crate::api::types::problem::Problem;
 use crate::api::types::schemas::AnyJson;
 use crate::api::types::secret_headers::same_origin;
@@ -100,7 +100,7 @@ pub(super) struct SaveContext<'a> {
 
 impl RuleSettings {
     pub(super) fn masked(rule: NotificationRule) -> RuleSettings {
-        let revealed = Revealed::of(&rule, |_| Some(MASK.to_owned()));
+        let revealed = RevealedSecrets::of(&rule, |_| Some(MASK.to_owned()));
         RuleSettings {
             count_by: rule.per_target.then_some(CountBy::Target),
             remind_every: rule.remind_every,
@@ -156,7 +156,8 @@ impl RuleSettings {
                 "needs a rule of the schedule's application",
             ));
         }
-        let stored = current.map(|rule| Revealed::of(rule, |secret| cipher.decrypt(secret).ok()));
+        let stored =
+            current.map(|rule| RevealedSecrets::of(rule, |secret| cipher.decrypt(secret).ok()));
         let has_same_origin = current.is_some_and(|current| same_origin(&current.url, &self.url));
         let revealed = self.unmasked(
             &stored
@@ -273,7 +274,7 @@ impl RuleSettings {
     }
 
     /// Validates the headers and the signature, and takes their masked secrets from `stored`.
-    fn unmasked(&self, stored: &Revealed) -> Result<Revealed, Problem> {
+    fn unmasked(&self, stored: &RevealedSecrets) -> Result<RevealedSecrets, Problem> {
         if self.headers.len() > HEADERS_MAX {
             return Err(Problem::invalid_field(
                 "headers",
@@ -302,7 +303,7 @@ impl RuleSettings {
                 ));
             }
         }
-        let mut revealed = Revealed {
+        let mut revealed = RevealedSecrets {
             headers: self.headers.clone(),
             signature: self.signature.clone(),
         };

@@ -5,7 +5,7 @@ use utoipa::ToSchema;
 
 use super::secrets::is_encrypted;
 use super::settings::RuleSettings;
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::types::lenient::lenient;
 use crate::api::types::problem::Problem;
 use crate::model::{Alert, NotificationRule, RuleId, Time};
@@ -64,7 +64,7 @@ pub struct RuleList {
 const UNENCRYPTED_WARNING: &str = "the rule's secrets are not encrypted with the current master key; \
     set callbacks.master_key on all nodes, then save the rule again";
 
-impl Api {
+impl ApiState {
     pub(super) fn rule_view(&self, id: &RuleId, active: &ActiveRule) -> Result<RuleView, Problem> {
         let alert_view = |(alert, since): &(Alert, Time)| {
             let failure = match alert {

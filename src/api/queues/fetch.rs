@@ -3,25 +3,22 @@
 use axum::Extension;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
-use serde_json::{Value, json as value};
-use std::borrow::Cow;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
 use super::lease_id::LeaseId;
 use super::settle::{SettleResult, Settlement};
-use crate::api::request::Api;
+use super::view::{InvokeView, LeasedTask, RunOfView};
+use crate::api::request::ApiState;
 use crate::api::request::auth::Principal;
 use crate::api::request::auth::revocation::Grant;
 use crate::api::request::propose::json;
 use crate::api::request::read::stalled;
 use crate::api::types::body::Json;
 use crate::api::types::problem::{ApiResult, Kind, Problem};
-use crate::api::types::schemas::AnyJson;
 use crate::api::types::task_view::{GroupView, raw_json};
 use crate::model::limits::{FETCH_MAX, WORKER_BYTES_MAX};
-use crate::model::{Argument, Invoke, RunOf, Span, Spec, Time, check_queue};
+use crate::model::{Span, Spec, check_queue};
 use crate::queue::{self, Fetch, GrantedTask, WorkerDeregistered, settings_of};
 use crate::raft::Busy;
 
@@ -59,100 +56,13 @@ pub struct FetchResponse {
     pub tasks: Vec<LeasedTask>,
 }
 
-/// A task leased to a worker.
-#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-pub struct LeasedTask {
-    pub lease: String,
-    #[schema(value_type = String)]
-    pub app: Arc<str>,
-    #[schema(value_type = String)]
-    pub id: Arc<str>,
-    pub queue: String,
-    pub key: Option<String>,
-    pub priority: u8,
-    pub attempt: u32,
-    /// The fencing token, which increases with every attempt of the task.
-    pub fence: String,
-    pub due_at: Time,
-    #[schema(value_type = Option<AnyJson>)]
-    pub payload: Option<Box<RawValue>>,
-    /// The handler to call, with the typed arguments of the call. If present, `payload` holds
-    /// additional parameters for the handler.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub invoke: Option<InvokeView>,
-    /// The last progress reported by the previous attempt.
-    #[schema(value_type = Option<AnyJson>)]
-    pub progress: Option<Box<RawValue>>,
-    /// When the lease expires unless it is extended.
-    pub until: Time,
-    /// The maximum total duration of the attempt.
-    pub timeout: Span,
-    /// If a schedule created this task: the schedule and the occurrence that it was created for.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<Object>)]
-    pub run_of: Option<RunOfView>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub group: Option<GroupView>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub traceparent: Option<String>,
-}
-
-/// The schedule, and the occurrence of that schedule, for which a task was created.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct RunOfView {
-    pub schedule: String,
-    pub version: u32,
-    pub planned: Time,
-    pub cause: Cow<'static, str>,
-}
-
-impl From<RunOf> for RunOfView {
-    fn from(value: RunOf) -> RunOfView {
-        RunOfView {
-            schedule: value.schedule,
-            version: value.version,
-            planned: value.planned,
-            cause: value.cause.name().into(),
-        }
-    }
-}
-
-/// A parsed handler call, such as `demoTask.run("a", 2L)`.
-#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-#[schema(as = Invocation)]
-pub struct InvokeView {
-    #[schema(example = "demoTask.run")]
-    pub name: String,
-    /// The arguments, each like `{"type": "long", "value": "2"}`. The type is text, bool, int, long
-    /// or double. A long is encoded as a string, because JavaScript numbers cannot represent it.
-    #[schema(value_type = Vec<Object>)]
-    pub arguments: Vec<Value>,
-}
-
-impl InvokeView {
-    fn parse(invoke: &str) -> Option<InvokeView> {
-        let invoke: Invoke = invoke.parse().ok()?;
-        let argument = |argument: &Argument| match argument {
-            Argument::Text(text) => value!({ "type": "text", "value": text }),
-            Argument::Bool(flag) => value!({ "type": "bool", "value": flag }),
-            Argument::Int(n) => value!({ "type": "int", "value": n }),
-            Argument::Long(n) => value!({ "type": "long", "value": n.to_string() }),
-            Argument::Double(n) => value!({ "type": "double", "value": n }),
-        };
-        Some(InvokeView {
-            name: invoke.name().to_owned(),
-            arguments: invoke.arguments().iter().map(argument).collect(),
-        })
-    }
-}
-
 /// Leases due tasks to a worker, optionally waiting for them (long poll).
 #[utoipa::path(post, path = "/v1/leases", operation_id = "fetch_tasks", tag = "queues", responses(
     (status = 200, description = "The leased tasks; empty if none became due in time", body = FetchResponse),
     (status = 410, description = "The worker has deregistered"),
 ))]
 pub async fn fetch(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     grant: Option<Extension<Arc<Grant>>>,
     Json(request): Json<FetchRequest>,
@@ -250,7 +160,7 @@ pub fn check_worker(name: &str) -> Result<(), Problem> {
     }
 }
 
-impl Api {
+impl ApiState {
     /// Returns the queues in weighted random order: each comes first with a probability
     /// proportional to its weight.
     fn shuffle_by_weight(&self, queues: Vec<Arc<str>>) -> Result<Vec<Arc<str>>, Problem> {

@@ -5,7 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::types::problem::Problem;
 use crate::model::{Fence, Seq, Stage, Task, Ticket, Time};
 
@@ -69,7 +69,7 @@ pub fn loss_reason(task: Option<&Task>, fence: Fence) -> Option<&'static str> {
     }
 }
 
-impl Api {
+impl ApiState {
     /// Looks up the task of each worker lease in this node's copy of the state. If this node has
     /// not yet applied one of the leases, it catches up with the leader first.
     pub(super) async fn leased_tasks(

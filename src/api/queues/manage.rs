@@ -3,20 +3,20 @@
 use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::IntoResponse;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use crate::api::request::Api;
+use super::view::{BlockedBy, QueueView, Queues};
+use crate::api::request::ApiState;
 use crate::api::request::auth::Principal;
 use crate::api::request::auth::scope::Scope;
-use crate::api::request::if_match::{Precondition, etag_header};
 use crate::api::request::memo_write::{MemoWrite, OnConflict};
+use crate::api::request::precondition::{Precondition, etag_header};
 use crate::api::request::propose::json;
 use crate::api::types::body::{Json, JsonOrDefault};
 use crate::api::types::lenient::OpenEnum;
-use crate::api::types::lenient::lenient;
 use crate::api::types::params::Path;
 use crate::api::types::problem::{ApiResult, Kind, Problem};
 use crate::model::limits::REASON_BYTES_MAX;
@@ -27,46 +27,6 @@ use crate::state::{QueueIndex, State as StateMachine, StoreFault};
 
 /// Number of queues that a list describes before it releases the state lock.
 const QUEUES_PER_READ: usize = 128;
-
-/// What blocks ready tasks from being leased.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "snake_case")]
-#[schema(as = HeldBy)]
-pub enum BlockedBy {
-    Pause,
-    Concurrency,
-    Rate,
-    /// Every fairness key (such as a tenant) that has ready tasks is paused or at its limit.
-    Keys,
-    /// No worker is polling the queue.
-    Worker,
-}
-
-/// The current state of a queue.
-#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-#[schema(as = Queue)]
-pub struct QueueView {
-    pub queue: String,
-    /// The number of tasks that are ready to be leased.
-    pub ready: usize,
-    /// The number of tasks that workers currently hold.
-    pub leased: usize,
-    /// When the oldest ready task became ready.
-    pub oldest_at: Option<Time>,
-    /// The number of fairness keys (such as tenants) with ready or leased tasks.
-    pub keys: usize,
-    /// The number of workers waiting in a long poll.
-    pub waiting_workers: u32,
-    #[schema(value_type = Option<BlockedBy>)]
-    pub held_by: Option<OpenEnum<BlockedBy>>,
-    #[serde(deserialize_with = "lenient")]
-    pub settings: QueueSettings,
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-pub struct Queues {
-    pub queues: Vec<QueueView>,
-}
 
 /// A request to pause or resume a queue, or only the tasks in it that have one fairness key (such
 /// as a tenant).
@@ -85,7 +45,7 @@ pub struct QueuePauseRequest {
 /// Lists the queues that have ready or leased tasks, settings, or polling workers.
 #[utoipa::path(get, path = "/v1/queues", operation_id = "list_queues", tag = "queues",
     responses((status = 200, description = "The queues, sorted by name", body = Queues)))]
-pub async fn list(State(api): State<Arc<Api>>, scope: Scope) -> ApiResult {
+pub async fn list(State(api): State<Arc<ApiState>>, scope: Scope) -> ApiResult {
     api.read_barrier(false).await?;
     let mut queues = api.queue_views(None, &scope).await?;
     queues.retain(|view| scope.has_queue(&view.queue));
@@ -96,7 +56,7 @@ pub async fn list(State(api): State<Arc<Api>>, scope: Scope) -> ApiResult {
 #[utoipa::path(get, path = "/v1/queues/{queue}", operation_id = "read_queue", tag = "queues",
     responses((status = 200, description = "The queue; the ETag is the version of its settings", body = QueueView)))]
 pub async fn read(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     scope: Scope,
     Path(queue): Path<String>,
 ) -> ApiResult {
@@ -112,7 +72,7 @@ pub async fn read(
     (status = 412, description = "The settings have changed since the given version"),
 ))]
 pub async fn put(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Path(queue): Path<String>,
     headers: HeaderMap,
     Json(request): Json<QueueSettings>,
@@ -147,7 +107,7 @@ pub async fn put(
     request_body = Option<QueuePauseRequest>,
     responses((status = 200, description = "The queue", body = QueueView)))]
 pub async fn pause(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     Path(queue): Path<String>,
     JsonOrDefault(request): JsonOrDefault<QueuePauseRequest>,
@@ -178,7 +138,7 @@ pub async fn pause(
     request_body = Option<QueuePauseRequest>,
     responses((status = 200, description = "The queue", body = QueueView)))]
 pub async fn resume(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Path(queue): Path<String>,
     JsonOrDefault(request): JsonOrDefault<QueuePauseRequest>,
 ) -> ApiResult {
@@ -193,7 +153,7 @@ fn validate_queue_name(queue: &str) -> Result<(), Problem> {
     check_queue(queue).map_err(|reason| Problem::invalid(format!("`queue`: {reason}")))
 }
 
-impl Api {
+impl ApiState {
     async fn update_queue(
         &self,
         queue: &str,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 
 use super::lease_id::{INVALID_LEASE, LeaseId, loss_reason, queue_of};
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::auth::Principal;
 use crate::api::request::outcome::into_outcome;
 use crate::api::request::propose::json;
@@ -88,7 +88,7 @@ pub struct SettleResponse {
 #[utoipa::path(post, path = "/v1/leases/settle", operation_id = "settle_tasks", tag = "queues", responses(
     (status = 200, description = "One result per lease; a lost lease does not affect the others", body = SettleResponse)))]
 pub async fn settle(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     Json(request): Json<SettleRequest>,
 ) -> ApiResult {
@@ -208,7 +208,7 @@ impl Settlement {
     }
 }
 
-impl Api {
+impl ApiState {
     /// Proposes an event for each outcome that the worker reported, and returns one result for
     /// each, in order.
     pub(super) async fn settle(

@@ -14,7 +14,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tracing_appender::rolling::{RollingFileAppender, Rotation};
 
-use super::Api;
+use super::ApiState;
 use super::auth::Principal;
 use crate::api::serve::RemoteAddr;
 use crate::supervisor::guarded_blocking;
@@ -168,7 +168,7 @@ pub struct AccessLogEntry {
 pub struct SkipAccessLog;
 
 /// Captures the request's details. Returns `None` if the request is not logged.
-pub fn begin(api: &Api, request: &Request) -> Option<AccessLogEntry> {
+pub fn begin(api: &ApiState, request: &Request) -> Option<AccessLogEntry> {
     let log = api.access_log.as_ref();
     let log = log.filter(|_| request.extensions().get::<SkipAccessLog>().is_none());
     log.map(|_| AccessLogEntry {
@@ -180,7 +180,7 @@ pub fn begin(api: &Api, request: &Request) -> Option<AccessLogEntry> {
 }
 
 /// Writes the access log line for a completed or rejected request.
-pub fn end(api: &Api, entry: Option<AccessLogEntry>, response: &Response) {
+pub fn end(api: &ApiState, entry: Option<AccessLogEntry>, response: &Response) {
     let Some((log, entry)) = api.access_log.as_ref().zip(entry) else {
         return;
     };

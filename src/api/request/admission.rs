@@ -1,10 +1,10 @@
 //! Rejects submits that could not be delivered, or that would add to a full queue.
 
-use super::Api;
+use super::ApiState;
 use crate::api::types::problem::Problem;
 use crate::model::{Handling, Http, LogEvent, NormalizedUrl, Ticket};
 
-impl Api {
+impl ApiState {
     /// Fails with 429 if a submit would add a task to a queue that has reached its `waiting` limit.
     /// It reads only this node's state.
     pub(crate) fn admit(&self, event: &LogEvent) -> Result<(), Problem> {
@@ -34,7 +34,7 @@ impl Api {
         Ok(())
     }
 
-    /// Like [`Api::admit`], but catches up with the leader before it rejects a submit, which may
+    /// Like [`ApiState::admit`], but catches up with the leader before it rejects a submit, which may
     /// repeat one that this node has not applied yet.
     pub(crate) async fn admit_after_barrier(&self, event: &LogEvent) -> Result<(), Problem> {
         self.read_barrier(false).await?;

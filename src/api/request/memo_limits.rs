@@ -5,13 +5,13 @@ use crate::model::{Level, MemoKind};
 
 /// A write that the state machine rejected because of a limit.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct RejectedWrite {
+pub(super) struct MemoLimitRejection {
     pub kind: MemoKind,
     pub bytes: usize,
     pub is_new: bool,
 }
 
-impl RejectedWrite {
+impl MemoLimitRejection {
     /// Names the limit and the remedy. `count` is the number of entries of the write's kind.
     pub fn describe(self, level: Level, count: usize) -> String {
         let (subject, remedy) = wording(self.kind);
@@ -70,7 +70,7 @@ mod tests {
     fn names_the_exceeded_limit() {
         let describe = |bytes, is_new, level, count| {
             let kind = MemoKind::Token;
-            let write = RejectedWrite {
+            let write = MemoLimitRejection {
                 kind,
                 bytes,
                 is_new,

@@ -1,8 +1,8 @@
 //! Compare-and-swap for the resources that are stored as memos: tokens, signing keys, queues,
 //! calendars, endpoints, notification rules, bridges and cluster settings.
 
-use super::Api;
-use super::memo_limits::RejectedWrite;
+use super::ApiState;
+use super::memo_limits::MemoLimitRejection;
 use super::outcome::into_outcome;
 use crate::api::types::problem::{Kind, Problem};
 use crate::model::{KeepMemo, MemoKind, Outcome, Refusal};
@@ -18,7 +18,7 @@ pub struct MemoWrite {
     text: Option<String>,
 }
 
-/// What [`Api::update_memo`] does if another request has written the entry first.
+/// What [`ApiState::update_memo`] does if another request has written the entry first.
 #[derive(Clone, Copy, Debug)]
 pub enum OnConflict {
     Fail,
@@ -46,7 +46,7 @@ impl MemoWrite {
     /// [`Kind::Contended`] if the entry has been written since it was read, and [`Kind::Invalid`]
     /// if the write would exceed a limit.
     pub async fn commit(self, cluster: &Cluster) -> Result<u64, Problem> {
-        let write = RejectedWrite {
+        let write = MemoLimitRejection {
             kind: MemoKind::of(&self.name),
             bytes: self.text.as_ref().map_or(0, String::len),
             is_new: self.version == 0,
@@ -77,7 +77,7 @@ impl MemoWrite {
     }
 }
 
-impl Api {
+impl ApiState {
     /// Reads, modifies and writes a resource. `prepare` catches up with the leader, reads the
     /// resource, and returns the write, if one is needed, and a value for the response. It runs
     /// again after a conflict, so it must not change the state itself.

@@ -6,10 +6,10 @@ mod admission;
 pub(crate) mod auth;
 pub(crate) mod compat;
 pub(super) mod credential;
-pub(crate) mod if_match;
 mod memo_limits;
 pub(crate) mod memo_write;
 pub(crate) mod outcome;
+pub(crate) mod precondition;
 pub(crate) mod propose;
 pub(crate) mod query_validation;
 pub(crate) mod read;
@@ -39,7 +39,7 @@ pub type NewId = Arc<dyn Fn() -> String + Send + Sync>;
 pub type ListTargets = Arc<dyn Fn() -> Vec<TargetView> + Send + Sync>;
 
 /// State shared by all route handlers.
-pub struct Api {
+pub struct ApiState {
     /// Empty until this node has joined a cluster. `/livez` is served before that.
     pub cluster: Arc<OnceLock<Cluster>>,
     pub clock: Arc<dyn Clock>,
@@ -62,7 +62,7 @@ pub struct Api {
     pub tracer: Option<Arc<dyn crate::queue::AttemptTracer>>,
 }
 
-impl Api {
+impl ApiState {
     /// Returns the cluster, or a 503 if this node has not joined one yet.
     pub(crate) fn cluster(&self) -> Result<&Cluster, Problem> {
         self.cluster.get().ok_or_else(|| Problem {

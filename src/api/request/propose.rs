@@ -6,7 +6,7 @@ use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use std::sync::Arc;
 
-use super::Api;
+use super::ApiState;
 use super::outcome::into_outcome;
 use super::replace_options::{IdempotencyKey, ReplaceOptions};
 use super::submitter::Submitter;
@@ -37,7 +37,7 @@ pub struct TaskWrite {
     pub new: bool,
 }
 
-impl Api {
+impl ApiState {
     /// Authorises and proposes one event, and waits until it is applied. Returns its log index and
     /// outcome.
     pub(crate) fn propose(

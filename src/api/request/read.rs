@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
-use super::Api;
-use crate::api::types::bulk_bound::{BulkBound, RequestDigest};
+use super::ApiState;
+use crate::api::types::bulk_bound::{BulkBound, BulkDigest};
 use crate::api::types::problem::{Kind, Problem};
 use crate::model::{Key, Refusal, Schedule, Task};
 use crate::raft::{Busy, Cluster};
 
-impl Api {
+impl ApiState {
     /// Returns the cluster once this node has applied every previously acknowledged write (a read
     /// barrier). Returns immediately if `local` is set.
     pub(crate) async fn read_barrier(&self, local: bool) -> Result<&Cluster, Problem> {
@@ -38,7 +38,7 @@ impl Api {
     pub(crate) fn bulk_bound(
         &self,
         sent: Option<BulkBound>,
-        request: RequestDigest,
+        request: BulkDigest,
     ) -> Result<BulkBound, Problem> {
         self.cluster()?.state().read(|state| match sent {
             Some(bound) => bound.check(state, request).map(|()| bound),

@@ -3,7 +3,7 @@
 use axum::http::HeaderMap;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
-use super::if_match::submit_condition;
+use super::precondition::submit_condition;
 use crate::api::types::problem::{Kind, Problem};
 use crate::api::types::submission::{ReplacePolicy, Submission};
 use crate::model::{

@@ -13,13 +13,13 @@ use utoipa::ToSchema;
 
 use super::filter::ScheduleFilter;
 use super::plan::parse_plan;
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::auth::Principal;
 use crate::api::request::propose::{json, with_index_header};
 use crate::api::types::body::Json;
-use crate::api::types::bulk_bound::{ActionSchema, BulkBound, RequestDigest, SKIPPED_NEWER};
+use crate::api::types::bulk_bound::{BulkActionSchema, BulkBound, BulkDigest, SKIPPED_NEWER};
+use crate::api::types::pause::PauseRequest;
 use crate::api::types::problem::{ApiResult, Kind, Problem};
-use crate::api::types::submission::PauseRequest;
 use crate::model::Span;
 use crate::model::Version;
 use crate::model::limits::PAGE_MAX;
@@ -38,7 +38,7 @@ const MAX_REPORTED_REJECTIONS: usize = 10;
 pub struct ScheduleBulkRequest {
     /// Selects the schedules; `{}` matches all of them.
     filter: ScheduleFilter,
-    #[schema(value_type = ActionSchema)]
+    #[schema(value_type = BulkActionSchema)]
     action: ScheduleAction,
     /// The reason to record for `pause`.
     #[serde(default)]
@@ -71,7 +71,8 @@ enum ScheduleAction {
 
 /// The progress made by one bulk request.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-pub struct ScheduleProgress {
+#[schema(as = ScheduleProgress)]
+pub struct ScheduleBulkProgress {
     /// The number of schedules that matched the filter.
     pub matched: usize,
     /// The number of schedules changed, or that a dry run would change.
@@ -92,11 +93,11 @@ pub struct ScheduleProgress {
 
 /// Applies one action to every schedule that matches a filter.
 #[utoipa::path(post, path = "/v1/schedules/bulk", operation_id = "bulk_schedules", tag = "schedules", responses(
-    (status = 200, description = "The progress made by this request", body = ScheduleProgress),
+    (status = 200, description = "The progress made by this request", body = ScheduleBulkProgress),
     (status = 504, description = "The outcome is unknown; resend the same request"),
 ))]
 pub async fn bulk(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     Json(mut request): Json<ScheduleBulkRequest>,
 ) -> ApiResult {
@@ -111,7 +112,7 @@ pub async fn bulk(
     }
     api.read_barrier(false).await?;
     let selection = serde_json::json!(["schedules", request.filter, request.action]);
-    let digest = RequestDigest::new(&selection, request.change.as_deref(), &by);
+    let digest = BulkDigest::new(&selection, request.change.as_deref(), &by);
     let bound = api.bulk_bound(request.as_of, digest)?;
     let (mut progress, index) = run_bulk(&api, &request, &by).await?;
     progress.as_of = request.dry_run.then(|| bound.into());
@@ -121,10 +122,10 @@ pub async fn bulk(
 /// Processes the matching schedules in batches. If a later batch fails, returns the progress so far
 /// with a cursor to resume from.
 async fn run_bulk(
-    api: &Api,
+    api: &ApiState,
     request: &ScheduleBulkRequest,
     by: &By,
-) -> Result<(ScheduleProgress, u64), Problem> {
+) -> Result<(ScheduleBulkProgress, u64), Problem> {
     let cluster = api.read_barrier(false).await?;
     let cursor = request.cursor.as_deref();
     let now = api.clock.wall();
@@ -132,10 +133,10 @@ async fn run_bulk(
         .filter
         .select(cluster, cursor, PAGE_MAX, now)
         .await?;
-    let mut progress = ScheduleProgress {
+    let mut progress = ScheduleBulkProgress {
         dry_run: request.dry_run,
         next: matching.next.as_deref().map(str::to_owned),
-        ..ScheduleProgress::default()
+        ..ScheduleBulkProgress::default()
     };
     let mut index = 0;
     let mut last = request.cursor.clone();
@@ -158,11 +159,11 @@ async fn run_bulk(
 
 /// Applies the action to one batch of schedules. Returns the highest log index written.
 async fn apply_batch(
-    api: &Api,
+    api: &ApiState,
     request: &ScheduleBulkRequest,
     by: &By,
     batch: &[Arc<Schedule>],
-    progress: &mut ScheduleProgress,
+    progress: &mut ScheduleBulkProgress,
 ) -> Result<u64, Problem> {
     let mut events = Vec::new();
     let mut ids = Vec::new();
@@ -245,7 +246,7 @@ fn all_decided(results: Vec<Result<CommittedEvent, Busy>>) -> Result<Vec<Committ
 /// Builds the event that applies the action to `schedule`, or returns `None` if nothing would
 /// change.
 fn action_event(
-    api: &Api,
+    api: &ApiState,
     request: &ScheduleBulkRequest,
     by: &By,
     schedule: &Schedule,
@@ -280,7 +281,7 @@ fn action_event(
     })
 }
 
-impl ScheduleProgress {
+impl ScheduleBulkProgress {
     fn skip(&mut self, reason: &'static str) {
         *self.skipped.entry(reason.into()).or_default() += 1;
     }

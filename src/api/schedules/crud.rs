@@ -1,68 +1,29 @@
-//! Routes to create, list, read, update, revert, pause, resume and delete schedules.
+//! Routes to create, read, update, revert, pause, resume and delete schedules.
 
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse;
-use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use utoipa::ToSchema;
 
 use super::calendars::set::CalendarSet;
-use super::filter::ScheduleFilter;
-use super::history::OccurrenceView;
 use super::id::ScheduleId;
-use super::limits::ScheduleHeadroom;
 use super::plan::parse_plan;
 use super::request::ScheduleDto;
 use super::revert::RevertDto;
 use super::view::{ScheduleView, VersionList, schedule_view, version_history};
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::auth::Principal;
-use crate::api::request::auth::scope::Scope;
-use crate::api::request::if_match::etag_header;
+use crate::api::request::precondition::etag_header;
 use crate::api::request::propose::{json, unexpected_outcome, with_index_header};
 use crate::api::types::body::{Json, JsonOrDefault};
-use crate::api::types::lenient::deserialize_fields;
 use crate::api::types::params::Params;
+use crate::api::types::pause::PauseRequest;
 use crate::api::types::problem::{ApiResult, Kind, Problem};
-use crate::api::types::submission::PauseRequest;
 use crate::model::{
     CreateSchedule, DeleteSchedule, LogEvent, Outcome, PauseSchedule, PutSchedule, Refusal,
     Schedule, StopSchedule, Version,
 };
 use crate::raft::ProposalClass;
-
-/// Maximum number of run history entries per schedule in a listing.
-const LISTED_OCCURRENCES_MAX: usize = 50;
-
-/// A schedule in a listing.
-#[derive(Clone, Debug, Serialize, ToSchema)]
-pub struct ListedSchedule {
-    #[serde(flatten)]
-    pub schedule: ScheduleView,
-    /// The most recent run history entries, newest first, if requested with the `fires` query
-    /// parameter.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub fires: Vec<OccurrenceView>,
-}
-
-deserialize_fields!(ListedSchedule {
-    fires: or_default,
-    schedule: flatten,
-});
-
-/// One page of schedules.
-#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-pub struct SchedulePage {
-    pub schedules: Vec<ListedSchedule>,
-    /// Pass as `cursor` to get the next page; null on the last page. With more than 10,000 schedules,
-    /// a filtered page can be short or empty without being the last.
-    #[schema(value_type = Option<String>)]
-    pub next: Option<Arc<str>>,
-    /// Present if requested with the `headroom` query parameter.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub headroom: Option<ScheduleHeadroom>,
-}
 
 /// Creates a schedule.
 #[utoipa::path(post, path = "/v1/schedules", operation_id = "create_schedule", tag = "schedules", params(
@@ -73,7 +34,7 @@ pub struct SchedulePage {
     (status = 409, description = "The schedule already exists with a different definition"),
 ))]
 pub async fn create(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     params: Params,
     Json(dto): Json<ScheduleDto>,
@@ -141,64 +102,12 @@ pub async fn create(
     })
 }
 
-/// Lists schedules, sorted by ID.
-#[utoipa::path(get, path = "/v1/schedules", operation_id = "list_schedules", tag = "schedules", params(
-    ("group" = Option<String>, Query, description = "Only schedules of this group (application)"),
-    ("id" = Option<String>, Query, description = "Only schedules whose ID contains this string"),
-    ("search" = Option<String>, Query, description = "Only schedules whose ID, description or label values contain this string, in either case"),
-    ("fires" = Option<u32>, Query, description = "Include this many of each schedule's most recent run history entries; at most 50"),
-    ("headroom" = Option<bool>, Query, description = "Also return how many more schedules may be created; requires `group`"),
-    ("label.KEY" = Option<String>, Query),
-    ("state" = Option<String>, Query, description = "`active`, `paused`, `finished` or `deleted`; by default, all but deleted schedules"),
-    ("limit" = Option<u32>, Query), ("cursor" = Option<String>, Query), ("read" = Option<String>, Query),
-), responses((status = 200, description = "One page", body = SchedulePage)))]
-pub async fn list(State(api): State<Arc<Api>>, scope: Scope, params: Params) -> ApiResult {
-    let limit = params.limit()?;
-    let local = params.local_read()?;
-    let cluster = api.read_barrier(local).await?;
-    let filter = ScheduleFilter {
-        group: scope.select_app(params.get("group").map(str::to_owned))?,
-        state: params.get("state").map(str::to_owned),
-        labels: params.labels(),
-        id: params.get("id").map(str::to_owned),
-        search: params.get("search").map(str::to_owned),
-        scope,
-    };
-    let headroom = match (params.flag("headroom")?, &filter.group) {
-        (true, Some(group)) => Some(api.schedule_headroom(group, &filter.scope)?),
-        (true, None) => return Err(Problem::invalid("`headroom` requires `group`")),
-        (false, _) => None,
-    };
-    let fires = params
-        .number("fires", 0, LISTED_OCCURRENCES_MAX)?
-        .unwrap_or(0);
-    let now = api.clock.wall();
-    let found = filter
-        .select(cluster, params.get("cursor"), limit, now)
-        .await?;
-    let calendars = CalendarSet::snapshot(api.cluster()?.state());
-    let schedules = found.schedules.iter().map(|schedule| {
-        let last = schedule.fires.iter().rev().take(fires);
-        Ok::<_, Problem>(ListedSchedule {
-            schedule: schedule_view(schedule, now, &calendars)?,
-            fires: last
-                .map(|fire| OccurrenceView::new(schedule, fire))
-                .collect(),
-        })
-    });
-    Ok(json(&SchedulePage {
-        schedules: schedules.collect::<Result<_, _>>()?,
-        next: found.next,
-        headroom,
-    }))
-}
-
 /// Returns a schedule.
 #[utoipa::path(get, path = "/v1/schedules/{id}", operation_id = "read_schedule", tag = "schedules",
     params(("read" = Option<String>, Query)),
     responses((status = 200, description = "The schedule", body = ScheduleView)))]
 pub async fn read(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     ScheduleId(id): ScheduleId,
     params: Params,
 ) -> ApiResult {
@@ -218,7 +127,7 @@ pub async fn read(
     ("to" = Option<String>, Query, description = "End of the dry run's range; 30 days ahead by default"),
 ), responses((status = 200, description = "The updated schedule", body = ScheduleView)))]
 pub async fn update(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     ScheduleId(id): ScheduleId,
     params: Params,
@@ -249,7 +158,7 @@ pub async fn update(
 #[utoipa::path(post, path = "/v1/schedules/{id}/revert", tag = "schedules",
     responses((status = 200, description = "The updated schedule", body = ScheduleView)))]
 pub async fn revert(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     ScheduleId(id): ScheduleId,
     Json(RevertDto { version }): Json<RevertDto>,
@@ -280,7 +189,7 @@ pub async fn revert(
     request_body = Option<PauseRequest>,
     responses((status = 200, description = "The updated schedule", body = ScheduleView)))]
 pub async fn pause(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     ScheduleId(id): ScheduleId,
     params: Params,
@@ -310,7 +219,7 @@ pub async fn pause(
 #[utoipa::path(post, path = "/v1/schedules/{id}/resume", operation_id = "resume_schedule", tag = "schedules",
     responses((status = 200, description = "The updated schedule", body = ScheduleView)))]
 pub async fn resume(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     ScheduleId(id): ScheduleId,
 ) -> ApiResult {
@@ -330,7 +239,7 @@ pub async fn resume(
         ("cancel_runs" = Option<bool>, Query, description = "Also cancel the unfinished runs and their retries, even if the schedule is already deleted")),
     responses((status = 200, description = "The deleted schedule", body = ScheduleView)))]
 pub async fn delete(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     ScheduleId(id): ScheduleId,
     params: Params,
@@ -356,7 +265,7 @@ pub async fn delete(
     params(("read" = Option<String>, Query)),
     responses((status = 200, description = "The retained versions", body = VersionList)))]
 pub async fn history(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     ScheduleId(id): ScheduleId,
     params: Params,
 ) -> ApiResult {
@@ -364,7 +273,7 @@ pub async fn history(
     Ok(json(&version_history(&schedule)?))
 }
 
-impl Api {
+impl ApiState {
     /// Proposes a schedule event. Returns whether it had an effect, the resulting schedule, and the
     /// log index.
     pub(super) async fn propose_for_schedule(

@@ -7,7 +7,7 @@ use super::id::candidate_ids;
 use super::plan::{PlanContext, resume};
 use super::request::ScheduleDto;
 use super::view::{FieldChange, changed_fields};
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::propose::{json, unexpected_outcome};
 use crate::api::types::params::Params;
 use crate::api::types::problem::{ApiResult, Problem};
@@ -26,11 +26,11 @@ pub const NO_FUTURE_OCCURRENCES: &str = "it has no future occurrences";
 /// How a change to a schedule would affect its occurrences.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ScheduleDryRun {
-    pub future: DifferenceView,
+    pub future: DryRunDifference,
     pub next: Vec<Time>,
     pub next_local: Vec<String>,
     pub notes: Vec<String>,
-    pub past: DifferenceView,
+    pub past: DryRunDifference,
     /// Whether the change would create a new version. Older servers do not say.
     pub differs: Option<bool>,
     /// The fields that would change, each as `[old, new]`. Changes of masked values are not listed.
@@ -41,7 +41,7 @@ pub struct ScheduleDryRun {
 /// The occurrences that differ between a schedule's current and proposed timing rules; see
 /// [`Difference`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct DifferenceView {
+pub struct DryRunDifference {
     pub from: Time,
     pub only_new: Vec<Time>,
     pub only_new_count: u64,
@@ -51,9 +51,9 @@ pub struct DifferenceView {
     pub until: Time,
 }
 
-impl From<Difference> for DifferenceView {
-    fn from(value: Difference) -> DifferenceView {
-        DifferenceView {
+impl From<Difference> for DryRunDifference {
+    fn from(value: Difference) -> DryRunDifference {
+        DryRunDifference {
             from: value.from,
             only_new: value.only_new,
             only_new_count: value.only_new_count,
@@ -65,7 +65,7 @@ impl From<Difference> for DifferenceView {
     }
 }
 
-impl Api {
+impl ApiState {
     /// Validates a definition and returns it with its parsed timing rules. Secrets masked as `***`
     /// are restored from the schedule being updated.
     pub(super) fn validate_update(

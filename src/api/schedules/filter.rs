@@ -39,7 +39,7 @@ pub struct ScheduleFilter {
 
 /// The matching schedules that one request has found, by ID.
 #[derive(Default)]
-pub struct Selection {
+pub struct FilteredSchedules {
     pub schedules: Vec<Arc<Schedule>>,
     /// The cursor for the next request, if there may be more.
     pub next: Option<Arc<str>>,
@@ -76,9 +76,9 @@ impl ScheduleFilter {
         cursor: Option<&str>,
         limit: usize,
         now: Time,
-    ) -> Result<Selection, Problem> {
+    ) -> Result<FilteredSchedules, Problem> {
         let search = self.search.as_deref().map(str::to_lowercase);
-        let mut found = Selection::default();
+        let mut found = FilteredSchedules::default();
         let mut after = cursor.map(str::to_owned);
         let mut searched = 0;
         let mut read = 0;

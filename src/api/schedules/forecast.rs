@@ -15,7 +15,7 @@ use utoipa::ToSchema;
 
 use super::plan::{parse_plan, resume};
 use super::scans::{ENTRIES_PER_BATCH, first_ids};
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::propose::{json, unexpected_outcome};
 use crate::api::types::params::Params;
 use crate::api::types::problem::{ApiResult, Problem};
@@ -132,7 +132,7 @@ pub struct NextRunView {
     ("read" = Option<String>, Query),
 ), responses((status = 200, description = "The forecast", body = ForecastView)))]
 pub async fn forecast(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Extension(cache): Extension<Arc<ForecastCache>>,
     params: Params,
 ) -> ApiResult {

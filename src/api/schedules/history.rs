@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use super::audit::{AuditReport, GRACE, audit};
+use super::audit::{AuditReport, AuditView, GRACE, audit};
 use super::id::ScheduleId;
 use super::scans::{first_ids, for_each_schedule};
 use super::view::totals;
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::auth::Principal;
 use crate::api::request::propose::{json, unexpected_outcome};
 use crate::api::tasks::history::{AttemptView, attempts_of};
@@ -26,7 +26,7 @@ use crate::state::ScheduleSet;
 /// A run history entry: the outcome of one occurrence.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Fire)]
-pub struct OccurrenceView {
+pub struct RunHistoryEntry {
     #[schema(value_type = String)]
     pub schedule: Arc<str>,
     pub version: u32,
@@ -67,7 +67,7 @@ pub struct RunKey {
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct ScheduleRun {
     #[serde(flatten)]
-    pub fire: OccurrenceView,
+    pub fire: RunHistoryEntry,
     #[serde(flatten)]
     #[schema(value_type = RunDetails)]
     pub went: Option<RunDetails>,
@@ -92,7 +92,7 @@ pub struct RunDetails {
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Ledger)]
 pub struct RunHistoryPage {
-    pub fires: Vec<OccurrenceView>,
+    pub fires: Vec<RunHistoryEntry>,
     /// Pass as `before` to get the next page; null on the last page.
     pub next: Option<u64>,
     /// The number of occurrences since the schedule was created, by outcome.
@@ -109,23 +109,8 @@ pub struct ScheduleRuns {
     pub runs: Vec<ScheduleRun>,
 }
 
-/// The result of a run history audit, which recomputes when schedules should have run and compares
-/// that with what was recorded.
-#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-#[schema(as = Audit)]
-pub struct AuditView {
-    pub from: Time,
-    pub to: Time,
-    #[serde(flatten)]
-    pub audit: AuditReport,
-    /// This node's time zone database version.
-    pub tz_version: Cow<'static, str>,
-    /// The time zone database version that was last recorded in the log.
-    pub tz_version_recorded: String,
-}
-
-impl OccurrenceView {
-    pub fn new(schedule: &Schedule, fire: &Fire) -> OccurrenceView {
+impl RunHistoryEntry {
+    pub fn new(schedule: &Schedule, fire: &Fire) -> RunHistoryEntry {
         let calendar = fire.tag.clone().filter(|_| fire.cause == Cause::Planned);
         let (outcome, reason) = fire.fate.names();
         let reason = match (fire.fate, &calendar) {
@@ -133,7 +118,7 @@ impl OccurrenceView {
             _ => reason,
         };
         let key = schedule.key_of(fire);
-        OccurrenceView {
+        RunHistoryEntry {
             schedule: schedule.id.clone(),
             version: fire.version,
             planned: fire.planned,
@@ -154,7 +139,7 @@ impl OccurrenceView {
 }
 
 fn run_view(cluster: &Cluster, schedule: &Schedule, fire: &Fire) -> Result<ScheduleRun, Problem> {
-    let mut entry = OccurrenceView::new(schedule, fire);
+    let mut entry = RunHistoryEntry::new(schedule, fire);
     let histories = cluster.read(|state| state.histories(&schedule.key_of(fire)))?;
     let mut histories = histories.into_iter();
     let history = histories.find(|history| Some(history.task.seq) == fire.seq);
@@ -182,7 +167,7 @@ fn run_view(cluster: &Cluster, schedule: &Schedule, fire: &Fire) -> Result<Sched
     ("limit" = Option<u32>, Query), ("read" = Option<String>, Query),
 ), responses((status = 200, description = "One page", body = RunHistoryPage)))]
 pub async fn list_occurrences(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     ScheduleId(id): ScheduleId,
     params: Params,
 ) -> ApiResult {
@@ -207,7 +192,7 @@ pub async fn list_occurrences(
         next: page.last().filter(|_| more).map(|(n, _)| *n),
         fires: page
             .iter()
-            .map(|(_, f)| OccurrenceView::new(&schedule, f))
+            .map(|(_, f)| RunHistoryEntry::new(&schedule, f))
             .collect(),
         totals: totals(&schedule),
         kept_from: schedule.fires.front().map(|fire| fire.planned),
@@ -221,7 +206,7 @@ pub async fn list_occurrences(
     ("schedule" = Option<String>, Query), ("limit" = Option<u32>, Query), ("read" = Option<String>, Query),
 ), responses((status = 200, description = "The most recent runs", body = ScheduleRuns)))]
 pub async fn list_runs(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     params: Params,
 ) -> ApiResult {
@@ -273,7 +258,7 @@ fn keep_newest(recent: &mut Vec<(u64, Time, &Schedule, &Fire)>, limit: usize) {
     ("schedule" = Option<String>, Query),
 ), responses((status = 200, description = "The audit result; `differences` is 0 if the run history is complete", body = AuditView)))]
 pub async fn audit_run_history(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     params: Params,
 ) -> ApiResult {

@@ -14,7 +14,7 @@ use axum::http::request::Parts;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::auth::Principal;
 use crate::api::types::params::{Params, Path};
 use crate::api::types::problem::Problem;
@@ -23,10 +23,13 @@ use crate::model::{By, GROUP_SEPARATOR, Level, schedule_id, split_schedule_id};
 /// Extractor that resolves the `{id}` path parameter to the stored schedule id.
 pub struct ScheduleId(pub Arc<str>);
 
-impl FromRequestParts<Arc<Api>> for ScheduleId {
+impl FromRequestParts<Arc<ApiState>> for ScheduleId {
     type Rejection = Problem;
 
-    async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<ScheduleId, Problem> {
+    async fn from_request_parts(
+        parts: &mut Parts,
+        api: &Arc<ApiState>,
+    ) -> Result<ScheduleId, Problem> {
         let Path(text) = Path::<String>::from_request_parts(parts, api).await?;
         let Principal(by) = Principal::from_request_parts(parts, api).await?;
         // Borrow the query parameters. Using the `Params` extractor would remove them, and the
@@ -64,7 +67,7 @@ struct Candidate {
     live: bool,
 }
 
-impl Api {
+impl ApiState {
     /// Returns the id under which to store a new schedule that the client named `text`. Repeating
     /// the request yields the same id.
     pub(super) async fn new_schedule_id(&self, text: &str, by: &By) -> Result<Arc<str>, Problem> {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::auth::Principal;
 use crate::api::request::auth::scope::Scope;
 use crate::api::request::memo_write::{MemoWrite, OnConflict};
@@ -61,7 +61,7 @@ fn view(limits: ScheduleLimits, schedules: u64) -> ScheduleLimitsView {
 /// Returns the limits on the number of schedules.
 #[utoipa::path(get, path = "/v1/cluster/schedule-limits", operation_id = "read_schedule_limits", tag = "cluster",
     responses((status = 200, description = "The limits", body = ScheduleLimitsView)))]
-pub async fn read(State(api): State<Arc<Api>>) -> ApiResult {
+pub async fn read(State(api): State<Arc<ApiState>>) -> ApiResult {
     let state = api.read_barrier(false).await?.state();
     let view = state.read(|state| {
         let mut limits = state.schedule_limits().clone();
@@ -81,7 +81,7 @@ pub async fn read(State(api): State<Arc<Api>>) -> ApiResult {
 #[utoipa::path(patch, path = "/v1/cluster/schedule-limits", operation_id = "change_schedule_limits", tag = "cluster",
     responses((status = 200, description = "The new limits", body = ScheduleLimitsView)))]
 pub async fn change(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     Json(change): Json<ScheduleLimitsChange>,
 ) -> ApiResult {
@@ -118,7 +118,7 @@ pub async fn change(
     Ok(with_index_header(index, json(&view)))
 }
 
-impl Api {
+impl ApiState {
     pub(super) fn schedule_headroom(
         &self,
         group: &str,

@@ -6,10 +6,10 @@ use serde_json::value::RawValue;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use super::history::OccurrenceView;
+use super::history::RunHistoryEntry;
 use super::id::ScheduleId;
 use super::target::run_input;
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::auth::Principal;
 use crate::api::request::propose::{json, unexpected_outcome, with_index_header};
 use crate::api::request::replace_options::IdempotencyKey;
@@ -46,7 +46,7 @@ pub struct BackfillDto {
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Asked)]
 pub struct CreatedRuns {
-    pub fires: Vec<OccurrenceView>,
+    pub fires: Vec<RunHistoryEntry>,
 }
 
 /// Runs a schedule now, subject to its overlap policy.
@@ -57,7 +57,7 @@ pub struct CreatedRuns {
     (status = 409, description = "A run is in progress and the schedule does not allow overlap"),
 ))]
 pub async fn run(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     submitter: Submitter,
     ScheduleId(id): ScheduleId,
     JsonOrDefault(request): JsonOrDefault<RunScheduleRequest>,
@@ -93,7 +93,7 @@ pub async fn run(
 #[utoipa::path(post, path = "/v1/schedules/{id}/backfill", tag = "schedules",
     responses((status = 200, description = "The new run history entries", body = CreatedRuns)))]
 pub async fn backfill(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     ScheduleId(id): ScheduleId,
     Json(dto): Json<BackfillDto>,
@@ -129,12 +129,12 @@ pub async fn backfill(
     }
 }
 
-impl Api {
+impl ApiState {
     async fn start_runs(&self, event: impl Into<LogEvent>) -> ApiResult {
         let (_, schedule, index) = self.propose_for_schedule(event).await?;
         let fires = schedule.fires.iter();
         let fires = fires
-            .map(|fire| OccurrenceView::new(&schedule, fire))
+            .map(|fire| RunHistoryEntry::new(&schedule, fire))
             .collect();
         Ok(with_index_header(index, json(&CreatedRuns { fires })))
     }

@@ -10,6 +10,7 @@ pub(crate) mod forecast;
 pub(crate) mod history;
 mod id;
 pub(crate) mod limits;
+pub(crate) mod list;
 pub(crate) mod manual_runs;
 pub(crate) mod occurrences;
 pub(crate) mod patch;

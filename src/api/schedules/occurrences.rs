@@ -11,7 +11,7 @@ use super::calendars::set::CalendarSet;
 use super::id::ScheduleId;
 use super::plan::{parse_plan, resume};
 use super::scans::for_each_schedule;
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::propose::{json, unexpected_outcome};
 use crate::api::types::lenient::OpenEnum;
 use crate::api::types::params::Params;
@@ -82,7 +82,7 @@ pub struct ExcludedOccurrence {
 /// The upcoming seconds in which the most occurrences are due, across all schedules; see
 /// [`Forecast`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct PeaksView {
+pub struct OccurrencePeaks {
     pub from: Time,
     pub until: Time,
     pub occurrences: u64,
@@ -90,9 +90,9 @@ pub struct PeaksView {
     pub histogram: BTreeMap<u64, u64>,
 }
 
-impl From<Forecast> for PeaksView {
-    fn from(value: Forecast) -> PeaksView {
-        PeaksView {
+impl From<Forecast> for OccurrencePeaks {
+    fn from(value: Forecast) -> OccurrencePeaks {
+        OccurrencePeaks {
             from: value.from,
             until: value.until,
             occurrences: value.occurrences,
@@ -134,7 +134,7 @@ impl From<Jump> for JumpView {
     ("from" = Option<String>, Query, description = "List occurrences after this time; now by default"), ("read" = Option<String>, Query),
 ), responses((status = 200, description = "The next occurrences", body = NextOccurrences)))]
 pub async fn next(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     ScheduleId(id): ScheduleId,
     params: Params,
 ) -> ApiResult {
@@ -204,7 +204,7 @@ pub async fn next(
     ("span" = Option<String>, Query, description = "Length of the forecast; 1 d by default, at most 366 d"), ("read" = Option<String>, Query),
 ), responses((status = 200, body = Object, description = "`busiest`: the seconds with the most occurrences. `histogram`: the number of seconds for \
      each occurrence count. Both cover occurrences before `until`")))]
-pub async fn peaks(State(api): State<Arc<Api>>, params: Params) -> ApiResult {
+pub async fn peaks(State(api): State<Arc<ApiState>>, params: Params) -> ApiResult {
     let from = params.time("from")?.unwrap_or_else(|| api.clock.wall());
     let span = params
         .span("span", MAX_FORECAST_SPAN)?
@@ -226,7 +226,7 @@ pub async fn peaks(State(api): State<Arc<Api>>, params: Params) -> ApiResult {
             }
         })?;
         counter.add(&plans);
-        Ok::<_, Problem>(PeaksView::from(counter.finish(MAX_PEAKS)))
+        Ok::<_, Problem>(OccurrencePeaks::from(counter.finish(MAX_PEAKS)))
     };
     let result = tokio::task::spawn_blocking(work).await;
     Ok(json(&result.map_err(|_| unexpected_outcome())??))

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::id::ScheduleId;
 use super::request::ScheduleDto;
 use super::view::{ScheduleView, definition_view};
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::auth::Principal;
 use crate::api::request::propose::unexpected_outcome;
 use crate::api::types::body::{self, Json};
@@ -28,7 +28,7 @@ use crate::model::{By, PutSchedule, Schedule};
     ("to" = Option<String>, Query, description = "End of the dry run's range; 30 days ahead by default"),
 ), request_body = ref("#/components/schemas/ScheduleDtoMergePatch"), responses((status = 200, description = "The updated schedule", body = ScheduleView)))]
 pub async fn patch(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     ScheduleId(id): ScheduleId,
     params: Params,
@@ -50,7 +50,7 @@ pub async fn patch(
     api.update_schedule(event).await
 }
 
-impl Api {
+impl ApiState {
     /// Applies the patch to the schedule's current definition, and builds the event that saves the
     /// result as a new version. The event is rejected if the schedule has changed since it was
     /// read.

@@ -10,8 +10,9 @@ use super::plan::{PlanContext, add_options, build_plan, extend_plan};
 use super::target::ScheduleTarget;
 use crate::api::types::body::{object, optional_object};
 use crate::api::types::problem::{Kind, Problem};
+use crate::api::types::retry::RetryDto;
 use crate::api::types::schemas::{CalendarsSchema, DstSchema, ExclusionsSchema};
-use crate::api::types::submission::{RetryDto, TemplateDto, parse_follow_ups};
+use crate::api::types::submission::{TemplateDto, parse_follow_ups};
 use crate::api::types::target::parse_params;
 use crate::calendar::{
     CalendarsSpec, DayRule, DstPolicy, ExclusionSpec, Plan, PlanSpec, SixFields, Then,

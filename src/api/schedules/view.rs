@@ -16,7 +16,8 @@ use crate::api::types::lenient::{
     FieldReader, OpenEnum, RawFields, deserialize_fields, parse_lenient,
 };
 use crate::api::types::problem::{Kind, Problem};
-use crate::api::types::submission::{RetryDto, TemplateDto};
+use crate::api::types::retry::RetryDto;
+use crate::api::types::submission::TemplateDto;
 use crate::api::types::target::{HttpDto, TargetDto};
 use crate::api::types::task_view;
 use crate::calendar::{CalendarsSpec, Plan, PlanSpec};

@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::auth::Principal;
 use crate::api::request::propose::TaskWrite;
 use crate::api::types::body::JsonOrDefault;
@@ -49,7 +49,7 @@ pub struct DoneRequest {
     (status = 409, description = "The task is already running or done"),
 ))]
 pub async fn run(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     TaskKey(key): TaskKey,
     params: Params,
@@ -78,7 +78,7 @@ pub async fn run(
     (status = 409, description = "The task has already finished with a different outcome, or the fencing token is stale"),
 ))]
 pub async fn done(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     TaskKey(key): TaskKey,
     JsonOrDefault(request): JsonOrDefault<DoneRequest>,
@@ -123,7 +123,7 @@ pub fn truncate(text: &str, max: usize) -> &str {
     &text[..end]
 }
 
-impl Api {
+impl ApiState {
     /// Waits for the task to finish or for `wait` to elapse, then updates `written` with the task's
     /// current state.
     pub(crate) async fn wait_for_finish(

@@ -25,7 +25,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::line_reader::{LineItem, LineReader, too_large};
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::auth::revocation::Grant;
 use crate::api::request::outcome::into_outcome;
 use crate::api::request::propose::{PreparedSubmit, unexpected_outcome};
@@ -83,7 +83,7 @@ type ParsedLine = Result<PreparedSubmit, Problem>;
     responses((status = 200, description = "A `BatchLine` or a problem for each line, in order",
         body = BatchLine, content_type = "application/x-ndjson")))]
 pub async fn batch(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     submitter: Submitter,
     grant: Option<Extension<Arc<Grant>>>,
     delimiter: Option<Extension<BatchDelimiter>>,
@@ -123,7 +123,7 @@ pub async fn batch(
 
 /// Reads lines, proposes them and sends the results, until the body ends or the client disconnects.
 async fn process(
-    api: Arc<Api>,
+    api: Arc<ApiState>,
     submitter: Submitter,
     grant: Option<Arc<Grant>>,
     lines: LineReader,
@@ -158,7 +158,7 @@ async fn authorize(grant: Option<Arc<Grant>>, chunk: Vec<ParsedLine>) -> Vec<Par
 
 /// Groups lines into chunks: full ones under load, and smaller ones when the client pauses.
 fn chunks(
-    api: &Arc<Api>,
+    api: &Arc<ApiState>,
     submitter: Submitter,
     lines: LineReader,
 ) -> impl Stream<Item = Vec<ParsedLine>> {
@@ -183,7 +183,7 @@ fn chunks(
     })
 }
 
-fn parse_line(api: &Api, submitter: &Submitter, line: &[u8], number: u64) -> ParsedLine {
+fn parse_line(api: &ApiState, submitter: &Submitter, line: &[u8], number: u64) -> ParsedLine {
     let submission: Submission = body::parse(without_comma(line))?;
     let key = submitter.idempotency_key.for_line(number);
     let prepared = api.prepare_submit(submission, submitter, key)?;
@@ -194,7 +194,7 @@ fn parse_line(api: &Api, submitter: &Submitter, line: &[u8], number: u64) -> Par
 }
 
 /// Proposes one chunk and returns its results as NDJSON.
-async fn propose_chunk(api: &Api, chunk: Vec<ParsedLine>, upsert_turn: &Semaphore) -> Bytes {
+async fn propose_chunk(api: &ApiState, chunk: Vec<ParsedLine>, upsert_turn: &Semaphore) -> Bytes {
     let is_upsert = |line: &PreparedSubmit| line.replace == Some(ReplacePolicy::Always);
     // Chunks are first polled in order, and the semaphore is fair.
     let _turn = if chunk.iter().flatten().any(is_upsert) {

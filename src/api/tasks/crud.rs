@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::patch::TaskPatch;
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::auth::Principal;
 use crate::api::request::propose::{PreparedSubmit, TaskWrite, with_index_header};
 use crate::api::request::read::task_not_found;
@@ -40,7 +40,7 @@ const MAX_PATCH_ATTEMPTS: usize = 4;
     (status = 504, description = "The outcome is unknown; use the returned `id` to look up the task"),
 ))]
 pub async fn submit(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     submitter: Submitter,
     Json(submission): Json<Submission>,
 ) -> ApiResult {
@@ -71,7 +71,11 @@ pub async fn submit(
 #[utoipa::path(get, path = "/v1/tasks/{app}/{id}", operation_id = "read_task", tag = "tasks",
     params(("read" = Option<String>, Query)),
     responses((status = 200, description = "The task", body = TaskView)))]
-pub async fn read(State(api): State<Arc<Api>>, TaskKey(key): TaskKey, params: Params) -> ApiResult {
+pub async fn read(
+    State(api): State<Arc<ApiState>>,
+    TaskKey(key): TaskKey,
+    params: Params,
+) -> ApiResult {
     let cluster = api.read_barrier(params.local_read()?).await?;
     let found = cluster.read(|state| state.task_with_successor(&key))?;
     let (task, successor) = found.ok_or_else(|| task_not_found(&key))?;
@@ -86,7 +90,7 @@ pub async fn read(State(api): State<Arc<Api>>, TaskKey(key): TaskKey, params: Pa
     (status = 409, description = "The task's delivery has started, or the task has finished"),
 ))]
 pub async fn cancel(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     TaskKey(key): TaskKey,
     headers: HeaderMap,
@@ -110,7 +114,7 @@ pub async fn cancel(
     (status = 409, description = "The task is already running or finished"),
 ))]
 pub async fn update(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     TaskKey(key): TaskKey,
     headers: HeaderMap,
@@ -124,7 +128,7 @@ pub async fn update(
 
 /// Builds the change event by applying the patch to the task's current state.
 async fn build_change_event(
-    api: &Api,
+    api: &ApiState,
     key: &Key,
     patch: TaskPatch,
     expected: IfMatch,
@@ -158,7 +162,7 @@ async fn build_change_event(
     Ok(event)
 }
 
-impl Api {
+impl ApiState {
     /// Proposes the event that `build` derives from the task's current version. If the task changes
     /// in between and the client has set no precondition (`expected`), builds it again.
     pub(super) async fn propose_patch<E: Into<LogEvent>, F: Future<Output = Result<E, Problem>>>(

@@ -5,7 +5,7 @@ use axum::http::{HeaderMap, StatusCode};
 use std::sync::Arc;
 
 use super::patch::TaskPatch;
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::auth::Principal;
 use crate::api::request::propose::TaskWrite;
 use crate::api::types::body::JsonOrDefault;
@@ -26,7 +26,7 @@ use crate::raft::ProposalClass;
     (status = 409, description = "The task is not dead"),
 ))]
 pub async fn retry(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     TaskKey(key): TaskKey,
     params: Params,
@@ -63,7 +63,7 @@ pub async fn retry(
     (status = 409, description = "The task has not finished"),
 ))]
 pub async fn purge(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     TaskKey(key): TaskKey,
     headers: HeaderMap,
@@ -94,7 +94,7 @@ fn with_advice(problem: Problem, advice: &str) -> Problem {
     Problem { detail, ..problem }
 }
 
-impl Api {
+impl ApiState {
     /// Erases the history of an id whose task retention has purged. Returns that task without its
     /// content, or `None` if there is no history.
     async fn purge_history(&self, event: PurgeTask) -> Result<Option<TaskWrite>, Problem> {

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use super::list::TaskFilterDto;
+use super::filter::TaskFilterDto;
 use super::pagination::{ListOrder, list_page};
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::auth::scope::Scope;
 use crate::api::request::propose::json;
 use crate::api::types::params::Params;
@@ -61,7 +61,7 @@ pub struct ErrorGroupList {
 #[utoipa::path(get, path = "/v1/mistakes", operation_id = "list_mistakes", tag = "tasks", params(
     ("app" = Option<String>, Query), ("read" = Option<String>, Query),
 ), responses((status = 200, description = "The error groups, largest first", body = ErrorGroupList)))]
-pub async fn list(State(api): State<Arc<Api>>, scope: Scope, params: Params) -> ApiResult {
+pub async fn list(State(api): State<Arc<ApiState>>, scope: Scope, params: Params) -> ApiResult {
     let filter = TaskFilter {
         stage: Some(Stage::Dead),
         ..scope.narrow(TaskFilterDto::from_params(&params)?)?

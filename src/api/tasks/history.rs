@@ -7,7 +7,7 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 
 use super::explain::explain;
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::propose::json;
 use crate::api::request::read::task_not_found;
 use crate::api::types::params::{Params, TaskKey};
@@ -18,7 +18,7 @@ use crate::state::TaskHistory;
 /// An event in a task's history.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = TaskEvent)]
-pub struct EventView {
+pub struct TaskHistoryEvent {
     pub index: u64,
     pub at: Time,
     pub kind: Cow<'static, str>,
@@ -84,7 +84,7 @@ impl PurgeInfo {
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Events)]
 pub struct TaskEvents {
-    pub events: Vec<EventView>,
+    pub events: Vec<TaskHistoryEvent>,
     #[serde(flatten)]
     pub retirement: PurgeInfo,
     /// Earlier tasks with the same ID, newest first. Omitted if there are none.
@@ -142,7 +142,7 @@ pub struct Explanation {
 #[utoipa::path(get, path = "/v1/tasks/{app}/{id}/events", tag = "history", params(("read" = Option<String>, Query)), responses(
     (status = 200, description = "The events of the task, or of the most recently purged task with this ID", body = TaskEvents)))]
 pub async fn events(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     TaskKey(key): TaskKey,
     params: Params,
 ) -> ApiResult {
@@ -158,7 +158,7 @@ pub async fn events(
 #[utoipa::path(get, path = "/v1/tasks/{app}/{id}/attempts", tag = "history", params(("read" = Option<String>, Query)), responses(
     (status = 200, description = "The attempts of the task, or of the most recently purged task with this ID", body = TaskAttempts)))]
 pub async fn attempts(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     TaskKey(key): TaskKey,
     params: Params,
 ) -> ApiResult {
@@ -179,7 +179,7 @@ pub async fn attempts(
 #[utoipa::path(get, path = "/v1/tasks/{app}/{id}/explain", tag = "history", params(("read" = Option<String>, Query)), responses(
     (status = 200, description = "The explanation of the task, or of the most recently purged task with this ID", body = Explanation)))]
 pub async fn explanation(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     TaskKey(key): TaskKey,
     params: Params,
 ) -> ApiResult {
@@ -210,7 +210,7 @@ pub async fn explanation(
     Ok(json(&response))
 }
 
-impl Api {
+impl ApiState {
     /// Returns the history of the latest task with this application and ID, and the histories of
     /// earlier tasks that used the same ID.
     async fn histories(
@@ -236,14 +236,14 @@ fn events_of(history: &TaskHistory) -> TaskEvents {
 /// Converts a task's history entries into API events. Omits results that arrived from an attempt
 /// after a newer attempt had replaced it: they changed nothing, and appear only in the attempt list
 /// and in `explain`.
-pub fn event_views(rows: &[Row]) -> impl Iterator<Item = EventView> {
+pub fn event_views(rows: &[Row]) -> impl Iterator<Item = TaskHistoryEvent> {
     let rows = rows.iter().filter(|row| row.kind != RowKind::Stale);
     rows.map(event_view)
 }
 
-pub fn event_view(row: &Row) -> EventView {
+pub fn event_view(row: &Row) -> TaskHistoryEvent {
     let end = row.end.as_deref();
-    EventView {
+    TaskHistoryEvent {
         index: row.index,
         at: row.at,
         kind: row.kind.name().into(),

@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use super::list::TaskFilterDto;
-use crate::api::request::Api;
+use super::filter::TaskFilterDto;
+use crate::api::request::ApiState;
 use crate::api::request::auth::scope::Scope;
 use crate::api::request::propose::json;
 use crate::api::types::params::Params;
@@ -45,7 +45,7 @@ pub struct OverdueTasks {
     ("by" = Option<String>, Query, description = "Only tasks overdue by more than this; 2 s by default"),
     ("limit" = Option<u32>, Query), ("read" = Option<String>, Query),
 ), responses((status = 200, description = "The most overdue tasks", body = OverdueTasks)))]
-pub async fn late(State(api): State<Arc<Api>>, scope: Scope, params: Params) -> ApiResult {
+pub async fn late(State(api): State<Arc<ApiState>>, scope: Scope, params: Params) -> ApiResult {
     let selected = scope.narrow(TaskFilterDto::from_params(&params)?)?;
     let limit = params.limit()?;
     let threshold = params
@@ -130,7 +130,7 @@ pub struct LatenessBucket {
     ("span" = Option<String>, Query, description = "How far to look back; 3 h by default, at most 1 d"),
     ("read" = Option<String>, Query),
 ), responses((status = 200, description = "The histogram", body = LatenessHistogram)))]
-pub async fn lateness(State(api): State<Arc<Api>>, params: Params) -> ApiResult {
+pub async fn lateness(State(api): State<Arc<ApiState>>, params: Params) -> ApiResult {
     let max_span = Span(MINUTES_KEPT * MINUTE.0);
     let span = params
         .span("span", max_span)?

@@ -20,26 +20,26 @@ pub struct BulkBound {
     pub span: DryRunSpan,
     /// The time of the dry run's first request.
     pub time: Time,
-    request: RequestDigest,
+    request: BulkDigest,
 }
 
 /// A hash of everything in a bulk request that decides which items it affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RequestDigest(u64);
+pub struct BulkDigest(u64);
 
-impl RequestDigest {
+impl BulkDigest {
     /// `selection` holds the filter and the action. The caller is included because a dry run does
     /// not count what its token may not change.
-    pub fn new(selection: &Value, change: Option<&RawValue>, by: &By) -> RequestDigest {
+    pub fn new(selection: &Value, change: Option<&RawValue>, by: &By) -> BulkDigest {
         let change = change.map_or("null", RawValue::get);
         let change = serde_json::from_str::<Value>(change).unwrap_or_else(|_| change.into());
-        RequestDigest(xxh3_64(format!("{selection} {change} {by}").as_bytes()))
+        BulkDigest(xxh3_64(format!("{selection} {change} {by}").as_bytes()))
     }
 }
 
 impl BulkBound {
     /// Returns the bound of a dry run that starts now.
-    pub fn begin(state: &State, time: Time, request: RequestDigest) -> BulkBound {
+    pub fn begin(state: &State, time: Time, request: BulkDigest) -> BulkBound {
         let span = state.begin_dry_run();
         BulkBound {
             span,
@@ -56,7 +56,7 @@ impl BulkBound {
 
     /// Rejects a bound that this cluster cannot have issued for `request`. Call it after a read
     /// barrier.
-    pub fn check(&self, state: &State, request: RequestDigest) -> Result<(), Problem> {
+    pub fn check(&self, state: &State, request: BulkDigest) -> Result<(), Problem> {
         if self.request != request {
             return Err(Problem::invalid(
                 "`as_of` is from a dry run with a different filter, action, change or token; use \
@@ -100,7 +100,7 @@ impl TryFrom<String> for BulkBound {
                     watermark: (Time(at), Seq(seq)),
                 },
                 time: Time(time),
-                request: RequestDigest(request),
+                request: BulkDigest(request),
             }),
             _ => Err("pass the `as_of` value of the dry run unchanged"),
         }
@@ -115,7 +115,7 @@ impl TryFrom<String> for BulkBound {
     dead_code,
     reason = "only describes both routes' actions in the OpenAPI document"
 )]
-pub enum ActionSchema {
+pub enum BulkActionSchema {
     Pause,
     Resume,
     Run,

@@ -4,15 +4,14 @@
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use utoipa::ToSchema;
 
 use super::body::{object, optional_object, parse};
 use super::problem::Problem;
+use super::retry::RetryDto;
 use super::target::TargetDto;
-use crate::model::limits::REASON_BYTES_MAX;
 use crate::model::{
-    Backoff, Key, NEEDS_DELAY, Next, Placement, Retry, Span, Spec, SpecError, Template, Time, When,
+    Key, NEEDS_DELAY, Next, Placement, Span, Spec, SpecError, Template, Time, When,
 };
 
 /// A task to submit. Set at most one of `due_at` and `delay`; with neither, the task is due
@@ -59,26 +58,6 @@ pub struct Submission {
     /// With `"replace": "always"`, limits how far repeated submits postpone the task: it is due at
     /// most this long after the first submit that has not been attempted yet.
     pub max_delay: Option<Span>,
-}
-
-/// Options for pausing a resource such as an application or schedule.
-#[derive(Debug, Default, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields, default)]
-pub struct PauseRequest {
-    /// A human-readable reason, up to 512 bytes.
-    pub reason: Option<String>,
-}
-
-impl PauseRequest {
-    /// Returns the reason after checking its length.
-    pub fn into_reason(self) -> Result<Option<Arc<str>>, Problem> {
-        match self.reason {
-            Some(reason) if reason.len() > REASON_BYTES_MAX => Err(Problem::invalid(format!(
-                "`reason` is longer than {REASON_BYTES_MAX} bytes"
-            ))),
-            reason => Ok(reason.map(Into::into)),
-        }
-    }
 }
 
 /// Replace policy: which existing task with the same ID a submit may replace.
@@ -131,30 +110,6 @@ pub struct TemplateDto {
     pub part_of: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waits_for: Option<u32>,
-}
-
-/// The retry policy for failed attempts.
-#[derive(Clone, Debug, Default, Deserialize, Serialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct RetryDto {
-    /// Maximum number of attempts, including the first; 10 by default.
-    pub attempts: Option<u32>,
-    pub backoff: Option<BackoffDto>,
-    /// Each delay is multiplied by a factor between 1 and 1 + jitter; 0.1 by default.
-    pub jitter: Option<f64>,
-    /// Stop retrying once this much time has passed since the task's due time. No attempt starts
-    /// later than that.
-    pub max_age: Option<Span>,
-}
-
-/// The backoff strategy, which determines the delay before the next attempt.
-#[derive(Clone, Debug, Deserialize, Serialize, ToSchema)]
-#[serde(deny_unknown_fields, rename_all = "lowercase")]
-pub enum BackoffDto {
-    Exponential { first: Span, factor: f64, max: Span },
-    Fixed(Span),
-    Linear { first: Span, step: Span, max: Span },
-    List(Vec<Span>),
 }
 
 impl Submission {
@@ -257,47 +212,11 @@ pub fn check_expiry(expires_at: Option<Time>, when: When) -> Result<(), SpecErro
     }
 }
 
-impl RetryDto {
-    pub fn into_retry(self) -> Result<Retry, SpecError> {
-        let jitter = |jitter| thousandths("retry.jitter", jitter);
-        Ok(Retry {
-            attempts: self.attempts,
-            backoff: self.backoff.map(BackoffDto::into_backoff).transpose()?,
-            jitter_milli: self.jitter.map(jitter).transpose()?,
-            max_age: self.max_age,
-        })
-    }
-}
-
-impl BackoffDto {
-    pub fn into_backoff(self) -> Result<Backoff, SpecError> {
-        Ok(match self {
-            BackoffDto::Fixed(span) => Backoff::Fixed(span),
-            BackoffDto::Linear { first, step, max } => Backoff::Linear { first, step, max },
-            BackoffDto::List(spans) => Backoff::List(spans),
-            BackoffDto::Exponential { first, factor, max } => Backoff::Exponential {
-                first,
-                factor_milli: thousandths("retry.backoff.exponential.factor", factor)?,
-                max,
-            },
-        })
-    }
-}
-
-/// Converts a fractional number into a whole number of thousandths, such as 1.5 into 1500. The
-/// state machine uses only integer arithmetic, to stay deterministic across replicas.
-fn thousandths(field: &str, number: f64) -> Result<u32, SpecError> {
-    let milli = (number * 1_000.0).round();
-    if (0.0..=f64::from(u32::MAX)).contains(&milli) {
-        return Ok(milli as u32);
-    }
-    Err(SpecError::new(field, format!("{number} is out of range")))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::{Body, Target};
+    use crate::api::types::retry::BackoffDto;
+    use crate::model::{Backoff, Body, Target};
 
     fn split(text: &str) -> Result<(When, Spec), Problem> {
         crate::api::types::body::parse::<Submission>(text.as_bytes())?.split()

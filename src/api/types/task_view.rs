@@ -10,7 +10,8 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 
 use super::problem::{Kind, Problem};
-use super::submission::{BackoffDto, RetryDto, TemplateDto};
+use super::retry::{BackoffDto, RetryDto};
+use super::submission::TemplateDto;
 use super::target::{HttpDto, TargetDto};
 use crate::api::types::lenient::lenient;
 use crate::model::limits::JITTER_DEFAULT_MILLI;

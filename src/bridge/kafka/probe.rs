@@ -11,7 +11,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use super::client::{CONSUMER_DEFAULTS, REQUEST_TIMEOUT, config, partitions};
-use crate::api::bridges::TopicAnchor;
+use crate::api::bridges::reader::ReaderAnchor;
 use crate::bridge::error::KafkaBridgeError;
 use crate::bridge::record::id::fingerprint;
 use crate::bridge::record::source::SourceRecord;
@@ -124,8 +124,8 @@ impl KafkaProbe {
         &self,
         topic: &str,
         marks: &Watermarks,
-        known: Option<TopicAnchor>,
-    ) -> Result<(Option<TopicAnchor>, bool), KafkaBridgeError> {
+        known: Option<ReaderAnchor>,
+    ) -> Result<(Option<ReaderAnchor>, bool), KafkaBridgeError> {
         if let Some(known) = known
             && let Some(marks) = marks.get(&known.partition).filter(|(_, high)| *high > 0)
         {
@@ -147,16 +147,16 @@ impl KafkaProbe {
         topic: &str,
         partition: i32,
         low: i64,
-    ) -> Result<Option<TopicAnchor>, KafkaBridgeError> {
+    ) -> Result<Option<ReaderAnchor>, KafkaBridgeError> {
         if low > 0 {
-            return Ok(Some(TopicAnchor {
+            return Ok(Some(ReaderAnchor {
                 partition,
                 offset: low,
                 fingerprint: None,
             }));
         }
         let first = self.read(topic, partition, 0, 1)?;
-        Ok(first.map(|(offset, record)| TopicAnchor {
+        Ok(first.map(|(offset, record)| ReaderAnchor {
             partition,
             offset,
             fingerprint: Some(fingerprint(&record, 0) as u32),
@@ -164,7 +164,7 @@ impl KafkaProbe {
     }
 }
 
-fn is_recreated(known: TopicAnchor, current: TopicAnchor) -> bool {
+fn is_recreated(known: ReaderAnchor, current: ReaderAnchor) -> bool {
     match (known.fingerprint, current.fingerprint) {
         // Retention has deleted records. Replicas may disagree slightly about how many.
         (_, None) => false,
@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn retention_and_compaction_are_not_recreation() {
-        let anchor = |(offset, fingerprint)| TopicAnchor {
+        let anchor = |(offset, fingerprint)| ReaderAnchor {
             partition: 0,
             offset,
             fingerprint,

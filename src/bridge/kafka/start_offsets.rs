@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::probe::{KafkaProbe, Watermarks};
-use crate::api::bridges::TopicAnchor;
+use crate::api::bridges::reader::ReaderAnchor;
 use crate::bridge::error::KafkaBridgeError;
 use crate::bridge::seek::Seek;
 use crate::bridge::settings::Begin;
@@ -25,7 +25,7 @@ pub enum StartPosition {
 pub struct TopicPosition {
     pub offsets: BTreeMap<i32, i64>,
     pub marks: Watermarks,
-    pub anchor: Option<TopicAnchor>,
+    pub anchor: Option<ReaderAnchor>,
     pub is_recreated: bool,
 }
 
@@ -34,7 +34,7 @@ pub fn locate(
     probe: &KafkaProbe,
     topic: &str,
     start: &StartPosition,
-    known: Option<TopicAnchor>,
+    known: Option<ReaderAnchor>,
 ) -> Result<TopicPosition, KafkaBridgeError> {
     let marks = probe.watermarks(topic)?;
     let (anchor, mut is_recreated) = probe.anchor(topic, &marks, known)?;

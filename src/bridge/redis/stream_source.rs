@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use super::connection::RedisConnection;
 use super::stream::{Stream, StreamEntry, StreamEntryId, StreamInfo};
-use crate::api::bridges::ReaderState;
+use crate::api::bridges::reader::ReaderState;
 use crate::bridge::claim::{BridgeClaim, StopReason};
 use crate::bridge::error::RedisBridgeError;
 use crate::bridge::record::id::IdentifiedRecord;

@@ -9,7 +9,7 @@ use jiff::civil::{Date, DateTime};
 use maud::{Markup, html};
 use std::collections::BTreeMap;
 
-use crate::api::response_types::OccurrenceView;
+use crate::api::response_types::RunHistoryEntry;
 use crate::calendar::{Plan, PlanSpec};
 use crate::console::counts::format_count;
 use crate::console::layout::components::icon;
@@ -63,7 +63,7 @@ const LEGEND_ORDER: [CellOutcome; 9] = [
 
 impl CellOutcome {
     /// Classifies a run history entry.
-    fn from_entry(occurrence: &OccurrenceView) -> CellOutcome {
+    fn from_entry(occurrence: &RunHistoryEntry) -> CellOutcome {
         match (
             &*occurrence.outcome,
             occurrence.stage.as_deref().unwrap_or_default(),
@@ -216,7 +216,7 @@ impl CalendarCell {
 
 /// Input for the calendar: past and upcoming occurrences.
 pub struct CalendarData<'a> {
-    pub fires: &'a [OccurrenceView],
+    pub fires: &'a [RunHistoryEntry],
     /// The planned times of the next occurrences.
     pub upcoming: &'a [Time],
     /// Entries planned before this time have been evicted from the run history.
@@ -361,7 +361,7 @@ fn legend(cells: &BTreeMap<(DateTime, i8), CalendarCell>) -> Markup {
 }
 
 /// Renders the latest occurrences as a row of icons, oldest first.
-pub fn outcome_strip(occurrences: &[OccurrenceView]) -> Markup {
+pub fn outcome_strip(occurrences: &[RunHistoryEntry]) -> Markup {
     let kinds: Vec<CellOutcome> = occurrences.iter().map(CellOutcome::from_entry).collect();
     if kinds.is_empty() {
         return html! { span.none { "–" } };
@@ -393,8 +393,8 @@ mod tests {
         planned: Time,
         outcome: &'static str,
         stage: Option<&'static str>,
-    ) -> OccurrenceView {
-        OccurrenceView {
+    ) -> RunHistoryEntry {
+        RunHistoryEntry {
             schedule: "a.b".into(),
             version: 1,
             planned,
@@ -410,7 +410,7 @@ mod tests {
         }
     }
 
-    fn render_sample(fires: &[OccurrenceView], by: Option<CalendarScale>) -> String {
+    fn render_sample(fires: &[RunHistoryEntry], by: Option<CalendarScale>) -> String {
         let now = Time::parse("2030-03-31T12:00:00Z").unwrap();
         let next = Time::parse("2030-04-01T07:00:00.000Z").unwrap();
         let data = CalendarData {

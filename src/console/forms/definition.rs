@@ -1,6 +1,8 @@
 //! The description of a form: its API request, and the fields of that request that it shows.
 
-use crate::console::client::{PageResult, VisitorRole};
+use super::field::Field;
+use crate::console::error::PageResult;
+use crate::console::visitor::VisitorRole;
 
 /// A form. Its texts and paths may contain placeholders such as `{id}`, which are filled from the
 /// page's query and from the form's own fields.
@@ -14,8 +16,8 @@ pub struct Form {
     /// applied; other methods send only the changes.
     pub call: &'static str,
     /// The resource that the form starts from, if any.
-    pub source: Option<Source>,
-    pub sections: &'static [Section],
+    pub source: Option<FormSource>,
+    pub sections: &'static [FormSection],
     pub needs: VisitorRole,
     /// The page that lists such resources.
     pub parent: &'static str,
@@ -25,13 +27,13 @@ pub struct Form {
 
 /// Where to read a resource, and how to get its editable JSON from the response.
 #[derive(Clone, Copy)]
-pub struct Source {
+pub struct FormSource {
     pub path: &'static str,
     pub extract: fn(&[u8]) -> PageResult<String>,
 }
 
 #[derive(Clone, Copy)]
-pub struct Section {
+pub struct FormSection {
     pub title: &'static str,
     pub style: Style,
     pub fields: &'static [Field],
@@ -44,66 +46,6 @@ pub enum Style {
     Folded,
     /// A schedule's timing rules, with a preview of the next runs.
     Timing,
-}
-
-/// How a field's text maps to JSON.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
-    Text,
-    /// The name of a time zone.
-    Zone,
-    Number,
-    Flag,
-    Choice(&'static [&'static str]),
-    /// Which of several keys an object has, with their labels. Changing it replaces the object.
-    /// A key without a label can be kept, but not chosen.
-    Variant(&'static [(&'static str, &'static str)]),
-    /// An array of strings, one per line.
-    Lines,
-    /// An array of strings, separated by commas.
-    Words,
-    /// An array of numbers, separated by commas.
-    Numbers,
-    /// An object of strings, one per line, with this separator after the name.
-    Pairs(&'static str),
-    Json,
-    /// JSON if the text is valid JSON, or else a string.
-    JsonOrText,
-}
-
-/// What clearing a field does to the resource.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Clear {
-    Omit,
-    /// Sends `null`, because omitting the field would keep the stored value.
-    Null,
-    /// Sets the enclosing object to `null`, because it means nothing without this field.
-    Parent,
-    /// Is an error, because the API cannot remove a stored value.
-    Never,
-}
-
-#[derive(Clone, Copy)]
-pub struct Field {
-    /// The dotted path of the value in the request, or the name of a placeholder in its URL.
-    pub path: &'static str,
-    pub label: &'static str,
-    pub kind: Kind,
-    pub hint: &'static str,
-    pub example: &'static str,
-    /// The height of a text area, or 1 for a single line.
-    pub rows: u8,
-    pub is_wide: bool,
-    pub is_required: bool,
-    /// Whether the API merges an object into the stored one, so that removing a key takes a `null`.
-    pub is_merged: bool,
-    pub clear: Clear,
-    /// The variants to which the field applies; all if empty.
-    pub variants: &'static [&'static str],
-    /// For headers: the path of the URL to whose origin their stored secrets are bound.
-    pub secrets_for: Option<&'static str>,
-    /// Parts of error messages that concern this field without naming its path.
-    pub errors: &'static [&'static str],
 }
 
 impl Form {
@@ -121,73 +63,10 @@ impl Form {
     }
 }
 
-pub const fn section(title: &'static str, style: Style, fields: &'static [Field]) -> Section {
-    Section {
+pub const fn section(title: &'static str, style: Style, fields: &'static [Field]) -> FormSection {
+    FormSection {
         title,
         style,
         fields,
-    }
-}
-
-pub const fn field(path: &'static str, label: &'static str, kind: Kind) -> Field {
-    let is_multiline = matches!(kind, Kind::Lines | Kind::Pairs(_) | Kind::Json);
-    Field {
-        path,
-        label,
-        kind,
-        hint: "",
-        example: "",
-        rows: if is_multiline { 2 } else { 1 },
-        is_wide: is_multiline,
-        is_required: false,
-        is_merged: matches!(kind, Kind::Pairs(_)),
-        clear: Clear::Omit,
-        variants: &[],
-        secrets_for: None,
-        errors: &[],
-    }
-}
-
-impl Field {
-    pub const fn hint(self, hint: &'static str) -> Field {
-        Field { hint, ..self }
-    }
-
-    pub const fn example(self, example: &'static str) -> Field {
-        Field { example, ..self }
-    }
-
-    /// Makes the field wide, and `rows` lines high.
-    pub const fn wide(mut self, rows: u8) -> Field {
-        self.is_wide = true;
-        self.rows = rows;
-        self
-    }
-
-    pub const fn required(mut self) -> Field {
-        self.is_required = true;
-        self
-    }
-
-    pub const fn merged(mut self) -> Field {
-        self.is_merged = true;
-        self
-    }
-
-    pub const fn clear(self, clear: Clear) -> Field {
-        Field { clear, ..self }
-    }
-
-    pub const fn only(self, variants: &'static [&'static str]) -> Field {
-        Field { variants, ..self }
-    }
-
-    pub const fn secrets_for(mut self, url: &'static str) -> Field {
-        self.secrets_for = Some(url);
-        self
-    }
-
-    pub const fn errors(self, errors: &'static [&'static str]) -> Field {
-        Field { errors, ..self }
     }
 }

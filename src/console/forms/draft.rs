@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use super::definition::{Clear, Field, Form, Kind};
+use super::definition::Form;
+use super::field::{Clear, Field, FieldKind};
 use super::field_error::FieldError;
 use super::{field_text, json_paths};
 use crate::api::same_origin;
@@ -19,7 +20,7 @@ pub const SHOWN_PREFIX: &str = "shown.";
 pub const VERSION_FIELD: &str = "if-match";
 
 /// The stored resource. A form without a source starts from an empty object.
-pub struct Stored {
+pub struct DraftBase {
     pub json: String,
     pub etag: String,
 }
@@ -29,7 +30,7 @@ pub type FieldErrors = BTreeMap<&'static str, String>;
 
 pub struct Draft {
     pub form: &'static Form,
-    pub stored: Stored,
+    pub stored: DraftBase,
     /// The text of each field that the visitor has changed.
     changed: BTreeMap<&'static str, String>,
     /// The fields that someone else has changed since the form was shown.
@@ -44,7 +45,7 @@ pub fn text_hash(field: &Field, text: &str) -> String {
 
 impl Draft {
     /// Combines the stored resource with the `posted` fields, of which a new form has none.
-    pub fn new(form: &'static Form, stored: Stored, posted: &FormFields) -> Draft {
+    pub fn new(form: &'static Form, stored: DraftBase, posted: &FormFields) -> Draft {
         let mut draft = Draft {
             form,
             stored,
@@ -55,7 +56,7 @@ impl Draft {
             let shown = posted.get(&format!("{SHOWN_PREFIX}{}", field.path));
             // Browsers leave out a checkbox that is not checked.
             let typed = posted.get(field.path).map(String::as_str);
-            let typed = typed.or(shown.filter(|_| field.kind == Kind::Flag).map(|_| ""));
+            let typed = typed.or(shown.filter(|_| field.kind == FieldKind::Flag).map(|_| ""));
             let current = text_hash(field, &draft.stored_text(field));
             if shown.is_some_and(|shown| *shown != current) {
                 draft.outdated.push(field.path);
@@ -72,7 +73,7 @@ impl Draft {
     pub fn stored_text(&self, field: &Field) -> String {
         match (json_paths::get(&self.stored.json, field.path), field.kind) {
             (Some(json), _) => field_text::show(field, &json),
-            (None, Kind::Variant([(first, _), ..])) => (*first).to_owned(),
+            (None, FieldKind::Variant([(first, _), ..])) => (*first).to_owned(),
             (None, _) => String::new(),
         }
     }
@@ -91,7 +92,7 @@ impl Draft {
     }
 
     fn variant_field(&self) -> Option<&'static Field> {
-        (self.form.fields()).find(|field| matches!(field.kind, Kind::Variant(_)))
+        (self.form.fields()).find(|field| matches!(field.kind, FieldKind::Variant(_)))
     }
 
     /// Returns the fields that apply to the chosen variant.
@@ -125,7 +126,7 @@ impl Draft {
     ) -> Result<String, FieldErrors> {
         let is_new_variant = self.variant_field().is_some_and(|f| self.is_changed(f));
         let mut errors = FieldErrors::new();
-        for field in fields.filter(|field| !matches!(field.kind, Kind::Variant(_))) {
+        for field in fields.filter(|field| !matches!(field.kind, FieldKind::Variant(_))) {
             let is_written = self.is_changed(field) || is_new_variant && !field.variants.is_empty();
             match self.value(field) {
                 Err(error) => drop(errors.insert(field.path, error.to_string())),

@@ -1,11 +1,11 @@
 //! Finds the field that an error message of the API is about.
 
-use super::definition::{Field, Kind};
+use super::field::{Field, FieldKind};
 
 /// Returns the field whose path the message starts with or quotes, or else one that claims the
 /// message with [`Field::errors`].
 pub fn locate<'a>(fields: &[&'a Field], message: &str) -> Option<&'a Field> {
-    let fields = || (fields.iter().copied()).filter(|f| !matches!(f.kind, Kind::Variant(_)));
+    let fields = || (fields.iter().copied()).filter(|f| !matches!(f.kind, FieldKind::Variant(_)));
     let is_inside = |path: &str, outer: &str| {
         let rest = path.strip_prefix(outer);
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))

@@ -3,7 +3,7 @@
 use serde_json::value::RawValue;
 use serde_json::{Map, Number, Value};
 
-use super::definition::{Field, Kind};
+use super::field::{Field, FieldKind};
 use super::field_error::FieldError;
 use super::json_paths;
 use crate::console::layout::json_text::text_or_json;
@@ -14,26 +14,26 @@ pub fn show(field: &Field, json: &str) -> String {
     let value = serde_json::from_str::<Value>(json).ok();
     let plain = |value: &Value| text_or_json(&value.to_string());
     let text = match (field.kind, &value) {
-        (Kind::Variant(variants), _) => {
+        (FieldKind::Variant(variants), _) => {
             let mut keys = variants.iter().map(|(key, _)| *key);
             let key = keys.find(|key| json_paths::get(json, key).is_some());
             return key.unwrap_or_default().to_owned();
         }
-        (Kind::Text | Kind::Zone | Kind::Choice(_), _) => return text_or_json(json),
-        (Kind::Flag, Some(Value::Bool(false))) => return String::new(),
-        (Kind::Lines | Kind::Words | Kind::Numbers, Some(Value::Array(items))) => {
-            let separator = if field.kind == Kind::Lines {
+        (FieldKind::Text | FieldKind::Zone | FieldKind::Choice(_), _) => return text_or_json(json),
+        (FieldKind::Flag, Some(Value::Bool(false))) => return String::new(),
+        (FieldKind::Lines | FieldKind::Words | FieldKind::Numbers, Some(Value::Array(items))) => {
+            let separator = if field.kind == FieldKind::Lines {
                 "\n"
             } else {
                 ", "
             };
             Vec::from_iter(items.iter().map(plain)).join(separator)
         }
-        (Kind::Pairs(separator), Some(Value::Object(pairs))) => {
+        (FieldKind::Pairs(separator), Some(Value::Object(pairs))) => {
             let line = |(name, value)| format!("{name}{separator}{}", plain(value));
             Vec::from_iter(pairs.iter().map(line)).join("\n")
         }
-        (Kind::JsonOrText, Some(Value::String(text))) if !text.is_empty() => text.clone(),
+        (FieldKind::JsonOrText, Some(Value::String(text))) if !text.is_empty() => text.clone(),
         _ => return json.to_owned(),
     };
     let parsed = parse(field, &normalize(field, &text)).ok().flatten();
@@ -69,15 +69,19 @@ pub fn parse(field: &Field, typed: &str) -> Result<Option<String>, FieldError> {
     };
     let looks_like_json = text.starts_with(['{', '[']);
     let value = match field.kind {
-        Kind::Text | Kind::Zone | Kind::Choice(_) | Kind::Variant(_) => text.into(),
-        Kind::Number => number(text)?,
-        Kind::Flag => true.into(),
-        Kind::JsonOrText if !looks_like_json && json().is_err() => typed.into(),
-        Kind::JsonOrText => return json().map(Some).map_err(FieldError::JsonOrText),
-        Kind::Lines if !looks_like_json => items(&['\n']).collect(),
-        Kind::Words if !looks_like_json => items(&[',', '\n']).collect(),
-        Kind::Numbers if !looks_like_json => items(&[',']).map(number).collect::<Result<_, _>>()?,
-        Kind::Pairs(separator) if !looks_like_json => parse_pairs(items(&['\n']), separator)?,
+        FieldKind::Text | FieldKind::Zone | FieldKind::Choice(_) | FieldKind::Variant(_) => {
+            text.into()
+        }
+        FieldKind::Number => number(text)?,
+        FieldKind::Flag => true.into(),
+        FieldKind::JsonOrText if !looks_like_json && json().is_err() => typed.into(),
+        FieldKind::JsonOrText => return json().map(Some).map_err(FieldError::JsonOrText),
+        FieldKind::Lines if !looks_like_json => items(&['\n']).collect(),
+        FieldKind::Words if !looks_like_json => items(&[',', '\n']).collect(),
+        FieldKind::Numbers if !looks_like_json => {
+            items(&[',']).map(number).collect::<Result<_, _>>()?
+        }
+        FieldKind::Pairs(separator) if !looks_like_json => parse_pairs(items(&['\n']), separator)?,
         _ => return json().map(Some).map_err(FieldError::Json),
     };
     Ok(Some(Value::to_string(&value)))
@@ -105,27 +109,31 @@ fn parse_pairs<'a>(
 
 #[cfg(test)]
 mod tests {
-    use super::super::definition::field;
+    use super::super::field::field;
     use super::*;
 
     #[test]
     fn values_round_trip_through_text() {
         for (kind, json, text) in [
             (
-                Kind::Lines,
+                FieldKind::Lines,
                 r#"["0 1,2 * * *","@daily"]"#,
                 Some("0 1,2 * * *\n@daily"),
             ),
-            (Kind::Numbers, "[404,410]", Some("404, 410")),
-            (Kind::Pairs("="), r#"{"a":"b=c","d":""}"#, Some("a=b=c\nd=")),
-            (Kind::Pairs("="), r#"{"a=b":"c"}"#, None),
-            (Kind::Pairs(": "), r#"{"a":"two\nlines"}"#, None),
-            (Kind::JsonOrText, r#"" 订单 ""#, Some(" 订单 ")),
-            (Kind::JsonOrText, r#""123""#, None),
-            (Kind::JsonOrText, r#""{oops""#, None),
-            (Kind::JsonOrText, r#""""#, None),
+            (FieldKind::Numbers, "[404,410]", Some("404, 410")),
             (
-                Kind::JsonOrText,
+                FieldKind::Pairs("="),
+                r#"{"a":"b=c","d":""}"#,
+                Some("a=b=c\nd="),
+            ),
+            (FieldKind::Pairs("="), r#"{"a=b":"c"}"#, None),
+            (FieldKind::Pairs(": "), r#"{"a":"two\nlines"}"#, None),
+            (FieldKind::JsonOrText, r#"" 订单 ""#, Some(" 订单 ")),
+            (FieldKind::JsonOrText, r#""123""#, None),
+            (FieldKind::JsonOrText, r#""{oops""#, None),
+            (FieldKind::JsonOrText, r#""""#, None),
+            (
+                FieldKind::JsonOrText,
                 r#"{"n": 202612250630001234567,"s":"\ud83d"}"#,
                 None,
             ),
@@ -140,12 +148,12 @@ mod tests {
     #[test]
     fn rejects_malformed_text() {
         for (kind, text) in [
-            (Kind::Number, "ten"),
-            (Kind::Numbers, "404, gone"),
-            (Kind::Pairs("="), "a"),
-            (Kind::Pairs("="), "a=1\na=2"),
-            (Kind::Json, "a"),
-            (Kind::JsonOrText, "{\"a\": 1,}"),
+            (FieldKind::Number, "ten"),
+            (FieldKind::Numbers, "404, gone"),
+            (FieldKind::Pairs("="), "a"),
+            (FieldKind::Pairs("="), "a=1\na=2"),
+            (FieldKind::Json, "a"),
+            (FieldKind::JsonOrText, "{\"a\": 1,}"),
         ] {
             assert!(parse(&field("f", "F", kind), text).is_err(), "{text}");
         }

@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! definition      the types that describe a form
+//! field           the types that describe one field
 //! catalog         every form
 //! field_text      a field's JSON value as text, and back
 //! json_paths      reading and writing JSON without disturbing the rest
@@ -19,6 +20,7 @@ mod catalog;
 mod definition;
 mod draft;
 mod error_location;
+mod field;
 mod field_error;
 mod field_text;
 mod json_paths;
@@ -32,15 +34,16 @@ use maud::{Markup, html};
 
 use self::catalog::FORMS;
 use self::definition::Form;
-use self::draft::{Draft, FieldErrors, Stored, VERSION_FIELD};
+use self::draft::{Draft, DraftBase, FieldErrors, VERSION_FIELD};
 use self::error_location::{locate, without_position};
 use self::render::Feedback;
-use super::client::{ApiFailure, PageResult, Visitor};
+use super::error::{ApiFailure, PageResult};
 use super::form_fields::FormFields;
 use super::layout::json_text::text_or_json;
 use super::layout::page;
-use super::submission::Submission;
+use super::posted_form::PostedForm;
 use super::url::{build_url, url_encode};
+use super::visitor::Visitor;
 
 const URL_PREFIX: &str = "/ui/forms/";
 /// The entity tag of a resource that does not exist.
@@ -107,7 +110,7 @@ pub async fn show(
 pub async fn submit(
     Path(name): Path<String>,
     Query(query): Query<FormFields>,
-    Submission { visitor, fields }: Submission,
+    PostedForm { visitor, fields }: PostedForm,
 ) -> Response {
     let editor = match Editor::open(&visitor, &name, &query, &fields).await {
         Ok(editor) => editor,
@@ -186,7 +189,7 @@ impl<'a> Editor<'a> {
         Ok(Editor {
             visitor,
             query,
-            draft: Draft::new(form, Stored { json, etag }, posted),
+            draft: Draft::new(form, DraftBase { json, etag }, posted),
         })
     }
 

@@ -5,10 +5,11 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::Editor;
-use super::definition::{Section, Style};
+use super::definition::{FormSection, Style};
 use super::draft::FieldErrors;
 use super::error_location::without_position;
-use crate::console::client::{ApiFailure, parse_response};
+use crate::console::client::parse_response;
+use crate::console::error::ApiFailure;
 use crate::console::layout::components::relative_time;
 use crate::model::Time;
 
@@ -54,7 +55,7 @@ pub async fn render(editor: &Editor<'_>) -> Markup {
 }
 
 /// Leaves out the other fields, so that the preview works before they are filled in.
-async fn dry_run(editor: &Editor<'_>, timing: &Section) -> Result<NextRuns, PreviewError> {
+async fn dry_run(editor: &Editor<'_>, timing: &FormSection) -> Result<NextRuns, PreviewError> {
     let Editor { visitor, draft, .. } = editor;
     let start = match draft.form.source {
         Some(_) => draft.stored.json.clone(),

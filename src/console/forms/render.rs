@@ -2,12 +2,13 @@
 
 use maud::{Markup, html};
 
-use super::definition::{Field, Form, Kind, Section, Style};
+use super::definition::{Form, FormSection, Style};
 use super::draft::{Draft, FieldErrors, SHOWN_PREFIX, VERSION_FIELD, text_hash};
+use super::field::{Field, FieldKind};
 use crate::calendar::zone_names;
-use crate::console::client::Visitor;
 use crate::console::form_fields::FormFields;
 use crate::console::layout::components::error_message;
+use crate::console::visitor::Visitor;
 
 /// Why a form was not saved.
 #[derive(Default)]
@@ -41,7 +42,7 @@ pub fn form(
 ) -> Markup {
     let has_error = |field: &&Field| feedback.fields.contains_key(field.path);
     let invalid: Vec<&Field> = draft.form.fields().filter(has_error).collect();
-    let fields = |section: &Section| {
+    let fields = |section: &FormSection| {
         html! {
             div.fields { @for field in section.fields {
                 @let has_focus = invalid.first().is_some_and(|first| first.path == field.path);
@@ -141,7 +142,7 @@ fn control(field: &Field, text: &str, is_invalid: bool, has_focus: bool) -> Mark
     let select = |options: Vec<(&str, &str)>| {
         let is_listed = options.iter().any(|(value, _)| *value == text);
         html! {
-            select id=(id) name=(name) data-variant[matches!(field.kind, Kind::Variant(_))]
+            select id=(id) name=(name) data-variant[matches!(field.kind, FieldKind::Variant(_))]
                 aria-describedby=(notes) aria-invalid=[invalid] autofocus[has_focus] {
                 @for (value, label) in options { option value=(value) selected[value == text] { (label) } }
                 @if !is_listed { option value=(text) selected { (text) } }
@@ -149,27 +150,27 @@ fn control(field: &Field, text: &str, is_invalid: bool, has_focus: bool) -> Mark
         }
     };
     match field.kind {
-        Kind::Variant(variants) => select(Vec::from_iter(
+        FieldKind::Variant(variants) => select(Vec::from_iter(
             variants
                 .iter()
                 .copied()
                 .filter(|(_, label)| !label.is_empty()),
         )),
-        Kind::Choice(choices) => {
+        FieldKind::Choice(choices) => {
             let choices = choices.iter().map(|choice| (*choice, *choice));
             select([("", "default")].into_iter().chain(choices).collect())
         }
-        Kind::Flag => html! {
+        FieldKind::Flag => html! {
             input type="checkbox" id=(id) name=(name) value="true" checked[!text.is_empty()]
                 aria-describedby=(notes) aria-invalid=[invalid] autofocus[has_focus];
         },
         // Browsers drop the first line break of a text area.
         _ if field.rows > 1 => html! {
-            textarea.code[field.kind != Kind::Text] id=(id) name=(name) rows=(field.rows) placeholder=[example]
+            textarea.code[field.kind != FieldKind::Text] id=(id) name=(name) rows=(field.rows) placeholder=[example]
                 aria-describedby=(notes) aria-required=[required] aria-invalid=[invalid] autofocus[has_focus] { "\n" (text) }
         },
         _ => html! {
-            @let zones = (field.kind == Kind::Zone).then_some("zones");
+            @let zones = (field.kind == FieldKind::Zone).then_some("zones");
             input id=(id) name=(name) value=(text) placeholder=[example] list=[zones]
                 aria-describedby=(notes) aria-required=[required] aria-invalid=[invalid] autofocus[has_focus];
             @if let Some(list) = zones {

@@ -4,9 +4,9 @@ use maud::{Markup, Render, html};
 
 use super::asset_url;
 use super::json_text::indent;
-use crate::console::client::{Visitor, VisitorRole};
 use crate::console::counts::format_count;
 use crate::console::url::url_encode;
+use crate::console::visitor::{Visitor, VisitorRole};
 use crate::model::{Span, Time};
 
 pub fn error_message(detail: &str) -> Markup {

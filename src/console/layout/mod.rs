@@ -13,7 +13,8 @@ use axum::response::{Html, IntoResponse, Response};
 use maud::{DOCTYPE, Markup, html};
 
 use self::components::error_message;
-use super::client::{ApiFailure, PageResult, Visitor};
+use super::error::{ApiFailure, PageResult};
+use super::visitor::Visitor;
 use crate::api::display_principal;
 use crate::model::Time;
 

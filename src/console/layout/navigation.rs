@@ -2,8 +2,8 @@
 
 use maud::{Markup, html};
 
-use crate::console::client::{Visitor, VisitorRole};
 use crate::console::forms::parent_page;
+use crate::console::visitor::{Visitor, VisitorRole};
 
 /// A page's label, path and required role.
 type Page = (&'static str, &'static str, VisitorRole);

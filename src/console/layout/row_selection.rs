@@ -2,9 +2,9 @@
 
 use maud::{Markup, html};
 
-use crate::console::client::Visitor;
 use crate::console::form_fields::FormFields;
 use crate::console::url::build_url;
+use crate::console::visitor::Visitor;
 
 /// Stands for a selected row's key in the path of an API request.
 pub const ROW_PLACEHOLDER: &str = "{row}";

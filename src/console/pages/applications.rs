@@ -6,11 +6,13 @@ use std::collections::BTreeMap;
 
 use crate::api::display_principal;
 use crate::api::response_types::{AppStats, AppView, Apps, TaskStats};
-use crate::console::client::{ConsoleClient, PageResult, Visitor, VisitorRole};
+use crate::console::client::ConsoleClient;
+use crate::console::error::PageResult;
 use crate::console::forms::form_link;
 use crate::console::layout::components::{ActionButton, count_cell, optional, status_badge, table};
 use crate::console::layout::page;
 use crate::console::url::{build_url, url_encode};
+use crate::console::visitor::{Visitor, VisitorRole};
 use crate::model::Stage;
 
 /// Number of applications listed; those with the most unfinished tasks are chosen.

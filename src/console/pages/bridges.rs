@@ -4,11 +4,12 @@ use axum::response::Response;
 use maud::{Markup, html};
 
 use crate::api::response_types::Bridges;
-use crate::console::client::{PageResult, Visitor, VisitorRole};
 use crate::console::counts::format_count;
+use crate::console::error::PageResult;
 use crate::console::layout::components::{ActionButton, count_cell, optional, status_badge, table};
 use crate::console::layout::page;
 use crate::console::url::url_encode;
+use crate::console::visitor::{Visitor, VisitorRole};
 
 pub async fn show(visitor: Visitor) -> Response {
     page(&visitor, "Bridges", body(&visitor).await)

@@ -5,11 +5,12 @@ use maud::{Markup, html};
 
 use crate::api::display_principal;
 use crate::api::response_types::{CalendarDto, CalendarList, CalendarView};
-use crate::console::client::{PageResult, Visitor, VisitorRole};
+use crate::console::error::PageResult;
 use crate::console::forms::form_link;
 use crate::console::layout::components::{ActionButton, table, time_with_relative};
 use crate::console::layout::page;
 use crate::console::url::url_encode;
+use crate::console::visitor::{Visitor, VisitorRole};
 
 pub async fn show(visitor: Visitor) -> Response {
     page(&visitor, "Calendars", body(&visitor).await)

@@ -5,11 +5,12 @@ use maud::{Markup, html};
 use std::collections::BTreeMap;
 
 use crate::api::response_types::{ClusterDto, NodeDto};
-use crate::console::client::{PageResult, Visitor, VisitorRole};
+use crate::console::error::PageResult;
 use crate::console::layout::components::{
     ActionButton, count_cell, format_duration, icon, panel, status_badge, summary_list, table,
 };
 use crate::console::layout::page;
+use crate::console::visitor::{Visitor, VisitorRole};
 use crate::model::{NodeId, Span};
 
 pub async fn show(visitor: Visitor) -> Response {

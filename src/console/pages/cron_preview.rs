@@ -6,10 +6,10 @@ use maud::{Markup, html};
 
 use crate::calendar::{DayRule, Effect, Plan, PlanError, PlanSpec, Reading, preview, zone_names};
 use crate::console::charts::run_calendar::{CalendarData, ZoneClock, render_calendar};
-use crate::console::client::Visitor;
 use crate::console::form_fields::FormFields;
 use crate::console::layout::components::{error_message, panel, table, time_with_relative};
 use crate::console::layout::page;
+use crate::console::visitor::Visitor;
 use crate::model::{Span, Time};
 
 /// Number of occurrences listed in the table.

@@ -9,14 +9,15 @@ use serde_json::json;
 use super::task_list::stage_count;
 use crate::api::display_text;
 use crate::api::response_types::{ErrorGroupList, ErrorGroupView, TaskStats};
-use crate::console::client::{PageResult, Visitor, VisitorRole};
 use crate::console::counts::format_count;
+use crate::console::error::PageResult;
 use crate::console::form_fields::FormFields;
 use crate::console::layout::components::{
     ActionButton, count_cell, relative_time, table, task_link,
 };
 use crate::console::layout::page;
 use crate::console::url::build_url;
+use crate::console::visitor::{Visitor, VisitorRole};
 use crate::model::Stage;
 
 pub async fn show(visitor: Visitor, Query(query): Query<FormFields>) -> Response {

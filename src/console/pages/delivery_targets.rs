@@ -5,9 +5,10 @@ use maud::{Markup, html};
 use std::cmp::Reverse;
 
 use crate::api::response_types::Targets;
-use crate::console::client::{PageResult, Visitor};
+use crate::console::error::PageResult;
 use crate::console::layout::components::{count_cell, status_badge, table};
 use crate::console::layout::page;
+use crate::console::visitor::Visitor;
 
 pub async fn show(visitor: Visitor) -> Response {
     page(&visitor, "Targets", body(&visitor).await)

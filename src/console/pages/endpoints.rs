@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use super::applications;
 use super::queues::format_limit;
 use crate::api::response_types::{EndpointPage, EndpointView};
-use crate::console::client::{PageResult, Visitor, VisitorRole};
+use crate::console::error::PageResult;
 use crate::console::form_fields::FormFields;
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
@@ -17,6 +17,7 @@ use crate::console::layout::components::{
 };
 use crate::console::layout::page;
 use crate::console::url::{build_url, url_encode};
+use crate::console::visitor::{Visitor, VisitorRole};
 use crate::model::Span;
 
 /// Endpoints per page and application.

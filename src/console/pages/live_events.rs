@@ -9,11 +9,12 @@ use maud::{Markup, html};
 use std::time::Duration;
 
 use crate::api::response_types::TaskStats;
-use crate::console::client::{ApiFailure, PageResult, Visitor};
+use crate::console::error::{ApiFailure, PageResult};
 use crate::console::form_fields::FormFields;
 use crate::console::layout::components::error_message;
 use crate::console::layout::page;
 use crate::console::url::build_url;
+use crate::console::visitor::Visitor;
 
 /// Event kinds shown by default. Excludes triggers and starts, which are the most frequent.
 const DEFAULT_KINDS: &str = "submitted,changed,run,retry,redispatched,done,dead,cancelled,expired,schedule.created,schedule.changed,\

@@ -5,7 +5,6 @@ use axum::response::Response;
 use maud::{Markup, html};
 
 use crate::api::response_types::{RuleList, RuleView};
-use crate::console::client::{Visitor, VisitorRole};
 use crate::console::form_fields::FormFields;
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
@@ -13,6 +12,7 @@ use crate::console::layout::components::{
 };
 use crate::console::layout::page;
 use crate::console::url::{build_url, url_encode};
+use crate::console::visitor::{Visitor, VisitorRole};
 use crate::model::{NOTIFICATION_LABEL, NormalizedUrl, RuleId};
 
 const PATH: &str = "/ui/notifications";

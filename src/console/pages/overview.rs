@@ -11,14 +11,16 @@ use crate::api::response_types::{
     LatenessHistogram, OverdueTasks, TargetStatusDto, Targets, TaskStats, TaskView,
 };
 use crate::console::charts::{forecast, lateness_heat_map};
-use crate::console::client::{ConsoleClient, PageResult, Visitor};
+use crate::console::client::ConsoleClient;
 use crate::console::counts::format_count;
+use crate::console::error::PageResult;
 use crate::console::layout::components::{
     absolute_time, count_cell, explain_sentence, optional, panel, relative_time, status_badge,
     table, task_link, time_with_relative,
 };
 use crate::console::layout::page;
 use crate::console::url::url_encode;
+use crate::console::visitor::Visitor;
 use crate::model::Stage;
 
 /// Maximum number of rows in each table.

@@ -4,13 +4,14 @@ use axum::response::Response;
 use maud::{Markup, html};
 
 use crate::api::response_types::{BlockedBy, OpenEnum, QueueSettings, QueueView, Queues, Workers};
-use crate::console::client::{PageResult, Visitor, VisitorRole};
+use crate::console::error::PageResult;
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
     ActionButton, count_cell, panel, status_badge, table, time_with_relative,
 };
 use crate::console::layout::page;
 use crate::console::url::{build_url, url_encode};
+use crate::console::visitor::{Visitor, VisitorRole};
 use crate::queue::Rate;
 
 pub async fn show(visitor: Visitor) -> Response {

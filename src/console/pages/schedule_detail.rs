@@ -8,14 +8,15 @@ use serde_json::value::RawValue;
 use super::schedule_list::{format_timing, group, next_run, schedule_button};
 use super::task_list::format_target;
 use crate::api::response_types::{
-    NextOccurrences, OccurrenceView, RunHistoryPage, ScheduleTargetView, ScheduleView, VersionList,
+    NextOccurrences, RunHistoryEntry, RunHistoryPage, ScheduleTargetView, ScheduleView, VersionList,
 };
 use crate::api::{display_principal, display_text};
 use crate::console::charts::run_calendar::{
     CalendarData, CalendarScale, ZoneClock, render_calendar,
 };
-use crate::console::client::{ConsoleClient, PageResult, Visitor, VisitorRole, parse_response};
+use crate::console::client::{ConsoleClient, parse_response};
 use crate::console::counts::format_count;
+use crate::console::error::PageResult;
 use crate::console::form_fields::FormFields;
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
@@ -24,6 +25,7 @@ use crate::console::layout::components::{
 };
 use crate::console::layout::page_with_heading;
 use crate::console::url::{build_url, url_encode};
+use crate::console::visitor::{Visitor, VisitorRole};
 use crate::model::Time;
 
 /// Number of run history entries shown in the calendar: two API pages.
@@ -111,7 +113,7 @@ async fn body(visitor: &Visitor, id: &str, params: &FormFields) -> PageResult<Ma
 }
 
 /// Fetches the latest run history entries, newest first.
-async fn fetch_run_history(client: &ConsoleClient, path: &str) -> PageResult<Vec<OccurrenceView>> {
+async fn fetch_run_history(client: &ConsoleClient, path: &str) -> PageResult<Vec<RunHistoryEntry>> {
     let mut entries = Vec::new();
     let mut before = String::new();
     while entries.len() < CALENDAR_ENTRIES {

@@ -8,8 +8,8 @@ use serde_json::Value;
 use crate::api::response_types::{ListedSchedule, SchedulePage, ScheduleView};
 use crate::console::bulk_actions::bulk_filter;
 use crate::console::charts::run_calendar::outcome_strip;
-use crate::console::client::{PageResult, Visitor, VisitorRole};
 use crate::console::counts::format_count;
+use crate::console::error::PageResult;
 use crate::console::form_fields::FormFields;
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
@@ -18,6 +18,7 @@ use crate::console::layout::components::{
 use crate::console::layout::page;
 use crate::console::layout::row_selection::{RowAction, selectable, selection_bar};
 use crate::console::url::{build_url, url_encode};
+use crate::console::visitor::{Visitor, VisitorRole};
 use crate::model::Time;
 
 /// Schedules per page.

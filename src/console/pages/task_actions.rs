@@ -3,9 +3,9 @@
 use maud::{Markup, html};
 use serde_json::Value;
 
-use crate::console::client::{Visitor, VisitorRole};
 use crate::console::layout::components::ActionButton;
 use crate::console::layout::row_selection::RowAction;
+use crate::console::visitor::{Visitor, VisitorRole};
 
 const RUN: RowAction = (
     "Run selected",

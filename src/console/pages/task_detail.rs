@@ -6,11 +6,12 @@ use maud::{Markup, html};
 
 use super::task_list::{format_target, label_search_url};
 use crate::api::response_types::{
-    AttemptView, EventView, Explanation, PurgedTaskView, TaskAttempts, TaskEvents, TaskView,
+    AttemptView, Explanation, PurgedTaskView, TaskAttempts, TaskEvents, TaskHistoryEvent, TaskView,
 };
 use crate::api::{display_outcome, display_principal, display_text};
 use crate::console::charts::attempt_timeline::{AttemptTimeline, attempt_duration};
-use crate::console::client::{PageResult, Visitor, VisitorRole, parse_response};
+use crate::console::client::parse_response;
+use crate::console::error::PageResult;
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
     ActionButton, absolute_time, exact_time, explain_sentence, format_duration, optional, panel,
@@ -19,6 +20,7 @@ use crate::console::layout::components::{
 use crate::console::layout::json_text::text_or_json;
 use crate::console::layout::page_with_heading;
 use crate::console::url::url_encode;
+use crate::console::visitor::{Visitor, VisitorRole};
 use crate::model::{NodeId, Time};
 
 /// The fields that the page shows for both existing and purged tasks.
@@ -229,7 +231,7 @@ fn attempts_table(attempts: &[AttemptView], now: Time) -> Markup {
     table(&headers, rows.collect(), "No attempts yet.")
 }
 
-fn events_table(events: &[EventView]) -> Markup {
+fn events_table(events: &[TaskHistoryEvent]) -> Markup {
     let rows = events.iter().map(|event| {
         vec![
             exact_time(event.at),

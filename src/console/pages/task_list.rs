@@ -9,8 +9,8 @@ use super::task_actions::{bulk_buttons, row_actions};
 use crate::api::display_text;
 use crate::api::response_types::{OverdueTasks, TargetDto, TaskPage, TaskStats, TaskView};
 use crate::console::bulk_actions::bulk_filter;
-use crate::console::client::{PageResult, Visitor, VisitorRole};
 use crate::console::counts::format_count;
+use crate::console::error::PageResult;
 use crate::console::form_fields::FormFields;
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
@@ -19,6 +19,7 @@ use crate::console::layout::components::{
 use crate::console::layout::page;
 use crate::console::layout::row_selection::{selectable, selection_bar};
 use crate::console::url::{build_url, url_encode};
+use crate::console::visitor::{Visitor, VisitorRole};
 use crate::model::{Span, Stage, Time};
 
 /// Tasks per page.

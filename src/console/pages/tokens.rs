@@ -5,10 +5,11 @@ use maud::{Markup, html};
 
 use crate::api::display_principal;
 use crate::api::response_types::Tokens;
-use crate::console::client::{PageResult, Visitor, VisitorRole};
+use crate::console::error::PageResult;
 use crate::console::layout::components::{ActionButton, panel, table, time_with_relative};
 use crate::console::layout::page;
 use crate::console::url::url_encode;
+use crate::console::visitor::{Visitor, VisitorRole};
 
 pub async fn show(visitor: Visitor) -> Response {
     page(&visitor, "Tokens", body(&visitor).await)

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use axum::Router;
-use horolog::api::{self, Api, ApiSettings};
+use horolog::api::{self, ApiSettings, ApiState};
 use horolog::executor::{BreakerSettings, Guard, Settings, TimerMode};
 use horolog::feed::{Feed, Keep};
 use horolog::log::Identity;
@@ -528,7 +528,7 @@ async fn run_node(
     // Cannot fail: this is the only place that sets it.
     let _ = handles.cluster.set(part.cluster().downgrade());
     let cluster = OnceLock::from(part.cluster().clone());
-    let router = api::router(Api {
+    let router = api::router(ApiState {
         shutdown: Default::default(),
         cluster: Arc::new(cluster),
         clock,

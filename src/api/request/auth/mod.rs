@@ -18,13 +18,13 @@ use axum::http::{HeaderMap, HeaderValue, Method, header};
 use std::net::IpAddr;
 use std::sync::{Arc, Once};
 
-use super::Api;
+use super::ApiState;
 use super::credential::Credential;
 use super::settings::ApiSettings;
 use crate::api::types::problem::{Kind, Problem};
 use crate::model::{By, Time};
 use permissions::{Token, token_memo_name};
-use revocation::{Grant, Source};
+use revocation::{Grant, GrantSource};
 
 /// The authenticated caller, such as `token`, `cluster`, `metrics` or `loopback`. Recorded in
 /// events as `by`.
@@ -68,7 +68,7 @@ fn route_access(path: &str) -> RouteAccess {
 /// Also returns a [`Grant`], which detects if the credential becomes invalid during the request, or
 /// `None` if there is no credential. Both results are added to the request's extensions.
 pub fn authenticate(
-    api: &Arc<Api>,
+    api: &Arc<ApiState>,
     request: &mut Request,
 ) -> Result<(Principal, Option<Arc<Grant>>), Problem> {
     let access = route_access(request.uri().path());
@@ -88,16 +88,22 @@ pub fn authenticate(
             cross_site::check_authenticated(request)?;
             let cluster = api.cluster()?.clone();
             let memo = token_memo_name(offered);
-            (token.principal(), Some(Source::Token { cluster, memo }))
+            (
+                token.principal(),
+                Some(GrantSource::Token { cluster, memo }),
+            )
         }
         None => {
             let (name, credential) = configured?;
             check_origin(settings, access, name, request)?;
-            let source = credential.map(|credential| Source::Setting {
+            let source = credential.map(|credential| GrantSource::Setting {
                 credential: credential.clone(),
                 offered: blake3::hash(offered.as_bytes()),
             });
-            (name.into(), source.or(expires.map(|_| Source::Anonymous)))
+            (
+                name.into(),
+                source.or(expires.map(|_| GrantSource::Anonymous)),
+            )
         }
     };
     let grant = source.map(|source| {
@@ -117,7 +123,7 @@ pub fn authenticate(
 
 /// If the `Authorization` header holds a browser session, replaces it with the underlying token and
 /// returns the session's expiry.
-fn open_session(api: &Api, headers: &mut HeaderMap) -> Result<Option<Time>, Problem> {
+fn open_session(api: &ApiState, headers: &mut HeaderMap) -> Result<Option<Time>, Problem> {
     let Some(session) = bearer(headers).and_then(|offered| api.decode_session(offered)) else {
         return Ok(None);
     };
@@ -130,7 +136,7 @@ fn open_session(api: &Api, headers: &mut HeaderMap) -> Result<Option<Time>, Prob
 
 /// Looks up the request's bearer token among the API tokens stored in the replicated state. Returns
 /// `None` for internal routes, which do not accept such tokens.
-fn cluster_token(api: &Api, access: RouteAccess, headers: &HeaderMap) -> Option<Token> {
+fn cluster_token(api: &ApiState, access: RouteAccess, headers: &HeaderMap) -> Option<Token> {
     let is_allowed = matches!(access, RouteAccess::Client | RouteAccess::Metrics);
     api.token(bearer(headers).filter(|_| is_allowed)?)
 }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::types::problem::{Kind, Problem};
 use crate::model::{Access, By, LogEvent, MemoKind, Spec, Time};
 use crate::state::Memo;
@@ -212,7 +212,7 @@ fn parse_tokens(memos: Vec<(Arc<str>, Memo)>) -> Vec<(String, u64, Token)> {
     memos.into_iter().filter_map(parse).collect()
 }
 
-impl Api {
+impl ApiState {
     /// Looks up an API token in the replicated state by its secret.
     pub(crate) fn token(&self, secret: &str) -> Option<Token> {
         let state = self.cluster.get()?.state();

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::credential::Credential;
 use crate::api::types::problem::{ApiResult, Kind, Problem};
 use crate::model::Time;
@@ -31,7 +31,7 @@ use crate::raft::Cluster;
 const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Where the credential of a request is stored.
-pub enum Source {
+pub enum GrantSource {
     /// A token from the node's settings. `offered` is the hash of the value that the client
     /// presented.
     Setting {
@@ -48,8 +48,8 @@ pub enum Source {
 
 /// The credential that authenticated a request. Handlers find it in the request's extensions.
 pub struct Grant {
-    pub api: Arc<Api>,
-    pub source: Source,
+    pub api: Arc<ApiState>,
+    pub source: GrantSource,
     /// The expiry of the session, if the credential was presented as one.
     pub expires: Option<Time>,
 }
@@ -57,7 +57,7 @@ pub struct Grant {
 /// Whether a request that uses a stored API token first waits for this node to catch up with the
 /// leader, so that any revocation of the token is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Barrier {
+pub enum RevocationBarrier {
     Never,
     /// Catch up before running the handler, so that a lagging node does not forward writes from a
     /// revoked token.
@@ -67,16 +67,18 @@ pub enum Barrier {
     BeforeOnly,
 }
 
-impl Barrier {
-    pub fn for_route(method: &Method, path: &str) -> Barrier {
+impl RevocationBarrier {
+    pub fn for_route(method: &Method, path: &str) -> RevocationBarrier {
         match (method, path) {
-            (&Method::GET | &Method::HEAD, _) => Barrier::Never,
+            (&Method::GET | &Method::HEAD, _) => RevocationBarrier::Never,
             // Do not wait to catch up with the leader on these routes: they must keep working
             // without a leader, and they return no task data.
-            (_, "/v1/sessions" | "/v1/leases/extend") => Barrier::Never,
-            _ if path.starts_with("/v1/lifecycle/") => Barrier::Never,
-            (&Method::DELETE, _) if path.starts_with("/v1/tokens/") => Barrier::BeforeOnly,
-            _ => Barrier::Before,
+            (_, "/v1/sessions" | "/v1/leases/extend") => RevocationBarrier::Never,
+            _ if path.starts_with("/v1/lifecycle/") => RevocationBarrier::Never,
+            (&Method::DELETE, _) if path.starts_with("/v1/tokens/") => {
+                RevocationBarrier::BeforeOnly
+            }
+            _ => RevocationBarrier::Before,
         }
     }
 }
@@ -100,13 +102,13 @@ impl Grant {
     /// Runs a handler, and then its response body, for as long as the credential is valid.
     pub async fn guard(
         self: Arc<Self>,
-        barrier: Barrier,
+        barrier: RevocationBarrier,
         handler: impl Future<Output = Response>,
     ) -> ApiResult {
-        if barrier != Barrier::Never {
+        if barrier != RevocationBarrier::Never {
             self.confirm().await?;
         }
-        if barrier == Barrier::BeforeOnly {
+        if barrier == RevocationBarrier::BeforeOnly {
             return Ok(handler.await);
         }
         let response = self.while_valid(handler).await?;
@@ -122,7 +124,7 @@ impl Grant {
     /// # Errors
     /// 401 if the credential is no longer valid, 503 if this node cannot catch up with a leader.
     pub async fn confirm(&self) -> Result<(), Problem> {
-        if matches!(self.source, Source::Token { .. }) {
+        if matches!(self.source, GrantSource::Token { .. }) {
             // Boxed to keep the futures of all other requests small.
             Box::pin(self.api.read_barrier(false)).await?;
         }
@@ -175,9 +177,9 @@ impl Grant {
 
     fn changes(&self) -> Option<&Notify> {
         match &self.source {
-            Source::Setting { credential, .. } => Some(credential.renewals()),
-            Source::Token { cluster, .. } => Some(cluster.memo_removals()),
-            Source::Anonymous => None,
+            GrantSource::Setting { credential, .. } => Some(credential.renewals()),
+            GrantSource::Token { cluster, .. } => Some(cluster.memo_removals()),
+            GrantSource::Anonymous => None,
         }
     }
 
@@ -186,14 +188,14 @@ impl Grant {
             return Err(Revoked::Expired);
         }
         let exists = match &self.source {
-            Source::Setting {
+            GrantSource::Setting {
                 credential,
                 offered,
             } => credential.contains(offered),
-            Source::Token { cluster, memo } => {
+            GrantSource::Token { cluster, memo } => {
                 cluster.state().read(|state| state.memo(memo).is_some())
             }
-            Source::Anonymous => true,
+            GrantSource::Anonymous => true,
         };
         exists.then_some(()).ok_or(Revoked::Removed)
     }

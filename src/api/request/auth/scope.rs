@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::Principal;
 use super::permissions::Token;
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::types::problem::{Kind, Problem};
 use crate::model::{By, split_schedule_id};
 use crate::state::TaskFilter;
@@ -16,16 +16,16 @@ use crate::state::TaskFilter;
 #[derive(Clone, Debug, Default)]
 pub struct Scope(Option<Arc<Token>>);
 
-impl FromRequestParts<Arc<Api>> for Scope {
+impl FromRequestParts<Arc<ApiState>> for Scope {
     type Rejection = Problem;
 
-    async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Scope, Problem> {
+    async fn from_request_parts(parts: &mut Parts, api: &Arc<ApiState>) -> Result<Scope, Problem> {
         let Principal(by) = Principal::from_request_parts(parts, api).await?;
         api.scope(&by)
     }
 }
 
-impl Api {
+impl ApiState {
     /// # Errors
     /// 401 if the caller's token has been revoked.
     pub(crate) fn scope(&self, by: &By) -> Result<Scope, Problem> {

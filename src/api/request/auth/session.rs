@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::memo_write::MemoWrite;
 use crate::api::types::problem::{Kind, Problem};
 use crate::model::{MEMOS_HIDDEN, Span, Time};
@@ -30,7 +30,7 @@ fn rng_error(_: impl std::fmt::Debug) -> Problem {
     Problem::new(Kind::Fault, "cannot generate random numbers")
 }
 
-impl Api {
+impl ApiState {
     fn session_key(&self) -> Option<SessionKey> {
         let state = self.cluster.get()?.state();
         let memo = state.read(|state| {

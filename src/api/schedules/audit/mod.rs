@@ -92,6 +92,21 @@ impl AuditReport {
     }
 }
 
+/// The result of a run history audit, which recomputes when schedules should have run and compares
+/// that with what was recorded.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[schema(as = Audit)]
+pub struct AuditView {
+    pub from: Time,
+    pub to: Time,
+    #[serde(flatten)]
+    pub audit: AuditReport,
+    /// This node's time zone database version.
+    pub tz_version: Cow<'static, str>,
+    /// The time zone database version that was last recorded in the log.
+    pub tz_version_recorded: String,
+}
+
 /// Audits one schedule's run history for occurrences from `from` to `to`, and adds the results to
 /// `report`.
 pub fn audit(schedule: &Schedule, from: Time, to: Time, report: &mut AuditReport) {

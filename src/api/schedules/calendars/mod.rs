@@ -10,11 +10,11 @@ use std::sync::Arc;
 
 use super::revert::RevertDto;
 use super::scans::first_ids;
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::auth::Principal;
 use crate::api::request::auth::scope::Scope;
-use crate::api::request::if_match::{Precondition, etag_header, expected_versions};
 use crate::api::request::memo_write::{MemoWrite, OnConflict};
+use crate::api::request::precondition::{Precondition, etag_header, expected_versions};
 use crate::api::request::propose::{json, with_index_header};
 use crate::api::types::body::Json;
 use crate::api::types::params::{Params, Path};
@@ -39,7 +39,7 @@ type Contents = (CalendarSpec, CalendarExtras);
 #[utoipa::path(get, path = "/v1/calendars", operation_id = "list_calendars", tag = "calendars",
     params(("read" = Option<String>, Query)),
     responses((status = 200, description = "All calendars", body = CalendarList)))]
-pub async fn list(State(api): State<Arc<Api>>, scope: Scope, params: Params) -> ApiResult {
+pub async fn list(State(api): State<Arc<ApiState>>, scope: Scope, params: Params) -> ApiResult {
     let cluster = api.read_barrier(params.local_read()?).await?;
     let names = calendar_names(cluster).into_iter();
     let all = names.filter_map(|name| {
@@ -60,7 +60,7 @@ pub async fn list(State(api): State<Arc<Api>>, scope: Scope, params: Params) -> 
     params(("read" = Option<String>, Query)),
     responses((status = 200, description = "The calendar", body = CalendarView)))]
 pub async fn read(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Path(name): Path<String>,
     scope: Scope,
     params: Params,
@@ -81,7 +81,7 @@ pub async fn read(
     (status = 201, description = "The new calendar", body = CalendarView),
 ))]
 pub async fn put(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     Path(name): Path<String>,
     headers: HeaderMap,
@@ -112,7 +112,7 @@ pub async fn put(
     (status = 409, description = "The calendar is in use by schedules"),
 ))]
 pub async fn delete(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     Path(name): Path<String>,
     headers: HeaderMap,
@@ -144,7 +144,7 @@ pub async fn delete(
     params(("read" = Option<String>, Query)),
     responses((status = 200, description = "The retained versions", body = CalendarVersions)))]
 pub async fn history(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Path(name): Path<String>,
     params: Params,
 ) -> ApiResult {
@@ -158,7 +158,7 @@ pub async fn history(
 #[utoipa::path(post, path = "/v1/calendars/{name}/revert", operation_id = "revert_calendar", tag = "calendars",
     responses((status = 200, description = "The updated calendar", body = CalendarView)))]
 pub async fn revert(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     Path(name): Path<String>,
     Json(RevertDto { version }): Json<RevertDto>,
@@ -180,7 +180,7 @@ pub async fn revert(
         .await
 }
 
-impl Api {
+impl ApiState {
     /// Adds a new version to a calendar, by compare-and-swap. `next` receives the existing versions
     /// and returns the new content and, optionally, a description of the change.
     async fn update_calendar(

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::schedules::plan::parse_plan;
 use crate::api::types::problem::Problem;
 use crate::calendar::{Calendar, Plan, Then, calendar_of, current};
@@ -67,7 +67,7 @@ impl CalendarSet {
     }
 }
 
-impl Api {
+impl ApiState {
     /// Parses a definition's timing rules and attaches the calendars that they name.
     pub(crate) fn plan_with_calendars(
         &self,

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::tasks::patch::TaskPatch;
 use crate::api::types::body;
 use crate::api::types::problem::Problem;
@@ -63,7 +63,7 @@ impl TaskAction {
 
 impl BulkEdit {
     /// Checks that the arguments suit the action, and that the cluster supports it.
-    pub fn validate(&self, api: &Api) -> Result<(), Problem> {
+    pub fn validate(&self, api: &ApiState) -> Result<(), Problem> {
         match (&self.patch, self.action) {
             (Some(raw), TaskAction::Change | TaskAction::Retry) => {
                 let when = parse_patch(raw)?.when()?;
@@ -106,7 +106,7 @@ impl BulkEdit {
     }
 
     /// Builds the event that applies the action to this version of the task.
-    pub fn event(&self, api: &Api, task: &Task, position: usize) -> Result<LogEvent, Problem> {
+    pub fn event(&self, api: &ApiState, task: &Task, position: usize) -> Result<LogEvent, Problem> {
         let key = task.key.clone();
         let by = self.by.clone();
         let if_match: IfMatch = Some((task.seq, task.version));

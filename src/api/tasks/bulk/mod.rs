@@ -18,13 +18,13 @@ use utoipa::ToSchema;
 
 use self::edit::TaskAction;
 use self::scan::BulkScan;
-use super::list::TaskFilterDto;
+use super::filter::TaskFilterDto;
 use super::patch::TaskPatch;
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::auth::Principal;
 use crate::api::request::propose::{json, with_index_header};
 use crate::api::types::body::Json;
-use crate::api::types::bulk_bound::{ActionSchema, BulkBound};
+use crate::api::types::bulk_bound::{BulkActionSchema, BulkBound};
 use crate::api::types::problem::ApiResult;
 use crate::model::Span;
 
@@ -34,7 +34,7 @@ use crate::model::Span;
 pub struct BulkRequest {
     /// Selects the tasks; `{}` matches all of them.
     filter: TaskFilterDto,
-    #[schema(value_type = ActionSchema)]
+    #[schema(value_type = BulkActionSchema)]
     action: TaskAction,
     /// If the action is `change` or `retry`: the JSON Merge Patch to apply to each task.
     #[schema(value_type = Option<TaskPatch>)]
@@ -81,7 +81,7 @@ pub struct BulkProgress {
     (status = 504, description = "The outcome is unknown; resend the same request"),
 ))]
 pub async fn bulk(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     Json(request): Json<BulkRequest>,
 ) -> ApiResult {

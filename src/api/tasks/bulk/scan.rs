@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use super::edit::{BulkEdit, TaskAction};
 use super::{BulkProgress, BulkRequest};
-use crate::api::request::Api;
-use crate::api::tasks::list::select_endpoint;
+use crate::api::request::ApiState;
+use crate::api::tasks::filter::select_endpoint;
 use crate::api::tasks::pagination::{ListCursor, ListOrder, list_page};
-use crate::api::types::bulk_bound::{BulkBound, RequestDigest, SKIPPED_NEWER};
+use crate::api::types::bulk_bound::{BulkBound, BulkDigest, SKIPPED_NEWER};
 use crate::api::types::problem::{Kind, Problem};
 use crate::bugs::{self, Bug};
 use crate::model::limits::{PAGE_EXAMINED_MAX, PAGE_MAX};
@@ -32,7 +32,7 @@ enum ActionOutcome {
 
 /// The state of one bulk request.
 pub(super) struct BulkScan<'a> {
-    api: &'a Api,
+    api: &'a ApiState,
     filter: TaskFilter,
     edit: BulkEdit,
     endpoint: Option<String>,
@@ -41,14 +41,18 @@ pub(super) struct BulkScan<'a> {
     order: ListOrder,
     after: Option<ListCursor>,
     bound: Option<BulkBound>,
-    digest: RequestDigest,
+    digest: BulkDigest,
     pub progress: BulkProgress,
     /// The highest Raft log index that this request has written so far.
     pub index: u64,
 }
 
 impl BulkScan<'_> {
-    pub(super) fn new(api: &Api, request: BulkRequest, by: By) -> Result<BulkScan<'_>, Problem> {
+    pub(super) fn new(
+        api: &ApiState,
+        request: BulkRequest,
+        by: By,
+    ) -> Result<BulkScan<'_>, Problem> {
         let edit = BulkEdit {
             action: request.action,
             patch: request.change,
@@ -58,7 +62,7 @@ impl BulkScan<'_> {
         edit.validate(api)?;
         let selection =
             serde_json::json!(["tasks", request.filter, request.action, request.spread]);
-        let digest = RequestDigest::new(&selection, edit.patch.as_deref(), &edit.by);
+        let digest = BulkDigest::new(&selection, edit.patch.as_deref(), &edit.by);
         let endpoint = request.filter.endpoint.clone();
         let mut filter = api.scope(&edit.by)?.narrow(request.filter.validate()?)?;
         if request.action == TaskAction::Retry {

@@ -4,14 +4,14 @@
 use super::endpoint::{explain_credentials_error, explain_endpoint_limits, explain_endpoint_pause};
 use super::phrases::{explain_handler, explain_pause};
 use super::queue::{explain_queue_limits, explain_queue_pause};
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::types::problem::Problem;
 use crate::model::{NodeId, Spec, Stage, Task, Ticket};
 use crate::queue::settings_of;
 use crate::raft::{Impairment, ProblemQuery, TargetProblem};
 use crate::state::ActiveEndpoint;
 
-impl Api {
+impl ApiState {
     /// Adds the known causes of a task's wait to its `sentences`, the last of which is its status.
     pub(in crate::api::tasks) async fn explain_wait(
         &self,

@@ -15,11 +15,11 @@ use utoipa::ToSchema;
 use super::incidents::{IncidentCollector, IncidentView, describe_cluster_events};
 use super::local_time::LocalTimeFormat;
 use super::past_status::{describe_status_at, distance_to_activity};
-use crate::api::request::Api;
+use crate::api::request::ApiState;
 use crate::api::request::auth::scope::Scope;
 use crate::api::request::propose::{json, unexpected_outcome};
 use crate::api::tasks::explain::explain;
-use crate::api::tasks::list::TaskFilterDto;
+use crate::api::tasks::filter::TaskFilterDto;
 use crate::api::types::params::Params;
 use crate::api::types::problem::{ApiResult, Problem};
 use crate::executor::BreakerState;
@@ -95,7 +95,11 @@ struct ExplainQuery {
     ("within" = Option<String>, Query, description = "The window before and after `at`; 1m by default, at most 1h"),
     ("app" = Option<String>, Query), ("label.KEY" = Option<String>, Query), ("read" = Option<String>, Query),
 ), responses((status = 200, description = "The explanation", body = WindowExplanation)))]
-pub async fn explain_at(State(api): State<Arc<Api>>, scope: Scope, params: Params) -> ApiResult {
+pub async fn explain_at(
+    State(api): State<Arc<ApiState>>,
+    scope: Scope,
+    params: Params,
+) -> ApiResult {
     let query = ExplainQuery::from_params(&params, scope, api.clock.wall())?;
     let cluster = api.read_barrier(params.local_read()?).await?.clone();
     let open_breakers = api.describe_open_breakers(&query, cluster.node());
@@ -111,7 +115,7 @@ pub async fn explain_at(State(api): State<Arc<Api>>, scope: Scope, params: Param
     Ok(json(&result))
 }
 
-impl Api {
+impl ApiState {
     /// Describes the circuit breakers that are currently open on this node, if the query is about
     /// the recent past.
     fn describe_open_breakers(&self, query: &ExplainQuery, node: u64) -> Vec<String> {

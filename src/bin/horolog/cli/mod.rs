@@ -32,6 +32,7 @@ mod signature;
 mod task;
 mod token;
 mod top;
+mod work_dir;
 
 use anyhow::{Context, Result};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};

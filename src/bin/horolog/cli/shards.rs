@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::client::{ApiClient, RemoteCommand, api_path};
 use super::output::{cell, print_line, print_rows};
-use horolog::api::response_types::{PoppedView, SetView, SetsView};
+use horolog::api::response_types::{PoppedView, ShardSetList, ShardSetView};
 use horolog::model::Span;
 
 #[derive(Debug, Subcommand)]
@@ -76,7 +76,7 @@ pub async fn run(args: RemoteCommand<ShardsCommand>) -> Result<()> {
     match args.verb {
         ShardsCommand::List => {
             let response = server.get("/v1/shards").await?;
-            response.print(|list: &SetsView| print_sets(&list.sets))
+            response.print(|list: &ShardSetList| print_sets(&list.sets))
         }
         ShardsCommand::Create { name, total } => {
             let request = server.request(Method::PUT, set_path(&name));
@@ -85,7 +85,7 @@ pub async fn run(args: RemoteCommand<ShardsCommand>) -> Result<()> {
         }
         ShardsCommand::Delete { name } => {
             let response = server.request(Method::DELETE, set_path(&name)).await?;
-            response.print(|set: &SetView| print_line(&format!("deleted {}", cell(&set.name))))
+            response.print(|set: &ShardSetView| print_line(&format!("deleted {}", cell(&set.name))))
         }
         ShardsCommand::Fill { name, window } => {
             let body = window.map_or(json!({}), |window| json!({ "window": window }));
@@ -112,7 +112,7 @@ pub async fn run(args: RemoteCommand<ShardsCommand>) -> Result<()> {
                 .query("app", Some(app))
                 .query("id", Some(id))
                 .await?;
-            response.print(|set: &SetView| print_shard(set.shard, set.total))
+            response.print(|set: &ShardSetView| print_shard(set.shard, set.total))
         }
     }
 }
@@ -121,7 +121,7 @@ fn print_shard(shard: Option<u16>, total: u16) {
     print_line(&format!("shard {} of {total}", cell(&shard)));
 }
 
-fn print_sets(sets: &[SetView]) {
+fn print_sets(sets: &[ShardSetView]) {
     print_rows(
         sets,
         &[

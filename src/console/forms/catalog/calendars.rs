@@ -2,30 +2,31 @@
 
 use super::to_json;
 use crate::api::response_types::CalendarView;
-use crate::console::client::{VisitorRole, parse_response};
-use crate::console::forms::definition::{
-    Field, Form, Kind, Section, Source, Style, field, section,
-};
+use crate::console::client::parse_response;
+use crate::console::forms::definition::{Form, FormSection, FormSource, Style, section};
+use crate::console::forms::field::{Field, FieldKind, field};
 use crate::console::forms::json_paths;
+use crate::console::visitor::VisitorRole;
 
-const NOTE: Field = field("note", "Note", Kind::Text).wide(1);
-const ZONE: Field = field("zone", "Time zone", Kind::Zone).hint("By default, each schedule's own.");
+const NOTE: Field = field("note", "Note", FieldKind::Text).wide(1);
+const ZONE: Field =
+    field("zone", "Time zone", FieldKind::Zone).hint("By default, each schedule's own.");
 
-const EXCLUSIONS: Section = section(
+const EXCLUSIONS: FormSection = section(
     "Excluded times",
     Style::Open,
     &[
-        field("dates", "Dates", Kind::Words)
+        field("dates", "Dates", FieldKind::Words)
             .hint("2027-05-06, a range such as 2027-10-01..2027-10-07, or 12-25 for every year.")
             .wide(4),
-        field("weekdays", "Weekdays", Kind::Words).example("SAT, SUN"),
-        field("working_days", "Make-up working days", Kind::Words)
+        field("weekdays", "Weekdays", FieldKind::Words).example("SAT, SUN"),
+        field("working_days", "Make-up working days", FieldKind::Words)
             .hint("Dates on which the weekdays exclude nothing."),
-        field("valid_until", "Complete until", Kind::Text)
+        field("valid_until", "Complete until", FieldKind::Text)
             .hint("Defers the warning that the calendar runs out.")
             .example("2027-12-31"),
-        field("hours", "Hours", Kind::Words).example("22:00-06:00"),
-        field("freezes", "Freeze periods", Kind::Json)
+        field("hours", "Hours", FieldKind::Words).example("22:00-06:00"),
+        field("freezes", "Freeze periods", FieldKind::Json)
             .example("[{\"from\": \"2030-12-20T00:00Z\", \"to\": \"2031-01-05T00:00Z\"}]"),
     ],
 );
@@ -41,7 +42,7 @@ pub const NEW: Form = Form {
             "",
             Style::Open,
             &[
-                field("name", "Name", Kind::Text)
+                field("name", "Name", FieldKind::Text)
                     .example("holidays")
                     .errors(&["`id`"])
                     .required(),
@@ -60,7 +61,7 @@ pub const EDIT: Form = Form {
     name: "edit-calendar",
     title: "Edit calendar {name}",
     submit: "Save",
-    source: Some(Source {
+    source: Some(FormSource {
         path: "/v1/calendars/{name}",
         extract: |body| {
             let calendar = parse_response::<CalendarView>(body)?.version.calendar;

@@ -2,85 +2,98 @@
 
 use super::to_json;
 use crate::api::response_types::EndpointView;
-use crate::console::client::{VisitorRole, parse_response};
-use crate::console::forms::definition::{
-    Clear, Field, Form, Kind, Section, Source, Style, field, section,
-};
+use crate::console::client::parse_response;
+use crate::console::forms::definition::{Form, FormSection, FormSource, Style, section};
+use crate::console::forms::field::{Clear, Field, FieldKind, field};
+use crate::console::visitor::VisitorRole;
 
-const URL: Field = field("url", "URL prefix", Kind::Text)
+const URL: Field = field("url", "URL prefix", FieldKind::Text)
     .hint("Applies to the application's tasks whose URL starts with this.")
     .example("https://api.partner.example/v2")
     .errors(&["already covers"])
     .wide(1)
     .required();
 
-const LIMITS: Section = section(
+const LIMITS: FormSection = section(
     "Limits",
     Style::Open,
     &[
-        field("rate", "Rate", Kind::Text).example("500/s"),
-        field("burst", "Burst", Kind::Number).hint("Needs a rate."),
-        field("concurrency", "Concurrency", Kind::Number).hint("Requests in flight."),
+        field("rate", "Rate", FieldKind::Text).example("500/s"),
+        field("burst", "Burst", FieldKind::Number).hint("Needs a rate."),
+        field("concurrency", "Concurrency", FieldKind::Number).hint("Requests in flight."),
     ],
 );
 
-const PER_KEY: Section = section(
+const PER_KEY: FormSection = section(
     "Limits per key",
     Style::Folded,
     &[
-        field("per_key.label", "Key label", Kind::Text)
+        field("per_key.label", "Key label", FieldKind::Text)
             .hint("The label whose value is the key.")
             .clear(Clear::Parent),
-        field("per_key.rate", "Rate per key", Kind::Text).example("10/s"),
-        field("per_key.concurrency", "Concurrency per key", Kind::Number),
-        field("per_key.ordered", "Ordered", Kind::Flag).hint("One task per key at a time."),
-        field("per_key.block_on_dead", "Block on dead", Kind::Flag)
+        field("per_key.rate", "Rate per key", FieldKind::Text).example("10/s"),
+        field(
+            "per_key.concurrency",
+            "Concurrency per key",
+            FieldKind::Number,
+        ),
+        field("per_key.ordered", "Ordered", FieldKind::Flag).hint("One task per key at a time."),
+        field("per_key.block_on_dead", "Block on dead", FieldKind::Flag)
             .hint("A dead task blocks its ordered key."),
     ],
 );
 
-const STATUSES: Section = section(
+const STATUSES: FormSection = section(
     "HTTP statuses",
     Style::Folded,
     &[
-        field("statuses.success", "Success", Kind::Numbers).example("409"),
-        field("statuses.permanent", "Permanent failure", Kind::Numbers).example("501, 505"),
+        field("statuses.success", "Success", FieldKind::Numbers).example("409"),
+        field(
+            "statuses.permanent",
+            "Permanent failure",
+            FieldKind::Numbers,
+        )
+        .example("501, 505"),
         field(
             "statuses.retry_uncounted",
             "Retry without counting",
-            Kind::Numbers,
+            FieldKind::Numbers,
         )
         .example("503"),
     ],
 );
 
-const CREDENTIALS: Section = section(
+const CREDENTIALS: FormSection = section(
     "Credentials",
     Style::Folded,
     &[
-        field("credentials.headers", "Secret headers", Kind::Pairs(": "))
-            .hint("One per line. Here and below, *** stands for a stored secret, and keeps it.")
-            .example("X-Api-Key: …")
-            .clear(Clear::Null),
+        field(
+            "credentials.headers",
+            "Secret headers",
+            FieldKind::Pairs(": "),
+        )
+        .hint("One per line. Here and below, *** stands for a stored secret, and keeps it.")
+        .example("X-Api-Key: …")
+        .clear(Clear::Null),
         field(
             "credentials.oauth2.token_url",
             "OAuth2 token URL",
-            Kind::Text,
+            FieldKind::Text,
         )
         .hint("Clear it to stop using OAuth2.")
         .wide(1)
         .clear(Clear::Parent),
-        field("credentials.oauth2.client_id", "Client id", Kind::Text),
+        field("credentials.oauth2.client_id", "Client id", FieldKind::Text),
         field(
             "credentials.oauth2.client_secret",
             "Client secret",
-            Kind::Text,
+            FieldKind::Text,
         ),
-        field("credentials.oauth2.scopes", "Scopes", Kind::Words),
+        field("credentials.oauth2.scopes", "Scopes", FieldKind::Words),
         field(
             "credentials.client_certificate.certificate",
             "Client certificate",
-            Kind::Text,
+            FieldKind::Text,
         )
         .hint("PEM. Clear it to stop using a certificate.")
         .wide(2)
@@ -88,7 +101,7 @@ const CREDENTIALS: Section = section(
         field(
             "credentials.client_certificate.key",
             "Private key",
-            Kind::Text,
+            FieldKind::Text,
         )
         .wide(2),
     ],
@@ -106,7 +119,7 @@ pub const NEW: Form = Form {
             Style::Open,
             &[
                 super::APPLICATION,
-                field("name", "Name", Kind::Text)
+                field("name", "Name", FieldKind::Text)
                     .example("partner")
                     .errors(&["the endpoint name"])
                     .required(),
@@ -127,7 +140,7 @@ pub const EDIT: Form = Form {
     name: "edit-endpoint",
     title: "Edit endpoint {app}/{name}",
     submit: "Save",
-    source: Some(Source {
+    source: Some(FormSource {
         path: "/v1/apps/{app}/endpoints/{name}",
         extract: |body| to_json(&parse_response::<EndpointView>(body)?.settings),
     }),

@@ -11,8 +11,9 @@ mod tasks;
 use axum::http::StatusCode;
 use serde::Serialize;
 
-use super::definition::{Field, Form, Kind, field};
-use crate::console::client::{ApiFailure, PageResult};
+use super::definition::Form;
+use super::field::{Field, FieldKind, field};
+use crate::console::error::{ApiFailure, PageResult};
 
 pub const FORMS: &[Form] = &[
     schedules::NEW,
@@ -33,7 +34,7 @@ pub const FORMS: &[Form] = &[
     notification_rules::EDIT,
 ];
 
-const APPLICATION: Field = field("app", "Application", Kind::Text)
+const APPLICATION: Field = field("app", "Application", FieldKind::Text)
     .example("shop")
     .errors(&["this request affects"])
     .required();

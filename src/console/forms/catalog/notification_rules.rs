@@ -2,53 +2,53 @@
 
 use super::to_json;
 use crate::api::response_types::RuleView;
-use crate::console::client::{VisitorRole, parse_response};
-use crate::console::forms::definition::{
-    Clear, Form, Kind, Section, Source, Style, field, section,
-};
+use crate::console::client::parse_response;
+use crate::console::forms::definition::{Form, FormSection, FormSource, Style, section};
+use crate::console::forms::field::{Clear, FieldKind, field};
+use crate::console::visitor::VisitorRole;
 
-const CONDITIONS: Section = section(
+const CONDITIONS: FormSection = section(
     "Notify after",
     Style::Open,
     &[
-        field("failures", "Failures in a row", Kind::Number)
+        field("failures", "Failures in a row", FieldKind::Number)
             .hint("Dead tasks of one target, or dead runs of one schedule."),
         field(
             "count_by",
             "Count by",
-            Kind::Choice(&["target", "schedule"]),
+            FieldKind::Choice(&["target", "schedule"]),
         )
         .hint("By schedule, all other tasks are counted together."),
-        field("count_retries", "Count retries", Kind::Flag)
+        field("count_retries", "Count retries", FieldKind::Flag)
             .hint("Every failed attempt is a failure."),
-        field("no_success_for", "No success for", Kind::Text).example("25h"),
-        field("backlog_age", "Backlog older than", Kind::Text).example("10m"),
-        field("cooldown", "Cooldown", Kind::Text)
+        field("no_success_for", "No success for", FieldKind::Text).example("25h"),
+        field("backlog_age", "Backlog older than", FieldKind::Text).example("10m"),
+        field("cooldown", "Cooldown", FieldKind::Text)
             .hint("Minimum time from an alert to its recovery.")
             .example("15m"),
-        field("remind_every", "Remind every", Kind::Text).example("4h"),
-        field("muted_until", "Muted until", Kind::Text).example("2030-01-01T09:00:00Z"),
+        field("remind_every", "Remind every", FieldKind::Text).example("4h"),
+        field("muted_until", "Muted until", FieldKind::Text).example("2030-01-01T09:00:00Z"),
     ],
 );
 
-const FILTER: Section = section(
+const FILTER: FormSection = section(
     "Only for",
     Style::Open,
     &[
-        field("schedule", "Schedule", Kind::Text).example("shop.nightly"),
-        field("labels", "Labels", Kind::Pairs("=")).example("team=payments"),
+        field("schedule", "Schedule", FieldKind::Text).example("shop.nightly"),
+        field("labels", "Labels", FieldKind::Pairs("=")).example("team=payments"),
     ],
 );
 
-const WEBHOOK: Section = section(
+const WEBHOOK: FormSection = section(
     "Webhook",
     Style::Open,
     &[
-        field("url", "URL", Kind::Text).wide(1).required(),
-        field("headers", "Headers", Kind::Pairs(": "))
+        field("url", "URL", FieldKind::Text).wide(1).required(),
+        field("headers", "Headers", FieldKind::Pairs(": "))
             .hint("One per line. *** stands for a stored secret, and keeps it.")
             .secrets_for("url"),
-        field("body", "Body template", Kind::Json)
+        field("body", "Body template", FieldKind::Json)
             .wide(3)
             .hint(concat!(
                 r#"Empty sends all fields. Slack: {"text": "{{text|html}}"} · "#,
@@ -58,12 +58,12 @@ const WEBHOOK: Section = section(
         field(
             "signature.scheme",
             "Signature",
-            Kind::Choice(&["dingtalk", "feishu"]),
+            FieldKind::Choice(&["dingtalk", "feishu"]),
         )
         .clear(Clear::Parent),
-        field("signature.secret", "Signing secret", Kind::Text),
-        field("rate", "Rate", Kind::Text).example("20/m"),
-        field("console_url", "Console address", Kind::Text)
+        field("signature.secret", "Signing secret", FieldKind::Text),
+        field("rate", "Rate", FieldKind::Text).example("20/m"),
+        field("console_url", "Console address", FieldKind::Text)
             .hint("For the link in each notification.")
             .wide(1)
             .required(),
@@ -82,7 +82,7 @@ pub const NEW: Form = Form {
             Style::Open,
             &[
                 super::APPLICATION,
-                field("name", "Name", Kind::Text)
+                field("name", "Name", FieldKind::Text)
                     .example("on-call")
                     .errors(&["the rule name"])
                     .required(),
@@ -101,7 +101,7 @@ pub const EDIT: Form = Form {
     name: "edit-rule",
     title: "Edit notification rule {app}/{name}",
     submit: "Save",
-    source: Some(Source {
+    source: Some(FormSource {
         path: "/v1/apps/{app}/notification-rules/{name}",
         extract: |body| to_json(&parse_response::<RuleView>(body)?.settings),
     }),

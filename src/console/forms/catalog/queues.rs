@@ -2,32 +2,42 @@
 
 use super::to_json;
 use crate::api::response_types::QueueView;
-use crate::console::client::{VisitorRole, parse_response};
-use crate::console::forms::definition::{Form, Kind, Section, Source, Style, field, section};
+use crate::console::client::parse_response;
+use crate::console::forms::definition::{Form, FormSection, FormSource, Style, section};
+use crate::console::forms::field::{FieldKind, field};
+use crate::console::visitor::VisitorRole;
 
-const LIMITS: Section = section(
+const LIMITS: FormSection = section(
     "Limits",
     Style::Open,
     &[
-        field("concurrency", "Concurrency", Kind::Number).hint("Tasks leased at once."),
-        field("rate", "Rate", Kind::Text).example("500/s"),
-        field("waiting", "Waiting tasks", Kind::Number).hint("Further submits are rejected."),
-        field("lease", "Lease", Kind::Text).example("30s"),
-        field("weight", "Weight", Kind::Number).hint("For workers that poll several queues."),
+        field("concurrency", "Concurrency", FieldKind::Number).hint("Tasks leased at once."),
+        field("rate", "Rate", FieldKind::Text).example("500/s"),
+        field("waiting", "Waiting tasks", FieldKind::Number).hint("Further submits are rejected."),
+        field("lease", "Lease", FieldKind::Text).example("30s"),
+        field("weight", "Weight", FieldKind::Number).hint("For workers that poll several queues."),
     ],
 );
 
-const PER_KEY: Section = section(
+const PER_KEY: FormSection = section(
     "Limits per fairness key",
     Style::Open,
     &[
-        field("per_key.concurrency", "Concurrency per key", Kind::Number),
-        field("per_key.rate", "Rate per key", Kind::Text).example("10/s"),
-        field("per_key.waiting", "Waiting tasks per key", Kind::Number),
-        field("per_key.ordered", "Ordered", Kind::Flag).hint("One task per key at a time."),
-        field("per_key.block_on_dead", "Block on dead", Kind::Flag)
+        field(
+            "per_key.concurrency",
+            "Concurrency per key",
+            FieldKind::Number,
+        ),
+        field("per_key.rate", "Rate per key", FieldKind::Text).example("10/s"),
+        field(
+            "per_key.waiting",
+            "Waiting tasks per key",
+            FieldKind::Number,
+        ),
+        field("per_key.ordered", "Ordered", FieldKind::Flag).hint("One task per key at a time."),
+        field("per_key.block_on_dead", "Block on dead", FieldKind::Flag)
             .hint("A dead task blocks its ordered key."),
-        field("per_key.overrides", "Overrides", Kind::Json)
+        field("per_key.overrides", "Overrides", FieldKind::Json)
             .example("{\"acme\": {\"concurrency\": 20}}"),
     ],
 );
@@ -42,7 +52,7 @@ pub const NEW: Form = Form {
         section(
             "",
             Style::Open,
-            &[field("queue", "Name", Kind::Text)
+            &[field("queue", "Name", FieldKind::Text)
                 .example("mail")
                 .required()],
         ),
@@ -58,7 +68,7 @@ pub const EDIT: Form = Form {
     name: "edit-queue",
     title: "Edit queue {queue}",
     submit: "Save",
-    source: Some(Source {
+    source: Some(FormSource {
         path: "/v1/queues/{queue}",
         extract: |body| {
             // `PUT` keeps the pauses, and rejects a request that has them.

@@ -6,50 +6,50 @@ use super::delivery::{
 };
 use super::to_json;
 use crate::api::response_types::ScheduleView;
-use crate::console::client::{VisitorRole, parse_response};
-use crate::console::forms::definition::{
-    Clear, Field, Form, Kind, Section, Source, Style, field, section,
-};
+use crate::console::client::parse_response;
+use crate::console::forms::definition::{Form, FormSection, FormSource, Style, section};
+use crate::console::forms::field::{Clear, Field, FieldKind, field};
+use crate::console::visitor::VisitorRole;
 
-const SOURCE: Source = Source {
+const SOURCE: FormSource = FormSource {
     path: "/v1/schedules/{id}",
     extract: |body| to_json(&parse_response::<ScheduleView>(body)?.definition),
 };
 
-const DESCRIPTION: Field = field("description", "Description", Kind::Text).wide(2);
+const DESCRIPTION: Field = field("description", "Description", FieldKind::Text).wide(2);
 
-const TIMING: Section = section(
+const TIMING: FormSection = section(
     "When",
     Style::Timing,
     &[
-        field("crons", "Cron expressions", Kind::Lines)
+        field("crons", "Cron expressions", FieldKind::Lines)
             .hint("One per line: five fields, Quartz with six or seven, or a macro such as @daily.")
             .example("0 30 9 ? * MON-FRI")
             .errors(&["plan: ", "would never run"]),
-        field("every", "Interval", Kind::Text).example("15m"),
-        field("fixed_delay", "Delay after each run", Kind::Text).example("30s"),
-        field("at", "Once at", Kind::Text).example("2030-01-31T09:00Z"),
-        field("zone", "Time zone", Kind::Zone).example("UTC"),
-        field("start", "Start", Kind::Text).example("2030-01-01T00:00Z"),
-        field("end", "End", Kind::Text).example("2031-01-01T00:00Z"),
-        field("max_runs", "Maximum runs", Kind::Number),
+        field("every", "Interval", FieldKind::Text).example("15m"),
+        field("fixed_delay", "Delay after each run", FieldKind::Text).example("30s"),
+        field("at", "Once at", FieldKind::Text).example("2030-01-31T09:00Z"),
+        field("zone", "Time zone", FieldKind::Zone).example("UTC"),
+        field("start", "Start", FieldKind::Text).example("2030-01-01T00:00Z"),
+        field("end", "End", FieldKind::Text).example("2031-01-01T00:00Z"),
+        field("max_runs", "Maximum runs", FieldKind::Number),
         field(
             "max_runs_scope",
             "Runs are counted per",
-            Kind::Choice(&["version", "schedule"]),
+            FieldKind::Choice(&["version", "schedule"]),
         ),
-        field("calendars.except", "Excluding calendars", Kind::Words)
+        field("calendars.except", "Excluding calendars", FieldKind::Words)
             .example("holidays, freeze")
             .clear(Clear::Parent),
         field(
             "calendars.then",
             "Excluded runs",
-            Kind::Choice(&["skip", "next_day"]),
+            FieldKind::Choice(&["skip", "next_day"]),
         ),
     ],
 );
 
-const TARGET_SECTION: Section = section(
+const TARGET_SECTION: FormSection = section(
     "Target",
     Style::Open,
     &[
@@ -64,35 +64,39 @@ const TARGET_SECTION: Section = section(
         PRIORITY,
         TIMEOUT,
         INVOKE,
-        field("target.url", "Handler URL", Kind::Text)
+        field("target.url", "Handler URL", FieldKind::Text)
             .hint("Leave empty for a handler in a program that embeds a node.")
             .wide(1)
             .only(HANDLER),
-        field("target.headers", "Handler headers", Kind::Pairs(": "))
+        field("target.headers", "Handler headers", FieldKind::Pairs(": "))
             .hint(HEADERS.hint)
             .secrets_for("target.url")
             .only(HANDLER),
         PAYLOAD,
-        field("params", "Parameters", Kind::Json)
+        field("params", "Parameters", FieldKind::Json)
             .hint("A JSON object. A manual run can override it."),
     ],
 );
 
-const POLICIES: Section = section(
+const POLICIES: FormSection = section(
     "Policies and labels",
     Style::Folded,
     &[
         field(
             "overlap",
             "Overlap policy",
-            Kind::Choice(&["allow", "skip", "queue_one", "queue_all", "cancel_running"]),
+            FieldKind::Choice(&["allow", "skip", "queue_one", "queue_all", "cancel_running"]),
         )
         .hint("If the previous run has not finished."),
-        field("misfire", "Missed after", Kind::Text).example("1m"),
-        field("catch_up", "Catch-up policy", Kind::JsonOrText)
+        field("misfire", "Missed after", FieldKind::Text).example("1m"),
+        field("catch_up", "Catch-up policy", FieldKind::JsonOrText)
             .hint("skip, once, or {\"all\": {\"window\": \"1h\"}}"),
-        field("jitter", "Start jitter", Kind::Text).example("30s"),
-        field("delete_when_finished", "Delete when finished", Kind::Flag),
+        field("jitter", "Start jitter", FieldKind::Text).example("30s"),
+        field(
+            "delete_when_finished",
+            "Delete when finished",
+            FieldKind::Flag,
+        ),
         BINARY_BODY,
         LABELS,
     ],
@@ -109,12 +113,12 @@ pub const NEW: Form = Form {
             "",
             Style::Open,
             &[
-                field("id", "Id", Kind::Text)
+                field("id", "Id", FieldKind::Text)
                     .hint("application.name")
                     .example("shop.report")
                     .errors(&["exists", "this request affects"])
                     .required(),
-                field("paused", "Start paused", Kind::Flag),
+                field("paused", "Start paused", FieldKind::Flag),
                 DESCRIPTION,
             ],
         ),
@@ -153,7 +157,7 @@ pub const RUN: Form = Form {
     sections: &[section(
         "",
         Style::Open,
-        &[field("params", "Parameters", Kind::Json)
+        &[field("params", "Parameters", FieldKind::Json)
             .hint("A JSON object, for this run only.")
             .wide(8)
             .merged()],
@@ -171,13 +175,13 @@ pub const BACKFILL: Form = Form {
         "Run the occurrences of a past period",
         Style::Open,
         &[
-            field("from", "From", Kind::Text)
+            field("from", "From", FieldKind::Text)
                 .example("2026-01-01T00:00Z")
                 .required(),
-            field("to", "Before", Kind::Text)
+            field("to", "Before", FieldKind::Text)
                 .example("2026-02-01T00:00Z")
                 .required(),
-            field("pace", "Pace", Kind::Text)
+            field("pace", "Pace", FieldKind::Text)
                 .hint("The time between runs.")
                 .example("100ms"),
         ],

@@ -4,22 +4,21 @@ use super::delivery::{
     BINARY_BODY, BODY, HEADERS, HTTP_TIMEOUT, INVOKE, KEY, LABELS, METHOD, PAYLOAD, PRIORITY,
     QUEUE_NAME, QUEUE_OR_HANDLER, RETRIES, TARGET, TIMEOUT, URL,
 };
-use crate::console::client::VisitorRole;
-use crate::console::forms::definition::{
-    Clear, Field, Form, Kind, Section, Source, Style, field, section,
-};
+use crate::console::forms::definition::{Form, FormSection, FormSource, Style, section};
+use crate::console::forms::field::{Clear, Field, FieldKind, field};
+use crate::console::visitor::VisitorRole;
 
-const SOURCE: Source = Source {
+const SOURCE: FormSource = FormSource {
     path: "/v1/tasks/{app}/{id}",
     extract: |body| Ok(String::from_utf8_lossy(body).into_owned()),
 };
 
-const APP: Field = field("app", "Application", Kind::Text)
+const APP: Field = field("app", "Application", FieldKind::Text)
     .example("shop")
     .errors(&["this request affects"])
     .required();
-const DUE_AT: Field = field("due_at", "Due at", Kind::Text).example("2030-01-31T09:00Z");
-const DELAY: Field = field("delay", "Delay", Kind::Text).example("10m");
+const DUE_AT: Field = field("due_at", "Due at", FieldKind::Text).example("2030-01-31T09:00Z");
+const DELAY: Field = field("delay", "Delay", FieldKind::Text).example("10m");
 
 const fn target_fields(target: Field) -> [Field; 13] {
     [
@@ -35,18 +34,18 @@ const fn target_fields(target: Field) -> [Field; 13] {
         TIMEOUT,
         INVOKE.clear(Clear::Never),
         PAYLOAD,
-        field("target.params", "Parameters", Kind::Json)
+        field("target.params", "Parameters", FieldKind::Json)
             .hint("A JSON object for the handler.")
             .only(QUEUE_OR_HANDLER),
     ]
 }
 
 /// A patch cannot turn a queue task into a plain handler call, so that variant is not offered.
-const STORED_TARGET: Section = section(
+const STORED_TARGET: FormSection = section(
     "Target",
     Style::Open,
     &target_fields(Field {
-        kind: Kind::Variant(&[
+        kind: FieldKind::Variant(&[
             ("http", "HTTP request"),
             ("queue", "Worker queue"),
             ("invoke", ""),
@@ -54,7 +53,7 @@ const STORED_TARGET: Section = section(
         ..TARGET
     }),
 );
-const MORE: Section = section("Labels and more", Style::Folded, &[LABELS, BINARY_BODY]);
+const MORE: FormSection = section("Labels and more", Style::Folded, &[LABELS, BINARY_BODY]);
 
 pub const NEW: Form = Form {
     name: "new-task",
@@ -68,7 +67,7 @@ pub const NEW: Form = Form {
             Style::Open,
             &[
                 APP,
-                field("id", "Id", Kind::Text)
+                field("id", "Id", FieldKind::Text)
                     .hint("Generated if empty.")
                     .errors(&["exists"]),
                 DUE_AT,
@@ -126,7 +125,7 @@ pub const PAUSE_APPLICATION: Form = Form {
         Style::Open,
         &[
             APP.hint("Its tasks are still accepted, but wait until it is resumed."),
-            field("reason", "Reason", Kind::Text).wide(1),
+            field("reason", "Reason", FieldKind::Text).wide(1),
         ],
     )],
     needs: VisitorRole::Manage,

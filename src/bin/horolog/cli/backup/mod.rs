@@ -16,8 +16,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::spawn_blocking;
 
 use super::client::{ApiClient, RemoteCommand};
-use super::dev::WorkDir;
 use super::output::{plural, print_data, print_line, print_note};
+use super::work_dir::WorkDir;
 use horolog::node::backups::Place;
 use horolog::state::{BackupHeader, BackupReader, RedbStore, State};
 

@@ -38,9 +38,9 @@ use anyhow::{Context as _, Result, bail};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::dev::WorkDir;
 use super::output::table::enable_wide;
 use super::output::{plural, print_data, print_note};
+use super::work_dir::WorkDir;
 use args::Scenario;
 use baselines::bare_server;
 use cluster::BenchCluster;

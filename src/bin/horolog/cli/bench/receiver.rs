@@ -48,7 +48,7 @@ pub struct Arrivals {
     seen: Vec<bool>,
     /// The schedule number and planned time of each run that has arrived.
     seen_runs: BTreeSet<(u64, u64)>,
-    pub window: WindowStats,
+    pub window: ReceiverWindow,
     /// The time from which the current gap between deliveries is measured, in microseconds: the
     /// latest first delivery of a task, or the last call of `start_window`.
     last_us: u64,
@@ -57,7 +57,7 @@ pub struct Arrivals {
 /// The longest gap between deliveries, and the maximum lateness, since `start_window` was last
 /// called.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct WindowStats {
+pub struct ReceiverWindow {
     /// Longest interval without a new task.
     pub max_gap: Duration,
     pub max_lateness: Duration,
@@ -74,7 +74,7 @@ impl Default for Arrivals {
             by_node: BTreeMap::new(),
             seen: Vec::new(),
             seen_runs: BTreeSet::new(),
-            window: WindowStats::default(),
+            window: ReceiverWindow::default(),
             last_us: 0,
         }
     }
@@ -155,13 +155,13 @@ impl BenchReceiver {
     /// measured from now.
     pub fn start_window(&self) {
         let mut arrivals = self.lock();
-        arrivals.window = WindowStats::default();
+        arrivals.window = ReceiverWindow::default();
         arrivals.last_us = SystemClock::default().raw_us();
     }
 
     /// Returns the longest gap between deliveries and the maximum lateness since `start_window` was
     /// called.
-    pub fn window(&self) -> WindowStats {
+    pub fn window(&self) -> ReceiverWindow {
         self.lock().window
     }
 
@@ -300,7 +300,7 @@ mod tests {
         for (number, now_us) in [(1, 1_000), (2, 1_100), (1, 1_500), (4, 1_050), (3, 1_800)] {
             arrivals.record(&request_for(Some((number, 1)), 1), now_us);
         }
-        let WindowStats {
+        let ReceiverWindow {
             max_gap: gap,
             max_lateness,
         } = arrivals.window;

@@ -8,7 +8,7 @@ use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
-use super::holidays::{self, FormatArgs};
+use super::holidays::{self, HolidayFormatArgs};
 use super::{ABSENT_VERSION, print_warning, put};
 use crate::cli::client::{ApiClient, api_path, is_rejected};
 use crate::cli::input::read_bytes;
@@ -24,14 +24,14 @@ const ATTEMPTS_MAX: usize = 5;
 const DATE_LISTS: [&str; 2] = ["dates", "working_days"];
 
 #[derive(Debug, Args)]
-pub struct ImportArgs {
+pub struct CalendarImportArgs {
     /// Calendar name.
     name: String,
     /// iCalendar, CSV or JSON files, or - for standard input. Later files override earlier ones.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
     #[command(flatten)]
-    format: FormatArgs,
+    format: HolidayFormatArgs,
     /// Time zone of the calendar. Default: unchanged.
     #[arg(long)]
     zone: Option<String>,
@@ -46,7 +46,7 @@ pub struct ImportArgs {
     dry_run: bool,
 }
 
-pub async fn import(server: &ApiClient, args: ImportArgs) -> Result<()> {
+pub async fn import(server: &ApiClient, args: CalendarImportArgs) -> Result<()> {
     let current = read(server, &args.name, true).await?.1;
     let zone = args.zone.as_deref().or(current["zone"].as_str());
     let zone = zone.and_then(|zone| TimeZone::get(zone).ok());

@@ -54,7 +54,7 @@ pub enum CalendarCommand {
     /// Adds the holidays and make-up working days of .ics, CSV or JSON files to a calendar.
     ///
     /// Creates the calendar if it does not exist.
-    Import(edit::ImportArgs),
+    Import(edit::CalendarImportArgs),
     /// Removes days from a calendar's excluded dates and working days.
     RemoveDates {
         /// Calendar name.

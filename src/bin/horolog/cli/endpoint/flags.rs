@@ -9,7 +9,7 @@ use crate::cli::UsageError;
 use crate::cli::input::{parse_pairs, read_input};
 
 #[derive(Debug, Args)]
-pub struct SettingFlags {
+pub struct EndpointFlags {
     /// The URL prefix of the tasks that the endpoint covers. Required to create one.
     #[arg(long)]
     url: Option<String>,
@@ -150,7 +150,7 @@ fn set(settings: &mut Value, path: &[&str], value: Option<impl Into<Value>>) {
     }
 }
 
-impl SettingFlags {
+impl EndpointFlags {
     /// Applies the flags to `settings`, which is null for a new endpoint.
     pub fn apply(&self, settings: &mut Value) -> Result<()> {
         set(settings, &["url"], self.url.clone());

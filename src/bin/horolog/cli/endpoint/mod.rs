@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::client::{ApiClient, ApiResponse, RemoteCommand, RequestRejected, api_path};
 use super::output::{cell, plural, print_fields, print_line, print_note, print_rows};
-use flags::SettingFlags;
+use flags::EndpointFlags;
 use horolog::api::response_types::{EndpointPage, EndpointView};
 
 #[derive(Debug, Subcommand)]
@@ -24,7 +24,7 @@ pub enum EndpointCommand {
         #[command(flatten)]
         id: EndpointId,
         #[command(flatten)]
-        flags: Box<SettingFlags>,
+        flags: Box<EndpointFlags>,
     },
     /// Shows an endpoint with its settings and backlog.
     #[command(visible_alias = "show")]
@@ -110,7 +110,7 @@ pub async fn run(args: RemoteCommand<EndpointCommand>) -> Result<()> {
     Ok(())
 }
 
-async fn set(server: &ApiClient, id: &EndpointId, flags: &SettingFlags) -> Result<ApiResponse> {
+async fn set(server: &ApiClient, id: &EndpointId, flags: &EndpointFlags) -> Result<ApiResponse> {
     let is_missing = |error: &anyhow::Error| {
         let rejected = error.downcast_ref::<RequestRejected>();
         rejected.is_some_and(|rejected| rejected.status == StatusCode::NOT_FOUND)

@@ -5,9 +5,9 @@
 //! Every task needs an id. That makes submitting idempotent, so an interrupted import can simply be
 //! rerun.
 
+mod database;
 #[cfg(feature = "sql")]
 mod jobs;
-mod options;
 mod progress_file;
 #[cfg(feature = "sql")]
 mod sql_tasks;
@@ -22,7 +22,7 @@ use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use self::options::DatabaseArgs;
+use self::database::DatabaseArgs;
 use self::progress_file::ProgressFile;
 use self::task_reader::{NumberedTask, TaskReader};
 use super::client::{ApiClient, ClientArgs};

@@ -8,9 +8,9 @@ use serde_json::value::{RawValue, to_raw_value};
 use std::io::{BufWriter, Write as _};
 
 use super::{ERROR_FIELD, ImportArgs, import, precheck};
-use crate::cli::dev::WorkDir;
 use crate::cli::output::problem::without_json_position;
 use crate::cli::output::{print_data, print_note};
+use crate::cli::work_dir::WorkDir;
 use horolog::api::{RawFields, check_submission};
 use horolog::bridge::sql::{QuerySession, SqlRow};
 use horolog::bridge::{TimeFormat, TimeUnit};

@@ -14,7 +14,7 @@ use horolog::node::SystemClock;
 const NONE: &str = "none";
 
 #[derive(Debug, clap::Args)]
-pub struct SettingFlags {
+pub struct NotificationFlags {
     /// Notify after this many dead tasks in a row.
     #[arg(long, value_name = "COUNT", help_heading = "Conditions")]
     failures: Option<String>,
@@ -76,7 +76,7 @@ pub struct SettingFlags {
     console_url: Option<String>,
 }
 
-impl SettingFlags {
+impl NotificationFlags {
     /// Changes `settings`, and returns the names of the fields that flags were given for.
     pub fn apply(&self, settings: &mut RawObject<'_>) -> Result<Vec<&'static str>> {
         let mut given = Vec::new();

@@ -12,7 +12,7 @@ use std::time::Duration;
 use super::client::{ApiClient, ApiResponse, RemoteCommand, api_path, is_rejected};
 use super::json_file::{JsonFile, child, with_line};
 use super::output::{cell, print_fields, print_line, print_note, print_rows};
-use flags::SettingFlags;
+use flags::NotificationFlags;
 use horolog::api::RawObject;
 use horolog::api::response_types::{RuleList, RuleView, TaskAttempts, TaskView};
 
@@ -31,7 +31,7 @@ pub enum NotificationCommand {
         #[arg(long)]
         file: Option<PathBuf>,
         #[command(flatten)]
-        flags: Box<SettingFlags>,
+        flags: Box<NotificationFlags>,
     },
     /// Shows a rule and the alerts that are firing.
     Get(RuleName),
@@ -85,7 +85,7 @@ async fn set(
     server: &ApiClient,
     id: &RuleName,
     file: Option<&Path>,
-    flags: &SettingFlags,
+    flags: &NotificationFlags,
 ) -> Result<ApiResponse> {
     let file = file.map(JsonFile::read_object).transpose()?;
     let (version, stored) = match server.get(id.path()).await {

@@ -1,7 +1,7 @@
 //! `horolog schedule update --dry-run`: summarises which occurrences would differ.
 
 use crate::cli::output::{plural, print_line, print_note};
-use horolog::api::response_types::{DifferenceView, ScheduleDryRun};
+use horolog::api::response_types::{DryRunDifference, ScheduleDryRun};
 use horolog::model::Time;
 
 /// Maximum number of occurrences shown per list. `--json` has more.
@@ -20,7 +20,7 @@ pub fn print_dry_run(dry_run: &ScheduleDryRun) {
     print_note("nothing was changed; leave out --dry-run to apply");
 }
 
-fn describe_difference(period: &str, difference: &DifferenceView) -> String {
+fn describe_difference(period: &str, difference: &DryRunDifference) -> String {
     format!(
         "{period} ({} to {}):\n  {} unchanged\n  {} added{}\n  {} removed{}",
         difference.from,
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn shows_counts_and_first_occurrences() {
-        let difference = DifferenceView {
+        let difference = DryRunDifference {
             from: Time(0),
             until: Time(9_000),
             same: 1,

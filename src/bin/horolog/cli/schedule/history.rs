@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crate::cli::client::{ApiClient, ApiRequest};
 use crate::cli::output::{cell, print_data, print_line, print_rows, stored_cell};
 use horolog::api::response_types::{
-    CreatedRuns, OccurrenceView, RunHistoryPage, ScheduleRun, ScheduleRuns,
+    CreatedRuns, RunHistoryEntry, RunHistoryPage, ScheduleRun, ScheduleRuns,
 };
 use horolog::model::{Stage, Time};
 
@@ -17,7 +17,7 @@ const ERROR_SEARCH_LIMIT: u16 = 1_000;
 type ErrorsByTask = BTreeMap<String, String>;
 
 /// Returns the task of an occurrence as `app/id`.
-fn task_of(fire: &OccurrenceView) -> String {
+fn task_of(fire: &RunHistoryEntry) -> String {
     let task = fire.task.as_ref();
     cell(&task.map(|task| format!("{}/{}", task.app, task.id)))
 }
@@ -30,7 +30,7 @@ fn time_cell(time: impl Into<Option<Time>>) -> String {
 
 /// Prints each distinct error of the failed runs. They are printed below the run history table,
 /// because they are too long for a column.
-fn print_errors<'a>(fires: impl Iterator<Item = &'a OccurrenceView>, errors: &ErrorsByTask) {
+fn print_errors<'a>(fires: impl Iterator<Item = &'a RunHistoryEntry>, errors: &ErrorsByTask) {
     let mut failed: BTreeMap<&String, Vec<String>> = BTreeMap::new();
     for task in fires.map(task_of) {
         if let Some(error) = errors.get(&task) {
@@ -57,7 +57,7 @@ pub fn print_created_runs(created: &CreatedRuns) {
     print_occurrences(&created.fires);
 }
 
-fn print_occurrences(fires: &[OccurrenceView]) {
+fn print_occurrences(fires: &[RunHistoryEntry]) {
     print_rows(
         fires,
         &[
@@ -83,7 +83,7 @@ pub async fn show_run_history(server: &ApiClient, id: &str, request: ApiRequest<
         return Ok(());
     }
     let RunHistoryPage { fires, .. } = response.parse()?;
-    let is_dead = |fire: &OccurrenceView| fire.stage.as_deref() == Some(Stage::Dead.name());
+    let is_dead = |fire: &RunHistoryEntry| fire.stage.as_deref() == Some(Stage::Dead.name());
     let mut errors = ErrorsByTask::new();
     if fires.iter().any(is_dead) {
         let response = latest_runs(server, Some(id), ERROR_SEARCH_LIMIT).await?;

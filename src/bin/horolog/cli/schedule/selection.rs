@@ -12,7 +12,7 @@ use crate::cli::input::parse_label_filter;
 use crate::cli::output::bulk::{api_action, confirm, is_interactive, print_counts, print_skipped};
 use crate::cli::output::{cell, plural, print_note, print_rows};
 use horolog::api::RawObject;
-use horolog::api::response_types::{SchedulePage, ScheduleProgress};
+use horolog::api::response_types::{ScheduleBulkProgress, SchedulePage};
 
 /// Schedules per page; the server's maximum.
 pub const PAGE_SIZE: u16 = 1_000;
@@ -179,7 +179,7 @@ async fn send_all_pages(
     }
 }
 
-fn print_progress(progress: &ScheduleProgress, args: &ScheduleBulkArgs) {
+fn print_progress(progress: &ScheduleBulkProgress, args: &ScheduleBulkArgs) {
     print_counts(
         &args.action,
         progress.dry_run,

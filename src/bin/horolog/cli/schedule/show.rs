@@ -1,7 +1,7 @@
 //! Prints a schedule, its versions, and the forecast of all schedules.
 
 use crate::cli::output::{cell, plural, print_fields, print_note, print_rows};
-use horolog::api::response_types::{PeaksView, ScheduleView, VersionList};
+use horolog::api::response_types::{OccurrencePeaks, ScheduleView, VersionList};
 
 /// Prints a schedule, one field per line.
 pub fn print_schedule(schedule: &ScheduleView) {
@@ -51,7 +51,7 @@ pub fn print_versions(list: &VersionList) {
     );
 }
 
-pub fn print_forecast(forecast: &PeaksView) {
+pub fn print_forecast(forecast: &OccurrencePeaks) {
     print_rows(
         &forecast.busiest,
         &[

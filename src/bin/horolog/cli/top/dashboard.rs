@@ -3,7 +3,7 @@
 use serde::Serialize;
 use std::collections::{BTreeMap, VecDeque};
 
-use super::sampler::{ClusterSample, MetricValues};
+use super::sampler::{ClusterSample, MetricsSample};
 use horolog::api::response_types::{AppStats, NodeDto};
 use horolog::model::Stage;
 
@@ -180,7 +180,7 @@ fn counter_increase(
 }
 
 /// Returns the number of deliveries since the node started.
-fn delivery_count(metrics: &MetricValues) -> f64 {
+fn delivery_count(metrics: &MetricsSample) -> f64 {
     metrics.get("horolog_lateness_seconds_count")
 }
 
@@ -332,7 +332,7 @@ mod tests {
                 schedule("a.never", None),
                 schedule("a.soon", Some("2027-01-01T00:00:00.000Z")),
             ],
-            nodes: [(1, (MetricValues::parse(metrics), targets))].into(),
+            nodes: [(1, (MetricsSample::parse(metrics), targets))].into(),
         }
     }
 

@@ -20,7 +20,7 @@ use dashboard::Dashboard;
 use horolog::model::Span;
 use render::{ScreenSize, SortOrder, render_dashboard};
 use sampler::{ClusterSample, Sampler};
-use terminal::{InputEvent, Screen};
+use terminal::{Terminal, TerminalEvent};
 
 /// Sliding window over which rates are computed.
 const RATE_WINDOW: Duration = Duration::from_secs(10);
@@ -79,7 +79,7 @@ async fn run_live(
     mut samples: VecDeque<ClusterSample>,
     interval: Span,
 ) -> Result<()> {
-    let mut screen = Screen::open()?;
+    let mut screen = Terminal::open()?;
     let mut order = SortOrder::default();
     let mut paused = false;
     let mut last_error = None;
@@ -93,10 +93,10 @@ async fn run_live(
         let sampled = tokio::select! {
             event = screen.next_event() => {
                 match event {
-                    InputEvent::Quit => return Ok(()),
-                    InputEvent::Sort => order = order.next(),
-                    InputEvent::Pause => paused = !paused,
-                    InputEvent::Resized => {}
+                    TerminalEvent::Quit => return Ok(()),
+                    TerminalEvent::Sort => order = order.next(),
+                    TerminalEvent::Pause => paused = !paused,
+                    TerminalEvent::Resized => {}
                 }
                 continue;
             }

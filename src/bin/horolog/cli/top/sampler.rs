@@ -31,7 +31,7 @@ pub struct ClusterSample {
     pub late: u64,
     pub schedules: Vec<ScheduleSample>,
     /// Metrics and delivery targets of each node that responded.
-    pub nodes: BTreeMap<u64, (MetricValues, Targets)>,
+    pub nodes: BTreeMap<u64, (MetricsSample, Targets)>,
 }
 
 /// The part of a schedule that the dashboard shows.
@@ -43,16 +43,16 @@ pub struct ScheduleSample {
 
 /// A node's metric values, keyed by name including labels.
 #[derive(Default)]
-pub struct MetricValues(BTreeMap<String, f64>);
+pub struct MetricsSample(BTreeMap<String, f64>);
 
-impl MetricValues {
-    pub fn parse(text: &str) -> MetricValues {
+impl MetricsSample {
+    pub fn parse(text: &str) -> MetricsSample {
         let lines = text.lines().filter(|line| !line.starts_with('#'));
         let value = |line: &str| {
             let (name, value) = line.rsplit_once(' ')?;
             Some((name.to_owned(), value.parse().ok()?))
         };
-        MetricValues(lines.filter_map(value).collect())
+        MetricsSample(lines.filter_map(value).collect())
     }
 
     pub fn get(&self, name: &str) -> f64 {
@@ -103,7 +103,7 @@ impl Sampler {
             get::<TaskStats>(server, &format!("/v1/stats?read=local&apps={APPS_MAX}")),
             get::<OverdueTasks>(server, "/v1/late?read=local&limit=1"),
             get::<Targets>(server, "/v1/targets"),
-            async { anyhow::Ok(MetricValues::parse(&server.get("/metrics").await?.text)) },
+            async { anyhow::Ok(MetricsSample::parse(&server.get("/metrics").await?.text)) },
         )
         .await?;
         if self.sample_count.is_multiple_of(SCHEDULES_EVERY) {
@@ -128,7 +128,7 @@ impl Sampler {
         &mut self,
         cluster: &ClusterDto,
         server_id: u64,
-    ) -> Vec<(u64, (MetricValues, Targets))> {
+    ) -> Vec<(u64, (MetricsSample, Targets))> {
         let scheme = self.server.base().split("://").next().unwrap_or("http");
         let nodes = cluster.nodes.iter();
         let alive = nodes.filter(|node| node.alive && node.id != server_id);
@@ -149,7 +149,7 @@ impl Sampler {
             let both = async {
                 let metrics = server.get("/metrics").await.ok()?;
                 let targets = get::<Targets>(server, "/v1/targets").await.ok()?;
-                Some((MetricValues::parse(&metrics.text), targets))
+                Some((MetricsSample::parse(&metrics.text), targets))
             };
             Some((id, tokio::time::timeout(NODE_TIMEOUT, both).await.ok()??))
         };

@@ -25,7 +25,7 @@ static SAVED_MODE: Mutex<Option<Option<Termios>>> = Mutex::new(None);
 
 /// A key press or signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum InputEvent {
+pub enum TerminalEvent {
     Quit,
     Sort,
     Pause,
@@ -33,14 +33,14 @@ pub enum InputEvent {
 }
 
 /// A full-screen terminal session. Restores the terminal when dropped.
-pub struct Screen {
-    keys: Receiver<InputEvent>,
+pub struct Terminal {
+    keys: Receiver<TerminalEvent>,
     resized: Signal,
     stop_signals: [Signal; 3],
 }
 
-impl Screen {
-    pub fn open() -> Result<Screen> {
+impl Terminal {
+    pub fn open() -> Result<Terminal> {
         let to_stop = [
             SignalKind::interrupt(),
             SignalKind::terminate(),
@@ -60,7 +60,7 @@ impl Screen {
                 hook(panic);
             }));
         }
-        let screen = Screen {
+        let screen = Terminal {
             keys: spawn_key_reader(),
             resized,
             stop_signals,
@@ -95,19 +95,19 @@ impl Screen {
         write(&text)
     }
 
-    pub async fn next_event(&mut self) -> InputEvent {
+    pub async fn next_event(&mut self) -> TerminalEvent {
         let [interrupt, terminate, hangup] = &mut self.stop_signals;
         tokio::select! {
             Some(key) = self.keys.recv() => key,
-            _ = self.resized.recv() => InputEvent::Resized,
-            _ = interrupt.recv() => InputEvent::Quit,
-            _ = terminate.recv() => InputEvent::Quit,
-            _ = hangup.recv() => InputEvent::Quit,
+            _ = self.resized.recv() => TerminalEvent::Resized,
+            _ = interrupt.recv() => TerminalEvent::Quit,
+            _ = terminate.recv() => TerminalEvent::Quit,
+            _ = hangup.recv() => TerminalEvent::Quit,
         }
     }
 }
 
-impl Drop for Screen {
+impl Drop for Terminal {
     fn drop(&mut self) {
         restore();
     }
@@ -156,17 +156,17 @@ fn restore() {
 }
 
 /// Reads key presses on a detached thread and sends them as events.
-fn spawn_key_reader() -> Receiver<InputEvent> {
+fn spawn_key_reader() -> Receiver<TerminalEvent> {
     let (sender, keys) = channel(8);
     std::thread::spawn(move || {
         let mut bytes = [0; 64];
         while let Ok(count @ 1..) = stdin().read(&mut bytes) {
             // Match a lone ESC only: arrow keys also start with ESC, and are ignored.
             let event = match &bytes[..count] {
-                [b'q' | b'Q' | CTRL_C | ESCAPE] => InputEvent::Quit,
-                [b's' | b'S'] => InputEvent::Sort,
-                [b'p' | b'P' | b' '] => InputEvent::Pause,
-                bytes if bytes.contains(&CTRL_C) => InputEvent::Quit,
+                [b'q' | b'Q' | CTRL_C | ESCAPE] => TerminalEvent::Quit,
+                [b's' | b'S'] => TerminalEvent::Sort,
+                [b'p' | b'P' | b' '] => TerminalEvent::Pause,
+                bytes if bytes.contains(&CTRL_C) => TerminalEvent::Quit,
                 _ => continue,
             };
             if sender.blocking_send(event).is_err() {

@@ -15,14 +15,14 @@ use crate::cli::bench::histogram::{LatencyHistogram, new_histogram, record_durat
 pub const SIZES: [usize; 3] = [4 << 10, 64 << 10, 256 << 10];
 
 /// Latency and throughput of synced appends.
-pub struct AppendStats {
+pub struct FsyncStats {
     pub latency: LatencyHistogram,
     pub bytes_per_second: f64,
 }
 
 /// Appends blocks of `size` bytes for `duration`, each followed by fdatasync. Writes `files` files
 /// concurrently, like that many nodes on one disk.
-pub fn measure(dir: &Path, size: usize, files: usize, duration: Duration) -> Result<AppendStats> {
+pub fn measure(dir: &Path, size: usize, files: usize, duration: Duration) -> Result<FsyncStats> {
     let threads: Vec<_> = (0..files)
         .map(|n| {
             let path = dir.join(format!("floor-{n}"));
@@ -38,13 +38,13 @@ pub fn measure(dir: &Path, size: usize, files: usize, duration: Duration) -> Res
         latency.add(appended.latency)?;
         bytes_per_second += appended.bytes_per_second;
     }
-    Ok(AppendStats {
+    Ok(FsyncStats {
         latency,
         bytes_per_second,
     })
 }
 
-fn append(path: &Path, size: usize, duration: Duration) -> Result<AppendStats> {
+fn append(path: &Path, size: usize, duration: Duration) -> Result<FsyncStats> {
     let context = || format!("cannot write {}", path.display());
     let mut file = File::create(path).with_context(context)?;
     // Avoid zeros, which a disk may write faster.
@@ -61,7 +61,7 @@ fn append(path: &Path, size: usize, duration: Duration) -> Result<AppendStats> {
     let bytes_per_second = bytes / begin.elapsed().as_secs_f64();
     drop(file);
     std::fs::remove_file(path).with_context(context)?;
-    Ok(AppendStats {
+    Ok(FsyncStats {
         latency,
         bytes_per_second,
     })

@@ -14,7 +14,7 @@ use horolog::executor::{Delivery as _, DeliveryRequest, Guard, HttpDelivery, Set
 use horolog::model::{Body, Fence, Http, Key, Seq, Span, Time};
 
 /// Throughput and latency of the HTTP client.
-pub struct ClientStats {
+pub struct HttpClientStats {
     pub rate: f64,
     pub latency: LatencyHistogram,
 }
@@ -23,7 +23,11 @@ pub struct ClientStats {
 ///
 /// # Errors
 /// Fails if any request fails.
-pub fn measure(workload: Workload, concurrency: usize, duration: Duration) -> Result<ClientStats> {
+pub fn measure(
+    workload: Workload,
+    concurrency: usize,
+    duration: Duration,
+) -> Result<HttpClientStats> {
     let sink = BenchReceiver::start()?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -36,7 +40,7 @@ async fn send_requests(
     concurrency: usize,
     duration: Duration,
     url: String,
-) -> Result<ClientStats> {
+) -> Result<HttpClientStats> {
     let delivery = Arc::new(HttpDelivery::new(&Settings::new(1, Guard::open())));
     let numbers = Arc::new(AtomicU64::new(0));
     let begin = Instant::now();
@@ -64,7 +68,7 @@ async fn send_requests(
         latency.add(result??)?;
     }
     let rate = latency.len() as f64 / begin.elapsed().as_secs_f64();
-    Ok(ClientStats { rate, latency })
+    Ok(HttpClientStats { rate, latency })
 }
 
 fn new_request(workload: Workload, number: u64, url: &str) -> DeliveryRequest {

@@ -28,7 +28,7 @@ const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A running background stream of submits.
-pub struct SubmitProbe {
+pub struct BackgroundTraffic {
     sink: BenchReceiver,
     gaps: Arc<Mutex<SubmitGaps>>,
     stop: CancellationToken,
@@ -41,7 +41,7 @@ struct SubmitGaps {
 }
 
 /// The worst effects on clients since `start_window` was last called.
-pub struct ClientImpact {
+pub struct TrafficImpact {
     /// Longest interval without an accepted submit.
     pub max_gap: Duration,
     pub max_lateness: Duration,
@@ -49,14 +49,14 @@ pub struct ClientImpact {
 
 /// What remains after the background submits have stopped: the number of tasks submitted, and the
 /// webhook receiver that recorded their deliveries.
-pub struct ProbeResult {
+pub struct TrafficResult {
     pub submitted: u64,
     pub sink: BenchReceiver,
 }
 
-impl SubmitProbe {
+impl BackgroundTraffic {
     /// Starts submitting `rate` tasks per second to the first node.
-    pub fn start(target: &BenchCluster, app: &str, rate: f64) -> Result<SubmitProbe> {
+    pub fn start(target: &BenchCluster, app: &str, rate: f64) -> Result<BackgroundTraffic> {
         let sink = BenchReceiver::start()?;
         let gaps = Arc::new(Mutex::new(SubmitGaps {
             last: Instant::now(),
@@ -72,7 +72,7 @@ impl SubmitProbe {
             stop: stop.clone(),
         };
         let task = tokio::spawn(submitter.run(rate));
-        Ok(SubmitProbe {
+        Ok(BackgroundTraffic {
             sink,
             gaps,
             stop,
@@ -89,22 +89,22 @@ impl SubmitProbe {
 
     /// Returns the longest gap between accepted submits and the maximum lateness since
     /// `start_window` was called.
-    pub fn window(&self) -> ClientImpact {
+    pub fn window(&self) -> TrafficImpact {
         let gaps = lock(&self.gaps);
-        ClientImpact {
+        TrafficImpact {
             max_gap: gaps.longest.max(gaps.last.elapsed()),
             max_lateness: self.sink.window().max_lateness,
         }
     }
 
     /// Stops the submits, and waits until all tasks have arrived.
-    pub async fn stop(self) -> Result<ProbeResult> {
+    pub async fn stop(self) -> Result<TrafficResult> {
         self.stop.cancel();
         let submitted = self.task.await.context("the submit task panicked")?;
         let sink = self.sink;
         let timeout = Duration::from_millis(DELAY_MS) + ARRIVAL_TIMEOUT;
         sink.wait_for_tasks(submitted, timeout).await;
-        Ok(ProbeResult { submitted, sink })
+        Ok(TrafficResult { submitted, sink })
     }
 }
 

@@ -41,7 +41,7 @@ pub struct BacklogCluster {
 
 /// The cost of storing a number of tasks.
 #[derive(Clone, Copy, Debug)]
-pub struct FillCost {
+pub struct BacklogCost {
     pub tasks: u64,
     /// Time until the last submit was acknowledged.
     pub elapsed: Duration,
@@ -50,9 +50,9 @@ pub struct FillCost {
     pub usage: Option<ResourceUsage>,
 }
 
-impl FillCost {
-    pub fn plus(self, other: FillCost) -> FillCost {
-        FillCost {
+impl BacklogCost {
+    pub fn plus(self, other: BacklogCost) -> BacklogCost {
+        BacklogCost {
             tasks: self.tasks + other.tasks,
             elapsed: self.elapsed + other.elapsed,
             usage: self.usage.zip(other.usage).map(|(a, b)| a.plus(b)),
@@ -112,7 +112,7 @@ impl BacklogCluster {
 
     /// Submits until `tasks` tasks are pending, writes a checkpoint, and waits until the node is
     /// idle.
-    pub async fn fill(&mut self, tasks: u64) -> Result<FillCost> {
+    pub async fn fill(&mut self, tasks: u64) -> Result<BacklogCost> {
         let more = tasks.saturating_sub(self.accounting.submitted);
         let before = self.target.usage();
         let begin = Instant::now();
@@ -122,7 +122,7 @@ impl BacklogCluster {
         self.checkpoint().await?;
         self.target.wait_until_idle().await?;
         let usage = self.target.usage().zip(before);
-        Ok(FillCost {
+        Ok(BacklogCost {
             tasks: stats.created,
             elapsed,
             usage: usage.map(|(after, before)| after.since(before)),

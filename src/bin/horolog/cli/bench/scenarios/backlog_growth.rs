@@ -9,7 +9,7 @@
 
 use anyhow::{Context as _, Result};
 
-use super::backlog_cluster::{BacklogCluster, FillCost, backlog_sizes};
+use super::backlog_cluster::{BacklogCluster, BacklogCost, backlog_sizes};
 use super::lookups;
 use super::recover::time_to_ready;
 use crate::cli::bench::load::Load;
@@ -85,7 +85,7 @@ async fn run_growth(bench: &mut BenchRun, steps: &[u64]) -> Result<()> {
         if backlog.accounting.submitted < end {
             parts.push(backlog.fill(end).await?);
         }
-        if let Some(cost) = parts.into_iter().reduce(FillCost::plus) {
+        if let Some(cost) = parts.into_iter().reduce(BacklogCost::plus) {
             print_note(&format!("{end} of {total} tasks: {:.0}/s", cost.rate()));
             thirds.push((end, cost));
         }
@@ -112,7 +112,7 @@ async fn run_growth(bench: &mut BenchRun, steps: &[u64]) -> Result<()> {
 }
 
 /// Reports the cost of each third of the backlog, given with the size at which it ends.
-fn report_thirds(bench: &mut BenchRun, thirds: &[(u64, FillCost)]) {
+fn report_thirds(bench: &mut BenchRun, thirds: &[(u64, BacklogCost)]) {
     let written = |label: String, bytes| Measurement::new("S6", label).value(bytes, "B/task");
     for (end, cost) in thirds {
         let label = format!("batches, the third up to {end} tasks");
@@ -132,7 +132,10 @@ fn report_thirds(bench: &mut BenchRun, thirds: &[(u64, FillCost)]) {
             .goal(format!("≤ {GOAL_THIRDS}"), last <= first * GOAL_THIRDS);
         bench.report.add(figure);
     }
-    let all = thirds.iter().map(|(_, cost)| *cost).reduce(FillCost::plus);
+    let all = thirds
+        .iter()
+        .map(|(_, cost)| *cost)
+        .reduce(BacklogCost::plus);
     if let Some(bytes) = all.and_then(|all| all.written()) {
         let figure = written("batches, all tasks: written".into(), bytes)
             .cpu(all.and_then(|all| all.cpu_us()))

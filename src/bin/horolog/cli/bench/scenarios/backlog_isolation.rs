@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::net::TcpSocket;
 use tokio::time::Instant;
 
-use super::background_traffic::SubmitProbe;
+use super::background_traffic::BackgroundTraffic;
 use crate::cli::bench::cluster::BenchCluster;
 use crate::cli::bench::load::DueTimes;
 use crate::cli::bench::obstacle::Obstacle;
@@ -58,7 +58,7 @@ async fn measure(bench: &mut BenchRun, size: u16, obstacle: Obstacle) -> Result<
     );
     bench.progress.step(&label);
     let mut calm = TaskAccounting::new(&bench.unique_app("calm"));
-    let probe = SubmitProbe::start(&target, &calm.app, bench.rate(RATE))?;
+    let probe = BackgroundTraffic::start(&target, &calm.app, bench.rate(RATE))?;
     let lateness = |what: &str, late: Duration, goal: Duration| {
         Measurement::new("isolate", format!("max lateness {what}, {label}"))
             .value(late.as_secs_f64() * 1e3, "ms")
@@ -144,7 +144,7 @@ async fn limit_rate(target: &BenchCluster, app: &str, url: &str) -> Result<()> {
 }
 
 /// Returns the probe's maximum lateness during the next `duration`.
-async fn observe(probe: &SubmitProbe, duration: Duration) -> Duration {
+async fn observe(probe: &BackgroundTraffic, duration: Duration) -> Duration {
     probe.start_window();
     sleep_until(Instant::now() + duration).await;
     probe.window().max_lateness
@@ -154,7 +154,7 @@ async fn observe(probe: &SubmitProbe, duration: Duration) -> Duration {
 /// and a node of a cluster only after `duration`.
 async fn kill_leader(
     target: &mut BenchCluster,
-    probe: &SubmitProbe,
+    probe: &BackgroundTraffic,
     duration: Duration,
 ) -> Result<Duration> {
     let is_alone = target.voters == 1;

@@ -10,7 +10,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::background_traffic::SubmitProbe;
+use super::background_traffic::BackgroundTraffic;
 use crate::cli::bench::histogram::{LatencyHistogram, new_histogram, record_duration};
 use crate::cli::bench::load::DueTimes;
 use crate::cli::bench::load::request_template::{UNREACHABLE_URL, task_json};
@@ -72,7 +72,7 @@ async fn measure(bench: &mut BenchRun) -> Result<()> {
 
     bench.progress.step(format!("{tasks} tasks are due"));
     Pacer::new()?.until(due - PROBE_HEAD_START).await?;
-    let probe = SubmitProbe::start(&target, &bench.unique_app("punctual"), rate)?;
+    let probe = BackgroundTraffic::start(&target, &bench.unique_app("punctual"), rate)?;
     Pacer::new()?.until(due - HEAD_START).await?;
     let before = target.cpu_time_used();
     let term = target.term().await?;

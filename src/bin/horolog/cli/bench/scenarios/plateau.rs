@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 
-use super::backlog_cluster::FillCost;
+use super::backlog_cluster::BacklogCost;
 use crate::cli::bench::cluster::BenchCluster;
 use crate::cli::bench::load::{Cancellation, DueTimes, Load, LoadStats};
 use crate::cli::bench::metrics::gauge;
@@ -292,7 +292,7 @@ fn report_work(bench: &mut BenchRun, work: &[WorkSample]) {
     let thirds = [0, 1, 2].map(|n| {
         let from = work[last * n / 3];
         let to = work[last * (n + 1) / 3];
-        FillCost {
+        BacklogCost {
             tasks: to.tasks - from.tasks,
             elapsed: to.at - from.at,
             usage: to.usage.zip(from.usage).map(|(to, from)| to.since(from)),

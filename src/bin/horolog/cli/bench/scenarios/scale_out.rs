@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-use super::background_traffic::{ProbeResult, SubmitProbe};
+use super::background_traffic::{BackgroundTraffic, TrafficResult};
 use super::backlog_cluster::BacklogCluster;
 use super::spread::wait_until_balanced;
 use crate::cli::bench::BenchRun;
@@ -78,7 +78,7 @@ async fn measure(bench: &mut BenchRun, pending: u64) -> Result<()> {
     bench.report.add(figure.value(loaded, "/s"));
     let rate = bench.rate(RATE);
     let app = bench.unique_app("near");
-    let probe = SubmitProbe::start(&backlog.target, &app, rate)?;
+    let probe = BackgroundTraffic::start(&backlog.target, &app, rate)?;
     for id in 2..=NODES {
         bench.progress.step(format!("node {id} joins"));
         probe.start_window();
@@ -107,7 +107,7 @@ async fn measure(bench: &mut BenchRun, pending: u64) -> Result<()> {
 async fn await_promotion(
     bench: &mut BenchRun,
     backlog: &BacklogCluster,
-    probe: &SubmitProbe,
+    probe: &BackgroundTraffic,
     (id, label): (u16, &str),
     begin: Instant,
 ) -> Result<()> {
@@ -160,7 +160,7 @@ async fn is_voter(backlog: &BacklogCluster, id: u16) -> Result<bool> {
 async fn replace_node(
     bench: &mut BenchRun,
     backlog: &mut BacklogCluster,
-    probe: &SubmitProbe,
+    probe: &BackgroundTraffic,
     pending: u64,
 ) -> Result<()> {
     let leader = backlog.target.leader().await?;
@@ -232,7 +232,7 @@ async fn reconcile_probe(
     bench: &mut BenchRun,
     backlog: &BacklogCluster,
     app: String,
-    probe_result: ProbeResult,
+    probe_result: TrafficResult,
 ) -> Result<()> {
     let arrivals = probe_result.sink.arrivals();
     let mut accounting = TaskAccounting::new(&app);

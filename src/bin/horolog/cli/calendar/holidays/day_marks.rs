@@ -28,7 +28,7 @@ const OTHER_DAY_PREFIXES: &str = "下一个|下个|前一个|次日|翌日|next|
 const OFF_PHRASES: [&str; 3] = ["放假", "假期", "休息"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mark {
+pub enum DayMark {
     Working,
     /// Marked 休. A file that uses this mark has it on every day off.
     Off,
@@ -50,7 +50,7 @@ enum Usage {
 ///
 /// # Errors
 /// Fails if the text can mean either kind of day.
-pub fn classify(text: &str, days: Option<DayRange>) -> Result<Mark> {
+pub fn classify(text: &str, days: Option<DayRange>) -> Result<DayMark> {
     let lower = normalise(text);
     let usages = usages(&lower, days);
     let has = |usage: Usage| usages.contains(&usage);
@@ -58,15 +58,15 @@ pub fn classify(text: &str, days: Option<DayRange>) -> Result<Mark> {
     let is_unclear = has(Usage::Label) || has(Usage::Unclear);
     let is_time_off = has(Usage::Negated) || OFF_PHRASES.iter().any(|off| lower.contains(off));
     Ok(if has_word(&lower, "休") {
-        Mark::Off
+        DayMark::Off
     } else if is_label {
-        Mark::Working
+        DayMark::Working
     } else if is_unclear || (!is_time_off && lower.contains("调休")) {
         bail!("{text:?} can mean a day off or a working day; add (休) or (班), or a yes/no column")
     } else if is_time_off {
-        Mark::Vacation
+        DayMark::Vacation
     } else {
-        Mark::None
+        DayMark::None
     })
 }
 

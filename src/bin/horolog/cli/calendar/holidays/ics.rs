@@ -8,7 +8,7 @@ use jiff::{Span, ToSpan as _};
 use std::collections::BTreeSet;
 
 use super::Holidays;
-use super::day_marks::{Mark, classify};
+use super::day_marks::{DayMark, classify};
 use super::recurrence::Recurrence;
 use crate::cli::output::plural;
 use horolog::calendar::DayRange;
@@ -16,7 +16,7 @@ use horolog::calendar::DayRange;
 /// Maximum number of titles in a note about skipped events.
 const TITLES_SHOWN_MAX: usize = 5;
 
-pub struct Settings {
+pub struct IcsSettings {
     pub all_events: bool,
     /// The zone in which UTC times become dates. Defaults to the file's own.
     pub zone: Option<TimeZone>,
@@ -47,7 +47,7 @@ pub fn unfold(bytes: &[u8]) -> (Vec<u8>, Vec<usize>) {
 }
 
 /// Parses the results of [`unfold`].
-pub fn parse(text: &str, lines: &[usize], mut settings: Settings) -> Result<Holidays> {
+pub fn parse(text: &str, lines: &[usize], mut settings: IcsSettings) -> Result<Holidays> {
     let position = |part: &str| {
         let offset = (part.as_ptr() as usize).saturating_sub(text.as_ptr() as usize);
         let index = text.bytes().take(offset).filter(|b| *b == b'\n').count();
@@ -91,7 +91,7 @@ pub fn parse(text: &str, lines: &[usize], mut settings: Settings) -> Result<Holi
 
 struct Event<'a> {
     title: &'a str,
-    mark: Mark,
+    mark: DayMark,
     is_observance: bool,
     is_whole_days: bool,
     days: Vec<DayRange>,
@@ -101,18 +101,18 @@ struct Event<'a> {
 fn select(events: Vec<Event<'_>>, all_events: bool) -> Holidays {
     let has = |mark| events.iter().any(|event| event.mark == mark);
     // Files that mark their days off also list festivals and solar terms, on which people work.
-    let marks_days_off = has(Mark::Off) || (has(Mark::Vacation) && has(Mark::Working));
+    let marks_days_off = has(DayMark::Off) || (has(DayMark::Vacation) && has(DayMark::Working));
     let mut holidays = Holidays::default();
     let mut observances = Vec::new();
     let mut partial = Vec::new();
     for event in events {
-        let is_doubtful = event.mark == Mark::None && !all_events;
+        let is_doubtful = event.mark == DayMark::None && !all_events;
         if is_doubtful && (marks_days_off || event.is_observance) {
             observances.push(event.title);
         } else if is_doubtful && !event.is_whole_days {
             partial.push(event.title);
         } else {
-            holidays.add(event.mark == Mark::Working, event.days);
+            holidays.add(event.mark == DayMark::Working, event.days);
         }
     }
     for (titles, reason) in [
@@ -135,7 +135,7 @@ fn select(events: Vec<Event<'_>>, all_events: bool) -> Holidays {
 fn read_event<'a>(
     event: &'a Component<'a>,
     all: &[&Component<'_>],
-    settings: &Settings,
+    settings: &IcsSettings,
 ) -> Result<Event<'a>> {
     let parse = |text: &str| parse_time(text, settings.zone.as_ref());
     let start = parse(value(event, "DTSTART").context("DTSTART is missing")?)?;
@@ -180,10 +180,10 @@ fn read_event<'a>(
     Ok(Event {
         title,
         mark: match value(event, "X-APPLE-SPECIAL-DAY") {
-            Some("ALTERNATE-WORKDAY") => Mark::Working,
-            Some("WORK-HOLIDAY") => Mark::Off,
+            Some("ALTERNATE-WORKDAY") => DayMark::Working,
+            Some("WORK-HOLIDAY") => DayMark::Off,
             _ if is_observance && !settings.all_events => {
-                classify(title, Some(days)).unwrap_or(Mark::None)
+                classify(title, Some(days)).unwrap_or(DayMark::None)
             }
             _ => classify(title, Some(days))?,
         },

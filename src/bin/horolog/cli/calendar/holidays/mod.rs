@@ -37,7 +37,7 @@ const GBK_WORDS: [&str; 12] = [
 
 /// Settings for what a file leaves ambiguous.
 #[derive(Debug, Default, Args)]
-pub struct FormatArgs {
+pub struct HolidayFormatArgs {
     /// Character encoding, such as shift_jis or gbk. Default: detected.
     #[arg(long, value_name = "NAME", value_parser = parse_encoding)]
     encoding: Option<&'static Encoding>,
@@ -80,7 +80,7 @@ impl Holidays {
 /// dates in `zone`, and recurring events are expanded around `today`.
 pub fn parse(
     bytes: &[u8],
-    format: &FormatArgs,
+    format: &HolidayFormatArgs,
     zone: Option<TimeZone>,
     today: Date,
 ) -> Result<Holidays> {
@@ -95,7 +95,7 @@ pub fn parse(
         );
         let (unfolded, lines) = ics::unfold(bytes);
         let (text, guess) = decode(&unfolded, encoding)?;
-        let settings = ics::Settings {
+        let settings = ics::IcsSettings {
             all_events: format.all_events,
             zone,
             today,

@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use super::date_text::{
     DateOrder, explain_invalid, has_date_form, is_date, parse_days, resembles_date,
 };
-use super::day_marks::{Mark, classify, mentions_work};
-use super::{FormatArgs, Holidays};
+use super::day_marks::{DayMark, classify, mentions_work};
+use super::{HolidayFormatArgs, Holidays};
 use horolog::calendar::DayRange;
 
 const DELIMITERS: [u8; 4] = [b',', b';', b'\t', b'|'];
@@ -36,13 +36,13 @@ const FLAG_HEADINGS: [(&str, bool); 10] = [
     ("是否上班", true),
 ];
 
-pub struct Row {
+pub struct HolidayRow {
     /// Such as `line 3`.
     position: String,
     cells: Vec<String>,
 }
 
-impl Row {
+impl HolidayRow {
     fn cell(&self, column: usize) -> &str {
         self.cells.get(column).map_or("", String::as_str)
     }
@@ -54,13 +54,13 @@ impl Row {
 
 /// Splits CSV into rows, with the delimiter that yields the most dates. Omits blank rows and
 /// comments.
-pub fn csv_rows(text: &str) -> Result<Vec<Row>> {
+pub fn csv_rows(text: &str) -> Result<Vec<HolidayRow>> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
-    let mut best: Option<((usize, usize), Vec<Row>)> = None;
+    let mut best: Option<((usize, usize), Vec<HolidayRow>)> = None;
     for delimiter in DELIMITERS {
         let rows = split_rows(&text, delimiter)?;
         let cells = rows.iter().map(|row| row.cells.len());
-        let score = (rows.iter().map(Row::date_count).sum(), cells.sum());
+        let score = (rows.iter().map(HolidayRow::date_count).sum(), cells.sum());
         if best.as_ref().is_none_or(|(best, _)| score > *best) {
             best = Some((score, rows));
         }
@@ -78,7 +78,7 @@ pub fn csv_rows(text: &str) -> Result<Vec<Row>> {
     Ok(rows)
 }
 
-fn split_rows(text: &str, delimiter: u8) -> Result<Vec<Row>> {
+fn split_rows(text: &str, delimiter: u8) -> Result<Vec<HolidayRow>> {
     let mut reader = csv::ReaderBuilder::new();
     let reader = reader
         .delimiter(delimiter)
@@ -96,14 +96,14 @@ fn split_rows(text: &str, delimiter: u8) -> Result<Vec<Row>> {
         let cells = Vec::from_iter(record.iter().map(|cell| cell.trim().to_owned()));
         let is_comment = cells[0].starts_with('#') && cells[0] != "#";
         if !is_comment && cells.iter().any(|cell| !cell.is_empty()) {
-            rows.push(Row { position, cells });
+            rows.push(HolidayRow { position, cells });
         }
     }
     Ok(rows)
 }
 
 /// Converts a JSON list of dates or objects, alone or as `days` or `holidays`, into rows.
-pub fn json_rows(text: &str) -> Result<Vec<Row>> {
+pub fn json_rows(text: &str) -> Result<Vec<HolidayRow>> {
     let file: Value = serde_json::from_str(text).context("invalid JSON")?;
     let lists = [&file, &file["days"], &file["holidays"]];
     let items = lists.into_iter().find_map(Value::as_array).context(
@@ -117,11 +117,11 @@ pub fn json_rows(text: &str) -> Result<Vec<Row>> {
         Value::String(text) => text.trim().to_owned(),
         other => other.to_string(),
     };
-    let headings = Row {
+    let headings = HolidayRow {
         position: String::new(),
         cells: names.iter().map(|name| name.to_string()).collect(),
     };
-    let rows = items.iter().zip(1..).map(|(item, number)| Row {
+    let rows = items.iter().zip(1..).map(|(item, number)| HolidayRow {
         position: format!("entry {number}"),
         cells: if item.is_object() {
             names.iter().map(|name| text(&item[name])).collect()
@@ -133,13 +133,15 @@ pub fn json_rows(text: &str) -> Result<Vec<Row>> {
 }
 
 /// Reads one day or range from each row below the title and headings.
-pub fn parse(rows: &[Row], format: &FormatArgs) -> Result<Holidays> {
-    let is_data = |row: &Row| (row.cells.iter()).any(|cell| is_date(cell) || resembles_date(cell));
+pub fn parse(rows: &[HolidayRow], format: &HolidayFormatArgs) -> Result<Holidays> {
+    let is_data =
+        |row: &HolidayRow| (row.cells.iter()).any(|cell| is_date(cell) || resembles_date(cell));
     let start = rows.iter().position(is_data);
     let start = start
         .context("found no dates; expected iCalendar, or a column of dates such as 2027-05-06")?;
     let headings = start.checked_sub(1).map(|above| &rows[above]);
-    let is_repeated = |row: &Row| headings.is_some_and(|headings| headings.cells == row.cells);
+    let is_repeated =
+        |row: &HolidayRow| headings.is_some_and(|headings| headings.cells == row.cells);
     let rows = Vec::from_iter(rows[start..].iter().filter(|row| !is_repeated(row)));
     let columns = Columns::find(headings, &rows, format.date_column.as_deref())?;
     let order = match format.date_order {
@@ -174,7 +176,11 @@ struct Columns {
 }
 
 impl Columns {
-    fn find(headings: Option<&Row>, rows: &[&Row], chosen: Option<&str>) -> Result<Columns> {
+    fn find(
+        headings: Option<&HolidayRow>,
+        rows: &[&HolidayRow],
+        chosen: Option<&str>,
+    ) -> Result<Columns> {
         let heading = |column| headings.map_or("", |row| row.cell(column)).to_lowercase();
         let width = rows.iter().map(|row| row.cells.len()).max().unwrap_or(0);
         let with = |test: fn(&str) -> bool| {
@@ -233,7 +239,7 @@ impl Columns {
             known.map(|(_, means_working)| (column, *means_working))
         });
         let is_boolean = |column: usize| {
-            let is_no = |row: &&Row| parse_flag(row.cell(column)) == Some(false);
+            let is_no = |row: &&HolidayRow| parse_flag(row.cell(column)) == Some(false);
             rows.iter().any(is_no)
                 && rows
                     .iter()
@@ -251,7 +257,7 @@ impl Columns {
         })
     }
 
-    fn read_row(&self, row: &Row, order: DateOrder, holidays: &mut Holidays) -> Result<()> {
+    fn read_row(&self, row: &HolidayRow, order: DateOrder, holidays: &mut Holidays) -> Result<()> {
         let working = self.working_dates(row);
         for text in &working {
             holidays.add(true, [parse_cell(text, order)?]);
@@ -280,7 +286,7 @@ impl Columns {
     }
 
     /// Returns the dates in the `working` columns, without placeholders such as 无 or a dash.
-    fn working_dates<'a>(&self, row: &'a Row) -> Vec<&'a str> {
+    fn working_dates<'a>(&self, row: &'a HolidayRow) -> Vec<&'a str> {
         let mut dates = Vec::new();
         for cell in self.working.iter().map(|column| row.cell(*column)) {
             if is_date(cell) {
@@ -293,7 +299,7 @@ impl Columns {
         dates
     }
 
-    fn days(&self, row: &Row, order: DateOrder) -> Result<DayRange> {
+    fn days(&self, row: &HolidayRow, order: DateOrder) -> Result<DayRange> {
         let first = parse_cell(row.cell(self.first), order)?;
         let last = self.last.map(|column| row.cell(column));
         match last.filter(|text| !text.is_empty()) {
@@ -310,7 +316,7 @@ impl Columns {
         }
     }
 
-    fn is_working(&self, row: &Row, days: DayRange) -> Result<bool> {
+    fn is_working(&self, row: &HolidayRow, days: DayRange) -> Result<bool> {
         if let Some((column, means_working)) = self.flag {
             let text = row.cell(column);
             let flag =
@@ -338,18 +344,18 @@ impl Columns {
                 cell.clone()
             };
             match classify(&text, Some(days)) {
-                Ok(Mark::Vacation)
+                Ok(DayMark::Vacation)
                     if cell.contains("放假") || cell.starts_with("休息") || mentions_work(cell) =>
                 {
-                    marks.push(Mark::Off)
+                    marks.push(DayMark::Off)
                 }
                 Ok(mark) => marks.push(mark),
                 Err(error) => unclear = Some(error),
             }
         }
         match (
-            marks.contains(&Mark::Working),
-            marks.contains(&Mark::Off),
+            marks.contains(&DayMark::Working),
+            marks.contains(&DayMark::Off),
             unclear,
         ) {
             (true, true, _) => {
@@ -369,10 +375,10 @@ fn is_working_heading(heading: &str) -> Result<bool> {
         .fold(heading, |rest, suffix| rest.trim_end_matches(*suffix));
     let mark = classify(subject, None).context("the heading of the date column")?;
     ensure!(
-        mark != Mark::Working || !heading.contains(['/', '&', '+', '、']),
+        mark != DayMark::Working || !heading.contains(['/', '&', '+', '、']),
         "the heading {heading:?} may cover both kinds of day; add a column with 休 or 班"
     );
-    Ok(mark == Mark::Working)
+    Ok(mark == DayMark::Working)
 }
 
 fn parse_cell(text: &str, order: DateOrder) -> Result<DayRange> {
@@ -390,7 +396,7 @@ fn parse_flag(text: &str) -> Option<bool> {
 }
 
 /// Finds the order of day and month from a date that is valid in only one.
-fn infer_order(rows: &[&Row], columns: &Columns) -> Result<DateOrder> {
+fn infer_order(rows: &[&HolidayRow], columns: &Columns) -> Result<DateOrder> {
     let mut ambiguous = None;
     for row in rows {
         for text in [Some(columns.first), columns.last]

@@ -4,7 +4,7 @@ use encoding_rs::SHIFT_JIS;
 
 use super::*;
 
-fn read_with(bytes: &[u8], format: &FormatArgs) -> Result<String, String> {
+fn read_with(bytes: &[u8], format: &HolidayFormatArgs) -> Result<String, String> {
     let today = jiff::civil::date(2026, 12, 1);
     let holidays = parse(bytes, format, None, today).map_err(|error| format!("{error:#}"))?;
     let days_off = holidays.days_off.iter().map(DayRange::to_string);
@@ -13,7 +13,7 @@ fn read_with(bytes: &[u8], format: &FormatArgs) -> Result<String, String> {
 }
 
 fn read(bytes: impl AsRef<[u8]>) -> String {
-    read_with(bytes.as_ref(), &FormatArgs::default()).unwrap_or_else(|error| error)
+    read_with(bytes.as_ref(), &HolidayFormatArgs::default()).unwrap_or_else(|error| error)
 }
 
 /// Builds a file from events whose lines are separated by `|`.
@@ -45,9 +45,9 @@ fn chinese_calendar_has_days_off_working_days_and_observances() {
     let within_character = file.find('班').unwrap() + 1;
     let (before, after) = file.as_bytes().split_at(within_character);
     assert_eq!(read([before, b"\r\n ", after].concat()), expected);
-    let format = FormatArgs {
+    let format = HolidayFormatArgs {
         all_events: true,
-        ..FormatArgs::default()
+        ..HolidayFormatArgs::default()
     };
     assert!(
         read_with(file.as_bytes(), &format)
@@ -152,10 +152,10 @@ fn doubtful_files_are_rejected_with_the_line() {
     ] {
         assert!(read(file).contains(expected), "{file}: {}", read(file));
     }
-    let format = FormatArgs {
+    let format = HolidayFormatArgs {
         date_order: Some(DateOrder::Mdy),
         date_column: Some("Observed".into()),
-        ..FormatArgs::default()
+        ..HolidayFormatArgs::default()
     };
     let file = b"day,observed\n07/04/2027,07/05/2027";
     assert_eq!(read_with(file, &format).unwrap(), "2027-07-05");
@@ -225,7 +225,7 @@ fn guessed_and_long_ranges_are_reported() {
         ("start,end\n2027-07-01,2027-08-31", "62 days"),
     ] {
         let today = jiff::civil::date(2026, 12, 1);
-        let holidays = parse(file.as_bytes(), &FormatArgs::default(), None, today).unwrap();
+        let holidays = parse(file.as_bytes(), &HolidayFormatArgs::default(), None, today).unwrap();
         assert!(holidays.notes[0].contains(expected), "{holidays:?}");
     }
 }

@@ -7,8 +7,8 @@ use http::StatusCode;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
-use super::job::{ImportOptions, ImportedSchedule, SourceJob};
-use super::report::{JobReport, Outcome};
+use super::job::{ImportedSchedule, JobOptions, SourceJob};
+use super::report::{JobReport, ReportedOutcome};
 use crate::cli::client::{ApiClient, RequestRejected, api_path};
 use crate::cli::output::{plural, print_line, print_note};
 use horolog::api::check_new_schedule;
@@ -16,7 +16,7 @@ use horolog::api::response_types::ScheduleView;
 
 struct Importer<'a> {
     server: &'a ApiClient,
-    options: &'a ImportOptions,
+    options: &'a JobOptions,
     is_dry_run: bool,
     /// Whether a dry run has found the server unavailable, and checks only what it can alone.
     is_offline: bool,
@@ -27,7 +27,7 @@ struct Importer<'a> {
 pub async fn run(
     server: &ApiClient,
     jobs: &[SourceJob],
-    options: &ImportOptions,
+    options: &JobOptions,
     is_dry_run: bool,
 ) -> Result<()> {
     let mut importer = Importer {
@@ -46,8 +46,8 @@ pub async fn run(
             Err(reason) => Err(anyhow!("{reason}")),
         };
         report.set_outcome(outcome);
-        existed += usize::from(report.outcome == Outcome::Exists);
-        rejected += usize::from(report.outcome == Outcome::NotImported);
+        existed += usize::from(report.outcome == ReportedOutcome::Exists);
+        rejected += usize::from(report.outcome == ReportedOutcome::NotImported);
         report.print(server.as_json, is_dry_run)?;
     }
     let verb = if is_dry_run {
@@ -87,7 +87,7 @@ impl<'a> Importer<'a> {
         job: &'a SourceJob,
         schedule: &'a ImportedSchedule,
         report: &mut JobReport<'_>,
-    ) -> Result<Outcome> {
+    ) -> Result<ReportedOutcome> {
         if let Some(other) = self.taken.insert(schedule.id(), &job.name) {
             bail!("{other} has the same schedule id, {}", schedule.id());
         }
@@ -99,7 +99,7 @@ impl<'a> Importer<'a> {
             self.options.now,
         );
         if self.is_offline {
-            return Ok(Outcome::Created);
+            return Ok(ReportedOutcome::Created);
         }
         let checked = match self.check(schedule.id(), request.clone()).await {
             Err(error)
@@ -111,11 +111,11 @@ impl<'a> Importer<'a> {
                     "not checked against the server, which may reject more: {error}"
                 ));
                 self.is_offline = true;
-                Outcome::Created
+                ReportedOutcome::Created
             }
             checked => checked?,
         };
-        if checked == Outcome::Exists {
+        if checked == ReportedOutcome::Exists {
             let existing: ScheduleView = self
                 .server
                 .get(api_path(["schedules", schedule.id()]))
@@ -134,14 +134,14 @@ impl<'a> Importer<'a> {
                 ));
             }
         }
-        if checked == Outcome::Created && !self.is_dry_run {
+        if checked == ReportedOutcome::Created && !self.is_dry_run {
             self.server.post("/v1/schedules").json(&request).await?;
         }
         Ok(checked)
     }
 
     /// Asks the server what creating the schedule would do.
-    async fn check(&self, id: &str, mut request: Value) -> Result<Outcome> {
+    async fn check(&self, id: &str, mut request: Value) -> Result<ReportedOutcome> {
         let conflict = match self.dry_run(&request).await {
             Err(error) if status_of(&error) == Some(StatusCode::CONFLICT) => error,
             checked => return checked,
@@ -162,7 +162,7 @@ impl<'a> Importer<'a> {
         })
     }
 
-    async fn dry_run(&self, request: &Value) -> Result<Outcome> {
+    async fn dry_run(&self, request: &Value) -> Result<ReportedOutcome> {
         let response = self
             .server
             .post("/v1/schedules")
@@ -171,9 +171,9 @@ impl<'a> Importer<'a> {
             .await?;
         let exists = response.parse::<Value>()?["exists"] == true;
         Ok(if exists {
-            Outcome::Exists
+            ReportedOutcome::Exists
         } else {
-            Outcome::Created
+            ReportedOutcome::Created
         })
     }
 }

@@ -18,7 +18,7 @@ const INTERVAL_SAMPLE: usize = 100;
 
 /// Options for converting jobs.
 #[derive(Clone, Debug, Default)]
-pub struct ImportOptions {
+pub struct JobOptions {
     /// Time zone for schedules whose rows have none.
     pub zone: Option<String>,
     pub runner: JobRunner,
@@ -30,7 +30,7 @@ pub struct ImportOptions {
     pub now: Time,
 }
 
-impl ImportOptions {
+impl JobOptions {
     /// Returns the time zone in which the old scheduler evaluated its expressions.
     pub fn default_zone(&self) -> Result<&str> {
         self.zone
@@ -81,7 +81,7 @@ impl JobRunner {
 
 /// The jobs of a scheduler, and notes that concern all of them.
 #[derive(Default)]
-pub struct Converted {
+pub struct ConvertedJobs {
     pub jobs: Vec<SourceJob>,
     pub notes: Vec<String>,
 }
@@ -96,7 +96,7 @@ pub struct SourceJob {
 
 /// Something that a schedule does differently from its job.
 #[derive(Clone, Debug, Serialize)]
-pub struct Difference {
+pub struct JobDifference {
     /// `times`, `timeout`, `data`, `state`, `overlap`, `misfire`, `target` or `other`.
     pub kind: &'static str,
     pub text: String,
@@ -108,7 +108,7 @@ pub struct ImportedSchedule {
     /// The body of `POST /v1/schedules`, without the initial state.
     pub definition: Value,
     pub paused: bool,
-    pub differences: Vec<Difference>,
+    pub differences: Vec<JobDifference>,
     /// The next fire time that the old scheduler has stored.
     pub next_fire: Option<Time>,
     pub stored_in: Option<StoredTrigger>,
@@ -166,7 +166,7 @@ impl ImportedSchedule {
     }
 
     pub fn differs(&mut self, kind: &'static str, text: impl Into<String>) {
-        self.differences.push(Difference {
+        self.differences.push(JobDifference {
             kind,
             text: text.into(),
         });
@@ -178,7 +178,7 @@ impl ImportedSchedule {
         self.differs(kind, format!("{reason}; it is imported paused"));
     }
 
-    pub fn set_target(&mut self, invoke: &str, own_timeout: Option<Span>, options: &ImportOptions) {
+    pub fn set_target(&mut self, invoke: &str, own_timeout: Option<Span>, options: &JobOptions) {
         let (timeout, difference) = options.timeout_for(own_timeout);
         self.definition["target"] = options.runner.target(invoke, timeout);
         if let Some(difference) = difference {
@@ -221,7 +221,7 @@ impl ImportedSchedule {
     }
 
     /// Returns the body of the request that creates the schedule.
-    pub fn request(&self, options: &ImportOptions) -> Result<Value> {
+    pub fn request(&self, options: &JobOptions) -> Result<Value> {
         let mut body = self.definition.clone();
         if self.paused || options.paused {
             body["paused"] = true.into();

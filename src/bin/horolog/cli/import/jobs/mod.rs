@@ -15,16 +15,16 @@ mod xxl_job;
 use anyhow::{Result, bail};
 use std::collections::BTreeSet;
 
-use self::job::{Converted, ImportOptions, JobRunner, SourceJob};
-use self::tables::Tables;
-use super::options::DatabaseArgs;
+use self::job::{ConvertedJobs, JobOptions, JobRunner, SourceJob};
+use self::tables::JobTables;
+use super::database::DatabaseArgs;
 use crate::cli::client::{ApiClient, ClientArgs};
 use crate::cli::output::{plural, print_note};
 use horolog::model::{Clock as _, Time};
 use horolog::node::SystemClock;
 
 pub async fn run(args: &DatabaseArgs, remote: &ClientArgs) -> Result<()> {
-    let options = ImportOptions {
+    let options = JobOptions {
         zone: args.zone.clone(),
         runner: match (&args.call, &args.queue) {
             (Some(url), _) => JobRunner::Url(url.clone()),
@@ -42,8 +42,8 @@ pub async fn run(args: &DatabaseArgs, remote: &ClientArgs) -> Result<()> {
         .transpose()?;
     let server = ApiClient::new(remote)?;
     let url = args.quartz.as_ref().or(args.xxl_job.as_ref());
-    let mut tables = Tables::open(url.map_or("", String::as_str)).await?;
-    let Converted { jobs, notes } = read(&mut tables, args, &options).await?;
+    let mut tables = JobTables::open(url.map_or("", String::as_str)).await?;
+    let ConvertedJobs { jobs, notes } = read(&mut tables, args, &options).await?;
     if args.rollback_sql {
         return rollback_sql::print(&server, &jobs, tables.dialect()).await;
     }
@@ -57,10 +57,10 @@ pub async fn run(args: &DatabaseArgs, remote: &ClientArgs) -> Result<()> {
 
 /// Reads and converts the selected jobs.
 async fn read(
-    tables: &mut Tables,
+    tables: &mut JobTables,
     args: &DatabaseArgs,
-    options: &ImportOptions,
-) -> Result<Converted> {
+    options: &JobOptions,
+) -> Result<ConvertedJobs> {
     let mut converted = match args.quartz {
         Some(_) => quartz::read(tables, args, options).await?,
         None => xxl_job::read(tables, options).await?,

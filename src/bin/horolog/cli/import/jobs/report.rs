@@ -4,7 +4,7 @@ use anyhow::Result;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::job::{Difference, SourceJob};
+use super::job::{JobDifference, SourceJob};
 use crate::cli::output::{cell, print_data, print_line, print_note};
 use horolog::calendar::{Plan, time_zone};
 use horolog::model::Time;
@@ -14,7 +14,7 @@ const PREVIEW_OCCURRENCES: usize = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Outcome {
+pub enum ReportedOutcome {
     Created,
     Exists,
     NotImported,
@@ -24,20 +24,20 @@ pub enum Outcome {
 #[derive(Serialize)]
 pub struct JobReport<'a> {
     job: &'a str,
-    pub outcome: Outcome,
+    pub outcome: ReportedOutcome,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
     /// The request that creates the schedule.
     schedule: Value,
     next: Vec<String>,
-    differences: &'a [Difference],
+    differences: &'a [JobDifference],
 }
 
 impl<'a> JobReport<'a> {
     pub fn new(job: &'a SourceJob) -> JobReport<'a> {
         JobReport {
             job: &job.name,
-            outcome: Outcome::NotImported,
+            outcome: ReportedOutcome::NotImported,
             reason: None,
             schedule: Value::Null,
             next: Vec::new(),
@@ -48,7 +48,7 @@ impl<'a> JobReport<'a> {
         }
     }
 
-    pub fn set_outcome(&mut self, outcome: Result<Outcome>) {
+    pub fn set_outcome(&mut self, outcome: Result<ReportedOutcome>) {
         match outcome {
             Ok(outcome) => self.outcome = outcome,
             Err(reason) => self.reason = Some(reason.to_string()),
@@ -82,7 +82,7 @@ impl<'a> JobReport<'a> {
             print(&format!("not imported: {}: {reason}", self.job));
         } else if is_dry_run {
             self.print_details();
-        } else if self.outcome == Outcome::Created {
+        } else if self.outcome == ReportedOutcome::Created {
             for difference in self.differences {
                 print(&format!(
                     "{}: {}",
@@ -100,7 +100,7 @@ impl<'a> JobReport<'a> {
             .as_array()
             .map(|crons| crons.iter().map(cell).collect::<Vec<_>>().join("; "));
         let state = match (self.outcome, self.schedule["paused"] == true) {
-            (Outcome::Exists, _) => "  exists",
+            (ReportedOutcome::Exists, _) => "  exists",
             (_, true) => "  paused",
             _ => "",
         };

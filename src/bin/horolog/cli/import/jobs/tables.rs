@@ -4,20 +4,20 @@ use anyhow::{Result, anyhow};
 
 use horolog::bridge::sql::{Dialect, QuerySession, SqlRow};
 
-pub struct Tables(QuerySession);
+pub struct JobTables(QuerySession);
 
 /// A table's rows, and its name as statements must spell it.
 #[derive(Default)]
-pub struct Table {
+pub struct JobTable {
     pub name: String,
     pub rows: Vec<SqlRow>,
 }
 
-impl Tables {
-    pub async fn open(url: &str) -> Result<Tables> {
+impl JobTables {
+    pub async fn open(url: &str) -> Result<JobTables> {
         QuerySession::open(url)
             .await
-            .map(Tables)
+            .map(JobTables)
             .map_err(anyhow::Error::msg)
     }
 
@@ -27,7 +27,7 @@ impl Tables {
 
     /// Reads a whole table. Names are case-sensitive in MySQL on Linux, and in PostgreSQL if they were
     /// created in quotes, so several spellings are tried.
-    pub async fn read(&mut self, name: &str) -> Result<Table> {
+    pub async fn read(&mut self, name: &str) -> Result<JobTable> {
         let (schema, table) = name.split_at(name.rfind('.').map_or(0, |dot| dot + 1));
         let mut spellings = vec![table.to_owned(), table.to_lowercase(), table.to_uppercase()];
         if self.dialect() == Dialect::Postgres {
@@ -36,7 +36,7 @@ impl Tables {
         let mut first_error = None;
         for name in spellings.iter().map(|table| format!("{schema}{table}")) {
             match self.0.all_rows(&format!("SELECT * FROM {name}")).await {
-                Ok(rows) => return Ok(Table { name, rows }),
+                Ok(rows) => return Ok(JobTable { name, rows }),
                 Err(error) => drop(first_error.get_or_insert(error.to_string())),
             }
         }
@@ -47,7 +47,7 @@ impl Tables {
     }
 
     /// Returns the comment on a column of a table that was read, if there is one.
-    pub async fn column_comment(&mut self, table: &Table, column: &str) -> Option<String> {
+    pub async fn column_comment(&mut self, table: &JobTable, column: &str) -> Option<String> {
         let query = match self.dialect() {
             Dialect::Mysql => format!("SHOW FULL COLUMNS FROM {} LIKE '{column}'", table.name),
             Dialect::Postgres => format!(

@@ -4,9 +4,11 @@
 use anyhow::{Context as _, Result, bail};
 use serde_json::{Value, json};
 
-use super::job::{Converted, ImportOptions, ImportedSchedule, JobRunner, SourceJob, StoredTrigger};
+use super::job::{
+    ConvertedJobs, ImportedSchedule, JobOptions, JobRunner, SourceJob, StoredTrigger,
+};
 use super::quartz::cron_timing;
-use super::tables::{Table, Tables};
+use super::tables::{JobTable, JobTables};
 use horolog::bridge::sql::SqlRow;
 use horolog::model::limits::TEMPLATES_MAX;
 use horolog::model::{Argument, Invoke, Span, Time};
@@ -18,7 +20,7 @@ const RETRY_DELAY: Span = Span::seconds(10);
 /// The only occurrence of a job that is started by hand, because a schedule needs one.
 const FAR_FUTURE: &str = "2099-01-01T00:00:00Z";
 
-pub async fn read(tables: &mut Tables, options: &ImportOptions) -> Result<Converted> {
+pub async fn read(tables: &mut JobTables, options: &JobOptions) -> Result<ConvertedJobs> {
     let mut table = tables.read("xxl_job_info").await?;
     table.rows.sort_by_key(|row| row.number("id"));
     let executors = tables.read("xxl_job_group").await?.rows;
@@ -39,7 +41,7 @@ pub async fn read(tables: &mut Tables, options: &ImportOptions) -> Result<Conver
     if let JobRunner::Url(_) = options.runner {
         notes.push("warning: --call cannot drive an XXL-JOB executor. It would respond with 200 and run nothing, so every run would look successful".to_owned());
     }
-    Ok(Converted {
+    Ok(ConvertedJobs {
         jobs: jobs.collect(),
         notes,
     })
@@ -70,8 +72,8 @@ fn retry_of(row: &SqlRow) -> Value {
 fn convert(
     row: &SqlRow,
     group: &str,
-    table: &Table,
-    options: &ImportOptions,
+    table: &JobTable,
+    options: &JobOptions,
 ) -> Result<ImportedSchedule> {
     let mut schedule = ImportedSchedule::new(
         group,
@@ -176,9 +178,9 @@ fn convert(
 /// Makes the jobs that follow a successful run its follow-up tasks.
 fn chain_children(
     row: &SqlRow,
-    table: &Table,
+    table: &JobTable,
     schedule: &mut ImportedSchedule,
-    options: &ImportOptions,
+    options: &JobOptions,
 ) -> Result<()> {
     let mut chain = Vec::new();
     let mut parents = vec![row];
@@ -228,7 +230,7 @@ fn chain_children(
     Ok(())
 }
 
-fn follow_up_target(row: &SqlRow, options: &ImportOptions) -> Result<Value> {
+fn follow_up_target(row: &SqlRow, options: &JobOptions) -> Result<Value> {
     let invoke = invoke_target(row)?;
     let (timeout, _) = options.timeout_for(timeout_of(row));
     let JobRunner::Url(url) = &options.runner else {

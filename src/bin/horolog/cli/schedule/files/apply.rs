@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use super::count_limits::early_deletions;
 use super::export::{for_each_schedule, id_of, scope_of};
 use super::format::{self, Scope};
-use super::plan::{Action, Change, compact, is_reformatted, plan};
+use super::plan::{PlannedAction, PlannedChange, compact, is_reformatted, plan};
 use crate::cli::UsageError;
 use crate::cli::client::{ApiClient, Unreachable, api_path, is_rejected};
 use crate::cli::json_file::{JsonFile, rejected_value};
@@ -65,7 +65,12 @@ pub async fn apply(server: &ApiClient, args: &ApplyArgs) -> Result<()> {
     // Deletions come last where the count limits allow, so that a schedule that was renamed is not
     // lost if a request fails.
     let early = early_deletions(server, &changes).await?;
-    changes.sort_by_key(|change| (!early.contains(&change.id), change.action == Action::Delete));
+    changes.sort_by_key(|change| {
+        (
+            !early.contains(&change.id),
+            change.action == PlannedAction::Delete,
+        )
+    });
     if !args.dry_run {
         execute_all(server, &changes).await?;
     } else if !server.as_json {
@@ -100,7 +105,7 @@ async fn plan_all(
     server: &ApiClient,
     file: &JsonFile,
     schedules: &[&str],
-) -> Result<BTreeMap<String, Change>> {
+) -> Result<BTreeMap<String, PlannedChange>> {
     let plans = schedules
         .iter()
         .map(|text| async move { (*text, plan(server, text).await) });
@@ -140,7 +145,7 @@ fn is_about_the_server(error: &anyhow::Error) -> bool {
 async fn plan_deletions(
     server: &ApiClient,
     scope: &Scope,
-    changes: &mut BTreeMap<String, Change>,
+    changes: &mut BTreeMap<String, PlannedChange>,
 ) -> Result<()> {
     for group in &scope.groups {
         for_each_schedule(server, Some(group), &scope.labels, |id, text| {
@@ -148,7 +153,10 @@ async fn plan_deletions(
                 let version = serde_json::from_str::<ScheduleView>(text)?
                     .definition
                     .version;
-                changes.insert(id.to_owned(), Change::new(id, Action::Delete, version));
+                changes.insert(
+                    id.to_owned(),
+                    PlannedChange::new(id, PlannedAction::Delete, version),
+                );
             }
             Ok(())
         })
@@ -158,14 +166,15 @@ async fn plan_deletions(
 }
 
 /// Makes the changes in batches, and stops after a batch with a failure.
-async fn execute_all(server: &ApiClient, changes: &[Change]) -> Result<()> {
+async fn execute_all(server: &ApiClient, changes: &[PlannedChange]) -> Result<()> {
     let changes = Vec::from_iter(
         changes
             .iter()
-            .filter(|change| change.action != Action::Keep),
+            .filter(|change| change.action != PlannedAction::Keep),
     );
-    let phases =
-        changes.chunk_by(|a, b| (a.action == Action::Delete) == (b.action == Action::Delete));
+    let phases = changes.chunk_by(|a, b| {
+        (a.action == PlannedAction::Delete) == (b.action == PlannedAction::Delete)
+    });
     for batch in phases.flat_map(|phase| phase.chunks(CONCURRENCY)) {
         let results = futures::future::join_all(batch.iter().map(|change| execute(server, change)));
         let mut failures = Vec::new();
@@ -188,7 +197,7 @@ async fn execute_all(server: &ApiClient, changes: &[Change]) -> Result<()> {
     Ok(())
 }
 
-async fn execute(server: &ApiClient, change: &Change) -> Result<()> {
+async fn execute(server: &ApiClient, change: &PlannedChange) -> Result<()> {
     let conditional = |method| {
         let request = server.request(method, api_path(["schedules", &change.id]));
         request.if_match(change.version.into())
@@ -199,9 +208,11 @@ async fn execute(server: &ApiClient, change: &Change) -> Result<()> {
         post("pause").json(&json!({})).await?;
     }
     match (change.action, change.body.clone()) {
-        (Action::Create, Some(body)) => _ = server.post("/v1/schedules").raw_json(body).await?,
-        (Action::Update, Some(body)) => _ = conditional(Method::PUT).raw_json(body).await?,
-        (Action::Delete, _) => _ = conditional(Method::DELETE).await?,
+        (PlannedAction::Create, Some(body)) => {
+            _ = server.post("/v1/schedules").raw_json(body).await?
+        }
+        (PlannedAction::Update, Some(body)) => _ = conditional(Method::PUT).raw_json(body).await?,
+        (PlannedAction::Delete, _) => _ = conditional(Method::DELETE).await?,
         _ => {}
     }
     if change.paused == Some(false) {
@@ -210,16 +221,16 @@ async fn execute(server: &ApiClient, change: &Change) -> Result<()> {
     Ok(())
 }
 
-fn print_change(change: &Change) {
+fn print_change(change: &PlannedChange) {
     let id = &change.id;
     match change.action {
-        Action::Create => print_line(&format!("+ {id}")),
-        Action::Update => print_line(&format!("~ {id}")),
-        Action::Delete => print_line(&format!("- {id}")),
-        Action::Skip => print_line(&format!(
+        PlannedAction::Create => print_line(&format!("+ {id}")),
+        PlannedAction::Update => print_line(&format!("~ {id}")),
+        PlannedAction::Delete => print_line(&format!("- {id}")),
+        PlannedAction::Skip => print_line(&format!(
             "! {id} is not created: it has no future occurrences"
         )),
-        Action::Keep => {}
+        PlannedAction::Keep => {}
     }
     let changed = Vec::from_iter(
         change
@@ -237,7 +248,7 @@ fn print_change(change: &Change) {
             }
         }
     }
-    if change.action == Action::Update && change.body.is_some() && changed.is_empty() {
+    if change.action == PlannedAction::Update && change.body.is_some() && changed.is_empty() {
         print_line("    ~ secret headers");
     }
     if let Some(paused) = change.paused {
@@ -248,12 +259,12 @@ fn print_change(change: &Change) {
     }
 }
 
-fn print_summary(server: &ApiClient, changes: &[Change], dry_run: bool) -> Result<()> {
+fn print_summary(server: &ApiClient, changes: &[PlannedChange], dry_run: bool) -> Result<()> {
     #[derive(Serialize)]
     struct Summary<'a> {
         dry_run: bool,
         unchanged: usize,
-        changes: Vec<&'a Change>,
+        changes: Vec<&'a PlannedChange>,
     }
     let count = |action| {
         changes
@@ -261,11 +272,11 @@ fn print_summary(server: &ApiClient, changes: &[Change], dry_run: bool) -> Resul
             .filter(|change| change.action == action)
             .count()
     };
-    let unchanged = count(Action::Keep);
+    let unchanged = count(PlannedAction::Keep);
     if server.as_json {
         let changes = changes
             .iter()
-            .filter(|change| change.action != Action::Keep)
+            .filter(|change| change.action != PlannedAction::Keep)
             .collect();
         let summary = serde_json::to_string(&Summary {
             dry_run,
@@ -275,7 +286,12 @@ fn print_summary(server: &ApiClient, changes: &[Change], dry_run: bool) -> Resul
         print_data(&summary.context("cannot encode the changes")?);
         return Ok(());
     }
-    let [created, updated, deleted] = [Action::Create, Action::Update, Action::Delete].map(count);
+    let [created, updated, deleted] = [
+        PlannedAction::Create,
+        PlannedAction::Update,
+        PlannedAction::Delete,
+    ]
+    .map(count);
     print_line(&if dry_run {
         format!(
             "{created} to create, {updated} to update, {deleted} to delete, {unchanged} unchanged"

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, ensure};
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::plan::{Action, Change};
+use super::plan::{PlannedAction, PlannedChange};
 use crate::cli::client::ApiClient;
 use horolog::api::response_types::SchedulePage;
 use horolog::model::split_schedule_id;
@@ -12,17 +12,20 @@ use horolog::model::split_schedule_id;
 ///
 /// # Errors
 /// Fails if the creations exceed a limit even after all deletions.
-pub async fn early_deletions(server: &ApiClient, changes: &[Change]) -> Result<BTreeSet<String>> {
+pub async fn early_deletions(
+    server: &ApiClient,
+    changes: &[PlannedChange],
+) -> Result<BTreeSet<String>> {
     let mut creations = BTreeMap::<&str, i64>::new();
     let mut deletions = Vec::new();
     for change in changes {
         match change.action {
-            Action::Create => {
+            PlannedAction::Create => {
                 *creations
                     .entry(split_schedule_id(&change.id).0)
                     .or_default() += 1
             }
-            Action::Delete => deletions.push(change.id.clone()),
+            PlannedAction::Delete => deletions.push(change.id.clone()),
             _ => {}
         }
     }

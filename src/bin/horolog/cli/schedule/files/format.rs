@@ -17,15 +17,15 @@ pub struct Scope {
 }
 
 #[derive(Default)]
-pub struct Contents<'a> {
+pub struct FileContents<'a> {
     /// The text of each schedule, as a slice of the file.
     pub schedules: Vec<&'a str>,
     pub scope: Option<Scope>,
 }
 
-pub fn parse(file: &JsonFile) -> Result<Contents<'_>> {
+pub fn parse(file: &JsonFile) -> Result<FileContents<'_>> {
     ensure!(!file.text.trim().is_empty(), "{} is empty", file.name);
-    let mut contents = Contents::default();
+    let mut contents = FileContents::default();
     for value in serde_json::Deserializer::from_str(&file.text).into_iter::<&RawValue>() {
         let text = value
             .with_context(|| format!("{} is not JSON", file.name))?

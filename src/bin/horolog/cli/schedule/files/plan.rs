@@ -17,7 +17,7 @@ use horolog::node::SystemClock;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Action {
+pub enum PlannedAction {
     Create,
     Update,
     Delete,
@@ -27,9 +27,9 @@ pub enum Action {
 }
 
 #[derive(Serialize)]
-pub struct Change {
+pub struct PlannedChange {
     pub id: String,
-    pub action: Action,
+    pub action: PlannedAction,
     /// The fields that differ, as `[old, new]`. The server masks secrets in them.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub changed: BTreeMap<String, FieldChange>,
@@ -44,9 +44,9 @@ pub struct Change {
     pub version: u32,
 }
 
-impl Change {
-    pub fn new(id: &str, action: Action, version: u32) -> Change {
-        Change {
+impl PlannedChange {
+    pub fn new(id: &str, action: PlannedAction, version: u32) -> PlannedChange {
+        PlannedChange {
             id: id.to_owned(),
             action,
             changed: BTreeMap::new(),
@@ -57,7 +57,7 @@ impl Change {
     }
 }
 
-pub async fn plan(server: &ApiClient, text: &str) -> Result<Change> {
+pub async fn plan(server: &ApiClient, text: &str) -> Result<PlannedChange> {
     ensure!(
         text.starts_with('{'),
         "expected a schedule, as a JSON object"
@@ -79,22 +79,22 @@ pub async fn plan(server: &ApiClient, text: &str) -> Result<Change> {
     }
 }
 
-async fn plan_create(server: &ApiClient, id: &str, text: &str) -> Result<Change> {
+async fn plan_create(server: &ApiClient, id: &str, text: &str) -> Result<PlannedChange> {
     let body = read_back::schedule(text)?.to_string();
     let request = server.post("/v1/schedules").query("dry_run", Some(true));
     match request.raw_json(body.clone()).await {
         // A file stays valid after one of its schedules has finished and been deleted.
         Err(error) if error.to_string().ends_with(NO_FUTURE_OCCURRENCES) => {
-            return Ok(Change::new(id, Action::Skip, 0));
+            return Ok(PlannedChange::new(id, PlannedAction::Skip, 0));
         }
         // The server checks the count limits last. Whether the file fits depends on all its changes.
         Err(error) if is_at_count_limit(&error) => {}
         response => _ = response?,
     }
     check_masked_headers(&body, None)?;
-    Ok(Change {
+    Ok(PlannedChange {
         body: Some(body),
-        ..Change::new(id, Action::Create, 0)
+        ..PlannedChange::new(id, PlannedAction::Create, 0)
     })
 }
 
@@ -107,10 +107,10 @@ async fn plan_update(
     text: &str,
     stored: &str,
     view: &ScheduleView,
-) -> Result<Change> {
+) -> Result<PlannedChange> {
     let id = &view.definition.id;
     let version = view.definition.version;
-    let mut change = Change::new(id, Action::Keep, version);
+    let mut change = PlannedChange::new(id, PlannedAction::Keep, version);
     let mut wanted = read_back::schedule(text)?;
     let paused = serde_json::from_str::<Option<bool>>(wanted.get("paused").unwrap_or("null"));
     let paused = paused.ok().context("`paused` must be true or false")?;
@@ -149,7 +149,7 @@ async fn plan_update(
         }
     }
     if change.body.is_some() || change.paused.is_some() {
-        change.action = Action::Update;
+        change.action = PlannedAction::Update;
     }
     Ok(change)
 }

@@ -7,11 +7,11 @@ use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-use super::Trigger;
+use super::QuartzTrigger;
 use super::compared_period::{DAY, compared_period};
 use super::run_limit::limit_runs;
 use super::zone::{local, zone_name};
-use crate::cli::import::jobs::job::{ImportOptions, ImportedSchedule, plan_of};
+use crate::cli::import::jobs::job::{ImportedSchedule, JobOptions, plan_of};
 use horolog::bridge::sql::SqlRow;
 use horolog::calendar::{Plan, time_zone};
 use horolog::model::Time;
@@ -26,11 +26,11 @@ struct DailyInterval {
 }
 
 pub(super) fn convert(
-    trigger: &Trigger,
+    trigger: &QuartzTrigger,
     detail: &SqlRow,
     next_fire: Time,
     schedule: &mut ImportedSchedule,
-    options: &ImportOptions,
+    options: &JobOptions,
 ) -> Result<()> {
     let interval = DailyInterval::parse(detail)?;
     // Quartz counts weekdays from Sunday as 1, and Quartz.NET from Sunday as 0.

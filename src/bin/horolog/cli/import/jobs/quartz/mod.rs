@@ -15,9 +15,9 @@ use anyhow::{Result, bail};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::invoke::convert_invoke;
-use super::job::{Converted, ImportOptions, ImportedSchedule, SourceJob, StoredTrigger};
-use super::tables::{Table, Tables};
-use crate::cli::import::options::DatabaseArgs;
+use super::job::{ConvertedJobs, ImportedSchedule, JobOptions, SourceJob, StoredTrigger};
+use super::tables::{JobTable, JobTables};
+use crate::cli::import::database::DatabaseArgs;
 use horolog::bridge::sql::SqlRow;
 use horolog::model::Time;
 
@@ -34,7 +34,7 @@ pub fn to_ticks(time: Time) -> i64 {
 }
 
 /// A trigger's rows.
-pub struct Trigger<'a> {
+pub struct QuartzTrigger<'a> {
     pub row: &'a SqlRow,
     /// Its row in the table for its type, and that table.
     pub detail: Option<(&'a SqlRow, &'a str)>,
@@ -42,7 +42,7 @@ pub struct Trigger<'a> {
     table: &'a str,
 }
 
-impl Trigger<'_> {
+impl QuartzTrigger<'_> {
     /// Returns whether Quartz.NET wrote the trigger.
     fn uses_ticks(&self) -> bool {
         self.row
@@ -105,13 +105,13 @@ fn key_of<'a>(row: &'a SqlRow, kind: &str) -> [&'a str; 3] {
 
 #[derive(Default)]
 struct QuartzTables {
-    triggers: Table,
-    jobs: Table,
-    details: Vec<Table>,
+    triggers: JobTable,
+    jobs: JobTable,
+    details: Vec<JobTable>,
 }
 
 impl QuartzTables {
-    async fn read(tables: &mut Tables, prefix: &str) -> Result<QuartzTables> {
+    async fn read(tables: &mut JobTables, prefix: &str) -> Result<QuartzTables> {
         let triggers = tables.read(&format!("{prefix}TRIGGERS")).await?;
         let jobs = tables.read(&format!("{prefix}JOB_DETAILS")).await?;
         let mut details = Vec::new();
@@ -135,7 +135,7 @@ impl QuartzTables {
         })
     }
 
-    fn join(&self) -> Vec<Trigger<'_>> {
+    fn join(&self) -> Vec<QuartzTrigger<'_>> {
         let jobs: BTreeMap<_, _> = self
             .jobs
             .rows
@@ -149,13 +149,13 @@ impl QuartzTables {
                 .map(|row| (key_of(row, "trigger"), (row, table.name.as_str())))
         });
         let details: BTreeMap<_, _> = details.collect();
-        let triggers = self.triggers.rows.iter().map(|row| Trigger {
+        let triggers = self.triggers.rows.iter().map(|row| QuartzTrigger {
             row,
             detail: details.get(&key_of(row, "trigger")).copied(),
             job: jobs.get(&key_of(row, "job")).copied(),
             table: &self.triggers.name,
         });
-        let mut triggers: Vec<Trigger> = triggers.collect();
+        let mut triggers: Vec<QuartzTrigger> = triggers.collect();
         triggers.sort_by_key(|trigger| key_of(trigger.row, "trigger"));
         triggers
     }
@@ -163,11 +163,11 @@ impl QuartzTables {
 
 /// Converts every row of the job table, and every trigger that was not created from such a row.
 pub async fn read(
-    tables: &mut Tables,
+    tables: &mut JobTables,
     args: &DatabaseArgs,
-    options: &ImportOptions,
-) -> Result<Converted> {
-    let mut converted = Converted::default();
+    options: &JobOptions,
+) -> Result<ConvertedJobs> {
+    let mut converted = ConvertedJobs::default();
     let quartz = match QuartzTables::read(tables, &args.prefix).await {
         Err(error) if args.jobs.is_some() => {
             converted
@@ -204,7 +204,7 @@ pub async fn read(
     }
     let rows = match &args.jobs {
         Some(table) => sys_job::read(tables, table, &mut triggers, args, options).await?,
-        None => Converted::default(),
+        None => ConvertedJobs::default(),
     };
     converted.jobs.extend(triggers.iter().map(|trigger| {
         let [scheduler, group, name] = key_of(trigger.row, "trigger");
@@ -228,10 +228,10 @@ pub async fn read(
 
 /// `is_shared` says whether other triggers fire the same job.
 fn convert(
-    trigger: &Trigger,
+    trigger: &QuartzTrigger,
     id: &str,
     is_shared: bool,
-    options: &ImportOptions,
+    options: &JobOptions,
 ) -> Result<ImportedSchedule> {
     let row = trigger.row;
     let state = trigger.row.text("trigger_state");
@@ -311,7 +311,7 @@ fn convert(
 }
 
 /// Converts the misfire instruction, whose codes depend on the trigger's type.
-fn set_catch_up(trigger: &Trigger, schedule: &mut ImportedSchedule) {
+fn set_catch_up(trigger: &QuartzTrigger, schedule: &mut ImportedSchedule) {
     let repeat_count = trigger
         .detail
         .and_then(|(detail, _)| detail.number("repeat_count"));

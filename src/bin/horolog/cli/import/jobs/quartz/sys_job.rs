@@ -5,13 +5,13 @@
 
 use anyhow::{Result, bail};
 
-use super::Trigger;
+use super::QuartzTrigger;
 use super::timing::cron_timing;
 use super::zone::zone_name;
+use crate::cli::import::database::DatabaseArgs;
 use crate::cli::import::jobs::invoke::convert_invoke;
-use crate::cli::import::jobs::job::{Converted, ImportOptions, ImportedSchedule, SourceJob};
-use crate::cli::import::jobs::tables::{Table, Tables};
-use crate::cli::import::options::DatabaseArgs;
+use crate::cli::import::jobs::job::{ConvertedJobs, ImportedSchedule, JobOptions, SourceJob};
+use crate::cli::import::jobs::tables::{JobTable, JobTables};
 use horolog::bridge::sql::SqlRow;
 use horolog::model::Argument;
 
@@ -42,19 +42,19 @@ struct Codes {
 }
 
 /// Returns the `job_id` of the row for which the application created a trigger.
-pub fn job_id_of<'a>(trigger: &Trigger<'a>) -> Option<&'a str> {
+pub fn job_id_of<'a>(trigger: &QuartzTrigger<'a>) -> Option<&'a str> {
     let name = trigger.row.text("trigger_name").trim_start_matches('_');
     Some(name.strip_prefix(TRIGGER_PREFIX)?.trim_start_matches('_'))
 }
 
 /// Converts every row, and removes its trigger from `triggers`.
 pub async fn read(
-    tables: &mut Tables,
+    tables: &mut JobTables,
     name: &str,
-    triggers: &mut Vec<Trigger<'_>>,
+    triggers: &mut Vec<QuartzTrigger<'_>>,
     args: &DatabaseArgs,
-    options: &ImportOptions,
-) -> Result<Converted> {
+    options: &JobOptions,
+) -> Result<ConvertedJobs> {
     let mut table = tables.read(name).await?;
     table.rows.sort_by_key(|row| row.number("job_id"));
     let codes = Codes {
@@ -74,7 +74,7 @@ pub async fn read(
         .await?,
     };
     let jobs = table.rows.iter().map(|row| {
-        let own: Vec<Trigger> = triggers
+        let own: Vec<QuartzTrigger> = triggers
             .extract_if(.., |trigger| job_id_of(trigger) == row.get("job_id"))
             .collect();
         let group = row.get("job_group").unwrap_or("DEFAULT");
@@ -88,7 +88,7 @@ pub async fn read(
         "{name}: status {} is read as paused, and concurrent {} as no overlap; see --paused-code and --no-overlap-code",
         codes.paused, codes.no_overlap
     );
-    Ok(Converted {
+    Ok(ConvertedJobs {
         jobs: jobs.collect(),
         notes: vec![note],
     })
@@ -96,8 +96,8 @@ pub async fn read(
 
 /// Returns the code from the flag, or else the default unless the column's comment contradicts it.
 async fn off_code(
-    tables: &mut Tables,
-    table: &Table,
+    tables: &mut JobTables,
+    table: &JobTable,
     column: &str,
     (flag, given): (&str, &Option<String>),
 ) -> Result<String> {
@@ -133,9 +133,9 @@ fn off_code_in(comment: &str) -> Option<&str> {
 fn convert(
     row: &SqlRow,
     group: &str,
-    trigger: Option<&Trigger>,
+    trigger: Option<&QuartzTrigger>,
     codes: &Codes,
-    options: &ImportOptions,
+    options: &JobOptions,
 ) -> Result<ImportedSchedule> {
     let Some(id) = row.get("job_id") else {
         bail!("the row has no job_id")
@@ -155,7 +155,7 @@ fn convert(
         options.now,
     )?;
     schedule.next_fire = trigger.and_then(|trigger| trigger.time("next_fire_time"));
-    schedule.stored_in = trigger.map(Trigger::stored_in);
+    schedule.stored_in = trigger.map(QuartzTrigger::stored_in);
     match row.text("misfire_policy") {
         "1" => schedule.catch_up_all(),
         "3" => schedule.definition["catch_up"] = "skip".into(),

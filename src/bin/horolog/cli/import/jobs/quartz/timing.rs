@@ -8,17 +8,17 @@ use serde_json::json;
 use super::compared_period::{COMPARED_OCCURRENCES, compared_period};
 use super::run_limit::limit_runs;
 use super::zone::{local, zone_name};
-use super::{Trigger, daily_interval};
-use crate::cli::import::jobs::job::{ImportOptions, ImportedSchedule, plan_of};
+use super::{QuartzTrigger, daily_interval};
+use crate::cli::import::jobs::job::{ImportedSchedule, JobOptions, plan_of};
 use horolog::bridge::sql::SqlRow;
 use horolog::calendar::{DstPolicy, Gap, OverlapRule, time_zone};
 use horolog::model::Time;
 
 pub(super) fn convert(
-    trigger: &Trigger,
+    trigger: &QuartzTrigger,
     next_fire: Time,
     schedule: &mut ImportedSchedule,
-    options: &ImportOptions,
+    options: &JobOptions,
 ) -> Result<()> {
     let kind = trigger.row.text("trigger_type");
     let Some((detail, _)) = trigger.detail else {
@@ -128,11 +128,11 @@ fn interval_timing(every: &str, first: Time, schedule: &mut ImportedSchedule) {
 
 /// Converts a trigger that fires every N days, weeks, months and so on.
 fn calendar_interval_timing(
-    trigger: &Trigger,
+    trigger: &QuartzTrigger,
     detail: &SqlRow,
     next_fire: Time,
     schedule: &mut ImportedSchedule,
-    options: &ImportOptions,
+    options: &JobOptions,
 ) -> Result<()> {
     let count = detail.number("int_prop_1").unwrap_or(1);
     let start = trigger.time("start_time").context("it has no start time")?;

@@ -4,7 +4,7 @@ use anyhow::Result;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 
-use crate::cli::import::jobs::job::ImportOptions;
+use crate::cli::import::jobs::job::JobOptions;
 use horolog::model::Time;
 
 /// Java's three-letter zone ids that are not IANA names.
@@ -37,7 +37,7 @@ const JAVA_ZONES: [(&str, &str); 25] = [
 ];
 
 /// Returns the zone that Quartz has stored, or else the one from `--zone`.
-pub fn zone_name<'a>(stored: Option<&'a str>, options: &'a ImportOptions) -> Result<&'a str> {
+pub fn zone_name<'a>(stored: Option<&'a str>, options: &'a JobOptions) -> Result<&'a str> {
     let Some(stored) = stored else {
         return options.default_zone();
     };

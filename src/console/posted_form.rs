@@ -6,18 +6,20 @@ use axum::http::{StatusCode, header};
 use axum::response::Response;
 use std::sync::Arc;
 
-use super::client::{ApiFailure, ConsoleState, Visitor};
+use super::error::ApiFailure;
 use super::form_fields::FormFields;
 use super::layout::error_page;
+use super::state::ConsoleState;
+use super::visitor::Visitor;
 use crate::api::is_listed_origin;
 
 /// A form that a signed-in visitor has posted from one of this node's pages.
-pub struct Submission {
+pub struct PostedForm {
     pub visitor: Visitor,
     pub fields: FormFields,
 }
 
-impl FromRequest<Arc<ConsoleState>> for Submission {
+impl FromRequest<Arc<ConsoleState>> for PostedForm {
     type Rejection = Response;
 
     async fn from_request(request: Request, site: &Arc<ConsoleState>) -> Result<Self, Response> {
@@ -29,7 +31,7 @@ impl FromRequest<Arc<ConsoleState>> for Submission {
         })?;
         // A request cannot be repeated after sign-in, so return to the page that had the form.
         let visitor = Visitor::authenticate(site, &parts, Some(return_path(&fields))).await?;
-        Ok(Submission { visitor, fields })
+        Ok(PostedForm { visitor, fields })
     }
 }
 

@@ -3,20 +3,23 @@
 //! Each bridge's status is a JSON memo in the cluster state, written by the node that runs the
 //! bridge.
 
+pub mod reader;
+
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use crate::api::request::Api;
+use self::reader::ReaderState;
+use super::types::pause::PauseRequest;
+use crate::api::request::ApiState;
 use crate::api::request::auth::Principal;
 use crate::api::request::memo_write::{MemoWrite, OnConflict};
 use crate::api::request::propose::json;
 use crate::api::types::body::{Json, JsonOrDefault};
 use crate::api::types::params::{Params, Path};
 use crate::api::types::problem::{ApiResult, Kind, Problem};
-use crate::api::types::submission::PauseRequest;
 use crate::feed::FeedPosition;
 use crate::model::{Boot, MemoKind, NodeId, Time};
 use crate::raft::Cluster;
@@ -68,40 +71,6 @@ pub struct BridgeStatus {
     pub reader: ReaderState,
 }
 
-/// What a source remembers besides its offsets. Versions below feature level 11 drop it when they
-/// write the status.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct ReaderState {
-    /// The consumer group to which the offsets are mirrored.
-    pub group: Option<String>,
-    /// Distinguishes records that reuse a position. `None` while the source still derives task ids
-    /// as below feature level 11.
-    pub generation: Option<u64>,
-    /// By topic, each partition's end when the id scheme changed. Earlier records keep their ids.
-    pub old_ids_below: BTreeMap<String, Vec<i64>>,
-    /// The last stream entry when the id scheme changed.
-    pub old_ids_until: Option<String>,
-    /// By topic, the evidence from which its recreation is detected.
-    pub anchors: BTreeMap<String, TopicAnchor>,
-}
-
-impl ReaderState {
-    fn is_empty(&self) -> bool {
-        *self == ReaderState::default()
-    }
-}
-
-/// The beginning of one partition of a Kafka topic.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TopicAnchor {
-    pub partition: i32,
-    /// The offset of the first record.
-    pub offset: i64,
-    /// A hash of that record, or `None` once retention has deleted earlier ones.
-    pub fingerprint: Option<u32>,
-}
-
 /// When, by whom and why a bridge was paused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BridgePause {
@@ -139,7 +108,7 @@ pub struct SeekRequest {
 #[utoipa::path(get, path = "/v1/bridges", operation_id = "list_bridges", tag = "bridges",
     params(("read" = Option<String>, Query)),
     responses((status = 200, description = "The bridges, sorted by name", body = Bridges)))]
-pub async fn list(State(api): State<Arc<Api>>, params: Params) -> ApiResult {
+pub async fn list(State(api): State<Arc<ApiState>>, params: Params) -> ApiResult {
     let cluster = api.read_barrier(params.local_read()?).await?;
     let bridges = all_statuses(cluster).into_iter();
     let named = bridges.map(|(name, status)| NamedBridge {
@@ -156,7 +125,7 @@ pub async fn list(State(api): State<Arc<Api>>, params: Params) -> ApiResult {
     request_body = Option<PauseRequest>,
     responses((status = 200, description = "The bridge", body = BridgeStatus)))]
 pub async fn pause(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     Path(name): Path<String>,
     JsonOrDefault(request): JsonOrDefault<PauseRequest>,
@@ -177,7 +146,7 @@ pub async fn pause(
 /// Resumes a paused bridge (a connector to another system).
 #[utoipa::path(post, path = "/v1/bridges/{name}/resume", operation_id = "resume_bridge", tag = "bridges",
     responses((status = 200, description = "The bridge", body = BridgeStatus)))]
-pub async fn resume(State(api): State<Arc<Api>>, Path(name): Path<String>) -> ApiResult {
+pub async fn resume(State(api): State<Arc<ApiState>>, Path(name): Path<String>) -> ApiResult {
     api.update_bridge(&name, |status| status.paused = None)
         .await
 }
@@ -186,7 +155,7 @@ pub async fn resume(State(api): State<Arc<Api>>, Path(name): Path<String>) -> Ap
 #[utoipa::path(post, path = "/v1/bridges/{name}/from", operation_id = "move_bridge", tag = "bridges",
     responses((status = 200, description = "The bridge", body = BridgeStatus)))]
 pub async fn seek(
-    State(api): State<Arc<Api>>,
+    State(api): State<Arc<ApiState>>,
     Path(name): Path<String>,
     Json(request): Json<SeekRequest>,
 ) -> ApiResult {
@@ -228,7 +197,7 @@ impl BridgeStatus {
 /// no longer configured.
 #[utoipa::path(delete, path = "/v1/bridges/{name}", operation_id = "forget_bridge", tag = "bridges",
     responses((status = 200, description = "The bridge before deletion", body = BridgeStatus)))]
-pub async fn delete(State(api): State<Arc<Api>>, Path(name): Path<String>) -> ApiResult {
+pub async fn delete(State(api): State<Arc<ApiState>>, Path(name): Path<String>) -> ApiResult {
     let cluster = api.read_barrier(false).await?;
     let (version, status) = read_status(cluster, &name).ok_or_else(|| bridge_not_found(&name))?;
     write_status(cluster, &name, version, None).await?;
@@ -287,7 +256,7 @@ fn status_write(name: &str, version: u64, status: Option<&BridgeStatus>) -> Memo
     MemoWrite::new(format!("{STATUS_MEMO_PREFIX}{name}"), version, text)
 }
 
-impl Api {
+impl ApiState {
     async fn update_bridge(&self, name: &str, change: impl Fn(&mut BridgeStatus)) -> ApiResult {
         let prepare = || async {
             let cluster = self.read_barrier(false).await?;

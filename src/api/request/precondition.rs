@@ -6,7 +6,7 @@
 
 use axum::http::{HeaderMap, HeaderName, header};
 
-use super::Api;
+use super::ApiState;
 use crate::api::types::problem::{Kind, Problem};
 use crate::model::{IfMatch, Key, Seq, SubmitCondition, Task};
 
@@ -134,7 +134,7 @@ pub fn expected_versions(headers: &HeaderMap) -> Result<Option<Vec<u32>>, Proble
         .map_err(to_problem)
 }
 
-impl Api {
+impl ApiState {
     /// Returns the version that the task must have according to the `If-Match` header. An invalid
     /// or weak entity tag yields a version that never matches.
     pub(crate) async fn expected_task_version(

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use crate::api::tasks::history::{EventView, event_view};
+use crate::api::tasks::history::{TaskHistoryEvent, event_view};
 use crate::api::types::lenient::FieldReader;
 use crate::api::types::task_view::TaskView;
 use crate::feed::FeedPosition;
@@ -46,11 +46,11 @@ pub struct FeedEvent {
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]
 pub struct FeedData {
     #[serde(flatten)]
-    pub event: Option<EventView>,
+    pub event: Option<TaskHistoryEvent>,
     #[serde(flatten)]
-    pub state: Option<TaskState>,
+    pub state: Option<FeedTaskState>,
     #[serde(flatten)]
-    pub notice: Option<NoticeData>,
+    pub notice: Option<FeedNoticeData>,
     /// The full task, if requested with `payload=true`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub task: Option<TaskView>,
@@ -65,8 +65,8 @@ impl<'de> Deserialize<'de> for FeedData {
         let mut fields = FieldReader::deserialize(from)?;
         let task = fields.field("task").map_err(de::Error::custom)?;
         let oldest = fields.field("oldest").map_err(de::Error::custom)?;
-        let state: Option<TaskState> = fields.flatten("state").ok();
-        // Only try `NoticeData` (a schedule or application change) if this is not a task event. Its
+        let state: Option<FeedTaskState> = fields.flatten("state").ok();
+        // Only try `FeedNoticeData` (a schedule or application change) if this is not a task event. Its
         // only required field is `by`, so a task event could otherwise be mistaken for one.
         let notice = fields.flatten("notice").ok().filter(|_| state.is_none());
         Ok(FeedData {
@@ -80,7 +80,8 @@ impl<'de> Deserialize<'de> for FeedData {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-pub struct TaskState {
+#[schema(as = TaskState)]
+pub struct FeedTaskState {
     #[schema(value_type = String)]
     pub app: Arc<str>,
     #[schema(value_type = String)]
@@ -96,7 +97,8 @@ pub struct TaskState {
 
 /// The payload of a feed event about a change to a schedule or an application.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-pub struct NoticeData {
+#[schema(as = NoticeData)]
+pub struct FeedNoticeData {
     /// The schedule's version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<u32>,
@@ -178,7 +180,7 @@ impl FeedEvent {
                 )
             }
             News::Notice(notice) => {
-                let data = NoticeData {
+                let data = FeedNoticeData {
                     version: notice.version,
                     reason: notice.reason.clone(),
                     by: notice.by.clone(),
@@ -209,7 +211,7 @@ pub(super) fn without_kind(id: &str) -> &str {
 
 fn task_data(task: &Task, shards: Option<u16>) -> FeedData {
     let labels = Spec::labels_of(&task.spec).into_iter();
-    let state = TaskState {
+    let state = FeedTaskState {
         app: task.key.app.clone(),
         id: task.key.id.clone(),
         stage: task.stage.name().into(),
