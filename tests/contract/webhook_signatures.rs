@@ -216,6 +216,11 @@ fn master_key_encrypts_secrets_at_rest() {
             .then_some(())
     });
     assert!(receiver().seen("/g-master").is_empty());
+    let explained = node.explanation("shop", "a");
+    assert!(
+        explained.contains("cannot sign its request: callbacks.master_key"),
+        "{explained}"
+    );
     fs::write(&file, format!("{new}\n{old}")).unwrap();
     node.signal(rustix::process::Signal::HUP);
     let seen = receiver().wait("/g-master", 1);

@@ -137,6 +137,18 @@ impl Keyring {
     }
 
     fn load(&self, app: &Arc<str>, memo: &Memo) {
+        let keys = self.decrypt(app, memo);
+        let version = memo.version;
+        write_lock(&self.apps).insert(app.clone(), CachedKeys { version, keys });
+        self.has_keys.store(true, Relaxed);
+    }
+
+    /// Returns why this node cannot use the signing keys in `memo`, if it cannot.
+    pub(crate) fn problem(&self, app: &Arc<str>, memo: &Memo) -> Option<KeyringError> {
+        self.decrypt(app, memo).err()
+    }
+
+    fn decrypt(&self, app: &Arc<str>, memo: &Memo) -> Result<Arc<[DecryptedKey]>, KeyringError> {
         let master_keys = self.seal();
         let decrypt = |key: Key| {
             let secret =
@@ -147,15 +159,12 @@ impl Keyring {
                     })?;
             Ok((secret, key.ends))
         };
-        let keys = parse_keys(&memo.text)
+        parse_keys(&memo.text)
             .map_err(|error| KeyringError::Unreadable {
                 app: app.clone(),
                 source: Arc::new(error),
             })
-            .and_then(|keys| keys.into_iter().map(decrypt).collect());
-        let version = memo.version;
-        write_lock(&self.apps).insert(app.clone(), CachedKeys { version, keys });
-        self.has_keys.store(true, Relaxed);
+            .and_then(|keys| keys.into_iter().map(decrypt).collect())
     }
 }
 

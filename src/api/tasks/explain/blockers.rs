@@ -6,6 +6,7 @@ use super::phrases::{explain_handler, explain_pause};
 use super::queue::{explain_queue_limits, explain_queue_pause};
 use crate::api::request::ApiState;
 use crate::api::types::problem::Problem;
+use crate::executor::signing::memo_of;
 use crate::model::{NodeId, Spec, Stage, Task, Ticket};
 use crate::queue::settings_of;
 use crate::raft::{Impairment, ProblemQuery, TargetProblem};
@@ -84,6 +85,17 @@ impl ApiState {
         Ok(explain_queue_pause(ticket, &settings, self.clock.wall()).or_else(limits))
     }
 
+    fn explain_signing(&self, task: &Task) -> Result<Option<String>, Problem> {
+        let cluster = self.cluster()?;
+        let app = &task.key.app;
+        let memo = cluster
+            .state()
+            .read(|state| state.memo(&memo_of(app)).cloned());
+        let problem = memo.and_then(|memo| self.keyring.problem(app, &memo));
+        let node = cluster.node();
+        Ok(problem.map(|problem| format!("Node {node} cannot sign its request: {problem}.")))
+    }
+
     async fn explain_delivery(
         &self,
         task: &Task,
@@ -94,6 +106,10 @@ impl ApiState {
         let handler = spec.and_then(|spec| spec.target.handler());
         let missing_handler = handler.and_then(|name| explain_handler(name, &cluster.live_nodes()));
         if let Some(cause) = missing_handler.or_else(|| explain_endpoint_pause(endpoint?)) {
+            return Ok(Some(cause));
+        }
+        let is_webhook = spec.is_some_and(|spec| spec.target.http().is_some());
+        if is_webhook && let Some(cause) = self.explain_signing(task)? {
             return Ok(Some(cause));
         }
         let query = ProblemQuery {

@@ -65,6 +65,9 @@ pub async fn run(server: &ApiClient, args: &ResumeArgs) -> Result<()> {
         if let Some(by) = paused_by.get(app) {
             bail!("{app} was paused by {by}, not by a restore: use `horolog app resume {app}`");
         }
+        if pending.is_empty() {
+            bail!("{app} was not paused by `backup restore`, nor is any other application");
+        }
         bail!(
             "{app} was not paused by `backup restore`; still paused by the restore: {}",
             Vec::from_iter(pending).join(", ")
