@@ -1,6 +1,6 @@
 //! Standard error that never blocks its writers.
 //!
-//! A pipe whose reader hangs would stop every thread that logs. After [`start`], writers only append
+//! A pipe whose reader hangs would stop every thread that logs. After `start`, writers only append
 //! to a bounded buffer, which one thread empties. `tracing_appender::non_blocking` does not fit: it
 //! limits lines instead of bytes, and can be flushed only once, by the owner of its guard.
 

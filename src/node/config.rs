@@ -35,7 +35,7 @@ pub struct Config {
     pub peer_advertised: Option<String>,
     pub origin: Origin,
     pub engine: EngineKind,
-    /// The cluster's initial timing; see also [`Options::timing`].
+    /// The cluster's initial timing; see also [`Options::timing`](super::Options::timing).
     pub timing: Timing,
     /// This node's labels. A task can use them to select the nodes that may execute it.
     pub labels: BTreeMap<String, String>,
@@ -61,7 +61,7 @@ pub struct Config {
     pub api: ApiSettings,
     /// The TLS certificate of the client API.
     pub api_tls: Option<ServerTlsFiles>,
-    /// The secret files that are read again when they change, and by [`Node::reload`].
+    /// The secret files that are read again when they change, and by [`Node::reload`](super::Node::reload).
     pub secret_files: SecretFiles,
     pub limits: api::serve::Limits,
     pub guard: Guard,

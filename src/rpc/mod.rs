@@ -12,8 +12,8 @@
 //! name the same node as the handshake.
 //!
 //! Connection classes keep votes and heartbeats from queueing behind bulk transfers. Every request
-//! has a deadline. A request that was certainly not sent fails with [`CallError::Unsent`], and one
-//! that the peer declined to start with [`CallError::Failed`]. [`CallError::Lost`] means that the
+//! has a deadline. A request that was certainly not sent fails with `CallError::Unsent`, and one
+//! that the peer declined to start with `CallError::Failed`. `CallError::Lost` means that the
 //! outcome is unknown.
 
 mod call_error;

@@ -88,7 +88,7 @@ fn event_encoding_matches_fixtures() {
     assert_eq!(kinds, known, "every event kind needs a sample");
     for (file, count) in FIXTURE_FILES {
         let later = samples.split_off(count);
-        assert_frozen(&format!("model/events/fixtures/{file}.hex"), &samples);
+        assert_frozen(&format!("model/event/fixtures/{file}.hex"), &samples);
         samples = later;
     }
     assert_eq!(samples, []);
