@@ -1,7 +1,7 @@
 //! Golden tests for the event encoding. Format 1 is frozen, because existing logs must stay
 //! readable.
 //!
-//! Fixtures are written once and never updated: `NEW_FIXTURES=1 cargo test --lib format` creates
+//! Fixtures are written once and never updated: `NEW_FIXTURES=1 cargo test --lib` creates
 //! only missing ones. A failure here means that a frozen struct was changed. Add a `…V2` with a new
 //! kind number instead.
 
