@@ -72,7 +72,7 @@ pub(crate) enum Handling<'a> {
 
 impl LogEvent {
     /// Inlined, so that a caller computes only the property that it reads.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn properties(&self) -> EventProperties<'_> {
         use Access::{Cluster, Unchecked};
         use Handling::{FairShare, Plain, Policy, Report, Slow, Withdraw};
