@@ -46,7 +46,7 @@ fn apply(c: &mut Criterion) {
             let routine = |(mut fixture, batches): (StateFixture, _)| {
                 fixture.apply_all(batches).expect(INFALLIBLE);
                 fixture.run_to_completion().expect(INFALLIBLE);
-                assert_eq!(fixture.state.stats(None)[Stage::Done as usize], count);
+                assert_eq!(fixture.state.total_stats()[Stage::Done as usize], count);
                 fixture
             };
             let setup = || {

@@ -160,6 +160,16 @@ bugs! {
     ReindexSkipped = "reindex-skipped",
     /// Seeded bug: a task that waits for a retry loses its place in an ordered flow.
     RetryLosesOrder = "retry-loses-order",
+    /// Seeded bug: a lane's flow is not read from the store before a task joins it.
+    LaneNotLoaded = "lane-not-loaded",
+    /// Seeded bug: a flow is evicted from memory before a checkpoint has written its changes.
+    UnsavedFlowEvicted = "unsaved-flow-evicted",
+    /// Seeded bug: the leader does not go back in a line for a flow that was evicted from memory.
+    EvictedFlowForgotten = "evicted-flow-forgotten",
+    /// Seeded bug: a flow keeps its place in line when its first task changes.
+    FlowHeadStale = "flow-head-stale",
+    /// Seeded bug: a queue that workers poll gets no room while idle queues hold all of it.
+    DemandIgnored = "demand-ignored",
     /// Seeded bug: each node applies an endpoint's limits to its own share of the tasks.
     LimitPerNode = "limit-per-node",
     /// Seeded bug: an endpoint's new node starts attempts before the old one has finished its own.

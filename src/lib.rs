@@ -3,8 +3,8 @@
 //! The modules are layered, and each depends only on lower layers: `model` → `wheel`, `calendar`,
 //! `log` → `state` → `feed`, `rpc` → `raft` → `scheduler` → `executor`, `queue` → `api` → `bridge`,
 //! `console` → `node`. The command line is in the binary. Below all of them are `bugs`, the seeded
-//! bugs that only test builds contain, `rng`, a seedable random number generator, and `supervisor`,
-//! which fails the node when an essential task dies.
+//! bugs that only test builds contain, `capacity`, the sizes that tests shrink, `rng`, a seedable
+//! random number generator, and `supervisor`, which fails the node when an essential task dies.
 //!
 //! The public API consists of `node`, `model`, `calendar` and `wheel`. The other modules are
 //! internal to the server, may change in any version, and are hidden from the documentation.
@@ -17,6 +17,8 @@ pub mod bridge;
 #[doc(hidden)]
 pub mod bugs;
 pub mod calendar;
+#[doc(hidden)]
+pub mod capacity;
 #[doc(hidden)]
 pub mod console;
 #[doc(hidden)]

@@ -13,8 +13,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Each top-level module and its layer number.
-const LAYERS: [(&str, u8); 21] = [
+const LAYERS: [(&str, u8); 22] = [
     ("bugs", 0),
+    ("capacity", 0),
     ("rng", 0),
     ("stderr", 0),
     ("supervisor", 0),

@@ -152,6 +152,12 @@ impl ExecutorHooks for Executor {
         self.context.delivery.credentials_error(app, endpoint)
     }
 
+    fn key_rate_wait(&self, task: &Task, endpoint: Option<Arc<ActiveEndpoint>>) -> Duration {
+        let key = flow_key(&task.key.app, endpoint, &Spec::decode(&task.spec));
+        let monotonic = self.context.clock.steady();
+        self.context.lock().flows.key_rate_wait(&key, monotonic)
+    }
+
     fn target_problem(
         &self,
         task: &Task,

@@ -30,7 +30,7 @@ pub use event::batch::{Batch, LogBatch};
 #[doc(hidden)]
 pub use event::dead_letters::{PurgeTask, RetryDead};
 #[doc(hidden)]
-pub use event::flows::{FlowAction, Recall, RetryUncounted, TriggerFlows};
+pub use event::flows::{Defer, Demand, FlowAction, Recall, RetryUncounted, TriggerFlows};
 pub use event::level::Level;
 pub use event::memo::MEMOS_HIDDEN;
 pub(crate) use event::memo::TIMING_MEMO;
@@ -62,7 +62,7 @@ pub(crate) use notification::subject::{Subject, SubjectKind};
 pub use outcome::{Outcome, Refusal, ScheduleBound};
 pub use primitives::clock::Clock;
 pub use primitives::codec::{CodecError, decode, decode_first, encode};
-pub(crate) use primitives::codec::{decode_borrowed, encode_into};
+pub(crate) use primitives::codec::{decode_borrowed, decode_large, encode_into};
 pub use primitives::ids::{Boot, By, Digest, Epoch, Fence, IdError, Key, NodeId, Seq, Shard};
 #[doc(hidden)]
 pub use primitives::json_line::json_line;
@@ -93,6 +93,7 @@ pub(crate) use spec::http::{
 pub use spec::invoke::{Argument, Invoke, InvokeError};
 pub use spec::mistake::Mistake;
 pub(crate) use spec::mistake::target_group;
+pub(crate) use spec::next::related_tasks;
 pub use spec::next::{NEEDS_DELAY, Next, Template, all_that_follow};
 pub(crate) use spec::normalized_url::NormalizedUrl;
 pub use spec::placement::{Placement, PlacementError};

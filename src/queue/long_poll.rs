@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
+use super::crowding::may_lack_room;
 use super::fetch::{Fetch, GrantedTask};
 use super::messages::{OwnerRequest, OwnerResponse};
 use super::owner_client::{by_owner, call_owner};
@@ -34,6 +35,8 @@ const MULTI_WATCH_TIMEOUT: Duration = Duration::from_secs(1);
 /// A queue's owner may report ready tasks that the poll then fails to lease. After this many such
 /// immediate reports in a row, the poll pauses before it tries again.
 const FAST_RETRIES: u32 = 3;
+/// A poll waits at least this long for a queue whose tasks are offered only once it is polled.
+const DEMAND_WAIT: Duration = Duration::from_millis(250);
 /// How often a waiting poll checks that its queues have not moved.
 const OWNER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -93,7 +96,8 @@ pub async fn fetch(
     fetch: Fetch,
     stop: &CancellationToken,
 ) -> Result<ClaimedTasks, WorkerDeregistered> {
-    let deadline = clock.steady() + fetch.wait.std();
+    let began = clock.steady();
+    let mut deadline = began + fetch.wait.std();
     let replayed = replay(cluster, &fetch).await?;
     if replayed.tasks().next().is_some() {
         return Ok(replayed);
@@ -107,7 +111,11 @@ pub async fn fetch(
             () = owners_changed(cluster, &owners, &fetch) => continue,
         };
         let now = clock.steady();
-        if claimed.tasks().next().is_some() || now >= deadline {
+        let is_empty = claimed.tasks().next().is_none();
+        if is_empty && deadline < began + DEMAND_WAIT && lacks_room(cluster, &fetch) {
+            deadline = began + DEMAND_WAIT;
+        }
+        if !is_empty || now >= deadline {
             return Ok(claimed);
         }
         if fast_retries >= FAST_RETRIES {
@@ -130,6 +138,11 @@ pub async fn fetch(
         fast_retries = if was_fast { fast_retries + 1 } else { 0 };
     }
     Ok(ClaimedTasks::default())
+}
+
+fn lacks_room(cluster: &Cluster, fetch: &Fetch) -> bool {
+    let lacks_room = |queue: &Arc<str>| cluster.read(|state| may_lack_room(state, queue));
+    (fetch.queues.iter()).any(|queue| lacks_room(queue).unwrap_or(false))
 }
 
 type OwnedQueues = (NodeId, Vec<Arc<str>>);

@@ -20,8 +20,10 @@
 //! * `grant.rs`: committing leases, and why an attempt has only one holder.
 //! * `lease_table.rs`, `lease_expiry.rs`: lease deadlines, and why a lease lasts as long as the
 //!   worker was promised.
+//! * `crowding.rs`: which tasks are offered when not all can be.
 //! * `workers.rs`: recently seen and deregistered workers.
 
+mod crowding;
 mod fetch;
 mod grant;
 mod lease_expiry;
@@ -46,6 +48,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::model::{Clock, Fence, NodeId, Seq};
 use crate::raft::{Cluster, ControlLoop, WeakCluster};
+use crowding::AnnouncedQueues;
 use lease_table::LeaseTable;
 use rate_limiter::QueueRateLimiter;
 use selection::PendingLeases;
@@ -83,6 +86,7 @@ struct OwnerState {
     workers: Workers,
     rate_limiter: QueueRateLimiter,
     pending: PendingLeases,
+    announced: AnnouncedQueues,
     /// When the last successful read barrier started, on the monotonic clock.
     synced_at: Option<Duration>,
 }
@@ -156,6 +160,7 @@ pub fn start_owner(
             () = stop.cancelled() => {}
             () = inner.run_rounds(monitor) => {}
             () = inner.run_expiry() => {}
+            () = inner.run_deferrals() => {}
         }
         // Limit the wait, because without a quorum nothing can commit and shutdown would hang. The
         // queue's next owner expires any leases that are left.

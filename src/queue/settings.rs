@@ -221,6 +221,15 @@ impl QueueSettings {
         }
     }
 
+    /// Returns whether a limit or a pause can block one key while others run.
+    pub(super) fn limits_keys(&self) -> bool {
+        let per_key = &self.per_key;
+        per_key.rate.is_some()
+            || per_key.concurrency.is_some()
+            || !per_key.overrides.is_empty()
+            || !self.paused_keys.is_empty()
+    }
+
     /// Returns the limits for the tasks in this queue that have the fairness key `key`. Tasks
     /// without a fairness key are subject only to the limits of the whole queue.
     pub fn key_limits(&self, key: Option<&str>) -> QueueLimits {

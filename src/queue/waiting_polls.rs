@@ -13,8 +13,8 @@ use super::selection::{NextRound, SelectionRound};
 use super::workers::Workers;
 use super::{Inner, RETRY_DELAY, sleep};
 use crate::bugs::{self, Bug};
-use crate::raft::{Cluster, LoopMonitor};
-use crate::state::FairnessGroup;
+use crate::raft::{Cluster, LoopMonitor, ProposalClass};
+use crate::state::{FairnessGroup, FlowClass};
 use crate::supervisor::guarded;
 
 /// The longest time between two rounds of matching polls with tasks. Changes of settings and
@@ -130,11 +130,26 @@ impl Inner {
                     inner.abort.run_until_cancelled(grant).await
                 }));
             }
+            self.announce_demand(&cluster);
             tokio::select! {
                 () = self.wake.notified() => {}
                 () = cluster.fetchable() => {}
                 () = sleep(next.or(ROUND_INTERVAL)) => {}
             }
+        }
+    }
+
+    /// A proposal that fails is not retried, because the next polls are announced again.
+    fn announce_demand(&self, cluster: &Cluster) {
+        let events = self.lock().announced.take_events();
+        if !events.is_empty() {
+            let cluster = cluster.clone();
+            let abort = self.abort.clone();
+            self.grants
+                .spawn(guarded("an announcement of polled queues", async move {
+                    let proposal = cluster.propose(ProposalClass::Cancel, events);
+                    abort.run_until_cancelled(proposal).await.map(drop)
+                }));
         }
     }
 
@@ -149,6 +164,11 @@ impl Inner {
         let (claims, watches): (Vec<_>, Vec<_>) = polls.partition(|poll| poll.fetch.max > 0);
         let mut grants = Vec::new();
         let next = cluster.state().read(|state| {
+            if state.is_crowded(FlowClass::Queue) {
+                for poll in claims.iter().chain(&watches) {
+                    (owner_state.announced).add(&poll.fetch, state, self.node, now.1);
+                }
+            }
             let mut round = SelectionRound::new(state, &mut owner_state, now, self.node);
             for poll in claims.into_iter().chain(watches) {
                 match round.serve(&poll.fetch) {

@@ -1,4 +1,5 @@
-//! Decides what runs when, and proposes that to the log. All of it but the recalls runs on the leader.
+//! Decides what runs when, and proposes that to the log. Recalls and deferrals run on every node,
+//! and the rest on the leader.
 //!
 //! ```text
 //! trigger      hands tasks that are about to fall due to their shard's owner
@@ -7,6 +8,7 @@
 //! purger       purges tasks and history whose retention has expired
 //! watchdog     redispatches attempts that no executor holds
 //! recall       takes back attempts that a change has outdated
+//! defer        takes back blocked attempts, so that other flows get their room
 //! consistency  checks and repairs schedules, runs and tasks
 //! ```
 //!
@@ -14,6 +16,7 @@
 //! through [`SchedulerContext`].
 
 mod consistency;
+mod defer;
 mod notifier;
 mod planner;
 mod purger;
@@ -77,7 +80,8 @@ impl SchedulerHooks for Scheduler {
     }
 
     fn run_recalls(&self) -> BoxFuture<'_, ()> {
-        recall::run(&self.ctx).boxed()
+        let both = futures::future::join(recall::run(&self.ctx), defer::run(&self.ctx));
+        both.map(drop).boxed()
     }
 
     fn plan_trigger(&self) -> Option<LogEvent> {

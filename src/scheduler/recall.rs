@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use crate::model::{Fence, Recall, Seq};
+use crate::model::{Fence, LogEvent, Recall, Seq};
 use crate::raft::{ProposalClass, SchedulerContext};
 use crate::state::{OutdatedAttempt, OutdatedScan, State};
 
@@ -44,7 +44,8 @@ async fn recall_pass(ctx: &SchedulerContext) {
         let withdrawn = found.iter().filter(|attempt| withdraw(ctx, attempt));
         attempts.extend(withdrawn.map(|attempt| (attempt.seq, attempt.fence)));
         if attempts.len() >= RECALL_BATCH || (scan.done && !attempts.is_empty()) {
-            recall(ctx, std::mem::take(&mut attempts)).await;
+            let attempts = std::mem::take(&mut attempts);
+            commit_withdrawn(ctx, Recall { attempts }.into()).await;
             ctx.wait_for_capacity().await;
         }
         tokio::task::yield_now().await;
@@ -56,19 +57,18 @@ fn withdraw(ctx: &SchedulerContext, attempt: &OutdatedAttempt) -> bool {
     let Some(holder) = attempt.holder else {
         return ctx.is_leader();
     };
-    holder == ctx.node()
-        && ctx.is_from_this_boot(attempt.fence)
-        && ctx.executor.withdraw(attempt.seq, attempt.fence)
+    holder == ctx.node() && withdraw_own(ctx, attempt.seq, attempt.fence)
+}
+
+/// Takes an attempt back from this node's executor, unless it may have started.
+pub(super) fn withdraw_own(ctx: &SchedulerContext, seq: Seq, fence: Fence) -> bool {
+    ctx.is_from_this_boot(fence) && ctx.executor.withdraw(seq, fence)
 }
 
 /// Retries until the event is applied here, because withdrawn attempts stay withdrawn.
-async fn recall(ctx: &SchedulerContext, attempts: Vec<(Seq, Fence)>) {
-    let event = Recall { attempts };
+pub(super) async fn commit_withdrawn(ctx: &SchedulerContext, event: LogEvent) {
     loop {
-        if let Ok(committed) = ctx
-            .commit(ProposalClass::Cancel, event.clone().into())
-            .await
-        {
+        if let Ok(committed) = ctx.commit(ProposalClass::Cancel, event.clone()).await {
             ctx.wait_applied(committed.index).await;
             return;
         }

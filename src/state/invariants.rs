@@ -90,13 +90,33 @@ impl State {
         let positions = (self.table.queues.positions(), queues.positions());
         assert_eq!(self.table.queues.all(), queues.all(), "the queues");
         assert_eq!(positions.0, positions.1, "the index across all queues");
-        assert_eq!(self.table.counts(), &counts, "the counts by stage");
+        self.audit_counts(&counts);
         self.table.audit_flows();
         self.audit_schedules();
         assert_eq!(self.inconsistencies(), [], "the consistency check");
         self.audit_keys(None, keys);
         for (label, keys) in labelled {
             self.audit_keys(Some(label), keys);
+        }
+    }
+
+    fn audit_counts(&self, expected: &BTreeMap<Arc<str>, [u64; 8]>) {
+        let mut listed = BTreeMap::new();
+        let mut after = None;
+        loop {
+            let page = self.stats_by_app(after.as_deref(), SCAN_BATCH).unwrap();
+            listed.extend(page.items);
+            after = page.next;
+            if after.is_none() {
+                break;
+            }
+        }
+        assert_eq!(&listed, expected, "the counts by stage");
+        for (stage, total) in self.total_stats().into_iter().enumerate() {
+            assert_eq!(
+                total,
+                expected.values().map(|counts| counts[stage]).sum::<u64>()
+            );
         }
     }
 

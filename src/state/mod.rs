@@ -46,6 +46,7 @@ pub use apply::flows::UNFETCHED_ERROR;
 pub use apply::memos::SIGNING_KEYS_MEMO_PREFIX;
 pub use apply::shards::{OpenAttempt, ShardRelease};
 pub use query::consistency::{ConsistencyBatch, Inconsistency};
+pub use query::crowding::{Crowding, CrowdingFlow, CrowdingScan};
 pub use query::dry_run::DryRunSpan;
 pub use query::flows::{OutdatedAttempt, OutdatedScan};
 pub use query::forecast::ForecastScan;
@@ -57,6 +58,7 @@ pub use query::timeline::{TimelinePage, TimelinePosition, TimelineScan};
 pub use query::{Dispatch, ListScan, TaskFilter, TaskListPage};
 pub use record::archive::{ArchiveSize, ArchivedTask};
 pub use record::delay_stats::{DELAY_BUCKETS_MS, DelayStats, MINUTES_KEPT, MinuteDelayStats};
+pub use record::flow_scope::FlowClass;
 pub use record::label_index::LabelHash;
 pub use record::layer::{IndexEntry, Layer, TaskDelta};
 pub use record::progress::CommittedPosition;
@@ -74,9 +76,11 @@ pub use snapshot::error::SnapshotError;
 pub use snapshot::new_cluster::{HeldWork, Overdue};
 pub use snapshot::restorer::SnapshotRestorer;
 pub use store::{
-    CheckpointMeta, CheckpointWriter, IntegrityReport, MemoryStore, RedbStore, RewriteProgress,
-    Store, StoreFault, StoreFormat, StoreImage, StoreRewrite, StoreScrub, verify_store,
+    CatalogReader, CheckpointMeta, CheckpointWriter, IntegrityReport, MemoryStore, RedbStore,
+    RewriteProgress, Store, StoreFault, StoreFormat, StoreImage, StoreRewrite, StoreScrub,
+    verify_store,
 };
+pub use table::NamePage;
 pub use table::cache::PrefetchProgress;
 pub use table::flows::EndpointBacklog;
 pub use table::flows::policies::{ActiveEndpoint, QUEUE_MEMO_PREFIX};

@@ -85,6 +85,11 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::DoneRevived
         | Bug::OwnerNotAsked => &[STATE_MACHINE, NO_FAULTS],
         Bug::ReindexSkipped | Bug::RetryLosesOrder | Bug::LimitPerNode => &[SIMULATED],
+        Bug::LaneNotLoaded
+        | Bug::UnsavedFlowEvicted
+        | Bug::EvictedFlowForgotten
+        | Bug::FlowHeadStale
+        | Bug::DemandIgnored => &[Tests("state::tests::flows"), SIMULATED],
         Bug::BacklogNotWoken
         | Bug::BacklogNeverExpires
         | Bug::HandoverIgnored

@@ -122,7 +122,7 @@ fn same_seed_gives_identical_trace() {
 fn random_runs_violate_no_invariant() {
     let plans = DEFAULT_SEEDS
         .into_iter()
-        .map(|seed| Plan::random(seed, DEFAULT_SECONDS));
+        .map(|seed| Plan::random(seed, DEFAULT_SECONDS).at_random_limits());
     let mut stats = RunStats::default();
     run_all(plans.collect(), 1, |outcome| {
         assert_no_violations(&outcome);
@@ -271,7 +271,7 @@ fn long() {
                     ..plan.with_breakage(Breakage::random(seed))
                 }
             } else {
-                plan
+                plan.at_random_limits()
             }
         })
         .collect();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use horolog::capacity::Sizing;
 use horolog::raft::TimingProfile;
 use serde_json::Value;
 
@@ -35,6 +36,8 @@ pub struct Plan {
     pub light: bool,
     /// Whether to force frequent checkpoints and log purges, regardless of the seed.
     pub compacts: bool,
+    /// The sizes of the nodes' caches, windows, batches and blocks.
+    pub sizing: Sizing,
     /// Whether the disks acknowledge fsync without syncing.
     pub ignore_fsync: bool,
     /// Whether to stop after the fault phase, without recovery or checkers.
@@ -56,6 +59,7 @@ impl Plan {
             tasks: None,
             light: false,
             compacts: false,
+            sizing: Sizing::Normal,
             ignore_fsync: false,
             skip_checks: false,
             trace: false,
@@ -113,6 +117,18 @@ impl Plan {
         Plan {
             compacts: true,
             ..self
+        }
+    }
+
+    /// Lets the seed shrink the nodes' capacities, so that the workload reaches them, unless it is a
+    /// multiple of three. Checkpoints are then frequent, because they evict what is cached.
+    pub fn at_random_limits(self) -> Plan {
+        if self.seed.is_multiple_of(3) {
+            return self;
+        }
+        Plan {
+            sizing: Sizing::Random(self.seed),
+            ..self.compacting()
         }
     }
 

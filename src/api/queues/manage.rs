@@ -17,16 +17,20 @@ use crate::api::request::precondition::{Precondition, etag_header};
 use crate::api::request::propose::json;
 use crate::api::types::body::{Json, JsonOrDefault};
 use crate::api::types::lenient::OpenEnum;
+use crate::api::types::params::Params;
 use crate::api::types::params::Path;
 use crate::api::types::problem::{ApiResult, Kind, Problem};
+use crate::model::limits::QUEUES_LISTED_MAX;
 use crate::model::limits::REASON_BYTES_MAX;
 use crate::model::{Key, Level, MemoKind, Ticket, Time, check_queue};
 use crate::queue::{OwnedQueueStatus, QueuePause, QueueSettings, memo_of, settings_of};
-use crate::raft::Busy;
-use crate::state::{QueueIndex, State as StateMachine, StoreFault};
+use crate::raft::{Busy, Cluster};
+use crate::state::{FlowClass, QueueIndex, State as StateMachine, StoreFault};
 
 /// Number of queues that a list describes before it releases the state lock.
 const QUEUES_PER_READ: usize = 128;
+/// The same for the queues that it only examines for a backlog.
+const NAMES_PER_READ: usize = 1_024;
 
 /// A request to pause or resume a queue, or only the tasks in it that have one fairness key (such
 /// as a tenant).
@@ -44,12 +48,35 @@ pub struct QueuePauseRequest {
 
 /// Lists the queues that have ready or leased tasks, settings, or polling workers.
 #[utoipa::path(get, path = "/v1/queues", operation_id = "list_queues", tag = "queues",
+    params(
+        ("after" = Option<String>, Query, description = "Start after this name"),
+        ("limit" = Option<u32>, Query, description = "At most 10,000, which is the default"),
+    ),
     responses((status = 200, description = "The queues, sorted by name", body = Queues)))]
-pub async fn list(State(api): State<Arc<ApiState>>, scope: Scope) -> ApiResult {
-    api.read_barrier(false).await?;
-    let mut queues = api.queue_views(None, &scope).await?;
-    queues.retain(|view| scope.has_queue(&view.queue));
-    Ok(json(&Queues { queues }))
+pub async fn list(State(api): State<Arc<ApiState>>, scope: Scope, params: Params) -> ApiResult {
+    let limit = params.number("limit", 1, QUEUES_LISTED_MAX)?;
+    let limit = limit.unwrap_or(QUEUES_LISTED_MAX);
+    let after = params.get("after");
+    let cluster = api.read_barrier(false).await?;
+    let statuses = api.queue_statuses().await?;
+    let is_listed = |name: &Arc<str>| Some(&**name) > after && scope.has_queue(name);
+    let mut names = backlogged_queues(cluster, after, limit + 1, is_listed).await?;
+    let others = cluster.state().read(offering_or_configured_queues);
+    names.extend(
+        others
+            .into_iter()
+            .chain(statuses.keys().cloned())
+            .filter(is_listed),
+    );
+    let has_more = names.len() > limit;
+    let names = Vec::from_iter(names.into_iter().take(limit));
+    Ok(json(&Queues {
+        queues: api.queue_views(&names, &statuses, &scope).await?,
+        next: names
+            .last()
+            .filter(|_| has_more)
+            .map(|name| name.to_string()),
+    }))
 }
 
 /// Returns a queue. A queue that has never been used is reported as empty.
@@ -190,31 +217,31 @@ impl ApiState {
             .cluster()?
             .state()
             .read(|state| settings_of(state, queue).1);
-        let view = self.queue_views(Some(queue), scope).await?.pop();
+        let statuses = self.queue_statuses().await?;
+        let view = self
+            .queue_views(&[queue.into()], &statuses, scope)
+            .await?
+            .pop();
         Ok((etag_header(version), json(&view)).into_response())
     }
 
-    /// Returns all known queues, or just the queue `only`.
+    /// Returns what the owners know of their queues.
+    async fn queue_statuses(&self) -> Result<BTreeMap<Arc<str>, OwnedQueueStatus>, Problem> {
+        let (_, statuses) = self.query_queue_owners().await?;
+        let statuses = statuses.into_iter();
+        Ok(statuses
+            .map(|status| (status.queue.clone(), status))
+            .collect())
+    }
+
     async fn queue_views(
         &self,
-        only: Option<&str>,
+        names: &[Arc<str>],
+        stats: &BTreeMap<Arc<str>, OwnedQueueStatus>,
         scope: &Scope,
     ) -> Result<Vec<QueueView>, Problem> {
-        let (_, stats) = self.query_queue_owners().await?;
-        let stats: BTreeMap<Arc<str>, OwnedQueueStatus> = stats
-            .into_iter()
-            .map(|stats| (stats.queue.clone(), stats))
-            .collect();
         let now = self.clock.wall();
         let cluster = self.cluster()?;
-        let names: Vec<Arc<str>> = match only {
-            Some(only) => vec![only.into()],
-            None => {
-                let mut names = cluster.state().read(known_queues);
-                names.extend(stats.keys().cloned());
-                names.into_iter().collect()
-            }
-        };
         let mut views = Vec::with_capacity(names.len());
         for names in names.chunks(QUEUES_PER_READ) {
             views.append(&mut cluster.read(|state| {
@@ -222,6 +249,7 @@ impl ApiState {
                     |queue: &Arc<str>| queue_view(state, queue, stats.get(queue), scope, now);
                 names.iter().map(view).collect()
             })?);
+            tokio::task::yield_now().await;
         }
         Ok(views)
     }
@@ -245,25 +273,21 @@ impl ApiState {
         let Some(settings) = memo.as_ref().and_then(QueueSettings::if_backlog_is_limited) else {
             return Ok(());
         };
-        let full = state.read(|state| {
-            let lane = work.key;
-            let key_limit = settings.key_limits(lane).waiting;
-            match (
-                settings
-                    .waiting
-                    .is_some_and(|max| state.queue_ready(work.queue) >= max.max(1)),
-                key_limit.is_some_and(|max| {
-                    state.queue_key_ready(work.queue, &key.app, lane) >= max.max(1)
-                }),
-            ) {
-                (true, _) => Some(format!("queue {}", work.queue)),
-                (_, true) => Some(match work.key {
-                    Some(key) => format!("key {key:?} of queue {}", work.queue),
-                    None => format!("queue {} (tasks without a key)", work.queue),
-                }),
-                _ => None,
+        let full = self.cluster()?.read(|state| {
+            if let Some(max) = settings.waiting
+                && state.queue_ready(work.queue)? >= max.max(1)
+            {
+                return Ok(Some(format!("queue {}", work.queue)));
             }
-        });
+            let Some(max) = settings.key_limits(work.key).waiting else {
+                return Ok(None);
+            };
+            let is_full = state.queue_key_ready(work.queue, &key.app, work.key)? >= max.max(1);
+            Ok(is_full.then(|| match work.key {
+                Some(key) => format!("key {key:?} of queue {}", work.queue),
+                None => format!("queue {} (tasks without a key)", work.queue),
+            }))
+        })?;
         full.map_or(Ok(()), |subject| {
             let detail = format!("{subject} has reached its limit of waiting tasks");
             Err(Problem {
@@ -274,10 +298,31 @@ impl ApiState {
     }
 }
 
-/// Returns the queues that have tasks or settings.
-fn known_queues(state: &StateMachine) -> BTreeSet<Arc<str>> {
-    let mut names: BTreeSet<_> = state.queues().map(|(name, _)| name.clone()).collect();
-    names.extend(state.backlogged_queues().cloned());
+/// Returns the first queues after `after` that have a backlog and are listed: at least `count`, if
+/// there are so many.
+async fn backlogged_queues(
+    cluster: &Cluster,
+    after: Option<&str>,
+    count: usize,
+    is_listed: impl Fn(&Arc<str>) -> bool,
+) -> Result<BTreeSet<Arc<str>>, Busy> {
+    let mut names = BTreeSet::new();
+    let mut after = after.map(Arc::from);
+    loop {
+        let page =
+            cluster.read(|state| state.backlogged_queues(after.as_deref(), NAMES_PER_READ))?;
+        names.extend(page.items.into_iter().filter(&is_listed));
+        after = page.next;
+        if after.is_none() || names.len() >= count {
+            return Ok(names);
+        }
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Returns the queues that have offered or leased tasks, or settings.
+fn offering_or_configured_queues(state: &StateMachine) -> Vec<Arc<str>> {
+    let mut names: Vec<_> = state.queues().map(|(name, _)| name.clone()).collect();
     let prefix = MemoKind::Queue.prefix();
     let memos = state.memos_of(MemoKind::Queue);
     names.extend(memos.filter_map(|(name, _)| name.strip_prefix(prefix).map(Arc::from)));
@@ -294,19 +339,28 @@ fn queue_view(
     let (mut settings, _) = settings_of(state, queue);
     let empty = QueueIndex::default();
     let contents = state.queue(queue).unwrap_or(&empty);
-    let ready = state.queue_ready(queue) as usize;
+    let ready = state.queue_ready(queue)? as usize;
     let held_by = (ready > 0).then(|| blocked_by(state, contents, (&settings, stats), now));
     if let Some(apps) = scope.apps() {
         // Keys have no owner, so an isolated token sees those that its own tasks use.
-        let is_used = |key: &str| {
-            apps.iter().any(|app| {
-                let group = (Arc::<str>::from(app.as_str()), Some(Arc::<str>::from(key)));
+        let mut used = BTreeSet::new();
+        for key in (settings.paused_keys.keys()).chain(settings.per_key.overrides.keys()) {
+            for app in apps {
+                let group = (
+                    Arc::<str>::from(app.as_str()),
+                    Some(Arc::from(key.as_str())),
+                );
                 let (_, leased) = contents.fairness_group_counts(&group);
-                leased > 0 || state.queue_key_ready(queue, &group.0, Some(key)) > 0
-            })
-        };
-        settings.paused_keys.retain(|key, _| is_used(key));
-        settings.per_key.overrides.retain(|key, _| is_used(key));
+                if leased > 0 || state.queue_key_ready(queue, &group.0, Some(key))? > 0 {
+                    used.insert(key.clone());
+                }
+            }
+        }
+        settings.paused_keys.retain(|key, _| used.contains(key));
+        settings
+            .per_key
+            .overrides
+            .retain(|key, _| used.contains(key));
     }
     Ok(QueueView {
         queue: queue.to_string(),
@@ -345,7 +399,8 @@ fn blocked_by(
             || settings.active_pause(key, now).is_some()
             || full(settings.key_limits(key).concurrency, leased)
     });
-    if all_blocked {
+    // A queue that offers nothing may be waiting for a worker to poll it.
+    if all_blocked && (contents.ready() > 0 || !state.is_crowded(FlowClass::Queue)) {
         return Some(BlockedBy::Keys);
     }
     stats

@@ -138,4 +138,7 @@ pub struct QueueView {
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Queues {
     pub queues: Vec<QueueView>,
+    /// Present if more queues may follow. Pass it as `after` to get them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
 }

@@ -12,6 +12,7 @@ use crate::api::types::params::Params;
 use crate::api::types::problem::{ApiResult, INDEX_HEADER, Problem};
 use crate::api::types::task_view::{TaskPage, TaskView};
 use crate::model::Key;
+use crate::model::limits::SEARCHED_APPS_MAX;
 
 /// Lists tasks, sorted by application and ID, or by time.
 #[utoipa::path(get, path = "/v1/tasks", operation_id = "list_tasks", tag = "tasks", params(
@@ -50,7 +51,12 @@ pub async fn list(State(api): State<Arc<ApiState>>, scope: Scope, params: Params
     let (index, shards) = cluster.read(|state| Ok((state.applied(), state.shard_total())))?;
     let page = match params.get("id") {
         Some(prefix) => ListPage {
-            tasks: cluster.read(|state| state.find_by_id_prefix(&filter, prefix, limit))?,
+            tasks: (cluster.read(|state| state.find_by_id_prefix(&filter, prefix, limit))?)
+                .ok_or_else(|| {
+                    Problem::invalid(format!(
+                        "a search by `id` needs `app` if more than {SEARCHED_APPS_MAX} applications have tasks"
+                    ))
+                })?,
             examined: 0,
             next: None,
         },

@@ -4,7 +4,7 @@ use axum::extract::State;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
@@ -16,6 +16,10 @@ use crate::api::types::params::Params;
 use crate::api::types::problem::ApiResult;
 use crate::model::Stage;
 use crate::model::limits::PAGE_MAX;
+use crate::raft::{Busy, Cluster};
+
+/// Number of applications whose counts are read before the state lock is released.
+const APPS_PER_READ: usize = 2_048;
 
 /// The number of tasks in each stage.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
@@ -51,16 +55,15 @@ pub async fn stats(State(api): State<Arc<ApiState>>, scope: Scope, params: Param
     let filter = scope.narrow(TaskFilterDto::from_params(&params)?)?;
     let cluster = api.read_barrier(params.local_read()?).await?;
     let limit = params.number("apps", 1, PAGE_MAX)?;
-    let stats = cluster.state().read(|state| {
+    let mut stats = cluster.read(|state| {
         let counts = match (&filter.app, &filter.among_apps) {
-            (None, Some(apps)) => apps.iter().fold([0; 8], |sum, app| {
-                let counts = state.stats(Some(app));
-                std::array::from_fn(|stage| sum[stage] + counts[stage])
-            }),
-            (app, _) => state.stats(app.as_deref()),
+            (None, Some(apps)) => apps.iter().try_fold([0; 8], |sum: [u64; 8], app| {
+                let counts = state.stats(Some(app))?;
+                Ok(std::array::from_fn(|stage| sum[stage] + counts[stage]))
+            })?,
+            (app, _) => state.stats(app.as_deref())?,
         };
-        let visible = state.stats_by_app().filter(|(app, _)| scope.has_app(app));
-        TaskStats {
+        Ok(TaskStats {
             index: state.applied(),
             tasks: by_stage(&counts),
             submitted: if scope.is_isolated() {
@@ -68,9 +71,12 @@ pub async fn stats(State(api): State<Arc<ApiState>>, scope: Scope, params: Param
             } else {
                 state.submitted()
             },
-            apps: limit.map(|limit| busiest(visible, limit)),
-        }
-    });
+            apps: None,
+        })
+    })?;
+    if let Some(limit) = limit {
+        stats.apps = Some(busiest_apps(cluster, &scope, limit).await?);
+    }
     Ok(json(&stats))
 }
 
@@ -80,23 +86,47 @@ fn by_stage(counts: &[u64; 8]) -> BTreeMap<Cow<'static, str>, u64> {
 }
 
 /// Returns the `limit` applications with the most unfinished tasks, breaking ties by total tasks.
-fn busiest<'a>(
-    apps: impl Iterator<Item = (&'a Arc<str>, &'a [u64; 8])>,
+async fn busiest_apps(
+    cluster: &Cluster,
+    scope: &Scope,
     limit: usize,
-) -> Vec<AppStats> {
+) -> Result<Vec<AppStats>, Busy> {
     let rank = |counts: &[u64; 8]| {
         let stages = Stage::ALL.into_iter().zip(counts);
         let open = stages.filter(|(stage, _)| stage.is_open()).map(|(_, n)| n);
         Reverse((open.sum::<u64>(), counts.iter().sum::<u64>()))
     };
-    let mut apps: Vec<_> = apps
-        .map(|(app, counts)| (rank(counts), app, counts))
-        .collect();
-    apps.sort_unstable();
-    let apps = apps.into_iter().take(limit);
-    let to_stats = |(_, app, counts): (_, &Arc<str>, &[u64; 8])| AppStats {
-        app: app.clone(),
-        tasks: by_stage(counts),
+    let mut busiest = BTreeSet::new();
+    let mut add = |(app, counts): (Arc<str>, [u64; 8])| {
+        if counts != [0; 8] && scope.has_app(&app) {
+            busiest.insert((rank(&counts), app, counts));
+        }
+        if busiest.len() > limit {
+            busiest.pop_last();
+        }
     };
-    apps.map(to_stats).collect()
+    if let Some(apps) = scope.apps() {
+        for app in apps {
+            add((
+                app.as_str().into(),
+                cluster.read(|state| state.stats(Some(app)))?,
+            ));
+        }
+    } else {
+        let mut after = None;
+        loop {
+            let page = cluster.read(|state| state.stats_by_app(after.as_deref(), APPS_PER_READ))?;
+            page.items.into_iter().for_each(&mut add);
+            after = page.next;
+            if after.is_none() {
+                break;
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+    let to_stats = |(_, app, counts)| AppStats {
+        app,
+        tasks: by_stage(&counts),
+    };
+    Ok(busiest.into_iter().map(to_stats).collect())
 }

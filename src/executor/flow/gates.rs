@@ -208,6 +208,15 @@ impl Gates {
         Ok(())
     }
 
+    /// Returns when the rate limit of a flow's key admits a delivery, unless it does now.
+    pub fn key_closed_until(&mut self, key: &FlowKey, now: Duration) -> Option<Duration> {
+        let (id, spacing, _) = configured(key).find(|(id, ..)| Some(*id) == key.gates.key)?;
+        self.limits
+            .get_mut(&id)?
+            .limiter
+            .closed_until(spacing?, now)
+    }
+
     /// Returns whether a flow's path is healthy and has few of its target's deliveries.
     pub fn may_use_reserve(&self, key: &FlowKey) -> bool {
         let target = self.targets.get(&key.gates.target);

@@ -105,6 +105,12 @@ impl Flows {
         (self.gates.is_paced(key, now)).then_some(TargetProblem::Paced { target })
     }
 
+    /// Returns for how long the rate limit of its key holds a flow back.
+    pub fn key_rate_wait(&mut self, key: &FlowKey, now: Duration) -> Duration {
+        let until = self.gates.key_closed_until(key, now);
+        until.map_or(Duration::ZERO, |until| until - now)
+    }
+
     /// Returns whether a 429 for this flow is an ordinary sign of a rate limit, and not of a
     /// receiver that accepts nothing.
     pub fn makes_progress(&self, key: &FlowKey, now: Duration) -> bool {

@@ -6,6 +6,7 @@
 
 use bincode::{Decode, Encode};
 use serde::Serialize;
+use std::sync::Arc;
 
 use crate::model::primitives::ids::{Fence, NodeId, Seq};
 use crate::model::primitives::span::Span;
@@ -61,6 +62,37 @@ pub struct Recall {
 impl Recall {
     /// The actor in the history of a recalled task.
     pub const CAUSE: &str = "policy";
+}
+
+/// Takes back attempts that cannot start, so that other flows get their room. Each comes with the time
+/// until which its flow triggers nothing more.
+///
+/// Unless a task targets a queue, its owner must have withdrawn the attempt first.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
+pub struct Defer {
+    pub attempts: Vec<(Seq, Fence, Time)>,
+}
+
+impl Defer {
+    /// The actor in the history of a deferred task.
+    pub const CAUSE: &str = "deferred";
+    /// An attempt that can start sooner than this is not worth deferring.
+    pub(crate) const SHORTEST: Span = Span::seconds(2);
+    /// The number of attempts per event, which bounds how long the state is locked.
+    pub(crate) const ATTEMPTS_MAX: usize = 1_024;
+}
+
+/// Tells the leader which queues workers poll, while there is not enough room to offer the tasks of
+/// all queues. Changes no replicated state.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
+pub struct Demand {
+    /// Each with the application that its workers serve, or `None` if they serve all.
+    pub queues: Vec<(Arc<str>, Option<Arc<str>>)>,
+}
+
+impl Demand {
+    /// The number of queues per event, which bounds its size.
+    pub(crate) const QUEUES_MAX: usize = 1_024;
 }
 
 /// The receiver asked for a retry that does not count towards the task's attempt limit.

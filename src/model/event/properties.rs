@@ -135,10 +135,12 @@ impl LogEvent {
             LogEvent::Assign(_)
             | LogEvent::Again(_)
             | LogEvent::Recall(_)
+            | LogEvent::Defer(_)
             | LogEvent::Retire(_) => of(Unchecked, Safe, Slow),
             LogEvent::Trigger(_)
             | LogEvent::Mend(_)
             | LogEvent::Rewind(_)
+            | LogEvent::Demand(_)
             | LogEvent::Notify(_) => of(Unchecked, Safe, Plain),
         }
     }

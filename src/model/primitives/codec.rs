@@ -4,7 +4,7 @@ use bincode::enc::write::Writer;
 use bincode::error::EncodeError;
 use bincode::{BorrowDecode, Decode, Encode};
 
-use super::limits::DECODE_BYTES_MAX;
+use super::limits::{CHECKPOINT_HEADER_BYTES_MAX, DECODE_BYTES_MAX};
 
 /// An error from decoding binary data.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -51,8 +51,23 @@ pub fn encode<T: Encode>(value: &T) -> Vec<u8> {
 
 /// Decodes the output of [`encode`]. Fails if there are trailing bytes.
 pub fn decode<T: Decode<()>>(bytes: &[u8]) -> Result<T, CodecError> {
+    decode_with(bytes, config())
+}
+
+/// Like [`decode`], for a checkpoint's header of up to [`CHECKPOINT_HEADER_BYTES_MAX`]. The caller must have
+/// verified its checksum.
+pub(crate) fn decode_large<T: Decode<()>>(bytes: &[u8]) -> Result<T, CodecError> {
+    // Decoded values are larger than their encoding.
+    const LIMIT: usize = CHECKPOINT_HEADER_BYTES_MAX.saturating_mul(4);
+    decode_with(bytes, bincode::config::legacy().with_limit::<LIMIT>())
+}
+
+fn decode_with<T: Decode<()>>(
+    bytes: &[u8],
+    config: impl bincode::config::Config,
+) -> Result<T, CodecError> {
     let malformed = |e: bincode::error::DecodeError| CodecError::Malformed(e.to_string());
-    let (value, used) = bincode::decode_from_slice(bytes, config()).map_err(malformed)?;
+    let (value, used) = bincode::decode_from_slice(bytes, config).map_err(malformed)?;
     if used != bytes.len() {
         return Err(CodecError::Malformed(format!(
             "{} bytes too many",

@@ -97,14 +97,36 @@ pub const TRIGGERED_BUDGET: usize = 32_768;
 /// The rate at which failing flows are triggered, all together. It takes about half a core if every
 /// attempt opens a connection.
 pub const FAILING_TRIGGERS_PER_SECOND: u64 = 2_000;
-/// Maximum number of flows, apart from the first of each group. Each takes about 500 bytes.
+/// Maximum number of flows that have triggered attempts and none in progress, for deliveries and
+/// again for queues. Further flows wait on disk. Bounds memory and the time that a restart takes.
+pub const ACTIVE_FLOWS_MAX: usize = 32_768;
+/// The part of [`ACTIVE_FLOWS_MAX`] that one application's queue, endpoint or origin can get.
+pub const GROUP_ACTIVE_FLOWS_MAX: usize = ACTIVE_FLOWS_MAX / 4;
+/// An application's queue that workers poll gets this many active flows, whatever other queues hold.
+pub const POLLED_FLOWS_MIN: usize = 256;
+/// How long a queue counts as polled after its owner has last said so, at least.
+pub const DEMAND_LIFETIME: Span = Span::seconds(5);
+/// The longest time for which a blocked flow gives up its room. Equal to the longest interval of a
+/// rate limit.
+pub const DEFERRAL_MAX: Span = Span::hours(1);
+/// Beyond this many flows, a node evicts those that it does not need from memory. Each takes about
+/// a kilobyte.
+pub const FLOWS_CACHED: usize = 16_384;
+/// Maximum number of applications, those with the oldest tasks, whose backlogs the rules for all
+/// applications measure each second.
+pub const BACKLOGGED_APPS_MAX: usize = 1_000;
+/// Maximum number of applications in which a search by id looks, unless it names them.
+pub const SEARCHED_APPS_MAX: usize = 1_000;
+/// Maximum number of queues in one response.
+pub const QUEUES_LISTED_MAX: usize = 10_000;
+/// Maximum number of flows below feature level 15, apart from the first of each group.
 pub const FLOWS_MAX: usize = 131_072;
-/// Maximum number of flows that one application's queue, endpoint or other targets get before their
-/// tasks are due. Further tasks share one flow until then.
+/// Maximum number of flows that a group gets below feature level 15 before their tasks are due.
+/// Further tasks share one flow until then.
 pub const GROUP_FLOWS_AHEAD_MAX: usize = 1_024;
-/// Maximum number of keys or path classes of one application's queue, endpoint or other targets
-/// that have triggered attempts at the same time. The tasks of further ones wait in due order.
-pub const GROUP_ACTIVE_FLOWS_MAX: usize = 8_192;
+/// Maximum size of a checkpoint's header, which below feature level 15 lists all flows, applications
+/// and memos. A node stops rather than write a larger one.
+pub const CHECKPOINT_HEADER_BYTES_MAX: usize = 1 << 30;
 /// Maximum number of in-flight attempts that one `Assign` event redispatches. Bounds how long the
 /// state is locked.
 pub const ASSIGN_MAX: usize = 8_192;
@@ -169,8 +191,8 @@ pub const PROGRESS_BUCKETS_MAX: usize = 64;
 /// Maximum number of memos (small replicated key-value records) in the cluster. From
 /// feature level 10, it covers only the memos that have no limit of their own below.
 pub const MEMOS_MAX: usize = 1_000;
-/// Maximum total size of the memos, as the sum of the limits for each kind. They travel
-/// in the header frame of a snapshot, which also lists flows and applications.
+/// Maximum total size of the memos, as the sum of the limits for each kind. Every node
+/// holds them in memory.
 pub const ALL_MEMOS_BYTES_MAX: usize = 56 << 20;
 /// Maximum number of API tokens.
 pub const TOKENS_MAX: usize = 10_000;
@@ -316,7 +338,7 @@ pub const RULE_STATES_BYTES_MAX: usize = 13 << 20;
 pub const RULE_ALERTS_MAX: usize = 20;
 /// Maximum number of schedules whose consecutive failures one rule counts at a time.
 pub const RULE_STREAKS_MAX: usize = 500;
-/// The same for all rules together. Streaks are held in memory, and written with every checkpoint.
+/// The same for all rules together. Streaks are held in memory.
 pub const STREAKS_MAX: usize = 3_000;
 /// Maximum number of targets whose consecutive failures one rule counts at a time.
 pub const RULE_TARGETS_MAX: usize = 100;

@@ -206,6 +206,12 @@ fn derive_child_id(parent: &str, end: &str) -> String {
 /// Returns the keys of all direct and indirect follow-up tasks of a task, for either outcome, and
 /// of the groups that any of these tasks belong to.
 pub fn all_that_follow(key: &Key, spec: &[u8]) -> Vec<Key> {
+    let tasks = related_tasks(key, spec).into_iter();
+    tasks.map(|(key, _)| key).collect()
+}
+
+/// Like [`all_that_follow`], with the spec of each follow-up task.
+pub(crate) fn related_tasks(key: &Key, spec: &[u8]) -> Vec<(Key, Option<Arc<[u8]>>)> {
     let mut found = Vec::new();
     let mut todo = vec![(key.clone(), Arc::<[u8]>::from(spec))];
     while let Some((key, spec)) = todo.pop() {
@@ -218,10 +224,10 @@ pub fn all_that_follow(key: &Key, spec: &[u8]) -> Vec<Key> {
         let Ok(spec) = Spec::decode(&spec) else {
             continue;
         };
-        found.extend(spec.next.group_of(&key));
+        found.extend(spec.next.group_of(&key).map(|group| (group, None)));
         for (_, end, template) in spec.next.templates() {
             if let Some(key) = template.key(&key, end) {
-                found.push(key.clone());
+                found.push((key.clone(), Some(template.spec.clone())));
                 todo.push((key, template.spec.clone()));
             }
         }

@@ -12,6 +12,7 @@ use crate::executor::{AttemptResult, Executor, TargetView};
 use crate::feed::Feed;
 use crate::model::{Fate, Span, Stage, Time};
 use crate::raft::{Cluster, MaintenanceJob};
+use crate::state::FlowClass;
 use endpoints::endpoint_metrics;
 use health::{progress_metrics, readiness_metrics};
 
@@ -130,7 +131,7 @@ pub(super) fn backup_metrics(backups: &Backups, now: Time) -> [Metric; 2] {
 }
 
 fn task_metrics(cluster: &Cluster, executor: &Executor) -> Vec<Metric> {
-    let tasks = cluster.state().read(|state| state.stats(None));
+    let tasks = cluster.state().read(|state| state.total_stats());
     let tasks = Stage::ALL.into_iter().zip(tasks);
     let results = AttemptResult::ALL.iter();
     let results =
@@ -376,6 +377,13 @@ fn backpressure_metrics(cluster: &Cluster, executor: &Executor) -> Vec<Metric> {
             gauge(cluster.state().read(|state| state.backlog_and_flows().1)),
         ),
         (
+            "horolog_flows_active",
+            "Flows that have triggered attempts and none in progress",
+            gauge(cluster.state().read(|state| {
+                state.active_flows(FlowClass::Delivery) + state.active_flows(FlowClass::Queue)
+            })),
+        ),
+        (
             "horolog_disk_free_bytes",
             "Free space on the disk that holds the data directory",
             gauge(free),
@@ -400,18 +408,21 @@ fn queue_metrics(cluster: &Cluster, now: Time) -> Vec<Metric> {
         let configured = state
             .memos_of(crate::model::MemoKind::Queue)
             .filter_map(|(name, _)| name.strip_prefix("queue."));
+        // A store error stops the node elsewhere.
+        let backlogged = state.backlogged_queues(None, MAX_QUEUES_REPORTED);
+        let backlogged = backlogged.map_or_else(|_| Vec::new(), |page| page.items);
         let mut names: Vec<&str> = state
             .queues()
             .map(|(name, _)| &**name)
-            .chain(state.backlogged_queues().map(|name| &**name))
+            .take(MAX_QUEUES_REPORTED)
+            .chain(backlogged.iter().map(|name| &**name))
             .chain(configured)
             .collect();
         names.sort_unstable();
         names.dedup();
         let stats = names.into_iter().take(MAX_QUEUES_REPORTED).map(|name| {
             let leased = state.queue(name).map_or(0, |queue| queue.slots_used());
-            let counts = [state.queue_ready(name), leased as u64];
-            // A store error stops the node elsewhere.
+            let counts = [state.queue_ready(name).unwrap_or_default(), leased as u64];
             let oldest = state.queue_oldest(name).unwrap_or_default();
             let age = oldest.map_or(0.0, |at| now.since(at).std().as_secs_f64());
             (name.to_owned(), counts, age)

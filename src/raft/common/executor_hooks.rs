@@ -57,6 +57,10 @@ pub trait ExecutorHooks: Send + Sync + 'static {
     fn credentials_error(&self, _app: &str, _endpoint: &Arc<ActiveEndpoint>) -> Option<String> {
         None
     }
+    /// Returns for how long the rate limit of its key holds back a delivery of `task` on this node.
+    fn key_rate_wait(&self, _task: &Task, _endpoint: Option<Arc<ActiveEndpoint>>) -> Duration {
+        Duration::ZERO
+    }
     /// Returns why this node would hold back a delivery of `task`, which `endpoint` covers.
     fn target_problem(
         &self,

@@ -223,7 +223,7 @@ impl DiskManager {
         let (store_bytes, tasks) = self
             .replica
             .state
-            .read(|state| (state.disk_usage(), state.stats(None).iter().sum::<u64>()));
+            .read(|state| (state.disk_usage(), state.total_stats().iter().sum::<u64>()));
         if store_bytes > 0 {
             // Derive the store's limits from this file system's space. This is skipped for a store
             // size of zero, which means that the store is not on this file system.

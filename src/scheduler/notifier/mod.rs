@@ -60,26 +60,24 @@ async fn sample_backlogs(
     }
     let now = ctx.wall();
     let watches_all = apps.remove(RuleId::ALL_APPS);
-    let is_wanted = |app: &str| watches_all || apps.contains(app);
-    let mut backlogs = ctx.state().read(|state| state.app_backlogs(is_wanted));
-    apps.extend(backlogs.keys().cloned());
     // An alert ends only with samples, also if its application no longer has a backlog.
     let firing = rules.iter().flat_map(|(_, active)| &active.status.firing);
     apps.extend(firing.filter_map(|(alert, _)| match alert {
         Alert::AppBacklog(app) => Some(app.as_str().into()),
         _ => None,
     }));
-    for app in apps {
-        let backlog = backlogs.remove(&app).unwrap_or_default();
-        let tasks = backlog.tasks;
-        let (oldest, is_paused) = ctx
-            .state()
-            .read(|state| (state.oldest_due(backlog), state.paused(&app).is_some()));
+    let backlogs = ctx
+        .state()
+        .read(|state| state.app_backlogs(&apps, watches_all));
+    for (app, resident) in ctx.value_or_fail(backlogs) {
+        let (measured, is_paused) = ctx.state().read(|state| {
+            let is_paused = state.paused(&app).is_some();
+            (state.measure_backlog(&app, resident), is_paused)
+        });
+        let (tasks, oldest) = ctx.value_or_fail(measured);
         let sample = BacklogSample {
             tasks,
-            age: ctx
-                .value_or_fail(oldest)
-                .map_or(Span::ZERO, |at| now.since(at)),
+            age: oldest.map_or(Span::ZERO, |at| now.since(at)),
             previous_age: previous.get(&app).map(|sample| sample.age),
             is_paused,
         };

@@ -11,7 +11,7 @@
 
 use crate::model::{
     Key, Level, Outcome, Refusal, RowKind, Seq, Spec, Stage, Submit, Task, Time, When,
-    all_that_follow,
+    related_tasks,
 };
 use crate::state::apply::State;
 use crate::state::record::EntryContext;
@@ -112,19 +112,34 @@ impl State {
     // because one event in a batch may submit a follow-up that a later event in the same batch
     // finishes.
 
-    pub(super) fn prefetch_chain(&mut self, key: &Key, spec: &[u8]) -> Result<(), StoreFault> {
+    /// Loads what a task needs if it gets this spec: its flows, its group and its follow-ups.
+    pub(super) fn prefetch_spec(&mut self, key: &Key, spec: &[u8]) -> Result<(), StoreFault> {
+        self.table.prefetch_route(&key.app, spec)?;
         if !Spec::concerns_others(spec) {
             return Ok(());
         }
-        let keys = all_that_follow(key, spec);
-        keys.iter()
-            .try_for_each(|key| self.table.prefetch_key(key).map(drop))
+        for (key, spec) in related_tasks(key, spec) {
+            self.table.prefetch_key(&key)?;
+            if let Some(spec) = spec {
+                self.table.prefetch_route(&key.app, &spec)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Like [`State::prefetch_task_by_key`], for an event that can run a finished task again.
+    pub(super) fn prefetch_rerun(&mut self, key: &Key) -> Result<(), StoreFault> {
+        self.prefetch_task_by_key(key)?;
+        match self.table.find(key).map(|task| task.spec.clone()) {
+            Some(spec) => self.table.prefetch_route(&key.app, &spec),
+            None => Ok(()),
+        }
     }
 
     pub(super) fn prefetch_chain_of(&mut self, seq: Seq) -> Result<(), StoreFault> {
         // A pending upsert replaces the task when it finishes, and may finish in the same batch.
         if let Some(next) = self.table.successor(seq).map(|next| next.submit.clone()) {
-            self.prefetch_chain(&next.key, &next.spec)?;
+            self.prefetch_spec(&next.key, &next.spec)?;
         }
         let task = self.table.task(seq);
         let Some(task) = task.filter(|task| Spec::concerns_others(&task.spec)) else {
@@ -132,7 +147,7 @@ impl State {
         };
         let key = task.key.clone();
         let spec = task.spec.clone();
-        self.prefetch_chain(&key, &spec)
+        self.prefetch_spec(&key, &spec)
     }
 
     /// Loads into memory the task with `key` and every follow-up task that it may submit.

@@ -1,23 +1,25 @@
 //! Triggers tasks by flow, from feature level 10.
 //!
 //! A task that is due when it begins to wait is triggered at once if its flow has credit. All other
-//! tasks are triggered when the leader names them (`../trigger.rs`).
+//! tasks are triggered when the leader names them (`../trigger/`).
 
 use std::sync::Arc;
 
 use crate::bugs::{self, Bug};
-use crate::model::limits::{TRIGGER_LEAD, TRIGGER_MAX, TRIGGER_STEP};
+use crate::model::limits::{DEFERRAL_MAX, TRIGGER_LEAD, TRIGGER_MAX, TRIGGER_STEP};
 use crate::model::{
-    By, FlowAction, Level, LogBatch, LogEvent, Outcome, Recall, RoutingFields, RowKind, Seq, Span,
-    Stage, Time, TriggerFlows,
+    By, Defer, Demand, Fence, FlowAction, Level, LogBatch, LogEvent, Outcome, Recall,
+    RoutingFields, RowKind, Seq, Span, Stage, Time, TriggerFlows,
 };
 use crate::state::apply::State;
 use crate::state::record::EntryContext;
 use crate::state::record::flow_descriptor::{FlowGroupKey, FlowGroupKind};
 use crate::state::record::flow_index::FlowId;
+use crate::state::record::flow_scope::FlowScope;
 use crate::state::record::task::NewRow;
 use crate::state::store::StoreFault;
 use crate::state::table::flows::FlowAdmission;
+use crate::state::table::flows::room::RoomTier;
 
 /// The error of a queue task that stayed in the backlog until its `max_age`. Part of the state.
 pub const UNFETCHED_ERROR: &str = "no worker fetched it until its max_age had passed";
@@ -49,7 +51,21 @@ impl State {
             Some(until) => self.table.plan_watermark_step(until)?,
             None => None,
         };
-        Ok(())
+        let mut flows = self.watermark_step.iter().flat_map(|step| step.flows());
+        flows.try_for_each(|id| self.table.prefetch_flow(id))
+    }
+
+    /// Completes the flows' part of a log entry.
+    pub(super) fn finish_flows(&mut self, now: Time) {
+        if cfg!(debug_assertions) {
+            self.table.assert_no_duplicate_flows();
+        }
+        self.table.flows.finish_entry(now);
+        if self.core.level >= Level::WORK_ITEMS && !self.table.flows.has_rows() {
+            self.table.flows.remove_cap(now);
+            self.table.is_catalog_new = true;
+        }
+        self.table.evict_flows(now);
     }
 
     pub(super) fn move_watermark(&mut self) {
@@ -95,7 +111,7 @@ impl State {
             return false;
         };
         let is_out_of_order = flow.is_ordered()
-            && (flow.load() > 0 || flow.holder.is_some_and(|holder| holder != seq));
+            && (flow.load() > 0 || flow.holder.is_some_and(|holder| holder.seq != seq));
         if at > until || is_out_of_order || self.is_handing_over(&flow.descriptor.group) {
             return false;
         }
@@ -155,13 +171,19 @@ impl State {
         let group = &flow.descriptor.group;
         // After a clock jump, the watermark can be far ahead. Such attempts would occupy the window.
         let is_imminent = at <= entry.now.plus(TRIGGER_LEAD).plus(TRIGGER_STEP);
+        let has_room = || {
+            let group = FlowScope::Group(flow.group());
+            !flows.has_rows() || flows.room.free(&group, RoomTier::Immediate) > 0
+        };
         is_imminent
+            && !flow.is_deferred(entry.now)
             && flow.takes_attempts()
             && !flow.is_ordered()
             && flow.descriptor.backlog <= u64::from(self.table.is_backlogged(seq))
             && flow.load() < flows.window(flow)
             && !self.is_group_paused(group)
             && !self.is_handing_over(group)
+            && (flow.has_attempts() || has_room())
     }
 
     pub(in crate::state) fn is_group_paused(&self, group: &FlowGroupKey) -> bool {
@@ -177,32 +199,58 @@ impl State {
     /// Returns whether a limited endpoint's previous owner still has attempts in flight. The new
     /// owner cannot count those against the limits, so it gets none until they have ended.
     pub(in crate::state) fn is_handing_over(&self, key: &FlowGroupKey) -> bool {
-        let Some((hash, group)) = key
-            .shard_hash()
-            .and_then(|hash| Some((hash, self.table.flows.group(key)?)))
-        else {
+        let Some(hash) = key.shard_hash() else {
             return false;
         };
         let owner = self.owner_of(hash).node;
-        group.owners.keys().any(|node| *node != owner) && !bugs::on(Bug::HandoverIgnored)
+        let owners = self.table.flows.owners.get(key);
+        owners.is_some_and(|owners| owners.keys().any(|node| *node != owner))
+            && !bugs::on(Bug::HandoverIgnored)
     }
 
     pub(super) fn recall(&mut self, entry: EntryContext, event: &Recall) -> Outcome {
         let mut count = 0;
         for (seq, fence) in event.attempts.iter().take(TRIGGER_MAX as usize) {
-            let task = self.table.task(*seq);
-            let task = task.filter(|task| task.fence == *fence && task.stage == Stage::Triggered);
-            if let Some(at) = task
-                .map(|task| task.at)
-                .filter(|_| self.table.flows.enabled)
-            {
-                if !self.replace_recalled(entry, *seq) {
-                    self.wait_again(entry, *seq, RowKind::Redispatched, at, Recall::CAUSE.into());
-                }
+            if let Some(at) = self.unstarted_at(*seq, *fence) {
+                self.take_back(entry, *seq, at, Recall::CAUSE);
                 count += 1;
             }
         }
         Outcome::Counted { count, more: false }
+    }
+
+    pub(super) fn defer(&mut self, entry: EntryContext, event: &Defer) -> Outcome {
+        let mut count = 0;
+        for (seq, fence, until) in event.attempts.iter().take(TRIGGER_MAX as usize) {
+            if let Some(at) = self.unstarted_at(*seq, *fence) {
+                if let Some(flow) = self.table.current_flow(*seq) {
+                    let until = entry.now.plus(DEFERRAL_MAX).min(*until);
+                    self.table.flows.defer(flow, until);
+                }
+                self.take_back(entry, *seq, at, Defer::CAUSE);
+                count += 1;
+            }
+        }
+        Outcome::Counted { count, more: false }
+    }
+
+    pub(super) fn demand(&mut self, entry: EntryContext, event: Demand) -> Outcome {
+        for queue in event.queues {
+            self.table.flows.add_demand(queue, entry.now);
+        }
+        Outcome::Folded
+    }
+
+    /// Returns when an attempt is due, if it is the task's current one and has not started.
+    fn unstarted_at(&self, seq: Seq, fence: Fence) -> Option<Time> {
+        let task = self.table.task(seq).filter(|_| self.table.flows.enabled)?;
+        (task.fence == fence && task.stage == Stage::Triggered).then_some(task.at)
+    }
+
+    fn take_back(&mut self, entry: EntryContext, seq: Seq, at: Time, cause: &str) {
+        if !self.replace_recalled(entry, seq) {
+            self.wait_again(entry, seq, RowKind::Redispatched, at, cause.into());
+        }
     }
 
     /// Makes a task wait in its flow until `at`, whatever its stage.

@@ -116,18 +116,18 @@ impl State {
                 | LogEvent::SubmitIf(SubmitIf { submit: e, .. })
                 | LogEvent::Upsert(Upsert { submit: e, .. }) => {
                     self.prefetch_task_by_key(&e.key)?;
-                    self.prefetch_chain(&e.key, &e.spec)?;
+                    self.prefetch_spec(&e.key, &e.spec)?;
                 }
                 LogEvent::Cancel(e) => self.prefetch_task_by_key(&e.key)?,
                 LogEvent::Change(e) => {
                     self.prefetch_task_by_key(&e.key)?;
                     let spec = e.spec.as_deref().unwrap_or_default();
-                    self.prefetch_chain(&e.key, spec)?;
+                    self.prefetch_spec(&e.key, spec)?;
                 }
-                LogEvent::Run(e) => self.prefetch_task_by_key(&e.key)?,
+                LogEvent::Run(e) => self.prefetch_rerun(&e.key)?,
                 LogEvent::RetryDead(e) => {
-                    self.prefetch_task_by_key(&e.key)?;
-                    self.prefetch_chain(&e.key, e.spec.as_deref().unwrap_or_default())?;
+                    self.prefetch_rerun(&e.key)?;
+                    self.prefetch_spec(&e.key, e.spec.as_deref().unwrap_or_default())?;
                 }
                 LogEvent::PurgeTask(e) => self.prefetch_task_by_key(&e.key)?,
                 LogEvent::Complete(e) => self.prefetch_task_by_key(&e.key)?,
@@ -161,6 +161,10 @@ impl State {
                     let mut seqs = e.attempts.iter().map(|(seq, _)| *seq);
                     seqs.try_for_each(|seq| self.table.prefetch_seq(seq))?;
                 }
+                LogEvent::Defer(e) => {
+                    let mut seqs = e.attempts.iter().map(|(seq, ..)| *seq);
+                    seqs.try_for_each(|seq| self.table.prefetch_seq(seq))?;
+                }
                 LogEvent::RetryUncounted(e) => self.prefetch_task_by_seq(e.seq)?,
                 LogEvent::Snooze(e) => self.prefetch_task_by_seq(e.seq)?,
                 LogEvent::Retire(e) => {
@@ -171,6 +175,7 @@ impl State {
                     ] {
                         self.table.prefetch_finished(class, until, limit)?;
                         for seq in self.table.finished(class, until, limit).0 {
+                            self.table.prefetch_flows_of(seq)?;
                             self.prefetch_group_of(seq)?;
                         }
                     }
@@ -185,6 +190,7 @@ impl State {
                 LogEvent::MakeSet(_)
                 | LogEvent::FillSets(_)
                 | LogEvent::PopShard(_)
+                | LogEvent::Demand(_)
                 | LogEvent::Raise(_) => {}
                 LogEvent::Again(e) => {
                     let mut lost = e.attempts.iter();
@@ -212,8 +218,8 @@ impl State {
                 }
                 LogEvent::DeleteSchedule(e) => self.prefetch_runs(&e.id)?,
                 LogEvent::StopSchedule(e) => self.prefetch_runs(&e.id)?,
-                LogEvent::PutSchedule(e) => self.table.prefetch_schedule(&e.id)?,
-                LogEvent::CreateSchedule(e) => self.table.prefetch_schedule(&e.put.id)?,
+                LogEvent::PutSchedule(e) => self.prefetch_definition(e)?,
+                LogEvent::CreateSchedule(e) => self.prefetch_definition(&e.put)?,
                 LogEvent::PauseSchedule(e) => self.table.prefetch_schedule(&e.id)?,
                 LogEvent::Rewind(e) => {
                     let mut schedules = e.schedules.iter();
@@ -223,6 +229,7 @@ impl State {
                 LogEvent::KeepMemo(_) => {}
             }
         }
+        self.table.forget_drained_scopes()?;
         self.prepare_watermark(batch)
     }
 
@@ -280,6 +287,7 @@ impl State {
         }
         changes.append(&mut self.changes);
         self.release_holds(&resumed);
+        self.finish_flows(now);
         self.table.sweep();
         self.advance(index);
         outcomes
@@ -333,6 +341,8 @@ impl State {
             LogEvent::Trigger(e) => self.trigger(entry, &e),
             LogEvent::TriggerFlows(e) => self.trigger_flows(entry, &e),
             LogEvent::Recall(e) => self.recall(entry, &e),
+            LogEvent::Defer(e) => self.defer(entry, &e),
+            LogEvent::Demand(e) => self.demand(entry, e),
             LogEvent::RetryUncounted(e) => self.retry_uncounted(entry, e),
             LogEvent::Snooze(e) => self.snooze(entry, e),
             LogEvent::Started(e) => self.started(entry, e),
@@ -444,7 +454,7 @@ impl State {
             self.table.hash(),
             self.table.flows.hash(),
             &self.core,
-            &self.memos,
+            (&self.memos, self.memos.hash()),
         )
     }
 

@@ -325,7 +325,7 @@ impl InvariantChecker {
             for task in tasks.iter().filter(wanted) {
                 counts[task.stage as usize] += 1;
             }
-            assert_eq!(state.stats(app), counts, "counts of {app:?}");
+            assert_eq!(state.stats(app).unwrap(), counts, "counts of {app:?}");
         }
     }
 

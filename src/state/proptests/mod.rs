@@ -19,6 +19,7 @@ use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 
 use super::{Checkpoint, MemoryStore, RedbStore, State, StateHash, StoreFormat, TriggerLimits};
+use crate::capacity::Sizing;
 use crate::model::{Change, LogBatch, Outcome, Time};
 use generators::ScriptStep;
 use script::LogBuilder;
@@ -150,8 +151,18 @@ fn flow_steps() -> impl Strategy<Value = Vec<ScriptStep>> {
     prop::collection::vec(generators::flow_step(), 1..160)
 }
 
+/// Returns scripts that start at feature level 15.
+fn catalog_steps() -> impl Strategy<Value = Vec<ScriptStep>> {
+    let raise = ScriptStep {
+        action: generators::ScriptAction::Policy { kind: 12 },
+        clock_delta: 0,
+        batch_with_next: false,
+    };
+    flow_steps().prop_map(move |steps| [vec![raise.clone(); 2], steps].concat())
+}
+
 fn any_steps() -> impl Strategy<Value = Vec<ScriptStep>> {
-    prop_oneof![steps(), flow_steps()]
+    prop_oneof![steps(), flow_steps(), catalog_steps()]
 }
 
 proptest! {
@@ -159,9 +170,14 @@ proptest! {
 
     /// Whatever happened before, the leader's plans let every task finish: no flow misses a wakeup.
     #[test]
-    fn flows_drain_after_any_history(steps in flow_steps()) {
+    fn flows_drain_after_any_history(steps in prop_oneof![flow_steps(), catalog_steps()], seed: u64) {
+        let _sizing = Sizing::Random(seed).enter();
         let mut writer = LogBuilder::new();
-        steps.iter().for_each(|step| writer.run_step(step));
+        let mut in_flight = None;
+        for (index, step) in (0..).zip(&steps) {
+            writer.run_step(step);
+            evict_or_checkpoint(&mut writer.state, seed, index, &mut in_flight);
+        }
         writer.commit_entry();
         if writer.state.has_flows() {
             writer.drain();
@@ -181,6 +197,7 @@ proptest! {
     /// I-27 in docs/internals/testing.md).
     #[test]
     fn replicas_agree_despite_different_evictions(steps in any_steps(), seeds in any::<[u64; 2]>()) {
+        let _sizing = Sizing::Random(seeds[0]).enter();
         let log = script::log(&steps);
         let mut reference = empty();
         let expected = replay(&mut reference, &log, |_, _| {});
@@ -196,6 +213,7 @@ proptest! {
     /// replaying the whole log (invariants I-5 and I-27 in docs/internals/testing.md).
     #[test]
     fn snapshot_plus_log_tail_equals_replay(steps in any_steps(), cut in any::<prop::sample::Index>(), seed: u64) {
+        let _sizing = Sizing::Random(seed).enter();
         let log = script::log(&steps);
         let cut = cut.index(log.len() + 1);
         let mut reference = empty();
@@ -234,6 +252,7 @@ proptest! {
         format in prop::sample::select(&StoreFormat::ALL[..]),
         seed: u64,
     ) {
+        let _sizing = Sizing::Random(seed).enter();
         let log = script::log(&steps);
         let mut reference = empty();
         let expected = replay(&mut reference, &log, |_, _| {});

@@ -113,13 +113,15 @@ impl LogBuilder {
                 self.pending.push(tests::done(&task).into());
             } else if let Some(event) = flows::next_leader_event(&mut self.state, self.now, 4) {
                 self.pending.push(event);
-            } else if let Some(at) = self.state.next_trigger_at() {
+            } else if let Some(at) = self.state.next_trigger_at()
+                && self.state.backlog_and_flows().1 > 0
+            {
                 self.now = at.0;
             } else {
                 break;
             }
         }
-        let counts = self.state.stats(None);
+        let counts = self.state.total_stats();
         let unfinished = Stage::ALL.into_iter().filter(|stage| !stage.is_final());
         assert_eq!(
             unfinished.map(|stage| counts[stage as usize]).sum::<u64>(),
@@ -161,6 +163,10 @@ impl LogBuilder {
                     r#"{"url":"http://shop.example","per_key":{"label":"how","ordered":true,"block_on_dead":true}}"#,
                 ),
             ),
+            11 if self.state.level() >= Level::WORK_ITEMS => {
+                let queues = vec![("a".into(), None), ("b".into(), Some("shop".into()))];
+                return Some(Demand { queues }.into());
+            }
             _ => {
                 let level = Level::WORK_ITEMS;
                 return Some(Raise { level }.into());
@@ -395,9 +401,15 @@ impl LogBuilder {
             .retain(|shard| part < 100 || shard.0 % 7 == u16::from(part) % 7);
         let picked = [self.pick_open(part), self.pick_any_attempt(u16::from(part))];
         let picked = picked.into_iter().flatten().map(|t| (t.seq, t.fence));
-        let picked = picked.collect();
+        let picked: Vec<_> = picked.collect();
         match part % 3 {
             0 => event.kept = picked,
+            1 if self.state.level() >= Level::WORK_ITEMS && part % 4 != 0 => {
+                let until = Time(self.now + 50 * u64::from(part));
+                let attempts = picked.into_iter();
+                let attempts = attempts.map(|(seq, fence)| (seq, fence, until)).collect();
+                return Defer { attempts }.into();
+            }
             1 => {
                 let cause = "watchdog".into();
                 let attempts = picked;

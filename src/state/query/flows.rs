@@ -9,10 +9,12 @@ use crate::model::{
 use crate::model::{Time, is_fetched};
 use crate::state::apply::State;
 use crate::state::record::flow_index::{DueEntry, FIRST_POSITION, FlowId, Position};
+use crate::state::record::flow_scope::FlowScope;
 use crate::state::record::task::TaskRecord;
 use crate::state::store::StoreResult;
-use crate::state::table::flows::EndpointBacklog;
+use crate::state::table::NamePage;
 use crate::state::table::flows::policies::ActiveEndpoint;
+use crate::state::table::flows::{EndpointBacklog, Flow, ResidentBacklog};
 
 /// Maximum number of flows whose first task is read from the store to find a backlog's oldest.
 const OLDEST_READS_MAX: usize = 16;
@@ -108,23 +110,35 @@ impl State {
         name: &str,
         now: Time,
     ) -> StoreResult<EndpointBacklog> {
-        let (mut stats, flows) = self.table.flows.endpoint_backlog(app, name, now);
-        stats.oldest = self.oldest_in(flows, stats.oldest)?;
+        let (mut stats, resident, scopes) = self.table.endpoint_backlog(app, name, now)?;
+        stats.oldest = self.oldest_of(resident, &scopes)?;
         Ok(stats)
     }
 
     /// Returns the number of a queue's due tasks that no worker holds.
-    pub fn queue_ready(&self, queue: &str) -> u64 {
+    ///
+    /// # Errors
+    /// The store cannot be read; the node must stop.
+    pub fn queue_ready(&self, queue: &str) -> StoreResult<u64> {
         let offered = self.queue(queue).map_or(0, |queue| queue.ready());
-        offered as u64 + self.table.flows.queue_backlog(queue)
+        let scopes = self.table.flows.queue_scopes(queue);
+        Ok(offered as u64 + self.table.backlog_of(&scopes)?)
     }
 
-    /// Like [`State::queue_ready`] for one fairness key, without its tasks in overflow flows.
-    pub fn queue_key_ready(&self, queue: &str, app: &Arc<str>, key: Option<&str>) -> u64 {
+    /// Like [`State::queue_ready`] for one fairness key.
+    ///
+    /// # Errors
+    /// The store cannot be read; the node must stop.
+    pub fn queue_key_ready(
+        &self,
+        queue: &str,
+        app: &Arc<str>,
+        key: Option<&str>,
+    ) -> StoreResult<u64> {
         let group = (app.clone(), key.map(Arc::from));
         let offered = self.queue(queue);
         let offered = offered.map_or(0, |queue| queue.fairness_group_counts(&group).0);
-        offered as u64 + self.table.flows.key_backlog(queue, app, key)
+        Ok(offered as u64 + self.table.key_backlog(queue, app, key)?)
     }
 
     /// Returns the earliest due time among the tasks of [`State::queue_ready`].
@@ -132,13 +146,37 @@ impl State {
     /// # Errors
     /// The store cannot be read; the node must stop.
     pub fn queue_oldest(&self, queue: &str) -> StoreResult<Option<Time>> {
-        let offered = self.queue(queue).and_then(|queue| queue.next_due(None));
-        self.oldest_in(self.table.flows.backlogged_flows_of(queue), offered)
+        let flows = &self.table.flows;
+        let resident = ResidentBacklog {
+            first_triggered: self.queue(queue).and_then(|queue| queue.next_due(None)),
+            ..flows.queue_backlog(queue)
+        };
+        self.oldest_of(resident, &flows.queue_scopes(queue))
     }
 
-    /// Returns the queues that have due tasks beyond those offered to workers, possibly repeated.
-    pub fn backlogged_queues(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.table.flows.backlogged_queues()
+    /// Examines up to `max` queues after the name `after`, and returns those that have due tasks
+    /// beyond the ones offered to workers.
+    ///
+    /// # Errors
+    /// The store cannot be read; the node must stop.
+    pub fn backlogged_queues(
+        &self,
+        after: Option<&str>,
+        max: usize,
+    ) -> StoreResult<NamePage<Arc<str>>> {
+        self.table.backlogged_queues(after, max)
+    }
+
+    /// Returns the earliest due time among the unstarted tasks of `scopes`, whose flows in memory are
+    /// `resident`.
+    pub(super) fn oldest_of(
+        &self,
+        resident: ResidentBacklog,
+        scopes: &[FlowScope],
+    ) -> StoreResult<Option<Time>> {
+        let oldest = self.oldest_in(resident.flows, resident.first_triggered)?;
+        let stored = (self.table).oldest_stored(scopes, oldest.unwrap_or(self.backlog_end()))?;
+        Ok(stored.or(oldest))
     }
 
     /// Returns the earliest of `oldest` and the first positions of `flows`.
@@ -149,8 +187,12 @@ impl State {
     ) -> StoreResult<Option<Time>> {
         let bound = |id: FlowId| Some((self.table.flows.flows.get(&id)?.ahead.lower_bound()?, id));
         let mut bounds: Vec<(Position, FlowId)> = flows.into_iter().filter_map(bound).collect();
+        if bounds.len() > OLDEST_READS_MAX {
+            bounds.select_nth_unstable(OLDEST_READS_MAX);
+            bounds.truncate(OLDEST_READS_MAX);
+        }
         bounds.sort_unstable();
-        for (from, id) in bounds.into_iter().take(OLDEST_READS_MAX) {
+        for (from, id) in bounds {
             if oldest.is_some_and(|oldest| oldest <= from.0) {
                 break;
             }
@@ -184,15 +226,20 @@ impl State {
         let slot = self
             .read_record(seq, |record| record.extras.slot)?
             .flatten();
-        let flow = slot.and_then(|slot| Some((slot.flow, self.table.flows.flows.get(&slot.flow)?)));
-        let Some((id, flow)) = flow.filter(|(_, flow)| flow.is_ordered()) else {
+        let Some(id) = slot.map(|slot| slot.flow) else {
             return Ok(None);
         };
-        let open = flow.holder.or(flow.ordered_in_progress.first().copied());
-        let first = match open.or(flow.triggered.first().map(|(_, seq)| *seq)) {
-            Some(open) => Some(open),
-            None => {
-                let from = flow.ahead.lower_bound().unwrap_or(FIRST_POSITION);
+        let front = self.table.with_flow(id, |flow: &Flow| {
+            let holder = flow.holder.map(|holder| holder.seq);
+            let open = holder.or(flow.ordered_in_progress.first().copied());
+            let open = open.or(flow.triggered.first().map(|(_, seq)| *seq));
+            flow.is_ordered().then(|| (open, flow.ahead.lower_bound()))
+        })?;
+        let first = match front.flatten() {
+            None => None,
+            Some((Some(open), _)) => Some(open),
+            Some((None, from)) => {
+                let from = from.unwrap_or(FIRST_POSITION);
                 let first = self.table.scan_flow(id, from, Time(u64::MAX), 1)?.pop();
                 first.map(|((_, seq), _)| seq)
             }
@@ -208,7 +255,7 @@ impl State {
 
     /// Returns the number of due tasks that wait for credit, and the number of flows.
     pub fn backlog_and_flows(&self) -> (u64, usize) {
-        (self.table.flows.backlog, self.table.flows.flows.len())
+        (self.table.flows.backlog, self.table.flows.count as usize)
     }
 
     /// Counts the backlogged tasks that were due before `before`. Also returns whether the count is

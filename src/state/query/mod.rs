@@ -2,6 +2,7 @@
 //! call.
 
 pub mod consistency;
+pub mod crowding;
 mod dispatch;
 pub mod dry_run;
 pub mod flows;
@@ -30,7 +31,7 @@ use crate::state::record::label_index::LabelHash;
 use crate::state::record::task::TaskRecord;
 use crate::state::record::upsert::Successor;
 use crate::state::store::StoreFault;
-use crate::state::table::TableLookup;
+use crate::state::table::{NamePage, TableLookup};
 
 pub use dispatch::Dispatch;
 pub use list_scan::{ListScan, TaskListPage};
@@ -366,22 +367,23 @@ impl State {
         &self.delay_stats
     }
 
-    /// Returns the task counts per stage, as in [`State::stats`], for each application that has
-    /// tasks.
-    pub fn stats_by_app(&self) -> impl Iterator<Item = (&Arc<str>, &[u64; 8])> {
-        self.table.counts().iter()
+    /// Examines up to about `max` applications after `after`, and returns the task counts of those
+    /// that have tasks.
+    pub fn stats_by_app(
+        &self,
+        after: Option<&str>,
+        max: usize,
+    ) -> StoreResult<NamePage<(Arc<str>, [u64; 8])>> {
+        self.table.app_counts_after(after, max)
     }
 
-    /// Returns the task counts per stage (indexed as [`Stage::ALL`]) for one application or for
-    /// all.
-    pub fn stats(&self, app: Option<&str>) -> [u64; 8] {
-        let counts = self.table.counts();
-        match app {
-            Some(app) => counts.get(app).copied().unwrap_or_default(),
-            None => counts.values().fold([0; 8], |mut sum, row| {
-                sum.iter_mut().zip(row).for_each(|(a, b)| *a += b);
-                sum
-            }),
-        }
+    /// Returns the number of tasks in each stage, indexed as [`Stage::ALL`].
+    pub fn total_stats(&self) -> [u64; 8] {
+        self.table.counts.total
+    }
+
+    /// Like [`State::total_stats`], for one application or for all.
+    pub fn stats(&self, app: Option<&str>) -> StoreResult<[u64; 8]> {
+        app.map_or(Ok(self.total_stats()), |app| self.table.app_counts(app))
     }
 }

@@ -1,6 +1,6 @@
 //! Reads notification rules, and the backlogs that they watch.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::model::limits::ALERT_ERROR_BYTES_MAX;
@@ -12,7 +12,7 @@ use crate::state::apply::State;
 use crate::state::apply::restore_hold::RESTORE_MEMO;
 use crate::state::record::rule_table::ActiveRule;
 use crate::state::store::StoreResult;
-use crate::state::table::flows::AppBacklog;
+use crate::state::table::flows::{ResidentBacklog, app_scopes};
 
 impl State {
     pub(crate) fn notification_rule(&self, id: &RuleId) -> Option<&ActiveRule> {
@@ -78,20 +78,31 @@ impl State {
         (self.paused(app)).filter(|_| !is_notification(&task.spec) || self.is_held_by_restore(app))
     }
 
-    /// Returns the backlogs of the applications that `is_wanted` accepts and that have one. Reads
-    /// nothing from the store.
-    pub(crate) fn app_backlogs(
-        &self,
-        is_wanted: impl Fn(&str) -> bool,
-    ) -> BTreeMap<Arc<str>, AppBacklog> {
-        self.table.flows.app_backlogs(is_wanted)
-    }
-
-    /// Returns the earliest due time in a backlog.
+    /// Returns the input of [`State::measure_backlog`] for the applications `named`. With `others`,
+    /// adds those whose tasks have waited longest.
     ///
     /// # Errors
     /// The store cannot be read; the node must stop.
-    pub(crate) fn oldest_due(&self, backlog: AppBacklog) -> StoreResult<Option<Time>> {
-        self.oldest_in(backlog.flows, backlog.first_triggered)
+    pub(crate) fn app_backlogs(
+        &self,
+        named: &BTreeSet<Arc<str>>,
+        others: bool,
+    ) -> StoreResult<BTreeMap<Arc<str>, ResidentBacklog>> {
+        self.table.app_backlogs(named, others, self.backlog_end())
+    }
+
+    /// Returns the number of an application's due tasks that have not started, apart from its
+    /// notifications, and their earliest due time.
+    ///
+    /// # Errors
+    /// The store cannot be read; the node must stop.
+    pub(crate) fn measure_backlog(
+        &self,
+        app: &Arc<str>,
+        resident: ResidentBacklog,
+    ) -> StoreResult<(u64, Option<Time>)> {
+        let scopes = app_scopes(app);
+        let tasks = self.table.backlog_of(&scopes)? + resident.triggered;
+        Ok((tasks, self.oldest_of(resident, &scopes)?))
     }
 }

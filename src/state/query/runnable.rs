@@ -3,13 +3,16 @@
 use crate::model::Time;
 use crate::state::apply::State;
 use crate::state::record::flow_descriptor::FlowGroupKind;
+use crate::state::record::flow_scope::FlowScope;
 use crate::state::store::StoreResult;
+use crate::state::table::flows::room::RoomTier;
 
 impl State {
     /// Returns the due time of the oldest task that the leader should have triggered by `now`.
     ///
     /// That is a task that no trigger has reached, or the first of a backlog in which no attempt is
-    /// waiting. Paused and ordered flows are left out, because they wait by design.
+    /// waiting. Flows that are paused, ordered, deferred or without room are left out, because they
+    /// wait by design.
     ///
     /// # Errors
     /// The store cannot be read; the node must stop.
@@ -27,6 +30,11 @@ impl State {
                 && group.kind != FlowGroupKind::Expiry
                 && !group.is_ordered()
                 && !self.is_group_paused(group)
+                && !flow.is_deferred(now)
+                && flows
+                    .room
+                    .free(&FlowScope::Group(flow.group()), RoomTier::Immediate)
+                    > 0
         });
         let oldest = self.oldest_in(starved.map(|(id, _)| *id).collect(), unreached)?;
         Ok(oldest.filter(|at| *at < now))

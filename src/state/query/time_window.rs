@@ -193,7 +193,7 @@ impl State {
     ) -> StoreResult<usize> {
         // Skip the `Retrying` and `Accepted` stages if they have no tasks, as is usual. Searching
         // for them would examine many other tasks.
-        let counts = self.stats(scan.app.as_deref());
+        let counts = self.stats(scan.app.as_deref())?;
         let has_retries = counts[Stage::Retrying as usize] > 0;
         let has_backlog = self.table.flows.backlog > 0 && counts[Stage::Triggered as usize] > 0;
         let positions = match (category, source) {

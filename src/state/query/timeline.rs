@@ -9,9 +9,11 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::sync::Arc;
 
 use super::TaskFilter;
 use crate::model::limits::PAGE_EXAMINED_MAX;
+use crate::model::limits::SEARCHED_APPS_MAX;
 use crate::model::{Key, Seq, Stage, Task, Time};
 use crate::state::apply::State;
 use crate::state::record::RetentionClass;
@@ -231,7 +233,7 @@ impl State {
     /// The store cannot be read; the node must stop.
     pub fn timeline_step(&self, page: &mut TimelineScan<'_>) -> StoreResult<bool> {
         let table = &self.table;
-        let counts = self.stats(page.filter.app.as_deref());
+        let counts = self.stats(page.filter.app.as_deref())?;
         // Stop early if the number of tasks found equals the number of tasks in this stage. After
         // the first page this may never happen, because the tasks of earlier pages are skipped.
         if page.found.len() as u64 >= counts[page.stage as usize] {
@@ -337,7 +339,29 @@ impl State {
         Ok((attempts + backlog as usize, more))
     }
 
-    /// Returns up to `limit` matching tasks whose id starts with `prefix`.
+    /// Returns the applications that `filter` names, or else all that have tasks. Returns `None` if
+    /// those are more than [`SEARCHED_APPS_MAX`].
+    fn searched_apps(&self, filter: &TaskFilter) -> StoreResult<Option<Vec<Arc<str>>>> {
+        let mut apps = match (&filter.app, &filter.among_apps) {
+            (Some(app), _) => return Ok(Some(vec![app.as_str().into()])),
+            (None, Some(apps)) => {
+                return Ok(Some(apps.iter().map(|app| app.as_str().into()).collect()));
+            }
+            (None, None) => Vec::new(),
+        };
+        let mut after = None;
+        loop {
+            let page = self.stats_by_app(after.as_deref(), SEARCHED_APPS_MAX + 1)?;
+            apps.extend(page.items.into_iter().map(|(app, _)| app));
+            if page.next.is_none() || apps.len() > SEARCHED_APPS_MAX {
+                return Ok((apps.len() <= SEARCHED_APPS_MAX).then_some(apps));
+            }
+            after = page.next;
+        }
+    }
+
+    /// Returns up to `limit` matching tasks whose id starts with `prefix`, or `None` if `filter` has
+    /// to name an application because there are too many to search.
     ///
     /// # Errors
     /// The store cannot be read; the node must stop.
@@ -346,12 +370,12 @@ impl State {
         filter: &TaskFilter,
         prefix: &str,
         limit: usize,
-    ) -> StoreResult<Vec<Task>> {
+    ) -> StoreResult<Option<Vec<Task>>> {
+        let Some(apps) = self.searched_apps(filter)? else {
+            return Ok(None);
+        };
         let mut found = Vec::new();
-        for app in self.table.counts().keys() {
-            if !filter.selects_app(app) {
-                continue;
-            }
+        for app in &apps {
             let exact = Key {
                 app: app.clone(),
                 id: prefix.into(),
@@ -370,6 +394,6 @@ impl State {
                 break;
             }
         }
-        Ok(found)
+        Ok(Some(found))
     }
 }

@@ -1,4 +1,4 @@
-//! The replicated description of each flow, which is saved with every checkpoint.
+//! The replicated description of each flow, which a checkpoint's header saves below feature level 15.
 
 use bincode::{Decode, Encode};
 use std::sync::Arc;
@@ -8,10 +8,9 @@ use super::state_hash::StateHash;
 use crate::bugs::{self, Bug};
 use crate::model::{Endpoint, encode};
 
-/// Identifies a group: the flows of one application that share a policy.
+/// The application and the policy that the flows of a group share.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
 pub(crate) struct FlowGroupKey {
-    /// First, so that the groups of a queue are adjacent.
     pub queue: Option<Arc<str>>,
     pub app: Arc<str>,
     pub kind: FlowGroupKind,
@@ -41,15 +40,6 @@ pub(crate) enum FlowGroupKind {
 }
 
 impl FlowGroupKey {
-    /// Returns the key that sorts before all groups of `queue` and `app`.
-    pub fn first(queue: Option<&str>, app: &str) -> FlowGroupKey {
-        FlowGroupKey {
-            queue: queue.map(Into::into),
-            app: app.into(),
-            kind: FlowGroupKind::Default,
-        }
-    }
-
     pub fn is_ordered(&self) -> bool {
         matches!(
             self.kind,
@@ -105,6 +95,7 @@ pub(crate) struct StoredFlows {
     pub next_id: FlowId,
     /// The waiting tasks up to this position are counted as due.
     pub watermark: Position,
+    /// Empty from feature level 15, when the flows are in the catalog.
     pub flows: Vec<(FlowId, FlowDescriptor)>,
 }
 

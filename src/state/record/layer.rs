@@ -6,12 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use crate::bugs::{self, Bug};
 use crate::model::limits::HISTORY_ROWS_MAX;
 use crate::model::{Key, Row, Schedule, Seq, Stage, Task, Time};
 use crate::state::record::archive::{ArchiveEntry, ArchivedTask};
+use crate::state::record::catalog_changes::CatalogChanges;
+use crate::state::record::catalog_key::{CatalogRow, CatalogWrites};
 use crate::state::record::flow_index::FlowIndexChanges;
 use crate::state::record::key_filter::KeyFilter;
 use crate::state::record::label_index::{LabelHash, labels};
@@ -125,6 +127,10 @@ pub struct Layer {
     /// Label index entries that were added (`Some`) or removed (`None`).
     pub(crate) labels: BTreeMap<(LabelHash, Key), Option<Seq>>,
     pub(crate) flow_index: FlowIndexChanges,
+    /// Filled in when the layer is frozen.
+    pub(crate) catalog: CatalogChanges,
+    /// The rows that result from `catalog`. The checkpoint computes them before it writes the layer.
+    pub(crate) catalog_writes: OnceLock<CatalogWrites>,
     /// Completions that arrived before their task was submitted: added (`Some`) or removed
     /// (`None`).
     pub(crate) marks: BTreeMap<Key, Option<CompletionMark>>,
@@ -246,6 +252,18 @@ impl Layer {
             .extend(rows.map(|(key, value)| (key, Some(value))));
         self.schedule_weight += schedule_weight(&schedule);
         self.schedules.insert(schedule.id.clone(), Some(schedule));
+    }
+
+    /// Adds rows of the catalog, for a store that does not have them yet.
+    pub(crate) fn import_catalog(&mut self, rows: impl IntoIterator<Item = CatalogRow>) {
+        let mut writes = self.catalog_writes.take().unwrap_or_default();
+        writes.extend(rows.into_iter().map(|(key, value)| (key, Some(value))));
+        self.catalog_writes = writes.into();
+    }
+
+    /// Returns the rows of the catalog to write or delete, in key order.
+    pub(crate) fn catalog_rows(&self) -> impl Iterator<Item = (&Vec<u8>, &Option<Vec<u8>>)> {
+        self.catalog_writes.get().into_iter().flatten()
     }
 
     /// Adds an archived task with its whole history, for a store that does not have it yet.

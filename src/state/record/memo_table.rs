@@ -24,6 +24,8 @@ pub(crate) struct MemoTable {
     tokens: BTreeMap<String, BTreeSet<Arc<str>>>,
     rules: RuleTable,
     purge_floor: PurgeFloor,
+    /// The names that were written or deleted since the latest checkpoint began.
+    unsaved: BTreeSet<Arc<str>>,
 }
 
 impl MemoTable {
@@ -35,11 +37,19 @@ impl MemoTable {
             tokens: BTreeMap::new(),
             rules: RuleTable::default(),
             purge_floor: PurgeFloor::default(),
+            unsaved: BTreeSet::new(),
         };
         for (name, memo) in entries {
             table.insert(name, memo);
         }
+        table.unsaved.clear();
         table
+    }
+
+    /// Returns the memos that were written or deleted since the last call.
+    pub fn take_changes(&mut self) -> BTreeMap<Arc<str>, Option<Memo>> {
+        let names = std::mem::take(&mut self.unsaved).into_iter();
+        (names.map(|name| (name.clone(), self.entries.get(&name).cloned()))).collect()
     }
 
     pub fn insert(&mut self, name: Arc<str>, memo: Memo) {
@@ -57,11 +67,13 @@ impl MemoTable {
         if &*name == PurgeFloor::MEMO {
             self.purge_floor = PurgeFloor::of(&memo);
         }
+        self.unsaved.insert(name.clone());
         self.entries.insert(name, memo);
     }
 
     pub fn remove(&mut self, name: &str) -> Option<Memo> {
-        let memo = self.entries.remove(name)?;
+        let (owned, memo) = self.entries.remove_entry(name)?;
+        self.unsaved.insert(owned);
         self.rules.update(name, None);
         self.hash.remove(entry_hash(name, &memo));
         if let Some(kind) = counted_kind(name) {

@@ -1,12 +1,17 @@
 //! The data types of the state: task records, the core state, and the layers that buffer changes.
 
 pub mod archive;
+pub mod catalog_balance;
+pub mod catalog_changes;
+pub mod catalog_key;
 mod completion_mark;
 mod core_state;
 pub mod delay_stats;
 mod entry_context;
 pub mod flow_descriptor;
 pub mod flow_index;
+pub mod flow_row;
+pub mod flow_scope;
 mod key_filter;
 pub mod label_index;
 pub mod layer;
@@ -27,7 +32,6 @@ pub mod upsert;
 pub mod work_item;
 
 use crate::model::{Level, encode};
-use memo_table::MemoTable;
 use state_hash::StateHash;
 
 pub use completion_mark::CompletionMark;
@@ -44,16 +48,16 @@ pub(crate) fn full_state_hash(
     rows: StateHash,
     flows: StateHash,
     core: &CoreState,
-    memos: &MemoTable,
+    (memos, memos_hash): (&Memos, StateHash),
 ) -> StateHash {
     let mut sum = rows;
     sum.add(StateHash::of(&encode(core)));
     if core.level >= Level::FLOWS {
         sum.add(flows);
-        sum.add(memos.hash());
+        sum.add(memos_hash);
     } else if !memos.is_empty() {
         // Without memos, the hash must equal that of versions that do not support them.
-        sum.add(StateHash::of(&encode(&**memos)));
+        sum.add(StateHash::of(&encode(memos)));
     }
     sum
 }

@@ -73,6 +73,10 @@ impl BackupEncoder {
         let Some(meta) = image.checkpoint_meta()? else {
             return Ok(None);
         };
+        let memos_hash = match &meta.catalog {
+            Some(catalog) => catalog.memos_hash,
+            None => MemoTable::new(meta.memos.clone()).hash(),
+        };
         let contents = BackupHeader {
             version: version.to_owned(),
             cluster,
@@ -84,10 +88,10 @@ impl BackupEncoder {
                 meta.hash,
                 flows_hash(meta.flows.next_id, meta.flows.watermark),
                 &meta.core,
-                &MemoTable::new(meta.memos),
+                (&meta.memos, memos_hash),
             )
             .to_string(),
-            tasks: meta.counts.values().flatten().sum(),
+            tasks: meta.tasks().iter().sum(),
         };
         Ok(Some(BackupEncoder {
             snapshot: SnapshotEncoder::new(image),

@@ -5,18 +5,23 @@
 //! 2. Write: store them in one background transaction.
 //! 3. End: keep the written changes only as a read cache.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::bugs::{self, Bug};
-use crate::model::{Level, Seq, Time};
+use crate::model::{Level, Seq, Time, split_schedule_id};
 use crate::state::apply::State;
+use crate::state::record::catalog_changes::CatalogSummary;
+use crate::state::record::catalog_key::CatalogSection;
 use crate::state::record::layer::Layer;
 use crate::state::record::memo_table::MemoTable;
+use crate::state::record::schedule_stats::ScheduleStats;
 use crate::state::record::task::TaskRecord;
 use crate::state::store::{
     CheckpointMeta, CheckpointWriter, Store, StoreFault, StoreFormat, StoreImage, StoreRewrite,
     StoreScrub,
 };
+use crate::state::table::app_counts::AppCounts;
 use crate::state::table::cache::PrefetchProgress;
 use crate::state::table::flows::FlowTable;
 
@@ -28,7 +33,7 @@ pub struct Checkpoint {
     writer: Mutex<Option<Box<dyn CheckpointWriter>>>,
     rewrite: StoreRewrite,
     /// Evicted cache entries, held here so that they are not freed on the apply thread.
-    _evicted: std::collections::BTreeMap<Seq, Box<TaskRecord>>,
+    _evicted: BTreeMap<Seq, Box<TaskRecord>>,
 }
 
 impl Checkpoint {
@@ -68,33 +73,81 @@ impl State {
     /// The store cannot be read.
     pub fn open(store: Box<dyn Store>) -> Result<(State, Vec<u8>), StoreFault> {
         let mut state = State::new(store);
-        let Some(meta) = state.table.store.checkpoint_meta()? else {
+        let Some(mut meta) = state.table.store.checkpoint_meta()? else {
             return Ok((state, Vec::new()));
         };
+        state.read_resident_rows(&mut meta)?;
+        state.table.counts = AppCounts::open(meta.tasks(), std::mem::take(&mut meta.counts));
         let schedules = meta.indexes_schedules().then_some(meta.schedules);
         state.core = meta.core;
         state.memos = MemoTable::new(meta.memos);
+        if (meta.catalog.as_ref()).is_some_and(|catalog| catalog.memos_hash != state.memos.hash()) {
+            return Err(StoreFault("the memos do not match the checkpoint".into()));
+        }
         state.load_holds();
         let has_flows = state.core.level >= Level::FLOWS;
-        state.table.flows = FlowTable::open(meta.flows, &state.memos, has_flows);
-        state.table.flows.restore_holders(&meta.key_holders);
+        let summary = meta.catalog.map(|catalog| catalog.flows);
+        state.table.flows = FlowTable::open(meta.flows, summary, &state.memos, has_flows);
+        state.table.prefetch_all_flows()?;
         state.table.has_work_items = state.core.level >= Level::WORK_ITEMS;
         state.hashes = meta.hashes.into();
         if bugs::on(Bug::WheelNotRebuilt) {
             state.table.horizon = Some((Time(u64::MAX), Seq(u64::MAX)));
         }
-        state.table.counts = meta.counts;
         state.table.hash = meta.hash;
         state.table.open_schedules(schedules)?;
         state.load_schedule_limits();
         for seq in state.table.store.open_tasks()? {
             let missing = || StoreFault(format!("open task {} is not in the store", seq.0));
             let record = state.table.store.record(seq)?.ok_or_else(missing)?;
+            if let Some(slot) = record.extras.slot {
+                state.table.prefetch_flow(slot.flow)?;
+            }
             state.table.index_open(&record);
         }
+        state.table.flows.finish_opening(state.core.stamp);
         state.table.queues.load_revoked(&state.memos);
         state.table.queues.may_have_work = false;
         Ok((state, meta.attachment))
+    }
+
+    /// Completes `meta` with the rows of the catalog that are always in memory.
+    fn read_resident_rows(&self, meta: &mut CheckpointMeta) -> Result<(), StoreFault> {
+        if meta.catalog.is_some() {
+            let catalog = self.table.catalog();
+            let memos = catalog.named_after(CatalogSection::Memos, None, usize::MAX)?;
+            meta.memos = memos.into_iter().collect();
+            let counts = catalog.named_after(CatalogSection::ScheduleCounts, None, usize::MAX)?;
+            meta.schedules.by_app = counts.into_iter().collect();
+        }
+        Ok(())
+    }
+
+    /// Moves the changes to the catalog into the dirty layer.
+    fn collect_catalog_changes(&mut self) {
+        let table = &mut self.table;
+        let changes = &mut table.dirty.catalog;
+        table.flows.take_changes(changes);
+        let memos = self.memos.take_changes();
+        if !table.flows.has_rows() {
+            return;
+        }
+        changes.task_counts = std::mem::take(&mut table.counts.unsaved);
+        let schedules = &table.schedules.stats;
+        if std::mem::take(&mut table.is_catalog_new) {
+            let all = self.memos.iter();
+            changes.memos = (all.map(|(name, memo)| (name.clone(), Some(memo.clone())))).collect();
+            changes.schedule_counts = schedules.by_app.clone();
+        } else {
+            changes.memos = memos;
+            let apps = table
+                .dirty
+                .schedules
+                .keys()
+                .map(|id| split_schedule_id(id).0);
+            changes.schedule_counts =
+                (apps.map(|app| (app.into(), schedules.of_app(app)))).collect();
+        }
     }
 
     /// Starts a checkpoint by freezing the changes that are buffered in memory. Returns `None` if
@@ -106,6 +159,7 @@ impl State {
             return None;
         }
         let meta = self.checkpoint_meta(attachment);
+        self.collect_catalog_changes();
         let (layer, evicted) = self.table.freeze();
         Some(Checkpoint {
             layer,
@@ -130,17 +184,32 @@ impl State {
     pub(crate) fn checkpoint_meta(&self, attachment: Vec<u8>) -> CheckpointMeta {
         let mut core = self.core.clone();
         core.applied += u64::from(bugs::on(Bug::CheckpointIndex));
-        CheckpointMeta {
+        let table = &self.table;
+        let (flows, summary) = table.flows.stored();
+        let mut meta = CheckpointMeta {
             core,
-            counts: self.table.counts.clone(),
-            hash: self.table.hash,
+            counts: BTreeMap::new(),
+            hash: table.hash,
             hashes: self.hashes.iter().copied().collect(),
             attachment,
-            memos: self.memos.clone(),
-            flows: self.table.flows.stored(),
-            schedules: self.table.schedules.stats.clone(),
-            key_holders: self.table.flows.holders(),
+            memos: BTreeMap::new(),
+            flows,
+            schedules: ScheduleStats {
+                counts: table.schedules.stats.counts,
+                by_app: BTreeMap::new(),
+            },
+            catalog: summary.map(|flows| CatalogSummary {
+                tasks: table.counts.total,
+                flows,
+                memos_hash: self.memos.hash(),
+            }),
+        };
+        if meta.catalog.is_none() {
+            meta.counts = table.counts.by_app();
+            meta.memos = self.memos.clone();
+            meta.schedules = table.schedules.stats.clone();
         }
+        meta
     }
 
     /// Completes a written checkpoint. Returns the change buffers that are no longer needed, so
@@ -150,7 +219,10 @@ impl State {
     /// The store cannot be read; the node must stop.
     pub fn end_checkpoint(&mut self) -> Result<Vec<Arc<Layer>>, StoreFault> {
         self.rewrite.switch(&mut self.table.store);
-        self.table.settle()
+        let unused = self.table.settle()?;
+        self.table.flows.on_checkpoint();
+        self.table.evict_flows(self.core.stamp);
+        Ok(unused)
     }
 
     /// Returns the handle through which this state's store is rewritten.
@@ -214,12 +286,12 @@ impl State {
         self.rewrite.stop_waiting_for_space();
     }
 
-    /// Returns the number of changed records that the next checkpoint must write. Adds one if that
+    /// Returns the number of changed rows that the next checkpoint must write. Adds one if that
     /// checkpoint must also delete expired task history from the archive.
     pub fn dirty(&self) -> usize {
         let dirty = &self.table.dirty;
         let more = dirty.schedule_weight + usize::from(self.has_expired_archive());
-        dirty.deltas.len() + dirty.marks.len() + more
+        dirty.deltas.len() + dirty.marks.len() + self.table.flows.unsaved() + more
     }
 
     /// Returns the number of changed or cached records and ids that stay in memory until the next

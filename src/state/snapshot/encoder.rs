@@ -3,10 +3,10 @@
 //!
 //! ```text
 //! "HSNP" | format u8 = 5, 6 with memos, 7 with flows, 8 with schedule totals,
-//!          or 9 with work items
+//!          or 9 with work items and the catalog
 //!        | header frame | task frames, by seq
 //!        | frames of completions that arrived before their task | schedule frames
-//!        | archived task frames, by finish time | end frame
+//!        | archived task frames, by finish time | catalog frames, by key | end frame
 //! frame: kind u8 | length u32 | crc32c u32 | body
 //! ```
 //!
@@ -14,7 +14,7 @@
 //! The reader checks the records against the counts in the end frame and the state hash in the
 //! header.
 
-use bincode::{Decode, Encode};
+use bincode::Encode;
 use bytes::BytesMut;
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use super::error::SnapshotError;
 use crate::bugs::{self, Bug};
 use crate::model::{Level, Seq, Time, encode};
 use crate::state::record::task::TaskRecord;
-use crate::state::store::{CheckpointMeta, StoreImage};
+use crate::state::store::{Catalog, CheckpointMeta, StoreImage};
 
 pub(crate) const MAGIC: &[u8; 5] = b"HSNP\x05";
 /// Magic bytes of snapshot format 6, which adds memos to the header. Older versions
@@ -33,8 +33,8 @@ pub(crate) const MAGIC_WITH_MEMOS: &[u8; 5] = b"HSNP\x06";
 pub(crate) const MAGIC_WITH_FLOWS: &[u8; 5] = b"HSNP\x07";
 /// Magic bytes of snapshot format 8, from feature level 13. It adds schedule totals to the header.
 pub(crate) const MAGIC_WITH_TOTALS: &[u8; 5] = b"HSNP\x08";
-/// Magic bytes of snapshot format 9, from feature level 15. It adds key holders to the header and
-/// work items to records.
+/// Magic bytes of snapshot format 9, from feature level 15. It adds work items to records, and moves
+/// flows, memos and the counts of applications from the header to catalog frames.
 pub(crate) const MAGIC_WITH_WORK_ITEMS: &[u8; 5] = b"HSNP\x09";
 pub(crate) const HEADER: u8 = 1;
 pub(crate) const RECORDS: u8 = 2;
@@ -42,6 +42,7 @@ pub(crate) const END: u8 = 3;
 pub(crate) const MARKS: u8 = 4;
 pub(crate) const ARCHIVE: u8 = 5;
 pub(crate) const SCHEDULES: u8 = 6;
+pub(crate) const CATALOG: u8 = 7;
 /// Target size of a snapshot frame. Once the body reaches this size, further records go into a new
 /// frame.
 const FRAME_BYTES: usize = 256 << 10;
@@ -51,12 +52,24 @@ const READ_BATCH: usize = 64;
 
 /// The number of records of each kind in a snapshot. Stored in its last frame, so that the reader
 /// can check that none is missing.
-#[derive(Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Default)]
 pub(crate) struct SnapshotTotals {
     pub(crate) records: u64,
     pub(crate) marks: u64,
     pub(crate) archived: u64,
     pub(crate) schedules: u64,
+    pub(crate) catalog: u64,
+}
+
+impl SnapshotTotals {
+    /// Returns the body of the end frame. The formats before 9 have no catalog, and no count for it.
+    pub(crate) fn end_frame(&self) -> Vec<u8> {
+        let mut body = encode(&(self.records, self.marks, self.archived, self.schedules));
+        if self.catalog > 0 {
+            body.extend(encode(&self.catalog));
+        }
+        body
+    }
 }
 
 /// Encodes a checkpoint as a snapshot, chunk by chunk as the caller reads. The complete snapshot
@@ -80,6 +93,7 @@ enum SnapshotSection {
     Marks,
     Schedules(Option<Arc<str>>),
     Archive(Option<(Time, Seq)>),
+    Catalog(Option<Vec<u8>>),
     End,
     Finished,
 }
@@ -140,9 +154,9 @@ impl SnapshotEncoder {
             }
             SnapshotSection::Schedules(ref after) => self.encode_schedules(after.clone())?,
             SnapshotSection::Archive(after) => self.encode_archive(after)?,
+            SnapshotSection::Catalog(ref after) => self.encode_catalog(after.clone())?,
             SnapshotSection::End => {
-                let totals = std::mem::take(&mut self.totals);
-                self.push_row(END, &totals);
+                self.body = self.totals.end_frame();
                 self.close_frame(END);
                 SnapshotSection::Finished
             }
@@ -197,6 +211,17 @@ impl SnapshotEncoder {
             return Ok(SnapshotSection::Archive(last));
         }
         self.close_frame(ARCHIVE);
+        Ok(SnapshotSection::Catalog(None))
+    }
+
+    fn encode_catalog(&mut self, after: Option<Vec<u8>>) -> Result<SnapshotSection, SnapshotError> {
+        let mut batch = Catalog(&*self.image).rows_after(after.as_deref(), READ_BATCH)?;
+        self.totals.catalog += batch.len() as u64;
+        batch.iter().for_each(|row| self.push_row(CATALOG, row));
+        if let Some((last, _)) = batch.pop() {
+            return Ok(SnapshotSection::Catalog(Some(last)));
+        }
+        self.close_frame(CATALOG);
         Ok(SnapshotSection::End)
     }
 

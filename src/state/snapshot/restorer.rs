@@ -6,30 +6,27 @@
 
 use bincode::Decode;
 use bytes::BytesMut;
-use std::collections::BTreeMap;
 use std::io::Read;
 use std::sync::Arc;
 
-use crate::model::{Key, Row, Schedule, decode, decode_first};
+use crate::model::limits::CHECKPOINT_HEADER_BYTES_MAX;
+use crate::model::{Key, Row, Schedule, decode_first, decode_large};
 use crate::state::apply::State;
 use crate::state::record::CompletionMark;
 use crate::state::record::archive::ArchiveEntry;
+use crate::state::record::catalog_key::CatalogRow;
 use crate::state::record::layer::Layer;
-use crate::state::record::schedule_hash::{is_intact, schedule_hash};
-use crate::state::record::schedule_stats::ScheduleStats;
-use crate::state::record::state_hash::StateHash;
+use crate::state::record::schedule_hash::is_intact;
 use crate::state::record::task::TaskRecord;
 use crate::state::snapshot::encoder::{
-    ARCHIVE, END, HEADER, MAGIC, MAGIC_WITH_FLOWS, MAGIC_WITH_MEMOS, MAGIC_WITH_TOTALS,
+    ARCHIVE, CATALOG, END, HEADER, MAGIC, MAGIC_WITH_FLOWS, MAGIC_WITH_MEMOS, MAGIC_WITH_TOTALS,
     MAGIC_WITH_WORK_ITEMS, MARKS, RECORDS, SCHEDULES, SnapshotTotals, checksum, corrupt,
 };
 use crate::state::snapshot::error::SnapshotError;
-use crate::state::store::{CheckpointMeta, Store};
+use crate::state::store::{CheckpointMeta, Store, Tally};
 
 /// Maximum size of a snapshot frame. A frame must fit one task (at most 1 MiB) plus its history.
 const FRAME_BYTES_MAX: usize = 64 << 20;
-/// The same for the header, which has all memos and flows, and each application's counts.
-const HEADER_FRAME_BYTES_MAX: usize = 1 << 30;
 /// Size of a frame's kind, length and checksum fields.
 const FRAME_HEADER_BYTES: usize = 9;
 /// Bytes per store transaction. Each adds one sorted run to every index, so larger ones need fewer
@@ -37,6 +34,8 @@ const FRAME_HEADER_BYTES: usize = 9;
 const WRITE_BYTES: usize = 32 << 20;
 /// Tasks per store transaction. Each task also adds index entries.
 const WRITE_TASKS: usize = 65_536;
+/// This many rows of the catalog take as much memory as a task.
+const CATALOG_ROWS_PER_TASK: usize = 4;
 
 /// Decodes and verifies a snapshot chunk by chunk, and writes it to a store.
 pub struct SnapshotRestorer {
@@ -49,9 +48,7 @@ pub struct SnapshotRestorer {
     /// Encoded size of the rows in `layer`.
     buffered_bytes: usize,
     received: SnapshotTotals,
-    hash: StateHash,
-    counts: BTreeMap<Arc<str>, [u64; 8]>,
-    schedules: ScheduleStats,
+    tally: Tally,
 }
 
 impl State {
@@ -86,9 +83,7 @@ impl SnapshotRestorer {
             layer: Layer::default(),
             buffered_bytes: 0,
             received: SnapshotTotals::default(),
-            hash: StateHash::ZERO,
-            counts: BTreeMap::new(),
-            schedules: ScheduleStats::default(),
+            tally: Tally::new(None),
         }
     }
 
@@ -132,7 +127,7 @@ impl SnapshotRestorer {
         let length = number(1) as usize;
         let sum = number(5);
         let length_max = match kind {
-            HEADER => HEADER_FRAME_BYTES_MAX,
+            HEADER => CHECKPOINT_HEADER_BYTES_MAX,
             _ => FRAME_BYTES_MAX,
         };
         if length > length_max {
@@ -160,20 +155,26 @@ impl SnapshotRestorer {
             return Err(corrupt("unexpected data after the end frame"));
         }
         match (kind, &self.meta) {
-            (HEADER, None) => self.meta = Some(decode_header(body)?),
+            (HEADER, None) => {
+                self.meta = Some(decode_header(body)?);
+                self.tally = Tally::new(self.meta.as_ref());
+            }
             (_, None) => return Err(corrupt("the header is missing")),
             (RECORDS, _) => for_each_row(body, |record| self.restore_record(record))?,
             (MARKS, _) => for_each_row(body, |mark| self.restore_mark(mark))?,
             (ARCHIVE, _) => for_each_row(body, |block| self.restore_archived(block))?,
             (SCHEDULES, _) => for_each_row(body, |schedule| self.restore_schedule(schedule))?,
+            (CATALOG, _) => for_each_row(body, |row| self.restore_catalog_row(row))?,
             (END, _) => {
-                self.verify_totals(&decode(body).map_err(|e| corrupt(&e.to_string()))?)?;
+                self.verify_totals(body)?;
                 self.ended = true;
             }
             _ => return Err(corrupt("unknown frame kind")),
         }
         self.buffered_bytes += body.len();
-        let rows = self.layer.deltas.len() + self.layer.schedule_weight;
+        let catalog = self.layer.catalog_writes.get().map_or(0, |rows| rows.len());
+        let rows =
+            self.layer.deltas.len() + self.layer.schedule_weight + catalog / CATALOG_ROWS_PER_TASK;
         if self.buffered_bytes >= WRITE_BYTES || rows >= WRITE_TASKS {
             self.flush()?;
         }
@@ -210,17 +211,14 @@ impl SnapshotRestorer {
             return Err(corrupt("a record does not match its hash"));
         }
         self.received.records += 1;
-        self.hash.add(record.hash);
-        let row = self.counts.entry(record.task.key.app.clone()).or_default();
-        let watermark = self.meta.as_ref().map(|meta| meta.flows.watermark);
-        row[watermark.map_or(record.task.stage, |at| record.reported_stage(at)) as usize] += 1;
+        self.tally.add_task(&record, record.hash);
         self.layer.import_task(record, rows);
         Ok(())
     }
 
     fn restore_mark(&mut self, (key, mark): (Key, CompletionMark)) -> RestoreResult {
         self.received.marks += 1;
-        self.hash.add(mark.content_hash(&key));
+        self.tally.add_mark(&key, &mark);
         self.layer.marks.insert(key, Some(mark));
         Ok(())
     }
@@ -230,8 +228,7 @@ impl SnapshotRestorer {
             return Err(corrupt("a schedule does not match its hashes"));
         }
         self.received.schedules += 1;
-        self.hash.add(schedule_hash(&schedule));
-        self.schedules.add(&schedule);
+        self.tally.add_schedule(&schedule);
         self.layer.import_schedule(Arc::new(schedule));
         Ok(())
     }
@@ -245,14 +242,18 @@ impl SnapshotRestorer {
         Ok(())
     }
 
-    fn verify_totals(&self, end: &SnapshotTotals) -> Result<(), SnapshotError> {
-        if *end != self.received {
+    fn restore_catalog_row(&mut self, row: CatalogRow) -> RestoreResult {
+        self.received.catalog += 1;
+        self.tally.add_catalog_row(&row.0, &row.1);
+        self.layer.import_catalog([row]);
+        Ok(())
+    }
+
+    fn verify_totals(&self, end_frame: &[u8]) -> Result<(), SnapshotError> {
+        if end_frame != self.received.end_frame() {
             return Err(corrupt("records are missing"));
         }
-        let matches = |meta: &CheckpointMeta| {
-            (self.hash, &self.counts) == (meta.hash, &meta.counts)
-                && (!meta.indexes_schedules() || self.schedules == meta.schedules)
-        };
+        let matches = |meta: &CheckpointMeta| self.tally.differences(meta).is_empty();
         if self.meta.as_ref().is_some_and(matches) {
             Ok(())
         } else {
@@ -277,7 +278,7 @@ fn for_each_row<T: Decode<()>>(
 }
 
 fn decode_header(body: &[u8]) -> Result<CheckpointMeta, SnapshotError> {
-    let meta: CheckpointMeta = decode(body).map_err(|e| corrupt(&e.to_string()))?;
+    let meta: CheckpointMeta = decode_large(body).map_err(|e| corrupt(&e.to_string()))?;
     if meta.core.shards.is_empty() || meta.core.progress.len() != meta.core.shards.len() {
         return Err(corrupt("the header has no valid shard table"));
     }

@@ -7,14 +7,16 @@ use bincode::{Decode, Encode};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::model::{Level, Seq};
+use crate::model::Level;
+use crate::state::record::catalog_changes::CatalogSummary;
 use crate::state::record::flow_descriptor::StoredFlows;
-use crate::state::record::flow_index::FlowId;
 use crate::state::record::schedule_stats::ScheduleStats;
 use crate::state::record::state_hash::StateHash;
 use crate::state::record::{CoreState, Memos};
 
-/// The metadata that is saved with every checkpoint.
+/// The metadata that is saved with every checkpoint. From feature level 15, its size does not depend
+/// on the number of flows, applications or memos: those collections are empty here, and the catalog
+/// holds them.
 #[derive(Clone, Debug)]
 pub struct CheckpointMeta {
     pub(crate) core: CoreState,
@@ -28,8 +30,8 @@ pub struct CheckpointMeta {
     pub(crate) flows: StoredFlows,
     /// Saved only if [`CheckpointMeta::indexes_schedules`].
     pub(crate) schedules: ScheduleStats,
-    /// The task that holds each ordered flow, from feature level 15.
-    pub(crate) key_holders: Vec<(FlowId, Seq)>,
+    /// `None` below feature level 15.
+    pub(crate) catalog: Option<CatalogSummary>,
 }
 
 impl CheckpointMeta {
@@ -37,6 +39,17 @@ impl CheckpointMeta {
     /// store that has them, or would leave them stale.
     pub(crate) fn indexes_schedules(&self) -> bool {
         self.core.level >= Level::OPERATIONS
+    }
+
+    /// Returns the number of tasks in each stage.
+    pub(crate) fn tasks(&self) -> [u64; 8] {
+        let in_catalog = self
+            .catalog
+            .as_ref()
+            .map_or([0; 8], |catalog| catalog.tasks);
+        self.counts.values().fold(in_catalog, |sum, counts| {
+            std::array::from_fn(|stage| sum[stage] + counts[stage])
+        })
     }
 }
 
@@ -47,9 +60,8 @@ impl Encode for CheckpointMeta {
         self.hash.encode(encoder)?;
         self.hashes.encode(encoder)?;
         self.attachment.encode(encoder)?;
-        if self.core.level >= Level::WORK_ITEMS {
-            let section = (&self.memos, &self.flows, &self.schedules, &self.key_holders);
-            return (META_WORK_ITEMS_FORMAT, section).encode(encoder);
+        if let Some(catalog) = &self.catalog {
+            return (META_CATALOG_FORMAT, &self.flows, &self.schedules, catalog).encode(encoder);
         }
         if self.indexes_schedules() {
             let section = (&self.memos, &self.flows, &self.schedules);
@@ -79,7 +91,7 @@ impl Decode<()> for CheckpointMeta {
             memos: Memos::new(),
             flows: StoredFlows::default(),
             schedules: ScheduleStats::default(),
-            key_holders: Vec::new(),
+            catalog: None,
         };
         if decoder.reader().peek_read(1).is_some() {
             match u8::decode(decoder)? {
@@ -88,9 +100,9 @@ impl Decode<()> for CheckpointMeta {
                 META_SCHEDULES_FORMAT => {
                     (meta.memos, meta.flows, meta.schedules) = Decode::decode(decoder)?;
                 }
-                META_WORK_ITEMS_FORMAT => {
-                    (meta.memos, meta.flows, meta.schedules, meta.key_holders) =
-                        Decode::decode(decoder)?;
+                META_CATALOG_FORMAT => {
+                    (meta.flows, meta.schedules) = Decode::decode(decoder)?;
+                    meta.catalog = Some(Decode::decode(decoder)?);
                 }
                 newer => {
                     let message = format!("unsupported format {newer}, written by a newer version");
@@ -112,6 +124,6 @@ const META_FLOWS_FORMAT: u8 = 3;
 /// The same from feature level 13, when the section also holds the schedule totals.
 const META_SCHEDULES_FORMAT: u8 = 4;
 
-/// The same from feature level 15, when the section also has the key holders, and records can have
-/// work items.
-const META_WORK_ITEMS_FORMAT: u8 = 5;
+/// The same from feature level 15, when the section has a summary of the catalog instead of the memos,
+/// and records can have work items.
+const META_CATALOG_FORMAT: u8 = 5;

@@ -1,15 +1,26 @@
 //! Read access to one fixed checkpoint.
 
+use super::catalog::CatalogReader;
 use super::checkpoint_meta::CheckpointMeta;
 use super::fault::StoreResult;
 use crate::model::{Key, Row, Schedule, Seq, Time};
 use crate::state::record::CompletionMark;
 use crate::state::record::archive::{ArchiveEntry, ArchiveSize};
+use crate::state::record::flow_index::FlowId;
 use crate::state::record::task::TaskRecord;
 
 /// A read-only view of one checkpoint that later writes do not affect.
-pub trait StoreImage: Send {
+pub trait StoreImage: CatalogReader + Send {
     fn checkpoint_meta(&self) -> StoreResult<Option<CheckpointMeta>>;
+    fn record(&self, seq: Seq) -> StoreResult<Option<TaskRecord>>;
+    /// See `Store::flow_entries`.
+    fn flow_entries(
+        &self,
+        flow: FlowId,
+        from: (Time, Seq),
+        until: Time,
+        max: usize,
+    ) -> StoreResult<Vec<((Time, Seq), u64)>>;
     /// Returns up to `max` records after `after` with their histories, by sequence number.
     fn records_after(
         &self,

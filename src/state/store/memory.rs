@@ -4,15 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::{CheckpointMeta, CheckpointWriter, Store, StoreImage, StoreResult, StoreScrub};
+use super::{
+    CatalogReader, CheckpointMeta, CheckpointWriter, Store, StoreImage, StoreResult, StoreScrub,
+};
 use crate::model::{Key, Row, Schedule, Seq, Time};
 use crate::state::record::archive::{ArchiveEntry, ArchiveSize, removal_limit};
+use crate::state::record::catalog_key::CatalogRow;
 use crate::state::record::flow_index::{FlowId, FlowKey};
 use crate::state::record::label_index::LabelHash;
 use crate::state::record::layer::{IndexEntry, Layer, TaskDelta};
 use crate::state::record::schedule_index::IndexRow;
 use crate::state::record::task::{self, TaskRecord};
 use crate::state::record::{CompletionMark, RetentionClass};
+
+type CatalogRows = BTreeMap<Vec<u8>, Vec<u8>>;
 
 #[derive(Clone, Default)]
 struct MemoryTables {
@@ -26,18 +31,33 @@ struct MemoryTables {
     marks: BTreeMap<Key, CompletionMark>,
     schedules: BTreeMap<Arc<str>, Arc<Schedule>>,
     schedule_index: BTreeMap<Vec<u8>, Vec<u8>>,
+    catalog: Arc<CatalogRows>,
     archived: BTreeMap<(Time, Seq), ArchiveEntry>,
     archived_ids: BTreeMap<(Key, Seq), Time>,
     meta: Option<CheckpointMeta>,
 }
 
 /// A store backed by in-memory maps. Clones share their data.
-#[derive(Clone, Default)]
-pub struct MemoryStore(Arc<Mutex<MemoryTables>>);
+#[derive(Default)]
+pub struct MemoryStore {
+    tables: Arc<Mutex<MemoryTables>>,
+    /// The catalog as of the last refresh. Readers add differences to its counts, so they must not see
+    /// a checkpoint early.
+    catalog: Arc<CatalogRows>,
+}
+
+impl Clone for MemoryStore {
+    fn clone(&self) -> MemoryStore {
+        MemoryStore {
+            tables: self.tables.clone(),
+            catalog: self.lock().catalog.clone(),
+        }
+    }
+}
 
 impl MemoryStore {
     fn lock(&self) -> MutexGuard<'_, MemoryTables> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tables.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -154,7 +174,39 @@ fn between(
     range.into_iter().flatten()
 }
 
+fn catalog_range(rows: &CatalogRows, from: &[u8], to: &[u8], max: usize) -> Vec<CatalogRow> {
+    let found = rows.range::<[u8], _>((Bound::Included(from), Bound::Included(to)));
+    found
+        .take(max)
+        .map(|(k, v)| (k.clone(), v.clone()))
+        .collect()
+}
+
+impl CatalogReader for MemoryStore {
+    fn catalog_row(&self, key: &[u8]) -> StoreResult<Option<Vec<u8>>> {
+        Ok(self.catalog.get(key).cloned())
+    }
+
+    fn catalog_rows(&self, from: &[u8], to: &[u8], max: usize) -> StoreResult<Vec<CatalogRow>> {
+        Ok(catalog_range(&self.catalog, from, to, max))
+    }
+}
+
+impl CatalogReader for MemoryTables {
+    fn catalog_row(&self, key: &[u8]) -> StoreResult<Option<Vec<u8>>> {
+        Ok(self.catalog.get(key).cloned())
+    }
+
+    fn catalog_rows(&self, from: &[u8], to: &[u8], max: usize) -> StoreResult<Vec<CatalogRow>> {
+        Ok(catalog_range(&self.catalog, from, to, max))
+    }
+}
+
 impl CheckpointWriter for MemoryStore {
+    fn previous(&self) -> StoreResult<Box<dyn StoreImage>> {
+        self.image()
+    }
+
     fn write(&self, layer: &Layer, meta: &CheckpointMeta) -> StoreResult<()> {
         let mut rows = self.lock();
         rows.write_archive(layer, meta.core.history_floor);
@@ -169,6 +221,9 @@ impl CheckpointWriter for MemoryStore {
         apply_changes(&mut rows.schedules, &layer.schedules);
         if meta.indexes_schedules() {
             apply_changes(&mut rows.schedule_index, &layer.schedule_index);
+        }
+        if let Some(writes) = layer.catalog_writes.get() {
+            apply_changes(Arc::make_mut(&mut rows.catalog), writes);
         }
         rows.meta = Some(meta.clone());
         Ok(())
@@ -236,13 +291,7 @@ impl Store for MemoryStore {
         until: Time,
         max: usize,
     ) -> StoreResult<Vec<((Time, Seq), u64)>> {
-        let rows = self.lock();
-        let entries = rows.flow_index.range((flow, from)..);
-        let entries = entries.take_while(|((of, (at, _)), _)| *of == flow && *at <= until);
-        Ok(entries
-            .take(max)
-            .map(|((_, position), value)| (*position, *value))
-            .collect())
+        self.lock().flow_entries(flow, from, until, max)
     }
 
     fn open_tasks(&self) -> StoreResult<Vec<Seq>> {
@@ -338,6 +387,7 @@ impl Store for MemoryStore {
     }
 
     fn refresh(&mut self) -> StoreResult<()> {
+        *self = self.clone();
         Ok(())
     }
 }
@@ -345,6 +395,25 @@ impl Store for MemoryStore {
 impl StoreImage for MemoryTables {
     fn checkpoint_meta(&self) -> StoreResult<Option<CheckpointMeta>> {
         Ok(self.meta.clone())
+    }
+
+    fn record(&self, seq: Seq) -> StoreResult<Option<TaskRecord>> {
+        Ok(self.records.get(&seq).map(|(record, _)| record.clone()))
+    }
+
+    fn flow_entries(
+        &self,
+        flow: FlowId,
+        from: (Time, Seq),
+        until: Time,
+        max: usize,
+    ) -> StoreResult<Vec<((Time, Seq), u64)>> {
+        let entries = self.flow_index.range((flow, from)..);
+        let entries = entries.take_while(|((of, (at, _)), _)| *of == flow && *at <= until);
+        Ok(entries
+            .take(max)
+            .map(|((_, position), value)| (*position, *value))
+            .collect())
     }
 
     fn records_after(

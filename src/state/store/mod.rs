@@ -3,6 +3,8 @@
 //! Reads see that checkpoint and nothing later; newer changes are buffered in memory and take
 //! precedence. Only `prepare`, checkpoints and queries use the store. Event handlers never do.
 
+mod catalog;
+mod catalog_update;
 mod checkpoint_meta;
 mod checkpoint_writer;
 mod fault;
@@ -11,6 +13,7 @@ mod image;
 mod memory;
 mod redb;
 mod rewrite;
+mod tally;
 
 use crate::model::{Key, Row, Schedule, Seq, Time};
 use crate::state::record::archive::{ArchiveEntry, ArchiveSize};
@@ -21,6 +24,10 @@ use crate::state::record::task::TaskRecord;
 use crate::state::record::{CompletionMark, RetentionClass};
 
 pub use self::redb::{IntegrityReport, RedbStore, StoreScrub, verify_store};
+pub use catalog::CatalogReader;
+pub(crate) use catalog::{Catalog, corrupt_row};
+#[cfg(test)]
+pub(crate) use catalog_update::catalog_writes;
 pub use checkpoint_meta::CheckpointMeta;
 pub use checkpoint_writer::CheckpointWriter;
 pub use fault::StoreFault;
@@ -29,9 +36,10 @@ pub use format::StoreFormat;
 pub use image::StoreImage;
 pub use memory::MemoryStore;
 pub use rewrite::{RewriteProgress, StoreRewrite};
+pub(crate) use tally::Tally;
 
 /// Read access to the last checkpoint.
-pub trait Store: Send {
+pub trait Store: CatalogReader + Send {
     /// Returns a task's record.
     fn record(&self, seq: Seq) -> StoreResult<Option<TaskRecord>>;
     /// Returns a task's history, oldest event first.

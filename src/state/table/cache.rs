@@ -60,13 +60,14 @@ impl Table {
         Ok(seq)
     }
 
-    /// Loads a task, and its schedule if it is a run.
+    /// Loads a task, its flows, and its schedule if it is a run.
     pub(crate) fn prefetch_seq(&mut self, seq: Seq) -> PrefetchResult {
         if matches!(self.lookup_record(seq), TableLookup::NotCached)
             && let Some(record) = self.store.record(seq)?
         {
             self.read_cache[0].insert(seq, Box::new(record));
         }
+        self.prefetch_flows_of(seq)?;
         self.prefetch_schedule_of(seq)
     }
 

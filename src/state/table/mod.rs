@@ -12,6 +12,7 @@
 //! 4. the *settled* layer, with the changes that the last checkpoint wrote;
 //! 5. the store, but only for `prepare` and queries.
 
+pub mod app_counts;
 mod archive;
 pub mod cache;
 mod completion_marks;
@@ -44,6 +45,7 @@ use crate::state::record::task::{NewRow, TaskRecord};
 use crate::state::record::work_item::WorkItem;
 use crate::state::record::{CompletionMark, EntryContext};
 use crate::state::store::Store;
+use app_counts::AppCounts;
 use flows::{FlowAdmission, FlowTable};
 use schedules::ScheduleTable;
 use timer_queue::TimerQueue;
@@ -102,12 +104,21 @@ pub(crate) struct Table {
     /// `open`, which holds the other unfinished attempts.
     pub(crate) queues: WorkerQueues,
     pub(crate) flows: FlowTable,
-    /// The number of tasks per application, by reported stage.
-    pub(crate) counts: BTreeMap<Arc<str>, [u64; 8]>,
+    pub(crate) counts: AppCounts,
+    /// Whether the cluster has reached feature level 15 since the latest checkpoint began, so that
+    /// the next one has to write the whole catalog.
+    pub(crate) is_catalog_new: bool,
     pub(crate) hash: StateHash,
     pub(crate) schedules: ScheduleTable,
     /// Change-feed events that have not been taken yet. `None` if recording is disabled.
     pub(crate) feed_events: Option<Vec<News>>,
+}
+
+/// One step of a scan by name. It may be empty although the scan continues.
+pub struct NamePage<T> {
+    pub items: Vec<T>,
+    /// The name after which the scan continues, or `None` at its end.
+    pub next: Option<Arc<str>>,
 }
 
 /// The result of an in-memory look-up.
@@ -141,8 +152,9 @@ impl Table {
             mark_purge_candidates: BTreeSet::new(),
             open: BTreeMap::new(),
             queues: WorkerQueues::default(),
-            flows: FlowTable::open(Default::default(), &Default::default(), false),
-            counts: BTreeMap::new(),
+            flows: FlowTable::open(Default::default(), None, &Default::default(), false),
+            counts: AppCounts::default(),
+            is_catalog_new: false,
             hash: StateHash::ZERO,
             schedules: ScheduleTable::default(),
             feed_events: None,
@@ -283,10 +295,6 @@ impl Table {
         positions.sort_unstable();
         positions.truncate(max);
         positions
-    }
-
-    pub(crate) fn counts(&self) -> &BTreeMap<Arc<str>, [u64; 8]> {
-        &self.counts
     }
 
     pub(crate) fn hash(&self) -> StateHash {

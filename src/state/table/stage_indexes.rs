@@ -10,26 +10,19 @@ use crate::state::record::task::TaskRecord;
 
 impl Table {
     pub(super) fn count(&mut self, record: &TaskRecord, increment: bool) {
-        let task = &record.task;
-        let stage = record.reported_stage(self.flows.watermark);
-        let row = match self.counts.get_mut(&task.key.app) {
-            Some(row) => row,
-            None => self.counts.entry(task.key.app.clone()).or_default(),
+        let stage = Some(record.reported_stage(self.flows.watermark));
+        let (from, to) = if increment {
+            (None, stage)
+        } else {
+            (stage, None)
         };
-        let slot = &mut row[stage as usize];
-        *slot = if increment { *slot + 1 } else { *slot - 1 };
-        if !increment && row.iter().all(|n| *n == 0) {
-            self.counts.remove(&task.key.app);
-        }
+        self.counts.change(&record.task.key.app, from, to, 1);
     }
 
     pub(super) fn recount(&mut self, record: &TaskRecord, before: Stage) {
         let stage = record.reported_stage(self.flows.watermark);
-        if stage != before
-            && let Some(row) = self.counts.get_mut(&record.task.key.app)
-        {
-            row[before as usize] -= 1;
-            row[stage as usize] += 1;
+        if stage != before {
+            (self.counts).change(&record.task.key.app, Some(before), Some(stage), 1);
         }
     }
 
@@ -65,7 +58,7 @@ impl Table {
         }
         self.index_open(record);
         if let Some(flow) = record.held_flow() {
-            self.flows.set_holder(flow, Some(seq));
+            self.flows.set_holder(flow, Some(&record.task));
         }
         if let Some(class) = RetentionClass::of(stage) {
             self.dirty.finished[class as usize].insert((at, seq));
@@ -165,9 +158,8 @@ impl Table {
         }
     }
 
-    /// Deletes empty flows, and compacts the timer queues when most of their entries are stale.
+    /// Compacts the timer queues when most of their entries are stale.
     pub(crate) fn sweep(&mut self) {
-        self.flows.prune();
         let mut waiting = std::mem::replace(&mut self.waiting, TimerQueue::new());
         waiting.sweep(|at, seq| self.liveness(seq, |record| is_due_at(record, at)));
         self.waiting = waiting;

@@ -260,10 +260,13 @@ fn stats_count_by_stage_and_application() {
         fx.create_in_stage(stage.name(), stage);
     }
     fx.create_in_stage("one-more", Stage::Dead);
-    assert_eq!(fx.state.stats(None), [1, 1, 1, 1, 1, 1, 2, 1]);
+    assert_eq!(fx.state.total_stats(), [1, 1, 1, 1, 1, 1, 2, 1]);
     fx.state.checkpoint_and_evict(|_| true);
-    assert_eq!(fx.state.stats(Some("shop")), [1, 1, 1, 1, 1, 1, 2, 1]);
-    assert_eq!(fx.state.stats(Some("bank")), [0; 8]);
+    assert_eq!(
+        fx.state.stats(Some("shop")).unwrap(),
+        [1, 1, 1, 1, 1, 1, 2, 1]
+    );
+    assert_eq!(fx.state.stats(Some("bank")).unwrap(), [0; 8]);
 }
 
 #[test]

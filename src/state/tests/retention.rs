@@ -17,7 +17,7 @@ fn purges_in_batches_oldest_first() {
     assert!(fx.state.task(&key("b")).unwrap().is_none());
     assert!(fx.state.task(&key("c")).unwrap().is_some());
     assert_eq!(fx.apply(retire(2_002, 0, 2)), counted(1, false));
-    assert_eq!(fx.state.stats(None), [0; 8]);
+    assert_eq!(fx.state.total_stats(), [0; 8]);
 }
 
 #[test]

@@ -149,7 +149,7 @@ fn finds_id_prefix_across_applications() {
             ..TaskFilter::default()
         };
         let found = fx.state.find_by_id_prefix(&filter, prefix, limit).unwrap();
-        let names = found.iter().map(|task| task.key.to_string());
+        let names = found.iter().flatten().map(|task| task.key.to_string());
         names.collect::<Vec<_>>().join(" ")
     };
     assert_eq!(

@@ -117,6 +117,7 @@ struct World {
 /// Runs the simulation that `plan` describes.
 pub fn run(plan: &Plan) -> RunOutcome {
     seed_rng(plan.seed);
+    let _sizing = plan.sizing.enter();
     let parent = ["/dev/shm", "/tmp"]
         .into_iter()
         .find(|dir| PathBuf::from(dir).is_dir());

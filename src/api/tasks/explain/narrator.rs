@@ -10,7 +10,7 @@ use super::upserts::describe_upsert;
 use crate::api::types::wording::display_text;
 use crate::executor::UNSENT_CAUSE;
 use crate::model::{
-    FlowAction, Recall, RetryUncounted, Row, RowKind, Snooze, Spec, Stage, Task, Time,
+    Defer, FlowAction, Recall, RetryUncounted, Row, RowKind, Snooze, Spec, Stage, Task, Time,
     UpsertEffect, Wait,
 };
 use crate::queue::RELEASE_CAUSE;
@@ -233,6 +233,7 @@ impl<'a> Narrator<'a> {
             crate::state::State::RESTORE_ACTOR => {
                 (RedispatchCause::ShardMoved, "It was restored from a backup")
             }
+            Defer::CAUSE => (RedispatchCause::Deferred, "It was deferred"),
             Recall::CAUSE => (RedispatchCause::PolicyChanged, "It was recalled"),
             _ => (RedispatchCause::ShardMoved, "Its shard moved"),
         };

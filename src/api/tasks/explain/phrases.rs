@@ -4,7 +4,7 @@
 use std::cmp::Ordering;
 
 use crate::api::types::wording::{display_principal, display_text};
-use crate::model::{AttemptEnd, Paused, Rate, Recall, Row, Span, Spec, Target, Time, Wait};
+use crate::model::{AttemptEnd, Defer, Paused, Rate, Recall, Row, Span, Spec, Target, Time, Wait};
 use crate::raft::LiveNodes;
 
 /// Lateness up to this is normal for a healthy cluster, and is not broken down by cause.
@@ -43,6 +43,8 @@ pub enum RedispatchCause {
     Lost,
     /// Its endpoint or queue was reconfigured, or the cluster was upgraded.
     PolicyChanged,
+    /// It was blocked, and gave its room to other flows.
+    Deferred,
 }
 
 /// A cause of delay between an attempt's due time and its start.
@@ -67,6 +69,9 @@ impl DelayCause {
             DelayCause::Backlog => "in the backlog of its target",
             DelayCause::Redispatched(RedispatchCause::PolicyChanged) => {
                 "until it was dispatched under a new policy"
+            }
+            DelayCause::Redispatched(RedispatchCause::Deferred) => {
+                "while its key or target was blocked"
             }
             DelayCause::Redispatched(RedispatchCause::ShardMoved) => "until its shard had moved",
             DelayCause::Redispatched(RedispatchCause::Unsent) => {
@@ -109,6 +114,7 @@ impl DelayCause {
             DelayCause::Redispatched(RedispatchCause::PolicyChanged) => {
                 "the delivery policy changed"
             }
+            DelayCause::Redispatched(RedispatchCause::Deferred) => "the key or target was blocked",
             DelayCause::Backlog => "the target had a backlog of earlier tasks",
             DelayCause::Queued(Wait::Turn) => {
                 "the target had reached a concurrency or rate limit, or lacked credentials"
@@ -230,6 +236,7 @@ pub fn shard_move_reason(cause: &str) -> Option<&'static str> {
         "drain" => Some("a node was shut down or drained"),
         "balance" => Some("shards were rebalanced"),
         Recall::CAUSE => Some("its delivery policy changed or the cluster was upgraded"),
+        Defer::CAUSE => Some("it could not start yet, and other keys or receivers were waiting"),
         _ => None,
     }
 }

@@ -5,7 +5,7 @@ use crate::model::event::cluster::{
     AgainV1, AssignV1, FillSetsV1, MakeSetV1, MendV1, PopShardV1, RaiseV1, RetireV1,
 };
 use crate::model::event::dead_letters::{PurgeTask, RetryDead};
-use crate::model::event::flows::{FlowAction, Recall, RetryUncounted, TriggerFlows};
+use crate::model::event::flows::{Defer, Demand, FlowAction, Recall, RetryUncounted, TriggerFlows};
 use crate::model::event::level::Level;
 use crate::model::event::memo::KeepMemoV1;
 use crate::model::event::notify::Notify;
@@ -107,8 +107,22 @@ pub(super) fn events() -> Vec<(&'static str, LogEvent)> {
         dead_letter_events(),
         notify_events(),
         conditional_submit_events(),
+        room_events(),
     ]
     .concat()
+}
+
+fn room_events() -> Vec<(&'static str, LogEvent)> {
+    let fence = Fence {
+        epoch: Epoch(2),
+        attempt: 3,
+    };
+    let attempts = vec![(Seq(7), fence, Time(1_790_000_060_000))];
+    let queues = vec![("mail".into(), None), ("sms".into(), Some("shop".into()))];
+    vec![
+        ("defer", Defer { attempts }.into()),
+        ("demand", Demand { queues }.into()),
+    ]
 }
 
 fn conditional_submit_events() -> Vec<(&'static str, LogEvent)> {

@@ -1,11 +1,27 @@
 //! Loads into memory the schedule and the tasks that a schedule event may touch, before the event is
 //! applied.
 
-use crate::model::{Cause, Key, RunSchedule, Schedule, Stretch, Time};
+use crate::model::{
+    Cause, Key, PutSchedule, RunSchedule, Schedule, Stretch, Time, split_schedule_id,
+};
 use crate::state::apply::State;
 use crate::state::store::StoreFault;
 
 impl State {
+    /// Also loads the flows of the new definition, which a later event of the batch may run.
+    pub(in crate::state) fn prefetch_definition(
+        &mut self,
+        event: &PutSchedule,
+    ) -> Result<(), StoreFault> {
+        self.table.prefetch_schedule(&event.id)?;
+        let (app, name) = split_schedule_id(&event.id);
+        let key = Key {
+            app: app.into(),
+            id: name.into(),
+        };
+        self.prefetch_spec(&key, &event.definition.task)
+    }
+
     pub(in crate::state) fn prefetch_stretch(
         &mut self,
         stretch: &Stretch,
@@ -54,7 +70,7 @@ impl State {
         self.table.prefetch_key(key)?;
         let version = s.version_of(version).or(s.version());
         let task = version.map(|version| &version.definition.task);
-        task.map_or(Ok(()), |task| self.prefetch_chain(key, task))
+        task.map_or(Ok(()), |task| self.prefetch_spec(key, task))
     }
 
     fn prefetch_open_runs(&mut self, s: &Schedule) -> Result<(), StoreFault> {

@@ -5,7 +5,7 @@ use redb::{Durability, ReadableDatabase};
 use super::errors::{READING, WRITING, catch_corruption, read_error, write_error};
 use super::format2::{self, Format2View, KeyFilter};
 use super::format3::{self, Format3View, ManifestCache};
-use super::rows::{CHECKPOINT_META, META, StoreHeader, encode_checked};
+use super::rows::{CHECKPOINT_META, META, StoreHeader, encode_header};
 use super::tables::Tables;
 use crate::log::{BlockChecker, GuardedDatabase};
 use crate::state::record::layer::Layer;
@@ -78,6 +78,7 @@ impl StoreDatabase {
         first_format: StoreFormat,
         key_filter: Option<&KeyFilter>,
     ) -> StoreResult<()> {
+        let header = encode_header(meta)?;
         let mut view = self.view()?;
         catch_corruption(WRITING, || {
             if view.header().checkpoint.is_none()
@@ -101,7 +102,7 @@ impl StoreDatabase {
                     DatabaseView::SortedRuns(view) => Some(format3::write(txn, view, layer, meta)?),
                 };
                 let mut table = txn.open_table(META).map_err(write_error)?;
-                let inserted = table.insert(CHECKPOINT_META, &*encode_checked(meta));
+                let inserted = table.insert(CHECKPOINT_META, &*header);
                 inserted.map_err(write_error)?;
                 Ok(manifest)
             })?;

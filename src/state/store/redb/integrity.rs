@@ -1,18 +1,13 @@
 //! The checks of a scrub that do not depend on the store's format, and the resulting report.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
-
 use super::rows::StoreHeader;
 use crate::model::limits::HISTORY_ROWS_MAX;
 use crate::model::{Key, Row, Schedule};
 use crate::state::record::CompletionMark;
 use crate::state::record::archive::{ArchiveEntry, ArchiveSize};
-use crate::state::record::schedule_hash::{is_intact, schedule_hash};
-use crate::state::record::schedule_stats::ScheduleStats;
-use crate::state::record::state_hash::StateHash;
+use crate::state::record::schedule_hash::is_intact;
 use crate::state::record::task::TaskRecord;
-use crate::state::store::CheckpointMeta;
+use crate::state::store::Tally;
 
 /// Maximum number of problems listed individually.
 const FINDINGS_MAX: usize = 1_000;
@@ -36,10 +31,8 @@ pub struct IntegrityReport {
 /// must match the counts and the hash saved with it. The caller counts the rows in `report`.
 pub(super) struct IntegrityChecker {
     pub(super) report: IntegrityReport,
-    sum: StateHash,
-    counts: BTreeMap<Arc<str>, [u64; 8]>,
+    tally: Tally,
     archive_bytes: u64,
-    schedules: ScheduleStats,
 }
 
 /// Names a task in a finding.
@@ -60,10 +53,8 @@ impl IntegrityChecker {
                 index: header.checkpoint.as_ref().map(|meta| meta.core.applied),
                 ..IntegrityReport::default()
             },
-            sum: StateHash::ZERO,
-            counts: BTreeMap::new(),
+            tally: Tally::new(header.checkpoint.as_ref()),
             archive_bytes: 0,
-            schedules: ScheduleStats::default(),
         }
     }
 
@@ -78,10 +69,7 @@ impl IntegrityChecker {
     pub(super) fn check_record(&mut self, header: &StoreHeader, record: &TaskRecord, rows: &[Row]) {
         let task = &record.task;
         self.report.history += rows.len() as u64;
-        self.sum.add(record.content_hash());
-        let watermark = header.checkpoint.as_ref().map(|meta| meta.flows.watermark);
-        let stage = watermark.map_or(task.stage, |watermark| record.reported_stage(watermark));
-        self.counts.entry(task.key.app.clone()).or_default()[stage as usize] += 1;
+        self.tally.add_task(record, record.content_hash());
         let mut fail =
             |reason: &str| self.add_finding(format!("{}: {reason}", task_subject(record)));
         let meta = header.checkpoint.as_ref();
@@ -100,13 +88,16 @@ impl IntegrityChecker {
     }
 
     pub(super) fn check_mark(&mut self, key: &Key, mark: &CompletionMark) {
-        self.sum.add(mark.content_hash(key));
+        self.tally.add_mark(key, mark);
+    }
+
+    pub(super) fn check_catalog_row(&mut self, key: &[u8], value: &[u8]) {
+        self.tally.add_catalog_row(key, value);
     }
 
     /// Checks a schedule that is stored under `id`.
     pub(super) fn check_schedule(&mut self, id: &str, schedule: &Schedule) {
-        self.sum.add(schedule_hash(schedule));
-        self.schedules.add(schedule);
+        self.tally.add_schedule(schedule);
         if *schedule.id != *id || !is_intact(schedule) {
             self.add_finding(format!(
                 "schedule {id}: the record does not match its hashes"
@@ -139,34 +130,13 @@ impl IntegrityChecker {
             ));
         }
         match &header.checkpoint {
-            Some(meta) => self.check_hash_and_counts(meta),
+            Some(meta) => {
+                for difference in self.tally.differences(meta) {
+                    self.add_finding(difference);
+                }
+            }
             None if rows > 0 => self.add_finding("the store has rows but no checkpoint".into()),
             None => {}
-        }
-    }
-
-    fn check_hash_and_counts(&mut self, meta: &CheckpointMeta) {
-        if self.sum != meta.hash {
-            let sum = self.sum;
-            let hash = meta.hash;
-            self.add_finding(format!(
-                "the record hashes sum to {sum}, but the checkpoint has {hash}: a record was \
-                 lost or changed"
-            ));
-        }
-        if meta.indexes_schedules() && self.schedules != meta.schedules {
-            self.add_finding("the schedules do not match the checkpoint's totals".into());
-        }
-        let apps = self.counts.keys().chain(meta.counts.keys());
-        for app in apps.cloned().collect::<BTreeSet<_>>() {
-            let found = self.counts.get(&app).copied().unwrap_or_default();
-            let recorded = meta.counts.get(&app).copied().unwrap_or_default();
-            if found != recorded {
-                self.add_finding(format!(
-                    "application {app}: tasks by stage are {found:?}, but the checkpoint has \
-                     {recorded:?}"
-                ));
-            }
         }
     }
 }

@@ -28,10 +28,13 @@ mod verify;
 use self::database::{DatabaseView, StoreDatabase};
 use self::errors::{READING, catch_corruption, fault, read_error};
 use self::format2::KeyFilter;
-use super::{CheckpointMeta, CheckpointWriter, Store, StoreFormat, StoreImage, StoreResult};
+use super::{
+    CatalogReader, CheckpointMeta, CheckpointWriter, Store, StoreFormat, StoreImage, StoreResult,
+};
 use crate::log::{BlockChecker, GuardedDatabase};
 use crate::model::{Key, Row, Schedule, Seq, Time};
 use crate::state::record::archive::{ArchiveEntry, ArchiveSize};
+use crate::state::record::catalog_key::CatalogRow;
 use crate::state::record::flow_index::FlowId;
 use crate::state::record::label_index::LabelHash;
 use crate::state::record::layer::Layer;
@@ -173,11 +176,25 @@ struct RedbWriter {
 }
 
 impl CheckpointWriter for RedbWriter {
+    fn previous(&self) -> StoreResult<Box<dyn StoreImage>> {
+        RedbImage::latest(&self.database)
+    }
+
     fn write(&self, layer: &Layer, meta: &CheckpointMeta) -> StoreResult<()> {
         let by_level = StoreFormat::at_level(meta.core.level);
         let format = self.first_format.unwrap_or(by_level);
         self.database
             .write(layer, meta, format, self.key_filter.as_ref())
+    }
+}
+
+impl CatalogReader for RedbStore {
+    fn catalog_row(&self, key: &[u8]) -> StoreResult<Option<Vec<u8>>> {
+        catch_corruption(READING, || self.view.catalog_row(key))
+    }
+
+    fn catalog_rows(&self, from: &[u8], to: &[u8], max: usize) -> StoreResult<Vec<CatalogRow>> {
+        catch_corruption(READING, || self.view.catalog_rows(from, to, max))
     }
 }
 
@@ -304,10 +321,7 @@ impl Store for RedbStore {
     }
 
     fn image(&self) -> StoreResult<Box<dyn StoreImage>> {
-        Ok(Box::new(RedbImage {
-            view: self.database.view()?,
-            database: self.database.clone(),
-        }))
+        RedbImage::latest(&self.database)
     }
 
     fn scrub(&self) -> StoreResult<Option<StoreScrub>> {

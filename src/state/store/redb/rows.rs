@@ -3,7 +3,8 @@
 use redb::{ReadTransaction, TableDefinition};
 
 use super::errors::{RECOVERY_HINT, corrupt, read_error};
-use crate::model::{Key, decode, encode};
+use crate::model::limits::CHECKPOINT_HEADER_BYTES_MAX;
+use crate::model::{Key, decode, decode_large, encode};
 use crate::state::record::archive::ArchiveSize;
 use crate::state::store::{CheckpointMeta, StoreFault, StoreFormat, StoreResult};
 
@@ -50,8 +51,24 @@ pub(super) fn read_meta<T: bincode::Decode<()>>(
 ) -> StoreResult<Option<T>> {
     let table = txn.open_table(META).map_err(read_error)?;
     let row = table.get(key).map_err(read_error)?;
-    row.map(|row| decode_checked(subject, row.value()))
-        .transpose()
+    let decode = |bytes: &[u8]| {
+        decode_large(verified(subject, bytes)?).map_err(|e| corrupt(subject, &e.to_string()))
+    };
+    row.map(|row| decode(row.value())).transpose()
+}
+
+/// Encodes a checkpoint's header, unless it is too large to be read back.
+pub(super) fn encode_header(meta: &CheckpointMeta) -> StoreResult<Vec<u8>> {
+    let bytes = encode_checked(meta);
+    if bytes.len() > CHECKPOINT_HEADER_BYTES_MAX {
+        return Err(StoreFault(format!(
+            "the checkpoint's header would take {} bytes, because there are too many queues and \
+             applications for feature level {}; level 15 has no such limit",
+            bytes.len(),
+            meta.core.level.0
+        )));
+    }
+    Ok(bytes)
 }
 
 /// Encodes a value and appends its CRC32C, because redb does not verify pages on read.
@@ -70,13 +87,17 @@ pub(super) fn decode_checked<T: bincode::Decode<()>>(
     subject: &str,
     bytes: &[u8],
 ) -> StoreResult<T> {
+    decode(verified(subject, bytes)?).map_err(|e| corrupt(subject, &e.to_string()))
+}
+
+fn verified<'a>(subject: &str, bytes: &'a [u8]) -> StoreResult<&'a [u8]> {
     let (body, sum) = bytes
         .split_last_chunk::<4>()
         .ok_or_else(|| corrupt(subject, "too short"))?;
     if crc32c::crc32c(body) != u32::from_le_bytes(*sum) {
         return Err(corrupt(subject, "checksum mismatch"));
     }
-    decode(body).map_err(|e| corrupt(subject, &e.to_string()))
+    Ok(body)
 }
 
 /// Encodes a key as `app`, a zero byte, then `id`. Zero sorts before every allowed character, so

@@ -3,6 +3,7 @@
 use super::rows::StoreHeader;
 use crate::model::{Key, Row, Schedule, Seq, Time};
 use crate::state::record::archive::ArchiveEntry;
+use crate::state::record::catalog_key::CatalogRow;
 use crate::state::record::flow_index::FlowId;
 use crate::state::record::label_index::LabelHash;
 use crate::state::record::schedule_index::IndexRow;
@@ -65,6 +66,8 @@ pub(super) trait Tables: Send {
     fn schedule(&self, id: &str) -> StoreResult<Option<Schedule>>;
     fn schedules_after(&self, after: Option<&str>, max: usize) -> StoreResult<Vec<Schedule>>;
     fn schedule_index(&self, from: &[u8], to: &[u8], max: usize) -> StoreResult<Vec<IndexRow>>;
+    fn catalog_row(&self, key: &[u8]) -> StoreResult<Option<Vec<u8>>>;
+    fn catalog_rows(&self, from: &[u8], to: &[u8], max: usize) -> StoreResult<Vec<CatalogRow>>;
     fn archived(&self, key: &Key, floor: Time, max: usize) -> StoreResult<Vec<ArchiveEntry>>;
     fn archived_after(&self, after: Option<Position>, max: usize)
     -> StoreResult<Vec<ArchiveEntry>>;

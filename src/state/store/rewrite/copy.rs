@@ -6,16 +6,19 @@ use std::sync::Arc;
 use super::{READ_BATCH, STEP_BYTES, STEP_ROWS};
 use crate::bugs::{self, Bug};
 use crate::model::{Seq, Time};
+use crate::state::record::catalog_key::CatalogWrites;
 use crate::state::record::layer::Layer;
 use crate::state::record::schedule_index::indexed_id;
-use crate::state::store::{StoreImage, StoreResult};
+use crate::state::store::{Catalog, StoreImage, StoreResult};
 
 /// How much of the store has been copied. Tasks precede the archive, because archiving a task
 /// reads its history from the same store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum CopyProgress {
     Nothing,
-    /// All marks, and the schedules up to this id.
+    /// All marks, and the catalog up to this key.
+    Catalog(Option<Vec<u8>>),
+    /// The whole catalog too, and the schedules up to this id.
     Schedules(Option<Arc<str>>),
     /// All schedules too, and the tasks up to this sequence number.
     Tasks(Option<Seq>),
@@ -29,12 +32,26 @@ impl CopyProgress {
     pub(super) fn advance(&mut self, image: &dyn StoreImage, floor: Time) -> StoreResult<Layer> {
         let mut layer = Layer::default();
         let mut bytes = 0;
-        while layer.deltas.len() + layer.schedule_weight < STEP_ROWS && bytes < STEP_BYTES {
+        let mut catalog_rows = 0;
+        while layer.deltas.len() + layer.schedule_weight + catalog_rows < STEP_ROWS
+            && bytes < STEP_BYTES
+        {
             *self = match *self {
                 CopyProgress::Nothing => {
                     let marks = image.marks()?.into_iter();
                     layer.marks = marks.map(|(key, mark)| (key, Some(mark))).collect();
-                    CopyProgress::Schedules(None)
+                    CopyProgress::Catalog(None)
+                }
+                CopyProgress::Catalog(ref after) => {
+                    let rows = Catalog(image).rows_after(after.as_deref(), READ_BATCH)?;
+                    let last = rows.last().map(|(key, _)| key.clone());
+                    catalog_rows += rows.len();
+                    bytes += rows.iter().map(|(_, value)| value.len()).sum::<usize>();
+                    layer.import_catalog(rows);
+                    match last {
+                        Some(_) => CopyProgress::Catalog(last),
+                        None => CopyProgress::Schedules(None),
+                    }
                 }
                 CopyProgress::Schedules(ref after) => {
                     let mut next = CopyProgress::Tasks(None);
@@ -72,7 +89,7 @@ impl CopyProgress {
     pub(super) fn part_of(&self, layer: &Layer) -> Layer {
         let (last_task, last_archived) = match *self {
             CopyProgress::Nothing => return Layer::default(),
-            CopyProgress::Schedules(_) => (None, None),
+            CopyProgress::Catalog(_) | CopyProgress::Schedules(_) => (None, None),
             CopyProgress::Tasks(last) => (last, None),
             CopyProgress::Archive(last) => (Some(Seq(u64::MAX)), last),
             CopyProgress::All => (Some(Seq(u64::MAX)), Some((Time(u64::MAX), Seq(u64::MAX)))),
@@ -84,13 +101,20 @@ impl CopyProgress {
         let labels = layer.labels.iter();
         let labels = labels.map(|(key, seq)| (key.clone(), seq.filter(is_copied)));
         let has_schedule = |id: &str| match self {
+            CopyProgress::Catalog(_) => false,
             CopyProgress::Schedules(last) => Some(id) <= last.as_deref(),
             _ => true,
         };
         let schedules = layer.schedules.iter().filter(|(id, _)| has_schedule(id));
         let index = layer.schedule_index.iter();
         let index = index.filter(|(key, _)| has_schedule(indexed_id(key)));
+        let catalog = layer.catalog_rows().take_while(|(key, _)| match self {
+            CopyProgress::Catalog(last) => Some(*key) <= last.as_ref(),
+            _ => true,
+        });
+        let catalog: CatalogWrites = catalog.map(|(k, v)| (k.clone(), v.clone())).collect();
         let mut part = Layer {
+            catalog_writes: catalog.into(),
             deltas: deltas.map(|(seq, delta)| (*seq, delta.clone())).collect(),
             labels: labels.collect(),
             flow_index: layer.flow_index.filtered(is_copied),

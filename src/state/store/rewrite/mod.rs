@@ -21,6 +21,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use self::copy::CopyProgress;
 use self::verify::RewriteVerification;
+use super::catalog_update::catalog_writes;
 use crate::state::record::layer::Layer;
 use crate::state::store::{
     CheckpointMeta, CheckpointWriter, Store, StoreFault, StoreImage, StoreResult,
@@ -96,6 +97,15 @@ fn cancelled() -> StoreFault {
     StoreFault("the rewrite was cancelled".into())
 }
 
+/// Computes the catalog's rows that `layer` changes in the store behind `writer`.
+fn resolve_catalog(writer: &dyn CheckpointWriter, layer: &Layer) -> StoreResult<()> {
+    if !layer.catalog.is_empty() {
+        let writes = catalog_writes(layer, &*writer.previous()?)?;
+        layer.catalog_writes.get_or_init(|| writes);
+    }
+    Ok(())
+}
+
 impl StoreRewrite {
     /// Starts a rewrite into the empty store `copy`. Any previous one must have ended.
     pub fn begin(&self, copy: Box<dyn Store>) {
@@ -135,7 +145,7 @@ impl StoreRewrite {
                 break;
             }
         }
-        let tasks: u64 = meta.counts.values().flatten().sum();
+        let tasks: u64 = meta.tasks().iter().sum();
         let total = 2 * (tasks + meta.schedules.counts.live) + image.archive_size()?.tasks;
         let percent = (progress.rows * 100 / total.max(1)).clamp(1, 99);
         self.0.percent.store(percent as u8, Ordering::Relaxed);
@@ -156,10 +166,12 @@ impl StoreRewrite {
             Phase::Copying(copied) => {
                 let layer = copied.advance(image, meta.core.history_floor)?;
                 self.write_copy(&layer, meta)?;
-                progress.rows += (layer.deltas.len() + layer.schedules.len()) as u64;
+                let rows =
+                    layer.deltas.len() + layer.schedules.len() + layer.catalog_rows().count();
+                progress.rows += rows as u64;
                 if *copied == CopyProgress::All {
                     let verification =
-                        RewriteVerification::new(self.with_copy(|copy| copy.image())?);
+                        RewriteVerification::new(self.with_copy(|copy| copy.image())?)?;
                     progress.phase = Phase::Verifying(Box::new(verification));
                 }
             }
@@ -232,12 +244,15 @@ impl StoreRewrite {
         }
         progress.checkpoints += 1;
         if self.0.installed.load(Ordering::SeqCst) {
+            resolve_catalog(&*self.with_copy(|copy| Ok(copy.writer()))?, layer)?;
             return self.write_copy(layer, meta);
         }
+        resolve_catalog(store, layer)?;
         store.write(layer, meta)?;
         if !matches!(progress.phase, Phase::Idle) {
             let added = layer.deltas.values().filter(|d| d.old_index.is_none());
-            progress.rows_owed += CATCH_UP_FACTOR * (added.count() + layer.archived.len()) as u64;
+            let added = added.count() + layer.archived.len() + layer.catalog_rows().count();
+            progress.rows_owed += CATCH_UP_FACTOR * added as u64;
         }
         let mirrored = match &progress.phase {
             Phase::Idle | Phase::Failed(_) | Phase::Copying(CopyProgress::Nothing) => Ok(()),

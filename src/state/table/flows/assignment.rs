@@ -2,25 +2,21 @@
 
 use std::sync::Arc;
 
-use super::FlowTable;
-use super::policies::{PolicyRoute, app_destination};
+use super::{Flow, FlowAdmission, FlowTable};
 use crate::bugs::{self, Bug};
-use crate::model::limits::{FLOWS_MAX, GROUP_ACTIVE_FLOWS_MAX, GROUP_FLOWS_AHEAD_MAX};
 use crate::model::{RoutingDestination, RoutingFields, Stage, Task, Time};
 use crate::state::record::flow_descriptor::{FlowDescriptor, FlowGroupKey, FlowGroupKind};
 use crate::state::record::flow_index::{FlowId, FlowSlot};
+use crate::state::record::flow_scope::FlowGroup;
 use crate::state::record::task::TaskRecord;
 
-/// Tasks that are not due get new flows only while there are fewer than this many in total, which
-/// leaves the rest of [`FLOWS_MAX`] to tasks that are.
-const FLOWS_AHEAD_MAX: usize = FLOWS_MAX / 4;
-
-/// How readily a task gets a new flow, instead of waiting in its group's overflow flow.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FlowAdmission {
-    NotDue,
-    Due,
-    Always,
+/// Returns the group of an application's expiry flow, whose destination and lane are 0.
+pub(super) fn expiry_group(app: &Arc<str>) -> FlowGroupKey {
+    FlowGroupKey {
+        queue: None,
+        app: app.clone(),
+        kind: FlowGroupKind::Expiry,
+    }
 }
 
 /// Returns when a task that has not started is dead-lettered. `max_age` counts only in a queue: an
@@ -64,7 +60,7 @@ impl FlowTable {
         let flow = current.unwrap_or_else(|| self.admit(task, fields.as_ref(), admission));
         let expires_at = fields.filter(|_| is_waiting && !bugs::on(Bug::BacklogNeverExpires));
         let expires_at = expires_at.and_then(|fields| expiry_time(task, &fields));
-        let ordered = |flow: &super::Flow| flow.descriptor.group.is_ordered();
+        let ordered = |flow: &Flow| flow.descriptor.group.is_ordered();
         record.extras.slot = Some(FlowSlot {
             flow,
             overdue: is_waiting && task.at <= now,
@@ -90,68 +86,46 @@ impl FlowTable {
         fields: Option<&RoutingFields<'_>>,
         admission: FlowAdmission,
     ) -> FlowId {
-        let PolicyRoute {
-            group: key,
-            lane,
-            destination,
-            ..
-        } = self.policies.route(&task.key.app, fields);
-        let Some(group) = self.groups.get(&key) else {
-            return self.create_flow(key, Some(lane), destination);
-        };
-        if let Some(id) = group.lanes.get(&Some(lane)) {
-            return *id;
-        }
-        let overflow = group.overflow();
-        let has_room =
-            |flows_max| group.lanes.len() < GROUP_FLOWS_AHEAD_MAX && self.flows.len() < flows_max;
-        let admitted = match admission {
-            FlowAdmission::Always => true,
-            FlowAdmission::NotDue => has_room(FLOWS_AHEAD_MAX),
-            FlowAdmission::Due => {
-                let waiting = overflow.and_then(|id| self.flows.get(&id));
-                has_room(FLOWS_MAX)
-                    || (waiting.is_none_or(|flow| flow.descriptor.backlog == 0)
-                        && group.lanes.len() < GROUP_ACTIVE_FLOWS_MAX
-                        && self.flows.len() < FLOWS_MAX)
-            }
-        };
-        match (admitted, overflow) {
-            (true, _) => self.create_flow(key, Some(lane), destination),
-            (false, Some(overflow)) => overflow,
-            (false, None) if key.kind == FlowGroupKind::Default => {
-                self.create_flow(key, None, app_destination(&task.key.app))
-            }
-            (false, None) => self.create_flow(key, None, destination),
-        }
+        let route = self.policies.route(&task.key.app, fields);
+        let lane = Some(route.lane);
+        self.find((&route.group, route.destination), lane)
+            .or_else(|| self.overflow_for(&route, admission))
+            .unwrap_or_else(|| self.create_flow(&route.group, route.destination, lane))
     }
 
     fn expiry_flow(&mut self, app: &Arc<str>) -> FlowId {
-        let key = FlowGroupKey {
-            queue: None,
-            app: app.clone(),
-            kind: FlowGroupKind::Expiry,
-        };
-        let existing = self
-            .groups
-            .get(&key)
-            .and_then(|group| group.members.first());
-        (existing.copied()).unwrap_or_else(|| self.create_flow(key, Some(0), 0))
+        let key = expiry_group(app);
+        (self.find((&key, 0), Some(0))).unwrap_or_else(|| self.create_flow(&key, 0, Some(0)))
     }
 
-    fn create_flow(&mut self, group: FlowGroupKey, lane: Option<u64>, destination: u64) -> FlowId {
+    /// Returns the group to which the current policies add flows.
+    pub(super) fn current_group(&self, key: FlowGroupKey, destination: u64) -> FlowGroup {
+        let layout = self.policies.layout(&key, destination);
+        FlowGroup {
+            destination,
+            layout: layout.filter(|_| self.has_rows()).unwrap_or_default(),
+            key: Arc::new(key),
+        }
+    }
+
+    pub(super) fn create_flow(
+        &mut self,
+        key: &FlowGroupKey,
+        destination: u64,
+        lane: Option<u64>,
+    ) -> FlowId {
         let id = self.next_id;
         self.next_id.0 += 1;
+        let group = self.current_group(key.clone(), destination);
         let descriptor = FlowDescriptor {
-            group: Arc::new(group),
+            group: group.key,
             lane,
             destination,
             retired: false,
             waiting: 0,
             backlog: 0,
         };
-        self.insert_flow(id, descriptor);
-        self.prune_candidates.push(id);
+        self.add_flow(id, Flow::new(descriptor, group.layout));
         id
     }
 }

@@ -9,9 +9,12 @@
 //! A flow that keeps draining its window gets a larger one regardless.
 
 use super::{Flow, FlowTable};
+use crate::capacity::Capacity;
 use crate::model::limits::{FLOW_WINDOW_MAX, TRIGGERED_BUDGET};
 use crate::model::{Rate, Span, Time};
 
+const WINDOW_MAX: Capacity = Capacity::new("flow window", FLOW_WINDOW_MAX, 1..=32);
+const BUDGET: Capacity = Capacity::new("triggered budget", TRIGGERED_BUDGET, 2..=64);
 /// The window of every flow while fewer than twice [`TRIGGERED_BUDGET`] attempts are triggered.
 /// Beyond that it is 1.
 const WINDOW_MIN: usize = 16;
@@ -45,6 +48,8 @@ pub(crate) struct CreditHistory {
     pub paused_until: Time,
     /// The delay before the flow is looked at again, while it waits for other flows.
     pub recheck_delay: Span,
+    /// When the flow became active, or one of its attempts last ended.
+    pub last_progress: Time,
 }
 
 impl CreditHistory {
@@ -74,7 +79,7 @@ impl CreditHistory {
             Some((before, since)) => {
                 self.limited_until = now;
                 self.earned = if load < before && now.since(since) <= QUICK_DRAIN {
-                    (2 * before).min(FLOW_WINDOW_MAX)
+                    (2 * before).min(WINDOW_MAX.get())
                 } else {
                     self.earned / 2
                 };
@@ -90,7 +95,7 @@ impl FlowTable {
     pub fn window(&self, flow: &Flow) -> usize {
         let of_app = self.triggered_by_app.get(&flow.descriptor.group.app);
         let used = self.triggered + of_app.copied().unwrap_or(0);
-        let share = TRIGGERED_BUDGET.saturating_sub(used) / 2;
+        let share = BUDGET.get().saturating_sub(used) / 2;
         let floor = if self.is_full() { 1 } else { WINDOW_MIN };
         share.max(floor).min(self.window_max(flow))
     }
@@ -106,7 +111,7 @@ impl FlowTable {
     }
 
     fn is_full(&self) -> bool {
-        self.triggered >= 2 * TRIGGERED_BUDGET
+        self.triggered >= 2 * BUDGET.get()
     }
 
     fn window_max(&self, flow: &Flow) -> usize {
@@ -117,12 +122,14 @@ impl FlowTable {
         let endpoint = key.endpoint();
         let Some(endpoint) = endpoint.and_then(|name| self.policies.endpoint(&key.app, name))
         else {
-            return FLOW_WINDOW_MAX;
+            return WINDOW_MAX.get();
         };
         let burst = endpoint.policy.burst.unwrap_or(0) as usize;
         let covered = |rate: Rate| {
             (u64::from(rate.count) * RATE_COVER.0 / rate.per.0) as usize + burst + WINDOW_MIN
         };
-        (endpoint.policy.rate).map_or(FLOW_WINDOW_MAX, |rate| covered(rate).min(FLOW_WINDOW_MAX))
+        (endpoint.policy.rate)
+            .map_or(usize::MAX, covered)
+            .min(WINDOW_MAX.get())
     }
 }

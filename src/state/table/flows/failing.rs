@@ -53,9 +53,9 @@ impl FailingFlows {
         Some(id)
     }
 
-    pub(super) fn retain(&mut self, keep: impl Fn(&FlowId) -> bool) {
+    pub(super) fn retain(&mut self, mut keep: impl FnMut(&FlowId) -> bool) {
         self.by_app.retain(|_, queue| {
-            queue.retain(&keep);
+            queue.retain(&mut keep);
             !queue.is_empty()
         });
         self.apps.retain(|app| self.by_app.contains_key(app));

@@ -5,6 +5,7 @@ use std::ops::Bound;
 
 use super::membership::BACKLOG_CACHED_MAX;
 use super::read_ahead::ReadAhead;
+use crate::capacity::Capacity;
 use crate::model::limits::WATERMARK_STEP_MAX;
 use crate::model::{Seq, Stage, Time};
 use crate::state::record::flow_index::{DueEntry, FlowId, Position, next_position};
@@ -25,12 +26,26 @@ const LOAD_ENTRIES_MAX: usize = 4_096;
 /// boundaries.
 const SCAN_BATCH_MIN: usize = if cfg!(test) { 2 } else { 64 };
 
+/// Maximum number of tasks that one move of the watermark counts.
+const WATERMARK_STEP: Capacity = Capacity::new("watermark step", WATERMARK_STEP_MAX, 1..=16);
+/// The step is this many times shorter if each task's flow may have to be read and written.
+const STORED_FLOWS_DIVISOR: usize = 8;
+
 /// The next move of the watermark. `prepare` reads it from the index, and `apply` performs it
 /// before any event of the entry, so the result does not depend on where the entries are stored.
 pub(crate) struct WatermarkStep {
     to: Position,
     passed: Vec<DueEntry>,
     next_uncounted: Option<Time>,
+}
+
+impl WatermarkStep {
+    /// Returns the flows whose backlogs grow, possibly repeated.
+    pub fn flows(&self) -> impl Iterator<Item = FlowId> {
+        self.passed
+            .chunk_by(|a, b| a.flow == b.flow)
+            .map(|run| run[0].flow)
+    }
 }
 
 impl Table {
@@ -198,8 +213,12 @@ impl Table {
             passed: Vec::new(),
             next_uncounted: self.flows.next_uncounted,
         };
-        let entries = self.scan_flow(FlowId::BY_TIME, from, until, WATERMARK_STEP_MAX)?;
-        if let Some((last, _)) = entries.get(WATERMARK_STEP_MAX - 1) {
+        let mut max = WATERMARK_STEP.get();
+        if self.flows.exceeds_cache() {
+            max = max.div_ceil(STORED_FLOWS_DIVISOR);
+        }
+        let entries = self.scan_flow(FlowId::BY_TIME, from, until, max)?;
+        if let Some((last, _)) = entries.get(max - 1) {
             to = *last;
             step.to = to;
             step.next_uncounted = Some(to.0);
@@ -242,15 +261,14 @@ impl Table {
         for run in step.passed.chunk_by(|a, b| a == b) {
             let DueEntry { flow, retrying, .. } = run[0];
             self.flows.adjust_backlog(flow, run.len() as i64);
-            let app = self.flows.flows.get(&flow).map(|f| &f.descriptor.group.app);
-            if let Some(counts) = app.and_then(|app| self.counts.get_mut(app)) {
+            if let Some(flow) = self.flows.flows.get(&flow) {
                 let stage = if retrying {
                     Stage::Retrying
                 } else {
                     Stage::Scheduled
                 };
-                counts[stage as usize] -= run.len() as u64;
-                counts[Stage::Triggered as usize] += run.len() as u64;
+                let app = &flow.descriptor.group.app;
+                (self.counts).change(app, Some(stage), Some(Stage::Triggered), run.len());
             }
         }
         self.flows.watermark = step.to;

@@ -5,30 +5,23 @@
 //! holder until it is retried, replaced or purged.
 
 use super::FlowTable;
-use crate::model::{RoutingFields, Seq, Stage};
+use crate::model::{RoutingFields, Stage, Task};
 use crate::state::record::flow_index::FlowId;
+use crate::state::record::flow_row::{KeyHolder, NEVER};
 use crate::state::record::task::TaskRecord;
 
 impl FlowTable {
-    pub fn set_holder(&mut self, id: FlowId, holder: Option<Seq>) {
-        if let Some(flow) = self.flows.get_mut(&id) {
-            flow.holder = holder;
-            self.prune_candidates.push(id);
+    pub fn set_holder(&mut self, id: FlowId, holder: Option<&Task>) {
+        if let Some(flow) = self.touched.add(&mut self.flows, id) {
+            flow.holder = holder.map(|task| KeyHolder {
+                seq: task.seq,
+                at: if task.stage == Stage::Dead {
+                    NEVER
+                } else {
+                    task.at
+                },
+            });
             self.wake(id);
-        }
-    }
-
-    /// Returns the holders, which a checkpoint saves.
-    pub fn holders(&self) -> Vec<(FlowId, Seq)> {
-        let flows = self.flows.iter();
-        flows
-            .filter_map(|(id, flow)| Some((*id, flow.holder?)))
-            .collect()
-    }
-
-    pub fn restore_holders(&mut self, holders: &[(FlowId, Seq)]) {
-        for (id, seq) in holders {
-            self.set_holder(*id, Some(*seq));
         }
     }
 

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 
 use super::run_queue::Wakeup;
 use super::{CacheBudget, Flow, FlowTable};
-use crate::model::{Stage, Task};
+use crate::capacity::Capacity;
+use crate::model::{Stage, Task, Time};
 use crate::state::record::flow_index::{FlowId, FlowSlot, Position};
 use crate::state::record::task::TaskRecord;
 
 /// Maximum number of positions that are cached in advance for one flow.
-const CACHED_MAX: usize = 4_096;
+const CACHED_MAX: Capacity = Capacity::new("cached positions", 4_096, 0..=8);
 /// The same for a flow with a larger backlog than this. It is read on demand.
 pub(super) const BACKLOG_CACHED_MAX: usize = 64;
 
@@ -19,7 +20,7 @@ impl CacheBudget {
         match flow.descriptor.backlog > BACKLOG_CACHED_MAX as u64 {
             _ if self.entries >= self.entries_max => 0,
             true => BACKLOG_CACHED_MAX,
-            false => CACHED_MAX,
+            false => CACHED_MAX.get(),
         }
     }
 }
@@ -61,18 +62,16 @@ impl FlowTable {
     }
 
     pub(super) fn adjust_backlog(&mut self, id: FlowId, by: i64) {
-        let Some(flow) = self.flows.get_mut(&id) else {
+        let Some(flow) = self.touched.add(&mut self.flows, id) else {
             return;
         };
-        let group = self.groups.get_mut(&flow.descriptor.group);
-        let counts = [&mut flow.descriptor.backlog, &mut self.backlog];
-        for count in counts.into_iter().chain(group.map(|g| &mut g.backlog)) {
+        for count in [&mut flow.descriptor.backlog, &mut self.backlog] {
             *count = count.saturating_add_signed(by);
         }
     }
 
     fn add_position(&mut self, id: FlowId, position: Position) {
-        let Some(flow) = self.flows.get_mut(&id) else {
+        let Some(flow) = self.touched.add(&mut self.flows, id) else {
             return;
         };
         flow.descriptor.waiting += 1;
@@ -93,7 +92,7 @@ impl FlowTable {
     }
 
     fn remove_position(&mut self, id: FlowId, position: Position) {
-        let Some(flow) = self.flows.get_mut(&id) else {
+        let Some(flow) = self.touched.add(&mut self.flows, id) else {
             return;
         };
         flow.descriptor.waiting = flow.descriptor.waiting.saturating_sub(1);
@@ -101,7 +100,6 @@ impl FlowTable {
         flow.ahead.remove(position);
         self.cache.entries += flow.ahead.len();
         if flow.descriptor.waiting == 0 {
-            self.prune_candidates.push(id);
             self.run_queue.set(id, flow, Wakeup::Task);
         } else if flow.is_ordered() && matches!(flow.wakeup, Wakeup::Time(_)) {
             // The flow may have been waiting for this task's retry.
@@ -120,22 +118,16 @@ impl FlowTable {
             }
             return;
         };
-        let Some(flow) = self.flows.get_mut(&id) else {
+        let Some(flow) = self.touched.add(&mut self.flows, id) else {
             return;
         };
         let key = &flow.descriptor.group;
-        let Some(group) = self.groups.get_mut(key) else {
-            return;
-        };
         if is_triggered {
             if add {
                 flow.triggered.insert((task.at, task.seq))
             } else {
                 flow.triggered.remove(&(task.at, task.seq))
             };
-            if flow.triggered.len() == usize::from(add) {
-                step(&mut group.active);
-            }
             step(&mut self.triggered);
             adjust_count(&mut self.triggered_by_app, &task.key.app, add);
         } else {
@@ -147,13 +139,21 @@ impl FlowTable {
             };
         }
         if task.stage.is_open() && key.is_limited() {
-            adjust_count(&mut group.owners, &task.owner, add);
-        }
-        if !add && flow.is_empty() {
-            self.prune_candidates.push(id);
+            let owners = self.owners.entry(key.clone()).or_default();
+            adjust_count(owners, &task.owner, add);
+            if owners.is_empty() {
+                self.owners.remove(key);
+            }
         }
         if !add && matches!(flow.wakeup, Wakeup::Load(load) if flow.load() <= load) {
             self.run_queue.set(id, flow, Wakeup::Turn);
+        }
+    }
+
+    /// Keeps a flow from triggering tasks before `until`.
+    pub fn defer(&mut self, id: FlowId, until: Time) {
+        if let Some(flow) = self.touched.add(&mut self.flows, id) {
+            flow.deferred_until = until;
         }
     }
 

@@ -3,16 +3,20 @@
 //!
 //! ```text
 //! group (application, policy)        flows
-//! no endpoint                        one per origin and path class, and one per handler
+//! origin without an endpoint         one per path class
+//! handlers                           one per handler
 //! endpoint                           one per key, or per path class for tasks without a key
 //! queue and priority                 one per key
 //! notifications                      one per rule and webhook
 //! ```
 //!
-//! Flows are held in memory, so their number is bounded. Tasks that get no flow of their own wait in
-//! their group's *overflow* flow, from which the leader promotes them when they are due. A change of
-//! policy *retires* the affected flows, and the leader moves their tasks to new ones. It does the
-//! same for *unassigned* tasks, which date from before level 10.
+//! There can be any number of flows. Each is a row of the catalog, and memory holds only those that
+//! have open attempts, have changed recently or can run soon (`residency.rs`). The leader finds the
+//! others through `lines.rs`, and `room.rs` bounds how many have triggered attempts. Below feature
+//! level 15, all flows are in memory and their number is capped (`capped.rs`).
+//!
+//! A change of policy *retires* the affected flows, and the leader moves their tasks to new ones. It
+//! does the same for *unassigned* tasks, which date from before level 10.
 //!
 //! A due task that waits is part of its flow's *backlog*, and queries report it as `Triggered`. To
 //! count these tasks without rewriting them, a replicated *watermark* moves through the index.
@@ -21,113 +25,52 @@ mod assignment;
 #[cfg(test)]
 mod audit;
 mod backlog;
+pub mod capped;
 mod credit;
+mod drain_meter;
 pub mod failing;
+mod flow;
 mod index_scans;
 mod key_holders;
+mod lane_index;
+pub mod lines;
 mod membership;
 pub mod policies;
+mod prefetch;
 pub mod read_ahead;
+mod residency;
+mod retirement;
+pub mod room;
 pub mod run_queue;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::bugs::{self, Bug};
-use crate::model::{NodeId, Seq, Time};
-use crate::state::record::flow_descriptor::{
-    FlowDescriptor, FlowGroupKey, FlowGroupKind, StoredFlows, flows_hash,
-};
+use crate::model::{NodeId, Time};
+use crate::state::record::catalog_changes::{FlowSummary, add_totals};
+use crate::state::record::flow_descriptor::{FlowGroupKey, StoredFlows, flows_hash};
 use crate::state::record::flow_index::{FIRST_POSITION, FlowId, Position};
+use crate::state::record::flow_scope::{FlowScope, FlowTotals};
 use crate::state::record::state_hash::StateHash;
 use crate::state::record::{Memo, Memos};
-use backlog::DrainMeter;
-use policies::{OutdatedFlows, Policies};
+use capped::CappedGroups;
+use drain_meter::DrainMeter;
+use lane_index::LaneIndex;
+use lines::Lines;
+use policies::Policies;
 use read_ahead::ReadAhead;
+use retirement::RetiredScopes;
+use room::Room;
 use run_queue::{RunQueue, Wakeup};
 
-pub(crate) use assignment::{FlowAdmission, expiry_time};
-pub(crate) use backlog::AppBacklog;
+pub(crate) use assignment::expiry_time;
 pub use backlog::EndpointBacklog;
+pub(crate) use backlog::{ResidentBacklog, app_scopes};
+pub(crate) use capped::FlowAdmission;
 pub(crate) use credit::CreditHistory;
+pub(crate) use flow::Flow;
 pub(crate) use index_scans::WatermarkStep;
-
-/// One flow.
-#[derive(Debug)]
-pub(crate) struct Flow {
-    pub descriptor: FlowDescriptor,
-    /// The attempts that are triggered and not known to have started.
-    pub triggered: BTreeSet<Position>,
-    /// The number of running and accepted tasks.
-    in_progress: usize,
-    /// Those tasks, if the group is ordered.
-    pub ordered_in_progress: BTreeSet<Seq>,
-    /// The task that no other may overtake; see `key_holders.rs`.
-    pub holder: Option<Seq>,
-
-    // The remaining fields are local to this node.
-    pub ahead: ReadAhead,
-    pub wakeup: Wakeup,
-    pub history: CreditHistory,
-}
-
-impl Flow {
-    /// Returns whether the flow triggers one task at a time.
-    pub fn is_ordered(&self) -> bool {
-        self.takes_attempts() && self.descriptor.group.is_ordered()
-    }
-
-    /// Returns whether tasks are triggered from this flow, instead of moving to another first.
-    pub fn takes_attempts(&self) -> bool {
-        self.descriptor.lane.is_some() && !self.descriptor.retired
-    }
-
-    /// Returns the number of tasks that use up the flow's credit.
-    pub fn load(&self) -> usize {
-        self.triggered.len()
-            + if self.is_ordered() {
-                self.in_progress
-            } else {
-                0
-            }
-    }
-
-    /// Returns when the leader has to act on a task whose position has the time `at`.
-    pub fn wakeup_time(&self, at: Time) -> Time {
-        // An ordered flow gets no lead, since a task that is due earlier may still arrive.
-        if self.is_ordered() || self.descriptor.group.kind == FlowGroupKind::Expiry {
-            at
-        } else {
-            run_queue::trigger_time(at)
-        }
-    }
-
-    fn is_empty(&self) -> bool {
-        self.descriptor.waiting == 0
-            && self.triggered.is_empty()
-            && self.in_progress == 0
-            && self.holder.is_none()
-    }
-}
-
-/// The flows with one [`FlowGroupKey`].
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct FlowGroup {
-    /// The flows that are not retired, by lane.
-    lanes: BTreeMap<Option<u64>, FlowId>,
-    members: BTreeSet<FlowId>,
-    /// The number of flows that have triggered attempts.
-    pub active: usize,
-    backlog: u64,
-    /// For a limited endpoint, the number of open attempts on each node.
-    pub owners: BTreeMap<NodeId, usize>,
-}
-
-impl FlowGroup {
-    pub fn overflow(&self) -> Option<FlowId> {
-        self.lanes.get(&None).copied()
-    }
-}
 
 /// The tasks from before feature level 10 that have no flow yet.
 #[derive(Debug, Default)]
@@ -138,19 +81,29 @@ pub(crate) struct Unassigned {
     pub triggered: usize,
 }
 
-/// All flows, and the counts that are derived from their tasks.
+/// The flows in memory, and the counts that are derived from the tasks of all flows.
 pub(crate) struct FlowTable {
     /// Whether the cluster has reached `Level::FLOWS`.
     pub enabled: bool,
+    /// `None` from feature level 15.
+    capped: Option<CappedGroups>,
     next_id: FlowId,
     /// See [`StoredFlows::watermark`].
     pub watermark: Position,
     pub flows: BTreeMap<FlowId, Flow>,
-    groups: BTreeMap<Arc<FlowGroupKey>, FlowGroup>,
+    lanes: LaneIndex,
+    /// The number of flows, in memory or not.
+    pub count: u64,
+    /// How many of them are overflow flows.
+    pub overflows: u64,
+    /// The retired ones among `flows`.
     pub retired: BTreeSet<FlowId>,
-    /// The flows to delete at the end of the log entry, if they are empty then.
-    prune_candidates: Vec<FlowId>,
+    retired_scopes: RetiredScopes,
+    touched: TouchedFlows,
     pub policies: Policies,
+    /// The memos that the current log entry has written or deleted. `prepare` has loaded flows by
+    /// the old policies, so the new ones take effect at the end of the entry.
+    new_policies: Vec<(Arc<str>, Option<Memo>)>,
     pub unassigned: Unassigned,
     /// The triggered attempts that a newer submit replaces, unless they have started.
     pub superseded: BTreeSet<Position>,
@@ -158,15 +111,55 @@ pub(crate) struct FlowTable {
     pub backlog: u64,
     triggered: usize,
     triggered_by_app: BTreeMap<Arc<str>, usize>,
+    /// For each limited endpoint, the number of open attempts on each node.
+    pub owners: BTreeMap<Arc<FlowGroupKey>, BTreeMap<NodeId, usize>>,
+    pub room: Room,
 
     // The remaining fields are local to this node.
+    unsaved: UnsavedFlows,
+    /// The first flow that the current pass of evictions has yet to examine.
+    eviction_cursor: Option<FlowId>,
     pub run_queue: RunQueue,
+    pub lines: Lines,
     /// A lower bound on the due time of the first task that the watermark has yet to count.
     pub next_uncounted: Option<Time>,
+    /// Under backpressure, no event only moves the watermark before this time.
+    pub counting_paused_until: Time,
     /// Until when the tasks that are not due yet have used up the rate for re-indexing.
     pub reindexed_until: Time,
     cache: CacheBudget,
     drained: BTreeMap<(Arc<str>, Arc<str>), DrainMeter>,
+}
+
+/// The flows that the current log entry has changed.
+#[derive(Default)]
+struct TouchedFlows(Vec<FlowId>);
+
+impl TouchedFlows {
+    /// Returns a flow that is about to change.
+    fn add<'a>(
+        &mut self,
+        flows: &'a mut BTreeMap<FlowId, Flow>,
+        id: FlowId,
+    ) -> Option<&'a mut Flow> {
+        // Replicas would diverge by the content of their caches.
+        debug_assert!(flows.contains_key(&id), "`prepare` did not load {id:?}");
+        let flow = flows.get_mut(&id)?;
+        if !std::mem::replace(&mut flow.is_touched, true) {
+            self.0.push(id);
+        }
+        Some(flow)
+    }
+}
+
+/// What has changed since the latest checkpoint began.
+struct UnsavedFlows {
+    /// Those that are not in memory are deleted.
+    flows: BTreeSet<FlowId>,
+    /// The flows from this one on were created since then.
+    first_new: FlowId,
+    /// Differences from the catalog. Below feature level 15, they are the totals themselves.
+    totals: BTreeMap<FlowScope, FlowTotals>,
 }
 
 /// The limits and the size of all [`ReadAhead`] caches.
@@ -181,24 +174,47 @@ struct CacheBudget {
 }
 
 impl FlowTable {
-    /// Restores the table from a checkpoint. The caller must add the tasks with open attempts.
-    pub fn open(stored: StoredFlows, memos: &Memos, enabled: bool) -> FlowTable {
+    /// Restores the table from a checkpoint. `summary` is `None` below feature level 15. The caller
+    /// must add the tasks with open attempts, and then call [`FlowTable::finish_opening`].
+    pub fn open(
+        stored: StoredFlows,
+        summary: Option<FlowSummary>,
+        memos: &Memos,
+        enabled: bool,
+    ) -> FlowTable {
+        let capped = summary.is_none().then(CappedGroups::default);
+        let summary = summary.unwrap_or_default();
         let mut table = FlowTable {
             enabled,
+            capped,
             next_id: stored.next_id,
             watermark: stored.watermark,
             flows: BTreeMap::new(),
-            groups: BTreeMap::new(),
+            lanes: LaneIndex::default(),
+            count: summary.count,
+            overflows: summary.overflows,
             retired: BTreeSet::new(),
-            prune_candidates: Vec::new(),
+            retired_scopes: RetiredScopes::from_iter(summary.retired),
+            touched: TouchedFlows::default(),
             policies: Policies::default(),
+            new_policies: Vec::new(),
             unassigned: Unassigned::default(),
             superseded: BTreeSet::new(),
-            backlog: 0,
+            backlog: summary.backlog,
             triggered: 0,
             triggered_by_app: BTreeMap::new(),
+            owners: BTreeMap::new(),
+            room: Room::default(),
+            unsaved: UnsavedFlows {
+                flows: BTreeSet::new(),
+                first_new: stored.next_id,
+                totals: BTreeMap::new(),
+            },
+            eviction_cursor: None,
             run_queue: RunQueue::default(),
+            lines: Lines::default(),
             next_uncounted: enabled.then_some(FIRST_POSITION.0),
+            counting_paused_until: Time(0),
             reindexed_until: Time(0),
             cache: CacheBudget::default(),
             drained: BTreeMap::new(),
@@ -210,159 +226,151 @@ impl FlowTable {
             table.policies.update(name, Some(memo));
         }
         for (id, descriptor) in stored.flows {
-            table.insert_flow(id, descriptor);
+            let is_waiting = descriptor.waiting > 0;
+            table.add_flow(id, Flow::new(descriptor, 0));
+            if is_waiting && !bugs::on(Bug::WheelNotRebuilt) {
+                table.wake(id);
+            }
         }
         table
     }
 
-    /// Returns what a checkpoint saves.
-    pub fn stored(&self) -> StoredFlows {
-        let flows = self.flows.iter();
-        StoredFlows {
+    pub fn finish_opening(&mut self, now: Time) {
+        self.count_touched(now);
+        self.unsaved.flows.clear();
+    }
+
+    /// Returns whether flows are rows of the catalog, as they are from feature level 15.
+    pub fn has_rows(&self) -> bool {
+        self.capped.is_none()
+    }
+
+    /// Returns whether all flows are in memory.
+    pub fn is_complete(&self) -> bool {
+        self.flows.len() as u64 == self.count
+    }
+
+    /// Returns what a checkpoint's header saves.
+    pub fn stored(&self) -> (StoredFlows, Option<FlowSummary>) {
+        let mut stored = StoredFlows {
             next_id: self.next_id,
             watermark: self.watermark,
-            flows: flows.map(|(id, f)| (*id, f.descriptor.clone())).collect(),
+            flows: Vec::new(),
+        };
+        if !self.has_rows() {
+            let flows = self.flows.iter();
+            stored.flows = flows.map(|(id, f)| (*id, f.descriptor.clone())).collect();
         }
+        let summary = self.has_rows().then(|| FlowSummary {
+            count: self.count,
+            overflows: self.overflows,
+            backlog: self.backlog,
+            retired: self.retired_scopes.iter().cloned().collect(),
+        });
+        (stored, summary)
     }
 
     pub fn hash(&self) -> StateHash {
         flows_hash(self.next_id, self.watermark)
     }
 
-    pub fn group(&self, key: &FlowGroupKey) -> Option<&FlowGroup> {
-        self.groups.get(key)
-    }
-
-    /// Returns the groups of a queue, or an application's groups that have no queue.
-    fn groups_of(
-        &self,
-        queue: Option<&str>,
-        app: Option<&str>,
-    ) -> impl Iterator<Item = (&Arc<FlowGroupKey>, &FlowGroup)> {
-        let first = FlowGroupKey::first(queue, app.unwrap_or_default());
-        let groups = self.groups.range::<FlowGroupKey, _>(&first..);
-        groups.take_while(move |(key, _)| {
-            key.queue.as_deref() == queue && app.is_none_or(|app| app == &*key.app)
+    /// Returns the flow in memory that takes the new tasks of a lane.
+    pub fn find(&self, group: (&FlowGroupKey, u64), lane: Option<u64>) -> Option<FlowId> {
+        self.lanes.candidates(group, lane).find(|id| {
+            let flow = self.flows.get(id).map(|flow| &flow.descriptor);
+            flow.is_some_and(|flow| !flow.retired && *flow.group == *group.0)
         })
     }
 
-    fn insert_flow(&mut self, id: FlowId, mut descriptor: FlowDescriptor) {
-        let entry = self.groups.entry(descriptor.group);
-        descriptor.group = entry.key().clone();
-        let group = entry.or_default();
-        group.members.insert(id);
-        group.backlog += descriptor.backlog;
-        self.backlog += descriptor.backlog;
-        if descriptor.retired {
-            self.retired.insert(id);
-        } else {
-            group.lanes.insert(descriptor.lane, id);
+    /// Returns the flows in memory that have this destination.
+    pub fn of_destination(&self, destination: u64) -> impl Iterator<Item = (FlowId, &Flow)> {
+        let ids = self.lanes.of_destination(destination);
+        ids.filter_map(|id| Some((id, self.flows.get(&id)?)))
+    }
+
+    /// Adds a flow that no count includes yet.
+    fn add_flow(&mut self, id: FlowId, flow: Flow) {
+        self.count += 1;
+        self.overflows += u64::from(flow.descriptor.lane.is_none());
+        self.backlog += flow.descriptor.backlog;
+        if let Some(capped) = &mut self.capped {
+            capped.add(&flow.descriptor);
         }
-        let mut flow = Flow {
-            descriptor,
-            triggered: BTreeSet::new(),
-            in_progress: 0,
-            ordered_in_progress: BTreeSet::new(),
-            holder: None,
-            ahead: ReadAhead::default(),
-            wakeup: Wakeup::Task,
-            history: CreditHistory::default(),
-        };
-        if flow.descriptor.waiting > 0 && !bugs::on(Bug::WheelNotRebuilt) {
-            flow.ahead = ReadAhead::unloaded();
-            self.run_queue.set(id, &mut flow, Wakeup::Turn);
+        self.insert_in_memory(id, flow);
+        self.touched.add(&mut self.flows, id);
+    }
+
+    fn insert_in_memory(&mut self, id: FlowId, flow: Flow) {
+        self.lanes.insert(id, &flow.descriptor);
+        if flow.descriptor.retired {
+            self.retired.insert(id);
         }
         self.flows.insert(id, flow);
     }
 
-    /// Deletes the flows that the current log entry has left empty.
-    pub fn prune(&mut self) {
-        for id in std::mem::take(&mut self.prune_candidates) {
-            if !self.flows.get(&id).is_some_and(Flow::is_empty) {
-                continue;
-            }
-            let Some(mut flow) = self.flows.remove(&id) else {
-                continue;
-            };
-            self.run_queue.set(id, &mut flow, Wakeup::Task);
-            self.retired.remove(&id);
-            let descriptor = flow.descriptor;
-            if let Some(group) = self.groups.get_mut(&descriptor.group) {
-                group.members.remove(&id);
-                if !descriptor.retired {
-                    group.lanes.remove(&descriptor.lane);
-                }
-                if group.members.is_empty() {
-                    self.groups.remove(&descriptor.group);
-                }
-            }
+    fn remove_from_memory(&mut self, id: FlowId) -> Option<Flow> {
+        let mut flow = self.flows.remove(&id)?;
+        self.run_queue.set(id, &mut flow, Wakeup::Task);
+        self.lanes.remove(id, &flow.descriptor);
+        self.retired.remove(&id);
+        self.cache.entries -= flow.ahead.len();
+        Some(flow)
+    }
+
+    /// Completes a log entry whose timestamp is `now`.
+    pub fn finish_entry(&mut self, now: Time) {
+        self.count_touched(now);
+        for (name, memo) in std::mem::take(&mut self.new_policies) {
+            self.apply_policy(&name, memo.as_ref());
         }
         self.run_queue.sweep(&self.flows);
+        self.room.expire_demand(now);
     }
 
-    /// Applies a written or deleted memo, if it holds a policy.
-    pub fn update_policy(&mut self, name: &str, memo: Option<&Memo>) {
-        for outdated in self.policies.update(name, memo) {
-            for id in self.outdated_flows(&outdated) {
-                self.retire(id);
+    /// Updates the totals and the room for the changed flows, and deletes the empty ones.
+    fn count_touched(&mut self, now: Time) {
+        for id in std::mem::take(&mut self.touched.0) {
+            let Some(flow) = self.flows.get_mut(&id) else {
+                continue;
+            };
+            flow.is_touched = false;
+            let is_empty = flow.is_empty();
+            let totals = if is_empty {
+                FlowTotals::default()
+            } else {
+                flow.totals()
+            };
+            let change = totals - std::mem::replace(&mut flow.counted, totals);
+            if change != FlowTotals::default() {
+                let scopes = flow.group().scopes();
+                scopes.for_each(|scope| add_totals(&mut self.unsaved.totals, scope, change));
             }
-        }
-        if let Some((app, name)) = crate::model::Endpoint::parse_memo_name(name) {
-            let flows: Vec<FlowId> = self.endpoint_flows(app, name).collect();
-            flows.into_iter().for_each(|id| self.wake(id));
-            if memo.is_none() {
-                self.drained.remove(&(app.into(), name.into()));
+            self.room.update(id, flow, now);
+            if self.has_rows() {
+                self.unsaved.flows.insert(id);
             }
-        }
-    }
-
-    fn endpoint_flows(&self, app: &str, name: &str) -> impl Iterator<Item = FlowId> {
-        let first = FlowGroupKey {
-            kind: FlowGroupKind::Endpoint {
-                name: name.into(),
-                ordered: false,
-                limited: false,
-            },
-            ..FlowGroupKey::first(None, app)
-        };
-        let groups = self.groups.range::<FlowGroupKey, _>(&first..);
-        groups
-            .take_while(move |(key, _)| key.app == first.app && key.endpoint() == first.endpoint())
-            .flat_map(|(_, group)| group.members.iter().copied())
-    }
-
-    fn outdated_flows(&self, outdated: &OutdatedFlows) -> Vec<FlowId> {
-        match outdated {
-            OutdatedFlows::Queue(name) => {
-                let groups = self.groups_of(Some(name), None);
-                groups.flat_map(|(_, g)| g.members.clone()).collect()
-            }
-            OutdatedFlows::Endpoint { app, name } => self.endpoint_flows(app, name).collect(),
-            OutdatedFlows::Default { app, destination } => {
-                let group = self.groups.get(&FlowGroupKey::first(None, app));
-                let lanes = group.into_iter().flat_map(|group| &group.lanes);
-                let is_affected = |(lane, id): &(&Option<u64>, &FlowId)| {
-                    let flow = self.flows.get(id);
-                    lane.is_none() || flow.is_some_and(|f| f.descriptor.destination == *destination)
-                };
-                lanes.filter(is_affected).map(|(_, id)| *id).collect()
+            if is_empty {
+                self.delete_flow(id);
             }
         }
     }
 
-    fn retire(&mut self, id: FlowId) {
-        let flow = self.flows.get_mut(&id);
-        let Some(flow) =
-            flow.filter(|flow| !flow.descriptor.retired && !bugs::on(Bug::ReindexSkipped))
-        else {
+    fn delete_flow(&mut self, id: FlowId) {
+        let Some(flow) = self.remove_from_memory(id) else {
             return;
         };
-        flow.descriptor.retired = true;
-        if let Some(group) = self.groups.get_mut(&flow.descriptor.group) {
-            group.lanes.remove(&flow.descriptor.lane);
+        self.count -= 1;
+        self.overflows -= u64::from(flow.descriptor.lane.is_none());
+        if id >= self.unsaved.first_new {
+            self.unsaved.flows.remove(&id);
         }
-        self.retired.insert(id);
-        self.wake(id);
+        match &mut self.capped {
+            Some(capped) => capped.remove(&flow.descriptor),
+            None if flow.descriptor.retired => {
+                self.retired_scopes.recheck(flow.group().policy_scope())
+            }
+            None => {}
+        }
     }
 
     fn wake(&mut self, id: FlowId) {
@@ -381,5 +389,6 @@ impl FlowTable {
                 self.run_queue.set(*id, flow, Wakeup::Turn);
             }
         }
+        self.lines.rewind(&self.flows);
     }
 }

@@ -6,9 +6,11 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::model::{Endpoint, NormalizedUrl, Placement, RoutingDestination, RoutingFields};
+use crate::model::limits::PRIORITY_MAX;
+use crate::model::{Endpoint, NormalizedUrl, Placement, RoutingDestination, RoutingFields, encode};
 use crate::state::record::Memo;
 use crate::state::record::flow_descriptor::{FlowGroupKey, FlowGroupKind};
+use crate::state::record::flow_scope::{FlowGroup, FlowScope, queue_destination};
 
 /// The prefix of the memos that hold queue settings.
 pub const QUEUE_MEMO_PREFIX: &str = "queue.";
@@ -46,6 +48,25 @@ struct AppEndpoints {
     by_name: BTreeMap<Arc<str>, Arc<ActiveEndpoint>>,
     /// Concurrent requests can give two endpoints the same URL. The first name then wins.
     by_url: BTreeMap<String, BTreeSet<Arc<str>>>,
+    /// For the hash of each URL prefix, and for that of the application, the sum of the hashes of the
+    /// endpoints at or below it. These decide which of the prefix's tasks it covers itself.
+    below: BTreeMap<u64, u64>,
+}
+
+impl AppEndpoints {
+    /// Adds an endpoint to the sums, or subtracts it.
+    fn count(&mut self, app: &str, endpoint: &ActiveEndpoint, add: bool) {
+        let url = &endpoint.prefix;
+        let hash = xxh3_64_with_seed(endpoint.name.as_bytes(), prefix_hash(app, url.as_str()));
+        let prefixes = url.prefixes().map(|prefix| prefix_hash(app, prefix));
+        for prefix in prefixes.chain([app_destination(app)]) {
+            let sum = self.below.entry(prefix).or_default();
+            *sum = sum.wrapping_add(if add { hash } else { hash.wrapping_neg() });
+            if *sum == 0 {
+                self.below.remove(&prefix);
+            }
+        }
+    }
 }
 
 /// The flow that a task belongs in, by the current policies.
@@ -55,6 +76,16 @@ pub(super) struct PolicyRoute {
     pub destination: u64,
     /// Whether a dead task keeps holding its ordered key.
     pub blocks_on_dead: bool,
+}
+
+/// The effect of a written or deleted memo.
+#[derive(Default)]
+pub(super) struct PolicyChange {
+    /// The scopes that the memo can affect, with their layouts before and after.
+    pub before: BTreeSet<FlowScope>,
+    pub after: BTreeSet<FlowScope>,
+    /// What is retired below feature level 15.
+    pub outdated: Vec<OutdatedFlows>,
 }
 
 /// The flows whose tasks may belong elsewhere after a change of policy.
@@ -98,8 +129,32 @@ pub(crate) fn app_destination(app: &str) -> u64 {
     xxh3_64_with_seed(app.as_bytes(), 1)
 }
 
-fn origin_destination(app: &str, url: &NormalizedUrl) -> u64 {
-    xxh3_64_with_seed(url.origin().as_bytes(), app_destination(app))
+pub(super) fn origin_destination(app: &str, url: &NormalizedUrl) -> u64 {
+    prefix_hash(app, url.origin())
+}
+
+fn prefix_hash(app: &str, prefix: &str) -> u64 {
+    xxh3_64_with_seed(prefix.as_bytes(), app_destination(app))
+}
+
+/// Returns every group that an application can have in a queue.
+pub(super) fn queue_groups(
+    queue: &Arc<str>,
+    app: &Arc<str>,
+    layout: u64,
+) -> impl Iterator<Item = FlowGroup> {
+    let kinds = (0..=PRIORITY_MAX).map(|priority| FlowGroupKind::Queue { priority });
+    kinds
+        .chain([FlowGroupKind::OrderedQueue])
+        .map(move |kind| FlowGroup {
+            destination: queue_destination(queue),
+            layout,
+            key: Arc::new(FlowGroupKey {
+                queue: Some(queue.clone()),
+                app: app.clone(),
+                kind,
+            }),
+        })
 }
 
 /// Returns the lane of a queue's or an endpoint's tasks with `key`.
@@ -130,26 +185,108 @@ impl Policies {
         endpoints.by_name.get(names.first()?)
     }
 
+    /// Returns the layout that the policies give a group, or `None` if its endpoint is gone. Two sets
+    /// of policies give the same layout only if they route the same tasks to the group's flows.
+    pub(super) fn layout(&self, key: &FlowGroupKey, destination: u64) -> Option<u64> {
+        let below = |prefix: u64| self.endpoints.get(&key.app)?.below.get(&prefix).copied();
+        match &key.kind {
+            FlowGroupKind::Expiry | FlowGroupKind::Notification => Some(0),
+            FlowGroupKind::Default => Some(below(destination).unwrap_or(0)),
+            FlowGroupKind::Queue { .. } | FlowGroupKind::OrderedQueue => {
+                Some(self.queue_layout(key.queue.as_deref()?))
+            }
+            FlowGroupKind::Endpoint { name, .. } => {
+                let endpoint = self.endpoint(&key.app, name)?;
+                let below = below(prefix_hash(&key.app, endpoint.prefix.as_str()))?;
+                Some(xxh3_64_with_seed(&encode(&endpoint.layout()), below))
+            }
+        }
+    }
+
+    pub(super) fn queue_layout(&self, queue: &str) -> u64 {
+        let order = self.ordered_queues.get(queue);
+        order.map_or(0, |order| 1 + u64::from(order.block_on_dead))
+    }
+
+    /// Returns the groups that an endpoint can have.
+    pub(super) fn endpoint_groups(&self, app: &str, name: &str) -> impl Iterator<Item = FlowGroup> {
+        let endpoint = self.endpoint(app, name).into_iter();
+        endpoint.flat_map(move |endpoint| {
+            [false, true].map(|ordered| {
+                let kind = FlowGroupKind::Endpoint {
+                    name: endpoint.name.clone(),
+                    ordered,
+                    limited: endpoint.policy.is_limited(),
+                };
+                self.delivery_group(app, kind, origin_destination(app, &endpoint.prefix))
+            })
+        })
+    }
+
+    fn delivery_group(&self, app: &str, kind: FlowGroupKind, destination: u64) -> FlowGroup {
+        let key = FlowGroupKey {
+            queue: None,
+            app: app.into(),
+            kind,
+        };
+        FlowGroup {
+            destination,
+            layout: self.layout(&key, destination).unwrap_or_default(),
+            key: Arc::new(key),
+        }
+    }
+
+    /// Returns the scopes whose layouts depend on an endpoint at one of `urls`.
+    fn scopes_above(&self, app: &str, urls: &[NormalizedUrl]) -> BTreeSet<FlowScope> {
+        let endpoints = self.endpoints.get(app);
+        let prefixes = urls.iter().flat_map(NormalizedUrl::prefixes);
+        let names = prefixes.filter_map(|prefix| endpoints?.by_url.get(prefix));
+        let groups = names
+            .flatten()
+            .flat_map(|name| self.endpoint_groups(app, name));
+        let origins = urls.iter().map(|url| origin_destination(app, url));
+        let defaults = (origins.chain([app_destination(app)]))
+            .map(|destination| self.delivery_group(app, FlowGroupKind::Default, destination));
+        groups.chain(defaults).map(FlowScope::Group).collect()
+    }
+
     /// Takes note of a written or deleted memo.
-    pub(super) fn update(&mut self, name: &str, memo: Option<&Memo>) -> Vec<OutdatedFlows> {
+    pub(super) fn update(&mut self, name: &str, memo: Option<&Memo>) -> PolicyChange {
         if let Some((app, name)) = Endpoint::parse_memo_name(name) {
             let parse = |memo: &Memo| {
                 let policy = serde_json::from_str(&memo.text).ok()?;
                 Some(ActiveEndpoint::new(name, memo.version, policy))
             };
-            return self.set_endpoint(app.into(), name.into(), memo.and_then(parse));
+            let new = memo.and_then(parse);
+            let both = self
+                .endpoint(app, name)
+                .map(|old| &**old)
+                .into_iter()
+                .chain(&new);
+            let urls = Vec::from_iter(both.map(|endpoint| endpoint.prefix.clone()));
+            return PolicyChange {
+                before: self.scopes_above(app, &urls),
+                outdated: self.set_endpoint(app.into(), name.into(), new),
+                after: self.scopes_above(app, &urls),
+            };
         }
         let Some(queue) = name.strip_prefix(QUEUE_MEMO_PREFIX) else {
-            return Vec::new();
+            return PolicyChange::default();
         };
+        let scope =
+            |policies: &Policies| FlowScope::Queue(queue.into(), policies.queue_layout(queue));
+        let before = scope(self);
         let order = memo.and_then(|memo| serde_json::from_str::<QueueOrder>(&memo.text).ok());
-        let order = order.map(|order| order.per_key).filter(|key| key.ordered);
-        let old = match order {
+        match order.map(|order| order.per_key).filter(|key| key.ordered) {
             Some(order) => self.ordered_queues.insert(queue.into(), order),
             None => self.ordered_queues.remove(queue),
         };
-        let changed = old != order;
-        Vec::from_iter(changed.then(|| OutdatedFlows::Queue(queue.into())))
+        let after = scope(self);
+        PolicyChange {
+            outdated: Vec::from_iter((before != after).then(|| OutdatedFlows::Queue(queue.into()))),
+            before: [before].into(),
+            after: [after].into(),
+        }
     }
 
     fn set_endpoint(
@@ -180,7 +317,8 @@ impl Policies {
             }));
         }
         if let Some(new) = new {
-            let endpoints = self.endpoints.entry(app).or_default();
+            let endpoints = self.endpoints.entry(app.clone()).or_default();
+            endpoints.count(&app, &new, true);
             let names = endpoints.by_url.entry(new.prefix.as_str().to_owned());
             names.or_default().insert(name.clone());
             endpoints.by_name.insert(name, Arc::new(new));
@@ -191,6 +329,7 @@ impl Policies {
     fn remove_endpoint(&mut self, app: &str, name: &str) -> Option<Arc<ActiveEndpoint>> {
         let endpoints = self.endpoints.get_mut(app)?;
         let old = endpoints.by_name.remove(name)?;
+        endpoints.count(app, &old, false);
         if let Some(names) = endpoints.by_url.get_mut(old.prefix.as_str()) {
             names.remove(name);
             if names.is_empty() {
@@ -245,7 +384,7 @@ impl Policies {
                 };
                 route.blocks_on_dead = order.is_some_and(|order| order.block_on_dead);
                 route.lane = key_lane(key);
-                route.destination = xxh3_64(name.as_bytes());
+                route.destination = queue_destination(name);
             }
             RoutingDestination::Url(url) => {
                 let url = NormalizedUrl::parse(url);

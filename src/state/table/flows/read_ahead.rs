@@ -18,10 +18,13 @@ pub(crate) struct ReadAhead {
 impl ReadAhead {
     /// For a flow whose entries have not been read yet.
     pub fn unloaded() -> ReadAhead {
-        ReadAhead {
-            loaded: BTreeSet::new(),
-            rest: Some(FIRST_POSITION),
-        }
+        ReadAhead::starting_at(Some(FIRST_POSITION))
+    }
+
+    /// Like [`ReadAhead::unloaded`], with a lower bound on the entries, or `None` if there are none.
+    pub fn starting_at(rest: Option<Position>) -> ReadAhead {
+        let loaded = BTreeSet::new();
+        ReadAhead { loaded, rest }
     }
 
     pub fn len(&self) -> usize {

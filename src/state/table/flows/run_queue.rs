@@ -1,7 +1,7 @@
 //! Which flows the leader has to look at, and when. Every node maintains this, so that any can take
 //! over, but it is not replicated and does not affect the results of the state machine.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::Flow;
 use super::failing::FailingFlows;
@@ -14,9 +14,6 @@ use crate::wheel::Wheel;
 const EXPIRE_MAX: usize = 4_096;
 /// The run queue is compacted when deleted flows take up more entries than this.
 const GARBAGE_MAX: usize = 4_096;
-/// A flow counts as stalled if a triggered attempt has been due for this long. A start is recorded
-/// only after a little more than a second.
-const STALLED_AFTER: Span = Span::millis(1_500);
 /// The flows that are behind get at least one in this many turns.
 const BEHIND_SHARE: u32 = 8;
 
@@ -46,14 +43,11 @@ pub(crate) enum Wakeup {
     Load(usize),
     /// The end of a pause.
     Resume,
+    /// Its turn in its group's line, which moves when there is room.
+    Room,
 }
 
 impl Flow {
-    /// Returns whether an attempt should have started by `now`.
-    pub fn is_stalled(&self, now: Time) -> bool {
-        (self.triggered.first()).is_some_and(|(at, _)| now.since(*at) > STALLED_AFTER)
-    }
-
     /// Never true for a queue, whose attempts start only as fast as its workers ask for them.
     fn is_failing(&self) -> bool {
         self.history.is_failing && self.takes_attempts() && self.descriptor.group.queue.is_none()
@@ -103,7 +97,7 @@ impl RunQueue {
             Wakeup::Turn if flow.history.is_behind => self.behind.push_back(id),
             Wakeup::Turn => self.on_time.push_back(id),
             Wakeup::Time(at) => self.timers.insert(at.0, id.0),
-            Wakeup::Task | Wakeup::Load(_) | Wakeup::Resume => {}
+            Wakeup::Task | Wakeup::Load(_) | Wakeup::Resume | Wakeup::Room => {}
         }
     }
 
@@ -112,7 +106,7 @@ impl RunQueue {
         match flow.wakeup {
             Wakeup::Time(earlier) if earlier <= at => {}
             Wakeup::Time(_) | Wakeup::Task => self.set(id, flow, Wakeup::Time(at)),
-            Wakeup::Turn | Wakeup::Load(_) | Wakeup::Resume => {}
+            Wakeup::Turn | Wakeup::Load(_) | Wakeup::Resume | Wakeup::Room => {}
         }
     }
 
@@ -145,7 +139,11 @@ impl RunQueue {
             (&mut self.on_time, &mut self.behind)
         };
         while let Some(id) = first.pop_front().or_else(|| second.pop_front()) {
-            match flows.get_mut(&id) {
+            // An evicted flow leaves its entry behind, and may have been read again since.
+            match flows
+                .get_mut(&id)
+                .filter(|flow| flow.wakeup == Wakeup::Turn)
+            {
                 // Its failure was recorded while it was in line.
                 Some(flow) if flow.is_failing() => {
                     self.failing.push(&flow.descriptor.group.app, id)
@@ -163,7 +161,10 @@ impl RunQueue {
     /// Like [`RunQueue::pop`], for the failing flows.
     pub fn pop_failing(&mut self, flows: &mut BTreeMap<FlowId, Flow>) -> Option<FlowId> {
         while let Some(id) = self.failing.pop() {
-            if let Some(flow) = flows.get_mut(&id) {
+            if let Some(flow) = flows
+                .get_mut(&id)
+                .filter(|flow| flow.wakeup == Wakeup::Turn)
+            {
                 flow.wakeup = Wakeup::Task;
                 return Some(id);
             }
@@ -180,12 +181,14 @@ impl RunQueue {
         timer.into_iter().chain(self.failing.next_turn()).min()
     }
 
-    /// Frees the entries of deleted flows if there are many. Followers never consume them.
+    /// Frees the entries of deleted and evicted flows if there are many. Followers never consume them.
     pub fn sweep(&mut self, flows: &BTreeMap<FlowId, Flow>) {
         if self.len() + self.failing.len() > 2 * flows.len() + GARBAGE_MAX {
-            self.on_time.retain(|id| flows.contains_key(id));
-            self.behind.retain(|id| flows.contains_key(id));
-            self.failing.retain(|id| flows.contains_key(id));
+            let mut kept = BTreeSet::new();
+            let mut keep = |id: &FlowId| flows.contains_key(id) && kept.insert(*id);
+            self.on_time.retain(&mut keep);
+            self.behind.retain(&mut keep);
+            self.failing.retain(keep);
         }
         if self.timers.wants_sweep() {
             self.timers.sweep(|slot| {

@@ -18,7 +18,7 @@ fn backlog_gets_one_window_and_does_not_delay_other_applications() {
         (FLOW_WINDOW_MAX - 1_024..=FLOW_WINDOW_MAX + 1).contains(&open),
         "{open}"
     );
-    let triggered = fx.state.stats(Some("herd"))[Stage::Triggered as usize];
+    let triggered = fx.state.stats(Some("herd")).unwrap()[Stage::Triggered as usize];
     assert_eq!(triggered as usize, FLOW_WINDOW_MAX + 3_000);
     assert_eq!(
         fx.state.next_trigger_at(),

@@ -1,6 +1,9 @@
 //! Tests of flows: credit, backlogs, expiry, changes of policy, order, and the upgrade.
 
 mod fairness;
+mod limits;
+mod room;
+mod stored;
 
 use super::*;
 use crate::model::limits::{FLOW_WINDOW_MAX, GROUP_FLOWS_AHEAD_MAX};
@@ -340,9 +343,11 @@ fn urgent_job_is_offered_despite_a_backlog() {
     fx.submit_many("shop", count, 900, |_| in_queue(None, 5));
     fx.apply(submit("urgent", When::Now, &in_queue(None, 9)));
     assert!(fx.has_attempt("urgent") && !fx.has_attempt(&format!("t{}", count - 1)));
-    assert_eq!(fx.state.queue_ready("mail") as usize, count + 1);
+    assert_eq!(fx.state.queue_ready("mail").unwrap() as usize, count + 1);
     assert_eq!(
-        fx.state.queue_key_ready("mail", &"shop".into(), None) as usize,
+        fx.state
+            .queue_key_ready("mail", &"shop".into(), None)
+            .unwrap() as usize,
         count + 1
     );
 }
@@ -412,7 +417,7 @@ fn raising_the_level_moves_open_attempts_and_waiting_tasks_into_flows() {
     fx.submit_many("stored", 600, 900_000, |_| spec());
     fx.state.checkpoint_and_evict(|_| true);
     fx.submit_at("recent", 900_000);
-    let counts = fx.state.stats(None);
+    let counts = fx.state.total_stats();
 
     fx.apply(raise());
     (0..4).for_each(|step| fx.lead(1_000 + 100 * step));
@@ -425,7 +430,10 @@ fn raising_the_level_moves_open_attempts_and_waiting_tasks_into_flows() {
     );
     assert!(fx.state.table.open().is_empty() && fx.state.queue("mail").is_none());
     assert_eq!(
-        (fx.state.stats(None), fx.state.queue_ready("mail")),
+        (
+            fx.state.total_stats(),
+            fx.state.queue_ready("mail").unwrap()
+        ),
         (counts, 300)
     );
 }

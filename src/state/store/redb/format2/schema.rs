@@ -21,6 +21,8 @@ pub(super) const FLOWS: TableDefinition<(u64, u64, u64), u64> = TableDefinition:
 /// migrated.
 pub(super) const SCHEDULE_INDEX: TableDefinition<&[u8], &[u8]> =
     TableDefinition::new("schedule-index");
+/// The catalog. Exists only if the cluster has reached feature level 15 before this store is migrated.
+pub(super) const CATALOG: TableDefinition<&[u8], &[u8]> = TableDefinition::new("catalog");
 pub(super) const OPEN: TableDefinition<u64, ()> = TableDefinition::new("open");
 /// Finished tasks by (retention class, finish time, sequence number).
 pub(super) const FINISHED: TableDefinition<(u8, u64, u64), ()> = TableDefinition::new("finished");

@@ -9,6 +9,7 @@ use crate::log::LogScrubStep;
 use crate::model::Seq;
 use crate::state::store::StoreResult;
 use crate::state::store::redb::integrity::IntegrityChecker;
+use crate::state::store::redb::rows::decode_checked;
 
 /// Checking a row's index entries counts as reading this many bytes, to pace the scrub.
 const LOOKUP_BYTES: usize = 256;
@@ -25,6 +26,7 @@ enum Phase {
     Marks(Option<Vec<u8>>),
     Schedules(Option<String>),
     Archive(Option<(u64, u64)>),
+    Catalog(Option<Vec<u8>>),
     Totals,
 }
 
@@ -67,6 +69,7 @@ impl Format2Scrub {
             Phase::Marks(_) => "marks".to_owned(),
             Phase::Schedules(_) => "schedules".to_owned(),
             Phase::Archive(_) => "archived history".to_owned(),
+            Phase::Catalog(_) => "catalog".to_owned(),
             Phase::Totals => "counts and hash".to_owned(),
         }
     }
@@ -120,7 +123,22 @@ impl Format2Scrub {
                     |position, value| checks.check_archived(view, position, value).map(|()| 0),
                     |position| Phase::Archive(Some(position)),
                 );
-                (checked?, Phase::Totals)
+                (checked?, Phase::Catalog(None))
+            }
+            Phase::Catalog(last) => {
+                let checked = view.catalog.as_ref().map(|catalog| {
+                    check_rows(
+                        catalog.range::<&[u8]>(after(last.as_deref())),
+                        bytes,
+                        |key, value| {
+                            let value: Vec<u8> = decode_checked("a row of the catalog", value)?;
+                            checks.checker.check_catalog_row(key, &value);
+                            Ok(0)
+                        },
+                        |key| Phase::Catalog(Some(key.to_vec())),
+                    )
+                });
+                (checked.transpose()?.unwrap_or_default(), Phase::Totals)
             }
             Phase::Totals => {
                 checks.finish(view)?;

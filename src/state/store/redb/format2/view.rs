@@ -9,6 +9,7 @@ use super::schema::*;
 use crate::log::page_bytes;
 use crate::model::{Key, Row, Schedule, Seq, Time};
 use crate::state::record::archive::ArchiveEntry;
+use crate::state::record::catalog_key::CatalogRow;
 use crate::state::record::flow_index::FlowId;
 use crate::state::record::label_index::LabelHash;
 use crate::state::record::schedule_index::IndexRow;
@@ -35,6 +36,7 @@ pub struct Format2View {
     pub(super) marks_by_time: ReadOnlyTable<(u64, &'static [u8]), ()>,
     pub(super) schedules: ReadOnlyTable<&'static str, &'static [u8]>,
     schedule_index: Option<ReadOnlyTable<&'static [u8], &'static [u8]>>,
+    pub(super) catalog: Option<ReadOnlyTable<&'static [u8], &'static [u8]>>,
     pub(super) archive: ReadOnlyTable<(u64, u64), &'static [u8]>,
     pub(super) archive_ids: ReadOnlyTable<(&'static [u8], u64), u64>,
     header: StoreHeader,
@@ -71,6 +73,10 @@ impl Format2View {
             marks_by_time: txn.open_table(MARKS_BY_TIME).map_err(read_error)?,
             schedules: txn.open_table(SCHEDULES).map_err(read_error)?,
             schedule_index: match txn.open_table(SCHEDULE_INDEX) {
+                Err(redb::TableError::TableDoesNotExist(_)) => None,
+                table => Some(table.map_err(read_error)?),
+            },
+            catalog: match txn.open_table(CATALOG) {
                 Err(redb::TableError::TableDoesNotExist(_)) => None,
                 table => Some(table.map_err(read_error)?),
             },
@@ -127,12 +133,12 @@ impl Tables for Format2View {
         ];
         let bytes = |table: &&dyn ReadableTableMetadata| table.stats().map(|s| page_bytes(&s));
         let flows = self.flows.as_ref().map(|t| t as &dyn ReadableTableMetadata);
-        let index = self.schedule_index.as_ref();
-        let index = index.map(|t| t as &dyn ReadableTableMetadata);
+        let later = [&self.schedule_index, &self.catalog].into_iter().flatten();
+        let later = Vec::from_iter(later.map(|t| t as &dyn ReadableTableMetadata));
         tables
             .iter()
             .chain(&flows)
-            .chain(&index)
+            .chain(&later)
             .map(bytes)
             .sum::<Result<u64, _>>()
             .map_err(read_error)
@@ -167,6 +173,26 @@ impl Tables for Format2View {
         rows.map(|row| {
             let (key, value) = row.map_err(read_error)?;
             Ok((key.value().to_vec(), value.value().to_vec()))
+        })
+        .collect()
+    }
+
+    fn catalog_row(&self, key: &[u8]) -> StoreResult<Option<Vec<u8>>> {
+        Ok(self
+            .catalog_rows(key, key, 1)?
+            .pop()
+            .map(|(_, value)| value))
+    }
+
+    fn catalog_rows(&self, from: &[u8], to: &[u8], max: usize) -> StoreResult<Vec<CatalogRow>> {
+        let Some(table) = &self.catalog else {
+            return Ok(Vec::new());
+        };
+        let rows = table.range(from..=to).map_err(read_error)?.take(max);
+        rows.map(|row| {
+            let (key, value) = row.map_err(read_error)?;
+            let value = decode_checked("a row of the catalog", value.value())?;
+            Ok((key.value().to_vec(), value))
         })
         .collect()
     }

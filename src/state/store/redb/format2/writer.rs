@@ -29,6 +29,9 @@ pub fn write(txn: &WriteTransaction, layer: &Layer, meta: &CheckpointMeta) -> Wr
     if meta.indexes_schedules() {
         write_schedule_index(&mut txn.open_table(SCHEDULE_INDEX)?, layer)?;
     }
+    if meta.catalog.is_some() {
+        write_catalog(&mut txn.open_table(CATALOG)?, layer)?;
+    }
     write_schedules(&mut txn.open_table(SCHEDULES)?, layer)
 }
 
@@ -270,6 +273,16 @@ fn write_schedule_index(table: &mut Table<&[u8], &[u8]>, layer: &Layer) -> Write
     for (key, value) in &layer.schedule_index {
         match value {
             Some(value) => drop(table.insert(&**key, &**value)?),
+            None => drop(table.remove(&**key)?),
+        }
+    }
+    Ok(())
+}
+
+fn write_catalog(table: &mut Table<&[u8], &[u8]>, layer: &Layer) -> WriteResult {
+    for (key, value) in layer.catalog_rows() {
+        match value {
+            Some(value) => drop(table.insert(&**key, &*encode_checked(value))?),
             None => drop(table.remove(&**key)?),
         }
     }

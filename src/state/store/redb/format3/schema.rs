@@ -62,10 +62,12 @@ pub(super) enum TreeId {
     Flows = 15,
     /// See `record/schedule_index.rs`.
     ScheduleIndex = 16,
+    /// See `record/catalog_key.rs`.
+    Catalog = 17,
 }
 
 impl TreeId {
-    pub(super) const ALL: [TreeId; 16] = [
+    pub(super) const ALL: [TreeId; 17] = [
         TreeId::Headers,
         TreeId::Specs,
         TreeId::History,
@@ -82,6 +84,7 @@ impl TreeId {
         TreeId::ArchiveIds,
         TreeId::Flows,
         TreeId::ScheduleIndex,
+        TreeId::Catalog,
     ];
 
     /// Indexes are not compressed: they are merged most often, and shared prefixes already remove
@@ -90,7 +93,7 @@ impl TreeId {
         let (compress, filter) = match self {
             TreeId::Headers | TreeId::Specs | TreeId::Schedules => (true, FilterKey::Whole),
             TreeId::History => (true, FilterKey::Prefix(size_of::<u64>())),
-            TreeId::Ids | TreeId::Marks => (false, FilterKey::Whole),
+            TreeId::Ids | TreeId::Marks | TreeId::Catalog => (false, FilterKey::Whole),
             TreeId::Labels => (false, FilterKey::Prefix(LABEL_BYTES)),
             TreeId::Archive => (true, FilterKey::None),
             TreeId::Waiting
@@ -106,8 +109,11 @@ impl TreeId {
             compress,
             filter,
             // Every submit looks up its key in the first two. A task whose id resembles a run's
-            // looks for its schedule.
-            expects_misses: matches!(self, TreeId::Ids | TreeId::Marks | TreeId::Schedules),
+            // looks for its schedule, and one with a new key for its flow.
+            expects_misses: matches!(
+                self,
+                TreeId::Ids | TreeId::Marks | TreeId::Schedules | TreeId::Catalog
+            ),
         }
     }
 
@@ -130,6 +136,7 @@ impl TreeId {
             TreeId::ArchiveIds => "archive-ids",
             TreeId::Flows => "flows",
             TreeId::ScheduleIndex => "schedule-index",
+            TreeId::Catalog => "catalog",
         }
     }
 

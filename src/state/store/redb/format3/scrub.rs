@@ -68,6 +68,7 @@ impl Format3Scrub {
             });
         };
         let lookups = match tree {
+            TreeId::Catalog => 0,
             TreeId::Headers | TreeId::Schedules => LOOKUPS_PER_TASK,
             _ => 1,
         };
@@ -104,6 +105,10 @@ impl EntryCheck<'_> {
             TreeId::Marks => self.check_mark(key, value),
             TreeId::Schedules => self.check_schedule(key, value),
             TreeId::Archive => self.check_archived(key, value),
+            TreeId::Catalog => {
+                self.checker.check_catalog_row(key, value);
+                Ok(())
+            }
             index => {
                 if let Some(subject) = self.orphan(index, key, value)? {
                     let name = index.name();

@@ -11,6 +11,7 @@ use super::schema::*;
 use crate::log::page_bytes;
 use crate::model::{Key, Row, Schedule, Seq, Time};
 use crate::state::record::archive::ArchiveEntry;
+use crate::state::record::catalog_key::CatalogRow;
 use crate::state::record::flow_index::FlowId;
 use crate::state::record::label_index::LabelHash;
 use crate::state::record::schedule_index::IndexRow;
@@ -272,6 +273,17 @@ impl Tables for Format3View {
             max,
             |key, value| Ok((key.to_vec(), value.to_vec())),
         )
+    }
+
+    fn catalog_row(&self, key: &[u8]) -> StoreResult<Option<Vec<u8>>> {
+        self.tree(TreeId::Catalog)
+            .get(key, |value| Ok(value.to_vec()))
+    }
+
+    fn catalog_rows(&self, from: &[u8], to: &[u8], max: usize) -> StoreResult<Vec<CatalogRow>> {
+        self.range(TreeId::Catalog, (from, Some(to)), max, |key, value| {
+            Ok((key.to_vec(), value.to_vec()))
+        })
     }
 
     fn schedules_after(&self, from: Option<&str>, max: usize) -> StoreResult<Vec<Schedule>> {

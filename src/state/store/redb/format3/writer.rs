@@ -48,6 +48,9 @@ pub fn write(
     if meta.indexes_schedules() {
         writer.write_schedule_index()?;
     }
+    if meta.catalog.is_some() {
+        writer.write_catalog()?;
+    }
     let mut manifest = writer.manifest;
     manifest.version += 1;
     manifest.next_segment = writer.blocks.next_segment;
@@ -290,6 +293,15 @@ impl<'txn> Writer<'_, 'txn> {
             schedules.set(id.as_bytes(), schedule)?;
         }
         schedules.finish()
+    }
+
+    fn write_catalog(&mut self) -> StoreResult<()> {
+        let layer = self.layer;
+        let mut catalog = self.flush(TreeId::Catalog);
+        for (key, value) in layer.catalog_rows() {
+            catalog.set(key, value.as_deref())?;
+        }
+        catalog.finish()
     }
 
     fn write_schedule_index(&mut self) -> StoreResult<()> {

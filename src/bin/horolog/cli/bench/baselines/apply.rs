@@ -109,6 +109,6 @@ mod tests {
         let mut fixture = StateFixture::new().unwrap();
         fixture.apply_all(submit_batches(3_000, true)).unwrap();
         fixture.run_to_completion().unwrap();
-        assert_eq!(fixture.state.stats(None)[Stage::Done as usize], 3_000);
+        assert_eq!(fixture.state.total_stats()[Stage::Done as usize], 3_000);
     }
 }

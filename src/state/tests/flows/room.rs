@@ -1,0 +1,161 @@
+//! How flows share the room for triggered attempts, at the real limits.
+
+use super::stored::keyed;
+use super::*;
+use crate::capacity::Sizing;
+use crate::model::limits::{ACTIVE_FLOWS_MAX, GROUP_ACTIVE_FLOWS_MAX, POLLED_FLOWS_MIN};
+use crate::state::{Crowding, CrowdingScan, FlowClass};
+
+/// What a group gets for flows that are late.
+const LATE_FLOWS_MAX: usize = GROUP_ACTIVE_FLOWS_MAX / 2;
+
+impl Fixture {
+    /// Like [`Fixture::lead`], without the audit.
+    fn lead_unaudited(&mut self, now: u64) {
+        self.now = now;
+        while let Some(event) = next_leader_event(&mut self.state, now, 1_024) {
+            self.apply_unaudited(vec![event]);
+        }
+    }
+
+    fn offered(&self) -> Vec<Task> {
+        let offered = self.state.table.open_after(None, usize::MAX).into_iter();
+        let tasks = offered.map(|(_, seq)| self.state.task_by_seq(seq).unwrap().unwrap());
+        tasks
+            .filter(|task| task.stage == Stage::Triggered)
+            .collect()
+    }
+
+    fn active_queue_flows(&self) -> usize {
+        self.state.active_flows(FlowClass::Queue)
+    }
+
+    /// Submits a task that is due at `due`, and returns whether the leader triggers it at once.
+    fn gets_room(&mut self, id: &str, due: u64, spec: &Spec) -> bool {
+        self.apply_unaudited(vec![submit(id, When::At(Time(due)), spec).into()]);
+        self.lead_unaudited(self.now);
+        self.has_attempt(id)
+    }
+}
+
+#[test]
+fn late_keys_leave_room_for_those_that_are_on_time() {
+    let mut fx = Fixture::with_catalog();
+    fx.at(10_000)
+        .submit_many("shop", LATE_FLOWS_MAX + 100, 900, keyed);
+    fx.lead_unaudited(10_000);
+    assert_eq!(fx.active_queue_flows(), LATE_FLOWS_MAX);
+    assert!(fx.gets_room("on-time", 10_000, &keyed(1 << 20)));
+    assert!(!fx.gets_room("late", 900, &keyed(1 << 21)));
+    assert!(fx.gets_room("other-priority", 900, &in_queue(None, 9)));
+}
+
+#[test]
+fn leased_keys_take_no_room() {
+    let mut fx = Fixture::with_catalog();
+    let keys = LATE_FLOWS_MAX + 100;
+    fx.at(10_000)
+        .submit_many("shop", 2 * keys, 900, |n| keyed(n % keys));
+    for now in [10_000, 12_000] {
+        fx.lead_unaudited(now);
+        let first = fx
+            .offered()
+            .into_iter()
+            .filter(|task| task.seq.0 <= keys as u64);
+        let attempts = Vec::from_iter(first.map(|task| (task.seq, task.fence)));
+        let lease = |attempts: &[_]| {
+            LogEvent::from(Lease {
+                node: OWNER,
+                worker: "w".into(),
+                attempts: attempts.to_vec(),
+            })
+        };
+        fx.apply_unaudited(attempts.chunks(1_000).map(lease).collect());
+    }
+    assert_eq!(fx.state.queue("mail").unwrap().leased().len(), keys);
+    assert!(fx.gets_room("new", 900, &keyed(1 << 20)));
+}
+
+#[test]
+fn polled_queue_gets_room_that_idle_queues_hold() {
+    let mut fx = Fixture::with_catalog();
+    fx.at(10_000)
+        .submit_to_apps(ACTIVE_FLOWS_MAX / 2 + 10, 900, &keyed(0));
+    fx.submit_many("shop", POLLED_FLOWS_MIN + 10, 950, keyed);
+    fx.state.checkpoint_now(Vec::new()).unwrap();
+    fx.lead_unaudited(10_000);
+    let idle = fx.active_queue_flows();
+    assert_eq!(idle, ACTIVE_FLOWS_MAX / 2);
+    assert!(fx.state.is_crowded(FlowClass::Queue));
+    assert!(
+        fx.gets_room("webhook", 900, &spec()),
+        "deliveries have their own room"
+    );
+
+    let queues = vec![("mail".into(), Some("shop".into()))];
+    fx.apply_unaudited(vec![Demand { queues }.into()]);
+    fx.lead_unaudited(10_000);
+    let of_shop = fx
+        .offered()
+        .into_iter()
+        .filter(|task| *task.key.app == *"shop");
+    assert_eq!(of_shop.count(), POLLED_FLOWS_MIN + 1);
+}
+
+/// Workers finish one task for every two new keys that arrive on time.
+#[test]
+fn keys_in_line_are_not_overtaken_for_ever() {
+    let _sizing = Sizing::Smallest.enter();
+    let mut fx = Fixture::with_catalog();
+    fx.at(10_000).submit_many("shop", 10, 900, keyed);
+    for step in 0..60 {
+        fx.now += 1_100;
+        for n in [100 + 2 * step, 101 + 2 * step] {
+            fx.gets_room(&format!("new-{n}"), fx.now, &keyed(n));
+        }
+        let first = fx.offered().into_iter().next().unwrap();
+        fx.apply(done(&first));
+    }
+    assert!((0..10).all(|n| fx.stage(&format!("t{n}")) == Stage::Done));
+}
+
+#[test]
+fn deferred_flow_gives_up_its_room_until_its_time() {
+    let _sizing = Sizing::Smallest.enter();
+    let mut fx = Fixture::with_catalog();
+    fx.at(10_000).submit_many("shop", 2, 900, keyed);
+    fx.lead(10_000);
+    assert!(fx.has_attempt("t0") && !fx.has_attempt("t1"));
+
+    let mut scan = CrowdingScan::new(FlowClass::Queue, OWNER);
+    let mut crowding = |limits| (fx.state).crowding_flows(&mut scan, Time(13_000), |_| limits);
+    assert!(
+        crowding(false).unwrap().is_empty(),
+        "its other keys could not start either"
+    );
+    let flow = crowding(true).unwrap().remove(0);
+    assert_eq!(
+        (flow.crowding, flow.stalled_for),
+        (Crowding::OwnGroup, Span(3_000))
+    );
+
+    let attempts = fx
+        .state
+        .attempts_to_defer(flow.id, OWNER)
+        .unwrap()
+        .into_iter();
+    let attempts = attempts
+        .map(|(seq, fence)| (seq, fence, Time::MAX))
+        .collect();
+    fx.apply(Defer { attempts });
+    fx.lead(13_000);
+    fx.apply(done(&fx.task("t1")));
+    fx.state.checkpoint_and_evict(|_| true);
+    assert_eq!(fx.state.queue_oldest("mail").unwrap(), Some(Time(900)));
+
+    let end = 10_000 + crate::model::limits::DEFERRAL_MAX.0;
+    fx.lead(end - 1);
+    assert!(!fx.has_attempt("t0"));
+    fx.lead(end);
+    assert!(fx.has_attempt("t0") && fx.task("t0").tries == 0);
+}

@@ -1,0 +1,215 @@
+//! Flows, counts and memos as rows of the catalog.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::*;
+use crate::capacity::Sizing;
+use crate::model::limits::{BACKLOGGED_APPS_MAX, FLOWS_CACHED, SEARCHED_APPS_MAX};
+
+impl Fixture {
+    pub(super) fn with_catalog() -> Fixture {
+        let mut fx = Fixture::new();
+        let level = Level::WORK_ITEMS;
+        fx.apply(Raise { level });
+        fx
+    }
+
+    /// Submits one task for each of `count` applications.
+    pub(super) fn submit_to_apps(&mut self, count: usize, due: u64, spec: &Spec) {
+        let one = |n| {
+            let key = Key::new(&format!("app-{n}"), "t").unwrap();
+            let event = submit("any", When::At(Time(due)), spec);
+            LogEvent::from(Submit { key, ..event })
+        };
+        self.apply_unaudited((0..count).map(one).collect());
+    }
+
+    fn evict(&mut self) {
+        self.state.checkpoint_and_evict(|_| true);
+    }
+
+    fn resident_flows(&self) -> usize {
+        self.state.table.flows.flows.len()
+    }
+}
+
+pub(super) fn keyed(n: usize) -> Spec {
+    in_queue(Some(format!("user-{n}")), 5)
+}
+
+#[test]
+fn memory_holds_only_the_cached_flows() {
+    let mut fx = Fixture::with_catalog();
+    let count = FLOWS_CACHED + 500;
+    fx.submit_many("shop", count, 900_000, keyed);
+    fx.state.checkpoint_now(Vec::new()).unwrap();
+    assert_eq!(fx.resident_flows(), FLOWS_CACHED);
+    assert_eq!(fx.state.backlog_and_flows(), (0, count));
+
+    fx.apply_unaudited(vec![
+        submit("again", When::At(Time(900_000)), &keyed(0)).into(),
+    ]);
+    assert_eq!(
+        fx.state.backlog_and_flows(),
+        (0, count),
+        "it joined the stored flow"
+    );
+}
+
+#[test]
+fn checkpoint_writes_only_what_has_changed() {
+    let cost = |apps: usize| {
+        let mut fx = Fixture::with_catalog();
+        fx.submit_to_apps(apps, 900_000, &keyed(0));
+        for n in 0..apps / 10 {
+            let memo = put_memo(&fx.state, &format!("queue.q{n}"), Some("{}"));
+            fx.apply_unaudited(vec![memo.into()]);
+        }
+        fx.state.checkpoint_now(Vec::new()).unwrap();
+        fx.submit_at("one", 950_000);
+        let checkpoint = fx.state.begin_checkpoint(Vec::new()).unwrap();
+        checkpoint.write().unwrap();
+        let rows = fx
+            .state
+            .table
+            .frozen
+            .as_ref()
+            .unwrap()
+            .catalog_rows()
+            .count();
+        (rows, encode(&fx.state.checkpoint_meta(Vec::new())).len())
+    };
+    let (rows, header) = cost(100);
+    let (more_rows, larger_header) = cost(1_000);
+    assert_eq!(rows, more_rows);
+    // The progress of up to 64 shards is in the header.
+    assert!(
+        larger_header < header + 2_000,
+        "{header} and {larger_header}"
+    );
+}
+
+#[test]
+fn blocked_keys_stay_on_disk_until_they_can_run() {
+    let mut fx = Fixture::with_catalog();
+    let blocking = ORDERED.replace("true", r#"true,"block_on_dead":true"#);
+    fx.put_endpoint("api", Some(&blocking));
+    for (id, key) in [("a1", "a"), ("a2", "a"), ("b1", "b"), ("b2", "b")] {
+        fx.apply(submit(id, When::Now, &labelled(key)));
+    }
+    fx.lead(1_000);
+    let not_before = Span::minutes(10);
+    fx.apply(failed_with(&fx.task("a1"), Verdict::Retry { not_before }));
+    fx.apply(failed_with(&fx.task("b1"), Verdict::Final));
+    fx.evict();
+    fx.lead(300_000);
+    assert_eq!(fx.resident_flows(), 0);
+
+    let backlog = fx
+        .state
+        .endpoint_backlog("shop", "api", Time(300_000))
+        .unwrap();
+    assert_eq!((backlog.tasks, backlog.oldest), (2, Some(Time(1_000))));
+    let first = fx.state.first_of_ordered_key(fx.task("b2").seq).unwrap();
+    assert_eq!(first.unwrap().key, key("b1"));
+
+    fx.lead(fx.task("a1").at.0);
+    assert!(fx.has_attempt("a1") && !fx.has_attempt("b2"));
+    fx.evict();
+    fx.put_endpoint("api", Some(ORDERED));
+    (1..4).for_each(|step| fx.lead(700_000 + 1_000 * step));
+    assert!(
+        fx.has_attempt("b2"),
+        "the new policy releases the stored dead task's key"
+    );
+}
+
+#[test]
+fn order_holds_while_stored_flows_are_reindexed() {
+    let _sizing = Sizing::Smallest.enter();
+    let mut fx = Fixture::with_catalog();
+    fx.apply(pause("shop"));
+    fx.submit_many("shop", 20, 900, keyed);
+    fx.evict();
+    let ordered = r#"{"per_key":{"ordered":true}}"#;
+    fx.apply(put_memo(&fx.state, "queue.mail", Some(ordered)));
+    fx.apply(submit("new", When::Now, &keyed(19)));
+    fx.apply(resume("shop"));
+    for step in 0..200 {
+        fx.lead(1_000 + 100 * step);
+        assert!(!fx.has_attempt("new"));
+        for id in (0..19).map(|n| format!("t{n}")) {
+            if fx.has_attempt(&id) {
+                fx.apply(done(&fx.task(&id)));
+            }
+        }
+    }
+    assert!(fx.has_attempt("t19"));
+    assert_eq!(fx.state.backlog_and_flows(), (1, 1));
+}
+
+#[test]
+fn queries_cover_stored_flows() {
+    let mut fx = Fixture::with_catalog();
+    fx.apply(pause("shop"));
+    fx.submit_many("shop", 30, 900, |n| keyed(n % 10));
+    fx.apply(submit("oldest", When::At(Time(700)), &keyed(99)));
+    fx.apply(submit("second", When::At(Time(800)), &keyed(98)));
+    fx.lead(1_000);
+    fx.evict();
+    fx.apply(cancel("oldest"));
+
+    let state = &fx.state;
+    let shop = Arc::<str>::from("shop");
+    assert_eq!(state.queue_ready("mail").unwrap(), 31);
+    assert_eq!(
+        state
+            .queue_key_ready("mail", &shop, Some("user-3"))
+            .unwrap(),
+        3
+    );
+    assert_eq!(state.queue_oldest("mail").unwrap(), Some(Time(800)));
+    for max in [1, 100] {
+        assert_eq!(
+            state.backlogged_queues(None, max).unwrap().items,
+            [Arc::from("mail")]
+        );
+    }
+    let mut backlogs = state.app_backlogs(&BTreeSet::new(), true).unwrap();
+    let backlog = state.measure_backlog(&shop, backlogs.remove(&shop).unwrap());
+    assert_eq!(backlog.unwrap(), (31, Some(Time(800))));
+}
+
+#[test]
+fn searches_across_applications_are_bounded() {
+    let mut fx = Fixture::with_catalog();
+    let all = TaskFilter::default();
+    fx.submit_to_apps(SEARCHED_APPS_MAX, 900, &spec());
+    assert_eq!(
+        fx.state
+            .find_by_id_prefix(&all, "t", 3)
+            .unwrap()
+            .unwrap()
+            .len(),
+        3
+    );
+
+    fx.submit_at("t", 800);
+    assert_eq!(fx.state.find_by_id_prefix(&all, "t", 3).unwrap(), None);
+    let shop = TaskFilter {
+        app: Some("shop".into()),
+        ..all
+    };
+    assert_eq!(
+        fx.state
+            .find_by_id_prefix(&shop, "t", 3)
+            .unwrap()
+            .unwrap()
+            .len(),
+        1
+    );
+    let backlogs = fx.state.app_backlogs(&BTreeSet::new(), true).unwrap();
+    assert_eq!(backlogs.len(), BACKLOGGED_APPS_MAX);
+    assert!(backlogs.contains_key("shop"), "it has the oldest task");
+}
