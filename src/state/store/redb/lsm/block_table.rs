@@ -61,7 +61,7 @@ impl<T> BlockTable<T> {
     }
 }
 
-fn row_key(segment: u64, key: &[u8]) -> Vec<u8> {
+pub(super) fn row_key(segment: u64, key: &[u8]) -> Vec<u8> {
     [&segment.to_be_bytes(), key].concat()
 }
 
@@ -70,7 +70,7 @@ fn checksum(row_key: &[u8], body: &[u8]) -> [u8; 4] {
 }
 
 /// Returns the row's value without its checksum, or `None` if the checksum is wrong.
-fn verified<'a>(row_key: &[u8], value: &'a [u8]) -> Option<&'a [u8]> {
+pub(super) fn verified<'a>(row_key: &[u8], value: &'a [u8]) -> Option<&'a [u8]> {
     let (body, sum) = value.split_last_chunk::<4>()?;
     (checksum(row_key, body) == *sum).then_some(body)
 }
@@ -141,17 +141,7 @@ impl<'txn> BlockWriter<'txn> {
         for new in new.drain(..) {
             let id = self.next_segment;
             self.next_segment += 1;
-            let start = row_key(id, &[]);
-            let cursor = self.blocks.table.lower_bound_mut(Bound::Included(&*start));
-            let mut cursor = cursor.map_err(write_error)?;
-            let mut disk_bytes = 0;
-            for (key, mut value) in new.rows {
-                let key = row_key(id, &key);
-                value.extend_from_slice(&checksum(&key, &value));
-                disk_bytes += allocated_size(key.len() + value.len());
-                cursor.insert_before(&*key, &*value).map_err(write_error)?;
-            }
-            cursor.close().map_err(write_error)?;
+            let disk_bytes = self.insert_rows(id, new.rows)?;
             segments.push(Segment {
                 id,
                 first: new.first,
@@ -165,6 +155,48 @@ impl<'txn> BlockWriter<'txn> {
             });
         }
         Ok(())
+    }
+
+    /// Inserts ascending rows of a segment, between which it has no others. Returns their size.
+    pub(super) fn insert_rows(
+        &mut self,
+        segment: u64,
+        rows: Vec<(Vec<u8>, Vec<u8>)>,
+    ) -> StoreResult<u64> {
+        let Some(start) = rows.first().map(|(key, _)| row_key(segment, key)) else {
+            return Ok(0);
+        };
+        let cursor = self.blocks.table.lower_bound_mut(Bound::Included(&*start));
+        let mut cursor = cursor.map_err(write_error)?;
+        let mut disk_bytes = 0;
+        for (key, mut value) in rows {
+            let key = row_key(segment, &key);
+            value.extend_from_slice(&checksum(&key, &value));
+            disk_bytes += allocated_size(key.len() + value.len());
+            cursor.insert_before(&*key, &*value).map_err(write_error)?;
+        }
+        cursor.close().map_err(write_error)?;
+        Ok(disk_bytes)
+    }
+
+    /// Deletes the blocks of a segment whose last keys are from `from` to `to`, both inclusive.
+    /// Returns their size.
+    pub(super) fn delete_blocks(
+        &mut self,
+        segment: u64,
+        from: &[u8],
+        to: &[u8],
+    ) -> StoreResult<u64> {
+        self.blocks.cache.get_mut()[segment as usize % CACHE_SLOTS] = None;
+        let from = row_key(segment, from);
+        let to = row_key(segment, to);
+        let mut disk_bytes = 0;
+        let deleted = self.blocks.table.retain_in(&*from..=&*to, |key, value| {
+            disk_bytes += allocated_size(key.len() + value.len());
+            false
+        });
+        deleted.map_err(write_error)?;
+        Ok(disk_bytes)
     }
 
     pub(super) fn delete(&mut self, segments: Vec<u64>) -> StoreResult<()> {

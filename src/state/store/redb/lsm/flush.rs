@@ -6,6 +6,8 @@ use super::block_table::BlockWriter;
 use super::merge::{MergeBudget, Merger};
 use super::reader::TreeReader;
 use super::segment_builder::{SEGMENT_BYTES_MIN, SegmentBuilder};
+use super::sweep::{SAMPLE_INTERVAL, Sweeper};
+use super::sweep_hints::DENSE_EXCESS;
 use super::tree::{Run, Segment, Tree, TreeOptions};
 use crate::state::store::StoreResult;
 
@@ -21,6 +23,9 @@ pub struct Flush<'a, 'txn> {
     old_last_key: Option<Arc<[u8]>>,
     /// The index of the first of `segments` that lies beyond `old_last_key`.
     tail_start: Option<usize>,
+    tombstones: u64,
+    /// The keys of some of the new tombstones, around which the sweep looks for dense ranges.
+    samples: Vec<Vec<u8>>,
 }
 
 impl<'a, 'txn> Flush<'a, 'txn> {
@@ -37,13 +42,22 @@ impl<'a, 'txn> Flush<'a, 'txn> {
             builder: SegmentBuilder::new(options),
             segments: Vec::new(),
             tail_start: None,
+            tombstones: 0,
+            samples: Vec::new(),
         }
     }
 
     /// Sets the value of `key`, or deletes it for `None`. Deleting an absent key is harmless.
     pub fn set(&mut self, key: &[u8], value: Option<&[u8]>) -> StoreResult<()> {
-        if value.is_none() && !self.reader().may_contain(key)? {
-            return Ok(());
+        if value.is_none() {
+            if !self.reader().may_contain(key)? {
+                return Ok(());
+            }
+            self.tombstones += 1;
+            // The offset spares a flush that deletes too little to make a range dense by itself.
+            if self.tombstones % SAMPLE_INTERVAL == u64::from(DENSE_EXCESS) {
+                self.samples.push(key.to_vec());
+            }
         }
         let is_beyond = |last: &Arc<[u8]>| **last < *key;
         if self.tail_start.is_none() && self.old_last_key.as_ref().is_some_and(is_beyond) {
@@ -55,13 +69,12 @@ impl<'a, 'txn> Flush<'a, 'txn> {
             .insert(&mut self.builder.finished, &mut self.segments)
     }
 
-    /// Adds the changes to the tree, then merges runs in proportion to the size of the changes.
+    /// Adds the changes to the tree, then sweeps and merges in proportion to the size of the changes.
     pub fn finish(mut self) -> StoreResult<()> {
         self.builder.end_segment();
         self.writer
             .insert(&mut self.builder.finished, &mut self.segments)?;
         let budget = MergeBudget::earned_by(&self.segments, self.tree);
-        let deletes = self.segments.iter().any(|s| s.tombstones > 0);
         self.append_tail();
         if !self.segments.is_empty() {
             let segments = std::mem::take(&mut self.segments);
@@ -71,9 +84,10 @@ impl<'a, 'txn> Flush<'a, 'txn> {
             };
             self.tree.runs.insert(0, run);
         }
-        if deletes {
+        if self.tombstones > 0 {
             self.trim_front()?;
         }
+        Sweeper::new(self.writer, self.tree, self.options, self.tombstones).run(self.samples)?;
         Merger::new(self.writer, self.tree, self.options, budget).run()
     }
 
@@ -82,6 +96,7 @@ impl<'a, 'txn> Flush<'a, 'txn> {
             runs: &self.tree.runs,
             options: self.options,
             blocks: &self.writer.blocks,
+            hints: None,
         }
     }
 

@@ -22,6 +22,12 @@ const SIZE_RATIO: u64 = 2;
 /// All runs are merged once 1/N of the values are deleted. The tree then takes up to N/(N-1) times
 /// its live size, and each deletion costs N-1 rewritten entries.
 const DELETED_DIVISOR: u64 = 4;
+/// A segment below this size is a remnant, which a sweep may leave behind. A merge with the least
+/// budget still writes more.
+const REMNANT_BYTES: u64 = SEGMENT_BYTES_MIN / 16;
+/// A run is merged by itself once its remnants outnumber its other segments by this many. That
+/// bounds the manifest, and drops their oversized filters.
+const REMNANTS_EXCESS_MAX: usize = 8;
 /// The budget of a checkpoint that changes nothing in the tree. Small in tests, so that merges span
 /// checkpoints.
 const BUDGET_ENTRIES_MIN: u64 = if cfg!(test) { 1 } else { 16_384 };
@@ -151,6 +157,7 @@ impl<'a, 'txn> Merger<'a, 'txn> {
             runs: &self.tree.runs[output + 1..],
             options: self.options,
             blocks,
+            hints: None,
         };
         let runs = &self.tree.runs[inputs.clone()];
         let mut cursor = MergeCursor::new(blocks, runs, &[], CursorDirection::Forward)?;
@@ -198,7 +205,7 @@ fn choose_inputs(tree: &Tree) -> Option<Range<usize>> {
         return Some(0..tree.runs.len());
     }
     let sizes: Vec<u64> = tree.runs.iter().map(Run::disk_bytes).collect();
-    (0..sizes.len()).find_map(|start| {
+    let similar_runs = (0..sizes.len()).find_map(|start| {
         let mut largest = sizes[start];
         let similar = (start..sizes.len()).take_while(|run| {
             let joins = !merging[*run] && sizes[*run] <= largest * SIZE_RATIO;
@@ -207,5 +214,15 @@ fn choose_inputs(tree: &Tree) -> Option<Range<usize>> {
         });
         let width = similar.count();
         (width >= MERGE_WIDTH).then_some(start..start + width)
+    });
+    similar_runs.or_else(|| {
+        let run = (0..sizes.len()).find(|run| !merging[*run] && is_fragmented(&tree.runs[*run]))?;
+        Some(run..run + 1)
     })
+}
+
+fn is_fragmented(run: &Run) -> bool {
+    let is_remnant = |segment: &&Segment| segment.raw_bytes < REMNANT_BYTES;
+    let remnants = run.segments.iter().filter(is_remnant).count();
+    remnants >= run.segments.len() - remnants + REMNANTS_EXCESS_MAX
 }

@@ -8,22 +8,25 @@
 //! ```text
 //! tree     runs, newest first; the first run that has a key decides its value
 //! run      segments with disjoint key ranges, in key order
-//! segment  immutable: a few megabytes of blocks, and a Bloom filter
+//! segment  a few megabytes of blocks, and a Bloom filter
 //! block    sorted entries that fill one page; an entry is a value or a tombstone
 //! ```
 //!
 //! A [`Tree`] is only the list of its segments, which the caller stores in the same transaction.
-//! Merges run inside that transaction too, within a budget, so there is no background thread and
-//! the file's content depends only on the sequence of writes.
+//! Merges run inside that transaction too, within a budget, so there is no background thread. So do
+//! sweeps, which clear the ranges that are dense in tombstones, and are all that changes a segment.
 
 mod block;
 mod block_table;
 mod cursor;
 mod filter;
 mod flush;
+mod key_removal;
 mod merge;
 mod reader;
 mod segment_builder;
+mod sweep;
+mod sweep_hints;
 #[cfg(test)]
 mod tests;
 mod tree;

@@ -3,6 +3,7 @@
 use super::block_table::{BlockReader, Blocks};
 use super::cursor::{CursorDirection, MergeCursor};
 use super::filter;
+use super::sweep_hints::{DENSE_EXCESS, SweepHints};
 use super::tree::{FilterKey, Run, Segment, Tree, TreeOptions};
 use crate::state::store::StoreResult;
 
@@ -13,6 +14,8 @@ pub struct TreeReader<'a> {
     pub(super) runs: &'a [Run],
     pub(super) options: TreeOptions,
     pub(super) blocks: &'a dyn Blocks,
+    /// Where scans report the ranges that are dense in tombstones.
+    pub(super) hints: Option<&'a SweepHints>,
 }
 
 impl<'a> TreeReader<'a> {
@@ -22,6 +25,7 @@ impl<'a> TreeReader<'a> {
             runs: tree.map_or(&[], |tree| &tree.runs),
             options,
             blocks,
+            hints: tree.map(|tree| &tree.hints),
         }
     }
 
@@ -82,6 +86,17 @@ impl<'a> TreeReader<'a> {
         to: Option<&[u8]>,
         visit: impl FnMut(&[u8], &[u8]) -> StoreResult<bool>,
     ) -> StoreResult<()> {
+        self.scan_entries(from, to, values_only(visit))
+    }
+
+    /// Like [`TreeReader::scan`], but also visits tombstones, as `None`. The caller can then bound
+    /// the entries that it examines.
+    pub fn scan_entries(
+        &self,
+        from: &[u8],
+        to: Option<&[u8]>,
+        visit: impl FnMut(&[u8], Option<&[u8]>) -> StoreResult<bool>,
+    ) -> StoreResult<()> {
         let in_range = |key: &[u8]| to.is_none_or(|to| key <= to);
         let overlaps = |run: &&Run| {
             let segment = run.segments.get(run.position(from));
@@ -89,7 +104,7 @@ impl<'a> TreeReader<'a> {
         };
         let runs = self.runs.iter().filter(overlaps);
         let cursor = MergeCursor::new(self.blocks, runs, from, CursorDirection::Forward)?;
-        drive(cursor, in_range, visit)
+        self.drive(cursor, in_range, visit)
     }
 
     /// Scans the keys from `from` on that have the same filter prefix as `from`. The filters
@@ -107,7 +122,7 @@ impl<'a> TreeReader<'a> {
         let runs = self.candidates(from, overlaps).map(|found| Ok(found?.0));
         let runs = runs.collect::<StoreResult<Vec<&Run>>>()?;
         let cursor = MergeCursor::new(self.blocks, runs, from, CursorDirection::Forward)?;
-        drive(cursor, |key| key.starts_with(prefix), visit)
+        self.drive(cursor, |key| key.starts_with(prefix), values_only(visit))
     }
 
     /// Scans the keys below `before`, in descending order.
@@ -117,24 +132,39 @@ impl<'a> TreeReader<'a> {
         visit: impl FnMut(&[u8], &[u8]) -> StoreResult<bool>,
     ) -> StoreResult<()> {
         let cursor = MergeCursor::new(self.blocks, self.runs, before, CursorDirection::Backward)?;
-        drive(cursor, |_| true, visit)
+        self.drive(cursor, |_| true, values_only(visit))
+    }
+
+    /// Visits the cursor's entries. Tombstones are tested against `in_range` too, so that a scan
+    /// never passes over deleted keys beyond its range.
+    fn drive(
+        &self,
+        mut cursor: MergeCursor,
+        in_range: impl Fn(&[u8]) -> bool,
+        mut visit: impl FnMut(&[u8], Option<&[u8]>) -> StoreResult<bool>,
+    ) -> StoreResult<()> {
+        // By how many the deleted keys that were just passed outnumber the live ones.
+        let mut excess: u32 = 0;
+        while let Some((key, value)) = cursor.entry().filter(|(key, _)| in_range(key)) {
+            if value.is_some() {
+                excess = excess.saturating_sub(1);
+            } else {
+                excess = excess.saturating_add(1);
+                if let Some(hints) = self.hints.filter(|_| excess == DENSE_EXCESS) {
+                    hints.add(key);
+                }
+            }
+            if !visit(key, value)? {
+                break;
+            }
+            cursor.advance()?;
+        }
+        Ok(())
     }
 }
 
-/// Visits the cursor's values. Tombstones are tested against `in_range` too, so that a scan never
-/// passes over deleted keys beyond its range.
-fn drive(
-    mut cursor: MergeCursor,
-    in_range: impl Fn(&[u8]) -> bool,
+fn values_only(
     mut visit: impl FnMut(&[u8], &[u8]) -> StoreResult<bool>,
-) -> StoreResult<()> {
-    while let Some((key, value)) = cursor.entry().filter(|(key, _)| in_range(key)) {
-        if let Some(value) = value
-            && !visit(key, value)?
-        {
-            break;
-        }
-        cursor.advance()?;
-    }
-    Ok(())
+) -> impl FnMut(&[u8], Option<&[u8]>) -> StoreResult<bool> {
+    move |key, value| value.map_or(Ok(true), |value| visit(key, value))
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::block::{self, push_entry, read_entry};
 use super::filter::{self, Filter};
-use super::tree::TreeOptions;
+use super::tree::{FilterKey, TreeOptions};
 
 /// A segment ends at this size before compression. It is the unit in which merges proceed and free
 /// space. Small in tests, like the page size, so that little data crosses many boundaries.
@@ -37,6 +37,10 @@ pub(super) struct NewSegment {
 
 pub(super) struct SegmentBuilder {
     options: TreeOptions,
+    /// The size at which a segment ends.
+    segment_bytes: usize,
+    /// The base of the next segment's first block.
+    base: Vec<u8>,
     /// The entries of the current segment, and the offset at which each ends.
     raw: Vec<u8>,
     ends: Vec<usize>,
@@ -55,6 +59,8 @@ impl SegmentBuilder {
     pub(super) fn new(options: TreeOptions) -> SegmentBuilder {
         SegmentBuilder {
             options,
+            segment_bytes: SEGMENT_BYTES,
+            base: Vec::new(),
             raw: Vec::new(),
             ends: Vec::new(),
             hashes: Vec::new(),
@@ -64,6 +70,19 @@ impl SegmentBuilder {
             tombstones: 0,
             ratio: (1, 1),
             finished: Vec::new(),
+        }
+    }
+
+    /// Returns a builder for blocks that follow the key `base` in an existing segment. They form one
+    /// [`NewSegment`], without a filter.
+    pub(super) fn for_blocks_after(options: TreeOptions, base: &[u8]) -> SegmentBuilder {
+        let filter = FilterKey::None;
+        SegmentBuilder {
+            segment_bytes: usize::MAX,
+            base: base.to_vec(),
+            last: base.to_vec(),
+            longest_key: base.len(),
+            ..SegmentBuilder::new(TreeOptions { filter, ..options })
         }
     }
 
@@ -83,7 +102,7 @@ impl SegmentBuilder {
         key.clone_into(&mut self.last);
         self.longest_key = self.longest_key.max(key.len());
         self.tombstones += u32::from(value.is_none());
-        if self.raw.len() >= SEGMENT_BYTES {
+        if self.raw.len() >= self.segment_bytes {
             self.end_segment();
         }
     }
@@ -99,7 +118,7 @@ impl SegmentBuilder {
         }
         let mut next = 0;
         let mut at = 0;
-        let mut key = Vec::new();
+        let mut key = std::mem::take(&mut self.base);
         while next < self.ends.len() {
             let (end, compressed) = self.fit_block(next, at);
             let raw = &self.raw[at..self.ends[end - 1]];

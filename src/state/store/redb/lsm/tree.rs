@@ -7,6 +7,7 @@ use bincode::{Decode, Encode};
 use std::sync::{Arc, OnceLock};
 
 use super::filter::Filter;
+use super::sweep_hints::SweepHints;
 
 /// How a tree's blocks and filters are built. `filter` is part of the file format.
 #[derive(Clone, Copy, Debug)]
@@ -43,6 +44,7 @@ impl FilterKey {
 pub struct Tree {
     /// Newest first.
     pub(super) runs: Vec<Run>,
+    pub(super) hints: SweepHints,
 }
 
 #[derive(Clone, Debug, Default, Encode, Decode)]

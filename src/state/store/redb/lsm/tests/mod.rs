@@ -1,5 +1,7 @@
 //! Compares a tree with a `BTreeMap`, and checks the bounds on its size and write amplification.
 
+mod sweeps;
+
 use redb::backends::InMemoryBackend;
 use redb::{Database, ReadableDatabase, ReadableTable};
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,8 +60,9 @@ impl Fixture {
         self.next_segment = writer.next_segment;
         drop(writer);
         txn.commit().unwrap();
-        // Continue from the stored form, as after a restart.
-        self.tree = decode(&encode(&self.tree)).unwrap();
+        // Continue from the stored form, as after a restart, but keep the hints.
+        let stored: Tree = decode(&encode(&self.tree)).unwrap();
+        self.tree.runs = stored.runs;
     }
 
     fn read<T>(&self, read: impl FnOnce(TreeReader) -> T) -> T {
@@ -103,6 +106,38 @@ impl Fixture {
         let id = |key: Bytes| u64::from_be_bytes(key[..8].try_into().unwrap());
         let stored: BTreeSet<u64> = self.row_keys().into_iter().map(id).collect();
         assert_eq!(stored, self.tree.segments().map(|s| s.id).collect());
+        self.check_descriptions();
+    }
+
+    /// Checks the bounds, counts and sizes of each segment against its rows.
+    fn check_descriptions(&self) {
+        let table = self.db.begin_read().unwrap().open_table(BLOCKS).unwrap();
+        for segment in self.tree.segments() {
+            let from = block_table::row_key(segment.id, &[]);
+            let to = block_table::row_key(segment.id + 1, &[]);
+            let mut blocks = Vec::new();
+            let mut disk_bytes = 0;
+            for row in ReadableTable::range(&table, &*from..&*to).unwrap() {
+                let (key, value) = row.unwrap();
+                let size = key.value().len() + value.value().len();
+                disk_bytes += segment_builder::allocated_size(size);
+                if *key.value() != *from {
+                    let body = block_table::verified(key.value(), value.value()).unwrap();
+                    blocks.push(block::Block::decode(segment.id, body).unwrap());
+                }
+            }
+            let entries = || blocks.iter().flat_map(|b| (0..b.len()).map(|n| b.value(n)));
+            assert_eq!(entries().flatten().count(), segment.values as usize);
+            assert_eq!(
+                entries().count() as u32,
+                segment.values + segment.tombstones
+            );
+            let raw_bytes: usize = blocks.iter().map(block::Block::raw_bytes).sum();
+            assert_eq!(raw_bytes as u64, segment.raw_bytes);
+            assert_eq!(disk_bytes, segment.disk_bytes);
+            assert_eq!(*blocks.last().unwrap().last_key(), *segment.last);
+            assert!(segment.first <= segment.last);
+        }
     }
 
     fn is_merging(&self) -> bool {
