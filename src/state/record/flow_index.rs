@@ -7,7 +7,9 @@
 use bincode::{Decode, Encode};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use super::known_gaps::KnownGaps;
 use crate::model::{Seq, Stage, Task, Time};
 
 /// A place in a sequence of tasks that is ordered by time.
@@ -36,6 +38,9 @@ impl FlowId {
 
 /// The key of an entry in the flow index.
 pub(crate) type FlowKey = (FlowId, Position);
+
+/// An entry of one flow, with `None` for a tombstone.
+pub(crate) type FlowChange = (Position, Option<u64>);
 
 /// An unfinished task's membership in a flow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
@@ -113,18 +118,24 @@ impl EntryChange {
 
 /// The changes to the flow index between two checkpoints.
 #[derive(Default)]
-pub(crate) struct FlowIndexChanges(BTreeMap<FlowKey, EntryChange>);
+pub(crate) struct FlowIndexChanges {
+    changes: BTreeMap<FlowKey, EntryChange>,
+    /// The gaps in the index as seen through these changes, so with the older layers and the store.
+    gaps: Mutex<KnownGaps<FlowKey>>,
+}
 
 impl FlowIndexChanges {
     /// Adds an entry whose key is not in the index.
     pub fn insert(&mut self, key: FlowKey, value: u64) {
-        (self.0.entry(key))
+        let gaps = self.gaps.get_mut().unwrap_or_else(PoisonError::into_inner);
+        gaps.fill(key..(key.0, next_position(key.1)));
+        (self.changes.entry(key))
             .and_modify(|change| *change = EntryChange::Replaced(value))
             .or_insert(EntryChange::Added(value));
     }
 
     pub fn remove(&mut self, key: FlowKey) {
-        match self.0.entry(key) {
+        match self.changes.entry(key) {
             Entry::Occupied(entry) if matches!(entry.get(), EntryChange::Added(_)) => {
                 entry.remove();
             }
@@ -132,13 +143,19 @@ impl FlowIndexChanges {
         }
     }
 
+    pub fn gaps(&self) -> MutexGuard<'_, KnownGaps<FlowKey>> {
+        self.gaps.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.changes.is_empty()
     }
 
     /// Returns the changes in key order. `None` removes the key.
     pub fn iter(&self) -> impl Iterator<Item = (FlowKey, Option<u64>)> {
-        self.0.iter().map(|(key, change)| (*key, change.value()))
+        self.changes
+            .iter()
+            .map(|(key, change)| (*key, change.value()))
     }
 
     /// Returns the changes in one flow, from the position `from` up to the time `until`.
@@ -147,8 +164,8 @@ impl FlowIndexChanges {
         flow: FlowId,
         from: Position,
         until: Time,
-    ) -> impl Iterator<Item = (Position, Option<u64>)> {
-        let changes = self.0.range((flow, from)..);
+    ) -> impl Iterator<Item = FlowChange> {
+        let changes = self.changes.range((flow, from)..);
         changes
             .take_while(move |((of, (at, _)), _)| *of == flow && *at <= until)
             .map(|((_, position), change)| (*position, change.value()))
@@ -156,7 +173,10 @@ impl FlowIndexChanges {
 
     /// Returns the changes for the tasks that satisfy `keep`.
     pub fn filtered(&self, keep: impl Fn(&Seq) -> bool) -> FlowIndexChanges {
-        let kept = self.0.iter().filter(|((_, (_, seq)), _)| keep(seq));
-        FlowIndexChanges(kept.map(|(key, change)| (*key, *change)).collect())
+        let kept = self.changes.iter().filter(|((_, (_, seq)), _)| keep(seq));
+        FlowIndexChanges {
+            changes: kept.map(|(key, change)| (*key, *change)).collect(),
+            gaps: Mutex::default(),
+        }
     }
 }

@@ -13,6 +13,7 @@ pub mod flow_index;
 pub mod flow_row;
 pub mod flow_scope;
 mod key_filter;
+pub mod known_gaps;
 pub mod label_index;
 pub mod layer;
 mod memo;

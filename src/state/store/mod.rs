@@ -17,7 +17,7 @@ mod tally;
 
 use crate::model::{Key, Row, Schedule, Seq, Time};
 use crate::state::record::archive::{ArchiveEntry, ArchiveSize};
-use crate::state::record::flow_index::FlowId;
+use crate::state::record::flow_index::{FlowChange, FlowId};
 use crate::state::record::label_index::LabelHash;
 use crate::state::record::schedule_index::IndexRow;
 use crate::state::record::task::TaskRecord;
@@ -64,6 +64,18 @@ pub trait Store: CatalogReader + Send {
         until: Time,
         max: usize,
     ) -> StoreResult<Vec<((Time, Seq), u64)>>;
+    /// Like [`Store::flow_entries`], but the tombstones that the store still holds are returned
+    /// too, and count towards `max`. Which those are differs between replicas.
+    fn flow_entries_with_tombstones(
+        &self,
+        flow: FlowId,
+        from: (Time, Seq),
+        until: Time,
+        max: usize,
+    ) -> StoreResult<Vec<FlowChange>> {
+        let entries = self.flow_entries(flow, from, until, max)?.into_iter();
+        Ok(entries.map(|(at, value)| (at, Some(value))).collect())
+    }
     /// Returns up to `max` waiting tasks without a flow after the position `after` that are due by
     /// `until`, in order.
     fn waiting_after(

@@ -35,7 +35,7 @@ use crate::log::{BlockChecker, GuardedDatabase};
 use crate::model::{Key, Row, Schedule, Seq, Time};
 use crate::state::record::archive::{ArchiveEntry, ArchiveSize};
 use crate::state::record::catalog_key::CatalogRow;
-use crate::state::record::flow_index::FlowId;
+use crate::state::record::flow_index::{FlowChange, FlowId};
 use crate::state::record::label_index::LabelHash;
 use crate::state::record::layer::Layer;
 use crate::state::record::schedule_index::IndexRow;
@@ -245,6 +245,20 @@ impl Store for RedbStore {
         max: usize,
     ) -> StoreResult<Vec<((Time, Seq), u64)>> {
         catch_corruption(READING, || self.view.flow_entries(flow, from, until, max))
+    }
+
+    fn flow_entries_with_tombstones(
+        &self,
+        flow: FlowId,
+        from: (Time, Seq),
+        until: Time,
+        max: usize,
+    ) -> StoreResult<Vec<FlowChange>> {
+        let read = || {
+            self.view
+                .flow_entries_with_tombstones(flow, from, until, max)
+        };
+        catch_corruption(READING, read)
     }
 
     fn open_tasks(&self) -> StoreResult<Vec<Seq>> {

@@ -4,7 +4,7 @@ use super::rows::StoreHeader;
 use crate::model::{Key, Row, Schedule, Seq, Time};
 use crate::state::record::archive::ArchiveEntry;
 use crate::state::record::catalog_key::CatalogRow;
-use crate::state::record::flow_index::FlowId;
+use crate::state::record::flow_index::{FlowChange, FlowId};
 use crate::state::record::label_index::LabelHash;
 use crate::state::record::schedule_index::IndexRow;
 use crate::state::record::task::TaskRecord;
@@ -46,6 +46,16 @@ pub(super) trait Tables: Send {
         until: Time,
         max: usize,
     ) -> StoreResult<Vec<(Position, u64)>>;
+    fn flow_entries_with_tombstones(
+        &self,
+        flow: FlowId,
+        from: Position,
+        until: Time,
+        max: usize,
+    ) -> StoreResult<Vec<FlowChange>> {
+        let entries = self.flow_entries(flow, from, until, max)?.into_iter();
+        Ok(entries.map(|(at, value)| (at, Some(value))).collect())
+    }
     fn open_tasks(&self) -> StoreResult<Vec<Seq>>;
     fn finished(
         &self,

@@ -8,7 +8,7 @@ use super::read_ahead::ReadAhead;
 use crate::capacity::Capacity;
 use crate::model::limits::WATERMARK_STEP_MAX;
 use crate::model::{Seq, Stage, Time};
-use crate::state::record::flow_index::{DueEntry, FlowId, Position, next_position};
+use crate::state::record::flow_index::{DueEntry, FlowChange, FlowId, Position, next_position};
 use crate::state::record::layer::Layer;
 use crate::state::store::StoreResult;
 use crate::state::table::cache::PrefetchProgress;
@@ -36,6 +36,7 @@ const STORED_FLOWS_DIVISOR: usize = 8;
 pub(crate) struct WatermarkStep {
     to: Position,
     passed: Vec<DueEntry>,
+    /// Only a lower bound, which steers the leader and may differ between replicas.
     next_uncounted: Option<Time>,
 }
 
@@ -48,6 +49,14 @@ impl WatermarkStep {
     }
 }
 
+/// The live entries in one part of a flow. It may be empty although the flow continues.
+#[derive(Default)]
+struct FlowBatch {
+    entries: Vec<(Position, u64)>,
+    /// Where the next part starts, or `None` at the end.
+    next: Option<Position>,
+}
+
 impl Table {
     /// Returns up to `max` entries of a flow, from the position `from` up to the time `until`.
     pub(crate) fn scan_flow(
@@ -58,32 +67,72 @@ impl Table {
         max: usize,
     ) -> StoreResult<Vec<(Position, u64)>> {
         let mut found = Vec::new();
-        let mut batch = max.max(SCAN_BATCH_MIN);
+        let mut size = max.max(SCAN_BATCH_MIN);
         while found.len() < max {
-            let changes = |layer: &Layer| -> Vec<_> {
-                let changes = layer.flow_index.range(flow, from, until);
-                changes.take(batch).collect()
-            };
-            let stored = self.store.flow_entries(flow, from, until, batch)?;
-            let sources = [
-                changes(&self.dirty),
-                self.frozen.as_deref().map_or_else(Vec::new, changes),
-                stored.into_iter().map(|(at, v)| (at, Some(v))).collect(),
-            ];
-            let end = complete_until(&sources, batch).map(|(position, _)| *position);
-            // The sort is stable, so the newest source comes first among equal positions.
-            let mut merged = sources.concat();
-            merged.sort_by_key(|(position, _)| *position);
-            merged.dedup_by_key(|(position, _)| *position);
-            let complete = merged.into_iter();
-            let complete = complete.take_while(|(at, _)| end.is_none_or(|end| *at <= end));
-            found.extend(complete.filter_map(|(position, value)| Some((position, value?))));
-            let Some(end) = end else { break };
-            from = next_position(end);
-            batch = (2 * batch).min(LOAD_ENTRIES_MAX.max(max));
+            let batch = self.read_flow_batch(flow, from, until, size)?;
+            found.extend(batch.entries);
+            let Some(next) = batch.next else { break };
+            from = next;
+            size = (2 * size).min(LOAD_ENTRIES_MAX.max(max));
         }
         found.truncate(max);
         Ok(found)
+    }
+
+    /// Returns a lower bound on a flow's first position from `from` on, or `None` if there is
+    /// certainly none. It examines only one batch, so it depends on where tombstones are, and the
+    /// state machine must not use it.
+    pub(crate) fn flow_lower_bound(
+        &self,
+        flow: FlowId,
+        from: Position,
+    ) -> StoreResult<Option<Position>> {
+        let batch = self.read_flow_batch(flow, from, Time(u64::MAX), SCAN_BATCH_MIN)?;
+        let first = batch.entries.first().map(|(position, _)| *position);
+        Ok(first.or(batch.next))
+    }
+
+    /// Merges up to `size` entries, live or deleted, from each layer and from the store. A long run
+    /// of deleted entries is remembered as a gap, so that it is passed only once per checkpoint.
+    fn read_flow_batch(
+        &self,
+        flow: FlowId,
+        from: Position,
+        until: Time,
+        size: usize,
+    ) -> StoreResult<FlowBatch> {
+        let (_, from) = self.dirty.flow_index.gaps().skip((flow, from));
+        if from.0 > until {
+            return Ok(FlowBatch::default());
+        }
+        let changes = |layer: &Layer| -> Vec<_> {
+            let changes = layer.flow_index.range(flow, from, until);
+            changes.take(size).collect()
+        };
+        let sources = [
+            changes(&self.dirty),
+            self.frozen.as_deref().map_or_else(Vec::new, changes),
+            (self.store).flow_entries_with_tombstones(flow, from, until, size)?,
+        ];
+        let end = complete_until(&sources, size).map(|(position, _)| *position);
+        let mut merged = sources.concat();
+        #[cfg(test)]
+        tests::EXAMINED.set(tests::EXAMINED.get() + merged.len());
+        merged.retain(|(position, _)| end.is_none_or(|end| *position <= end));
+        // The sort is stable, so the newest source comes first among equal positions.
+        merged.sort_by_key(|(position, _)| *position);
+        merged.dedup_by_key(|(position, _)| *position);
+        let deleted = merged.iter().take_while(|(_, value)| value.is_none());
+        let deleted = deleted.count();
+        if deleted >= SCAN_BATCH_MIN {
+            let after = next_position(merged[deleted - 1].0);
+            (self.dirty.flow_index.gaps()).add((flow, from)..(flow, after));
+        }
+        let live = |(position, value): FlowChange| Some((position, value?));
+        Ok(FlowBatch {
+            entries: merged.into_iter().filter_map(live).collect(),
+            next: end.map(next_position),
+        })
     }
 
     /// Returns up to `max` of a flow's first positions up to `until`, and caches them. If there are
@@ -109,17 +158,16 @@ impl Table {
             return Ok(0);
         };
         let mut entries = self.scan_flow(id, from, until, max + 1)?;
-        let rest = match entries.len() > max {
-            true => entries.pop(),
-            false if until.0 == u64::MAX => None,
-            false => {
-                let later = next_position((until, Seq(u64::MAX)));
-                self.scan_flow(id, later, Time(u64::MAX), 1)?.pop()
-            }
+        let rest = if entries.len() > max {
+            entries.pop().map(|(position, _)| position)
+        } else if until.0 == u64::MAX {
+            None
+        } else {
+            self.flow_lower_bound(id, next_position((until, Seq(u64::MAX))))?
         };
         if let Some(flow) = self.flows.flows.get_mut(&id) {
             let positions = entries.iter().map(|(position, _)| *position);
-            flow.ahead.extend(positions, rest.map(|(rest, _)| rest));
+            flow.ahead.extend(positions, rest);
             self.flows.cache.entries += entries.len();
         }
         Ok(entries.len())
@@ -232,10 +280,11 @@ impl Table {
         Ok(Some(step))
     }
 
-    /// Returns the due time of the first waiting task after `position`.
+    /// Returns a lower bound on the due time of the first waiting task after `position`. See
+    /// [`Table::flow_lower_bound`].
     pub(crate) fn first_due_after(&self, position: Position) -> StoreResult<Option<Time>> {
-        let first = self.scan_flow(FlowId::BY_TIME, next_position(position), Time(u64::MAX), 1)?;
-        Ok(first.first().map(|((at, _), _)| *at))
+        let bound = self.flow_lower_bound(FlowId::BY_TIME, next_position(position))?;
+        Ok(bound.map(|(at, _)| at))
     }
 
     /// Returns the due time of the first task up to `until` that is in no backlog yet. Tasks that were
@@ -294,5 +343,134 @@ impl Table {
             positions.truncate(max);
         }
         Ok(positions)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+    use crate::model::{Cancel, Key, LogBatch, LogEvent};
+    use crate::state::record::flow_index::FIRST_POSITION;
+    use crate::state::tests::flows::{next_leader_event, raise};
+    use crate::state::tests::store_fixture::submit;
+    use crate::state::{MemoryStore, RedbStore, State, Store, StoreFormat};
+
+    thread_local! {
+        /// The index entries that this thread has read, live or deleted.
+        pub(super) static EXAMINED: Cell<usize> = const { Cell::new(0) };
+    }
+
+    /// Task `n` of [`submit`] is due `n` milliseconds after this.
+    const DUE: u64 = 10_000_000;
+    /// The tasks that are cancelled. Task 0 and the last few remain.
+    const CANCELLED: std::ops::Range<u64> = 10_000..10_300;
+    const TASKS_END: u64 = CANCELLED.end + 5;
+
+    fn apply(state: &mut State, events: Vec<LogEvent>) {
+        let stamp = Time(1_000);
+        let now = Time(1_000);
+        let batch = LogBatch { stamp, now, events };
+        state.prepare(&batch).unwrap();
+        state.apply(state.applied() + 1, batch, &mut Vec::new());
+    }
+
+    fn cancel(n: u64) -> LogEvent {
+        LogEvent::from(Cancel {
+            key: Key::new("shop", &format!("order-{n}")).unwrap(),
+            if_match: None,
+            withdrawn: None,
+            by: "test".into(),
+        })
+    }
+
+    /// Returns a state whose stored tasks were cancelled after the last checkpoint.
+    fn after_cancels(store: impl Store + 'static) -> State {
+        let mut state = State::new(Box::new(store));
+        apply(&mut state, vec![raise().into(), submit(0)]);
+        apply(
+            &mut state,
+            (CANCELLED.start..TASKS_END).map(submit).collect(),
+        );
+        state.checkpoint_now(Vec::new()).unwrap();
+        apply(&mut state, CANCELLED.map(cancel).collect());
+        state
+    }
+
+    fn examined_by<T>(scan: impl FnOnce() -> StoreResult<T>) -> (T, usize) {
+        EXAMINED.set(0);
+        let result = scan().unwrap();
+        (result, EXAMINED.get())
+    }
+
+    fn due_times(state: &State, max: usize) -> StoreResult<Vec<u64>> {
+        let entries = (state.table).scan_flow(FlowId::BY_TIME, FIRST_POSITION, Time::MAX, max)?;
+        Ok(entries.iter().map(|((at, _), _)| at.0 - DUE).collect())
+    }
+
+    #[test]
+    fn lower_bounds_examine_one_batch() {
+        let mut state = after_cancels(MemoryStore::default());
+        let table = &mut state.table;
+        let first = (Time(DUE), Seq(u64::MAX));
+        let (bound, examined) = examined_by(|| table.first_due_after(first));
+        assert!(examined <= 3 * SCAN_BATCH_MIN, "{examined}");
+        assert!((DUE + CANCELLED.start..=DUE + CANCELLED.end).contains(&bound.unwrap().0));
+
+        let (due, examined) = examined_by(|| table.peek_flow(FlowId::FIRST, first.0, 9));
+        assert!(examined <= 1 + 3 * SCAN_BATCH_MIN, "{examined}");
+        assert_eq!(due.len(), 1);
+        state.audit();
+    }
+
+    #[test]
+    fn repeated_scan_jumps_over_tombstones_in_memory() {
+        let mut state = after_cancels(MemoryStore::default());
+        for is_frozen in [false, true] {
+            let _checkpoint = is_frozen.then(|| state.begin_checkpoint(Vec::new()));
+            due_times(&state, 2).unwrap();
+            let (found, examined) = examined_by(|| due_times(&state, 2));
+            assert_eq!(found, [0, CANCELLED.end]);
+            assert!(examined <= 20, "{examined}");
+        }
+    }
+
+    #[test]
+    fn new_task_in_a_known_gap_is_found() {
+        let mut state = after_cancels(MemoryStore::default());
+        due_times(&state, 2).unwrap();
+        let due = CANCELLED.start + 100;
+        let LogEvent::Submit(event) = submit(due) else {
+            unreachable!("the fixture submits a task");
+        };
+        let key = Key::new("shop", "new").unwrap();
+        apply(
+            &mut state,
+            vec![crate::model::Submit { key, ..event }.into()],
+        );
+        assert_eq!(due_times(&state, 3).unwrap(), [0, due, CANCELLED.end]);
+    }
+
+    /// The replicas hold the same tombstones in memory, in a frozen layer, or not at all.
+    #[test]
+    fn watermark_does_not_depend_on_where_tombstones_are() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = RedbStore::open(&dir.path().join("state.redb")).unwrap();
+        let mut leader = after_cancels(MemoryStore::default());
+        let mut frozen = after_cancels(MemoryStore::default());
+        let mut stored = after_cancels(store.with_first_format(StoreFormat::SortedRuns));
+        let _checkpoint = frozen.begin_checkpoint(Vec::new());
+        stored.checkpoint_now(Vec::new()).unwrap();
+        for now in (DUE..DUE + TASKS_END + 100).step_by(100) {
+            while let Some(event) = next_leader_event(&mut leader, now, 1_024) {
+                let replicas = [&mut leader, &mut frozen, &mut stored].map(|state| {
+                    apply(state, vec![event.clone()]);
+                    (state.table.flows.watermark, state.stats(None))
+                });
+                assert_eq!(replicas, [replicas[0]; 3]);
+            }
+        }
+        assert_eq!(leader.stats(None)[Stage::Scheduled as usize], 0);
     }
 }

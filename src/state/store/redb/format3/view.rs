@@ -12,7 +12,7 @@ use crate::log::page_bytes;
 use crate::model::{Key, Row, Schedule, Seq, Time};
 use crate::state::record::archive::ArchiveEntry;
 use crate::state::record::catalog_key::CatalogRow;
-use crate::state::record::flow_index::FlowId;
+use crate::state::record::flow_index::{FlowChange, FlowId};
 use crate::state::record::label_index::LabelHash;
 use crate::state::record::schedule_index::IndexRow;
 use crate::state::record::task::TaskRecord;
@@ -213,6 +213,27 @@ impl Tables for Format3View {
         self.range(TreeId::Flows, (&from, Some(&to)), max, |key, value| {
             Ok((decode_position(split_number(key)?.1)?, decode_value(value)?))
         })
+    }
+
+    fn flow_entries_with_tombstones(
+        &self,
+        flow: FlowId,
+        from: Position,
+        until: Time,
+        max: usize,
+    ) -> StoreResult<Vec<FlowChange>> {
+        let from = flow_key((flow, from));
+        let to = flow_key((flow, (until, Seq(u64::MAX))));
+        let mut found = Vec::new();
+        if max > 0 {
+            let tree = self.tree(TreeId::Flows);
+            tree.scan_entries(&from, Some(&to), |key, value| {
+                let position = decode_position(split_number(key)?.1)?;
+                found.push((position, value.map(decode_value).transpose()?));
+                Ok(found.len() < max)
+            })?;
+        }
+        Ok(found)
     }
 
     fn open_tasks(&self) -> StoreResult<Vec<Seq>> {
