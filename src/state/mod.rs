@@ -78,7 +78,7 @@ pub use snapshot::restorer::SnapshotRestorer;
 pub use store::{
     CatalogReader, CheckpointMeta, CheckpointWriter, IntegrityReport, MemoryStore, RedbStore,
     RewriteProgress, Store, StoreFault, StoreFormat, StoreImage, StoreRewrite, StoreScrub,
-    verify_store,
+    verify_store, verify_store_in_stages,
 };
 pub use table::NamePage;
 pub use table::cache::PrefetchProgress;

@@ -1,9 +1,9 @@
 //! The scrub: a throttled background scan for corruption in this node's files.
 //!
-//! A pass verifies the store (every record, its index entries, the counts and the state hash), then
-//! the log (every entry, and that none is missing). It also reads both files block by block,
-//! bypassing all caches. A finding stops this node, because corrupt data must be neither served nor
-//! replicated. The other nodes hold the same data and are unaffected.
+//! A pass verifies the log (every entry, and that none is missing) and the store's checksums. It
+//! reads both files block by block, bypassing all caches. The slow part comes last: every record,
+//! its index entries, the counts and the state hash. A finding stops this node, because corrupt data
+//! must be neither served nor replicated. The other nodes hold the same data and are unaffected.
 
 use serde::{Deserialize, Serialize};
 use std::sync::atomic::Ordering;
@@ -37,7 +37,7 @@ pub struct ScrubPace {
 }
 
 impl Default for ScrubPace {
-    /// The default rate is a tenth of a slow disk's throughput, and scans a 10 GiB store in twenty
+    /// The default rate is a tenth of a slow disk's throughput, and reads 10 GiB in twenty
     /// minutes.
     fn default() -> ScrubPace {
         ScrubPace {
@@ -164,7 +164,7 @@ impl DiskManager {
         self.local.update_scrub_stats(|stats| stats.bytes = 0);
         let mut pause = Duration::ZERO;
         let mut tasks = 0;
-        for part in [DiskManager::scan_store, DiskManager::scan_log] {
+        for part in [DiskManager::scan_log, DiskManager::scan_store] {
             let mut scan = match part(self) {
                 Ok(Some(scan)) => scan,
                 Ok(None) => continue,

@@ -23,7 +23,9 @@ use crate::state::record::schedule_index::IndexRow;
 use crate::state::record::task::TaskRecord;
 use crate::state::record::{CompletionMark, RetentionClass};
 
-pub use self::redb::{IntegrityReport, RedbStore, StoreScrub, verify_store};
+pub use self::redb::{
+    IntegrityReport, RedbStore, StoreScrub, verify_store, verify_store_in_stages,
+};
 pub use catalog::CatalogReader;
 pub(crate) use catalog::{Catalog, corrupt_row};
 #[cfg(test)]

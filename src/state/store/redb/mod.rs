@@ -47,7 +47,7 @@ use image::RedbImage;
 
 pub use self::scrub::StoreScrub;
 pub use integrity::IntegrityReport;
-pub use verify::verify_store;
+pub use verify::{verify_store, verify_store_in_stages};
 
 /// When a store file of at most this size is opened, every page is verified, including redb's own
 /// metadata. That takes up to a quarter of a second. The pages of a larger file are verified only

@@ -21,6 +21,18 @@ const STEP_BYTES: usize = 8 << 20;
 /// # Errors
 /// The file cannot be opened or is in use.
 pub fn verify_store(path: &Path) -> StoreResult<IntegrityReport> {
+    verify_store_in_stages(path, |_| {})
+}
+
+/// Like [`verify_store`], but passes the findings so far to `on_checksums` once all checksums are
+/// verified. The rest takes far longer.
+///
+/// # Errors
+/// Same as [`verify_store`].
+pub fn verify_store_in_stages(
+    path: &Path,
+    on_checksums: impl FnOnce(&[String]),
+) -> StoreResult<IntegrityReport> {
     let (db, blocks) = open_database(path)?;
     let mut db = GuardedDatabase::new(db);
     let mut findings = Vec::new();
@@ -30,7 +42,9 @@ pub fn verify_store(path: &Path) -> StoreResult<IntegrityReport> {
         Err(e) => findings.push(e.0),
     }
     let database = Arc::new(StoreDatabase::new(db, Some(blocks)));
-    let mut report = run_scrub(database.clone());
+    let mut report = run_scrub(database.clone(), |more| {
+        on_checksums(&[&findings[..], more].concat());
+    });
     findings.append(&mut report.findings);
     report.findings = findings;
     if let (false, Some(database)) = (report.findings.is_empty(), Arc::into_inner(database)) {
@@ -41,7 +55,10 @@ pub fn verify_store(path: &Path) -> StoreResult<IntegrityReport> {
 
 /// Runs a scrub (a full integrity check of the store) to completion. A read error is listed as a
 /// problem in the report instead of being returned, because corrupt pages may make rows unreadable.
-fn run_scrub(database: Arc<StoreDatabase>) -> IntegrityReport {
+fn run_scrub(
+    database: Arc<StoreDatabase>,
+    on_checksums: impl FnOnce(&[String]),
+) -> IntegrityReport {
     let failed = |message: String| IntegrityReport {
         findings: vec![message],
         ..IntegrityReport::default()
@@ -50,7 +67,11 @@ fn run_scrub(database: Arc<StoreDatabase>) -> IntegrityReport {
         Ok(scrub) => scrub,
         Err(e) => return failed(e.0),
     };
+    let mut on_checksums = Some(on_checksums);
     loop {
+        if let Some(notify) = on_checksums.take_if(|_| scrub.has_checked_checksums()) {
+            notify(&scrub.report().findings);
+        }
         match scrub.step(STEP_BYTES) {
             Ok(progress) if progress.done => return scrub.into_report(),
             Ok(_) => {}
@@ -65,7 +86,7 @@ fn run_scrub(database: Arc<StoreDatabase>) -> IntegrityReport {
 impl RedbStore {
     /// Verifies the last checkpoint of an open store. Free pages are not checked.
     pub fn verify(&self) -> IntegrityReport {
-        run_scrub(self.database.clone())
+        run_scrub(self.database.clone(), |_| {})
     }
 }
 

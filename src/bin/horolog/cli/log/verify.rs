@@ -10,7 +10,9 @@ use horolog::feed;
 use horolog::log::{Entry, LogEntryKind, LogStore};
 use horolog::model::limits::HASH_EVERY;
 use horolog::model::{LogBatch, Time};
-use horolog::state::{IntegrityReport, MemoryStore, RedbStore, State, StateHash, verify_store};
+use horolog::state::{
+    IntegrityReport, MemoryStore, RedbStore, State, StateHash, verify_store_in_stages,
+};
 
 /// Returns all problems found in the directory.
 pub(super) fn verify(node: &StoppedNode) -> Vec<String> {
@@ -36,7 +38,7 @@ pub(super) fn verify(node: &StoppedNode) -> Vec<String> {
                 .push("store: missing, and the log needed to rebuild it has been purged".into());
         }
     } else {
-        match verify_store(&store) {
+        match verify_store_in_stages(&store, print_checksum_summary) {
             Ok(checked) => {
                 let found = checked.findings.iter();
                 findings.extend(found.map(|finding| format!("store: {finding}")));
@@ -69,6 +71,14 @@ pub(super) fn verify(node: &StoppedNode) -> Vec<String> {
         Err(error) => findings.push(format!("feed: {error}")),
     }
     findings
+}
+
+fn print_checksum_summary(findings: &[String]) {
+    match findings.first() {
+        None => print_note("store: all checksums match"),
+        Some(first) => print_note(&format!("store: {first}")),
+    }
+    print_note("store: checking the rows against each other, which takes much longer");
 }
 
 fn print_store_summary(checked: &IntegrityReport) {

@@ -86,12 +86,14 @@ mod tests {
         let mut state = State::open(Box::new(RedbStore::open(&path).unwrap()))
             .unwrap()
             .0;
+        let length = std::fs::metadata(&path).unwrap().len();
         let mut scrub = state.scrub().unwrap().unwrap();
         let mut steps = 0;
         let mut bytes = 0;
         loop {
             let progress = scrub.step(2_000).unwrap();
-            steps += 1;
+            // Count the steps that check rows.
+            steps += u32::from(scrub.pins_pages());
             bytes += progress.bytes;
             if steps == 20 {
                 // Write a checkpoint while the scrub is in progress.
@@ -117,7 +119,6 @@ mod tests {
         let report = scrub.report();
         assert_eq!(report.findings, [""; 0]);
         assert_eq!((report.index, report.tasks), (Some(4), 300));
-        let length = std::fs::metadata(&path).unwrap().len();
         assert!(steps > 50 && bytes > length, "{steps} steps, {bytes} bytes");
     }
 

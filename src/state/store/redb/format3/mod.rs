@@ -3,6 +3,7 @@
 //! A task's spec, which holds its payload, is stored apart from the fields that change, so a retry
 //! or a cancel does not write it again. `schema.rs` lists the trees.
 
+mod checksums;
 mod manifest;
 mod schema;
 mod scrub;

@@ -18,6 +18,7 @@
 
 mod block;
 mod block_table;
+mod checksum_scan;
 mod cursor;
 mod filter;
 mod flush;
@@ -32,6 +33,7 @@ mod tests;
 mod tree;
 
 pub(super) use block_table::{BLOCKS, BlockReader, BlockWriter};
+pub(super) use checksum_scan::ChecksumScan;
 pub(super) use flush::Flush;
 pub(super) use reader::TreeReader;
 pub(super) use tree::{FilterKey, Tree, TreeOptions};
