@@ -22,6 +22,7 @@ pub use super::cluster::maintenance::MaintenanceRunView;
 pub use super::cluster::status::{
     ClusterDto, NodeDto, ScrubDto, ShardProgressDto, ShardsDto, StateHash,
 };
+pub use super::cluster::store_size::StoreSizeDto;
 pub use super::endpoints::credentials::{
     ClientCertificateSettings, CredentialSettings, OAuth2Settings,
 };

@@ -296,7 +296,7 @@ fn build(
         options.labels,
         options.handlers,
     ));
-    let disk = Arc::new(DiskManager::new(
+    let disk = DiskManager::new(
         local.clone(),
         replica.clone(),
         proposer.clone(),
@@ -304,7 +304,8 @@ fn build(
         options.disk,
         options.cadence,
         options.scrub,
-    ));
+    );
+    let disk = Arc::new(disk.with_retention(&options.retention));
     let forward = Arc::new(Forwarder::new(
         local.clone(),
         replica.clone(),

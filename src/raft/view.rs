@@ -10,6 +10,7 @@ use super::common::local_status::ScrubStats;
 use super::common::maintenance::{JobStats, MaintenanceJob};
 use super::common::timing::TimingProfile;
 use super::consensus::member::Member;
+use super::disk::projection::StoreSize;
 use super::peers::impairment::Impairment;
 use super::peers::node_report::NodeReport;
 use crate::model::{Level, NodeId, Time};
@@ -82,6 +83,11 @@ impl Cluster {
     /// which submits are rejected.
     pub fn disk(&self) -> (u64, bool) {
         self.0.disk.free()
+    }
+
+    /// Returns the current and the projected size of this node's store.
+    pub(crate) fn store_size(&self) -> StoreSize {
+        self.0.disk.store_size()
     }
 
     /// Returns why `node` makes no progress, according to its last report.

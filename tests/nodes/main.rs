@@ -44,4 +44,5 @@ mod shard_ownership;
 mod shared_receivers;
 mod startup;
 mod store_rewrite;
+mod store_size;
 mod upgrade;

@@ -6,4 +6,5 @@ pub(crate) mod health;
 pub(crate) mod maintenance;
 pub(crate) mod membership;
 pub(crate) mod status;
+pub(crate) mod store_size;
 pub(crate) mod timing;

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use utoipa::ToSchema;
 
+use super::store_size::StoreSizeDto;
 use crate::api::request::ApiState;
 use crate::api::request::propose::json;
 use crate::api::types::problem::ApiResult;
@@ -27,6 +28,8 @@ pub struct ClusterDto {
     pub timing: Option<Cow<'static, str>>,
     pub nodes: Vec<NodeDto>,
     pub shards: ShardsDto,
+    /// The size of the responding node's store. Earlier releases do not report it.
+    pub store: Option<StoreSizeDto>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
@@ -139,6 +142,7 @@ impl ClusterDto {
                 .into_iter()
                 .map(|node| NodeDto::new(node, cluster))
                 .collect(),
+            store: Some(StoreSizeDto::of(cluster)),
             shards: ShardsDto {
                 total: view.shards_total,
                 owned: owned

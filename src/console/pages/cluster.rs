@@ -4,10 +4,11 @@ use axum::response::Response;
 use maud::{Markup, html};
 use std::collections::BTreeMap;
 
-use crate::api::response_types::{ClusterDto, NodeDto};
+use crate::api::response_types::{ClusterDto, NodeDto, StoreSizeDto};
 use crate::console::error::PageResult;
 use crate::console::layout::components::{
-    ActionButton, count_cell, format_duration, icon, panel, status_badge, summary_list, table,
+    ActionButton, count_cell, format_duration, icon, optional, panel, status_badge, summary_list,
+    table,
 };
 use crate::console::layout::page;
 use crate::console::visitor::{Visitor, VisitorRole};
@@ -41,6 +42,7 @@ async fn body(visitor: &Visitor) -> PageResult<Markup> {
                 }
             },
         ),
+        ("Store", optional(cluster.store.as_ref().map(store_size))),
     ];
     Ok(html! {
         (summary_list(&summary))
@@ -48,6 +50,13 @@ async fn body(visitor: &Visitor) -> PageResult<Markup> {
         (panel("Shards", None, &shards(&cluster)))
         @if visitor.is_allowed(VisitorRole::Operate, None) { div.panels { (add_node_form()) (replace_node_form(&cluster)) } }
     })
+}
+
+fn store_size(store: &StoreSizeDto) -> Markup {
+    html! {
+        (store.summary()) " on node " (store.node)
+        @if store.outgrows_disk { div { span.bad { "projected to outgrow the disk" } } }
+    }
 }
 
 /// Compares the state hashes of all live nodes at their latest common log index. Returns that index

@@ -201,6 +201,16 @@ fn storage_metrics(cluster: &Cluster) -> Vec<Metric> {
             gauge(cluster.state().read(|state| state.disk_usage())),
         ),
         (
+            "horolog_store_projected_bytes",
+            "Size at which the store levels off with the current submit rate and retention",
+            gauge(cluster.store_size().projected_bytes),
+        ),
+        (
+            "horolog_store_capacity_bytes",
+            "Size to which the store can grow before free space is below disk.refuse_below",
+            gauge(cluster.store_size().capacity_bytes),
+        ),
+        (
             "horolog_store_format",
             "Format number of the store, or 0 before its first checkpoint",
             gauge(format.map_or(0, |format| format as u64)),

@@ -5,23 +5,27 @@ pub(crate) mod checkpoints;
 mod corruption_marker;
 mod log_retention;
 mod prefetch;
+pub(crate) mod projection;
 mod rewriter;
 pub(crate) mod scrub;
 pub(crate) mod space;
+mod submit_rate;
 pub(crate) mod watermark;
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 
 use crate::raft::common::cadence::Cadence;
 use crate::raft::common::context::NodeContext;
 use crate::raft::common::local_status::LocalStatus;
+use crate::raft::common::retention::Retention;
 use crate::raft::consensus::replica::Replica;
 use crate::raft::peers::Peers;
 use crate::raft::proposal::proposer::Proposer;
 
 use corruption_marker::CorruptionMarker;
+use projection::SizeProjection;
 use scrub::{ScrubControl, ScrubPace};
 use space::DiskSpace;
 use watermark::Watermark;
@@ -36,6 +40,7 @@ pub(crate) struct DiskManager {
     /// Submits are rejected when free space falls below this.
     watermark: Watermark,
     space: DiskSpace,
+    projection: Mutex<SizeProjection>,
     cadence: Cadence,
     /// The log index that a requested checkpoint must cover.
     requested_index: AtomicU64,
@@ -75,11 +80,18 @@ impl DiskManager {
             peers,
             watermark,
             space: DiskSpace::default(),
+            projection: Mutex::default(),
             cadence,
             requested_index: AtomicU64::new(0),
             wake: Notify::new(),
             scrub_pace,
             scrub: ScrubControl::default(),
         }
+    }
+
+    /// Sets the retention from which the store's size is projected.
+    pub(crate) fn with_retention(self, retention: &Retention) -> DiskManager {
+        let projection = Mutex::new(SizeProjection::new(retention.finished()));
+        DiskManager { projection, ..self }
     }
 }

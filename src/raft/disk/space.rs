@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::DiskManager;
+use super::projection::StoreUsage;
 use crate::model::NodeId;
 use crate::raft::common::cadence::Cadence;
 use crate::raft::common::runner::blocking;
@@ -134,7 +135,11 @@ impl DiskManager {
 
     /// Monitors disk space until shutdown.
     pub(crate) async fn monitor_space(self: Arc<Self>) {
-        tokio::join!(self.poll_free_space(), self.count_free_pages());
+        tokio::join!(
+            self.poll_free_space(),
+            self.count_free_pages(),
+            self.monitor_submit_rate()
+        );
     }
 
     async fn poll_free_space(&self) {
@@ -220,19 +225,17 @@ impl DiskManager {
         let scarce = self.watermark.is_low(left, total, was_scarce);
         measured.scarce.store(scarce, Ordering::Relaxed);
         let reusable = self.reusable();
-        let (store_bytes, tasks) = self
-            .replica
-            .state
-            .read(|state| (state.disk_usage(), state.total_stats().iter().sum::<u64>()));
-        if store_bytes > 0 {
+        let mark = self.watermark.bytes(total);
+        let usage = self.replica.state.read(StoreUsage::of);
+        if usage.bytes > 0 {
             // Derive the store's limits from this file system's space. This is skipped for a store
             // size of zero, which means that the store is not on this file system.
             measured.total.store(total, Ordering::Relaxed);
             let dirty = &self.replica.apply_ctx.dirty;
-            dirty.fit_to_disk(free + reusable, store_bytes / tasks.max(1));
+            dirty.fit_to_disk(free + reusable, usage.bytes / usage.tasks().max(1));
+            self.project_size(&usage, free.saturating_sub(mark));
         }
         let was_low = self.local.is_disk_low();
-        let mark = self.watermark.bytes(total);
         let low = self.watermark.is_low(left + reusable, total, was_low)
             || free < mark / MIN_FREE_DIVISOR;
         let near = !low && left < mark.saturating_mul(NEAR_FACTOR);

@@ -306,8 +306,21 @@ fn print_status(cluster: &ClusterDto) {
         ));
     }
     print_feature_level(cluster);
+    if let Some(store) = &cluster.store {
+        print_line(&format!(
+            "store on node {}: {}",
+            store.node,
+            store.summary()
+        ));
+    }
     print_nodes(cluster);
     print_warnings(&cluster.nodes);
+    if let Some(store) = cluster.store.as_ref().filter(|store| store.outgrows_disk) {
+        print_line(&format!(
+            "warning: the store is projected to outgrow the disk of node {}",
+            store.node
+        ));
+    }
 }
 
 /// Prints the cluster's level. During an upgrade, also prints the highest that each node allows.
