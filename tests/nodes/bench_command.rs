@@ -138,6 +138,18 @@ fn peer_delay_applies_to_replication_of_prefilled_tasks() {
 }
 
 #[test]
+fn cancelled_compares_the_cost_of_tasks_before_and_after() {
+    let report = report_of("cancelled --pending 150");
+    assert_eq!(report["books"][0]["pending"], 600);
+    assert_eq!(report["books"][2]["cancelled"], 150);
+    let ratio = figure(
+        &report["figures"],
+        "CPU per task: after 150 cancels ÷ before",
+    );
+    assert!(ratio["value"].is_number(), "{ratio}");
+}
+
+#[test]
 fn isolate_and_limits_account_for_their_tasks() {
     let report = report_of("isolate limits --behind pause --nodes 1 --pending 8 --rate 5");
     assert_eq!(report["books"][1]["pending"], 8);

@@ -75,6 +75,7 @@ pub struct BenchArgs {
     /// * `failover`: 1000
     /// * `growth`: 500
     /// * `cost`: 100, 500, 1000 and 2000
+    /// * `cancelled`: 10
     /// * `spread`: 3000
     /// * `far`: 100
     /// * `herd`: 50, and as many reads
@@ -150,6 +151,9 @@ pub enum Scenario {
     Lateness,
     /// CPU time, bytes written and context switches per task.
     Cost,
+    /// CPU time per task before and after --pending future tasks are cancelled. Four times as many
+    /// stay pending, or as many as --prefill says.
+    Cancelled,
     /// Cost per task as the backlog of pending tasks grows, then lookups and a restart.
     Growth,
     /// Memory and disk usage of a node as the backlog of pending tasks grows.
@@ -241,7 +245,9 @@ impl Scenario {
         };
         matches!(
             self,
-            Cost | Failover
+            Scenario::Cancelled
+                | Cost
+                | Failover
                 | Fair
                 | Far
                 | Isolate

@@ -50,8 +50,8 @@ use report::accounting::TaskAccounting;
 use report::progress::BenchProgress;
 use report::{BenchReport, Measurement};
 use scenarios::{
-    backlog_growth, backlog_isolation, batch, cost, failover, fairness, herd, lateness, limits,
-    plateau, queue, recover, scale_out, schedules, spread, submit,
+    backlog_growth, backlog_isolation, batch, cancelled, cost, failover, fairness, herd, lateness,
+    limits, plateau, queue, recover, scale_out, schedules, spread, submit,
 };
 
 pub use args::BenchArgs;
@@ -130,6 +130,7 @@ impl BenchRun {
             Scenario::Batch => batch::run(self),
             Scenario::Lateness => lateness::run(self),
             Scenario::Cost => cost::run(self),
+            Scenario::Cancelled => cancelled::run(self),
             Scenario::Growth => backlog_growth::run(self, backlog_growth::BacklogMetric::Growth),
             Scenario::Memory => backlog_growth::run(self, backlog_growth::BacklogMetric::Memory),
             Scenario::Recover => recover::run(self),

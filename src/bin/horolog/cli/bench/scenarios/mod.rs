@@ -5,6 +5,7 @@ mod backlog_cluster;
 pub mod backlog_growth;
 pub mod backlog_isolation;
 pub mod batch;
+pub mod cancelled;
 pub mod cost;
 pub mod failover;
 pub mod fairness;
