@@ -45,7 +45,10 @@ struct SharedFile {
     name: String,
     backend: FileBackend,
     file: File,
+    /// Every read needs this lock, so it is not held during a read or a write.
     checksums: Mutex<Vec<u32>>,
+    /// Held from the start of a write until its checksums are recorded. Locked before `checksums`.
+    writing: Mutex<()>,
     /// A counter that is incremented when the file is resized or buffered writes are flushed. If it
     /// changes during a read, that read is not verified against the checksums.
     generation: AtomicU64,
@@ -94,6 +97,7 @@ impl ChecksummedFile {
             backend: FileBackend::new(file.try_clone()?)?,
             file,
             checksums: Mutex::default(),
+            writing: Mutex::default(),
             generation: AtomicU64::default(),
             unsynced: AtomicU64::default(),
             recent_writes: Mutex::default(),
@@ -198,6 +202,10 @@ impl SharedFile {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn exclude_writes(&self) -> MutexGuard<'_, ()> {
+        self.writing.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Evicts a range from the page cache, so that the next read comes from the disk.
     #[cfg(target_os = "linux")]
     fn evict_page_cache(&self, offset: u64, length: usize) {
@@ -215,10 +223,7 @@ impl SharedFile {
     fn verify_blocks(&self, offset: u64, bytes: &[u8], generation: u64) -> io::Result<()> {
         let read: Vec<(usize, u32)> = full_block_checksums(offset, bytes).collect();
         let mut checksums = self.checksums();
-        // Skip verification if writes are buffered in memory or the file changed during the read.
-        // Check the buffer first: a flush increments the generation before it marks the buffer as
-        // empty, so this order cannot miss a concurrent flush.
-        if self.disk_full_buffer.has_buffered_blocks() || self.generation() != generation {
+        if !self.is_verifiable(generation) {
             return Ok(());
         }
         if let Some((last, _)) = read.last()
@@ -226,17 +231,54 @@ impl SharedFile {
         {
             grow_checksum_table(&mut checksums, last + 1);
         }
+        let mut mismatches = Vec::new();
         for (block, checksum) in read {
             match checksums[block] {
                 UNKNOWN => checksums[block] = checksum,
                 known if known == checksum => {}
-                // A mismatch may only mean that the block was written after it was read. Read it
-                // again, now that the lock excludes writers, before reporting corruption.
-                known if self.checksum_on_disk(block)? == known => {}
-                _ => return Err(self.corruption_error(block)),
+                _ => mismatches.push(block),
             }
         }
-        Ok(())
+        drop(checksums);
+        (mismatches.into_iter()).try_for_each(|block| self.verify_again(block, generation))
+    }
+
+    /// Returns `false` if writes are buffered in memory, or the file has changed since `generation`.
+    fn is_verifiable(&self, generation: u64) -> bool {
+        // Check the buffer first: a flush increments the generation before it marks the buffer as
+        // empty, so this order cannot miss a concurrent flush.
+        !self.disk_full_buffer.has_buffered_blocks() && self.generation() == generation
+    }
+
+    /// Reads a block again while nothing is written, because its mismatch may only mean that a write
+    /// overlapped the first read.
+    fn verify_again(&self, block: usize, generation: u64) -> io::Result<()> {
+        let _writing = self.exclude_writes();
+        if !self.is_verifiable(generation) {
+            return Ok(());
+        }
+        let known = self.checksums().get(block).copied().unwrap_or(UNKNOWN);
+        if known == UNKNOWN || self.checksum_on_disk(block)? == known {
+            return Ok(());
+        }
+        Err(self.corruption_error(block))
+    }
+
+    /// Replaces the checksums of the blocks that a write has touched. They become unknown unless all
+    /// of `bytes` has `reached_the_file`.
+    fn record_write(&self, offset: u64, bytes: &[u8], reached_the_file: bool) {
+        let written = if reached_the_file { bytes } else { &[] };
+        let written: Vec<(usize, u32)> = full_block_checksums(offset, written).collect();
+        let from = (offset / BLOCK_BYTES as u64) as usize;
+        let to = (offset + bytes.len() as u64).div_ceil(BLOCK_BYTES as u64) as usize;
+        let mut checksums = self.checksums();
+        if checksums.len() < to {
+            grow_checksum_table(&mut checksums, to);
+        }
+        checksums[from..to].fill(UNKNOWN);
+        for (block, checksum) in written {
+            checksums[block] = checksum;
+        }
     }
 
     fn checksum_on_disk(&self, block: usize) -> io::Result<u32> {
@@ -291,6 +333,7 @@ impl StorageBackend for ChecksummedFile {
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
+        let _writing = self.0.exclude_writes();
         let mut checksums = self.0.checksums();
         // Drop the checksums of blocks beyond the new length. If the file grows, the checksums of
         // its new blocks are recorded on their first read or write.
@@ -314,23 +357,15 @@ impl StorageBackend for ChecksummedFile {
     }
 
     fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let mut checksums = self.0.checksums();
+        let writing = self.0.exclude_writes();
         if self.0.repeats_recent_write(offset, bytes) {
             return Ok(());
         }
-        let from = (offset / BLOCK_BYTES as u64) as usize;
-        let to = (offset + bytes.len() as u64).div_ceil(BLOCK_BYTES as u64) as usize;
-        if checksums.len() < to {
-            grow_checksum_table(&mut checksums, to);
-        }
-        // Invalidate the checksums first, so that they stay unknown if the write fails.
-        checksums[from..to].fill(UNKNOWN);
         let write = |offset, bytes: &[u8]| self.0.write(offset, bytes);
-        if self.0.disk_full_buffer.write(offset, bytes, &write)? {
-            full_block_checksums(offset, bytes)
-                .for_each(|(block, checksum)| checksums[block] = checksum);
-        }
-        drop(checksums);
+        let written = self.0.disk_full_buffer.write(offset, bytes, &write);
+        (self.0).record_write(offset, bytes, matches!(written, Ok(true)));
+        drop(writing);
+        written?;
         let written_bytes = bytes.len() as u64;
         if self.0.unsynced.fetch_add(written_bytes, Ordering::Relaxed) + written_bytes
             > UNSYNCED_BYTES_MAX
@@ -461,6 +496,30 @@ mod tests {
         assert!(reaches_the_file(7, 8), "the page was truncated");
         file.sync_data().unwrap();
         assert!(reaches_the_file(3, 50));
+        assert_eq!(blocks.check(0, 100).unwrap(), 8);
+    }
+
+    #[test]
+    fn reads_continue_during_a_write() {
+        let (_dir, file, blocks, raw_file) = checksummed_file();
+        let new = [99; BLOCK_BYTES];
+        let (done, finished) = std::sync::mpsc::channel();
+        let read = |block: u64| {
+            let result = file.read(block * 4_096, &mut [0; BLOCK_BYTES]);
+            done.send((block, result.is_ok())).unwrap();
+        };
+        let next = || finished.recv_timeout(std::time::Duration::from_secs(60));
+        std::thread::scope(|scope| {
+            let writing = file.0.exclude_writes();
+            raw_file.write_all_at(&new, 3 * 4_096).unwrap();
+            // This read sees a mismatch, and waits for the end of the write to judge it.
+            scope.spawn(|| read(3));
+            scope.spawn(|| read(5));
+            assert_eq!(next(), Ok((5, true)));
+            file.0.record_write(3 * 4_096, &new, true);
+            drop(writing);
+            assert_eq!(next(), Ok((3, true)));
+        });
         assert_eq!(blocks.check(0, 100).unwrap(), 8);
     }
 
