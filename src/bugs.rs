@@ -70,6 +70,10 @@ bugs! {
     SnapshotDropsMarks = "snapshot-drops-marks",
     /// Seeded bug: a snapshot omits the histories of purged tasks.
     SnapshotDropsHistory = "snapshot-drops-history",
+    /// Seeded bug: a record read without the lock is kept although a checkpoint ended meanwhile.
+    PreloadOutlivesCheckpoint = "preload-outlives-checkpoint",
+    /// Seeded bug: a record read without the lock is kept although its task is now in memory.
+    PreloadIgnoresChange = "preload-ignores-change",
 
     // Work items.
     /// Seeded bug: a task keeps its `webhook-id` when its content is edited or it is run again.

@@ -28,7 +28,8 @@ pub(super) fn state_reader(
     let for_open = state.clone();
     StateReader {
         dispatch: Box::new(move |ids| {
-            for_dispatch.read(|state| {
+            let seqs = ids.iter().map(|(seq, _)| *seq);
+            let found = for_dispatch.read_records(seqs, |state| {
                 let look_up = |(seq, fence): &(Seq, Fence)| match state.dispatch(*seq, *fence) {
                     Ok(found) => found,
                     Err(e) => {
@@ -40,6 +41,10 @@ pub(super) fn state_reader(
                 let apps = found.iter().flatten().map(|attempt| &attempt.key.app);
                 keyring.learn(apps, |name| state.memo(name));
                 found
+            });
+            found.unwrap_or_else(|e| {
+                fault(e.to_string());
+                vec![None; ids.len()]
             })
         }),
         open_after: Box::new(move |after, limit| {

@@ -139,6 +139,15 @@ impl Cluster {
         self.or_fail(self.state().read(f))
     }
 
+    /// Like [`Cluster::read`], but first reads the tasks `seqs` without the state lock.
+    pub(crate) fn read_records<T>(
+        &self,
+        seqs: impl Iterator<Item = Seq> + Clone,
+        f: impl Fn(&State) -> Result<T, StoreFault>,
+    ) -> Result<T, Busy> {
+        self.or_fail(self.state().read_records(seqs, f).flatten())
+    }
+
     /// Converts the result of a store read for the caller. A store error is fatal and stops this
     /// node.
     fn or_fail<T>(&self, read: Result<T, StoreFault>) -> Result<T, Busy> {

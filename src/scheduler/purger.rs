@@ -95,6 +95,7 @@ impl Purger {
         while ctx.value_or_fail(ctx.state().read(|s| s.has_purgeable(&event))) {
             event.max = ctx.max_batch_size() as u32;
             let events = vec![event.clone().into()];
+            ctx.preload(&events).await;
             let results = ctx.propose(ProposalClass::Retire, events).await;
             match results.first() {
                 Some(ProposalResult::Committed {

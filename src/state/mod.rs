@@ -23,9 +23,10 @@
 //! Records change only through `table::Table`, which keeps the queues, the counts and the state
 //! hash consistent with them. Changes since the last checkpoint are in memory (`record/layer.rs`).
 //! Everything else is in the store, which a background checkpoint updates. `table/cache.rs` loads
-//! the records that an entry needs.
+//! the records that an entry needs, and `preload/` reads most of them earlier, without the lock.
 
 mod apply;
+pub(crate) mod preload;
 mod query;
 mod record;
 mod shared;

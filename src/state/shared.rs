@@ -1,12 +1,14 @@
 //! Shares the state between the apply thread and readers, behind a briefly held mutex.
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::model::Key;
+use crate::model::{Key, Seq};
 use crate::state::apply::State;
+use crate::state::preload::RecordName;
 use crate::state::query::{ListScan, TaskFilter, TaskListPage};
 use crate::state::store::StoreFault;
 
@@ -53,6 +55,40 @@ impl SharedState {
     /// Runs `f` under the lock. Keep `f` short, because it blocks the state machine.
     pub fn read<T>(&self, f: impl FnOnce(&State) -> T) -> T {
         self.with(|state| f(state))
+    }
+
+    /// Like [`SharedState::read`], for an `f` that looks at the tasks `seqs`. Those that are not in
+    /// memory are read first, on this thread but without the lock.
+    ///
+    /// # Errors
+    /// The store cannot be read; the node must stop.
+    pub(crate) fn read_records<T>(
+        &self,
+        seqs: impl Iterator<Item = Seq> + Clone,
+        f: impl Fn(&State) -> T,
+    ) -> Result<T, StoreFault> {
+        let first_try = self.read(|state| {
+            let names = seqs.clone().map(RecordName::Seq);
+            let missing: Vec<RecordName> = names.filter(|name| state.is_missing(name)).collect();
+            if missing.is_empty() {
+                ControlFlow::Break(f(state))
+            } else {
+                ControlFlow::Continue(state.begin_preload(missing))
+            }
+        });
+        let records = match first_try {
+            ControlFlow::Break(result) => return Ok(result),
+            ControlFlow::Continue(preload) => preload.read(|_| true)?,
+        };
+        Ok(self.write(|state| {
+            state.finish_preload(records);
+            let result = f(state);
+            // If there is room, the records stay for the outcomes of their attempts.
+            if state.preload_room() == 0 {
+                seqs.for_each(|seq| drop(state.table.preloaded.take(seq)));
+            }
+            result
+        }))
     }
 
     /// Runs `f` with mutable access, to apply entries or to load or evict records. Only for callers

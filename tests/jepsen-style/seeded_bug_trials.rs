@@ -69,6 +69,9 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         Bug::MergeDropsTombstones => &[Tests("state::store::redb::lsm")],
         Bug::RewriteMissesIds => &[Tests("state::proptests::store_rewrite")],
         Bug::SnapshotDropsMarks | Bug::SnapshotDropsHistory => &[SNAPSHOT, SNAPSHOTS],
+        Bug::PreloadOutlivesCheckpoint | Bug::PreloadIgnoresChange => {
+            &[Tests("state::proptests::preload")]
+        }
         Bug::OwnClock | Bug::RandomJitter => &[REPLICAS, NO_FAULTS],
         Bug::HashedOrder => &[REPLICAS],
         Bug::LabelIndexForgotten | Bug::ListSkipsFar => &[LISTS, NO_FAULTS],

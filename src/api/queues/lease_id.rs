@@ -78,7 +78,8 @@ impl ApiState {
     ) -> Result<Vec<Option<Task>>, Problem> {
         let cluster = self.cluster()?;
         let read = || {
-            cluster.read(|state| {
+            let seqs = leases.iter().flatten().map(|lease| lease.seq);
+            cluster.read_records(seqs, |state| {
                 let task = |lease: &Option<LeaseId>| match lease {
                     Some(lease) => state.task_by_seq(lease.seq),
                     None => Ok(None),

@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::dirty_state::DirtyState;
 use super::feature_levels::FeatureLevels;
 use super::history::ClusterHistory;
+use super::preloader::PreloadControl;
 use super::removed_nodes::RemovedNodes;
 use super::state_summary::StateSummary;
 use crate::feed::Feed;
@@ -43,6 +44,7 @@ pub(crate) struct ApplyContext {
     /// The size of the changes not yet covered by a checkpoint.
     pub(crate) dirty: Arc<DirtyState>,
     pub(crate) jobs: MaintenanceTracker,
+    pub(crate) preloads: PreloadControl,
     /// The log index of the latest shard assignment.
     pub(crate) last_assignment: AtomicU64,
     /// The epoch (version number of the shard assignment) in which this process first owned a
@@ -85,6 +87,7 @@ impl ApplyContext {
             finished: tokio::sync::broadcast::Sender::new(FINISHED_BACKLOG),
             dirty: Arc::new(DirtyState::new(cadence.tasks, cadence.bytes)),
             jobs: MaintenanceTracker::default(),
+            preloads: PreloadControl::default(),
             last_assignment: AtomicU64::new(0),
             owner_since: AtomicU64::new(0),
             owners_changed: Notify::new(),

@@ -14,6 +14,7 @@ pub(crate) mod log_storage;
 pub(crate) mod member;
 pub(crate) mod messages;
 pub(crate) mod network;
+pub(crate) mod preloader;
 pub(crate) mod removed_nodes;
 pub(crate) mod replica;
 pub(crate) mod rpc_error;

@@ -12,6 +12,7 @@ use bincode::{Decode, Encode};
 use super::apply_context::ApplyContext;
 use super::election_backoff::ElectionBackoff;
 use super::member::Member;
+use super::preloader::Preloader;
 use super::snapshot::transfers::SnapshotTransfers;
 use super::types::{Raft, Types, Vote};
 use super::vote_hold::VoteHold;
@@ -74,6 +75,14 @@ impl Replica {
             state,
             apply_ctx,
             client,
+        }
+    }
+
+    pub(crate) fn preloader(&self) -> Preloader<'_> {
+        Preloader {
+            control: &self.apply_ctx.preloads,
+            state: &self.state,
+            runner: &*self.ctx.runner,
         }
     }
 

@@ -17,6 +17,7 @@ use super::apply_context::ApplyContext;
 use super::checkpoint_metadata::{CheckpointMetadata, decode_metadata};
 use super::dirty_state::CheckpointGuard;
 use super::log_storage::load_payload;
+use super::preloader::Preloader;
 use super::snapshot::store::{SnapshotData, SnapshotStore};
 use super::types::{Entry, EntryOutcomes, LogId, RaftMembership, Types};
 use crate::bugs::{self, Bug};
@@ -119,7 +120,7 @@ impl StateMachine {
     }
 
     /// Applies one entry. `since` is when the entry started waiting.
-    fn apply_entry(&mut self, entry: Entry, since: Instant) -> io::Result<EntryOutcomes> {
+    async fn apply_entry(&mut self, entry: Entry, since: Instant) -> io::Result<EntryOutcomes> {
         let index = entry.log_id.index();
         let term = entry.log_id.committed_leader_id().term;
         let new_term = std::mem::replace(&mut self.term, term) < term;
@@ -133,6 +134,13 @@ impl StateMachine {
             EntryPayload::Blank => self.advance(index),
             EntryPayload::Normal(payload) => {
                 let batch = LogBatch::decode(&payload.0).map_err(io::Error::other)?;
+                let preloader = Preloader {
+                    control: &self.apply_ctx.preloads,
+                    state: &self.state,
+                    runner: &*self.runner,
+                };
+                let preloaded = preloader.load_for(&batch.events).await;
+                preloaded.map_err(io::Error::other)?;
                 self.apply_ctx.history.record_batch(&batch, || {
                     let owners = |state: &State| {
                         state
@@ -154,6 +162,7 @@ impl StateMachine {
                         .wait_latency
                         .observe((started - since).as_secs_f64());
                     state.prepare(&batch).map_err(io::Error::other)?;
+                    apply_ctx.preloads.note(state, &batch.events);
                     let outcomes = state.apply(index, batch, changes);
                     feed_events = state.take_feed_events();
                     apply_ctx.summary.update(state);
@@ -340,7 +349,8 @@ impl RaftStateMachine<Types> for StateMachine {
                 // openraft expects the stream to be consumed.
                 continue;
             }
-            let reply = self.apply_entry(load_payload(&self.log, entry)?, since)?;
+            let entry = load_payload(&self.log, entry)?;
+            let reply = self.apply_entry(entry, since).await?;
             self.apply_ctx.applied.send_replace(index);
             if let Some(responder) = responder {
                 responder.send(reply);

@@ -121,6 +121,12 @@ impl SchedulerContext {
         applied.wait_for(|at| *at >= index).await.is_ok()
     }
 
+    /// Reads the records that `events` need, so that later entries do not wait for that once they
+    /// are proposed.
+    pub(crate) async fn preload(&self, events: &[LogEvent]) {
+        self.value_or_fail(self.replica.preloader().load_for(events).await);
+    }
+
     /// Waits until the state includes every write acknowledged before this call.
     pub(crate) async fn barrier(&self) -> Result<(), Busy> {
         self.forward.read_barrier().await

@@ -11,6 +11,7 @@ mod coverage;
 mod disk_faults;
 mod generators;
 mod list_queries;
+mod preload;
 mod schedules;
 mod script;
 mod store_rewrite;

@@ -248,7 +248,10 @@ impl State {
         match self.table.lookup_record(seq) {
             TableLookup::Found(record) => Ok(Some(read(record))),
             TableLookup::Absent => Ok(None),
-            TableLookup::NotCached => Ok(self.table.store.record(seq)?.as_ref().map(read)),
+            TableLookup::NotCached => match self.table.preloaded.get(seq) {
+                Some(record) => Ok(Some(read(record))),
+                None => Ok(self.table.store.record(seq)?.as_ref().map(read)),
+            },
         }
     }
 

@@ -16,6 +16,7 @@ use crate::state::record::layer::{IndexEntry, Layer, TaskDelta};
 use crate::state::record::schedule_index::IndexRow;
 use crate::state::record::task::{self, TaskRecord};
 use crate::state::record::{CompletionMark, RetentionClass};
+use crate::state::store::StoreReader;
 
 type CatalogRows = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -378,6 +379,10 @@ impl Store for MemoryStore {
         Box::new(self.clone())
     }
 
+    fn reader(&self) -> Box<dyn StoreReader> {
+        Box::new(MemoryReader(self.clone()))
+    }
+
     fn image(&self) -> StoreResult<Box<dyn StoreImage>> {
         Ok(Box::new(self.lock().clone()))
     }
@@ -389,6 +394,38 @@ impl Store for MemoryStore {
     fn refresh(&mut self) -> StoreResult<()> {
         *self = self.clone();
         Ok(())
+    }
+}
+
+struct MemoryReader(MemoryStore);
+
+impl StoreReader for MemoryReader {
+    fn record(&mut self, seq: Seq) -> StoreResult<Option<TaskRecord>> {
+        self.0.record(seq)
+    }
+
+    fn seq(&mut self, key: &Key) -> StoreResult<Option<Seq>> {
+        self.0.seq(key)
+    }
+
+    fn flow_entries(
+        &mut self,
+        flow: FlowId,
+        from: (Time, Seq),
+        until: Time,
+        max: usize,
+    ) -> StoreResult<Vec<((Time, Seq), u64)>> {
+        self.0.flow_entries(flow, from, until, max)
+    }
+
+    fn finished(
+        &mut self,
+        class: RetentionClass,
+        after: Option<(Time, Seq)>,
+        until: Time,
+        max: usize,
+    ) -> StoreResult<Vec<(Time, Seq)>> {
+        self.0.finished(class, after, until, max)
     }
 }
 

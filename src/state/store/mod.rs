@@ -11,6 +11,7 @@ mod fault;
 mod format;
 mod image;
 mod memory;
+mod reader;
 mod redb;
 mod rewrite;
 mod tally;
@@ -37,6 +38,7 @@ pub(crate) use fault::StoreResult;
 pub use format::StoreFormat;
 pub use image::StoreImage;
 pub use memory::MemoryStore;
+pub use reader::StoreReader;
 pub use rewrite::{RewriteProgress, StoreRewrite};
 pub(crate) use tally::Tally;
 
@@ -125,6 +127,8 @@ pub trait Store: CatalogReader + Send {
     fn checkpoint_meta(&self) -> StoreResult<Option<CheckpointMeta>>;
     /// Returns a writer that can write a checkpoint on any thread.
     fn writer(&self) -> Box<dyn CheckpointWriter>;
+    /// Returns a reader for another thread, without touching the disk.
+    fn reader(&self) -> Box<dyn StoreReader>;
     /// Returns a read-only view of the current checkpoint that later writes do not affect.
     fn image(&self) -> StoreResult<Box<dyn StoreImage>>;
     /// Starts a scrub (a full integrity check) of the current checkpoint. Returns `None` if the

@@ -10,6 +10,7 @@ use crate::state::record::layer::{Layer, has_deadline_at, is_due_at};
 use crate::state::record::task::TaskRecord;
 use crate::state::store::StoreFault;
 use crate::state::table::merge::complete_until;
+use crate::state::table::preloaded::StoreGeneration;
 use crate::state::table::timer_queue::{TimerLiveness, TimerQueue};
 use crate::state::table::{Table, TableLookup};
 
@@ -63,12 +64,24 @@ impl Table {
     /// Loads a task, its flows, and its schedule if it is a run.
     pub(crate) fn prefetch_seq(&mut self, seq: Seq) -> PrefetchResult {
         if matches!(self.lookup_record(seq), TableLookup::NotCached)
-            && let Some(record) = self.store.record(seq)?
+            && let Some(record) = self.take_stored(seq)?
         {
-            self.read_cache[0].insert(seq, Box::new(record));
+            self.read_cache[0].insert(seq, record);
         }
         self.prefetch_flows_of(seq)?;
         self.prefetch_schedule_of(seq)
+    }
+
+    /// Returns the store's record of a task, which the caller must put into the read cache.
+    fn take_stored(&mut self, seq: Seq) -> Result<Option<Box<TaskRecord>>, StoreFault> {
+        if let Some(record) = self.preloaded.take(seq) {
+            return Ok(Some(record));
+        }
+        #[cfg(test)]
+        {
+            self.preloaded.misses += 1;
+        }
+        Ok(self.store.record(seq)?.map(Box::new))
     }
 
     /// Loads at least `limit` of the tasks that are due by `until` into memory, or all of them if
@@ -246,6 +259,12 @@ impl Table {
         Ok(())
     }
 
+    /// Returns how many rows [`Table::prefetch_finished`] reads for `limit` tasks, if none is stale.
+    pub(crate) fn finished_rows_needed(&self, class: RetentionClass, limit: usize) -> usize {
+        let loaded = self.purge_candidates[class as usize].len();
+        (limit.saturating_sub(loaded)).next_multiple_of(PREFETCH_BATCH)
+    }
+
     /// Returns whether the store may hold tasks of a retention class that finished by `until`.
     pub(crate) fn may_have_purgeable(
         &self,
@@ -327,6 +346,7 @@ impl Table {
     /// The previous checkpoint's buffer is always returned. So is this checkpoint's if it is large,
     /// so that a burst of submits does not hold memory until the next checkpoint.
     pub(crate) fn settle(&mut self) -> Result<Vec<Arc<Layer>>, StoreFault> {
+        self.generation = StoreGeneration::default();
         self.store.refresh()?;
         // Forget which tasks were loaded for purging, so that they are loaded again. Their records
         // may be in the change buffer that is being freed.

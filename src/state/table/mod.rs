@@ -10,7 +10,7 @@
 //! 2. the *frozen* layer, with the changes that a checkpoint is writing;
 //! 3. the read cache;
 //! 4. the *settled* layer, with the changes that the last checkpoint wrote;
-//! 5. the store, but only for `prepare` and queries.
+//! 5. the preloaded records and the store, but only for `prepare` and queries.
 
 pub mod app_counts;
 mod archive;
@@ -22,6 +22,7 @@ pub mod flows;
 mod full_scans;
 mod key_scans;
 pub mod merge;
+pub mod preloaded;
 pub mod schedule_scans;
 pub mod schedules;
 mod stage_indexes;
@@ -47,6 +48,7 @@ use crate::state::record::{CompletionMark, EntryContext};
 use crate::state::store::Store;
 use app_counts::AppCounts;
 use flows::{FlowAdmission, FlowTable};
+use preloaded::{PreloadedRecords, StoreGeneration};
 use schedules::ScheduleTable;
 use timer_queue::TimerQueue;
 use worker_queues::WorkerQueues;
@@ -83,7 +85,10 @@ pub(crate) struct Table {
     pub(crate) cached_keys: BTreeMap<Key, Seq>,
     /// Read cache for completions that arrived before their task was submitted.
     pub(crate) cached_marks: BTreeMap<Key, CompletionMark>,
+    pub(crate) preloaded: PreloadedRecords,
     pub(crate) store: Box<dyn Store>,
+    /// Replaced whenever `store` shows a new checkpoint.
+    pub(crate) generation: StoreGeneration,
     /// The (due time, sequence number) up to which waiting tasks have been loaded into the timer
     /// queue `waiting`. Tasks that are due later are not in it yet.
     pub(crate) horizon: Option<(Time, Seq)>,
@@ -142,7 +147,9 @@ impl Table {
             read_cache: [BTreeMap::new(), BTreeMap::new()],
             cached_keys: BTreeMap::new(),
             cached_marks: BTreeMap::new(),
+            preloaded: PreloadedRecords::default(),
             store,
+            generation: StoreGeneration::default(),
             horizon: None,
             waiting: TimerQueue::new(),
             deadlines: TimerQueue::new(),

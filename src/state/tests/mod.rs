@@ -20,6 +20,7 @@ mod jitter;
 mod memo_limits;
 mod memos;
 mod notifications;
+mod preload;
 mod queries;
 mod restore_hold;
 mod resubmit;

@@ -1,6 +1,6 @@
 //! An open store file in either format. Readers, the writer and the scrub share it.
 
-use redb::{Durability, ReadableDatabase};
+use redb::{Durability, ReadTransaction, ReadableDatabase};
 
 use super::errors::{READING, WRITING, catch_corruption, read_error, write_error};
 use super::format2::{self, Format2View, KeyFilter};
@@ -46,9 +46,22 @@ impl StoreDatabase {
     }
 
     pub(super) fn view(&self) -> StoreResult<DatabaseView> {
+        self.view_with(StoreHeader::read)
+    }
+
+    /// Like [`StoreDatabase::view`], but the view's header has only the format. The rest can be
+    /// large, and takes long to decode.
+    pub(super) fn view_of_rows(&self) -> StoreResult<DatabaseView> {
+        self.view_with(StoreHeader::read_format)
+    }
+
+    fn view_with(
+        &self,
+        read_header: fn(&ReadTransaction) -> StoreResult<StoreHeader>,
+    ) -> StoreResult<DatabaseView> {
         catch_corruption(READING, || {
             let txn = self.db.begin_read().map_err(read_error)?;
-            let header = StoreHeader::read(&txn)?;
+            let header = read_header(&txn)?;
             Ok(match header.format {
                 StoreFormat::BTrees => {
                     DatabaseView::BTrees(Box::new(Format2View::new(txn, header)?))

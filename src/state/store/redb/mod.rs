@@ -20,6 +20,7 @@ mod format3;
 mod image;
 mod integrity;
 mod lsm;
+mod reader;
 mod rows;
 mod scrub;
 mod tables;
@@ -41,9 +42,11 @@ use crate::state::record::layer::Layer;
 use crate::state::record::schedule_index::IndexRow;
 use crate::state::record::task::TaskRecord;
 use crate::state::record::{CompletionMark, RetentionClass};
+use crate::state::store::StoreReader;
 use compaction::{compact, should_compact};
 use file::{builder, check_pages, create, open_database};
 use image::RedbImage;
+use reader::RedbReader;
 
 pub use self::scrub::StoreScrub;
 pub use integrity::IntegrityReport;
@@ -332,6 +335,10 @@ impl Store for RedbStore {
             key_filter: self.key_filter.clone(),
             first_format: self.first_format,
         })
+    }
+
+    fn reader(&self) -> Box<dyn StoreReader> {
+        Box::new(RedbReader::new(self.database.clone()))
     }
 
     fn image(&self) -> StoreResult<Box<dyn StoreImage>> {

@@ -26,6 +26,15 @@ pub(super) struct StoreHeader {
 
 impl StoreHeader {
     pub(super) fn read(txn: &ReadTransaction) -> StoreResult<StoreHeader> {
+        Ok(StoreHeader {
+            format: StoreHeader::read_format(txn)?.format,
+            checkpoint: read_meta(txn, CHECKPOINT_META, "the checkpoint's header")?,
+            archive_size: read_meta(txn, ARCHIVE_SIZE, "the archive size")?.unwrap_or_default(),
+        })
+    }
+
+    /// Returns the header of an empty store in the format of this one.
+    pub(super) fn read_format(txn: &ReadTransaction) -> StoreResult<StoreHeader> {
         let format = match read_meta::<u8>(txn, FORMAT, "the format number")? {
             None => StoreFormat::BTrees,
             Some(number) if number == StoreFormat::SortedRuns as u8 => StoreFormat::SortedRuns,
@@ -37,8 +46,8 @@ impl StoreHeader {
         };
         Ok(StoreHeader {
             format,
-            checkpoint: read_meta(txn, CHECKPOINT_META, "the checkpoint's header")?,
-            archive_size: read_meta(txn, ARCHIVE_SIZE, "the archive size")?.unwrap_or_default(),
+            checkpoint: None,
+            archive_size: ArchiveSize::default(),
         })
     }
 }
