@@ -145,7 +145,7 @@ pub async fn me(
     params: Params,
 ) -> ApiResult {
     api.read_barrier(params.local_read()?).await?;
-    let (role, apps, isolated, queues) = match api.token_of(&by)? {
+    let (role, apps, isolated, queues) = match api.token_of(&by)?.map(Arc::unwrap_or_clone) {
         Some(token) => (token.role, token.apps, token.isolated, token.queues),
         None => (Role::Operate, Vec::new(), false, Vec::new()),
     };

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 use crate::model::{Rate, Span, Time, check_lane};
-use crate::state::{Memo, QUEUE_MEMO_PREFIX, State};
+use crate::state::{QUEUE_MEMO_PREFIX, State};
 
 /// Default lease duration.
 const LEASE_DEFAULT: Span = Span::seconds(30);
@@ -150,11 +150,9 @@ pub enum InvalidQueueSettings {
 }
 
 impl QueueSettings {
-    /// Parses stored settings only if they may have a `waiting` limit. Every submit to a queue asks,
-    /// and searching the text is much cheaper than parsing hundreds of overrides.
-    pub fn if_backlog_is_limited(memo: &Memo) -> Option<QueueSettings> {
-        let is_limited = memo.text.contains("\"waiting\"");
-        is_limited.then(|| serde_json::from_str(&memo.text).ok())?
+    /// Returns whether a `waiting` limit applies to a task with the fairness key `key`.
+    pub fn limits_backlog(&self, key: Option<&str>) -> bool {
+        self.waiting.or(self.key_limits(key).waiting).is_some()
     }
 
     /// Validates the settings. The error says what to change.

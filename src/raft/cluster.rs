@@ -9,6 +9,7 @@ use super::common::control_loop::ControlLoops;
 use super::common::local_status::LocalStatus;
 use super::common::remote_attempt::RemoteAttempt;
 use super::consensus::history::ClusterEvent;
+use super::consensus::published_memos::PublishedMemos;
 use super::consensus::replica::Replica;
 use super::disk::DiskManager;
 use super::forward::Forwarder;
@@ -286,6 +287,11 @@ impl Cluster {
     /// Waits until new queue tasks may be available for workers to fetch.
     pub async fn fetchable(&self) {
         self.0.replica.apply_ctx.fetchable.notified().await;
+    }
+
+    /// Returns the tokens and queue settings of the local state, which need no state lock.
+    pub(crate) fn published_memos(&self) -> &PublishedMemos {
+        &self.0.replica.apply_ctx.memos
     }
 
     /// Returns a notifier that fires when a replicated memo, such as an API token, may

@@ -268,12 +268,12 @@ impl ApiState {
     /// Applies backpressure: rejects a task if its queue, or its fairness key (such as a tenant)
     /// within the queue, already has the maximum number of waiting tasks.
     pub(crate) fn check_queue_capacity(&self, key: &Key, work: &Ticket<'_>) -> Result<(), Problem> {
-        let state = self.cluster()?.state();
-        let memo = state.read(|state| state.memo(&memo_of(work.queue)).cloned());
-        let Some(settings) = memo.as_ref().and_then(QueueSettings::if_backlog_is_limited) else {
+        let cluster = self.cluster()?;
+        let settings = (cluster.published_memos()).get::<QueueSettings>(&memo_of(work.queue));
+        let Some(settings) = settings.filter(|settings| settings.limits_backlog(work.key)) else {
             return Ok(());
         };
-        let full = self.cluster()?.read(|state| {
+        let full = cluster.read(|state| {
             if let Some(max) = settings.waiting
                 && state.queue_ready(work.queue)? >= max.max(1)
             {

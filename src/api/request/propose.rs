@@ -207,6 +207,9 @@ impl ApiState {
 
     /// Fails unless every node supports the feature level (cluster protocol version) `needs`.
     pub(crate) fn require_level(&self, needs: Level) -> Result<(), Problem> {
+        if self.is_at(needs) {
+            return Ok(());
+        }
         let reached = self.cluster()?.state().read(|state| state.level());
         if reached >= needs {
             Ok(())

@@ -10,6 +10,7 @@ use super::dirty_state::DirtyState;
 use super::feature_levels::FeatureLevels;
 use super::history::ClusterHistory;
 use super::preloader::PreloadControl;
+use super::published_memos::PublishedMemos;
 use super::removed_nodes::RemovedNodes;
 use super::state_summary::StateSummary;
 use crate::feed::Feed;
@@ -57,6 +58,7 @@ pub(crate) struct ApplyContext {
     pub(crate) new_term: Notify,
     pub(crate) levels: FeatureLevels,
     pub(crate) summary: StateSummary,
+    pub(crate) memos: PublishedMemos,
     pub(crate) history: ClusterHistory,
     pub(crate) removed: RemovedNodes,
     /// The change feed, or `None` if it is disabled.
@@ -94,6 +96,7 @@ impl ApplyContext {
             new_term: Notify::new(),
             levels: FeatureLevels::new(level),
             summary: StateSummary::default(),
+            memos: PublishedMemos::default(),
             history: ClusterHistory::default(),
             removed: RemovedNodes::default(),
             feed,

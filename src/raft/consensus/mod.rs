@@ -15,6 +15,7 @@ pub(crate) mod member;
 pub(crate) mod messages;
 pub(crate) mod network;
 pub(crate) mod preloader;
+pub(crate) mod published_memos;
 pub(crate) mod removed_nodes;
 pub(crate) mod replica;
 pub(crate) mod rpc_error;

@@ -18,6 +18,7 @@ use super::checkpoint_metadata::{CheckpointMetadata, decode_metadata};
 use super::dirty_state::CheckpointGuard;
 use super::log_storage::load_payload;
 use super::preloader::Preloader;
+use super::published_memos::PublishedMemos;
 use super::snapshot::store::{SnapshotData, SnapshotStore};
 use super::types::{Entry, EntryOutcomes, LogId, RaftMembership, Types};
 use crate::bugs::{self, Bug};
@@ -72,6 +73,7 @@ impl StateMachine {
         let (mut state, metadata) = snapshots.open_state()?;
         apply_ctx.attach_feed(&mut state);
         apply_ctx.summary.update(&state);
+        apply_ctx.memos.replace(&state);
         apply_ctx.levels.update(state.level())?;
         apply_ctx.applied.send_replace(state.applied());
         // The store does not record which log entry last assigned shards, so assume that it was the
@@ -150,6 +152,7 @@ impl StateMachine {
                     };
                     self.state.read(owners)
                 });
+                let changed_memos = PublishedMemos::changed_by(&batch.events);
                 let removes_memo = batch.removes_memo();
                 let may_change_policy = has_event(&batch, Handling::Policy);
                 let changes = &mut self.changes;
@@ -164,6 +167,7 @@ impl StateMachine {
                     state.prepare(&batch).map_err(io::Error::other)?;
                     apply_ctx.preloads.note(state, &batch.events);
                     let outcomes = state.apply(index, batch, changes);
+                    apply_ctx.memos.update(state, &changed_memos);
                     feed_events = state.take_feed_events();
                     apply_ctx.summary.update(state);
                     (apply_ctx.dirty).record_created_or_purged(state.created_or_purged());
@@ -421,7 +425,10 @@ impl RaftStateMachine<Types> for StateMachine {
         self.apply_ctx.summary.update(&state);
         self.apply_ctx.levels.update(state.level())?;
         tracing::info!(index, "installed a snapshot");
-        let old = self.state.write(|live| std::mem::replace(live, state));
+        let old = self.state.write(|live| {
+            self.apply_ctx.memos.replace(&state);
+            std::mem::replace(live, state)
+        });
         self.apply_ctx.dirty.clear();
         self.apply_ctx.memo_removals.notify_waiters();
         self.apply_ctx.history.reset();

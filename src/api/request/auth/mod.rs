@@ -82,12 +82,11 @@ pub fn authenticate(
         _ => cluster_token(api, access, headers),
     };
     let (by, source) = match token {
-        Some(token) => {
+        Some((token, memo)) => {
             token.check_role(request.method(), request.uri().path())?;
             isolation::check(&token, request)?;
             cross_site::check_authenticated(request)?;
             let cluster = api.cluster()?.clone();
-            let memo = token_memo_name(offered);
             (
                 token.principal(),
                 Some(GrantSource::Token { cluster, memo }),
@@ -134,11 +133,16 @@ fn open_session(api: &ApiState, headers: &mut HeaderMap) -> Result<Option<Time>,
     Ok(Some(expires))
 }
 
-/// Looks up the request's bearer token among the API tokens stored in the replicated state. Returns
-/// `None` for internal routes, which do not accept such tokens.
-fn cluster_token(api: &ApiState, access: RouteAccess, headers: &HeaderMap) -> Option<Token> {
+/// Looks up the request's bearer token among the API tokens stored in the replicated state. Also
+/// returns the name of its memo. Internal routes do not accept such tokens.
+fn cluster_token(
+    api: &ApiState,
+    access: RouteAccess,
+    headers: &HeaderMap,
+) -> Option<(Arc<Token>, String)> {
     let is_allowed = matches!(access, RouteAccess::Client | RouteAccess::Metrics);
-    api.token(bearer(headers).filter(|_| is_allowed)?)
+    let memo = token_memo_name(bearer(headers).filter(|_| is_allowed)?);
+    Some((api.token(&memo)?, memo))
 }
 
 /// Authenticates against the configured credentials. Returns the principal name and the credential

@@ -13,7 +13,7 @@ use utoipa::ToSchema;
 
 use crate::api::request::ApiState;
 use crate::api::types::problem::{Kind, Problem};
-use crate::model::{Access, By, LogEvent, MemoKind, Spec, Time};
+use crate::model::{Access, By, LogEvent, MemoKind, Spec, Time, is_fetched};
 use crate::state::Memo;
 
 /// API tokens are stored in the replicated state under names that start with this prefix.
@@ -151,6 +151,10 @@ impl Token {
 
     /// Checks the applications and queues that an encoded spec names.
     fn check_spec(&self, spec: &[u8]) -> Result<(), Problem> {
+        // Most specs name none, which their flags show without decoding.
+        if !Spec::concerns_others(spec) && !is_fetched(spec) {
+            return Ok(());
+        }
         let Ok(spec) = Spec::decode(spec) else {
             return Ok(());
         };
@@ -213,11 +217,9 @@ fn parse_tokens(memos: Vec<(Arc<str>, Memo)>) -> Vec<(String, u64, Token)> {
 }
 
 impl ApiState {
-    /// Looks up an API token in the replicated state by its secret.
-    pub(crate) fn token(&self, secret: &str) -> Option<Token> {
-        let state = self.cluster.get()?.state();
-        let memo = state.read(|state| state.memo(&token_memo_name(secret)).cloned())?;
-        serde_json::from_str(&memo.text).ok()
+    /// Looks up an API token in the replicated state by its [`token_memo_name`].
+    pub(crate) fn token(&self, memo: &str) -> Option<Arc<Token>> {
+        self.cluster.get()?.published_memos().get(memo)
     }
 
     /// Returns every stored API token, each with the name that it is stored under and the version
@@ -243,15 +245,11 @@ impl ApiState {
     ///
     /// # Errors
     /// 401 if the token has been revoked.
-    pub(crate) fn token_of(&self, by: &By) -> Result<Option<Token>, Problem> {
+    pub(crate) fn token_of(&self, by: &By) -> Result<Option<Arc<Token>>, Problem> {
         let Some(name) = by.strip_prefix(PRINCIPAL_PREFIX) else {
             return Ok(None);
         };
-        let token = self
-            .tokens_named(name)?
-            .into_iter()
-            .next()
-            .map(|(.., token)| token);
+        let token = self.cluster()?.published_memos().token_named(name);
         let revoked = || Problem::new(Kind::Unauthorized, "this token has been removed");
         token.ok_or_else(revoked).map(Some)
     }
@@ -285,9 +283,9 @@ impl ApiState {
 
     /// Returns the applications that the principal is restricted to. Empty means all.
     pub(crate) fn allowed_apps(&self, by: &By) -> Result<Vec<Arc<str>>, Problem> {
-        let apps = self.token_of(by)?.map(|token| token.apps);
-        let apps = apps.unwrap_or_default().into_iter();
-        Ok(apps.map(Into::into).collect())
+        let token = self.token_of(by)?;
+        let apps = token.iter().flat_map(|token| &token.apps);
+        Ok(apps.map(|app| app.as_str().into()).collect())
     }
 }
 

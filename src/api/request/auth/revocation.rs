@@ -192,9 +192,7 @@ impl Grant {
                 credential,
                 offered,
             } => credential.contains(offered),
-            GrantSource::Token { cluster, memo } => {
-                cluster.state().read(|state| state.memo(memo).is_some())
-            }
+            GrantSource::Token { cluster, memo } => cluster.published_memos().contains(memo),
             GrantSource::Anonymous => true,
         };
         exists.then_some(()).ok_or(Revoked::Removed)

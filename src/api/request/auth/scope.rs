@@ -30,7 +30,7 @@ impl ApiState {
     /// 401 if the caller's token has been revoked.
     pub(crate) fn scope(&self, by: &By) -> Result<Scope, Problem> {
         let token = self.token_of(by)?.filter(|token| token.isolated);
-        Ok(Scope(token.map(Arc::new)))
+        Ok(Scope(token))
     }
 }
 
