@@ -208,6 +208,8 @@ bugs! {
     // The leader and request forwarding.
     /// Seeded bug: a linearizable read skips the read barrier and can return stale data.
     StaleRead = "stale-read",
+    /// Seeded bug: a request joins a read barrier that has already asked for its read index.
+    BarrierJoinedLate = "barrier-joined-late",
     /// Seeded bug: a non-idempotent request is retried after its response was lost.
     BlindRepeat = "blind-repeat",
     /// Seeded bug: a new leader with a slow clock makes log timestamps go backwards.

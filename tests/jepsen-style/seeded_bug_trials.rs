@@ -151,6 +151,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         Bug::MissingLogAccepted => &[Scenario("node_without_its_log")],
         Bug::StallIgnored => &[Scenario("full_disk_on"), Harness(0, "full-disk")],
         Bug::StaleRead => &[PARTITIONS],
+        Bug::BarrierJoinedLate => &[Tests("raft::forward::barrier_queue")],
         Bug::BlindRepeat => &[Tests("raft::forward::proposals"), PARTITIONS],
         Bug::StampGoesBack => &[Tests("raft::proposal::proposer"), CLOCKS],
         Bug::BulkOneTooMany => &[NO_FAULTS],

@@ -2,6 +2,7 @@
 //! A request to withdraw a dispatched attempt goes to the owner of its shard. Delegated attempts,
 //! queries and change-feed reads are also forwarded here.
 
+mod barrier_queue;
 pub(crate) mod delivery_problems;
 pub(crate) mod feed;
 pub(crate) mod proposals;
@@ -32,6 +33,7 @@ pub(crate) struct Forwarder {
     disk: Arc<DiskManager>,
     executor: Arc<dyn ExecutorHooks>,
     query_handler: OnceLock<Arc<dyn query::QueryHandler>>,
+    barriers: barrier_queue::BarrierQueue<read_barrier::BarrierEnd>,
 }
 
 /// A forwarded request that cannot be decoded. It has had no effect.
@@ -63,6 +65,7 @@ impl Forwarder {
             disk,
             executor,
             query_handler: OnceLock::new(),
+            barriers: barrier_queue::BarrierQueue::new(),
         }
     }
 }

@@ -2,6 +2,7 @@
 //! applied it.
 
 use openraft::raft::ReadPolicy;
+use std::sync::Arc;
 
 use super::Forwarder;
 use crate::bugs::{self, Bug};
@@ -9,31 +10,58 @@ use crate::raft::common::retry_timer::{LEADER_TIMEOUT, RetryTimer};
 use crate::raft::proposal::busy::Busy;
 use crate::rpc::kind;
 
+/// How one try of a barrier has ended.
+#[derive(Clone, Copy)]
+pub(super) enum BarrierEnd {
+    CaughtUp,
+    /// No leader gave a read index. A later try may succeed.
+    NoIndex,
+    /// This node did not apply the read index in time, or is stopping.
+    Behind,
+}
+
 impl Forwarder {
     /// Waits until the local state includes every write acknowledged before this call, which makes
-    /// the next read linearizable.
+    /// the next read linearizable. Concurrent calls share the work.
     ///
     /// # Errors
     /// [`Busy::NoLeader`] if no leader with a quorum responds, or this node does not catch up, in
     /// time.
-    pub(crate) async fn read_barrier(&self) -> Result<(), Busy> {
+    pub(crate) async fn read_barrier(self: &Arc<Self>) -> Result<(), Busy> {
         if bugs::on(Bug::StaleRead) {
             return Ok(());
         }
         let retry = RetryTimer::start();
         loop {
-            let index = self.fetch_read_index().await;
-            if index > 0 {
-                let mut applied = self.replica.apply_ctx.applied.subscribe();
-                let caught_up = applied.wait_for(|at| *at >= index);
-                return match tokio::time::timeout(LEADER_TIMEOUT, caught_up).await {
-                    Ok(Ok(_)) => Ok(()),
-                    _ => Err(Busy::NoLeader),
-                };
+            let start = || drop(tokio::spawn(self.clone().serve_barrier()));
+            match self.barriers.join(start).await {
+                Ok(BarrierEnd::CaughtUp) => return Ok(()),
+                Ok(BarrierEnd::Behind) | Err(_) => return Err(Busy::NoLeader),
+                Ok(BarrierEnd::NoIndex) => {}
             }
             if !retry.wait_to_retry(self.replica.leader_timeout()).await {
                 return Err(Busy::NoLeader);
             }
+        }
+    }
+
+    /// Runs one try for all who wait. Each step has a deadline, and ends at shutdown.
+    async fn serve_barrier(self: Arc<Self>) {
+        let index = self.ctx.stop.run_until_cancelled(self.fetch_read_index());
+        let index = async { index.await.unwrap_or(0) };
+        let catch_up = |index| self.catch_up(index);
+        self.barriers.serve(index, catch_up).await;
+    }
+
+    async fn catch_up(&self, index: u64) -> BarrierEnd {
+        if index == 0 {
+            return BarrierEnd::NoIndex;
+        }
+        let mut applied = self.replica.apply_ctx.applied.subscribe();
+        let caught_up = tokio::time::timeout(LEADER_TIMEOUT, applied.wait_for(|at| *at >= index));
+        match self.ctx.stop.run_until_cancelled(caught_up).await {
+            Some(Ok(Ok(_))) => BarrierEnd::CaughtUp,
+            _ => BarrierEnd::Behind,
         }
     }
 
