@@ -160,6 +160,29 @@ fn isolate_and_limits_account_for_their_tasks() {
 }
 
 #[test]
+fn drain_compares_slow_reads_with_fast_ones() {
+    let report = report_of("drain --pending 400 --rate 5 --cold --read-latency 1ms");
+    assert_eq!(report["stored_tokens"], true);
+    for counts in report["books"].as_array().expect("books") {
+        assert_eq!(counts["submitted"], 400);
+        assert!(
+            (Some(10)..Some(40)).contains(&counts["done"].as_u64()),
+            "{counts}"
+        );
+    }
+    let figures = report["figures"].as_array().expect("figures");
+    assert!(figures.iter().any(|f| f["against"]["floor"] == "warm"));
+}
+
+#[test]
+fn scatter_reports_deliveries_and_purges() {
+    let report = report_of("scatter --pending 2000 --rate 40 --retention 1s --operator-token");
+    assert_eq!(report["stored_tokens"], false);
+    assert!(figure(&report["figures"], "deliveries")["against"]["value"].as_f64() > Some(0.0));
+    assert!(figure(&report["figures"], "tasks purged")["value"].is_number());
+}
+
+#[test]
 #[ignore = "takes a minute"]
 fn soak_plateau_accounts_for_cancelled_tasks() {
     let report = report_of(
@@ -176,6 +199,8 @@ fn options_that_do_not_apply_are_rejected() {
     for (args, message) in [
         ("growth --prefill 10", "use --pending"),
         ("fair --prefill 10", "leave out --prefill"),
+        ("scatter --pending 10", "store more with --pending"),
+        ("schedules --operator-token", "without signing in"),
         ("batch --saturate", "only to plateau"),
         ("batch --cancel 90", "only to plateau"),
         ("baselines --peer-delay 2ms", "starts no nodes"),
@@ -214,6 +239,7 @@ fn usage_error_exits_with_2() {
         "submit --nodes 0",
         "floors --seconds 0",
         "batch --peer-delay 2s",
+        "drain --read-latency 101ms",
         "plateau --cancel 101",
         "plateau --due-in 1s",
         "plateau --saturate --rate 10",

@@ -19,6 +19,8 @@ pub const HISTORY: &str = "2m";
 const PREFILL_MAX: u64 = 1_000_000_000;
 /// Largest `--peer-delay`; beyond it, no Raft timing keeps a leader.
 const PEER_DELAY_MAX: Span = Span::seconds(1);
+/// Largest `--read-latency`; a node whose reads take longer counts as stalled.
+const READ_LATENCY_MAX: Span = Span::millis(100);
 
 #[derive(Clone, Debug, Args)]
 pub struct BenchArgs {
@@ -45,6 +47,15 @@ pub struct BenchArgs {
     /// Delay the traffic between nodes by this long in each direction, such as 2ms.
     #[arg(long, value_name = "DURATION", value_parser = parse_peer_delay, conflicts_with = "server")]
     pub peer_delay: Option<Span>,
+    /// Evict the stores from the page cache five times a second. Needs a --dir on a disk.
+    #[arg(long, conflicts_with = "server")]
+    pub cold: bool,
+    /// Delay each read of the nodes' files by this long, such as 1ms. Needs a C compiler.
+    #[arg(long, value_name = "DURATION", value_parser = parse_read_latency, conflicts_with = "server")]
+    pub read_latency: Option<Span>,
+    /// Submit with the operator's token, instead of a stored, isolated token per application.
+    #[arg(long, conflicts_with = "server")]
+    pub operator_token: bool,
     /// Measure a running cluster instead of starting one. Separate node URLs with commas.
     #[arg(long, value_name = "URL")]
     pub server: Option<String>,
@@ -72,14 +83,14 @@ pub struct BenchArgs {
     ///
     /// * `submit`: half of the measured throughput
     /// * `lateness`, `plateau`: 2000
-    /// * `failover`: 1000
+    /// * `failover`, `scatter`: 1000
     /// * `growth`: 500
     /// * `cost`: 100, 500, 1000 and 2000
     /// * `cancelled`: 10
     /// * `spread`: 3000
     /// * `far`: 100
     /// * `herd`: 50, and as many reads
-    /// * `isolate`: 50
+    /// * `isolate`, `drain`: 50
     /// * `fair`: 500, the limit of each application
     #[arg(long, value_name = "N", value_delimiter = ',', value_parser = parse_rate)]
     pub rate: Vec<f64>,
@@ -88,8 +99,9 @@ pub struct BenchArgs {
     pub lines: Vec<usize>,
     /// Number of pending tasks, or of schedules for `schedules`.
     ///
-    /// Default: 100,000 for `lateness`, 1,000 for `limits`, 1,000,000 otherwise. `growth`, `memory`
-    /// and `recover` measure at each power of ten from 100,000 up to this number.
+    /// Default: 100,000 for `lateness`, 1,000 for `limits`, 2,000,000 for `drain` and `scatter`,
+    /// 1,000,000 otherwise. `growth`, `memory` and `recover` measure at each power of ten from
+    /// 100,000 up to this number.
     #[arg(long, value_name = "N")]
     pub pending: Option<u64>,
     /// The obstacles that block the backlog in `isolate`. Default: each in turn.
@@ -111,7 +123,7 @@ pub struct BenchArgs {
     /// Duration of the steady load in `plateau` and `schedules`, in minutes.
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub minutes: u32,
-    /// How long nodes keep finished tasks in the `plateau` benchmark.
+    /// How long nodes keep finished tasks in the `plateau` and `scatter` benchmarks.
     #[arg(long, value_name = "DURATION", default_value = RETENTION, value_parser = Span::parse)]
     pub retention: Span,
     /// How long nodes keep the histories of finished tasks in the `plateau` benchmark.
@@ -181,15 +193,25 @@ pub enum Scenario {
     Limits,
     /// Memory, lateness, console pages and restart with very many hourly schedules, then a burst.
     Schedules,
+    /// Delivery rate of a random twentieth of a large store; with --cold or --read-latency, also
+    /// relative to fast reads.
+    Drain,
+    /// Lateness of tasks from all over a large store, while as many are purged.
+    Scatter,
     /// Internal: runs the minimal HTTP server that serves as a baseline.
     #[value(hide = true)]
     Answer,
 }
 
 impl BenchArgs {
+    /// Returns whether the benchmark creates tokens. It never does on a cluster that is not its own.
+    pub(super) fn uses_stored_tokens(&self) -> bool {
+        self.server.is_none() && !self.operator_token
+    }
+
     /// Rejects options that the selected benchmarks cannot honour.
     pub(super) fn validate(&self) -> Result<()> {
-        use Scenario::{Fair, Far, Floors, Growth, Memory, Plateau, Recover};
+        use Scenario::{Drain, Fair, Far, Floors, Growth, Memory, Plateau, Recover, Scatter};
         for what in &self.what {
             let name = what.name();
             ensure!(
@@ -197,11 +219,14 @@ impl BenchArgs {
                 "{name} needs nodes started by the benchmark: leave out --server"
             );
             match what {
-                Growth | Memory | Recover | Far if self.prefill.is_some() => {
+                Growth | Memory | Recover | Far | Drain | Scatter if self.prefill.is_some() => {
                     bail!("{name} fills the store itself: use --pending instead of --prefill")
                 }
                 Fair if self.prefill.is_some() => {
                     bail!("{name} limits the submit rate: leave out --prefill")
+                }
+                Scenario::Schedules if self.operator_token => {
+                    bail!("{name} opens the console without signing in: leave out --operator-token")
                 }
                 _ => {}
             }
@@ -241,12 +266,14 @@ impl Scenario {
     /// so must start them itself.
     fn needs_own_nodes(self) -> bool {
         use Scenario::{
-            Cost, Failover, Fair, Far, Isolate, Memory, Plateau, Recover, Schedules, Spread,
+            Cost, Drain, Failover, Fair, Far, Isolate, Memory, Plateau, Recover, Scatter,
+            Schedules, Spread,
         };
         matches!(
             self,
             Scenario::Cancelled
                 | Cost
+                | Drain
                 | Failover
                 | Fair
                 | Far
@@ -254,6 +281,7 @@ impl Scenario {
                 | Memory
                 | Plateau
                 | Recover
+                | Scatter
                 | Schedules
                 | Spread
         )
@@ -271,5 +299,12 @@ fn parse_peer_delay(text: &str) -> Result<Span> {
     match Span::parse(text) {
         Ok(delay) if delay <= PEER_DELAY_MAX => Ok(delay),
         _ => bail!("expected a duration of at most {PEER_DELAY_MAX}"),
+    }
+}
+
+fn parse_read_latency(text: &str) -> Result<Span> {
+    match Span::parse(text) {
+        Ok(delay) if delay <= READ_LATENCY_MAX => Ok(delay),
+        _ => bail!("expected a duration of at most {READ_LATENCY_MAX}"),
     }
 }

@@ -4,18 +4,21 @@ use anyhow::{Context as _, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
 use super::args::BenchArgs;
 use super::load::Load;
 use super::load::request_template::RequestSpec;
+use super::load::token_issuer::TokenIssuer;
 use super::load::workload::Workload;
 use super::receiver::BenchReceiver;
 use super::relay;
 use super::report::accounting::TaskAccounting;
 use super::report::system_info::{ResourceUsage, cpu_time, peak_resident_bytes};
 use super::server_thread::ServerThread;
+use super::slow_disk::SlowDisk;
 use super::wait::{poll_until, sleep_until};
 use crate::cli::client::{ApiClient, ClientArgs};
 use crate::cli::local_cluster::{LocalCluster, PEER_PORT_OFFSET};
@@ -46,12 +49,15 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 pub struct BenchCluster {
     pub servers: Vec<SocketAddr>,
     pub voters: usize,
+    /// The operator's token, if the cluster requires one.
     pub token: Option<String>,
+    issuer: Option<Arc<TokenIssuer>>,
     pub server: ApiClient,
     pub workload: Workload,
     nodes: Option<LocalCluster>,
     /// The parent of the nodes' data directories.
     dir: PathBuf,
+    disk: SlowDisk,
     _relay: Option<ServerThread>,
 }
 
@@ -62,8 +68,15 @@ impl BenchCluster {
         args: &BenchArgs,
         dir: &Path,
         count: u16,
-        settings: Vec<(&'static str, String)>,
+        mut settings: Vec<(&'static str, String)>,
     ) -> Result<BenchCluster> {
+        let disk = SlowDisk::new(args, dir);
+        settings.extend(disk.environment()?);
+        let mut token = args.token.clone();
+        if args.operator_token {
+            let secret = format!("{:x}{:x}", getrandom::u64()?, getrandom::u64()?);
+            settings.push(("HOROLOG_API_TOKEN", token.get_or_insert(secret).clone()));
+        }
         let mut nodes = None;
         let mut relay = None;
         let urls: Vec<String> = match &args.server {
@@ -85,14 +98,17 @@ impl BenchCluster {
                 started.handles().into_iter().map(|p| p.url).collect()
             }
         };
+        let operator = new_client(&urls.join(","), &token)?;
         let mut target = BenchCluster {
             servers: Vec::new(),
             voters: 0,
-            token: args.token.clone(),
-            server: new_client(&urls[0], &args.token)?,
+            server: new_client(&urls[0], &token)?,
+            token,
+            issuer: (args.uses_stored_tokens()).then(|| Arc::new(TokenIssuer::new(operator))),
             workload: args.workload,
             nodes,
             dir: dir.to_owned(),
+            disk,
             _relay: relay,
         };
         target.discover(&urls, args.leader_only).await?;
@@ -127,7 +143,16 @@ impl BenchCluster {
     /// delivered to `url`. See [`Load::new`].
     pub fn load(&self, app: &str, url: &str) -> Load {
         let spec = RequestSpec::new(self.workload, app, url, self.token.clone());
-        Load::new(self.servers.clone(), spec)
+        Load {
+            issuer: self.issuer.clone(),
+            ..Load::new(self.servers.clone(), spec)
+        }
+    }
+
+    /// Applies `--cold` and `--read-latency` from now on.
+    pub fn slow_down_reads(&mut self) -> Result<()> {
+        let node = self.first_node();
+        node.map_or(Ok(()), |(pid, _)| self.disk.start(pid))
     }
 
     /// Returns the cluster status as the first node reports it.
@@ -302,7 +327,9 @@ impl BenchCluster {
             .map(LocalCluster::handles)
             .unwrap_or_default();
         let running = handles.into_iter().filter(|node| node.pid.is_some());
-        running.map(|node| Ok((node.id, node.client()?))).collect()
+        running
+            .map(|node| Ok((node.id, new_client(&node.url, &self.token)?)))
+            .collect()
     }
 
     fn local_nodes(&mut self) -> Result<&mut LocalCluster> {

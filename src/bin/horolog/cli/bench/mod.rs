@@ -32,6 +32,7 @@ mod relay;
 mod report;
 mod scenarios;
 mod server_thread;
+mod slow_disk;
 mod wait;
 
 use anyhow::{Context as _, Result, bail};
@@ -50,8 +51,8 @@ use report::accounting::TaskAccounting;
 use report::progress::BenchProgress;
 use report::{BenchReport, Measurement};
 use scenarios::{
-    backlog_growth, backlog_isolation, batch, cancelled, cost, failover, fairness, herd, lateness,
-    limits, plateau, queue, recover, scale_out, schedules, spread, submit,
+    backlog_growth, backlog_isolation, batch, cancelled, cost, drain, failover, fairness, herd, lateness,
+    limits, plateau, queue, recover, scale_out, scatter, schedules, spread, submit,
 };
 
 pub use args::BenchArgs;
@@ -144,6 +145,8 @@ impl BenchRun {
             Scenario::Isolate => backlog_isolation::run(self),
             Scenario::Limits => limits::run(self),
             Scenario::Schedules => schedules::run(self),
+            Scenario::Drain => drain::run(self),
+            Scenario::Scatter => scatter::run(self),
             Scenario::Answer => Ok(()),
         }
     }
@@ -210,6 +213,17 @@ impl BenchRun {
     /// Returns a cluster to measure, with the tasks of `--prefill` stored. `settings` apply only if
     /// the benchmark starts the cluster.
     async fn cluster(
+        &mut self,
+        nodes: u16,
+        settings: Vec<(&'static str, String)>,
+    ) -> Result<BenchCluster> {
+        let mut target = self.fast_cluster(nodes, settings).await?;
+        target.slow_down_reads()?;
+        Ok(target)
+    }
+
+    /// Like [`BenchRun::cluster`], but `--cold` and `--read-latency` have no effect yet.
+    async fn fast_cluster(
         &mut self,
         nodes: u16,
         settings: Vec<(&'static str, String)>,

@@ -8,7 +8,9 @@
 
 pub mod http_parser;
 pub mod request_template;
+pub mod sample;
 pub mod timer;
+pub mod token_issuer;
 pub mod workload;
 
 use anyhow::{Context as _, Result, bail};
@@ -24,6 +26,8 @@ use tokio::time::Instant;
 
 use self::http_parser::{ParsedResponse, ResponseParser};
 use self::request_template::{RequestSpec, RequestTemplate};
+use self::sample::Sample;
+use self::token_issuer::TokenIssuer;
 use self::workload::BACKLOG_DELAY_MS;
 use super::histogram::{LatencyHistogram, new_histogram, record_duration};
 use horolog::model::Clock;
@@ -50,6 +54,8 @@ pub enum DueTimes {
     Within { from: u64, to: u64 },
     /// Due times are spread evenly between `from` and `to` milliseconds after the load starts.
     Between { from: u64, to: u64 },
+    /// The tasks of the sample are due within its period, and the others are a later backlog.
+    Sample(Sample),
 }
 
 impl DueTimes {
@@ -76,6 +82,8 @@ pub struct Load {
     pub servers: Vec<SocketAddr>,
     pub connections: usize,
     pub spec: RequestSpec,
+    /// If set, requests carry their application's stored token instead of the one in `spec`.
+    pub issuer: Option<Arc<TokenIssuer>>,
     pub due: DueTimes,
     /// Cancels that are not yet due when the load ends are not sent.
     pub cancellation: Option<Cancellation>,
@@ -176,6 +184,7 @@ impl Load {
             servers,
             connections: 1,
             spec,
+            issuer: None,
             due: DueTimes::Backlog(SystemClock::default().wall().0 + BACKLOG_DELAY_MS),
             cancellation: None,
             duration: Duration::ZERO,
@@ -216,7 +225,10 @@ impl Load {
     ///
     /// # Errors
     /// Fails if a connection breaks, because the outcome of its request is then unknown.
-    pub async fn run(self) -> Result<LoadStats> {
+    pub async fn run(mut self) -> Result<LoadStats> {
+        if let Some(issuer) = &self.issuer {
+            self.spec.token = Some(issuer.token_of(&self.spec.app).await?);
+        }
         let mut streams = Vec::new();
         for k in 0..self.connections {
             let server = self.servers[k % self.servers.len()];
@@ -287,6 +299,10 @@ impl LoadRun {
             DueTimes::Between { from, to } => {
                 self.begin_ms + from + scatter(number) % (to - from).max(1)
             }
+            DueTimes::Sample(sample) => sample.due_ms(number).unwrap_or_else(|| {
+                let from = sample.from_ms + sample.span_ms + BACKLOG_DELAY_MS;
+                self.load.spec.workload.backlog_due(number, from)
+            }),
         }
     }
 

@@ -28,6 +28,12 @@ pub struct BenchReport {
     pub prefill: u64,
     /// One-way delay between nodes.
     pub peer_delay_ms: u64,
+    /// Whether the load used stored tokens that the benchmark created.
+    pub stored_tokens: bool,
+    /// Whether the stores were evicted from the page cache.
+    pub cold: bool,
+    /// Delay added to each read.
+    pub read_latency_ms: u64,
     pub figures: Vec<Measurement>,
     /// The results of the binary given with `--compare`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -176,6 +182,9 @@ impl BenchReport {
             workload: args.workload,
             prefill: args.prefill.unwrap_or(0),
             peer_delay_ms: args.peer_delay.map_or(0, |delay| delay.0),
+            stored_tokens: args.uses_stored_tokens(),
+            cold: args.cold,
+            read_latency_ms: args.read_latency.map_or(0, |delay| delay.0),
             figures: Vec::new(),
             reference: None,
             books: Vec::new(),
@@ -238,6 +247,16 @@ impl BenchReport {
             self.workload.name(),
             self.prefill,
             self.peer_delay_ms
+        ));
+        print_line(&format!(
+            "{}, {} page cache, {} ms added to each read",
+            if self.stored_tokens {
+                "stored tokens"
+            } else {
+                "operator's token"
+            },
+            if self.cold { "cold" } else { "warm" },
+            self.read_latency_ms
         ));
         print_figures(&self.figures);
         if let Some(reference) = &self.reference {

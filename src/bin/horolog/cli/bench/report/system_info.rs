@@ -103,6 +103,8 @@ pub struct ResourceUsage {
     pub cpu: Duration,
     /// Bytes that the process caused to be written to storage.
     pub written: u64,
+    /// Bytes that the process read from storage, as opposed to the page cache.
+    pub read: u64,
     /// Voluntary and involuntary context switches.
     pub switches: u64,
 }
@@ -120,6 +122,7 @@ impl ResourceUsage {
         Some(ResourceUsage {
             cpu: cpu_time(pid)?,
             written: proc_field(&io, "write_bytes").parse().ok()?,
+            read: proc_field(&io, "read_bytes").parse().ok()?,
             switches: switches.sum(),
         })
     }
@@ -128,6 +131,7 @@ impl ResourceUsage {
         ResourceUsage {
             cpu: self.cpu + other.cpu,
             written: self.written + other.written,
+            read: self.read + other.read,
             switches: self.switches + other.switches,
         }
     }
@@ -136,6 +140,7 @@ impl ResourceUsage {
         ResourceUsage {
             cpu: self.cpu.saturating_sub(before.cpu),
             written: self.written.saturating_sub(before.written),
+            read: self.read.saturating_sub(before.read),
             switches: self.switches.saturating_sub(before.switches),
         }
     }

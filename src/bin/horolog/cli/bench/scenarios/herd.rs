@@ -161,7 +161,7 @@ fn spawn_open_loop(
 }
 
 /// Waits until all tasks have arrived.
-async fn wait_for_all(sink: &BenchReceiver, tasks: u64) -> Result<()> {
+pub(super) async fn wait_for_all(sink: &BenchReceiver, tasks: u64) -> Result<()> {
     loop {
         let so_far = sink.tasks();
         if so_far >= tasks {
