@@ -55,7 +55,9 @@ const SUBMODULES: [(&str, &[&str]); 4] = [
     ),
     (
         "state",
-        &["record", "store", "table", "apply", "query", "snapshot"],
+        &[
+            "record", "store", "table", "apply", "preload", "query", "snapshot",
+        ],
     ),
     (
         "raft",

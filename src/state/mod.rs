@@ -16,6 +16,7 @@
 //! store/     the state as of the last checkpoint, in redb or in memory
 //! table/     look-up across layers and store; flows; indexes by key, time and stage
 //! apply/     event handlers, one file per family of events
+//! preload/   reads records without the lock, before entries need them
 //! query/     tasks, lists, histories, time windows
 //! snapshot/  checkpoints, snapshots and backups
 //! ```
@@ -23,7 +24,7 @@
 //! Records change only through `table::Table`, which keeps the queues, the counts and the state
 //! hash consistent with them. Changes since the last checkpoint are in memory (`record/layer.rs`).
 //! Everything else is in the store, which a background checkpoint updates. `table/cache.rs` loads
-//! the records that an entry needs, and `preload/` reads most of them earlier, without the lock.
+//! the records that an entry needs.
 
 mod apply;
 pub(crate) mod preload;
