@@ -5,10 +5,10 @@
 //! evidence, so a repeat is accepted only if the state shows whether the first try took effect.
 
 use crate::bugs::{self, Bug};
-use crate::model::limits::REQUEST_IDS_KEPT;
 use crate::model::{Outcome, Refusal, SubmitCondition, SubmitIf, Task, Upsert};
 use crate::state::apply::State;
 use crate::state::record::EntryContext;
+use crate::state::record::upsert::REQUESTS_KEPT;
 
 impl State {
     pub(super) fn submit_if(&mut self, entry: EntryContext, event: SubmitIf) -> Outcome {
@@ -48,7 +48,7 @@ impl State {
             return is_older || self.has_same_content(task, &event.submit);
         }
         let state = self.table.upsert_state(task.seq);
-        let has_all_requests = state.is_none_or(|state| state.requests.len() < REQUEST_IDS_KEPT);
+        let has_all_requests = state.is_none_or(|state| state.requests.len() < REQUESTS_KEPT.get());
         task.index <= sent_after || (is_older && has_all_requests)
     }
 }

@@ -2,8 +2,11 @@
 
 use bincode::{Decode, Encode};
 
+use crate::capacity::Capacity;
 use crate::model::limits::REQUEST_IDS_KEPT;
 use crate::model::{RequestId, Submit, Time};
+
+pub(crate) const REQUESTS_KEPT: Capacity = Capacity::new("requests kept", REQUEST_IDS_KEPT, 4..=8);
 
 /// Part of a task's record. Only tasks that a submit with `replace` created or changed have it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
@@ -20,7 +23,7 @@ pub(crate) struct UpsertState {
 impl UpsertState {
     pub fn remember(&mut self, request: Option<RequestId>) {
         self.requests.extend(request);
-        let surplus = self.requests.len().saturating_sub(REQUEST_IDS_KEPT);
+        let surplus = self.requests.len().saturating_sub(REQUESTS_KEPT.get());
         self.requests.drain(..surplus);
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use crate::capacity::Capacity;
 use crate::model::{Key, Seq, Time};
 use crate::state::record::RetentionClass;
 use crate::state::record::layer::{Layer, has_deadline_at, is_due_at};
@@ -17,10 +18,10 @@ use crate::state::table::{Table, TableLookup};
 type PrefetchResult = Result<(), StoreFault>;
 
 /// How many entries are taken from a timer queue, or finished tasks read from the store, at a time.
-const PREFETCH_BATCH: usize = 1_024;
+const PREFETCH_BATCH: Capacity = Capacity::new("prefetch batch", 1_024, 1..=8);
 /// After a checkpoint, the changes that it wrote are kept in memory as a read cache, unless they
 /// cover more than this many tasks.
-const SETTLED_MAX: usize = 1 << 14;
+const SETTLED_MAX: Capacity = Capacity::new("settled tasks", 1 << 14, 0..=16);
 /// Batch size for reading waiting tasks. Small in tests, to exercise batch boundaries.
 const HORIZON_BATCH: usize = if cfg!(test) { 3 } else { 4_096 };
 
@@ -145,7 +146,7 @@ impl Table {
             }
         }
         while ready < limit {
-            let due = queue.pull(until, PREFETCH_BATCH.min(limit));
+            let due = queue.pull(until, PREFETCH_BATCH.get().min(limit));
             if due.is_empty() {
                 break;
             }
@@ -241,7 +242,7 @@ impl Table {
                 class,
                 self.purge_cursor[class_index],
                 until,
-                PREFETCH_BATCH,
+                PREFETCH_BATCH.get(),
             )?;
             let Some(last) = rows.last() else {
                 return Ok(());
@@ -262,7 +263,7 @@ impl Table {
     /// Returns how many rows [`Table::prefetch_finished`] reads for `limit` tasks, if none is stale.
     pub(crate) fn finished_rows_needed(&self, class: RetentionClass, limit: usize) -> usize {
         let loaded = self.purge_candidates[class as usize].len();
-        (limit.saturating_sub(loaded)).next_multiple_of(PREFETCH_BATCH)
+        (limit.saturating_sub(loaded)).next_multiple_of(PREFETCH_BATCH.get())
     }
 
     /// Returns whether the store may hold tasks of a retention class that finished by `until`.
@@ -273,7 +274,9 @@ impl Table {
     ) -> Result<bool, StoreFault> {
         let mut after = self.purge_cursor[class as usize];
         loop {
-            let rows = self.store.finished(class, after, until, PREFETCH_BATCH)?;
+            let rows = self
+                .store
+                .finished(class, after, until, PREFETCH_BATCH.get())?;
             let Some(last) = rows.last() else {
                 return Ok(false);
             };
@@ -357,7 +360,7 @@ impl Table {
         let size =
             |layer: &Layer| layer.deltas.len() + layer.archived.len() + layer.schedule_weight;
         match self.frozen.take() {
-            Some(layer) if size(&layer) <= SETTLED_MAX => {
+            Some(layer) if size(&layer) <= SETTLED_MAX.get() => {
                 self.settled = Some(layer);
             }
             layer => old.extend(layer),

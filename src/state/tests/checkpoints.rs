@@ -85,7 +85,7 @@ impl State {
         }
         let mut evicted = 0;
         let mut kept = BTreeMap::new();
-        for (seq, delta) in &self.table.settled.take().unwrap().deltas {
+        for (seq, delta) in &self.table.settled.take().unwrap_or_default().deltas {
             match &delta.record {
                 Some(record) if drop(&record.task) => evicted += 1,
                 Some(record) => std::mem::drop(kept.insert(*seq, record.clone())),

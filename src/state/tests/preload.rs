@@ -176,7 +176,7 @@ fn purge_is_read_ahead_across_checkpoints() {
         let scan = upcoming.take_scan(&fx.state);
         preload(&mut fx.state, scan);
     }
-    assert_eq!(fx.state.stats(None), [0; 8]);
+    assert_eq!(fx.state.total_stats(), [0; 8]);
     assert_eq!(fx.state.table.preloaded.misses, misses);
 }
 

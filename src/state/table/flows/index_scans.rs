@@ -466,11 +466,11 @@ mod tests {
             while let Some(event) = next_leader_event(&mut leader, now, 1_024) {
                 let replicas = [&mut leader, &mut frozen, &mut stored].map(|state| {
                     apply(state, vec![event.clone()]);
-                    (state.table.flows.watermark, state.stats(None))
+                    (state.table.flows.watermark, state.total_stats())
                 });
                 assert_eq!(replicas, [replicas[0]; 3]);
             }
         }
-        assert_eq!(leader.stats(None)[Stage::Scheduled as usize], 0);
+        assert_eq!(leader.total_stats()[Stage::Scheduled as usize], 0);
     }
 }

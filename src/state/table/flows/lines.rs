@@ -131,6 +131,18 @@ impl Lines {
         self.set_wakeup(id, wakeup);
     }
 
+    /// Gives a turn to the blocked lines that the room of `flow` is free for.
+    pub(super) fn on_room_freed(&mut self, flow: &Flow) {
+        if self.timers.is_empty() {
+            return;
+        }
+        for id in flow.group().scopes().map(|scope| (scope, LineKind::Ready)) {
+            if (self.open.get(&id)).is_some_and(|line| line.recheck_delay > Span::ZERO) {
+                self.set_wakeup(id, Wakeup::Turn);
+            }
+        }
+    }
+
     /// Moves the cursors of a group's lines back to a flow that has just been evicted.
     pub(super) fn revisit(&mut self, id: FlowId, flow: &Flow) {
         if self.open.is_empty() {

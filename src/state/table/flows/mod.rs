@@ -345,7 +345,9 @@ impl FlowTable {
                 let scopes = flow.group().scopes();
                 scopes.for_each(|scope| add_totals(&mut self.unsaved.totals, scope, change));
             }
-            self.room.update(id, flow, now);
+            if self.room.update(id, flow, now) {
+                self.lines.on_room_freed(flow);
+            }
             if self.has_rows() {
                 self.unsaved.flows.insert(id);
             }

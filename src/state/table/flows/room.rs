@@ -61,8 +61,9 @@ pub(crate) struct Room {
 }
 
 impl Room {
-    /// Takes note of whether a flow is active at the end of a log entry.
-    pub(super) fn update(&mut self, id: FlowId, flow: &mut Flow, now: Time) {
+    /// Takes note of whether a flow is active at the end of a log entry. Returns whether it has given
+    /// up its room.
+    pub(super) fn update(&mut self, id: FlowId, flow: &mut Flow, now: Time) -> bool {
         let entry = (flow.descriptor.group.class(), id);
         if flow.is_active() && self.flows.insert(entry) {
             flow.history.last_progress = now;
@@ -75,7 +76,9 @@ impl Room {
                     self.overtaken.remove(&scope);
                 }
             }
+            return true;
         }
+        false
     }
 
     pub fn active(&self, scope: &FlowScope) -> usize {

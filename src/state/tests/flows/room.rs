@@ -41,21 +41,19 @@ impl Fixture {
 #[test]
 fn late_keys_leave_room_for_those_that_are_on_time() {
     let mut fx = Fixture::with_catalog();
-    fx.at(10_000)
-        .submit_many("shop", LATE_FLOWS_MAX + 100, 900, keyed);
+    fx.submit_many("shop", LATE_FLOWS_MAX + 100, 2_000, keyed);
     fx.lead_unaudited(10_000);
     assert_eq!(fx.active_queue_flows(), LATE_FLOWS_MAX);
     assert!(fx.gets_room("on-time", 10_000, &keyed(1 << 20)));
-    assert!(!fx.gets_room("late", 900, &keyed(1 << 21)));
-    assert!(fx.gets_room("other-priority", 900, &in_queue(None, 9)));
+    assert!(!fx.gets_room("late", 2_000, &keyed(1 << 21)));
+    assert!(fx.gets_room("other-priority", 2_000, &in_queue(None, 9)));
 }
 
 #[test]
 fn leased_keys_take_no_room() {
     let mut fx = Fixture::with_catalog();
     let keys = LATE_FLOWS_MAX + 100;
-    fx.at(10_000)
-        .submit_many("shop", 2 * keys, 900, |n| keyed(n % keys));
+    fx.submit_many("shop", 2 * keys, 2_000, |n| keyed(n % keys));
     for now in [10_000, 12_000] {
         fx.lead_unaudited(now);
         let first = fx
@@ -73,22 +71,21 @@ fn leased_keys_take_no_room() {
         fx.apply_unaudited(attempts.chunks(1_000).map(lease).collect());
     }
     assert_eq!(fx.state.queue("mail").unwrap().leased().len(), keys);
-    assert!(fx.gets_room("new", 900, &keyed(1 << 20)));
+    assert!(fx.gets_room("new", 2_000, &keyed(1 << 20)));
 }
 
 #[test]
 fn polled_queue_gets_room_that_idle_queues_hold() {
     let mut fx = Fixture::with_catalog();
-    fx.at(10_000)
-        .submit_to_apps(ACTIVE_FLOWS_MAX / 2 + 10, 900, &keyed(0));
-    fx.submit_many("shop", POLLED_FLOWS_MIN + 10, 950, keyed);
+    fx.submit_to_apps(ACTIVE_FLOWS_MAX / 2 + 10, 2_000, &keyed(0));
+    fx.submit_many("shop", POLLED_FLOWS_MIN + 10, 2_050, keyed);
     fx.state.checkpoint_now(Vec::new()).unwrap();
     fx.lead_unaudited(10_000);
     let idle = fx.active_queue_flows();
     assert_eq!(idle, ACTIVE_FLOWS_MAX / 2);
     assert!(fx.state.is_crowded(FlowClass::Queue));
     assert!(
-        fx.gets_room("webhook", 900, &spec()),
+        fx.gets_room("webhook", 2_000, &spec()),
         "deliveries have their own room"
     );
 
@@ -107,7 +104,7 @@ fn polled_queue_gets_room_that_idle_queues_hold() {
 fn keys_in_line_are_not_overtaken_for_ever() {
     let _sizing = Sizing::Smallest.enter();
     let mut fx = Fixture::with_catalog();
-    fx.at(10_000).submit_many("shop", 10, 900, keyed);
+    fx.submit_many("shop", 10, 2_000, keyed);
     for step in 0..60 {
         fx.now += 1_100;
         for n in [100 + 2 * step, 101 + 2 * step] {
@@ -115,6 +112,7 @@ fn keys_in_line_are_not_overtaken_for_ever() {
         }
         let first = fx.offered().into_iter().next().unwrap();
         fx.apply(done(&first));
+        fx.lead(fx.now);
     }
     assert!((0..10).all(|n| fx.stage(&format!("t{n}")) == Stage::Done));
 }
@@ -123,7 +121,7 @@ fn keys_in_line_are_not_overtaken_for_ever() {
 fn deferred_flow_gives_up_its_room_until_its_time() {
     let _sizing = Sizing::Smallest.enter();
     let mut fx = Fixture::with_catalog();
-    fx.at(10_000).submit_many("shop", 2, 900, keyed);
+    fx.submit_many("shop", 2, 2_000, keyed);
     fx.lead(10_000);
     assert!(fx.has_attempt("t0") && !fx.has_attempt("t1"));
 
@@ -151,7 +149,7 @@ fn deferred_flow_gives_up_its_room_until_its_time() {
     fx.lead(13_000);
     fx.apply(done(&fx.task("t1")));
     fx.state.checkpoint_and_evict(|_| true);
-    assert_eq!(fx.state.queue_oldest("mail").unwrap(), Some(Time(900)));
+    assert_eq!(fx.state.queue_oldest("mail").unwrap(), Some(Time(2_000)));
 
     let end = 10_000 + crate::model::limits::DEFERRAL_MAX.0;
     fx.lead(end - 1);

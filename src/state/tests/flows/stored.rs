@@ -136,17 +136,16 @@ fn order_holds_while_stored_flows_are_reindexed() {
     fx.apply(put_memo(&fx.state, "queue.mail", Some(ordered)));
     fx.apply(submit("new", When::Now, &keyed(19)));
     fx.apply(resume("shop"));
-    for step in 0..200 {
+    for step in 0..50 {
         fx.lead(1_000 + 100 * step);
-        assert!(!fx.has_attempt("new"));
-        for id in (0..19).map(|n| format!("t{n}")) {
+        assert!(!fx.has_attempt("new") || fx.stage("t19") == Stage::Done);
+        for id in (0..20).map(|n| format!("t{n}")).chain(["new".into()]) {
             if fx.has_attempt(&id) {
                 fx.apply(done(&fx.task(&id)));
             }
         }
     }
-    assert!(fx.has_attempt("t19"));
-    assert_eq!(fx.state.backlog_and_flows(), (1, 1));
+    assert_eq!(fx.state.backlog_and_flows(), (0, 0));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::block_table::BlockWriter;
 use super::merge::{MergeBudget, Merger};
 use super::reader::TreeReader;
-use super::segment_builder::{SEGMENT_BYTES_MIN, SegmentBuilder};
+use super::segment_builder::{SegmentBuilder, segment_bytes_min};
 use super::sweep::{SAMPLE_INTERVAL, Sweeper};
 use super::sweep_hints::DENSE_EXCESS;
 use super::tree::{Run, Segment, Tree, TreeOptions};
@@ -107,7 +107,7 @@ impl<'a, 'txn> Flush<'a, 'txn> {
         let bytes: u64 = self.segments[start..].iter().map(|s| s.raw_bytes).sum();
         // A merge's output must stay below its inputs, so use its oldest input instead.
         let oldest = self.tree.runs.iter_mut().rfind(|run| run.inputs == 0);
-        if let Some(run) = oldest.filter(|_| bytes >= SEGMENT_BYTES_MIN) {
+        if let Some(run) = oldest.filter(|_| bytes >= segment_bytes_min()) {
             run.segments.extend(self.segments.drain(start..));
         }
     }

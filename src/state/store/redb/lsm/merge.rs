@@ -9,7 +9,7 @@ use std::ops::Range;
 use super::block_table::BlockWriter;
 use super::cursor::{CursorDirection, MergeCursor};
 use super::reader::TreeReader;
-use super::segment_builder::{SEGMENT_BYTES_MIN, SegmentBuilder};
+use super::segment_builder::{SegmentBuilder, segment_bytes_min};
 use super::tree::{Run, Segment, Tree, TreeOptions};
 use crate::bugs::{self, Bug};
 use crate::state::store::StoreResult;
@@ -22,9 +22,9 @@ const SIZE_RATIO: u64 = 2;
 /// All runs are merged once 1/N of the values are deleted. The tree then takes up to N/(N-1) times
 /// its live size, and each deletion costs N-1 rewritten entries.
 const DELETED_DIVISOR: u64 = 4;
-/// A segment below this size is a remnant, which a sweep may leave behind. A merge with the least
-/// budget still writes more.
-const REMNANT_BYTES: u64 = SEGMENT_BYTES_MIN / 16;
+/// A segment below this fraction of the minimum size is a remnant, which a sweep may leave behind. A
+/// merge with the least budget still writes more.
+const REMNANT_DIVISOR: u64 = 16;
 /// A run is merged by itself once its remnants outnumber its other segments by this many. That
 /// bounds the manifest, and drops their oversized filters.
 const REMNANTS_EXCESS_MAX: usize = 8;
@@ -128,7 +128,7 @@ impl<'a, 'txn> Merger<'a, 'txn> {
             let mut others = fronts.filter(|(other, _)| *other != run);
             let is_oldest = output + 1 == self.tree.runs.len();
             let can_move = others.all(|(_, front)| front.first > lowest.last)
-                && lowest.raw_bytes >= SEGMENT_BYTES_MIN
+                && lowest.raw_bytes >= segment_bytes_min()
                 && !lowest.trimmed
                 && (lowest.tombstones == 0 || !is_oldest);
             if can_move {
@@ -222,7 +222,7 @@ fn choose_inputs(tree: &Tree) -> Option<Range<usize>> {
 }
 
 fn is_fragmented(run: &Run) -> bool {
-    let is_remnant = |segment: &&Segment| segment.raw_bytes < REMNANT_BYTES;
+    let is_remnant = |segment: &&Segment| segment.raw_bytes < segment_bytes_min() / REMNANT_DIVISOR;
     let remnants = run.segments.iter().filter(is_remnant).count();
     remnants >= run.segments.len() - remnants + REMNANTS_EXCESS_MAX
 }

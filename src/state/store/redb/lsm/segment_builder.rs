@@ -5,15 +5,21 @@ use std::sync::Arc;
 use super::block::{self, push_entry, read_entry};
 use super::filter::{self, Filter};
 use super::tree::{FilterKey, TreeOptions};
+use crate::capacity::Capacity;
 
 /// A segment ends at this size before compression. It is the unit in which merges proceed and free
 /// space. Small in tests, like the page size, so that little data crosses many boundaries.
-pub(super) const SEGMENT_BYTES: usize = if cfg!(test) { 2 << 10 } else { 4 << 20 };
-/// A smaller segment is rewritten together with its neighbours in the next merge, so that the
-/// number of segments stays proportional to the data.
-pub(super) const SEGMENT_BYTES_MIN: u64 = SEGMENT_BYTES as u64 / 4;
+const SEGMENT_BYTES: Capacity = Capacity::new(
+    "segment bytes",
+    if cfg!(test) { 2 << 10 } else { 4 << 20 },
+    2_048..=8_192,
+);
 /// redb's page size. It allocates a power of two of pages for a larger row.
-const PAGE_BYTES: usize = if cfg!(test) { 256 } else { 4_096 };
+const PAGE_BYTES: Capacity = Capacity::new(
+    "page bytes",
+    if cfg!(test) { 256 } else { 4_096 },
+    256..=1_024,
+);
 /// A block grows to up to this many pages if its entries are large.
 const BLOCK_PAGES_MAX: usize = 8;
 /// A block is sized for at least this many average entries, which limits the space left unused.
@@ -23,6 +29,12 @@ const COMPRESSION_RATIO_MAX: usize = 6;
 /// Bytes of a page that hold neither entries nor keys: redb's leaf header, the segment id, the
 /// block's lengths and its checksum.
 const BLOCK_OVERHEAD: usize = 32;
+
+/// A smaller segment is rewritten together with its neighbours in the next merge, so that the
+/// number of segments stays proportional to the data.
+pub(super) fn segment_bytes_min() -> u64 {
+    SEGMENT_BYTES.get() as u64 / 4
+}
 
 /// A segment that is ready to be inserted.
 pub(super) struct NewSegment {
@@ -59,7 +71,7 @@ impl SegmentBuilder {
     pub(super) fn new(options: TreeOptions) -> SegmentBuilder {
         SegmentBuilder {
             options,
-            segment_bytes: SEGMENT_BYTES,
+            segment_bytes: SEGMENT_BYTES.get(),
             base: Vec::new(),
             raw: Vec::new(),
             ends: Vec::new(),
@@ -159,8 +171,8 @@ impl SegmentBuilder {
             let (raw, packed) = self.ratio;
             let keys = BLOCK_OVERHEAD + 2 * self.longest_key;
             let average = self.raw.len() / self.ends.len() * packed / raw;
-            let pages = (average * BLOCK_ENTRIES_MIN + keys).div_ceil(PAGE_BYTES);
-            let capacity = pages.next_power_of_two().min(BLOCK_PAGES_MAX) * PAGE_BYTES;
+            let pages = (average * BLOCK_ENTRIES_MIN + keys).div_ceil(PAGE_BYTES.get());
+            let capacity = pages.next_power_of_two().min(BLOCK_PAGES_MAX) * PAGE_BYTES.get();
             let room = capacity.saturating_sub(keys);
             let wanted = if self.options.compress {
                 // Aim 3% low, so that few blocks need a second attempt.
@@ -193,7 +205,7 @@ impl SegmentBuilder {
 
 /// Returns the space that a row of `bytes` takes, assuming that small rows share pages.
 pub(super) fn allocated_size(bytes: usize) -> u64 {
-    if bytes > PAGE_BYTES / 2 {
+    if bytes > PAGE_BYTES.get() / 2 {
         bytes.next_power_of_two() as u64
     } else {
         bytes as u64
