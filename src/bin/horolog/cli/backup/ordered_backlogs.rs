@@ -5,7 +5,7 @@ use http::StatusCode;
 use serde_json::Value;
 
 use crate::cli::client::{ApiClient, RequestRejected, api_path};
-use horolog::api::response_types::{EndpointPage, Queues};
+use horolog::api::response_types::{EndpointPage, QueueView, Queues};
 use horolog::model::limits::PAGE_MAX;
 
 /// Names an endpoint or a queue with ordered keys in which `app` has due tasks, if there is one.
@@ -39,9 +39,23 @@ async fn find_endpoint(server: &ApiClient, app: &str) -> Result<Option<String>> 
     }
 }
 
+async fn ordered_queues(server: &ApiClient) -> Result<Vec<QueueView>> {
+    let mut ordered = Vec::new();
+    let mut after = None;
+    loop {
+        let request = server.get("/v1/queues").query("after", after);
+        let page: Queues = request.await?.parse()?;
+        let queues = page.queues.into_iter();
+        ordered.extend(queues.filter(|queue| queue.settings.per_key.ordered));
+        after = page.next;
+        if after.is_none() {
+            return Ok(ordered);
+        }
+    }
+}
+
 async fn find_queue(server: &ApiClient, app: &str) -> Result<Option<String>> {
-    let Queues { mut queues } = server.get("/v1/queues").await?.parse()?;
-    queues.retain(|queue| queue.settings.per_key.ordered);
+    let queues = ordered_queues(server).await?;
     if queues.is_empty() {
         return Ok(None);
     }
