@@ -316,13 +316,19 @@ fn documented_limits_match_the_code() {
             "attempts triggered per second, in all failing flows",
             FAILING_TRIGGERS_PER_SECOND.to_string(),
         ),
+        ("those of one group", GROUP_ACTIVE_FLOWS_MAX.to_string()),
         (
-            "flows of one group before their tasks are due",
-            GROUP_FLOWS_AHEAD_MAX.to_string(),
+            "those that a group gets regardless, if workers poll its queue",
+            POLLED_FLOWS_MIN.to_string(),
+        ),
+        ("time for which a flow is deferred", DEFERRAL_MAX.to_string()),
+        (
+            "flows cached in memory, besides those with attempts or recent changes",
+            FLOWS_CACHED.to_string(),
         ),
         (
-            "flows of one group with triggered attempts",
-            GROUP_ACTIVE_FLOWS_MAX.to_string(),
+            "applications with tasks, for a search by `id` without `app`",
+            SEARCHED_APPS_MAX.to_string(),
         ),
         ("page size", format!("{PAGE_DEFAULT} | {PAGE_MAX}")),
         (

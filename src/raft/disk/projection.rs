@@ -51,7 +51,7 @@ impl StoreUsage {
         StoreUsage {
             bytes,
             live_bytes: state.store_live_bytes().unwrap_or(bytes),
-            stages: state.stats(None),
+            stages: state.total_stats(),
             // Ignore a read error: whichever operation needs the data will report it.
             archived: state.archive_size().map_or(0, |size| size.tasks),
         }

@@ -289,11 +289,11 @@ fn scripts_cover_all_stages_events_and_outcomes() {
     use proptest::test_runner::TestRunner;
     let mut runner = TestRunner::deterministic();
     let mut seen = coverage::Coverage::default();
-    for n in 0..140 {
-        let strategy = if n < 120 {
-            steps().boxed()
-        } else {
-            flow_steps().boxed()
+    for n in 0..150 {
+        let strategy = match n {
+            ..120 => steps().boxed(),
+            120..140 => flow_steps().boxed(),
+            _ => catalog_steps().boxed(),
         };
         let steps = strategy.new_tree(&mut runner).unwrap().current();
         let mut writer = LogBuilder::new();

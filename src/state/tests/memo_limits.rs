@@ -76,6 +76,7 @@ fn derived_data_matches_a_rebuild() {
         fx.apply(write(&fx, MemoKind::Token, number, text));
         assert_ne!(fx.state.memos.hash(), before);
         assert_eq!(fx.state.token_memos("ci").count(), named_ci);
+        assert_eq!(fx.state.memos.take_changes().len(), 1);
         assert_eq!(fx.state.memos, MemoTable::new(fx.state.memos.clone()));
     }
 }

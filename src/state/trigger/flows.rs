@@ -44,7 +44,12 @@ impl State {
                 None => self.plan_flow(id, round, max)?,
             },
         };
-        round.served.push((id, wakeup));
+        if wakeup == Wakeup::Room {
+            // Its line may get to it within this round.
+            self.table.flows.set_wakeup(id, wakeup);
+        } else {
+            round.served.push((id, wakeup));
+        }
         Ok(())
     }
 

@@ -174,9 +174,10 @@ impl State {
         let count = if is_ready { failing.len() } else { 0 };
         let batch = FAILING_BATCH.min(round.remaining().div_ceil(2));
         let share = (batch / count.max(1)).max(FAILING_SHARE_MIN);
-        while round.served.len() < count.min(FLOWS_PER_ROUND.get())
-            && round.tasks.len() < start + batch
-        {
+        for _ in 0..count.min(FLOWS_PER_ROUND.get()) {
+            if round.tasks.len() >= start + batch {
+                break;
+            }
             let flows = &mut self.table.flows;
             let Some(id) = flows.run_queue.pop_failing(&mut flows.flows) else {
                 break;
