@@ -182,6 +182,37 @@ fn scatter_reports_deliveries_and_purges() {
     assert!(figure(&report["figures"], "tasks purged")["value"].is_number());
 }
 
+/// Runs `keys` with 250 names, which takes more than one poll to cover, and checks what all shapes
+/// report.
+fn keys_report(shape: &str) -> Value {
+    let report = report_of(&format!("keys --shape {shape} --pending 250 --rate 5"));
+    let value = |prefix| figure(&report["figures"], prefix)["value"].as_f64();
+    for name in ["submits", "from kill to ready", "peak memory"] {
+        assert!(value(name) > Some(0.0), "{name}");
+    }
+    assert!(value("max lateness after a kill").is_some());
+    report
+}
+
+#[test]
+fn keys_drains_ordered_keys_queues_and_applications() {
+    for shape in ["ordered", "queues", "apps"] {
+        let report = keys_report(shape);
+        assert_eq!(report["books"][1]["done"], 250, "{shape}");
+        assert!(figure(&report["figures"], "drain")["value"].as_f64() > Some(0.0));
+    }
+}
+
+#[test]
+fn keys_runs_a_healthy_key_beside_blocked_ones() {
+    let report = keys_report("blocked");
+    let counts = &report["books"][1];
+    assert_eq!(counts["pending"], 500);
+    assert!(counts["done"].as_u64() > Some(0), "{counts}");
+    let healthy = figure(&report["figures"], "lateness of the healthy key after");
+    assert!(healthy["latency"]["count"].as_u64() > Some(0));
+}
+
 #[test]
 #[ignore = "takes a minute"]
 fn soak_plateau_accounts_for_cancelled_tasks() {
@@ -201,6 +232,8 @@ fn options_that_do_not_apply_are_rejected() {
         ("fair --prefill 10", "leave out --prefill"),
         ("scatter --pending 10", "store more with --pending"),
         ("schedules --operator-token", "without signing in"),
+        ("keys --prefill 10", "use --pending"),
+        ("batch --shape apps", "only to keys"),
         ("batch --saturate", "only to plateau"),
         ("batch --cancel 90", "only to plateau"),
         ("baselines --peer-delay 2ms", "starts no nodes"),

@@ -4,6 +4,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 
+use super::key_shape::KeyShape;
 use super::leader_fault::LeaderFault;
 use super::load::workload::Workload;
 use super::obstacle::Obstacle;
@@ -90,23 +91,27 @@ pub struct BenchArgs {
     /// * `spread`: 3000
     /// * `far`: 100
     /// * `herd`: 50, and as many reads
-    /// * `isolate`, `drain`: 50
+    /// * `isolate`, `drain`, `keys`: 50
     /// * `fair`: 500, the limit of each application
     #[arg(long, value_name = "N", value_delimiter = ',', value_parser = parse_rate)]
     pub rate: Vec<f64>,
     /// Batch sizes for `batch`, comma-separated.
     #[arg(long, value_name = "N", value_delimiter = ',', default_values_t = [10usize, 100, 1_000, 10_000])]
     pub lines: Vec<usize>,
-    /// Number of pending tasks, or of schedules for `schedules`.
+    /// Number of pending tasks; of schedules for `schedules`; of keys, queues or applications for
+    /// `keys`.
     ///
     /// Default: 100,000 for `lateness`, 1,000 for `limits`, 2,000,000 for `drain` and `scatter`,
-    /// 1,000,000 otherwise. `growth`, `memory` and `recover` measure at each power of ten from
-    /// 100,000 up to this number.
+    /// 5,000,000 for `keys --shape ordered`, 1,000,000 otherwise. `growth`, `memory` and `recover`
+    /// measure at each power of ten from 100,000 up to this number.
     #[arg(long, value_name = "N")]
     pub pending: Option<u64>,
     /// The obstacles that block the backlog in `isolate`. Default: each in turn.
     #[arg(long, value_enum, value_name = "OBSTACLE", value_delimiter = ',')]
     pub behind: Vec<Obstacle>,
+    /// What `keys` creates very many of. Default: each in turn.
+    #[arg(long, value_enum, value_delimiter = ',')]
+    pub shape: Vec<KeyShape>,
     /// At the end of the `far` benchmark, which grows one node to three, kill one of the nodes and
     /// replace it with a new one.
     #[arg(long)]
@@ -198,6 +203,9 @@ pub enum Scenario {
     Drain,
     /// Lateness of tasks from all over a large store, while as many are purged.
     Scatter,
+    /// Memory, restart, drain and the lateness of other work with very many ordered keys, queues or
+    /// applications.
+    Keys,
     /// Internal: runs the minimal HTTP server that serves as a baseline.
     #[value(hide = true)]
     Answer,
@@ -211,7 +219,7 @@ impl BenchArgs {
 
     /// Rejects options that the selected benchmarks cannot honour.
     pub(super) fn validate(&self) -> Result<()> {
-        use Scenario::{Drain, Fair, Far, Floors, Growth, Memory, Plateau, Recover, Scatter};
+        use Scenario::{Drain, Fair, Far, Floors, Growth, Keys, Memory, Plateau, Recover, Scatter};
         for what in &self.what {
             let name = what.name();
             ensure!(
@@ -219,7 +227,9 @@ impl BenchArgs {
                 "{name} needs nodes started by the benchmark: leave out --server"
             );
             match what {
-                Growth | Memory | Recover | Far | Drain | Scatter if self.prefill.is_some() => {
+                Growth | Memory | Recover | Far | Drain | Scatter | Keys
+                    if self.prefill.is_some() =>
+                {
                     bail!("{name} fills the store itself: use --pending instead of --prefill")
                 }
                 Fair if self.prefill.is_some() => {
@@ -238,6 +248,10 @@ impl BenchArgs {
         ensure!(
             self.what.contains(&Scenario::Isolate) || self.behind.is_empty(),
             "--behind applies only to isolate"
+        );
+        ensure!(
+            self.what.contains(&Keys) || self.shape.is_empty(),
+            "--shape applies only to keys"
         );
         let for_nodes =
             self.compare.is_some() || self.prefill.is_some() || self.peer_delay.is_some();
@@ -266,7 +280,7 @@ impl Scenario {
     /// so must start them itself.
     fn needs_own_nodes(self) -> bool {
         use Scenario::{
-            Cost, Drain, Failover, Fair, Far, Isolate, Memory, Plateau, Recover, Scatter,
+            Cost, Drain, Failover, Fair, Far, Isolate, Keys, Memory, Plateau, Recover, Scatter,
             Schedules, Spread,
         };
         matches!(
@@ -278,6 +292,7 @@ impl Scenario {
                 | Fair
                 | Far
                 | Isolate
+                | Keys
                 | Memory
                 | Plateau
                 | Recover

@@ -23,6 +23,7 @@ mod baselines;
 mod cluster;
 mod counting_receiver;
 mod histogram;
+mod key_shape;
 mod leader_fault;
 mod load;
 mod metrics;
@@ -51,8 +52,8 @@ use report::accounting::TaskAccounting;
 use report::progress::BenchProgress;
 use report::{BenchReport, Measurement};
 use scenarios::{
-    backlog_growth, backlog_isolation, batch, cancelled, cost, drain, failover, fairness, herd, lateness,
-    limits, plateau, queue, recover, scale_out, scatter, schedules, spread, submit,
+    backlog_growth, backlog_isolation, batch, cancelled, cost, drain, failover, fairness, herd,
+    keys, lateness, limits, plateau, queue, recover, scale_out, scatter, schedules, spread, submit,
 };
 
 pub use args::BenchArgs;
@@ -147,6 +148,7 @@ impl BenchRun {
             Scenario::Schedules => schedules::run(self),
             Scenario::Drain => drain::run(self),
             Scenario::Scatter => scatter::run(self),
+            Scenario::Keys => keys::run(self),
             Scenario::Answer => Ok(()),
         }
     }

@@ -81,6 +81,17 @@ impl Default for Arrivals {
 }
 
 impl Arrivals {
+    /// Records a task that a worker has leased.
+    pub fn record_lease(&mut self, id: &str, now_us: u64) {
+        let request = ParsedRequest {
+            id: parse_task_id(id.as_bytes()),
+            run: None,
+            node: 0,
+            length: 0,
+        };
+        self.record(&request, now_us);
+    }
+
     fn record(&mut self, request: &ParsedRequest, now_us: u64) {
         let (is_new, due_ms) = match (request.id, request.run) {
             (_, Some(run @ (_, planned_ms))) => (self.seen_runs.insert(run), planned_ms),

@@ -205,6 +205,12 @@ impl Load {
         Load { spec, ..self }
     }
 
+    /// Sends the generated tasks to a key of a worker queue instead of a URL.
+    pub fn for_key(self, queue: &str, key: &str) -> Load {
+        let spec = self.spec.for_key(queue, key);
+        Load { spec, ..self }
+    }
+
     /// Submits the tasks in batches of `size`.
     pub fn batched(self, size: usize) -> Load {
         let spec = self.spec.with_lines(size);

@@ -3,7 +3,9 @@
 
 use serde_json::{Value, json};
 
-use super::workload::{DUE_DIGITS, LABEL_KEY, Workload, rewrite_label, write_digits};
+use super::workload::{
+    DUE_DIGITS, LABEL_KEY, NAME_PLACEHOLDER, Workload, rewrite_label, rewrite_name, write_digits,
+};
 
 /// Target URL for tasks that are never meant to be delivered. Nothing listens there.
 pub const UNREACHABLE_URL: &str = "http://127.0.0.1:9/";
@@ -18,12 +20,15 @@ pub struct RequestSpec {
     pub token: Option<String>,
     /// Batch size; `None` submits one task per request.
     pub lines: Option<usize>,
+    /// A [`NAME_PLACEHOLDER`] in the application or the target takes this many values in turn.
+    pub names: u64,
 }
 
 /// A serialised request whose lines all have the same layout.
 #[derive(Clone, Debug)]
 pub struct RequestTemplate {
     workload: Workload,
+    names: u64,
     bytes: Vec<u8>,
     /// Offset of the first line.
     body: usize,
@@ -37,6 +42,7 @@ struct LineLayout {
     id: usize,
     due: usize,
     label: Option<usize>,
+    name: Option<usize>,
     payload: usize,
 }
 
@@ -49,12 +55,20 @@ impl RequestSpec {
             target: (format!(r#"{{"http":{{"url":"{url}","body":"#), "}}"),
             token,
             lines: None,
+            names: 1,
         }
     }
 
     /// Sends the submitted tasks to a worker queue instead of a URL.
     pub fn for_queue(self, queue: &str) -> RequestSpec {
         let target = (format!(r#"{{"queue":"{queue}","payload":"#), "}");
+        RequestSpec { target, ..self }
+    }
+
+    /// Sends the submitted tasks to a key of a worker queue instead of a URL.
+    pub fn for_key(self, queue: &str, key: &str) -> RequestSpec {
+        let before = format!(r#"{{"queue":"{queue}","key":"{key}","payload":"#);
+        let target = (before, "}");
         RequestSpec { target, ..self }
     }
 
@@ -85,6 +99,7 @@ impl RequestSpec {
         );
         RequestTemplate {
             workload: self.workload,
+            names: self.names,
             body: head.len(),
             bytes: (head + &body).into_bytes(),
             layout,
@@ -126,6 +141,7 @@ impl RequestSpec {
             id,
             due,
             label,
+            name: line.find(NAME_PLACEHOLDER),
             payload,
         };
         (line, layout)
@@ -145,6 +161,9 @@ impl RequestTemplate {
             write_digits(&mut line[layout.due..][..DUE_DIGITS], due);
             if let Some(label) = layout.label {
                 rewrite_label(&mut line[label..], number);
+            }
+            if let Some(name) = layout.name {
+                rewrite_name(&mut line[name..], number % self.names);
             }
             workload.rewrite_payload(&mut line[layout.payload..], number);
         }

@@ -13,6 +13,8 @@ pub const PAYLOAD_BYTES: usize = 200;
 pub const LABEL_KEY: &str = "order";
 /// Length of a label's value.
 pub const LABEL_BYTES: usize = 16;
+/// Stands for a [`scattered_name`], and has the same length.
+pub const NAME_PLACEHOLDER: &str = "################";
 /// Digits of a time in epoch milliseconds.
 pub const DUE_DIGITS: usize = 13;
 /// Delay after which the first task of a backlog is due; longer than any benchmark runs.
@@ -133,6 +135,18 @@ impl Workload {
 /// Writes the value of a task's label to the start of `label`.
 pub fn rewrite_label(label: &mut [u8], number: u64) {
     write_hex(label, random(number, 1));
+}
+
+/// Returns the name of a key, queue or application. Names are distinct, and not sorted by number.
+pub fn scattered_name(number: u64) -> String {
+    let mut name = NAME_PLACEHOLDER.as_bytes().to_vec();
+    rewrite_name(&mut name, number);
+    ascii(name)
+}
+
+/// Writes a [`scattered_name`] to the start of `name`.
+pub fn rewrite_name(name: &mut [u8], number: u64) {
+    write_hex(name, random(number, 6));
 }
 
 /// Fills `digits` with `number` in decimal, padded with zeros.

@@ -5,7 +5,7 @@
 //! two accepted submits is therefore the longest outage that a client would see.
 
 use anyhow::{Context as _, Result};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -31,6 +31,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 pub struct BackgroundTraffic {
     sink: BenchReceiver,
     gaps: Arc<Mutex<SubmitGaps>>,
+    /// The due time of each task so far, in epoch milliseconds.
+    due_times: Arc<Mutex<Vec<u64>>>,
     stop: CancellationToken,
     task: JoinHandle<u64>,
 }
@@ -62,6 +64,7 @@ impl BackgroundTraffic {
             last: Instant::now(),
             longest: Duration::ZERO,
         }));
+        let due_times = Arc::<Mutex<Vec<u64>>>::default();
         let stop = CancellationToken::new();
         let submitter = ProbeSubmitter {
             server: target.client()?,
@@ -69,12 +72,14 @@ impl BackgroundTraffic {
             app: app.to_owned(),
             url: sink.url(),
             gaps: gaps.clone(),
+            due_times: due_times.clone(),
             stop: stop.clone(),
         };
         let task = tokio::spawn(submitter.run(rate));
         Ok(BackgroundTraffic {
             sink,
             gaps,
+            due_times,
             stop,
             task,
         })
@@ -97,6 +102,16 @@ impl BackgroundTraffic {
         }
     }
 
+    /// Returns a lower bound on the lateness of the oldest task that has not arrived, which no
+    /// window includes yet.
+    pub fn overdue(&self) -> Duration {
+        // If `arrived` tasks have arrived, one of the first `arrived + 1` has not.
+        let arrived = self.sink.tasks() as usize;
+        let due = lock(&self.due_times).get(arrived).copied();
+        let now = SystemClock::default().wall().0;
+        Duration::from_millis(due.map_or(0, |due| now.saturating_sub(due)))
+    }
+
     /// Stops the submits, and waits until all tasks have arrived.
     pub async fn stop(self) -> Result<TrafficResult> {
         self.stop.cancel();
@@ -108,8 +123,8 @@ impl BackgroundTraffic {
     }
 }
 
-fn lock(gaps: &Mutex<SubmitGaps>) -> std::sync::MutexGuard<'_, SubmitGaps> {
-    gaps.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 struct ProbeSubmitter {
@@ -118,6 +133,7 @@ struct ProbeSubmitter {
     app: String,
     url: String,
     gaps: Arc<Mutex<SubmitGaps>>,
+    due_times: Arc<Mutex<Vec<u64>>>,
     stop: CancellationToken,
 }
 
@@ -129,6 +145,7 @@ impl ProbeSubmitter {
         while !self.stop.is_cancelled() {
             sleep_until(begin + offset(submitted, rate)).await;
             let due = clock.wall().0 + DELAY_MS;
+            lock(&self.due_times).push(due);
             let id = self.workload.id(submitted, due);
             let task = task_json(&self.app, &id, due, &self.url);
             // Retry with the same id: the task may have been accepted even though the response was

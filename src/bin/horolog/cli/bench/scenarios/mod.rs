@@ -11,6 +11,7 @@ pub mod drain;
 pub mod failover;
 pub mod fairness;
 pub mod herd;
+pub mod keys;
 pub mod lateness;
 pub mod limits;
 mod lookups;
