@@ -1,10 +1,12 @@
 //! The queues page: queues, their limits and their workers.
 
+use axum::extract::Query;
 use axum::response::Response;
 use maud::{Markup, html};
 
 use crate::api::response_types::{BlockedBy, OpenEnum, QueueSettings, QueueView, Queues, Workers};
 use crate::console::error::PageResult;
+use crate::console::form_fields::FormFields;
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
     ActionButton, count_cell, panel, status_badge, table, time_with_relative,
@@ -14,14 +16,19 @@ use crate::console::url::{build_url, url_encode};
 use crate::console::visitor::{Visitor, VisitorRole};
 use crate::queue::Rate;
 
-pub async fn show(visitor: Visitor) -> Response {
-    page(&visitor, "Queues", body(&visitor).await)
+/// Queues per page.
+const PAGE_SIZE: &str = "500";
+
+pub async fn show(visitor: Visitor, Query(params): Query<FormFields>) -> Response {
+    let after = params.get("after").map_or("", |name| name.trim());
+    page(&visitor, "Queues", body(&visitor, after).await)
 }
 
-async fn body(visitor: &Visitor) -> PageResult<Markup> {
+async fn body(visitor: &Visitor, after: &str) -> PageResult<Markup> {
     let client = &visitor.client;
+    let url = build_url("/v1/queues", [("limit", PAGE_SIZE), ("after", after)]);
     let (queues, workers) = tokio::try_join!(
-        client.get::<Queues>("/v1/queues"),
+        client.get::<Queues>(&url),
         client.get::<Workers>("/v1/workers")
     )?;
     let rows = queues.queues.iter().map(|queue| row(visitor, queue));
@@ -44,13 +51,24 @@ async fn body(visitor: &Visitor) -> PageResult<Markup> {
         ]
     });
     let worker_headers = ["Worker", "Queues", "#Tasks", "Last seen"];
+    let empty_text = if after.is_empty() {
+        "No queued tasks and no polling workers."
+    } else {
+        "No more queues."
+    };
     Ok(html! {
         div.actions {
             p.hint.push { "Workers lease tasks from queues instead of receiving webhooks. A queue exists as \
                  soon as a task names it." }
             (form_link(visitor, ("New queue", "new-queue"), None, &[]))
         }
-        (table(&headers, rows.collect(), "No queued tasks and no polling workers."))
+        (table(&headers, rows.collect(), empty_text))
+        @if queues.next.is_some() || !after.is_empty() {
+            div.actions {
+                @if let Some(next) = &queues.next { a.button href=(build_url("/ui/queues", [("after", &**next)])) { "Next page" } }
+                @if !after.is_empty() { a.button href="/ui/queues" { "First page" } }
+            }
+        }
         (panel("Workers", None, &table(&worker_headers, worker_rows.collect(), "No worker has polled in the last two minutes.")))
     })
 }

@@ -2,13 +2,15 @@
 
 use anyhow::Result;
 use clap::Subcommand;
-use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::client::{ApiClient, RemoteCommand, api_path};
-use super::output::{cell, print_line, print_rows};
-use horolog::api::response_types::{QueueView, Queues, Workers};
-use horolog::model::{Span, Time};
+use super::output::{cell, print_data, print_line, print_rows};
+use horolog::api::response_types::{QueueView, Workers};
+use horolog::model::{Span, Time, json_line};
 
 #[derive(Debug, Subcommand)]
 pub enum QueueCommand {
@@ -90,6 +92,14 @@ struct EditableQueue {
     settings: Value,
 }
 
+/// One page of the queue list, or all pages joined.
+#[derive(Deserialize, Serialize)]
+struct QueueList<T> {
+    queues: Vec<T>,
+    #[serde(skip_serializing)]
+    next: Option<String>,
+}
+
 /// Converts a limit flag to JSON: a number, a rate, or null for `none`.
 fn limit_to_json(value: &str) -> Value {
     match (value, value.parse::<u64>()) {
@@ -104,7 +114,7 @@ pub async fn run(args: RemoteCommand<QueueCommand>) -> Result<()> {
     let server = ApiClient::new(&args.remote)?;
     let action_path = |queue: &str, verb: &str| api_path(["queues", queue, verb]);
     let response = match args.verb {
-        QueueCommand::List => return server.get("/v1/queues").await?.print(print_queues),
+        QueueCommand::List => return list(&server).await,
         QueueCommand::Workers => return server.get("/v1/workers").await?.print(print_workers),
         QueueCommand::Get { queue } => server.get(api_path(["queues", &queue])).await?,
         QueueCommand::Update {
@@ -184,6 +194,28 @@ pub async fn run(args: RemoteCommand<QueueCommand>) -> Result<()> {
     response.print(print_queue)
 }
 
+/// Prints all queues. With `--json`, they form one document and keep the server's JSON.
+async fn list(server: &ApiClient) -> Result<()> {
+    if server.as_json {
+        let list = fetch_all::<Box<RawValue>>(server).await?;
+        print_data(&json_line(&serde_json::to_string(&list)?));
+    } else {
+        print_queues(&fetch_all(server).await?.queues);
+    }
+    Ok(())
+}
+
+async fn fetch_all<T: DeserializeOwned>(server: &ApiClient) -> Result<QueueList<T>> {
+    let mut list: QueueList<T> = server.get("/v1/queues").await?.parse()?;
+    while let Some(after) = list.next.take() {
+        let request = server.get("/v1/queues").query("after", Some(after));
+        let page: QueueList<T> = request.await?.parse()?;
+        list.queues.extend(page.queues);
+        list.next = page.next;
+    }
+    Ok(list)
+}
+
 fn print_queue(queue: &QueueView) {
     let name = cell(&queue.queue);
     let ready = queue.ready;
@@ -192,9 +224,9 @@ fn print_queue(queue: &QueueView) {
     print_line(&format!("{:#}", json!(queue.settings)));
 }
 
-fn print_queues(list: &Queues) {
+fn print_queues(queues: &[QueueView]) {
     print_rows(
-        &list.queues,
+        queues,
         &[
             ("queue", |queue| cell(&queue.queue)),
             ("ready", |queue| cell(&queue.ready)),
