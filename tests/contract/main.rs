@@ -43,6 +43,7 @@ mod legacy_routes;
 mod list_tasks;
 mod maintenance_jobs;
 mod malformed_requests;
+mod many_flows;
 mod memo_limits;
 mod monitoring;
 mod notification_targets;

@@ -4,6 +4,7 @@
 //! `just upgrade` starts from the latest release, `just upgrade REVISION` builds and starts from
 //! that revision, and `just upgrade PATH` starts from a binary.
 
+mod flow_cap;
 mod work_items;
 
 use crate::store_rewrite::{LEVEL, assert_has_tasks, submit_labelled, unpin_level, wait_migrated};
