@@ -54,6 +54,10 @@ impl Capacity {
         }
     }
 
+    pub fn name(&self) -> &'static str {
+        self.name
+    }
+
     #[inline]
     pub fn get(&self) -> usize {
         if !cfg!(debug_assertions) {

@@ -88,3 +88,10 @@ pub use table::flows::EndpointBacklog;
 pub use table::flows::policies::{ActiveEndpoint, QUEUE_MEMO_PREFIX};
 pub use table::worker_queues::{FairnessGroup, QueueIndex, QueueLease, ReadyTask};
 pub use trigger::TriggerLimits;
+
+/// Returns the names and current sizes of the capacities that affect the state machine's results.
+pub fn replicated_capacities() -> impl Iterator<Item = (&'static str, usize)> {
+    let all = table::flows::REPLICATED_CAPACITIES.into_iter();
+    all.chain([&record::upsert::REQUESTS_KEPT])
+        .map(|capacity| (capacity.name(), capacity.get()))
+}

@@ -135,6 +135,37 @@ pub struct RecordedRun {
     /// What each node reported about schedules at the end of the test, by node id: every schedule's
     /// run history, and the response of `/v1/audit`.
     pub schedules: BTreeMap<u64, Value>,
+    pub capacities: Capacities,
+}
+
+/// The limits that affect the state machine's results. A run that shrinks them records their sizes
+/// in `capacities.json`.
+#[derive(Clone, Copy, serde::Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Capacities {
+    /// Maximum number of tasks that the watermark passes in one log entry.
+    #[serde(rename = "watermark step")]
+    pub watermark_step: usize,
+    #[serde(rename = "flow window")]
+    pub flow_window: usize,
+    #[serde(rename = "triggered budget")]
+    pub triggered_budget: usize,
+    #[serde(rename = "active flows")]
+    pub active_flows: usize,
+    #[serde(rename = "requests kept")]
+    pub requests_kept: usize,
+}
+
+impl Default for Capacities {
+    fn default() -> Capacities {
+        Capacities {
+            watermark_step: 8_192,
+            flow_window: 8_192,
+            triggered_budget: 32_768,
+            active_flows: 32_768,
+            requests_kept: 32,
+        }
+    }
 }
 
 impl RecordedRun {
@@ -159,6 +190,13 @@ impl RecordedRun {
         let clients = dir.join("clients.ndjson");
         if clients.exists() {
             run.clients = read_ndjson(&clients, &mut findings);
+        }
+        let capacities = dir.join("capacities.json");
+        if capacities.exists() {
+            match serde_json::from_str(&read_file(&capacities, &mut findings)) {
+                Ok(capacities) => run.capacities = capacities,
+                Err(error) => findings.violation(format!("capacities.json: {error}")),
+            }
         }
         let names = fs::read_dir(dir).into_iter().flatten().flatten();
         for path in names.map(|entry| entry.path()) {

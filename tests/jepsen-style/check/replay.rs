@@ -25,6 +25,7 @@ pub struct ReplayedLog {
 /// Checks that the nodes' logs agree where they overlap, merges them, and replays the result.
 pub fn replay(run: &RecordedRun) -> ReplayedLog {
     let mut replayed = ReplayedLog::default();
+    replayed.model.capacities = run.capacities;
     let committed = committed_index(run);
     let entries = merge_logs(run, committed, &mut replayed.findings);
     let first = entries.keys().next().copied().unwrap_or(0);
@@ -104,6 +105,7 @@ fn apply_entry(replayed: &mut ReplayedLog, index: u64, lines: &[LogLine]) -> u64
             .model
             .apply(kind, EntryInfo { index, now }, &value["event"]);
     }
+    replayed.model.finish_entry();
     stamp
 }
 

@@ -790,6 +790,8 @@ impl World {
         write("history.ndjson", lines(&self.history));
         write("sink.ndjson", delivery_lines);
         write("faults.ndjson", lines(&self.fault_lines));
+        let capacities = Value::from_iter(horolog::state::replicated_capacities());
+        write("capacities.json", vec![capacities.to_string()]);
         let archives: Vec<&LogArchive> = self
             .machines
             .iter()

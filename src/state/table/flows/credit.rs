@@ -13,8 +13,8 @@ use crate::capacity::Capacity;
 use crate::model::limits::{FLOW_WINDOW_MAX, TRIGGERED_BUDGET};
 use crate::model::{Rate, Span, Time};
 
-const WINDOW_MAX: Capacity = Capacity::new("flow window", FLOW_WINDOW_MAX, 1..=32);
-const BUDGET: Capacity = Capacity::new("triggered budget", TRIGGERED_BUDGET, 2..=64);
+pub(super) const WINDOW_MAX: Capacity = Capacity::new("flow window", FLOW_WINDOW_MAX, 1..=32);
+pub(super) const BUDGET: Capacity = Capacity::new("triggered budget", TRIGGERED_BUDGET, 2..=64);
 /// The window of every flow while fewer than twice [`TRIGGERED_BUDGET`] attempts are triggered.
 /// Beyond that it is 1.
 const WINDOW_MIN: usize = 16;

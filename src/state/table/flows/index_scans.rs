@@ -6,7 +6,7 @@ use std::ops::Bound;
 use super::membership::BACKLOG_CACHED_MAX;
 use super::read_ahead::ReadAhead;
 use crate::capacity::Capacity;
-use crate::model::limits::WATERMARK_STEP_MAX;
+use crate::model::limits::{FLOWS_CACHED, WATERMARK_STEP_MAX};
 use crate::model::{Seq, Stage, Time};
 use crate::state::record::flow_index::{DueEntry, FlowChange, FlowId, Position, next_position};
 use crate::state::record::layer::Layer;
@@ -27,7 +27,7 @@ const LOAD_ENTRIES_MAX: usize = 4_096;
 const SCAN_BATCH_MIN: usize = if cfg!(test) { 2 } else { 64 };
 
 /// Maximum number of tasks that one move of the watermark counts.
-const WATERMARK_STEP: Capacity = Capacity::new("watermark step", WATERMARK_STEP_MAX, 1..=16);
+pub(super) const WATERMARK_STEP: Capacity = Capacity::new("watermark step", WATERMARK_STEP_MAX, 1..=16);
 /// The step is this many times shorter if each task's flow may have to be read and written.
 const STORED_FLOWS_DIVISOR: usize = 8;
 
@@ -262,7 +262,7 @@ impl Table {
             next_uncounted: self.flows.next_uncounted,
         };
         let mut max = WATERMARK_STEP.get();
-        if self.flows.exceeds_cache() {
+        if self.flows.has_rows() && self.flows.count > FLOWS_CACHED as u64 {
             max = max.div_ceil(STORED_FLOWS_DIVISOR);
         }
         let entries = self.scan_flow(FlowId::BY_TIME, from, until, max)?;

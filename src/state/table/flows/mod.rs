@@ -47,6 +47,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::bugs::{self, Bug};
+use crate::capacity::Capacity;
 use crate::model::{NodeId, Time};
 use crate::state::record::catalog_changes::{FlowSummary, add_totals};
 use crate::state::record::flow_descriptor::{FlowGroupKey, StoredFlows, flows_hash};
@@ -71,6 +72,14 @@ pub(crate) use capped::FlowAdmission;
 pub(crate) use credit::CreditHistory;
 pub(crate) use flow::Flow;
 pub(crate) use index_scans::WatermarkStep;
+
+/// The capacities of flows that affect the state machine's results at the current feature level.
+pub(crate) const REPLICATED_CAPACITIES: [&Capacity; 4] = [
+    &index_scans::WATERMARK_STEP,
+    &credit::WINDOW_MAX,
+    &credit::BUDGET,
+    &room::ACTIVE_FLOWS,
+];
 
 /// The tasks from before feature level 10 that have no flow yet.
 #[derive(Debug, Default)]

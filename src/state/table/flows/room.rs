@@ -25,7 +25,7 @@ use crate::model::limits::{ACTIVE_FLOWS_MAX, DEMAND_LIFETIME, POLLED_FLOWS_MIN};
 use crate::state::record::flow_index::FlowId;
 use crate::state::record::flow_scope::{FlowClass, FlowGroup, FlowScope};
 
-const ACTIVE_FLOWS: Capacity = Capacity::new("active flows", ACTIVE_FLOWS_MAX, 8..=64);
+pub(super) const ACTIVE_FLOWS: Capacity = Capacity::new("active flows", ACTIVE_FLOWS_MAX, 8..=64);
 const POLLED_FLOWS: Capacity = Capacity::new("polled flows", POLLED_FLOWS_MIN, 1..=4);
 /// How much the sum grows, at most, with each active flow.
 const FLOW_WEIGHT: usize = 4;

@@ -1,5 +1,5 @@
 //! Reference model of which flow a task belongs to, written from docs/reference/flow-control.md and
-//! docs/guides/endpoints.md. It assumes normalised URLs, and so few flows that none overflows.
+//! docs/guides/endpoints.md. It assumes normalised URLs.
 
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,9 +8,8 @@ use super::super::expected_retry_policy::TaskPolicy;
 use super::super::json_helpers::text;
 
 const ENDPOINT_PREFIX: &str = "secret.endpoint.";
-const WINDOW_MAX: usize = 8_192;
 /// A rate-limited flow's window covers two seconds at its rate, its burst, and this many more.
-const WINDOW_MIN: usize = 16;
+pub const WINDOW_MIN: usize = 16;
 
 /// The tasks of one application that share a policy.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,10 +38,17 @@ enum Lane {
 pub struct Flow {
     pub app: String,
     pub group: Group,
+    /// Describes the policies that the flow was created under; see [`Policies::layout`].
+    pub layout: Option<String>,
     lane: Lane,
 }
 
 impl Flow {
+    /// Returns whether two flows have the same policy and destination.
+    pub fn is_in_group_of(&self, other: &Flow) -> bool {
+        (&self.app, &self.group, &self.layout) == (&other.app, &other.group, &other.layout)
+    }
+
     pub fn is_ordered(&self) -> bool {
         matches!(
             self.group,
@@ -150,11 +156,35 @@ impl Policies {
         outdated
     }
 
+    /// Describes the destination of a flow, and all policies that decide which tasks belong in it.
+    /// Returns `None` if its endpoint is gone.
+    pub fn layout(&self, flow: &Flow) -> Option<String> {
+        let below = |prefix: &str| {
+            let all = (self.endpoints.iter()).map(|(key, policy)| (key, text(&policy["url"])));
+            let below = all.filter(|((app, _), url)| *app == flow.app && covers(prefix, url));
+            format!("{prefix} {:?}", Vec::from_iter(below))
+        };
+        match (&flow.group, &flow.lane) {
+            (Group::Queue { name, .. }, _) => Some(self.ordered_queues.contains(name).to_string()),
+            (Group::Endpoint { .. }, _) => {
+                let policy = self.endpoint_of(flow)?;
+                Some(format!("{:?} {}", layout(policy), below(text(&policy["url"]))))
+            }
+            (_, Lane::Path(origin, _)) => Some(below(origin)),
+            (_, Lane::Key(_)) => Some(String::new()),
+        }
+    }
+
     pub fn route(&self, app: &str, task: &TaskPolicy) -> Flow {
-        let flow = |group, lane| Flow {
-            app: app.to_owned(),
-            group,
-            lane,
+        let flow = |group, lane| {
+            let mut flow = Flow {
+                app: app.to_owned(),
+                group,
+                layout: None,
+                lane,
+            };
+            flow.layout = self.layout(&flow);
+            flow
         };
         if task.notification.is_some() {
             return flow(Group::Notification, Lane::Key(task.notification.clone()));
@@ -186,15 +216,13 @@ impl Policies {
             .is_some_and(|policy| policy["paused"].is_object())
     }
 
-    /// Returns how many attempts the flow may have triggered but not started.
-    pub fn window(&self, flow: &Flow) -> usize {
+    /// Returns the largest window of a flow with a rate limit.
+    pub fn rate_window(&self, flow: &Flow) -> Option<usize> {
         let rate_window = |policy: &Value| {
             let per_second: usize = policy["rate"].as_str()?.strip_suffix("/s")?.parse().ok()?;
             Some(2 * per_second + policy["burst"].as_u64().unwrap_or(0) as usize + WINDOW_MIN)
         };
-        self.endpoint_of(flow)
-            .and_then(rate_window)
-            .unwrap_or(WINDOW_MAX)
+        self.endpoint_of(flow).and_then(rate_window)
     }
 
     fn endpoint_of(&self, flow: &Flow) -> Option<&Value> {
@@ -204,15 +232,16 @@ impl Policies {
 
     /// Returns the endpoint with the longest prefix of `url`.
     fn matching(&self, app: &str, url: &str) -> Option<(&str, &Value)> {
-        let covers = |policy: &Value| {
-            let rest = url.strip_prefix(text(&policy["url"]));
-            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-        };
         let all = self.endpoints.iter();
-        all.filter(|((owner, _), policy)| owner == app && covers(policy))
+        all.filter(|((owner, _), policy)| owner == app && covers(text(&policy["url"]), url))
             .map(|((_, name), policy)| (name.as_str(), policy))
             .max_by_key(|(_, policy)| text(&policy["url"]).len())
     }
+}
+
+fn covers(prefix: &str, url: &str) -> bool {
+    let rest = url.strip_prefix(prefix);
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 fn is_limited(policy: &Value) -> bool {

@@ -6,28 +6,35 @@ use std::collections::BTreeSet;
 
 use super::super::json_helpers::{items, number, text, timestamp_ms};
 use super::flow_routing::Flow;
-use super::{AttemptEnding, EntryInfo, Model, ModelTask, parse_attempt_list, set_contains};
+use super::{AttemptEnding, EntryInfo, Model, ModelTask, set_contains};
 
 /// The feature level from which tasks are triggered by flow.
 const FLOWS_LEVEL: u64 = 10;
-/// A task is triggered without the leader only if it is due within this time.
-const IMMINENT_MS: u64 = 250;
-/// Maximum number of tasks that the watermark passes in one log entry.
-const WATERMARK_STEP_MAX: usize = 8_192;
 
 /// The unfinished tasks of a flow.
 #[derive(Default)]
 pub struct Members {
     /// The waiting tasks, by due time.
     waiting: BTreeSet<(u64, u64)>,
-    backlog: BTreeSet<u64>,
-    triggered: BTreeSet<u64>,
+    pub(super) backlog: BTreeSet<u64>,
+    pub(super) triggered: BTreeSet<u64>,
     /// The running and accepted tasks.
-    in_progress: BTreeSet<u64>,
+    pub(super) in_progress: BTreeSet<u64>,
     /// The task that goes first in an ordered flow, because it has had an attempt.
     holder: Option<u64>,
     /// The log index at which the leader last triggered a task.
     last_triggered: u64,
+    pub(super) deferred_until: u64,
+}
+
+impl Members {
+    pub(super) fn has_attempts(&self) -> bool {
+        !self.triggered.is_empty() || !self.in_progress.is_empty()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && !self.has_attempts()
+    }
 }
 
 impl ModelTask {
@@ -69,8 +76,9 @@ impl Model {
         let due = self.waiting.range(self.watermark..=to).copied();
         let due =
             due.filter(|entry| *entry > self.watermark && self.tasks[&entry.1].flow.is_some());
-        let passed: Vec<(u64, u64)> = due.take(WATERMARK_STEP_MAX).collect();
-        to = passed.get(WATERMARK_STEP_MAX - 1).copied().unwrap_or(to);
+        let step = self.capacities.watermark_step;
+        let passed: Vec<(u64, u64)> = due.take(step).collect();
+        to = passed.get(step - 1).copied().unwrap_or(to);
         self.watermark = to;
         let reached = to.0 - u64::from(to.1 != u64::MAX);
         self.triggered_until = self.triggered_until.max(reached);
@@ -130,10 +138,11 @@ impl Model {
             seq,
             is_member && is_limited && task.is_open(),
         );
-        let Some(flow) = task.current_flow() else {
+        let Some(flow) = &task.flow else {
             return;
         };
         let members = self.flows.entry(flow.clone()).or_default();
+        self.usage.on_member(flow, task.stage, is_member);
         set_contains(
             &mut members.waiting,
             task.position(seq),
@@ -158,16 +167,46 @@ impl Model {
 
     /// Applies a written or deleted memo, if it holds an endpoint or a queue's settings.
     pub(super) fn update_policy(&mut self, name: &str, policy: Option<Value>) {
-        for outdated in self.policies.update(name, policy) {
-            let is_covered = |task: &ModelTask| {
-                task.current_flow()
-                    .is_some_and(|flow| outdated.covers(flow))
+        if self.has_layouts {
+            self.new_policies.push((name.to_owned(), policy));
+            return;
+        }
+        // Below feature level 15, a change takes effect at once, and an outdated flow stays so.
+        let changes = self.policies.update(name, policy);
+        for seq in self.tasks_where(|task| task.current_flow().is_some()) {
+            let mut flow = self.tasks[&seq].flow.clone().expect("the task has a flow");
+            let is_outdated = changes.iter().any(|outdated| outdated.covers(&flow));
+            flow.layout = self.policies.layout(&flow).filter(|_| !is_outdated);
+            self.reindex(seq, |task| {
+                task.flow = Some(flow);
+                task.outdated = is_outdated;
+            });
+        }
+    }
+
+    /// Completes a log entry.
+    pub fn finish_entry(&mut self) {
+        self.update_usage();
+        let new_policies = std::mem::take(&mut self.new_policies);
+        if !new_policies.is_empty() {
+            for (name, policy) in new_policies {
+                self.policies.update(&name, policy);
+            }
+            let is_current =
+                |flow: &Flow| flow.layout.is_some() && flow.layout == self.policies.layout(flow);
+            let has_changed = |task: &ModelTask| {
+                (task.flow.as_ref()).is_some_and(|flow| is_current(flow) == task.outdated)
             };
-            let tasks = self.tasks.iter().filter(|(_, task)| is_covered(task));
-            for seq in tasks.map(|(seq, _)| *seq).collect::<Vec<u64>>() {
-                self.reindex(seq, |task| task.outdated = true);
+            for seq in self.tasks_where(has_changed) {
+                self.reindex(seq, |task| task.outdated = !task.outdated);
             }
         }
+        self.has_layouts = self.has_work_items();
+    }
+
+    fn tasks_where(&self, matches: impl Fn(&ModelTask) -> bool) -> Vec<u64> {
+        let tasks = self.tasks.iter().filter(|(_, task)| matches(task));
+        tasks.map(|(seq, _)| *seq).collect()
     }
 
     pub(super) fn trigger_flows(&mut self, at: EntryInfo, event: &Value) {
@@ -251,10 +290,15 @@ impl Model {
         }
     }
 
-    /// Takes back attempts that were triggered under an outdated policy.
-    pub(super) fn recall(&mut self, at: EntryInfo, event: &Value) {
-        for (seq, fence) in parse_attempt_list(&event["attempts"]) {
+    /// Takes back unstarted attempts. One that is listed with a time also defers its flow.
+    pub(super) fn take_back(&mut self, at: EntryInfo, event: &Value) {
+        for attempt in items(&event["attempts"]) {
+            let seq = number(&attempt[0]);
+            let fence = number(&attempt[1]);
             if self.is_open_attempt(seq, fence) && self.tasks[&seq].stage == "triggered" {
+                if let Some(until) = timestamp_ms(&attempt[2]) {
+                    self.defer_flow(at, seq, until);
+                }
                 self.close(seq, AttemptEnding::Withdrawn);
                 if !self.replace_recalled(at, seq) {
                     self.wait_again(at, seq, self.tasks[&seq].at);
@@ -276,31 +320,8 @@ impl Model {
         self.trigger_if_due(at, seq);
     }
 
-    /// Returns whether a task that is due at `instant` may be triggered without the leader.
-    pub(super) fn has_credit(&self, at: EntryInfo, seq: u64, instant: u64) -> bool {
-        let Some(flow) = self.route(seq) else {
-            return true;
-        };
-        let members = self.flows.get(&flow);
-        let pauses = self.pauses.get(&flow.app);
-        instant <= at.now + IMMINENT_MS
-            && !flow.is_ordered()
-            && members.is_none_or(|members| members.backlog.iter().all(|other| *other == seq))
-            && self.load(&flow) < self.policies.window(&flow)
-            && pauses.and_then(|all| all.values().last()) != Some(&true)
-            && !self.policies.is_paused(&flow)
-            && !self.is_handing_over(&flow)
-    }
-
-    /// Returns the number of tasks that use up the flow's credit.
-    fn load(&self, flow: &Flow) -> usize {
-        self.flows.get(flow).map_or(0, |members| {
-            members.triggered.len() + usize::from(flow.is_ordered()) * members.in_progress.len()
-        })
-    }
-
     /// Returns whether a limited endpoint's previous owner still has attempts in flight.
-    fn is_handing_over(&self, flow: &Flow) -> bool {
+    pub(super) fn is_handing_over(&self, flow: &Flow) -> bool {
         let mut open = self.limited_open.iter().map(|seq| &self.tasks[seq]);
         open.any(|task| {
             let same_group = |own: &Flow| own.app == flow.app && own.group == flow.group;

@@ -12,6 +12,7 @@
 mod attempts;
 mod client_task_operations;
 mod consumer_shard_sets;
+mod credit;
 mod flow_routing;
 mod flows;
 mod groups;
@@ -27,7 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::expected_retry_policy::TaskPolicy;
 use super::json_helpers::timestamp_ms;
-use super::recorded_run::{TaskKey, TaskVersion};
+use super::recorded_run::{Capacities, TaskKey, TaskVersion};
 pub use consumer_shard_sets::{Popped, ShardSets};
 pub use schedules::{RunHistoryEntry, Schedule, ScheduleVersion};
 pub use transition_table::{STAGES, transition};
@@ -275,6 +276,7 @@ pub struct EntryInfo {
 
 #[derive(Default)]
 pub struct Model {
+    pub capacities: Capacities,
     pub tasks: BTreeMap<u64, ModelTask>,
     pub ids: BTreeMap<TaskKey, u64>,
     next_seq: u64,
@@ -291,7 +293,12 @@ pub struct Model {
     /// The waiting tasks up to this (time, sequence number) are backlogged.
     watermark: (u64, u64),
     policies: flow_routing::Policies,
+    /// The written and deleted memos of the current entry, whose policies are not in effect yet.
+    new_policies: Vec<(String, Option<Value>)>,
+    /// Whether a flow is outdated only while the policies have another layout.
+    has_layouts: bool,
     flows: BTreeMap<flow_routing::Flow, flows::Members>,
+    usage: credit::Usage,
     /// The triggered and running tasks of limited endpoints.
     limited_open: BTreeSet<u64>,
     /// The tasks that the current event has finished.
@@ -345,7 +352,9 @@ impl Model {
             "submitif" => self.submit_if(at, event),
             "trigger" => self.trigger(at, event),
             "triggerflows" => self.trigger_flows(at, event),
-            "recall" => self.recall(at, event),
+            "recall" | "defer" => self.take_back(at, event),
+            // Only tells the leader which queues to serve.
+            "demand" => {}
             "started" => self.started(at, event),
             "accepted" | "done" | "failed" | "retryuncounted" | "snooze" => {
                 self.apply_outcome(kind, at, event)

@@ -9,9 +9,6 @@ use super::super::recorded_run::TaskKey;
 use super::client_task_operations::requested_due;
 use super::{EntryInfo, Model, ModelTask, WorkItem};
 
-/// How many idempotency keys a task remembers.
-const REQUESTS_KEPT: usize = 32;
-
 /// What a task remembers of the submits that created or changed it.
 #[derive(Clone, Debug, Default)]
 pub struct UpsertState {
@@ -45,7 +42,7 @@ impl Model {
                     || (&task.content.0, &task.content.1) == (&submit["when"], &submit["spec"])
             }
             Some(task) => {
-                let has_all_requests = task.upsert.requests.len() < REQUESTS_KEPT;
+                let has_all_requests = task.upsert.requests.len() < self.capacities.requests_kept;
                 task.index <= sent_after || (task.submitted <= sent_after && has_all_requests)
             }
         };
@@ -80,7 +77,7 @@ impl Model {
             return;
         }
         requests.extend(request);
-        requests.drain(..requests.len().saturating_sub(REQUESTS_KEPT));
+        requests.drain(..requests.len().saturating_sub(self.capacities.requests_kept));
         let pending_since = |task: &ModelTask| match &task.upsert.successor {
             Some(successor) => Some(successor.pending_since),
             None => task.upsert.pending_since.filter(|_| task.is_waiting()),
