@@ -321,7 +321,10 @@ fn documented_limits_match_the_code() {
             "those that a group gets regardless, if workers poll its queue",
             POLLED_FLOWS_MIN.to_string(),
         ),
-        ("time for which a flow is deferred", DEFERRAL_MAX.to_string()),
+        (
+            "time for which a flow is deferred",
+            DEFERRAL_MAX.to_string(),
+        ),
         (
             "flows cached in memory, besides those with attempts or recent changes",
             FLOWS_CACHED.to_string(),

@@ -86,8 +86,11 @@ impl Inner {
             for flow in state.crowding_flows(scan, now.0, has_key_limits)? {
                 let rates = &mut owner_state.rate_limiter;
                 if let Some(until) = blocked_until(state, &flow, (&mut settings, rates), now) {
-                    let held = state.attempts_to_defer(flow.id, self.node)?.into_iter();
-                    attempts.extend(held.map(|(seq, fence)| (seq, fence, until)));
+                    let held = state.attempts_to_defer(flow.id, self.node)?;
+                    // A lease that is on its way has used up the key's token, and must get there.
+                    if !(held.iter()).any(|(seq, _)| owner_state.pending.contains(*seq)) {
+                        attempts.extend(held.into_iter().map(|(seq, fence)| (seq, fence, until)));
+                    }
                 }
             }
             Ok(attempts)
@@ -122,6 +125,10 @@ fn blocked_until(
     }
     let ticket = Ticket::of(&flow.task.spec)?;
     let settings = settings.of(state, ticket.queue);
+    if settings.active_pause(None, now).is_some() {
+        // No other key of the queue could use the room.
+        return None;
+    }
     if let Some(pause) = ticket
         .key
         .and_then(|key| settings.active_pause(Some(key), now))

@@ -157,6 +157,36 @@ fn rate_limited_keys_of_a_queue_make_room_for_others() {
     assert!(work(&node, "mail", "300ms").is_empty());
 }
 
+#[test]
+fn keys_of_a_paused_queue_are_not_deferred() {
+    let node = Node::single(&[]);
+    let due_ms = now_ms() - LATE_MS;
+    let settings = json!({ "per_key": { "concurrency": 1 } });
+    let pauses = [("held", json!({})), ("open", json!({ "key": "0" }))];
+    for (queue, pause) in pauses {
+        node.send("PUT", &format!("/v1/queues/{queue}"), &[], &settings)
+            .expect(200);
+        node.post(&format!("/v1/queues/{queue}/pause"), &pause)
+            .expect(200);
+        let tasks = (0..KEYS).map(|key| {
+            let target = json!({ "queue": queue, "key": key.to_string() });
+            let task = json!({ "app": queue, "id": key.to_string(), "target": target });
+            overdue(task, due_ms)
+        });
+        submit_in_batches(&node, tasks);
+    }
+    let was_deferred = |app: &str| {
+        let events = node.subresource(app, "0", "events");
+        let mut events = events.as_array().unwrap().iter();
+        events.any(|event| event["by"] == "deferred")
+    };
+    // The search for blocked flows gets to the older ones first.
+    wait_for("the paused key's deferral", || {
+        was_deferred("open").then_some(())
+    });
+    assert!(!was_deferred("held"));
+}
+
 /// Returns the queues on all pages of the list, as an array. All pages but the last must be full.
 fn list_queues(caller: &Caller, limit: usize) -> Value {
     let mut queues = Vec::new();

@@ -106,9 +106,9 @@ pub const GROUP_ACTIVE_FLOWS_MAX: usize = ACTIVE_FLOWS_MAX / 4;
 pub const POLLED_FLOWS_MIN: usize = 256;
 /// How long a queue counts as polled after its owner has last said so, at least.
 pub const DEMAND_LIFETIME: Span = Span::seconds(5);
-/// The longest time for which a blocked flow gives up its room. Equal to the longest interval of a
-/// rate limit.
-pub const DEFERRAL_MAX: Span = Span::hours(1);
+/// The longest time for which a blocked flow gives up its room, and so the longest that it takes to
+/// notice a higher limit.
+pub const DEFERRAL_MAX: Span = Span::minutes(5);
 /// Beyond this many flows, a node evicts those that it does not need from memory. Each takes about
 /// a kilobyte.
 pub const FLOWS_CACHED: usize = 16_384;

@@ -159,11 +159,11 @@ impl State {
                 }
                 LogEvent::Recall(e) => {
                     let mut seqs = e.attempts.iter().map(|(seq, _)| *seq);
-                    seqs.try_for_each(|seq| self.table.prefetch_seq(seq))?;
+                    seqs.try_for_each(|seq| self.prefetch_task_by_seq(seq))?;
                 }
                 LogEvent::Defer(e) => {
                     let mut seqs = e.attempts.iter().map(|(seq, ..)| *seq);
-                    seqs.try_for_each(|seq| self.table.prefetch_seq(seq))?;
+                    seqs.try_for_each(|seq| self.prefetch_task_by_seq(seq))?;
                 }
                 LogEvent::RetryUncounted(e) => self.prefetch_task_by_seq(e.seq)?,
                 LogEvent::Snooze(e) => self.prefetch_task_by_seq(e.seq)?,
@@ -194,7 +194,7 @@ impl State {
                 | LogEvent::Raise(_) => {}
                 LogEvent::Again(e) => {
                     let mut lost = e.attempts.iter();
-                    lost.try_for_each(|(seq, _)| self.table.prefetch_seq(*seq))?;
+                    lost.try_for_each(|(seq, _)| self.prefetch_task_by_seq(*seq))?;
                 }
                 LogEvent::Fire(e) => {
                     let mut stretches = e.stretches.iter();
@@ -208,7 +208,7 @@ impl State {
                 LogEvent::RunWithInput(e) => self.prefetch_manual_run(&e.run)?,
                 LogEvent::Mend(e) => {
                     let mut tasks = e.repairs.iter().filter_map(Repair::task);
-                    tasks.try_for_each(|seq| self.table.prefetch_seq(seq))?;
+                    tasks.try_for_each(|seq| self.prefetch_task_by_seq(seq))?;
                     for repair in &e.repairs {
                         if let Repair::Run { schedule, .. } | Repair::Line { schedule, .. } = repair
                         {

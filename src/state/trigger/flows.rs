@@ -20,6 +20,9 @@ const BEHIND_AFTER: Span = Span::seconds(1);
 /// An attempt that is due this far ahead was triggered by a wrong clock, and uses no credit.
 const MISTIMED_BEYOND: Span = Span::seconds(5);
 
+/// For this long after a deferral a flow gets one attempt at a time, since it may still be blocked.
+const PROBATION: Span = Span::seconds(2);
+
 /// Where a flow's turn comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum TurnSource {
@@ -208,7 +211,13 @@ impl State {
         };
         let load = flow.load();
         let is_ordered = flow.is_ordered();
-        let credit = flows.earned_window(flow).saturating_sub(load - mistimed);
+        let probation = flow.deferred_until..flow.deferred_until.plus(PROBATION);
+        let window = if flow.deferred_until > Time(0) && probation.contains(&now) {
+            1
+        } else {
+            flows.earned_window(flow)
+        };
+        let credit = window.saturating_sub(load - mistimed);
         if credit == 0 {
             self.update_history(id, |history| history.on_exhausted(load, now));
             // Wait for a quarter of the window, so that events are not tiny.

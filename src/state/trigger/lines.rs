@@ -2,7 +2,9 @@
 //! (`table/flows/lines.rs`).
 
 use super::flows::TurnSource;
-use super::{FLOWS_PER_ROUND, Round, SHARE_MIN, THROTTLED_DELAY, next_recheck_delay};
+use super::{
+    FAILING_SHARE_MIN, FLOWS_PER_ROUND, Round, SHARE_MIN, THROTTLED_DELAY, next_recheck_delay,
+};
 use crate::capacity::Capacity;
 use crate::model::{Span, Time};
 use crate::state::apply::State;
@@ -192,13 +194,17 @@ impl State {
     ) -> StoreResult<()> {
         let now = round.limits.now;
         let flows = &mut self.table.flows;
+        let mut share = SHARE_MIN;
         if let Some(flow) = flows.flows.get_mut(&id) {
+            if flow.history.is_failing {
+                share = FAILING_SHARE_MIN;
+            }
             flows.room.on_line_moved(&flow.group());
             if (flow.ahead.lower_bound()).is_some_and(|(at, _)| now.since(at) > THROTTLED_DELAY) {
                 flow.history.limited_until = now;
             }
         }
-        let max = SHARE_MIN.min(turn.end - round.tasks.len());
+        let max = share.min(turn.end - round.tasks.len());
         self.serve_flow((id, TurnSource::Line), round, max)?;
         turn.quota -= 1;
         let flow = self.table.flows.flows.get(&id);

@@ -168,24 +168,30 @@ impl State {
     /// Gives the failing flows a turn if their rate limit allows it, with at most half of the event.
     fn plan_failing(&mut self, round: &mut Round) -> StoreResult<()> {
         let now = round.limits.now;
-        let start = round.tasks.len();
         let failing = &self.table.flows.run_queue.failing;
         let is_ready = failing.next_turn().is_some_and(|at| at <= now);
         let count = if is_ready { failing.len() } else { 0 };
         let batch = FAILING_BATCH.min(round.remaining().div_ceil(2));
         let share = (batch / count.max(1)).max(FAILING_SHARE_MIN);
+        let mut spent = 0;
         for _ in 0..count.min(FLOWS_PER_ROUND.get()) {
-            if round.tasks.len() >= start + batch {
+            if spent >= batch {
                 break;
             }
             let flows = &mut self.table.flows;
             let Some(id) = flows.run_queue.pop_failing(&mut flows.flows) else {
                 break;
             };
-            let max = share.min(start + batch - round.tasks.len());
-            self.serve_flow((id, TurnSource::RunQueue), round, max)?;
+            let before = round.tasks.len();
+            self.serve_flow((id, TurnSource::RunQueue), round, share.min(batch - spent))?;
+            spent += round.tasks.len() - before;
+            // A flow that has joined a line pays for its turn there in advance.
+            let flow = self.table.flows.flows.get(&id);
+            if flow.is_some_and(|flow| flow.wakeup == Wakeup::Room) {
+                spent += FAILING_SHARE_MIN;
+            }
         }
-        (self.table.flows.run_queue.failing).charge(round.tasks.len() - start, now);
+        (self.table.flows.run_queue.failing).charge(spent, now);
         Ok(())
     }
 

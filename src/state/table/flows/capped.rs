@@ -15,7 +15,7 @@ use crate::model::Time;
 use crate::model::limits::{FLOWS_MAX, GROUP_ACTIVE_FLOWS_MAX, GROUP_FLOWS_AHEAD_MAX};
 use crate::state::record::flow_descriptor::{FlowDescriptor, FlowGroupKey, FlowGroupKind};
 use crate::state::record::flow_index::FlowId;
-use crate::state::record::flow_scope::{FlowScope, FlowTotals, RETIRED_LAYOUT};
+use crate::state::record::flow_scope::{FlowTotals, RETIRED_LAYOUT};
 
 const FLOWS: Capacity = Capacity::new("capped flows", FLOWS_MAX, 8..=32);
 const GROUP_FLOWS_AHEAD: Capacity =
@@ -95,7 +95,7 @@ impl FlowTable {
         if self.has_rows() {
             return usize::MAX;
         }
-        let active = self.room.active(&FlowScope::Group(overflow.group()));
+        let active = self.room.active_with_key(&overflow.descriptor.group);
         (GROUP_ACTIVE_FLOWS_MAX.saturating_sub(active))
             .min(FLOWS.get().saturating_sub(self.flows.len()))
     }

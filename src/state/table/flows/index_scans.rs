@@ -27,7 +27,8 @@ const LOAD_ENTRIES_MAX: usize = 4_096;
 const SCAN_BATCH_MIN: usize = if cfg!(test) { 2 } else { 64 };
 
 /// Maximum number of tasks that one move of the watermark counts.
-pub(super) const WATERMARK_STEP: Capacity = Capacity::new("watermark step", WATERMARK_STEP_MAX, 1..=16);
+pub(super) const WATERMARK_STEP: Capacity =
+    Capacity::new("watermark step", WATERMARK_STEP_MAX, 1..=16);
 /// The step is this many times shorter if each task's flow may have to be read and written.
 const STORED_FLOWS_DIVISOR: usize = 8;
 

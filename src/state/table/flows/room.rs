@@ -22,6 +22,7 @@ use crate::bugs::{self, Bug};
 use crate::capacity::Capacity;
 use crate::model::Time;
 use crate::model::limits::{ACTIVE_FLOWS_MAX, DEMAND_LIFETIME, POLLED_FLOWS_MIN};
+use crate::state::record::flow_descriptor::FlowGroupKey;
 use crate::state::record::flow_index::FlowId;
 use crate::state::record::flow_scope::{FlowClass, FlowGroup, FlowScope};
 
@@ -85,6 +86,13 @@ impl Room {
         self.active.get(scope).copied().unwrap_or(0)
     }
 
+    /// Returns the number of active flows with this key, whatever their destination.
+    pub(super) fn active_with_key(&self, key: &FlowGroupKey) -> usize {
+        let has_key = |scope: &FlowScope| matches!(scope, FlowScope::Group(g) if *g.key == *key);
+        let scopes = self.active.iter().filter(|(scope, _)| has_key(scope));
+        scopes.map(|(_, count)| count).sum()
+    }
+
     /// Returns how many more flows of a scope may become active. Deterministic for
     /// [`RoomTier::Immediate`].
     pub fn free(&self, scope: &FlowScope, tier: RoomTier) -> usize {
@@ -97,8 +105,8 @@ impl Room {
             FlowScope::Group(group) => {
                 let own = self.active(scope);
                 let used = of_class(&group.key.class()) + self.active(&group.app_scope()) + 2 * own;
-                let is_polled = tier != RoomTier::Immediate && self.is_polled(group);
-                let reserved = if is_polled { POLLED_FLOWS.get() } else { 0 };
+                let is_entitled = tier != RoomTier::Immediate && self.is_entitled(group);
+                let reserved = if is_entitled { POLLED_FLOWS.get() } else { 0 };
                 (used, reserved.saturating_sub(own))
             }
         };
@@ -162,8 +170,15 @@ impl Room {
         self.polled.keys()
     }
 
-    /// Returns whether a group is entitled to [`POLLED_FLOWS_MIN`] active flows.
+    /// Returns whether workers poll for the tasks of a group.
     pub fn is_polled(&self, group: &FlowGroup) -> bool {
+        let queue = group.key.queue.as_ref();
+        queue.is_some_and(|name| self.polled.contains_key(&(name.clone(), None)))
+            || self.is_entitled(group)
+    }
+
+    /// Returns whether a group gets [`POLLED_FLOWS_MIN`] active flows regardless of the others.
+    fn is_entitled(&self, group: &FlowGroup) -> bool {
         let queue = group.key.queue.as_ref().filter(|_| !self.polled.is_empty());
         queue.is_some_and(|name| {
             (self.polled).contains_key(&(name.clone(), Some(group.key.app.clone())))

@@ -195,7 +195,7 @@ fn applications_with_failing_flows_take_turns() {
     assert!(fx.has_attempt("later-0-1"));
 }
 
-fn on_port(n: usize) -> Spec {
+pub(super) fn on_port(n: usize) -> Spec {
     let http = Http {
         url: format!("http://shop.example:{}/", 1_000 + n),
         ..Http::default()

@@ -1,9 +1,12 @@
 //! How flows share the room for triggered attempts, at the real limits.
 
+use super::fairness::on_port;
 use super::stored::keyed;
 use super::*;
 use crate::capacity::Sizing;
-use crate::model::limits::{ACTIVE_FLOWS_MAX, GROUP_ACTIVE_FLOWS_MAX, POLLED_FLOWS_MIN};
+use crate::model::limits::{
+    ACTIVE_FLOWS_MAX, FAILING_TRIGGERS_PER_SECOND, GROUP_ACTIVE_FLOWS_MAX, POLLED_FLOWS_MIN,
+};
 use crate::state::{Crowding, CrowdingScan, FlowClass};
 
 /// What a group gets for flows that are late.
@@ -156,4 +159,67 @@ fn deferred_flow_gives_up_its_room_until_its_time() {
     assert!(!fx.has_attempt("t0"));
     fx.lead(end);
     assert!(fx.has_attempt("t0") && fx.task("t0").tries == 0);
+}
+
+#[test]
+fn flow_tries_one_attempt_after_a_deferral() {
+    let mut fx = Fixture::with_catalog();
+    fx.submit_many("shop", 20, 2_000, |_| keyed(0));
+    fx.lead(10_000);
+    let offered = fx.offered().into_iter();
+    let attempts = offered.map(|task| (task.seq, task.fence, Time(20_000)));
+    let attempts = attempts.collect();
+    fx.apply(Defer { attempts });
+    fx.lead(20_000);
+    assert_eq!(fx.offered().len(), 1);
+
+    fx.now = 30_000;
+    fx.apply(done(&fx.task("t0")));
+    fx.lead(30_000);
+    assert_eq!(fx.offered().len(), 19);
+}
+
+#[test]
+fn polled_queue_keeps_its_room_at_its_limit() {
+    let _sizing = Sizing::Smallest.enter();
+    let mut fx = Fixture::with_catalog();
+    fx.submit_to_apps(30, 2_000, &keyed(0));
+    fx.now = 10_000;
+    let queues = vec![("mail".into(), None)];
+    fx.apply(Demand { queues });
+    fx.lead(10_000);
+    assert!(fx.state.table.flows.room.is_overdrawn());
+
+    let mut scan = CrowdingScan::new(FlowClass::Queue, OWNER);
+    let crowding = (fx.state).crowding_flows(&mut scan, Time(13_000), |_| false);
+    assert_eq!(crowding.unwrap().len(), 0);
+}
+
+#[test]
+fn failing_flows_keep_their_rate_limit_in_line() {
+    let _sizing = Sizing::Smallest.enter();
+    let mut fx = Fixture::with_catalog();
+    fx.put_endpoint("api", Some(&ORDERED.replace("true", "false")));
+    fx.submit_many("shop", 1_000, 2_000, |n| labelled(&(n % 10).to_string()));
+    let not_before = Span::hours(1);
+    let mut failures = 0;
+    loop {
+        fx.lead_unaudited(10_000);
+        let Some(task) = fx.offered().pop() else {
+            break;
+        };
+        let failure = failed_with(&task, Verdict::Retry { not_before });
+        fx.apply_unaudited(vec![failure.into()]);
+        failures += 1;
+    }
+    assert!(failures <= FAILING_TRIGGERS_PER_SECOND / 10, "{failures}");
+}
+
+#[test]
+fn dead_hosts_of_one_application_get_limited_room_below_level_15() {
+    let mut fx = Fixture::with_flows();
+    fx.submit_many("shop", GROUP_ACTIVE_FLOWS_MAX + 3_000, 5_000, on_port);
+    fx.lead_unaudited(10_000);
+    let active = fx.state.active_flows(FlowClass::Delivery);
+    assert!(active <= GROUP_ACTIVE_FLOWS_MAX + 1_024, "{active}");
 }

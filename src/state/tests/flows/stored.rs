@@ -212,3 +212,43 @@ fn searches_across_applications_are_bounded() {
     assert_eq!(backlogs.len(), BACKLOGGED_APPS_MAX);
     assert!(backlogs.contains_key("shop"), "it has the oldest task");
 }
+
+#[test]
+fn successor_of_an_attempt_that_is_taken_back_joins_a_stored_flow() {
+    let recall = |task: &Task| {
+        let attempts = vec![(task.seq, task.fence)];
+        LogEvent::from(Recall { attempts })
+    };
+    let defer = |task: &Task| {
+        let attempts = vec![(task.seq, task.fence, Time(5_000))];
+        LogEvent::from(Defer { attempts })
+    };
+    for take_back in [recall, defer] {
+        let mut fx = Fixture::with_catalog();
+        fx.submit_many("shop", 1, 900_000, keyed);
+        fx.apply(upsert::always(&spec(), 0));
+        fx.apply(upsert::always(&keyed(0), 60_000));
+        fx.evict();
+        fx.apply(take_back(&fx.task("a")));
+        assert_eq!(fx.state.backlog_and_flows(), (0, 1));
+    }
+}
+
+#[test]
+fn flow_that_is_evicted_behind_the_cursor_of_its_line_gets_its_turn() {
+    let mut fx = Fixture::with_catalog();
+    fx.apply(pause("shop"));
+    fx.submit_many("shop", 2, 500, keyed);
+    fx.state.checkpoint_now(Vec::new()).unwrap();
+    let ids = Vec::from_iter(fx.state.table.flows.flows.keys().copied());
+    fx.state.table.evict_flow(ids[1]);
+    fx.apply(resume("shop"));
+    let event = next_leader_event(&mut fx.state, fx.now, 1).unwrap();
+    fx.apply_unaudited(vec![event]);
+    assert!(fx.has_attempt("t1") && !fx.has_attempt("t0"));
+
+    fx.state.table.evict_flow(ids[0]);
+    assert_eq!(fx.resident_flows(), 1);
+    fx.lead(fx.now);
+    assert!(fx.has_attempt("t0"));
+}

@@ -9,7 +9,7 @@ use super::{EntryInfo, Model, set_contains};
 
 /// A task is triggered without the leader only if it is due within this time.
 const IMMINENT_MS: u64 = 250;
-const DEFERRAL_MAX_MS: u64 = 3_600_000;
+const DEFERRAL_MAX_MS: u64 = 300_000;
 
 /// How much of the shared budgets the flows use.
 #[derive(Default)]
@@ -75,7 +75,8 @@ impl Model {
         };
         let active = self.usage.active.iter();
         let competitors = active.filter(|other| is_queue(other) == is_queue(flow));
-        !self.has_layouts || competitors.map(weight).sum::<usize>() < self.capacities.active_flows / 4
+        !self.has_layouts
+            || competitors.map(weight).sum::<usize>() < self.capacities.active_flows / 4
     }
 
     pub(super) fn defer_flow(&mut self, at: EntryInfo, seq: u64, until: u64) {

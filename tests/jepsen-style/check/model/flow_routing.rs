@@ -168,7 +168,11 @@ impl Policies {
             (Group::Queue { name, .. }, _) => Some(self.ordered_queues.contains(name).to_string()),
             (Group::Endpoint { .. }, _) => {
                 let policy = self.endpoint_of(flow)?;
-                Some(format!("{:?} {}", layout(policy), below(text(&policy["url"]))))
+                Some(format!(
+                    "{:?} {}",
+                    layout(policy),
+                    below(text(&policy["url"]))
+                ))
             }
             (_, Lane::Path(origin, _)) => Some(below(origin)),
             (_, Lane::Key(_)) => Some(String::new()),
