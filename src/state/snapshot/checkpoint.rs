@@ -305,8 +305,9 @@ impl State {
     }
 
     /// Returns the number of task keys that were added or removed since the last checkpoint began.
+    /// A changed flow counts as most of one, because it takes nearly as much memory.
     pub fn created_or_purged(&self) -> usize {
-        self.table.dirty.ids.by_key().len()
+        self.table.dirty.ids.by_key().len() + self.table.flows.unsaved() * 3 / 4
     }
 
     /// Loads the positions of one batch of the tasks due by `until`, unless those in memory already

@@ -102,6 +102,7 @@ impl State {
         let Some(flow) = self.table.flows.flows.get_mut(&id) else {
             return Ok(Wakeup::Task);
         };
+        round.planned += 1;
         flow.history.on_turn(flow.load(), now);
         let group = flow.group();
         let is_stalled = flow.is_stalled(now);

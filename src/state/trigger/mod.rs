@@ -22,6 +22,9 @@ use flows::TurnSource;
 
 /// Maximum number of flows per round. Each may need a read from the store, under the state lock.
 const FLOWS_PER_ROUND: Capacity = Capacity::new("flows per round", 512, 2..=16);
+/// This many times more flows are looked at if they are blocked or have to wait in line. Otherwise a
+/// flood of new flows would fill the run queue faster than the rounds empty it.
+const BLOCKED_PER_PLANNED: usize = 16;
 /// A flow's minimum share of an event.
 const SHARE_MIN: usize = 16;
 /// A failing flow's minimum share. Small, so that each soon gets the chance to succeed again.
@@ -57,6 +60,8 @@ struct Round {
     /// The flows that have had their turn, and what each waits for next. They are put back only at the
     /// end, because a second turn would name the same tasks.
     served: Vec<(FlowId, Wakeup)>,
+    /// The number of flows whose tasks have been looked up.
+    planned: usize,
     /// The number of flows that the event will make active.
     activated: usize,
     /// The lines whose room those flows may take. They get their turns in the next round.
@@ -95,6 +100,7 @@ impl State {
             until: trigger_horizon(limits.now).min(Time::MAX),
             tasks: Vec::new(),
             served: Vec::new(),
+            planned: 0,
             activated: 0,
             postponed_lines: Vec::new(),
             reindexing: None,
@@ -109,8 +115,9 @@ impl State {
         self.plan_failing(&mut round)?;
         let for_lines = round.remaining().div_ceil(if count == 0 { 1 } else { 2 });
         self.plan_lines(&mut round, for_lines)?;
-        for _ in 0..count {
-            if round.remaining() == 0 {
+        let planned_max = round.planned + count;
+        for _ in 0..BLOCKED_PER_PLANNED * count {
+            if round.remaining() == 0 || round.planned == planned_max {
                 break;
             }
             let flows = &mut self.table.flows;

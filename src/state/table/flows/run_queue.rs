@@ -11,7 +11,7 @@ use crate::state::record::flow_index::FlowId;
 use crate::wheel::Wheel;
 
 /// Maximum number of timers that one call moves to the run queue.
-const EXPIRE_MAX: usize = 4_096;
+const EXPIRE_MAX: usize = 8_192;
 /// The run queue is compacted when deleted flows take up more entries than this.
 const GARBAGE_MAX: usize = 4_096;
 /// The flows that are behind get at least one in this many turns.

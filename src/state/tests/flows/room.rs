@@ -223,3 +223,26 @@ fn dead_hosts_of_one_application_get_limited_room_below_level_15() {
     let active = fx.state.active_flows(FlowClass::Delivery);
     assert!(active <= GROUP_ACTIVE_FLOWS_MAX + 1_024, "{active}");
 }
+
+#[test]
+fn flood_of_new_keys_does_not_delay_another_application() {
+    let mut fx = Fixture::with_catalog();
+    fx.submit_many("flood", LATE_FLOWS_MAX, 2_000, keyed);
+    fx.lead_unaudited(10_000);
+    fx.submit_at("punctual", 10_300);
+    let key = |n| Key::new("flood", &format!("new-{n}")).unwrap();
+    let task = |n| Submit {
+        key: key(n),
+        ..submit("any", When::At(Time(2_000)), &keyed(LATE_FLOWS_MAX + n))
+    };
+    fx.apply_unaudited((0..4_000).map(|n| task(n).into()).collect());
+
+    let limits = TriggerLimits {
+        now: Time(10_100),
+        max: 1_024,
+        throttled: false,
+    };
+    let trigger = fx.state.plan_trigger(limits).unwrap().unwrap();
+    let punctual = (fx.task("punctual").seq, FlowAction::Trigger);
+    assert_eq!(trigger.tasks, [punctual]);
+}

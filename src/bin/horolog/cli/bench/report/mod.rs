@@ -333,6 +333,7 @@ fn accounting_row(accounting: &TaskAccounting) -> Vec<String> {
 /// Formats a number compactly, with its unit.
 fn format_number(value: f64, unit: &str) -> String {
     match value {
+        v if v >= 1e4 && unit == "ms" => format!("{:.1} s", v / 1e3),
         v if v >= 1e7 => format!("{:.1} M{unit}", v / 1e6),
         v if v >= 1e4 => format!("{:.1} k{unit}", v / 1e3),
         v if v >= 100.0 => format!("{v:.0} {unit}"),
