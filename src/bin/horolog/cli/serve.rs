@@ -16,6 +16,9 @@ use horolog::raft::REMOVED;
 /// How long a graceful stop may take. It exceeds the sum of the deadlines of the stop's steps, so only
 /// a call that hangs in the operating system reaches it.
 const STOP_TIMEOUT: Duration = Duration::from_secs(40);
+/// How long an idle thread stays. Work rotates through all threads, and the allocator keeps several
+/// megabytes for each, so those that a burst of reads has started must go soon.
+const THREAD_KEEP_ALIVE: Duration = Duration::from_millis(50);
 
 /// The node settings that can be set by flags.
 #[derive(Clone, Debug, Default, Args)]
@@ -65,6 +68,7 @@ pub fn run(args: &ServeArgs) -> Result<()> {
     disable_huge_pages();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(worker_threads())
+        .thread_keep_alive(THREAD_KEEP_ALIVE)
         .enable_all()
         .build()
         .context("cannot start the async runtime")?;
