@@ -60,11 +60,12 @@ impl FlowTable {
         let flow = current.unwrap_or_else(|| self.admit(task, fields.as_ref(), admission));
         let expires_at = fields.filter(|_| is_waiting && !bugs::on(Bug::BacklogNeverExpires));
         let expires_at = expires_at.and_then(|fields| expiry_time(task, &fields));
-        let ordered = |flow: &Flow| flow.descriptor.group.is_ordered();
+        let ordered =
+            (self.flows.get(&flow)).is_some_and(|flow| flow.descriptor.group.is_ordered());
         record.extras.slot = Some(FlowSlot {
             flow,
             overdue: is_waiting && task.at <= now,
-            ordered: self.flows.get(&flow).is_some_and(ordered) && !bugs::on(Bug::RetryLosesOrder),
+            ordered: ordered && !bugs::on(Bug::RetryLosesOrder),
             expiry: expires_at.map(|at| (self.expiry_flow(&task.key.app), at.max(task.at))),
         });
         if holds_key && !self.can_hold(flow) {

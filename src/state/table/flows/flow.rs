@@ -1,6 +1,6 @@
 //! A flow in memory.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::credit::CreditHistory;
 use super::read_ahead::ReadAhead;
@@ -8,13 +8,16 @@ use super::run_queue::{Wakeup, trigger_time};
 use crate::model::limits::DEFERRAL_MAX;
 use crate::model::{Seq, Span, Time};
 use crate::state::record::flow_descriptor::{FlowDescriptor, FlowGroupKind};
-use crate::state::record::flow_index::{FIRST_POSITION, Position};
+use crate::state::record::flow_index::{FIRST_POSITION, FlowId, Position};
 use crate::state::record::flow_row::{FlowRow, KeyHolder};
 use crate::state::record::flow_scope::{FlowClass, FlowGroup, FlowTotals};
 
 /// A flow counts as stalled if a triggered attempt has been due for this long. A start is recorded
 /// only after a little more than a second.
 const STALLED_AFTER: Span = Span::millis(1_500);
+
+/// The flows are boxed because ascending keys leave the map's nodes half empty.
+pub(crate) type FlowMap = BTreeMap<FlowId, Box<Flow>>;
 
 #[derive(Debug)]
 pub(crate) struct Flow {

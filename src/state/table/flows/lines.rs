@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::policies::queue_groups;
 use super::room::PolledQueue;
 use super::run_queue::Wakeup;
-use super::{Flow, FlowTable};
+use super::{Flow, FlowMap, FlowTable};
 use crate::model::{Span, Time};
 use crate::state::record::catalog_key::LinePosition;
 use crate::state::record::flow_index::FlowId;
@@ -161,7 +161,7 @@ impl Lines {
     }
 
     /// Closes all lines, except those in which `flows` wait, which start again.
-    pub(super) fn rewind(&mut self, flows: &BTreeMap<FlowId, Flow>) {
+    pub(super) fn rewind(&mut self, flows: &FlowMap) {
         let is_waiting = |id: &FlowId| flows.get(id).is_some_and(|f| f.wakeup == Wakeup::Room);
         for (id, mut line) in std::mem::take(self).open {
             line.waiting.retain(is_waiting);

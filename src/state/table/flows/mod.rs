@@ -70,7 +70,7 @@ pub use backlog::EndpointBacklog;
 pub(crate) use backlog::{ResidentBacklog, app_scopes};
 pub(crate) use capped::FlowAdmission;
 pub(crate) use credit::CreditHistory;
-pub(crate) use flow::Flow;
+pub(crate) use flow::{Flow, FlowMap};
 pub(crate) use index_scans::WatermarkStep;
 
 /// The capacities of flows that affect the state machine's results at the current feature level.
@@ -99,7 +99,7 @@ pub(crate) struct FlowTable {
     next_id: FlowId,
     /// See [`StoredFlows::watermark`].
     pub watermark: Position,
-    pub flows: BTreeMap<FlowId, Flow>,
+    pub flows: FlowMap,
     lanes: LaneIndex,
     /// The number of flows, in memory or not.
     pub count: u64,
@@ -146,11 +146,7 @@ struct TouchedFlows(Vec<FlowId>);
 
 impl TouchedFlows {
     /// Returns a flow that is about to change.
-    fn add<'a>(
-        &mut self,
-        flows: &'a mut BTreeMap<FlowId, Flow>,
-        id: FlowId,
-    ) -> Option<&'a mut Flow> {
+    fn add<'a>(&mut self, flows: &'a mut FlowMap, id: FlowId) -> Option<&'a mut Flow> {
         // Replicas would diverge by the content of their caches.
         debug_assert!(flows.contains_key(&id), "`prepare` did not load {id:?}");
         let flow = flows.get_mut(&id)?;
@@ -294,7 +290,7 @@ impl FlowTable {
     /// Returns the flows in memory that have this destination.
     pub fn of_destination(&self, destination: u64) -> impl Iterator<Item = (FlowId, &Flow)> {
         let ids = self.lanes.of_destination(destination);
-        ids.filter_map(|id| Some((id, self.flows.get(&id)?)))
+        ids.filter_map(|id| Some((id, &**self.flows.get(&id)?)))
     }
 
     /// Adds a flow that no count includes yet.
@@ -314,10 +310,10 @@ impl FlowTable {
         if flow.descriptor.retired {
             self.retired.insert(id);
         }
-        self.flows.insert(id, flow);
+        self.flows.insert(id, Box::new(flow));
     }
 
-    fn remove_from_memory(&mut self, id: FlowId) -> Option<Flow> {
+    fn remove_from_memory(&mut self, id: FlowId) -> Option<Box<Flow>> {
         let mut flow = self.flows.remove(&id)?;
         self.run_queue.set(id, &mut flow, Wakeup::Task);
         self.lanes.remove(id, &flow.descriptor);

@@ -37,7 +37,8 @@ impl FlowTable {
             first: flow.ahead.lower_bound().unwrap_or(FIRST_POSITION),
         };
         let ids = std::mem::take(&mut self.unsaved.flows).into_iter();
-        changes.flows = (ids.map(|id| (id, self.flows.get(&id).map(changed)))).collect();
+        changes.flows =
+            (ids.map(|id| (id, self.flows.get(&id).map(|flow| changed(flow))))).collect();
         changes.first_new_flow = Some(first_new);
         changes.totals = std::mem::take(&mut self.unsaved.totals);
     }
@@ -149,7 +150,8 @@ impl Table {
             let retired = self.flows.is_retired(&row.group);
             Flow::from_row(row, retired)
         });
-        Ok(stored.as_ref().or(self.flows.flows.get(&id)).map(read))
+        let resident = self.flows.flows.get(&id).map(Box::as_ref);
+        Ok(stored.as_ref().or(resident).map(read))
     }
 
     /// Returns the flow that takes the new tasks of a lane, in memory or not.
@@ -210,7 +212,11 @@ impl Table {
 
     /// Evicts a flow, unless it has to stay in memory.
     pub(crate) fn evict_flow(&mut self, id: FlowId) {
-        let has_attempts = self.flows.flows.get(&id).is_some_and(Flow::has_attempts);
+        let has_attempts = self
+            .flows
+            .flows
+            .get(&id)
+            .is_some_and(|flow| flow.has_attempts());
         let is_unsaved = self.is_unsaved(id) && !bugs::on(Bug::UnsavedFlowEvicted);
         if has_attempts || is_unsaved || !self.flows.has_rows() {
             return;

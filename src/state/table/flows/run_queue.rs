@@ -1,10 +1,10 @@
 //! Which flows the leader has to look at, and when. Every node maintains this, so that any can take
 //! over, but it is not replicated and does not affect the results of the state machine.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
-use super::Flow;
 use super::failing::FailingFlows;
+use super::{Flow, FlowMap};
 use crate::model::limits::{TRIGGER_LEAD, TRIGGER_STEP};
 use crate::model::{Span, Time};
 use crate::state::record::flow_index::FlowId;
@@ -14,6 +14,13 @@ use crate::wheel::Wheel;
 const EXPIRE_MAX: usize = 8_192;
 /// The run queue is compacted when deleted flows take up more entries than this.
 const GARBAGE_MAX: usize = 4_096;
+/// While this many flows are on time, only busy ones join them. A herd of flows that fall due
+/// together then delays those by a round or two, instead of until the whole herd has had its turn.
+const ON_TIME_MAX: usize = 256;
+/// A flow is busy for this long after one of its attempts has ended.
+const BUSY_FOR: Span = Span::seconds(10);
+/// A flow that gets its turn this long after its time goes after those that are on time.
+const MISSED_BY: Span = Span::millis(500);
 /// The flows that are behind get at least one in this many turns.
 const BEHIND_SHARE: u32 = 8;
 
@@ -48,6 +55,10 @@ pub(crate) enum Wakeup {
 }
 
 impl Flow {
+    fn is_busy(&self, now: Time) -> bool {
+        self.has_attempts() || now.since(self.history.last_progress) < BUSY_FOR
+    }
+
     /// Never true for a queue, whose attempts start only as fast as its workers ask for them.
     fn is_failing(&self) -> bool {
         self.history.is_failing && self.takes_attempts() && self.descriptor.group.queue.is_none()
@@ -111,7 +122,7 @@ impl RunQueue {
     }
 
     /// Gives a turn to the flows whose time has come.
-    pub fn expire(&mut self, flows: &mut BTreeMap<FlowId, Flow>, now: Time) {
+    pub fn expire(&mut self, flows: &mut FlowMap, now: Time) {
         let mut slots = Vec::new();
         self.timers.expire(now.0, EXPIRE_MAX, &mut slots);
         for slot in slots {
@@ -124,14 +135,16 @@ impl RunQueue {
                 self.timers.insert(slot.due, slot.key);
             } else {
                 flow.wakeup = Wakeup::Task;
-                flow.history.is_behind = flow.is_stalled(now);
+                let has_priority = flow.is_busy(now)
+                    || (self.on_time.len() < ON_TIME_MAX && now.since(Time(slot.due)) < MISSED_BY);
+                flow.history.is_behind = flow.is_stalled(now) || !has_priority;
                 self.set(FlowId(slot.key), flow, Wakeup::Turn);
             }
         }
     }
 
     /// Takes the flow whose turn it is. The caller must [`RunQueue::set`] its next wakeup.
-    pub fn pop(&mut self, flows: &mut BTreeMap<FlowId, Flow>) -> Option<FlowId> {
+    pub fn pop(&mut self, flows: &mut FlowMap) -> Option<FlowId> {
         self.turns = self.turns.wrapping_add(1);
         let (first, second) = if self.turns.is_multiple_of(BEHIND_SHARE) {
             (&mut self.behind, &mut self.on_time)
@@ -159,7 +172,7 @@ impl RunQueue {
     }
 
     /// Like [`RunQueue::pop`], for the failing flows.
-    pub fn pop_failing(&mut self, flows: &mut BTreeMap<FlowId, Flow>) -> Option<FlowId> {
+    pub fn pop_failing(&mut self, flows: &mut FlowMap) -> Option<FlowId> {
         while let Some(id) = self.failing.pop() {
             if let Some(flow) = flows
                 .get_mut(&id)
@@ -182,7 +195,7 @@ impl RunQueue {
     }
 
     /// Frees the entries of deleted and evicted flows if there are many. Followers never consume them.
-    pub fn sweep(&mut self, flows: &BTreeMap<FlowId, Flow>) {
+    pub fn sweep(&mut self, flows: &FlowMap) {
         if self.len() + self.failing.len() > 2 * flows.len() + GARBAGE_MAX {
             let mut kept = BTreeSet::new();
             let mut keep = |id: &FlowId| flows.contains_key(id) && kept.insert(*id);

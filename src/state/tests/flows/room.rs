@@ -246,3 +246,21 @@ fn flood_of_new_keys_does_not_delay_another_application() {
     let punctual = (fx.task("punctual").seq, FlowAction::Trigger);
     assert_eq!(trigger.tasks, [punctual]);
 }
+
+#[test]
+fn herd_of_applications_does_not_delay_a_busy_one() {
+    let mut fx = Fixture::with_catalog();
+    fx.submit_to_apps(3_000, 60_000, &spec());
+    for (id, due) in [("before", 59_900), ("with", 60_010), ("after", 60_100)] {
+        fx.submit_at(id, due);
+    }
+    fx.lead_unaudited(59_700);
+    for (now, id) in [(59_800, "with"), (59_900, "after")] {
+        fx.now = now;
+        for _ in 0..2 {
+            let event = next_leader_event(&mut fx.state, now, 1_024);
+            fx.apply_unaudited(Vec::from_iter(event));
+        }
+        assert!(fx.has_attempt(id), "{id}");
+    }
+}
