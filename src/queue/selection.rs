@@ -19,6 +19,8 @@ pub(super) const LEASE_AHEAD: Span = Span::millis(50);
 /// Tasks that are leased before their due time share a response if they are due within this span of
 /// each other.
 const BATCH_WINDOW: Span = Span::millis(1);
+/// How often a poll checks whether the outdated offers of a queue have been recalled.
+const RECALL_WAIT: Duration = Duration::from_millis(50);
 /// Size limit for the tasks of one response. A single larger task is still delivered.
 const FETCH_BYTES_MAX: usize = 8 << 20;
 
@@ -229,6 +231,10 @@ impl<'a> SelectionRound<'a> {
             if let Some(end) = pause.until {
                 next.within(end.since(wall).std());
             }
+            return Vec::new();
+        }
+        if state.has_unordered_offers(queue) {
+            next.within(RECALL_WAIT);
             return Vec::new();
         }
         let limits = settings.queue_limits();

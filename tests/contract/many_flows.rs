@@ -83,6 +83,7 @@ fn assert_second_tasks_deferred(node: &Node) {
     for text in [
         "It was deferred because it could not start yet",
         "does not count towards the retry limit",
+        "is deferred until",
     ] {
         assert!(explanation.contains(text), "{explanation}");
     }
@@ -155,6 +156,37 @@ fn rate_limited_keys_of_a_queue_make_room_for_others() {
 
     assert_second_tasks_deferred(&node);
     assert!(work(&node, "mail", "300ms").is_empty());
+}
+
+#[test]
+fn keys_keep_their_order_from_the_moment_that_ordering_is_turned_on() {
+    const ORDERED_KEYS: usize = 3_000;
+    let node = Node::single(&[]);
+    let due_ms = now_ms() - LATE_MS;
+    let tasks = (0..ORDERED_KEYS).flat_map(|key| {
+        [("first", 0), ("second", 9)].map(|(name, priority)| {
+            let target = json!({ "queue": "mail", "key": key.to_string(), "priority": priority });
+            let task = json!({ "app": APP, "id": format!("{name}-{key}"), "target": target });
+            overdue(task, due_ms + priority)
+        })
+    });
+    submit_in_batches(&node, tasks);
+    wait_for_count("active flows", GROUP_ROOM as u64, || {
+        active_flows(&node).min(GROUP_ROOM as u64)
+    });
+
+    let settings = json!({ "per_key": { "ordered": true } });
+    node.send("PUT", "/v1/queues/mail", &[], &settings)
+        .expect(200);
+    let mut done = BTreeSet::new();
+    wait_for_count("finished tasks", 2 * ORDERED_KEYS as u64, || {
+        let ids = work(&node, "mail", "1s");
+        for key in ids.iter().filter_map(|id| id.strip_prefix("second-")) {
+            assert!(done.contains(&format!("first-{key}")), "key {key}");
+        }
+        done.extend(ids);
+        done.len() as u64
+    });
 }
 
 #[test]

@@ -300,6 +300,17 @@ impl State {
                 || flows.retired.iter().any(has_attempts))
     }
 
+    /// Returns whether an ordered queue still offers tasks that were triggered under earlier settings.
+    /// Workers would get those out of order, so they have to wait for the recall.
+    pub fn has_unordered_offers(&self, queue: &str) -> bool {
+        let flows = &self.table.flows;
+        let mut retired = flows.retired.iter().filter_map(|id| flows.flows.get(id));
+        flows.policies.is_ordered_queue(queue)
+            && retired.any(|flow| {
+                !flow.triggered.is_empty() && flow.descriptor.group.queue.as_deref() == Some(queue)
+            })
+    }
+
     /// Returns whether an open attempt must not start, because another policy now covers it.
     pub(super) fn is_outdated(&self, record: &TaskRecord) -> bool {
         match record.extras.slot {

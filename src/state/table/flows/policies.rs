@@ -203,6 +203,10 @@ impl Policies {
         }
     }
 
+    pub fn is_ordered_queue(&self, queue: &str) -> bool {
+        self.ordered_queues.contains_key(queue)
+    }
+
     pub(super) fn queue_layout(&self, queue: &str) -> u64 {
         let order = self.ordered_queues.get(queue);
         order.map_or(0, |order| 1 + u64::from(order.block_on_dead))
@@ -240,10 +244,8 @@ impl Policies {
     fn scopes_above(&self, app: &str, urls: &[NormalizedUrl]) -> BTreeSet<FlowScope> {
         let endpoints = self.endpoints.get(app);
         let prefixes = urls.iter().flat_map(NormalizedUrl::prefixes);
-        let names = prefixes.filter_map(|prefix| endpoints?.by_url.get(prefix));
-        let groups = names
-            .flatten()
-            .flat_map(|name| self.endpoint_groups(app, name));
+        let names = prefixes.filter_map(|prefix| endpoints?.by_url.get(prefix)?.first());
+        let groups = names.flat_map(|name| self.endpoint_groups(app, name));
         let origins = urls.iter().map(|url| origin_destination(app, url));
         let defaults = (origins.chain([app_destination(app)]))
             .map(|destination| self.delivery_group(app, FlowGroupKind::Default, destination));
