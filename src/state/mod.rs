@@ -18,6 +18,7 @@
 //! apply/     event handlers, one file per family of events
 //! preload/   reads records without the lock, before entries need them
 //! query/     tasks, lists, histories, time windows
+//! trigger/   plans which tasks the leader triggers next
 //! snapshot/  checkpoints, snapshots and backups
 //! ```
 //!
@@ -48,7 +49,7 @@ pub use apply::flows::UNFETCHED_ERROR;
 pub use apply::memos::SIGNING_KEYS_MEMO_PREFIX;
 pub use apply::shards::{OpenAttempt, ShardRelease};
 pub use query::consistency::{ConsistencyBatch, Inconsistency};
-pub use query::crowding::{Crowding, CrowdingFlow, CrowdingScan};
+pub use query::crowding::{Crowding, CrowdingFlow, CrowdingScan, RoomWait};
 pub use query::dry_run::DryRunSpan;
 pub use query::flows::{OutdatedAttempt, OutdatedScan};
 pub use query::forecast::ForecastScan;

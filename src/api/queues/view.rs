@@ -119,13 +119,14 @@ pub enum BlockedBy {
 #[schema(as = Queue)]
 pub struct QueueView {
     pub queue: String,
-    /// The number of tasks that are ready to be leased.
+    /// The number of due tasks that no worker holds, including those whose key is blocked.
     pub ready: usize,
     /// The number of tasks that workers currently hold.
     pub leased: usize,
     /// When the oldest ready task became ready.
     pub oldest_at: Option<Time>,
-    /// The number of fairness keys (such as tenants) with ready or leased tasks.
+    /// The number of fairness keys (such as tenants) with tasks that are on offer or leased. Blocked
+    /// keys and those that wait in line do not count.
     pub keys: usize,
     /// The number of workers waiting in a long poll.
     pub waiting_workers: u32,

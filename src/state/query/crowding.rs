@@ -41,6 +41,13 @@ pub struct CrowdingFlow {
     pub task: Task,
 }
 
+/// Why the flow of a task in a backlog has no attempts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RoomWait {
+    DeferredUntil(Time),
+    InLine,
+}
+
 /// A node's pass over the active flows of one class.
 #[derive(Clone, Copy, Debug)]
 pub struct CrowdingScan {
@@ -80,6 +87,30 @@ impl State {
     /// queues then have to tell the leader which ones workers poll.
     pub fn is_crowded(&self, class: FlowClass) -> bool {
         self.table.flows.has_rows() && self.table.flows.room.is_crowded(class)
+    }
+
+    /// Returns how a lack of room holds a task back, if it does.
+    ///
+    /// # Errors
+    /// The store cannot be read; the node must stop.
+    pub fn room_wait(&self, seq: Seq, now: Time) -> StoreResult<Option<RoomWait>> {
+        let slot = self.read_record(seq, |record| {
+            (record.extras.slot).filter(|_| record.task.stage.is_waiting())
+        })?;
+        let Some(slot) = slot.flatten() else {
+            return Ok(None);
+        };
+        let wait = self.table.with_flow(slot.flow, |flow| {
+            if flow.is_deferred(now) {
+                return Some(RoomWait::DeferredUntil(flow.deferred_until));
+            }
+            let group = flow.group();
+            let is_in_line = self.is_crowded(group.key.class())
+                && !flow.has_attempts()
+                && !self.is_group_paused(&group.key);
+            is_in_line.then_some(RoomWait::InLine)
+        })?;
+        Ok(wait.flatten())
     }
 
     /// Runs one step of a scan, and returns the crowding flows that have attempts on its node.

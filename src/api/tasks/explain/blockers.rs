@@ -10,7 +10,7 @@ use crate::executor::signing::memo_of;
 use crate::model::{NodeId, Spec, Stage, Task, Ticket};
 use crate::queue::settings_of;
 use crate::raft::{Impairment, ProblemQuery, TargetProblem};
-use crate::state::ActiveEndpoint;
+use crate::state::{ActiveEndpoint, RoomWait};
 
 impl ApiState {
     /// Adds the known causes of a task's wait to its `sentences`, the last of which is its status.
@@ -34,7 +34,7 @@ impl ApiState {
         };
         let cause = match &ahead {
             Some(first) => Some(explain_order(task, first)),
-            None if is_due => self.explain_stall(task)?,
+            None if is_due => self.explain_stall(task)?.or(self.explain_room(task)?),
             None => None,
         };
         if let Some(cause) = cause {
@@ -76,6 +76,20 @@ impl ApiState {
             (!is_working)
                 .then(|| format!("It has been due since {at}, but node {node} {impairment}."))
         }))
+    }
+
+    fn explain_room(&self, task: &Task) -> Result<Option<String>, Problem> {
+        let now = self.clock.wall();
+        let wait = (self.cluster()?).read(|state| state.room_wait(task.seq, now))?;
+        let cause = wait.map(|wait| match wait {
+            RoomWait::DeferredUntil(at) => format!(
+                "its key or receiver was blocked, and is deferred until {at} to make room for others"
+            ),
+            RoomWait::InLine => {
+                "so many keys or receivers have due tasks that its own waits in line".to_owned()
+            }
+        });
+        Ok(cause.map(|cause| format!("It has been due since {}, but {cause}.", task.at)))
     }
 
     fn explain_queue(&self, ticket: &Ticket<'_>, is_due: bool) -> Result<Option<String>, Problem> {
