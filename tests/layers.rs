@@ -56,7 +56,7 @@ const SUBMODULES: [(&str, &[&str]); 4] = [
     (
         "state",
         &[
-            "record", "store", "table", "apply", "preload", "query", "snapshot",
+            "record", "store", "table", "apply", "preload", "query", "trigger", "snapshot",
         ],
     ),
     (

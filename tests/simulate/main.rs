@@ -57,7 +57,7 @@ use seed_plan::{Plan, RunOutcome, RunStats};
 use simulation::run;
 
 /// Seeds of the default test run, few enough for an unoptimised build.
-const DEFAULT_SEEDS: [u64; 2] = [2, 3];
+const DEFAULT_SEEDS: [u64; 2] = [1, 3];
 const DEFAULT_SECONDS: u64 = 8;
 /// The exhaustive crash test cuts the power after 0, 1, 2, … disk operations of each kind of write,
 /// such as a log append or a checkpoint. This is the upper limit of that count.

@@ -24,8 +24,10 @@ pub(crate) struct PublishedMemos(RwLock<MemoIndex>);
 struct MemoIndex {
     memos: BTreeMap<Arc<str>, Arc<PublishedMemo>>,
     /// The tokens with each name, by version and memo name.
-    tokens: BTreeMap<String, BTreeMap<(u64, Arc<str>), Arc<PublishedMemo>>>,
+    tokens: BTreeMap<String, TokenVersions>,
 }
+
+type TokenVersions = BTreeMap<(u64, Arc<str>), Arc<PublishedMemo>>;
 
 /// One version of a memo. It never changes.
 struct PublishedMemo {

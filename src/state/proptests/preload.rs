@@ -21,7 +21,7 @@ fn random_preloads(seed: u64) -> impl FnMut(&mut State, u64) {
         };
         evictions(state, index);
         let by_seq = (1..=state.submitted()).map(|seq| RecordName::Seq(Seq(seq)));
-        let by_key = super::generators::keys().into_iter().map(RecordName::Key);
+        let by_key = super::generators::keys().map(RecordName::Key);
         let names = by_seq.chain(by_key).filter(|name| state.is_missing(name));
         begun.push(state.begin_preload(names.filter(|_| one_in(2)).collect()));
         for preload in begun.extract_if(.., |_| one_in(2)) {

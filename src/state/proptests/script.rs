@@ -404,7 +404,7 @@ impl LogBuilder {
         let picked: Vec<_> = picked.collect();
         match part % 3 {
             0 => event.kept = picked,
-            1 if self.state.level() >= Level::WORK_ITEMS && part % 4 != 0 => {
+            1 if self.state.level() >= Level::WORK_ITEMS && !part.is_multiple_of(4) => {
                 let until = Time(self.now + 50 * u64::from(part));
                 let attempts = picked.into_iter();
                 let attempts = attempts.map(|(seq, fence)| (seq, fence, until)).collect();

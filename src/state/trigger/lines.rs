@@ -105,8 +105,8 @@ impl State {
             is_held_up: false,
         };
         let has_stored = turn.line.has_stored(turn.until);
-        let serves_waiting =
-            !turn.line.waiting.is_empty() && !(has_stored && turn.line.served_waiting);
+        let is_turn_of_stored = has_stored && turn.line.served_waiting;
+        let serves_waiting = !is_turn_of_stored && !turn.line.waiting.is_empty();
         let mut read = 0;
         if turn.quota > 0 {
             turn.line.served_waiting = serves_waiting;
