@@ -19,29 +19,31 @@ const QUANTUM: usize = 32 << 10;
 /// Maximum number of per-application token buckets for rate limiting. When it is exceeded, all
 /// buckets are reset.
 const MAX_BUCKETS: usize = 10_000;
-/// An application that has at most this much queued is *light*. One that submits in batches or over
-/// many connections soon has more.
-const LIGHT_MAX: RequestSize = RequestSize {
-    events: 128,
-    bytes: 256 << 10,
-};
+/// An application that has at most this many events queued, none of them from a larger batch, is
+/// *light*. One that submits in batches or over many connections soon has more.
+pub(super) const LIGHT_EVENTS_MAX: usize = 128;
+const LIGHT_BYTES_MAX: usize = 256 << 10;
 
 /// The size of a request or a queue, in events and bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RequestSize {
     pub events: usize,
     pub bytes: usize,
+    /// How many of the events are part of a batch of more than [`LIGHT_EVENTS_MAX`].
+    pub bulk_events: usize,
 }
 
 impl RequestSize {
     pub fn add(&mut self, other: RequestSize) {
         self.events += other.events;
         self.bytes += other.bytes;
+        self.bulk_events += other.bulk_events;
     }
 
     pub fn sub(&mut self, other: RequestSize) {
         self.events -= other.events;
         self.bytes -= other.bytes;
+        self.bulk_events -= other.bulk_events;
     }
 }
 
@@ -180,9 +182,13 @@ impl<T> FairQueue<T> {
 
     /// Like [`FairQueue::next`], but skips the applications that are not light.
     pub fn next_light(&mut self, fits: impl Fn(RequestSize) -> bool) -> Option<T> {
+        if self.size.events == self.size.bulk_events {
+            return None;
+        }
         let is_next = |queue: &AppQueue<T>| {
-            queue.size.events <= LIGHT_MAX.events
-                && queue.size.bytes <= LIGHT_MAX.bytes
+            queue.size.bulk_events == 0
+                && queue.size.events <= LIGHT_EVENTS_MAX
+                && queue.size.bytes <= LIGHT_BYTES_MAX
                 && queue.waiting.front().is_some_and(|(size, _)| fits(*size))
         };
         let mut ring = self.ring.iter();
@@ -214,10 +220,15 @@ mod tests {
     const MAX: RequestSize = RequestSize {
         events: 1_000,
         bytes: 1 << 30,
+        bulk_events: 0,
     };
 
     fn size(events: usize, bytes: usize) -> RequestSize {
-        RequestSize { events, bytes }
+        RequestSize {
+            events,
+            bytes,
+            bulk_events: 0,
+        }
     }
 
     fn drain(queue: &mut FairQueue<char>, limit: usize) -> String {

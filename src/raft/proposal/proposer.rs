@@ -156,7 +156,7 @@ impl Proposer {
             for positions in part.chunks(batch_size) {
                 let now = self.clock.steady();
                 let (request, response) = Proposal::new(positions.iter().map(|n| &events[*n]), now);
-                match lock(&self.queue).push(class, app, request, now) {
+                match lock(&self.queue).push(class, app, request.part_of(count), now) {
                     Ok(()) => pending.push((positions, response)),
                     Err(rejection) => positions
                         .iter()

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-use super::fair_queue::{FairQueue, FairQueueError, RequestSize};
+use super::fair_queue::{FairQueue, FairQueueError, LIGHT_EVENTS_MAX, RequestSize};
 use super::result::ProposalResult;
 use crate::model::limits::{BATCH_BYTES_MAX, BATCH_EVENTS_MAX};
 use crate::model::{EncodedEvents, Handling, LogEvent, Span};
@@ -89,6 +89,7 @@ impl Proposal {
         let size = RequestSize {
             events: events.count(),
             bytes: events.bytes(),
+            bulk_events: 0,
         };
         let request = Proposal {
             events,
@@ -97,6 +98,15 @@ impl Proposal {
             linger_until: if may_linger { now + LINGER } else { now },
         };
         (request, receiver)
+    }
+
+    /// Marks the proposal as one part of a batch of `events` events. A large batch is bulk work,
+    /// however many applications it is spread over.
+    pub fn part_of(mut self, events: usize) -> Proposal {
+        if events > LIGHT_EVENTS_MAX {
+            self.size.bulk_events = self.size.events;
+        }
+        self
     }
 
     /// Returns how many events the proposal was created with, even after they have been moved into
@@ -151,6 +161,7 @@ impl ProposalQueue {
     const MAX: RequestSize = RequestSize {
         events: MAX_QUEUED_EVENTS,
         bytes: MAX_QUEUED_BYTES,
+        bulk_events: MAX_QUEUED_EVENTS,
     };
 
     /// `rate` limits each application's submits per second; 0 disables the limit.
@@ -441,6 +452,22 @@ mod tests {
                 .len(),
             201
         );
+    }
+
+    #[test]
+    fn batch_for_many_applications_is_bulk_work() {
+        let mut queue = ProposalQueue::new(0);
+        let apps = LIGHT_EVENTS_MAX + 1;
+        for app in (0..apps).map(|n| format!("tenant-{n}")) {
+            let (request, _) = Proposal::new([submit(&app, 1)].iter(), NOW);
+            let request = request.part_of(apps);
+            (queue.push(ProposalClass::Submit, &app.into(), request, NOW)).unwrap();
+        }
+        push(&mut queue, ProposalClass::Submit, submit("light", 1)).unwrap();
+        let mut taken = |throttle| queue.next_batch(throttle, BATCH_EVENTS_MAX).len();
+        assert_eq!(taken(DirtyThrottle::Bulk), 1);
+        assert_eq!(taken(DirtyThrottle::Bulk), 0);
+        assert_eq!(taken(DirtyThrottle::None), apps);
     }
 
     #[test]
