@@ -19,7 +19,8 @@ use crate::model::task::history::AttemptEnd;
 pub struct TriggerFlows {
     /// Only tasks that are due by this time are triggered.
     pub until: Time,
-    /// Maximum number of attempts to time out.
+    /// Maximum number of attempts to time out. From feature level 15, 0 also means that no tasks are
+    /// counted, which the leader uses under backpressure.
     pub max_timeouts: u32,
     /// A task to which its action no longer applies is skipped.
     pub tasks: Vec<(Seq, FlowAction)>,

@@ -43,8 +43,13 @@ impl State {
 
     /// Reads how far the triggers in `batch` move the watermark.
     pub(super) fn prepare_watermark(&mut self, batch: &LogBatch) -> Result<(), StoreFault> {
+        let counts = |trigger: &TriggerFlows| {
+            trigger.max_timeouts > 0 || self.core.level < Level::WORK_ITEMS
+        };
         let until = batch.events.iter().filter_map(|event| match event {
-            LogEvent::TriggerFlows(trigger) => Some(trigger.until.min(Time::MAX)),
+            LogEvent::TriggerFlows(trigger) if counts(trigger) => {
+                Some(trigger.until.min(Time::MAX))
+            }
             _ => None,
         });
         self.watermark_step = match until.max().filter(|_| self.table.flows.enabled) {

@@ -2,7 +2,9 @@
 
 use std::collections::btree_map::Entry;
 
-use super::{REINDEX_BATCH, Round, THROTTLED_DELAY, next_recheck_delay};
+use super::{
+    BEHIND_AFTER, CATCH_UP_WITHIN, REINDEX_BATCH, Round, THROTTLED_DELAY, next_recheck_delay,
+};
 use crate::model::{FlowAction, Seq, Span, Time};
 use crate::state::apply::State;
 use crate::state::record::flow_descriptor::FlowGroupKind;
@@ -15,8 +17,6 @@ use crate::state::table::flows::policies::app_destination;
 use crate::state::table::flows::room::RoomTier;
 use crate::state::table::flows::run_queue::{Wakeup, trigger_time};
 
-/// A flow is behind once its first task is this late. It then waits for those that are on time.
-const BEHIND_AFTER: Span = Span::seconds(1);
 /// An attempt that is due this far ahead was triggered by a wrong clock, and uses no credit.
 const MISTIMED_BEYOND: Span = Span::seconds(5);
 
@@ -89,8 +89,10 @@ impl State {
                 return (!has_attempts && free <= round.activated).then_some(Wakeup::Turn);
             }
         }
-        let is_on_time = now.since(first) <= BEHIND_AFTER;
-        if is_on_time && (has_attempts || flows.room.overtake(&group, round.activated)) {
+        let is_behind = now.since(first) > BEHIND_AFTER;
+        if now.since(first) <= CATCH_UP_WITHIN
+            && (has_attempts || flows.room.overtake(&group, round.activated, is_behind))
+        {
             return None;
         }
         flows.lines.join(group, id);

@@ -3,7 +3,8 @@
 
 use super::flows::TurnSource;
 use super::{
-    FAILING_SHARE_MIN, FLOWS_PER_ROUND, Round, SHARE_MIN, THROTTLED_DELAY, next_recheck_delay,
+    BEHIND_AFTER, CATCH_UP_WITHIN, FAILING_SHARE_MIN, FLOWS_PER_ROUND, Round, SHARE_MIN,
+    THROTTLED_DELAY, next_recheck_delay,
 };
 use crate::capacity::Capacity;
 use crate::model::{Span, Time};
@@ -212,19 +213,26 @@ impl State {
         Ok(())
     }
 
-    /// Reads the first entries of a line that is behind, among those that are not due yet. They then
-    /// take their turns as flows that are on time. The limit keeps a herd from doing the same.
+    /// Reads the first entries of a line that is behind, among those that may still pass it. They then
+    /// take their turns in the run queue. The limit keeps a herd from doing the same.
     fn read_on_time(&mut self, id: &LineId, line: &mut Line, round: &Round) -> StoreResult<()> {
         let (scope, kind) = id;
-        let from = LinePosition::before(line.ahead.max(round.limits.now));
+        let now = round.limits.now;
+        let earliest = line
+            .ahead
+            .max(Time(now.0.saturating_sub(CATCH_UP_WITHIN.0)));
+        let from = LinePosition::before(earliest);
         let read_until = round.until.plus(LOOKAHEAD);
         let batch = LINE_BATCH.get();
         let entries = (self.table.catalog()).line((scope, *kind), &from, read_until, batch)?;
         let due = entries.partition_point(|entry| entry.at <= round.until);
         line.ahead = match entries.get(due) {
             Some(next) => next.at,
-            None if due == batch => Time(round.until.0 + 1),
-            None => read_until,
+            None if due < batch => read_until,
+            // Skip the rest of a herd that is due at one instant.
+            None if entries[0].at == entries[due - 1].at && due > 1 => Time(entries[0].at.0 + 1),
+            None if now.since(earliest) > BEHIND_AFTER => now,
+            None => Time(round.until.0 + 1),
         };
         for entry in &entries[..due] {
             if let FlowScope::Group(_) = scope {

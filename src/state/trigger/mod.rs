@@ -37,6 +37,11 @@ const REINDEX_RATE: u64 = 10_000;
 const RECHECK_DELAY: (Span, Span) = (Span::millis(10), Span::seconds(1));
 /// Under backpressure, a flow that is behind waits this long, so that the others stay on time.
 const THROTTLED_DELAY: Span = Span::millis(50);
+/// A flow that is at most this late may pass a line, so that a failover or a slow checkpoint does not
+/// leave it behind a herd.
+const CATCH_UP_WITHIN: Span = Span::seconds(5);
+/// A flow is behind once its first task is this late. It then waits for those that are on time.
+const BEHIND_AFTER: Span = Span::seconds(1);
 
 fn next_recheck_delay(previous: Span) -> Span {
     Span(2 * previous.0).clamp(RECHECK_DELAY.0, RECHECK_DELAY.1)
@@ -138,12 +143,18 @@ impl State {
         } else {
             limits.now.plus(THROTTLED_DELAY)
         };
+        let has_timeouts = self.table.take_deadlines(limits.now, 0).1;
+        let max_timeouts = if may_count || has_timeouts {
+            limits.max
+        } else {
+            0
+        };
         let is_needed = !round.tasks.is_empty()
-            || self.table.take_deadlines(limits.now, 0).1
+            || has_timeouts
             || (may_count && self.has_uncounted(round.until)?);
         Ok(is_needed.then_some(TriggerFlows {
             until: round.until,
-            max_timeouts: limits.max as u32,
+            max_timeouts: max_timeouts as u32,
             tasks: round.tasks,
         }))
     }

@@ -80,9 +80,10 @@ fn apply_entry(replayed: &mut ReplayedLog, index: u64, lines: &[LogLine]) -> u64
     // Parsing cannot fail here: the same lines were parsed when the run was loaded.
     let parse = |line: &LogLine| serde_json::from_str(&line.text).unwrap_or_default();
     let values: Vec<Value> = lines.iter().map(parse).collect();
-    let triggers = values
-        .iter()
-        .filter(|value| value["kind"] == "triggerflows");
+    let always_counts = !replayed.model.has_work_items();
+    let triggers = values.iter().filter(|value| {
+        value["kind"] == "triggerflows" && (always_counts || value["event"]["max_timeouts"] != 0)
+    });
     if let Some(until) = triggers
         .filter_map(|value| timestamp_ms(&value["event"]["until"]))
         .max()

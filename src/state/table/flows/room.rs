@@ -114,8 +114,9 @@ impl Room {
         (limit.saturating_sub(used).div_ceil(FLOW_WEIGHT)).max(reserved)
     }
 
-    /// Returns whether a flow that is on time may go ahead of the line, and counts it if so.
-    pub fn overtake(&mut self, group: &FlowGroup, admitted: usize) -> bool {
+    /// Returns whether a flow may go ahead of the line, and counts it if so. Flows that are behind
+    /// leave half of these places to those that are on time.
+    pub fn overtake(&mut self, group: &FlowGroup, admitted: usize, is_behind: bool) -> bool {
         let own = FlowScope::Group(group.clone());
         if self.free(&own, RoomTier::OnTime) <= admitted {
             return false;
@@ -127,8 +128,8 @@ impl Room {
             return true;
         }
         let overtaken = self.overtaken.entry(scope).or_default();
-        let may_overtake =
-            *overtaken < ACTIVE_FLOWS.get() / RoomTier::InLine as usize / FLOW_WEIGHT;
+        let places = ACTIVE_FLOWS.get() / RoomTier::InLine as usize / FLOW_WEIGHT;
+        let may_overtake = *overtaken < if is_behind { places / 2 } else { places };
         *overtaken += usize::from(may_overtake);
         may_overtake
     }

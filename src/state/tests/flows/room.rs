@@ -264,3 +264,54 @@ fn herd_of_applications_does_not_delay_a_busy_one() {
         assert!(fx.has_attempt(id), "{id}");
     }
 }
+
+/// The room is full of applications that fell due at 20 s, and more of them wait on disk.
+fn with_herd_in_line() -> Fixture {
+    let mut fx = Fixture::with_catalog();
+    fx.submit_to_apps(ACTIVE_FLOWS_MAX / 2 + 1_000, 20_000, &spec());
+    fx.submit_at("sparse", 60_000);
+    fx.state.checkpoint_and_evict(|_| true);
+    fx.lead_unaudited(40_000);
+    assert_eq!(
+        fx.state.active_flows(FlowClass::Delivery),
+        ACTIVE_FLOWS_MAX / 2
+    );
+    fx
+}
+
+#[test]
+fn application_that_a_stall_has_delayed_passes_a_herd() {
+    for is_stored in [false, true] {
+        let mut fx = with_herd_in_line();
+        if is_stored {
+            fx.state.checkpoint_and_evict(|_| true);
+        } else {
+            fx.submit_at("later", 70_000);
+        }
+        fx.lead_unaudited(63_000);
+        assert!(fx.has_attempt("sparse"), "stored: {is_stored}");
+    }
+}
+
+#[test]
+fn punctual_trigger_changes_no_other_flows_under_backpressure() {
+    let _sizing = Sizing::Smallest.enter();
+    let mut fx = Fixture::with_catalog();
+    fx.submit_to_apps(10, 2_000, &keyed(0));
+    fx.state.checkpoint_and_evict(|_| true);
+    fx.submit_at("punctual", 60_000);
+    fx.now = 60_000;
+    let limits = TriggerLimits {
+        now: Time(fx.now),
+        max: 1_024,
+        throttled: true,
+    };
+    let trigger = fx.state.plan_trigger(limits).unwrap().unwrap();
+    fx.apply(trigger);
+    assert!(fx.has_attempt("punctual"));
+    assert_eq!(fx.state.backlog_and_flows().0, 0);
+
+    fx.lead(60_100);
+    let scheduled = fx.state.total_stats()[Stage::Scheduled as usize];
+    assert_eq!(scheduled, 0);
+}

@@ -397,7 +397,7 @@ impl Model {
         self.start_successors(at);
     }
 
-    fn has_work_items(&self) -> bool {
+    pub fn has_work_items(&self) -> bool {
         self.level >= WORK_ITEMS_LEVEL
     }
 
