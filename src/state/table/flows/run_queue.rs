@@ -1,7 +1,8 @@
 //! Which flows the leader has to look at, and when. Every node maintains this, so that any can take
 //! over, but it is not replicated and does not affect the results of the state machine.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use super::failing::FailingFlows;
 use super::{Flow, FlowMap};
@@ -17,6 +18,8 @@ const GARBAGE_MAX: usize = 4_096;
 /// While this many flows are on time, only busy ones join them. A herd of flows that fall due
 /// together then delays those by a round or two, instead of until the whole herd has had its turn.
 const ON_TIME_MAX: usize = 256;
+/// How many of those places one application can take at a time, so that its flood leaves some free.
+const APP_ON_TIME_MAX: usize = ON_TIME_MAX / 2;
 /// A flow is busy for this long after one of its attempts has ended.
 const BUSY_FOR: Span = Span::seconds(10);
 /// A flow that gets its turn this long after its time goes after those that are on time.
@@ -125,6 +128,7 @@ impl RunQueue {
     pub fn expire(&mut self, flows: &mut FlowMap, now: Time) {
         let mut slots = Vec::new();
         self.timers.expire(now.0, EXPIRE_MAX, &mut slots);
+        let mut on_time_of_app = BTreeMap::<Arc<str>, usize>::new();
         for slot in slots {
             let flow = flows.get_mut(&FlowId(slot.key));
             let Some(flow) = flow.filter(|flow| flow.wakeup == Wakeup::Time(Time(slot.due))) else {
@@ -135,8 +139,14 @@ impl RunQueue {
                 self.timers.insert(slot.due, slot.key);
             } else {
                 flow.wakeup = Wakeup::Task;
-                let has_priority = flow.is_busy(now)
-                    || (self.on_time.len() < ON_TIME_MAX && now.since(Time(slot.due)) < MISSED_BY);
+                let mut has_priority = flow.is_busy(now);
+                let is_on_time = now.since(Time(slot.due)) < MISSED_BY;
+                if !has_priority && is_on_time && self.on_time.len() < ON_TIME_MAX {
+                    let app = flow.descriptor.group.app.clone();
+                    let taken = on_time_of_app.entry(app).or_default();
+                    *taken += 1;
+                    has_priority = *taken <= APP_ON_TIME_MAX;
+                }
                 flow.history.is_behind = flow.is_stalled(now) || !has_priority;
                 self.set(FlowId(slot.key), flow, Wakeup::Turn);
             }

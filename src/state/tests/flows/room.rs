@@ -248,6 +248,17 @@ fn flood_of_new_keys_does_not_delay_another_application() {
 }
 
 #[test]
+fn keys_that_fall_due_together_do_not_delay_an_idle_application() {
+    let mut fx = Fixture::with_catalog();
+    fx.submit_many("flood", 4_000, 60_000, keyed);
+    fx.submit_at("punctual", 60_060);
+    fx.now = 59_900;
+    let event = next_leader_event(&mut fx.state, fx.now, 1_024);
+    fx.apply_unaudited(Vec::from_iter(event));
+    assert!(fx.has_attempt("punctual"));
+}
+
+#[test]
 fn herd_of_applications_does_not_delay_a_busy_one() {
     let mut fx = Fixture::with_catalog();
     fx.submit_to_apps(3_000, 60_000, &spec());
