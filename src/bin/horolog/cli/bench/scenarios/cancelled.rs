@@ -52,7 +52,9 @@ pub fn run(bench: &mut BenchRun) -> Result<()> {
 
 async fn measure(bench: &mut BenchRun) -> Result<()> {
     let tasks = bench.args.pending.unwrap_or(CANCELLED);
-    let target = bench.cluster(1, Vec::new()).await?;
+    // At this rate, the first scrub would take as much CPU time as the measured tasks.
+    let settings = vec![("HOROLOG_SCRUB_EVERY", "0s".to_owned())];
+    let target = bench.cluster(1, settings).await?;
     if bench.args.prefill.is_none() {
         bench.progress.add_steps(1);
         let backlog = tasks.saturating_mul(BACKLOG_PER_CANCELLED);
