@@ -209,6 +209,10 @@ fn master_key_encrypts_secrets_at_rest() {
     // webhook back, neither sending it unsigned nor counting a failed attempt.
     fs::write(&file, &new).unwrap();
     node.crash_and_restart();
+    // An attempt that is triggered before this would be repeated with the next number.
+    wait_for("the shards to pass to the new process", || {
+        node.logs().contains("an owner has restarted").then_some(())
+    });
     node.submit(&task("shop", "a", &receiver().url("/g-master")));
     wait_for("the master key error to be logged", || {
         let log = node.logs();
