@@ -176,7 +176,15 @@ fn drain_compares_slow_reads_with_fast_ones() {
 
 #[test]
 fn scatter_reports_deliveries_and_purges() {
-    let report = report_of("scatter --pending 2000 --rate 40 --retention 1s --operator-token");
+    let report = report_of(
+        "scatter --pending 2000 --rate 40 --retention 1s --first-due 1s --operator-token",
+    );
+    for name in ["batches, the last tenth", "from kill to ready"] {
+        assert!(
+            figure(&report["figures"], name)["value"].as_f64() > Some(0.0),
+            "{name}"
+        );
+    }
     assert_eq!(report["stored_tokens"], false);
     assert!(figure(&report["figures"], "deliveries")["against"]["value"].as_f64() > Some(0.0));
     assert!(figure(&report["figures"], "tasks purged")["value"].is_number());
@@ -234,6 +242,7 @@ fn options_that_do_not_apply_are_rejected() {
         ("schedules --operator-token", "without signing in"),
         ("keys --prefill 10", "use --pending"),
         ("batch --shape apps", "only to keys"),
+        ("batch --first-due 1s", "only to scatter"),
         ("batch --saturate", "only to plateau"),
         ("batch --cancel 90", "only to plateau"),
         ("baselines --peer-delay 2ms", "starts no nodes"),

@@ -141,6 +141,10 @@ pub struct BenchArgs {
     /// Time from submit to due time with --cancel. Default: 1m.
     #[arg(long, value_name = "DURATION", value_parser = Span::parse, requires = "cancel")]
     pub due_in: Option<Span>,
+    /// In `scatter`, time until the first tasks are due. To keep deliveries out of the cost of a
+    /// submit, allow enough time to fill the store. Default: 0s.
+    #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
+    pub first_due: Option<Span>,
     /// In `plateau`, submit batches as fast as the cluster can deliver them, instead of at a fixed
     /// rate.
     #[arg(long, conflicts_with_all = ["rate", "cancel"])]
@@ -252,6 +256,10 @@ impl BenchArgs {
         ensure!(
             self.what.contains(&Keys) || self.shape.is_empty(),
             "--shape applies only to keys"
+        );
+        ensure!(
+            self.what.contains(&Scatter) || self.first_due.is_none(),
+            "--first-due applies only to scatter"
         );
         let for_nodes =
             self.compare.is_some() || self.prefill.is_some() || self.peer_delay.is_some();

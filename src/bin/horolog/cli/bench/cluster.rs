@@ -287,6 +287,15 @@ impl BenchCluster {
         self.local_nodes()?.restart(id)
     }
 
+    /// Kills and restarts the first node, and returns the time until it is ready.
+    pub async fn kill_and_restart(&mut self) -> Result<Duration> {
+        let begin = Instant::now();
+        self.kill(1).await?;
+        self.restart(1)?;
+        self.wait_ready().await?;
+        Ok(begin.elapsed())
+    }
+
     /// Sends a signal to the process of a node.
     pub fn signal(&mut self, id: u16, signal: Signal) -> Result<()> {
         let handles = self.local_nodes()?.handles();

@@ -142,15 +142,6 @@ impl BacklogCluster {
         Ok(())
     }
 
-    /// Kills and restarts the node, and returns the time until it is ready.
-    pub async fn kill_and_restart(&mut self) -> Result<Duration> {
-        let begin = Instant::now();
-        self.target.kill(1).await?;
-        self.target.restart(1)?;
-        self.target.wait_ready().await?;
-        Ok(begin.elapsed())
-    }
-
     /// Checks that the server has every submitted task, then stops the nodes.
     pub async fn finish(self, bench: &mut BenchRun) -> Result<()> {
         bench.reconcile(&self.target, self.accounting).await?;

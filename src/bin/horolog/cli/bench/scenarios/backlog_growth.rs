@@ -104,7 +104,7 @@ async fn run_growth(bench: &mut BenchRun, steps: &[u64]) -> Result<()> {
                 .goal("≤ 512 MiB", peak as f64 <= GOAL_PEAK_BYTES);
             bench.report.add(figure);
         }
-        let ready = backlog.kill_and_restart().await?;
+        let ready = backlog.target.kill_and_restart().await?;
         let label = format!("from kill to ready, {tasks} pending tasks");
         bench.report.add(time_to_ready(label, ready));
     }

@@ -88,7 +88,7 @@ async fn run_round(
         clients.spawn(submitter.until_failure(server));
     }
     sleep_until(kill_at).await;
-    let ready = backlog.kill_and_restart().await?;
+    let ready = backlog.target.kill_and_restart().await?;
     let begin = Instant::now();
     let arrived = sink.wait_for_tasks(OVERDUE, OVERDUE_TIMEOUT).await;
     let arrived = arrived.then(|| begin.elapsed());
