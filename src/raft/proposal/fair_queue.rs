@@ -68,7 +68,8 @@ pub(crate) struct FairQueue<T> {
     /// Applications with queued requests, in service order.
     ring: VecDeque<Arc<str>>,
     size: RequestSize,
-    max: RequestSize,
+    max_events: usize,
+    max_bytes: usize,
     /// Rate limit per application in events per second; 0 disables it.
     rate: u32,
     /// Each application's token bucket: remaining tokens and the time of the last refill.
@@ -76,12 +77,13 @@ pub(crate) struct FairQueue<T> {
 }
 
 impl<T> FairQueue<T> {
-    pub fn new(max: RequestSize, rate: u32) -> FairQueue<T> {
+    pub fn new(max_events: usize, max_bytes: usize, rate: u32) -> FairQueue<T> {
         FairQueue {
             queues: BTreeMap::new(),
             ring: VecDeque::new(),
             size: RequestSize::default(),
-            max,
+            max_events,
+            max_bytes,
             rate,
             buckets: BTreeMap::new(),
         }
@@ -104,8 +106,8 @@ impl<T> FairQueue<T> {
         let fits = |used: usize, more: usize, all: usize, max: usize| {
             used + more <= max.saturating_sub(all) && all + more <= max
         };
-        let has_capacity = fits(used.events, size.events, self.size.events, self.max.events)
-            && fits(used.bytes, size.bytes, self.size.bytes, self.max.bytes);
+        let has_capacity = fits(used.events, size.events, self.size.events, self.max_events)
+            && fits(used.bytes, size.bytes, self.size.bytes, self.max_bytes);
         if !has_capacity && self.size.events > 0 {
             return Err(FairQueueError::ShareFull);
         }
@@ -217,11 +219,8 @@ mod tests {
     use proptest::prelude::*;
 
     const NOW: Duration = Duration::from_secs(10);
-    const MAX: RequestSize = RequestSize {
-        events: 1_000,
-        bytes: 1 << 30,
-        bulk_events: 0,
-    };
+    const MAX_EVENTS: usize = 1_000;
+    const MAX_BYTES: usize = 1 << 30;
 
     fn size(events: usize, bytes: usize) -> RequestSize {
         RequestSize {
@@ -239,7 +238,7 @@ mod tests {
 
     #[test]
     fn round_robin_is_weighted_by_bytes() {
-        let mut queue = FairQueue::new(MAX, 0);
+        let mut queue = FairQueue::new(MAX_EVENTS, MAX_BYTES, 0);
         let hot = "hot".into();
         let cold = "cold".into();
         for _ in 0..100 {
@@ -253,7 +252,7 @@ mod tests {
 
     #[test]
     fn flooding_application_leaves_capacity_for_others() {
-        let mut queue = FairQueue::new(MAX, 0);
+        let mut queue = FairQueue::new(MAX_EVENTS, MAX_BYTES, 0);
         let hot: Arc<str> = "hot".into();
         let accepted = (0..2_000).filter(|_| queue.push(&hot, size(1, 1), 'h', NOW).is_ok());
         assert_eq!(accepted.count(), 500);
@@ -275,7 +274,7 @@ mod tests {
 
     #[test]
     fn rate_limit_reports_retry_after() {
-        let mut queue = FairQueue::new(MAX, 100);
+        let mut queue = FairQueue::new(MAX_EVENTS, MAX_BYTES, 100);
         let a = "a".into();
         let b = "b".into();
         queue.push(&a, size(140, 1), 'a', NOW).unwrap();
@@ -301,7 +300,7 @@ mod tests {
         fn unfairness_is_bounded(
             sizes in prop::collection::vec((any::<bool>(), 1usize..80_000), 1..200),
         ) {
-            let mut queue = FairQueue::new(size(10_000, 1 << 40), 0);
+            let mut queue = FairQueue::new(10_000, 1 << 40, 0);
             let names: [Arc<str>; 2] = ["a".into(), "b".into()];
             let mut left = [0usize; 2];
             for (which, bytes) in &sizes {

@@ -1,7 +1,7 @@
 //! Batches proposed events into log entries: events that arrive while an entry is in flight share
 //! the next one.
 //!
-//! Only the leader's proposer appends. It fills each entry from the queue (`queue.rs`) in
+//! Only the leader's proposer appends. It fills each entry from the queue (`queue`) in
 //! priority order, and gives it one log timestamp. Events are encoded once, when they are queued. The
 //! write is conditional on the leader id, so an entry built in one term is never appended in another.
 
