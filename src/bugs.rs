@@ -174,6 +174,8 @@ bugs! {
     FlowHeadStale = "flow-head-stale",
     /// Seeded bug: a queue that workers poll gets no room while idle queues hold all of it.
     DemandIgnored = "demand-ignored",
+    /// Seeded bug: a trigger counts the due tasks of other flows despite backpressure.
+    ThrottledTriggerCounts = "throttled-trigger-counts",
     /// Seeded bug: each node applies an endpoint's limits to its own share of the tasks.
     LimitPerNode = "limit-per-node",
     /// Seeded bug: an endpoint's new node starts attempts before the old one has finished its own.

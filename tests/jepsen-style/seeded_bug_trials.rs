@@ -92,6 +92,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::UnsavedFlowEvicted
         | Bug::EvictedFlowForgotten
         | Bug::FlowHeadStale
+        | Bug::ThrottledTriggerCounts
         | Bug::DemandIgnored => &[Tests("state::tests::flows"), SIMULATED],
         Bug::BacklogNotWoken
         | Bug::BacklogNeverExpires

@@ -44,7 +44,9 @@ impl State {
     /// Reads how far the triggers in `batch` move the watermark.
     pub(super) fn prepare_watermark(&mut self, batch: &LogBatch) -> Result<(), StoreFault> {
         let counts = |trigger: &TriggerFlows| {
-            trigger.max_timeouts > 0 || self.core.level < Level::WORK_ITEMS
+            trigger.max_timeouts > 0
+                || self.core.level < Level::WORK_ITEMS
+                || bugs::on(Bug::ThrottledTriggerCounts)
         };
         let until = batch.events.iter().filter_map(|event| match event {
             LogEvent::TriggerFlows(trigger) if counts(trigger) => {
