@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::support::http_client::HttpResponse;
 use crate::support::node_process::{Node, shared};
-use crate::support::now_ms;
+use crate::support::{now_ms, wait_for};
 
 fn submit(queue: &str, id: &str, extra: &Value) {
     let mut target = json!({ "queue": queue, "payload": { "id": id } });
@@ -208,6 +208,27 @@ fn enforces_queue_and_per_key_limits() {
         .post(&format!("{path}/resume"), &json!({ "key": "small" }))
         .expect(200);
     assert_eq!(ids(&fetch("w", queue, &Value::Null)), ["small2"]);
+}
+
+#[test]
+fn queue_reports_that_the_rate_of_a_key_holds_its_tasks() {
+    let queue = "q-key-rate";
+    let path = format!("/v1/queues/{queue}");
+    let limits = json!({ "per_key": { "rate": "1/h" } });
+    shared().send("PUT", &path, &[], &limits).expect(200);
+    for id in ["first", "second"] {
+        submit(queue, id, &json!({ "key": "slow" }));
+    }
+    assert_eq!(ids(&fetch("w", queue, &Value::Null)), ["first"]);
+
+    let poll = std::thread::spawn(move || fetch("idle", queue, &Value::Null));
+    let seen = wait_for("a task and an idle worker", || {
+        let seen = shared().get(&path).expect(200).json();
+        (seen["ready"] == 1 && seen["waiting_workers"] == 1).then_some(seen)
+    });
+    assert_eq!(seen["held_by"], "keys", "{seen}");
+    shared().send("PUT", &path, &[], &json!({})).expect(200);
+    assert_eq!(ids(&poll.join().unwrap()), ["second"]);
 }
 
 #[test]

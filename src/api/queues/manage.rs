@@ -390,20 +390,24 @@ fn blocked_by(
     if stats.is_some_and(|stats| stats.rate_limited) {
         return Some(BlockedBy::Rate);
     }
+    let has_idle_workers = stats.is_some_and(|stats| stats.waiting > 0);
     let mut lanes = contents
         .fairness_groups()
         .filter(|(_, ready, _)| *ready > 0);
     let all_blocked = lanes.all(|((app, key), _, leased)| {
         let key = key.as_deref();
+        let limits = settings.key_limits(key);
+        // Only the queue's owner has the key's token bucket, but an idle worker shows that it is
+        // empty.
+        let is_rate_limited = limits.rate.is_some() && has_idle_workers;
         state.paused(app).is_some()
             || settings.active_pause(key, now).is_some()
-            || full(settings.key_limits(key).concurrency, leased)
+            || full(limits.concurrency, leased)
+            || is_rate_limited
     });
     // A queue that offers nothing may be waiting for a worker to poll it.
     if all_blocked && (contents.ready() > 0 || !state.is_crowded(FlowClass::Queue)) {
         return Some(BlockedBy::Keys);
     }
-    stats
-        .is_none_or(|stats| stats.waiting == 0)
-        .then_some(BlockedBy::Worker)
+    (!has_idle_workers).then_some(BlockedBy::Worker)
 }
