@@ -221,8 +221,8 @@ pub const OTHER_MEMOS_BYTES_MAX: usize = 1 << 20;
 /// Maximum size of a memo (a small replicated key-value record), in bytes. Enough for a
 /// message broker bridge to store its offsets for several hundred partitions.
 pub const MEMO_BYTES_MAX: usize = 64 << 10;
-/// Maximum number of paused applications. Every node keeps the set in memory, hashes it, and sends
-/// all of it to its executor on each change.
+/// Maximum number of paused applications, apart from those that a restore holds. Every node keeps
+/// the set in memory, hashes it, and sends all of it to its executor on each change.
 pub const PAUSED_APPS_MAX: usize = 1_000;
 /// Maximum length of the reason for pausing an application or a schedule, in bytes.
 pub const REASON_BYTES_MAX: usize = 512;

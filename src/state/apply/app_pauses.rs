@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use crate::model::limits::PAUSED_APPS_MAX;
 use crate::model::{
-    By, Change, News, Notice, NoticeKind, Outcome, PauseApp, Paused, Refusal, ResumeApp,
+    By, Change, Level, News, Notice, NoticeKind, Outcome, PauseApp, Paused, Refusal, ResumeApp,
     notification_sender,
 };
 use crate::state::apply::State;
@@ -20,7 +20,7 @@ impl State {
     /// time.
     pub(super) fn pause(&mut self, entry: EntryContext, e: PauseApp) -> Outcome {
         let existing = self.core.paused.get(&e.app);
-        if existing.is_none() && self.core.paused.len() >= PAUSED_APPS_MAX {
+        if existing.is_none() && self.limited_pauses() >= PAUSED_APPS_MAX {
             return Outcome::Refused(Refusal::TooManyPaused);
         }
         let (at, index) = existing.map_or((entry.stamp, entry.index), |existing| {
@@ -36,6 +36,16 @@ impl State {
         self.core.paused.insert(e.app, paused.clone());
         self.notify_paused_apps();
         Outcome::App(Some(Box::new(paused)))
+    }
+
+    /// Returns how many pauses count against [`PAUSED_APPS_MAX`]. A restore holds every
+    /// application, however many there are, which must not keep an operator from pausing one.
+    fn limited_pauses(&self) -> usize {
+        if self.core.level < Level::WORK_ITEMS {
+            return self.core.paused.len();
+        }
+        let paused = self.core.paused.keys();
+        paused.filter(|app| !self.is_held_by_restore(app)).count()
     }
 
     /// Resumes an application. Idempotent: does nothing if the application is not paused.

@@ -2,6 +2,7 @@
 //! resumed. Most start from the golden backup file.
 
 use super::*;
+use crate::model::limits::PAUSED_APPS_MAX;
 use crate::state::HeldWork;
 use crate::state::snapshot::tests::golden_state;
 
@@ -93,6 +94,26 @@ fn pause_after_resume_is_an_ordinary_pause() {
         fx.apply(resume(app));
     }
     assert!(fx.state.memos().eq(golden_state().memos()));
+}
+
+#[test]
+fn held_applications_leave_room_for_a_pause_from_level_15() {
+    let mut fx = Fixture::new();
+    let submits = (0..=PAUSED_APPS_MAX).map(|n| Submit {
+        key: Key::new(&format!("a{n}"), "task").unwrap(),
+        ..submit("task", When::At(Time(HOUR)), &spec())
+    });
+    for submit in submits {
+        fx.apply(submit);
+    }
+    fx.restore_after(0);
+    fx.apply(resume("a0"));
+    let rejected = Outcome::Refused(Refusal::TooManyPaused);
+    assert_eq!(fx.apply(pause("a0")), rejected);
+
+    let level = Level::WORK_ITEMS;
+    fx.apply(Raise { level });
+    assert!(matches!(fx.apply(pause("a0")), Outcome::App(Some(_))));
 }
 
 #[test]
