@@ -6,7 +6,10 @@ from pathlib import Path
 from typing import Any
 
 from .driver import Driver
+from .nginx import Nginx
 from .node import Node
+from .tcp_proxy import TcpProxy
+from .tls import Certificate
 from .waiting import eventually
 
 FINAL_STAGES = ("done", "dead", "cancelled")
@@ -20,9 +23,12 @@ class Context:
         #: Shared with other scenarios, unless `own_node` or `own_cluster` replaces it.
         self.node = node
         self.servers = node.url
+        #: Further environment variables for new drivers.
+        self.env: dict[str, str] = {}
         self.drivers: list[Driver] = []
         self._command = command
         self._nodes: list[Node] = []
+        self._proxies: list[Nginx | TcpProxy] = []
 
     def separate(self, directory: Path) -> "Context":
         """Returns a context that shares no processes with this one, and must be closed."""
@@ -45,8 +51,23 @@ class Context:
             node.wait_until_ready()
         return nodes
 
+    def nginx(self, upstream: str | None = None, certificate: Certificate | None = None) -> Nginx:
+        """Starts nginx in front of the node or another address, and points new drivers at it."""
+        nginx = Nginx(self.directory / f"nginx-{len(self._proxies)}", upstream or self.node.address, certificate)
+        self._proxies.append(nginx)
+        self.servers = nginx.url
+        return nginx
+
+    def tcp_proxy(self, upstream: str | None = None) -> TcpProxy:
+        """Like `nginx`, for a TCP proxy."""
+        proxy = TcpProxy(upstream or self.node.address)
+        self._proxies.append(proxy)
+        self.servers = f"http://{proxy.address}"
+        return proxy
+
     def driver(self, token: str | None = None) -> Driver:
-        driver = Driver(self._command, self.servers, self.directory / f"driver-{len(self.drivers)}.log", token)
+        env = {"HOROLOG_SERVER": self.servers, **self.env, **({"HOROLOG_TOKEN": token} if token else {})}
+        driver = Driver(self._command, env, self.directory / f"driver-{len(self.drivers)}.log")
         self.drivers.append(driver)
         return driver
 
@@ -85,16 +106,16 @@ class Context:
 
         return eventually(f"{id} to be {stage}", probe)
 
-    def gate(self) -> tuple[dict[str, Any], Callable[[], None]]:
+    def gate(self, name: str = "gate") -> tuple[dict[str, Any], Callable[[], None]]:
         """Returns a step that blocks, and the function that lets it return."""
-        file = self.directory / "gate"
+        file = self.directory / name
         return {"do": "block", "file": str(file)}, file.touch
 
     def close(self) -> None:
         for driver in self.drivers:
             driver.kill()
-        for node in self._nodes:
-            node.kill()
+        for each in (*self._proxies, *self._nodes):
+            each.kill()
 
 
 Body = Callable[[Context], None]

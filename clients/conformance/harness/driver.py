@@ -16,13 +16,12 @@ GRACEFUL_EXITS = (0, 128 + signal.SIGTERM)
 
 
 class Driver:
-    def __init__(self, command: list[str], servers: str, log: Path, token: str | None = None) -> None:
+    def __init__(self, command: list[str], env: dict[str, str], log: Path) -> None:
         self.events: list[Event] = []
         self._log = log
-        env = CLEAN_ENV | {"HOROLOG_SERVER": servers} | ({"HOROLOG_TOKEN": token} if token else {})
         with open(log, "wb") as stderr:
             self.process = subprocess.Popen(
-                command, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=stderr, text=True
+                command, env=CLEAN_ENV | env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=stderr, text=True
             )
         self._reader = threading.Thread(target=self._read, daemon=True)
         self._reader.start()

@@ -16,6 +16,7 @@ APPS = {
     "go": ["go"],
     "java": ["spring-boot3", "spring-boot4"],
     "python": ["fastapi", "django"],
+    "rust": ["axum"],
     "typescript": ["express4", "express5"],
 }
 

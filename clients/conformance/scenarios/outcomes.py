@@ -1,9 +1,11 @@
 """However a handler ends, only its own task is affected."""
 
 import json
+import re
 from datetime import datetime
 
 from harness.context import Context, scenario
+from harness.waiting import eventually
 
 RESULT_BYTES_MAX = 1024
 
@@ -42,6 +44,19 @@ def crash_fails_one_attempt(t: Context) -> None:
         assert "boom" in t.reaches(id, "dead")["error"]
     unblock()
     t.reaches("neighbour", "done")
+
+
+@scenario
+def failure_is_logged_with_its_stack_trace(t: Context) -> None:
+    worker = t.worker()
+    # Errors in Go and Rust have no stack trace, but panics do.
+    step = {"do": "crash"} if t.language in ("go", "rust") else {"do": "fail", "message": "boom"}
+    t.submit("order-17", step)
+    assert "\n" not in t.reaches("order-17", "dead")["error"], "equal failures have equal errors"
+    frame = re.compile(r"(driver\.py|driver\.mjs|worker\.go|WorkerCommand\.java|worker\.rs)(:|\", line )\d+")
+    eventually(
+        "the stack trace", lambda: "order-17" in worker.log and "boom" in worker.log and frame.search(worker.log)
+    )
 
 
 @scenario
