@@ -98,6 +98,7 @@ pub(super) fn routes_with_openapi() -> (Router<Arc<ApiState>>, utoipa::openapi::
             tasks::crud::cancel,
             tasks::crud::update
         ))
+        .routes(routes!(tasks::submits::submit_each))
         .routes(routes!(tasks::batch::batch))
         .routes(routes!(tasks::bulk::bulk))
         .routes(routes!(tasks::actions::run))

@@ -23,7 +23,8 @@
 //!     std::process::exit(1)
 //! }))
 //! .await?;
-//! // … a task with `"target": {"invoke": "report.send(3)"}`, posted to `node.http()` …
+//! let task = serde_json::json!({ "app": "shop", "target": { "invoke": "report.send(3)" } });
+//! node.client().submit(&task).await?;
 //! node.stop().await;
 //! # Ok(())
 //! # }
@@ -37,6 +38,7 @@ mod config;
 mod credentials;
 pub mod descriptors;
 mod file_permissions;
+mod local_client;
 mod log_limiter;
 mod metrics;
 mod options;
@@ -74,6 +76,7 @@ use crate::supervisor::{Supervisor, essential};
 pub use crate::executor::{FromArgument, HandlerError, Handlers, Invocation, RegisterError, Reply};
 pub use backups::Backups;
 pub use config::Config;
+pub use local_client::{LocalClient, SubmitError, Submitted};
 pub use options::Options;
 pub use part::Part;
 use peer_network::PeerNetwork;
@@ -95,6 +98,8 @@ pub struct Node {
     server: JoinHandle<()>,
     stop_server: CancellationToken,
     http: SocketAddr,
+    /// The API for [`LocalClient`]s, which hold it weakly.
+    embedded_api: Arc<axum::Router>,
     // This field must stay last, so that the data directory is unlocked only after everything that
     // uses it has been dropped.
     _lock: DirLock,
@@ -256,6 +261,7 @@ impl Node {
         }
         let watcher = credentials.clone().watch(member.cluster().clone());
         let watcher = tokio::spawn(essential("the credential watcher", watcher));
+        let embedded_api = api::internal_router(shared_api.clone(), local_client::EMBEDDED_ACTOR);
         let context = bridge::BridgeContext {
             cluster: member.cluster().clone(),
             clock: clock.clone(),
@@ -272,6 +278,7 @@ impl Node {
             server,
             stop_server,
             http,
+            embedded_api: Arc::new(embedded_api),
             _lock: lock,
         })
     }
@@ -284,6 +291,11 @@ impl Node {
     /// Returns the address that the API listens on.
     pub fn http(&self) -> SocketAddr {
         self.http
+    }
+
+    /// Returns a handle with which the embedding program submits tasks.
+    pub fn client(&self) -> LocalClient {
+        LocalClient::new(&self.embedded_api)
     }
 
     /// Reloads certificates and secrets from their files, and logs the result.
@@ -301,6 +313,7 @@ impl Node {
     /// Shuts down gracefully, handing leadership and shards to other nodes. No task is lost.
     pub async fn stop(self) {
         drop(self.running);
+        drop(self.embedded_api);
         self.stop_server.cancel();
         self.credential_watcher.abort();
         let _ = self.credential_watcher.await;

@@ -24,7 +24,12 @@ impl IdempotencyKey {
     pub fn from_headers(headers: &HeaderMap) -> IdempotencyKey {
         let values = headers.get_all("idempotency-key").iter();
         let values: Vec<&[u8]> = values.map(|value| value.as_bytes()).collect();
-        match values.as_slice() {
+        IdempotencyKey::from_values(&values)
+    }
+
+    /// Hashes the values of the header, of which there is usually at most one.
+    pub fn from_values(values: &[&[u8]]) -> IdempotencyKey {
+        match values {
             [] => IdempotencyKey::Absent,
             [[]] => IdempotencyKey::Empty,
             _ => IdempotencyKey::Hash(xxh3_64(&encode(&values))),

@@ -16,3 +16,4 @@ pub(crate) mod pagination;
 pub(crate) mod patch;
 mod patch_schema;
 pub(crate) mod stats;
+pub(crate) mod submits;

@@ -13,6 +13,8 @@ pub const ID_BYTES_MAX: usize = 128;
 pub const TASK_BYTES_MAX: usize = 1 << 20;
 /// Maximum body size of a batch submit, in bytes.
 pub const BATCH_BODY_BYTES_MAX: usize = 64 << 20;
+/// Maximum number of independent submits in one request. They are all in progress at once.
+pub const SUBMITS_PER_REQUEST_MAX: usize = 256;
 /// Maximum size of a form posted to the console. Percent-encoding can triple the size of a task.
 pub const CONSOLE_FORM_BYTES_MAX: usize = 4 * TASK_BYTES_MAX;
 /// Maximum number of bytes to read and discard from an oversized request body, so that the client

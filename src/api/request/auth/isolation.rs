@@ -22,6 +22,7 @@ const ALLOWED_ROUTES: &[&str] = &[
     "POST /api/task/done",
     "POST /v1/tasks",
     "POST /v1/tasks/batch",
+    "POST /v1/tasks/submits",
     // These are limited to the token's applications for every token that has any.
     "POST /v1/leases/extend",
     "POST /v1/leases/settle",
