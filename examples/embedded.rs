@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use horolog::node::settings::Settings;
 use horolog::node::{Config, HandlerError, Handlers, Node, RegisterError};
+use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Registers this program's handlers.
@@ -61,7 +62,11 @@ pub fn run(file: Option<PathBuf>) -> anyhow::Result<()> {
         let mut interrupt = signal(SignalKind::interrupt())?;
         let node = Node::start_with(config, options, fault).await?;
         println!("the node takes part; its API is http://{}", node.http());
-        // The rest of the program goes here.
+        // The rest of the program goes here. Any part of it can use a clone of the client.
+        let task = json!({ "app": "shop", "target": { "invoke": "stock.take('screws', 5)" } });
+        if let Err(error) = node.client().submit(&task).await {
+            eprintln!("cannot submit: {error}");
+        }
         interrupt.recv().await;
         node.stop().await;
         Ok(())

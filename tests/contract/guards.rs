@@ -43,6 +43,7 @@ fn each_route_requires_its_credential() {
         ("GET", "/v1/tasks"),
         ("POST", "/v1/tasks"),
         ("POST", "/v1/tasks/batch"),
+        ("POST", "/v1/tasks/submits"),
         ("GET", "/v1/cluster"),
         ("POST", "/v1/cluster/nodes"),
         ("DELETE", "/v1/cluster/nodes/1"),

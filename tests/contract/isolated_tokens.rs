@@ -155,6 +155,9 @@ fn bodies(method: &str, route: &str) -> Vec<Value> {
     match (method, route) {
         ("GET" | "DELETE", _) => vec![Value::Null],
         (_, "/v1/tasks" | "/v1/tasks/batch") => vec![queue_task(OTHER, "x", "shop")],
+        (_, "/v1/tasks/submits") => {
+            vec![json!({ "submits": [{ "task": queue_task(OTHER, "x", "shop") }] })]
+        }
         (_, "/v1/tasks/bulk") => bulk(&["cancel", "retry", "purge"]),
         (_, "/v1/schedules") => vec![schedule(&format!("{OTHER}.x"), "shop")],
         (_, "/v1/schedules/bulk") => bulk(&["pause", "delete"]),

@@ -65,6 +65,7 @@ mod schedule_previews;
 mod schedule_updates;
 mod scoped_tokens;
 mod secret_headers;
+mod shared_submits;
 mod status_endpoints;
 mod submit_task;
 mod systemd_unit;

@@ -70,6 +70,7 @@ const PATHS: [&str; 24] = [
     "/v1/tasks/fuzz/a/explain",
     "/v1/tasks/fuzz/a/attempts",
     "/v1/tasks/batch",
+    "/v1/tasks/submits",
     "/v1/tasks?limit=1&stage=done",
     "/v1/stats",
     "/v1/cluster",

@@ -82,6 +82,7 @@ fn decisions(lease: &Value, url: &str) -> Vec<(&'static str, Decision)> {
         ("POST /v1/tasks", Denied(own(chain.clone()))),
         ("POST /v1/tasks", Denied(own(nested.clone()))),
         ("POST /v1/tasks/batch", Filtered(own(nested.clone()), r#""status":403"#)),
+        ("POST /v1/tasks/submits", Filtered(json!({ "submits": [{ "task": own(nested.clone()) }] }), r#""status":403"#)),
         // `part_of` names a task group within the submitted task's own application, so `bank.x`
         // cannot reach a group of the application `bank`.
         ("POST /v1/tasks/batch", Filtered(own(json!({ "part_of": "bank.x" })), "is waiting for group members")),

@@ -28,6 +28,7 @@ mod health_reports;
 mod join_with_snapshot;
 mod joining;
 mod leases;
+mod local_client;
 mod log_crash;
 mod lost_quorum;
 mod mixed_raft_timing;
