@@ -1,11 +1,14 @@
 """Endpoints and notification rules."""
 
+import socket
 from typing import Any
 
 from harness.context import Context, scenario
 
-#: Nothing listens on the discard port.
-URL = "http://127.0.0.1:9/crm"
+#: Holds a port without listening, so that a test message is refused.
+RECEIVER = socket.socket()
+RECEIVER.bind(("127.0.0.1", 0))
+URL = f"http://127.0.0.1:{RECEIVER.getsockname()[1]}/crm"
 
 
 @scenario
@@ -17,7 +20,7 @@ def client_manages_endpoints(t: Context) -> None:
 
     assert manage("put", url="not a URL", concurrency=4)["error"] == "invalid"
     assert manage("put", url=URL, concurrency=4) == {"url": URL, "concurrency": 4, "paused": False}
-    assert t.node.call("GET", path)["concurrency"] == 4
+    assert t.node.call("GET", path)["settings"]["concurrency"] == 4
     assert manage("list") == ["crm"]
     manage("pause")
     assert manage("get") == {"url": URL, "concurrency": 4, "paused": True}
@@ -36,7 +39,7 @@ def client_manages_notification_rules(t: Context) -> None:
         return client.call("rule", "managed", app=t.name, name="on-call", action=action, **fields).get("result")
 
     assert manage("put", url=URL, failures=3) == {"url": URL, "failures": 3}
-    assert t.node.call("GET", path)["failures"] == 3
+    assert t.node.call("GET", path)["settings"]["failures"] == 3
     assert manage("get") == {"url": URL, "failures": 3}
     assert manage("list") == ["on-call"]
     assert manage("test") is None
