@@ -1,13 +1,17 @@
 /** Submits, reads and updates tasks. */
 
-import { randomBytes } from "node:crypto";
+import { randomUUID } from "node:crypto";
 import { inheritedTraceparent } from "./context.js";
 import { type EagerResults, startEagerly } from "./eager.js";
+import { Endpoints } from "./endpoints.js";
 import { errorOf, type HorologError, Invalid, type Problem, Unknown } from "./errors.js";
 import { stringifyRequest } from "./json.js";
-import type { Patch, Submission, Task } from "./models.js";
+import type { Patch, Submission } from "./models.js";
+import { NotificationRules } from "./notifications.js";
 import { describeError } from "./outcome.js";
-import { type Answer, backoff, isRetryable, type Options, pause, type Request, Transport } from "./transport.js";
+import { isProblem } from "./response.js";
+import { isTask, type TaskRead, taskOf } from "./task.js";
+import { backoff, encodeSegment, isRetryable, type Options, pause, type Request, Transport } from "./transport.js";
 
 /** A `/v1/tasks/batch` request is sent once it reaches either of these limits. */
 const BATCH_TASKS = 500;
@@ -31,15 +35,14 @@ export interface Submitted {
   error?: HorologError;
 }
 
-/** A task with its ETag, which `change` accepts as `ifMatch`. */
-export type TaskRead = Task & { etag: string };
-
 export interface ClientOptions extends Options {
   /** Returns the current W3C `traceparent` for a submit. Takes precedence over that of the running job. */
   traceparent?: () => string | null | undefined;
 }
 
 export class Client extends Transport {
+  readonly endpoints = new Endpoints(this);
+  readonly notificationRules = new NotificationRules(this);
   readonly #traceparent: ClientOptions["traceparent"];
 
   constructor(options: ClientOptions = {}) {
@@ -49,17 +52,22 @@ export class Client extends Transport {
 
   #traceHeaders(): Record<string, string> {
     const traceparent = this.#traceparent?.() || inheritedTraceparent.getStore();
-    return traceparent ? { traceparent } : {};
+    return traceparent ? { traceparent: String(traceparent).trim() } : {};
+  }
+
+  async #requestTask(method: string, path: string, request: Request): Promise<TaskRead> {
+    return taskOf(await this.request(method, path, { expects: isTask, ...request }));
   }
 
   /**
    * Submits a task. Idempotent for the same app, id and content, so automatic retries are safe. A failed call can be
-   * repeated safely too if the caller supplies the id.
+   * repeated safely too if the caller supplies the id. Concurrent submits share requests.
    */
   async submit(task: Submission, options: CallOptions = {}): Promise<TaskRead> {
     const body = { ...task, id: task.id ?? uuid() };
-    const headers = { ...this.#traceHeaders(), ...(task.replace === "always" && { "idempotency-key": uuid() }) };
-    return taskOf(await this.request("POST", "/v1/tasks", { ...options, body, headers }));
+    const headers = this.#traceHeaders();
+    if (task.replace === "always") headers["idempotency-key"] = uuid();
+    return this.#requestTask("POST", "/v1/tasks", { ...options, body, headers, shareable: true });
   }
 
   /**
@@ -102,7 +110,7 @@ export class Client extends Transport {
       let fallbackError: HorologError = new Unknown("the response ended before this task's result");
       try {
         const text = pending.map((line) => line.text).join("\n");
-        const request = { ...options, timeout, tryTimeout: BATCH_TIMEOUT, lines: text };
+        const request = { ...options, timeout, tryTimeout: BATCH_TIMEOUT, lines: text, expects: isBatchResponse };
         const response = await this.request("POST", "/v1/tasks/batch", request);
         responses = response.body as typeof responses;
       } catch (error) {
@@ -125,12 +133,12 @@ export class Client extends Transport {
   }
 
   async get(app: string, id: string, options: CallOptions = {}): Promise<TaskRead> {
-    return taskOf(await this.request("GET", pathOf(app, id), options));
+    return this.#requestTask("GET", pathOf(app, id), options);
   }
 
   /** Cancels a pending or leased task. No delivery starts after a successful cancellation. */
   async cancel(app: string, id: string, options: CallOptions = {}): Promise<TaskRead> {
-    return taskOf(await this.request("DELETE", pathOf(app, id), options));
+    return this.#requestTask("DELETE", pathOf(app, id), options);
   }
 
   /** Updates a task that has not started. With `ifMatch`, fails unless the task still has that `etag`. */
@@ -143,7 +151,7 @@ export class Client extends Transport {
     const headers: Record<string, string> = ifMatch ? { "if-match": ifMatch } : {};
     // If the first try took effect, a retry would fail the precondition.
     const request = { ...options, headers, body: patch, repeatable: !ifMatch };
-    return taskOf(await this.request("PATCH", pathOf(app, id), request));
+    return this.#requestTask("PATCH", pathOf(app, id), request);
   }
 
   /**
@@ -157,7 +165,7 @@ export class Client extends Transport {
     options: CallOptions = {},
   ): Promise<TaskRead> {
     const body = { ...end, ok: end.ok ?? !end.error, ...(end.fence && { fence: BigInt(end.fence) }) };
-    return taskOf(await this.request("POST", `${pathOf(app, id)}/done`, { ...options, body }));
+    return this.#requestTask("POST", `${pathOf(app, id)}/done`, { ...options, body });
   }
 
   /**
@@ -165,8 +173,9 @@ export class Client extends Transport {
    * `{ signal: AbortSignal.timeout(60_000) }`. With a signal, it also waits through an outage.
    */
   async wait(app: string, id: string, options: CallOptions = {}): Promise<TaskRead> {
+    const request = { ...options, persistent: true };
     for (let delay = POLL_INTERVAL_MIN; ; delay = Math.min(delay * 1.5, POLL_INTERVAL_MAX)) {
-      const task = await this.get(app, id, options).catch((error) => {
+      const task = await this.get(app, id, request).catch((error) => {
         if (!options.signal || !isRetryable(error)) throw error;
       });
       if (task && FINAL_STAGES.has(task.stage)) return task;
@@ -193,29 +202,17 @@ function lineOf(task: Submission): BatchLine {
   }
 }
 
-function pathOf(app: string, id: string): string {
-  return `/v1/tasks/${encodeURIComponent(app)}/${encodeURIComponent(id)}`;
+function isBatchResponse(lines: any): boolean {
+  return Array.isArray(lines) && lines.every((line) => isProblem(line) || (line?.status < 300 && "index" in line));
 }
 
-function taskOf(response: Answer): TaskRead {
-  const task = response.body as TaskRead;
-  return {
-    ...task,
-    due_at: new Date(task.due_at),
-    created_at: new Date(task.created_at),
-    finished_at: task.finished_at && new Date(task.finished_at),
-    expires_at: task.expires_at ? new Date(task.expires_at) : null,
-    result: task.result ?? null,
-    index: String(task.index),
-    etag: response.headers.get("etag") ?? "",
-  };
+function pathOf(app: string, id: string): string {
+  return `/v1/tasks/${encodeSegment(app)}/${encodeSegment(id)}`;
 }
 
 /** Returns a UUIDv7. Time-ordered ids keep new tasks adjacent in the server's store. */
 export function uuid(): string {
   const time = Date.now().toString(16).padStart(12, "0");
-  const random = randomBytes(10);
-  random.writeUInt16BE(0x7000 | (random.readUInt16BE(0) & 0x0fff), 0);
-  random.writeUInt16BE(0x8000 | (random.readUInt16BE(2) & 0x3fff), 2);
-  return `${time}${random.toString("hex")}`.replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
+  // After its version digit, a UUIDv4 has the same layout.
+  return `${time.slice(0, 8)}-${time.slice(8)}-7${randomUUID().slice(15)}`;
 }

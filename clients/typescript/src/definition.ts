@@ -1,9 +1,10 @@
 /** Typed tasks: one definition enqueues a task and registers its handler. */
 
-import type { CallOptions, Client, TaskRead } from "./client.js";
+import type { CallOptions, Client } from "./client.js";
 import { stringify } from "./json.js";
 import type { Duration, Submission, Target } from "./models.js";
 import type { StandardSchema } from "./schema.js";
+import type { TaskRead } from "./task.js";
 
 const METHOD_NAME = /^(?!\p{N})[\p{Alphabetic}\p{N}_$]+(?:\.(?!\p{N})[\p{Alphabetic}\p{N}_$]+)+$/u;
 
@@ -43,6 +44,8 @@ export class TaskDefinition<Payload> {
   submission(payload: Payload, options: EnqueueOptions = {}): Submission {
     const merged = { ...this.#defaults, ...defined(options) };
     if (options.due_at !== undefined) merged.delay = options.delay;
+    // A default `max_delay` is for upserts, and the server rejects it elsewhere.
+    if (merged.replace !== "always") merged.max_delay = options.max_delay;
     if (options.labels) merged.labels = { ...this.#defaults.labels, ...options.labels };
     if (this.name && !stringify(payload ?? null).startsWith("{")) {
       throw new TypeError(`the payload of ${this.name} must be an object`);

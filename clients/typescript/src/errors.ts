@@ -1,6 +1,6 @@
 /** Error types. */
 
-import { toMilliseconds } from "./duration.js";
+import { toMilliseconds, warnIfLikelySeconds } from "./duration.js";
 import type { Duration } from "./models.js";
 
 /** An error response from the server (RFC 9457 problem details). */
@@ -18,7 +18,7 @@ export interface Problem {
 
 /** Base class for server and network errors. */
 export class HorologError extends Error {
-  /** The last segment of the problem's `type`, such as `unknown-task`; `""` if the server did not respond. */
+  /** The last segment of the problem's `type`, such as `unknown-task`; `""` if horolog did not respond. */
   readonly type: string;
   /** Milliseconds after which the same request may succeed. */
   readonly retryAfter: number | undefined;
@@ -26,7 +26,7 @@ export class HorologError extends Error {
   constructor(
     message: string,
     readonly problem?: Problem,
-    options?: ErrorOptions,
+    options?: { cause?: unknown },
   ) {
     super(message, options);
     this.name = new.target.name;
@@ -57,6 +57,7 @@ const KINDS: Record<number, typeof HorologError> = {
   403: Denied,
   404: NotFound,
   405: Invalid,
+  408: Unavailable,
   409: Conflict,
   410: NotFound,
   412: Conflict,
@@ -92,6 +93,7 @@ export class Retry extends Error {
 
   constructor(message: string, after: Duration) {
     super(message);
+    warnIfLikelySeconds("Retry", after);
     this.after = typeof after === "string" ? toMilliseconds(after) : after;
   }
 }
@@ -104,6 +106,7 @@ export class Snooze extends Error {
 
   constructor(after: Duration) {
     super("snoozed");
+    warnIfLikelySeconds("Snooze", after);
     // A misread delay would make the task spin, since no attempt limit ends it.
     this.after = typeof after === "number" && !Number.isNaN(after) ? after : toMilliseconds(after);
   }

@@ -1,8 +1,9 @@
 /** Extends leases and sends progress. */
 
 import type { Attempt } from "./attempt.js";
-import { type Connection, ITEMS_MAX } from "./connection.js";
+import { answersEach, type Connection, halves, ITEMS_MAX, throwIfTooLarge } from "./connection.js";
 import { Invalid } from "./errors.js";
+import { isTooLargeForGateway } from "./response.js";
 
 /** Minimum interval between progress reports for one task. */
 const PROGRESS_INTERVAL = 1000;
@@ -45,8 +46,11 @@ export class Extender {
       return { lease: attempt.task.lease, progress: reports[index]?.value };
     });
     const timeout = Math.max(TIMEOUT_MIN, Math.min(...attempts.map(({ until }) => until)) - now);
+    const canShrink = attempts.length > 1 || reports[0] !== undefined;
+    const expects = (body: any): boolean => answersEach(body?.leases, leases);
     try {
-      const response = await this.connection.post("/v1/leases/extend", { worker: this.worker, leases }, { timeout });
+      const options = { timeout, expects, onOutage: canShrink ? throwIfTooLarge : undefined };
+      const response = await this.connection.post("/v1/leases/extend", { worker: this.worker, leases }, options);
       for (const { lease, until, lost, revoked } of response.leases as ExtendedLease[]) {
         const attempt = attempts.find(({ task }) => task.lease === lease);
         if (!attempt) continue;
@@ -55,12 +59,20 @@ export class Extender {
         else if (lost) attempt.stop("lost", lost);
       }
     } catch (error) {
+      const isTooLarge = canShrink && isTooLargeForGateway(error);
+      const canSplit = isTooLarge && attempts.length > 1;
+      // Progress that was rejected would fail every later extension too.
+      if (canSplit || !(isTooLarge || error instanceof Invalid)) {
+        for (const [index, { job }] of attempts.entries()) job.unsent ??= reports[index];
+      }
+      if (canSplit) {
+        await Promise.all(halves(attempts).map((half) => this.#extend(half)));
+        return;
+      }
       this.onError(error);
-      attempts.forEach((attempt, index) => {
-        // Progress that the server rejected would fail every later extension too.
-        if (!(error instanceof Invalid)) attempt.job.unsent ??= reports[index];
+      for (const attempt of attempts) {
         if (attempt.until <= performance.now()) attempt.stop("lost", "the lease could not be extended");
-      });
+      }
     } finally {
       for (const attempt of attempts) attempt.extending = false;
     }

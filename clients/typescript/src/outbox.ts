@@ -1,7 +1,7 @@
 /** Enqueues tasks in the application's own transaction, through the table of a SQL outbox bridge. */
 
 import { uuid } from "./client.js";
-import { toMilliseconds } from "./duration.js";
+import { toMilliseconds, warnIfLikelySeconds } from "./duration.js";
 import { stringifyRequest } from "./json.js";
 import type { Submission } from "./models.js";
 
@@ -51,6 +51,7 @@ export class Outbox {
     if (delay !== undefined && task.due_at !== undefined) throw new TypeError("give `delay` or `due_at`, not both");
     const id = task.id ?? uuid();
     if (!ID.test(id)) throw new TypeError(`the outbox needs an id that matches ${ID}, not "${id}"`);
+    if (delay !== undefined) warnIfLikelySeconds("delay", delay);
     const due_at = delay === undefined ? task.due_at : new Date(Date.now() + toMilliseconds(delay));
     return { id, statement: this.#statement, parameters: [stringifyRequest({ ...task, id, due_at })] };
   }

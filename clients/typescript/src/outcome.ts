@@ -1,5 +1,7 @@
 /** Maps what a handler returned or threw to a settlement that the server accepts. */
 
+import { types } from "node:util";
+
 import { Final, Retry, Snooze } from "./errors.js";
 import { formatResult, inspectSafely } from "./json.js";
 
@@ -7,6 +9,7 @@ import { formatResult, inspectSafely } from "./json.js";
 export const TEXT_BYTES_MAX = 1024;
 /** The longest delay that the server accepts: 3,650 days. */
 const DELAY_MAX = 3650 * 86_400_000;
+const STACK_FRAME = /^\s+at .*(:\d+:\d+|<anonymous>|index \d+)/;
 
 /** The outcome of a lease, as reported to the server. */
 export interface Settlement {
@@ -27,7 +30,7 @@ export function success(lease: string, result: unknown): Settlement {
 
 export function failure(lease: string, error: unknown): Settlement {
   if (error instanceof Snooze) return { lease, snooze: clampDelay(error.after) };
-  const failed: Settlement = { lease, ok: false, error: truncate(describeError(error)) };
+  const failed: Settlement = { lease, ok: false, error: truncate(oneLine(describeError(error))) };
   if (error instanceof Final) return { ...failed, final: true };
   return error instanceof Retry ? { ...failed, retry_after: clampDelay(error.after) } : failed;
 }
@@ -36,7 +39,7 @@ export function failure(lease: string, error: unknown): Settlement {
 export function describeError(error: unknown): string {
   try {
     if (typeof error === "string") return error;
-    if (!(error instanceof Error)) return inspectSafely(error);
+    if (!(error instanceof Error || types.isNativeError(error))) return inspectSafely(error);
     const type = error.name === "Error" ? error.constructor.name || "Error" : error.name;
     if (!error.message) return String(type);
     const isPlain = type === "Error" || error instanceof Final || error instanceof Retry;
@@ -44,6 +47,17 @@ export function describeError(error: unknown): string {
   } catch {
     return inspectSafely(error);
   }
+}
+
+/** The server groups tasks by their error, so it must not vary with the stack frames that some messages include. */
+function oneLine(text: string): string {
+  const lines = text.split(/\r?\n/).filter((line, index) => index === 0 || !STACK_FRAME.test(line));
+  return lines.length === 1
+    ? lines[0]!
+    : lines
+        .map((line) => line.trim())
+        .filter(Boolean)
+        .join(" ");
 }
 
 export function clampDelay(ms: number): number {

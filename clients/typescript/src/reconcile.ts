@@ -1,9 +1,10 @@
 /** Brings the cluster's schedules in line with the declared ones; see docs/reference/clients.md. */
 
 import type { Client } from "./client.js";
-import { Conflict, HorologError, Invalid, NotFound } from "./errors.js";
+import { Conflict, Invalid, NotFound } from "./errors.js";
 import type { ScheduleDefinition } from "./models.js";
-import { type Answer, pause, type Request } from "./transport.js";
+import type { Answer } from "./response.js";
+import { encodeSegment, pause, type Request } from "./transport.js";
 
 const OWNER = "owner";
 const REVISION = "owner-revision";
@@ -40,7 +41,7 @@ interface Stored {
 }
 
 export async function reconcile(
-  client: Client,
+  client: Pick<Client, "request">,
   owner: string,
   declared: ScheduleDefinition[],
   options: ApplyOptions,
@@ -60,7 +61,7 @@ export async function reconcile(
       // An older revision may have been writing at the same time, so check again.
       if (!reconciler.wrote || options.dryRun || revision === undefined || restarts >= RESTARTS_MAX) return changes;
     } catch (error) {
-      const isRace = error instanceof HorologError && [404, 409, 412].includes(error.problem?.status ?? 0);
+      const isRace = (error instanceof NotFound || error instanceof Conflict) && error.problem !== undefined;
       if (!isRace || restarts >= RESTARTS_MAX) throw error;
       await pause(Math.random() * RESTART_JITTER, options.signal);
     }
@@ -82,7 +83,7 @@ class Reconciler {
   wrote = false;
 
   constructor(
-    private readonly client: Client,
+    private readonly client: Pick<Client, "request">,
     private readonly owner: string,
     private readonly options: ApplyOptions,
   ) {
@@ -133,10 +134,8 @@ class Reconciler {
     const stored: Stored[] = [];
     const query = new URLSearchParams({ [`label.${OWNER}`]: this.owner, limit: "1000" });
     for (;;) {
-      const page = (await this.#request("GET", `/v1/schedules?${query}`)).body as {
-        schedules: Stored[];
-        next?: string;
-      };
+      const { body } = await this.#request("GET", `/v1/schedules?${query}`, { expects: isPage });
+      const page = body as { schedules: Stored[]; next?: string };
       stored.push(...page.schedules);
       if (!page.next) break;
       query.set("cursor", page.next);
@@ -248,8 +247,17 @@ class Reconciler {
   }
 
   #request(method: string, path: string, request: Request = {}): Promise<Answer> {
-    return this.client.request(method, path, { ...request, signal: this.options.signal });
+    return this.client.request(method, path, { expects: isScheduleOrDryRun, ...request, signal: this.options.signal });
   }
+}
+
+function isPage(body: any): boolean {
+  return Array.isArray(body?.schedules);
+}
+
+function isScheduleOrDryRun(body: any): boolean {
+  const isDryRun = body?.exists !== undefined || body?.future !== undefined;
+  return isDryRun || (typeof body?.id === "string" && "version" in body);
 }
 
 /** Removes the fields that only take effect when a schedule is created. */
@@ -266,5 +274,5 @@ function ifMatch({ version }: Stored): Record<string, string> {
 }
 
 function pathOf(id: string): string {
-  return `/v1/schedules/${encodeURIComponent(id)}`;
+  return `/v1/schedules/${encodeSegment(id)}`;
 }

@@ -42,7 +42,7 @@ export class Schedules {
   }
 
   /** Reconciles the cluster's schedules with the declared ones. Replicas can do so at the same time. */
-  apply(client: Client, options: ApplyOptions = {}): Promise<Change[]> {
+  apply(client: Pick<Client, "request">, options: ApplyOptions = {}): Promise<Change[]> {
     return reconcile(client, this.owner, [...this.#declared.values()], options);
   }
 }

@@ -1,8 +1,9 @@
 /** Reports outcomes in batches, so that one that the server rejects does not affect the others. */
 
-import { type Connection, ITEMS_MAX, isTransient } from "./connection.js";
+import { answersEach, type Connection, halves, ITEMS_MAX, isTransient, throwIfTooLarge } from "./connection.js";
 import { Invalid } from "./errors.js";
 import { failure, type Settlement } from "./outcome.js";
+import { isTooLargeForGateway } from "./response.js";
 import { backoff, pause } from "./transport.js";
 
 /** How long outcomes wait for others, or for a poll to carry them. */
@@ -33,6 +34,7 @@ export class Settlements {
   /** Handles the server's reply for each settlement. */
   confirm(sent: Settlement[], replies: { lease: string; lost?: string; error?: string }[]): void {
     for (const { lease, lost, error } of replies) {
+      if (!lost && !error) continue;
       const settlement = sent.find((settlement) => settlement.lease === lease);
       if (!settlement) continue;
       if (error) this.#substitute(settlement, error);
@@ -50,8 +52,13 @@ export class Settlements {
 
   async #send(leases: Settlement[]): Promise<void> {
     try {
-      this.confirm(leases, (await this.connection.post("/v1/leases/settle", { leases })).leases);
+      const options = { expects: (body: any) => answersEach(body?.leases, leases), onOutage: throwIfTooLarge };
+      this.confirm(leases, (await this.connection.post("/v1/leases/settle", { leases }, options)).leases);
     } catch (error) {
+      if (isTooLargeForGateway(error) && leases.length > 1) {
+        for (const half of halves(leases)) await this.#send(half);
+        return;
+      }
       if (error instanceof Invalid) {
         if (leases.length === 1) this.#substitute(leases[0]!, error.message);
         else for (const settlement of leases) await this.#send([settlement]);

@@ -9,8 +9,9 @@ import { Job, type LeasedTask } from "./job.js";
 import { parse, stringify, stringifyRequest } from "./json.js";
 import type { Submission } from "./models.js";
 import { TEXT_BYTES_MAX } from "./outcome.js";
+import type { Answer } from "./response.js";
 import { validate } from "./schema.js";
-import type { Answer, Request } from "./transport.js";
+import type { Request } from "./transport.js";
 import type { Worker } from "./worker.js";
 
 type Recorded = Submission & { id: string };

@@ -2,8 +2,11 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { errorOf, HorologError, type Problem, TooFast, Unavailable, Unknown, Unreachable } from "./errors.js";
-import { parse, stringifyRequest } from "./json.js";
+import { HorologError, Invalid, TooFast, Unavailable, Unknown, Unreachable } from "./errors.js";
+import { exchange, type NoResponse } from "./http.js";
+import { stringifyRequest } from "./json.js";
+import { type Answer, type Decoded, decode, foreignError, interpret, type Shape } from "./response.js";
+import { SubmitSharing } from "./sharing.js";
 
 const DEFAULT_SERVER = "http://127.0.0.1:7400";
 /** Total timeout of a request, including retries. Longer than a leader election. */
@@ -12,18 +15,6 @@ const TIMEOUT = 15_000;
 const TRY_TIMEOUT = 5_000;
 const BACKOFF_MIN = 100;
 const BACKOFF_MAX = 5_000;
-
-/** Error codes that guarantee the request was not sent. */
-const NOT_SENT = new Set([
-  "ECONNREFUSED",
-  "ENOTFOUND",
-  "EAI_AGAIN",
-  "EHOSTUNREACH",
-  "ENETUNREACH",
-  "UND_ERR_CONNECT_TIMEOUT",
-]);
-/** Error codes after which the request may have reached the server. */
-const MAYBE_SENT = new Set(["ECONNRESET", "EPIPE", "ETIMEDOUT", "UND_ERR_SOCKET", "UND_ERR_BODY_TIMEOUT"]);
 
 export interface Options {
   /** The address of a node, such as `http://10.0.0.1:7400`, or of several nodes of one cluster. */
@@ -46,19 +37,26 @@ export interface Request {
   signal?: AbortSignal | undefined;
   /** Called before a retry once as many tries have failed as there are nodes. */
   onOutage?: (error: HorologError) => void;
+  /** Whether the body of a success is horolog's rather than a gateway's. By default, any JSON is. */
+  expects?: Shape;
+  /** @internal Retries unless horolog itself rejects the request, or the client has never been able to reach it. */
+  persistent?: boolean;
+  /** @internal Marks a submit that may share a request with others. */
+  shareable?: boolean;
 }
 
-export interface Answer {
-  status: number;
-  headers: Headers;
-  body: unknown;
+interface Node {
+  url: string;
+  /** After a failure, the node is avoided until this time. */
+  until: number;
+  submits: SubmitSharing;
 }
 
 export class Transport {
   readonly timeout: number;
   readonly #headers: Record<string, string>;
-  /** The nodes. After a failure, a node is avoided until its `until` time. */
-  readonly #nodes: { url: string; until: number }[];
+  readonly #nodes: Node[];
+  #hasReachedCluster = false;
 
   /** Defaults to HOROLOG_SERVER and HOROLOG_TOKEN, or else a node on localhost. */
   constructor(options: Options = {}) {
@@ -67,11 +65,14 @@ export class Transport {
     for (const server of servers) {
       if (!URL.canParse(server)) throw new TypeError(`\`servers\`: "${server}" is not a URL such as ${DEFAULT_SERVER}`);
     }
-    this.#nodes = servers.map((url) => ({ url: url.replace(/\/+$/, ""), until: 0 }));
     // A token from a file often ends with a line break.
     const token = (options.token ?? process.env.HOROLOG_TOKEN)?.trim();
     if (token && /\p{Cc}/u.test(token)) throw new TypeError("the token contains a control character");
-    this.#headers = token ? { authorization: `Bearer ${token}` } : {};
+    // Web application firewalls often reject requests without a user agent.
+    this.#headers = { "user-agent": "horolog-typescript", ...(token && { authorization: `Bearer ${token}` }) };
+    this.#nodes = servers
+      .map((server) => server.trim().replace(/\/+$/, ""))
+      .map((url) => ({ url, until: 0, submits: new SubmitSharing(url, this.#headers) }));
     this.timeout = options.timeout ?? TIMEOUT;
   }
 
@@ -81,13 +82,19 @@ export class Transport {
     let unknown = false;
     for (let tries = 0; ; tries++) {
       const node = this.#nodes.reduce((best, node) => (node.until < best.until ? node : best));
-      const result = await this.#try(node.url + path, method, request, deadline - performance.now());
+      const response = await this.#try(node, method, path, request, deadline - performance.now());
+      const result = this.#resultOf(response, request, tries);
       if (!(result instanceof HorologError)) {
         node.until = 0;
         return result;
       }
       unknown ||= result instanceof Unknown;
       if (!isRetryable(result) || (result instanceof Unknown && request.repeatable === false)) throw result;
+      if ("Kind" in response && response.isStale && performance.now() < deadline) {
+        // Each such try uses up an idle connection, so they end.
+        tries--;
+        continue;
+      }
       if (tries + 1 >= this.#nodes.length) request.onOutage?.(result);
       const now = performance.now();
       const delay = Math.max(result.retryAfter ?? 0, backoff(tries / this.#nodes.length));
@@ -103,34 +110,39 @@ export class Transport {
     }
   }
 
-  async #try(url: string, method: string, request: Request, remaining: number): Promise<Answer | HorologError> {
-    const { signal, tryTimeout = TRY_TIMEOUT } = request;
-    // `AbortSignal.any` would be simpler, but leaks memory with a long-lived signal.
-    const controller = new AbortController();
-    const abort = () => controller.abort(signal?.reason);
-    signal?.throwIfAborted();
-    const timer = setTimeout(abort, Math.min(remaining, tryTimeout));
-    signal?.addEventListener("abort", abort);
-    const [type, body] =
-      request.lines !== undefined
-        ? ["application/x-ndjson", request.lines]
-        : ["application/json", request.body === undefined ? undefined : stringifyRequest(request.body)];
-    const headers = { ...this.#headers, ...request.headers, ...(body !== undefined && { "content-type": type }) };
-    try {
-      const response = await fetch(url, { method, headers, body, signal: controller.signal, redirect: "error" });
-      const text = await response.text();
-      if (!response.ok) return errorOf(problemOf(response, text));
-      const lines = response.headers.get("content-type")?.startsWith("application/x-ndjson");
-      const result = lines ? text.split("\n").filter(Boolean).map(parse) : text ? parse(text) : undefined;
-      return { status: response.status, headers: response.headers, body: result };
-    } catch (error) {
-      signal?.throwIfAborted();
-      return networkError(error as Error, url, controller.signal.aborted);
-    } finally {
-      clearTimeout(timer);
-      signal?.removeEventListener("abort", abort);
+  #try(node: Node, method: string, path: string, request: Request, remaining: number): Promise<Decoded | NoResponse> {
+    const body = request.lines ?? (request.body === undefined ? undefined : stringifyRequest(request.body));
+    const headers = { ...this.#headers, ...request.headers };
+    if (body !== undefined) {
+      headers["content-type"] = request.lines === undefined ? "application/json" : "application/x-ndjson";
     }
+    const timeout = Math.min(remaining, request.tryTimeout ?? TRY_TIMEOUT);
+    const needsNewConnection = request.repeatable === false;
+    const http = { method, url: node.url + path, headers, body, timeout, signal: request.signal, needsNewConnection };
+    if (request.shareable && path === "/v1/tasks" && !needsNewConnection) {
+      return node.submits.submit(http, request.headers);
+    }
+    return exchange(http).then((response) => ("Kind" in response ? response : decode(response)));
   }
+
+  #resultOf(response: Decoded | NoResponse, request: Request, tries: number): Answer | HorologError {
+    const { persistent = false } = request;
+    if ("Kind" in response) {
+      const mayRecover = persistent && (this.#hasReachedCluster || tries + 1 < this.#nodes.length);
+      const Kind = response.Kind === Unreachable && mayRecover ? Unavailable : response.Kind;
+      return new Kind(response.message, undefined, { cause: response.cause });
+    }
+    const result = interpret(response, request.expects);
+    if (!result) return foreignError(response, persistent);
+    this.#hasReachedCluster = true;
+    return result;
+  }
+}
+
+/** Encodes a name or id for a path. A URL would drop an empty or dot segment, and so address something else. */
+export function encodeSegment(segment: string): string {
+  if (/^\.{0,2}$/.test(segment)) throw new Invalid(`"${segment}" cannot be used as a name or id in a URL`);
+  return encodeURIComponent(segment);
 }
 
 function serversFromEnvironment(): string[] {
@@ -157,22 +169,4 @@ export async function pause(ms: number, signal?: AbortSignal): Promise<void> {
 /** Returns an exponential backoff delay with jitter, in milliseconds. */
 export function backoff(tries: number): number {
   return Math.min(BACKOFF_MAX, BACKOFF_MIN * 2 ** tries) * (0.5 + Math.random() / 2);
-}
-
-function problemOf(response: Response, text: string): Problem {
-  if (response.headers.get("content-type")?.startsWith("application/problem+json")) {
-    return parse(text) as Problem;
-  }
-  // Not a problem document, so the response came from a proxy.
-  const retry_after = Number(response.headers.get("retry-after")) || null;
-  const title = `${response.url} returned ${response.status}`;
-  return { type: "", title, status: response.status, detail: text.slice(0, 200) || title, retry_after };
-}
-
-function networkError(error: Error, url: string, timedOut: boolean): HorologError {
-  const cause = error.cause as (Error & { code?: string; errors?: { code?: string }[] }) | undefined;
-  const code = cause?.code ?? cause?.errors?.[0]?.code ?? "";
-  const reason = timedOut ? "request timed out" : cause?.message || code || error.message;
-  const Kind = timedOut || MAYBE_SENT.has(code) ? Unknown : NOT_SENT.has(code) ? Unavailable : Unreachable;
-  return new Kind(`${url}: ${reason}`, undefined, { cause: error });
 }

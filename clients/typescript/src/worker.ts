@@ -4,13 +4,14 @@ import { once, setMaxListeners } from "node:events";
 
 import { Attempt } from "./attempt.js";
 import { type Client, uuid } from "./client.js";
-import { Connection, isTransient } from "./connection.js";
+import { answersEach, Connection, isTransient } from "./connection.js";
 import type { TaskDefinition } from "./definition.js";
-import { toMilliseconds } from "./duration.js";
+import { toMilliseconds, warnIfLikelySeconds } from "./duration.js";
 import { Invalid } from "./errors.js";
 import { Extender } from "./extension.js";
 import { Handlers, type Middleware } from "./handlers.js";
 import type { InvokeHandler, Job, JobHandler, LeasedTask } from "./job.js";
+import { logError, withCauses } from "./log.js";
 import type { Duration } from "./models.js";
 import { describeError } from "./outcome.js";
 import type { ApplyOptions } from "./reconcile.js";
@@ -42,12 +43,16 @@ export interface WorkerOptions {
   grace?: Duration | undefined;
   /** Signals that stop the worker; SIGTERM and SIGINT by default. Pass `[]` inside a server. */
   signals?: NodeJS.Signals[] | undefined;
-  /** Called for handler exceptions, results that arrived too late, and unreachable servers. */
+  /** Called instead of logging for handler exceptions, results that arrived too late, and failed requests. */
   onError?: ((error: unknown, task?: Job) => void) | undefined;
+  /** Called once if the worker stops for good. `run` rejects with the same error after its running tasks have ended. */
+  onFailure?: ((error: unknown) => void) | undefined;
 }
 
 export interface Health {
   ok: boolean;
+  /** True if the worker has stopped for good, but not during an outage. Suits a liveness probe. */
+  failed?: boolean;
   /** Why the worker is unhealthy. */
   reason: string | undefined;
   slots: number;
@@ -84,6 +89,7 @@ export class Worker {
   ) {
     this.#options = { ...options };
     const grace = options.grace ?? DEFAULT_GRACE;
+    warnIfLikelySeconds("grace", grace);
     this.#grace = typeof grace === "string" ? toMilliseconds(grace) : grace;
     this.#slots = options.slots ?? DEFAULT_SLOTS;
     this.#connection = new Connection(client);
@@ -138,7 +144,8 @@ export class Worker {
     else if (!this.#running) reason = "the worker is not running";
     else if (this.#stop.signal.aborted) reason = "the worker is stopping";
     else if (stuck >= this.#slots) reason ??= "every slot is held by a handler that was told to stop";
-    return { ok: reason === undefined, reason, slots: this.#slots, busy: this.#attempts.size };
+    const failed = this.#failure !== undefined;
+    return { ok: reason === undefined, failed, reason, slots: this.#slots, busy: this.#attempts.size };
   }
 
   /** Stops fetching tasks. `run` returns once the running tasks have finished or been released. */
@@ -159,12 +166,7 @@ export class Worker {
       void extender.extendDue(this.#attempts);
     }, TICK_INTERVAL);
     try {
-      const loops = [this.#fetch(), this.#applySchedules()].map((loop) =>
-        loop.catch((error) => {
-          if (!this.#stop.signal.aborted) this.#failure = error;
-          this.stop();
-        }),
-      );
+      const loops = [this.#fetch(), this.#applySchedules()].map((loop) => loop.catch((error) => this.#fail(error)));
       if (!this.#stop.signal.aborted) await once(this.#stop.signal, "abort");
       await this.#shutdown(extender);
       await Promise.all(loops);
@@ -176,12 +178,25 @@ export class Worker {
     }
   }
 
+  #fail(error: unknown): void {
+    // Stopping aborts requests on purpose.
+    if (this.#stop.signal.aborted) return;
+    this.#failure = error;
+    this.stop();
+    console.error(`horolog: the worker has failed, and takes no more tasks: ${withCauses(error)}`);
+    try {
+      this.#options.onFailure?.(error);
+    } catch (thrown) {
+      console.error("horolog: `onFailure` failed:", thrown);
+    }
+  }
+
   async #applySchedules(): Promise<void> {
     const { signal } = this.#stop;
     for (const { schedules, options } of this.#declarations) {
       for (let tries = 0; ; tries++) {
         try {
-          await schedules.apply(this.client, { ...options, signal });
+          await schedules.apply(this.#connection, { ...options, signal });
           break;
         } catch (error) {
           if (!isTransient(error)) throw error;
@@ -210,10 +225,14 @@ export class Worker {
       const body = { worker: this.id, queues: [...this.handlers.queues], max, wait, request, settle };
       const onOutage = (): void => {
         body.wait = 0;
+        // On their own, outcomes can be split if they are what a gateway objects to.
+        this.#settlements.add(...settle.splice(0));
       };
-      const limits = { timeout: 2 * wait || undefined, tryTimeout: wait + REQUEST_TIMEOUT, onOutage };
+      const expects = (reply: any): boolean =>
+        Array.isArray(reply?.tasks) && (!settle.length || answersEach(reply.settled, settle));
+      const limits = { timeout: 2 * wait || undefined, tryTimeout: wait + REQUEST_TIMEOUT, onOutage, expects };
       const done = this.#connection.post("/v1/leases", body, limits).then((response) => {
-        this.#settlements.confirm(settle, response.settled);
+        this.#settlements.confirm(settle, response.settled ?? []);
         for (const task of response.tasks) {
           if (this.#stop.signal.aborted) this.#settlements.add({ lease: task.lease, release: true });
           else void this.#execute(task, response.now);
@@ -259,8 +278,7 @@ export class Worker {
     // Requests in flight are aborted on purpose after deregistration.
     if (this.#connection.closed.signal.aborted) return;
     try {
-      if (this.#options.onError) this.#options.onError(error, job);
-      else console.error(job ? `${job.app}/${job.id}:` : "horolog:", error);
+      (this.#options.onError ?? logError)(error, job);
     } catch (thrown) {
       console.error("horolog: reporting an error failed:", thrown);
     }
@@ -285,7 +303,7 @@ export class Worker {
     if (!reported) this.#reportError(new Error("timed out reporting the last results; their tasks will run again"));
     try {
       // This ends the pending poll first, and then releases every lease that the worker still holds.
-      await this.client.request("DELETE", `/v1/workers/${this.id}`, { timeout: REQUEST_TIMEOUT });
+      await this.#connection.request("DELETE", `/v1/workers/${this.id}`, { timeout: REQUEST_TIMEOUT });
     } catch (error) {
       this.#reportError(error);
     }

@@ -19,19 +19,31 @@ const SCHEMAS = {
   Group: "Group",
   ScheduleDefinition: "ScheduleDto",
   ScheduleTarget: "ScheduleTarget",
+  Endpoint: "Endpoint",
+  EndpointSettings: "EndpointSettings",
+  EndpointKeySettings: "EndpointKeySettings",
+  StatusSettings: "StatusSettings",
+  CredentialSettings: "CredentialSettings",
+  OAuth2Settings: "OAuth2Settings",
+  ClientCertificateSettings: "ClientCertificateSettings",
+  NotificationRule: "NotificationRule",
+  NotificationRuleSettings: "NotificationRuleSettings",
+  Alert: "Alert",
 };
-/** `version` is sent as `If-Match`. */
-const OMITTED = new Set(["ScheduleDto.version"]);
+/** `version` is sent as `If-Match`, and `etag` is a header. */
+const OMITTED = new Set(["ScheduleDto.version", "Endpoint.etag", "NotificationRule.etag"]);
 
 const { client, receiver } = await horolog();
 
 test("models match the OpenAPI schemas", async () => {
   const { body } = await client.request("GET", "/openapi.json");
   const { schemas } = /** @type {any} */ (body).components;
-  const source = await readFile(new URL("../src/models.ts", import.meta.url), "utf8");
+  const files = ["models", "resources", "endpoints", "notifications"];
+  const sources = await Promise.all(files.map((file) => readFile(new URL(`../src/${file}.ts`, import.meta.url))));
+  const interfaces = sources.join("").matchAll(/^export interface (\w+)\S*(?: extends (\w+)\S*)? {\n(.*?)^}/gms);
   /** @type {Record<string, string[]>} */
   const models = {};
-  for (const [, name, base, fields] of source.matchAll(/^export interface (\w+)(?: extends (\w+))? {\n(.*?)^}/gms)) {
+  for (const [, name, base, fields] of interfaces) {
     const own = [...fields.matchAll(/^ {2}(\w+)\??:/gm)].map((field) => field[1]);
     models[name] = [...own, ...(models[base] ?? [])].sort();
   }

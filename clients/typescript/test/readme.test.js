@@ -16,7 +16,7 @@ const project = await mkdtemp(join(tmpdir(), "horolog-readme-"));
 after(() => rm(project, { recursive: true }));
 
 const readme = await readFile(new URL("../README.md", import.meta.url), "utf8");
-const [work, web, testing, outbox] = [...readme.matchAll(/^```js\n(.*?)^```/gms)].map(([, code]) => code);
+const [work, web, testing, outbox, management] = [...readme.matchAll(/^```js\n(.*?)^```/gms)].map(([, code]) => code);
 const env = { ...process.env, HOROLOG_SERVER: url, PORT: "0" };
 
 /** @type {(t: import("node:test").TestContext, code: string) => Promise<{ child: import("node:child_process").ChildProcess, output: () => string }>} */
@@ -32,9 +32,9 @@ const start = async (t, code) => {
 };
 
 test("the examples work in an empty project", async () => {
-  const client = fileURLToPath(new URL("..", import.meta.url));
+  const folder = fileURLToPath(new URL("..", import.meta.url));
   const { stdout: packed } = await run("npm", ["pack", "--ignore-scripts", "--json", "--pack-destination", project], {
-    cwd: client,
+    cwd: folder,
   });
   await run("npm", ["install", "--prefer-offline", "--no-audit", `./${JSON.parse(packed)[0].filename}`], {
     cwd: project,
@@ -42,6 +42,8 @@ test("the examples work in an empty project", async () => {
   await run("node", ["--input-type=module", "-e", testing], { cwd: project });
   const { stdout } = await run("node", ["--input-type=module", "-e", outbox], { cwd: project });
   assert.match(stdout, /^INSERT INTO "outbox".*due_at/s);
+  await run("node", ["--input-type=module", "-e", management], { cwd: project, env });
+  assert.equal((await client.endpoints.get("shop", "crm")).settings.rate, "50/s");
 });
 
 test("the example worker applies its schedule, runs a task and stops on SIGTERM", async (t) => {

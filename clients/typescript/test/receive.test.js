@@ -172,7 +172,9 @@ test("accepts a lower fencing token from a new task with the id of a purged one"
 test("submits continue the trace of the webhook", async (t) => {
   const traceparent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
   const servers = await serve(t, (request, response) => {
-    response.setHeader("content-type", "application/json").end(JSON.stringify({ id: request.headers.traceparent }));
+    response
+      .setHeader("content-type", "application/json")
+      .end(JSON.stringify({ id: request.headers.traceparent, stage: "scheduled" }));
   });
   const submit = async () => (await new Client({ servers }).submit({ app: "shop", target: { queue: "mail" } })).id;
   const url = await serve(t, express({ secrets: null }, submit));

@@ -25,6 +25,7 @@ test("runHandler maps whatever a handler throws", async () => {
   for (const [thrown, outcome] of [
     [{ code: 7 }, { status: "failed", error: "{ code: 7 }" }],
     [new RangeError("far"), { status: "failed", error: "RangeError: far" }],
+    [new Error(`two\n  lines: ${new Error("inner").stack}`), { status: "failed", error: "two lines: Error: inner" }],
     [new Final("never"), { status: "final", error: "never" }],
     [new Retry("soon", Number.NaN), { status: "retry", error: "soon", after: 0 }],
     [new Snooze(1.5), { status: "snoozed", after: 2 }],
@@ -33,6 +34,24 @@ test("runHandler maps whatever a handler throws", async () => {
     assert.deepEqual(await runHandler(worker, mail.submission({})), outcome);
     assert.throws(() => worker.handle(mail, () => {}), /already has a handler/);
   }
+});
+
+test("a default max_delay applies only to upserts", () => {
+  const index = defineTask({ app: "shop", queue: "index", max_delay: "1m" });
+  assert.equal(index.submission({}).max_delay, undefined);
+  assert.equal(index.submission({}, { id: "a", replace: "always" }).max_delay, "1m");
+  assert.equal(index.submission({}, { max_delay: "2m" }).max_delay, "2m");
+});
+
+test("a number that looks like seconds gets one warning, and keeps its meaning", async (t) => {
+  const warn = t.mock.method(console, "warn", () => {});
+  const client = new FakeClient();
+  for (const timeout of [0, 1000, "300ms", 999, 300]) await mail.enqueue(client, { delay: 5 }, { timeout });
+  assert.deepEqual(
+    warn.mock.calls.map((call) => call.arguments[0]),
+    ['horolog: `timeout` is 999, which is read as milliseconds; write "999ms" or "999s"'],
+  );
+  assert.equal(client.submissions.at(-1)?.target.timeout, 300);
 });
 
 test("explicitly undefined options mean the default", () => {

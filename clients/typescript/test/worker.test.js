@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client, Final, Retry, Worker } from "horolog";
 
-import { serve, textOf } from "./support.js";
+import { sendProblem, serve, textOf, until } from "./support.js";
 
 /** Lease duration. The client subtracts one second as a safety margin. */
 const LEASE = 6000;
@@ -45,10 +45,11 @@ async function queue(t, tasks, override = () => undefined) {
   const errors = [];
   const onError = (/** @type {any} */ error, /** @type {any} */ job) =>
     errors.push(Object.assign(error, { job: job?.id }));
-  const worker = new Worker(new Client({ servers: url }), { slots: 2, grace: 3000, onError });
+  const client = new Client({ servers: url });
+  const worker = new Worker(client, { slots: 2, grace: 3000, onError });
   const settled = () =>
     requests.flatMap(({ path, body }) => (path.endsWith("extend") ? [] : (body.settle ?? body.leases ?? [])));
-  return { worker, requests, errors, settled };
+  return { client, worker, requests, errors, settled };
 }
 
 test("settles each task once with its handler's outcome", async (t) => {
@@ -175,10 +176,30 @@ test("releases tasks that exceed the grace period on shutdown", async (t) => {
   assert.equal(process.listenerCount("SIGTERM"), 0);
 });
 
-test("run throws if the worker is rejected or has no queue", async (t) => {
-  const url = await serve(t, (_, response) => response.writeHead(401).end());
-  const worker = new Worker(new Client({ servers: url }), { onError: () => {} }).on("mail", () => {});
+test("a rejected worker fails loudly", async (t) => {
+  const log = t.mock.method(console, "error", () => {});
+  const url = await serve(t, (_, response) => sendProblem(response, 401, "unauthorized"));
+  const onFailure = t.mock.fn();
+  const worker = new Worker(new Client({ servers: url }), { onError: () => {}, onFailure }).on("mail", () => {});
+  assert.equal(worker.health().failed, false);
   await assert.rejects(worker.run(), { name: "Denied" });
   assert.match(worker.health().reason ?? "", /^the worker has failed: Denied/);
+  assert.deepEqual([worker.health().failed, onFailure.mock.callCount()], [true, 1]);
+  assert.match(log.mock.calls[0].arguments[0], /the worker has failed.*it is unauthorized/);
   await assert.rejects(new Worker(new Client()).run(), /has no queue/);
+});
+
+test("logs a failure with all its causes, but no requested retry", async (t) => {
+  const log = t.mock.method(console, "error", () => {});
+  const { client, settled } = await queue(t, [{ id: "later" }, { id: "broken" }]);
+  const worker = new Worker(client, { signals: [] }).on("mail", ({ id }) => {
+    if (id === "later") throw new Retry("busy", "1m");
+    throw [1, 2, 3, 4, 5].reduce((cause, n) => new Error(`layer ${n}`, { cause }), new Error("the root"));
+  });
+  const running = worker.run();
+  await until(() => settled().length === 2);
+  worker.stop();
+  await running;
+  assert.equal(log.mock.callCount(), 1);
+  assert.match(log.mock.calls[0].arguments[0], /attempt 1 of shop\/broken.*layer 5.*layer 2.*the root\n +at /s);
 });

@@ -1,14 +1,15 @@
 /** The conformance driver of the TypeScript client; see ../../README.md for the protocol. */
 
+import { AsyncLocalStorage } from "node:async_hooks";
 import { once } from "node:events";
 import { existsSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Client, defineTask, Final, Outbox, Retry, Schedules, Snooze, Worker } from "horolog";
+import { Client, defineTask, Final, HorologError, Outbox, Retry, Schedules, Snooze, Worker } from "horolog";
 
-/** @type {string | undefined} */
-let traceparent;
-const client = new Client({ traceparent: () => traceparent });
+/** @type {AsyncLocalStorage<string | undefined>} */
+const trace = new AsyncLocalStorage();
+const client = new Client({ traceparent: () => trace.getStore() });
 const emit = (/** @type {string} */ event, fields = {}) => console.log(JSON.stringify({ event, ...fields }));
 
 /** @type {import("horolog").StandardSchema<{ to: string, count: number }>} */
@@ -21,6 +22,40 @@ const schema = {
     },
   },
 };
+
+/** @type {Record<string, string>} */
+const ERRORS = {
+  Invalid: "invalid",
+  Denied: "denied",
+  NotFound: "not_found",
+  Conflict: "conflict",
+  TooFast: "too_fast",
+  Unavailable: "unavailable",
+  Unreachable: "unavailable",
+  Unknown: "unknown",
+};
+
+/** @param {unknown} error */
+function failureOf(error) {
+  if (!(error instanceof HorologError)) throw error;
+  return { error: ERRORS[error.name], type: error.type };
+}
+
+/** @param {Promise<import("horolog").TaskRead>} call */
+const resultOf = (call) => call.then(({ id, stage, etag }) => ({ id, stage, etag }), failureOf);
+
+/**
+ * Runs the command's action on endpoints or rules.
+ * @type {(resources: any, command: any, settings: object, summarize: (read: any) => object) => Promise<void>}
+ */
+async function manage(resources, { action, app, name }, settings, summarize) {
+  const act = async () => {
+    if (action === "list") return (await resources.list(app)).map((/** @type {any} */ each) => each.name);
+    const read = await (action === "put" ? resources.put(app, name, settings) : resources[action](app, name));
+    return action === "put" || action === "get" ? summarize(read) : null;
+  };
+  emit("managed", { result: await act().catch(failureOf) });
+}
 
 /** @param {any} command */
 function mail({ app, queue, name }) {
@@ -77,7 +112,8 @@ const announced = (handler) => async (job) => {
 
 /** @param {any} command */
 async function work({ app, queue, slots, grace_ms, typed, middleware, declare }) {
-  const worker = new Worker(client, { slots, grace: grace_ms });
+  const onFailure = (/** @type {unknown} */ error) => emit("failed", { message: String(error) });
+  const worker = new Worker(client, { slots, grace: grace_ms, onFailure });
   for (const name of middleware ? ["outer", "inner"] : []) {
     worker.use((_, next) => {
       emit("before", { name });
@@ -129,13 +165,31 @@ const commands = {
   enqueue: async (command) => {
     const { id, to, count, upsert, debounce_ms: delay, max_delay_ms } = command;
     const [task, payload] = [mail(command), { to, count }];
-    traceparent = command.traceparent;
-    if (delay != null) await task.debounce(client, payload, { id, delay, max_delay: max_delay_ms ?? undefined });
-    else if (upsert) await task.upsert(client, payload, { id });
-    else await task.enqueue(client, payload, { id });
-    traceparent = undefined;
+    await trace.run(command.traceparent, () => {
+      if (delay != null) return task.debounce(client, payload, { id, delay, max_delay: max_delay_ms ?? undefined });
+      return upsert ? task.upsert(client, payload, { id }) : task.enqueue(client, payload, { id });
+    });
     emit("ok");
   },
+  submit_each: async ({ app, tasks, timeout_ms: timeout }) => {
+    const submit = (/** @type {any} */ { id, queue, payload, delay_ms: delay, replace, traceparent }) =>
+      trace.run(traceparent, () => client.submit({ app, id, delay, replace, target: { queue, payload } }, { timeout }));
+    emit("submitted", { results: await Promise.all(tasks.map(submit).map(resultOf)) });
+  },
+  get: async ({ app, id, timeout_ms: timeout }) => {
+    emit("found", { result: await resultOf(client.get(app, id, { timeout })) });
+  },
+  endpoint: ({ url, concurrency, ...command }) =>
+    manage(client.endpoints, command, { url, concurrency }, ({ settings: { url, concurrency }, paused }) => ({
+      url,
+      concurrency,
+      paused: paused !== null,
+    })),
+  rule: ({ url, failures, ...command }) =>
+    manage(client.notificationRules, command, { url, failures }, ({ settings: { url, failures } }) => ({
+      url,
+      failures,
+    })),
   outbox: async (command) => {
     let recorded = {};
     const task = mail(command).submission({ to: command.to, count: command.count }, { delay: command.delay_ms });
