@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Generator, Iterable, Iterator
-from typing import Any, ParamSpec, TypeVar
+from typing import Any, Concatenate, ParamSpec, TypeVar
 
+from ._answer import Answer
 from ._client import Client, Submitted, Waiting, batches
-from ._models import Patch, Submission, Task
+from ._duration import warn_about_bare_numbers
+from ._management import Rule, RuleSettings
+from ._models import Patch, Submission, Task, task_of
 from ._threads import in_thread, spawn
-from ._transport import Answer, call_cancelled
+from ._transport import call_cancelled
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -28,6 +32,18 @@ async def _call(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> 
         return await in_thread(run)
     finally:
         cancelled.set()
+
+
+def _threaded(
+    method: Callable[Concatenate[Client, P], T],
+) -> Callable[Concatenate[AsyncClient, P], Coroutine[Any, Any, T]]:
+    """Turns a method of `Client` into one of `AsyncClient`."""
+
+    @functools.wraps(method)
+    async def call(self: AsyncClient, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return await _call(method, self._client, *args, **kwargs)
+
+    return call
 
 
 class BatchResults(AsyncIterator[Submitted]):
@@ -61,18 +77,23 @@ class BatchResults(AsyncIterator[Submitted]):
 
 
 class AsyncClient:
-    """Asyncio version of `Client`, with the same arguments. Each call runs in its own thread."""
+    """Asyncio version of `Client`, with the same arguments. Each request in flight has a thread, and concurrent
+    submits share requests."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         self._client = Client(*args, **kwargs)
 
     async def submit(self, task: Submission, *, timeout: float | None = None) -> Task:
-        return await _call(self._client.submit, task, timeout=timeout)
+        return task_of(await self._client._submit_async(*self._client._prepare_submit(task), timeout))
 
     def submit_many(self, tasks: Iterable[Submission], *, timeout: float | None = None) -> BatchResults:
         """Starts submitting at once. `await` the results as a list, or read them with `async for`."""
-        # The caller may reuse its list before the submits have run.
-        tasks = list(tasks) if isinstance(tasks, list) else tasks
+        if isinstance(tasks, list):
+            # The caller may reuse its list before the submits have run, and is then no longer on the stack.
+            tasks = list(tasks)
+            for task in tasks:
+                if isinstance(task, dict):
+                    warn_about_bare_numbers(task)
 
         async def submit() -> list[Submitted]:
             results = []
@@ -91,6 +112,7 @@ class AsyncClient:
     async def change(
         self, app: str, id: str, patch: Patch, *, if_match: str | None = None, timeout: float | None = None
     ) -> Task:
+        warn_about_bare_numbers(patch)
         return await _call(self._client.change, app, id, patch, if_match=if_match, timeout=timeout)
 
     async def done(self, app: str, id: str, **end: Any) -> Task:
@@ -104,3 +126,20 @@ class AsyncClient:
 
     async def request(self, method: str, path: str, body: Any = None, **options: Any) -> Answer:
         return await _call(self._client.request, method, path, body, **options)
+
+    async def put_rule(
+        self, app: str, name: str, settings: RuleSettings, *, if_match: str | None = None, timeout: float | None = None
+    ) -> Rule:
+        warn_about_bare_numbers(settings)
+        return await _call(self._client.put_rule, app, name, settings, if_match=if_match, timeout=timeout)
+
+    get_rule = _threaded(Client.get_rule)
+    list_rules = _threaded(Client.list_rules)
+    delete_rule = _threaded(Client.delete_rule)
+    test_rule = _threaded(Client.test_rule)
+    put_endpoint = _threaded(Client.put_endpoint)
+    get_endpoint = _threaded(Client.get_endpoint)
+    list_endpoints = _threaded(Client.list_endpoints)
+    delete_endpoint = _threaded(Client.delete_endpoint)
+    pause_endpoint = _threaded(Client.pause_endpoint)
+    resume_endpoint = _threaded(Client.resume_endpoint)

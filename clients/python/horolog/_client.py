@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import math
 import os
 import time
@@ -10,11 +11,13 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import quote
 
+from ._duration import warn_about_bare_numbers
 from ._errors import HorologError, Invalid, Unknown, error_of, is_retryable
 from ._job import inherited_traceparent
 from ._json import to_json
+from ._management import Management
 from ._models import Patch, Submission, Task, task_of
-from ._transport import Transport, backoff, sleep_before_retry
+from ._transport import Shareable, backoff, sleep_before_retry
 
 #: A `/v1/tasks/batch` request is sent once it reaches either of these limits.
 BATCH_TASKS = 500
@@ -28,6 +31,8 @@ POLL_INTERVAL_MAX = 2.0
 POLL_TIMEOUT_MIN = 1.0
 
 FINAL_STAGES = ("done", "dead", "cancelled")
+
+log = logging.getLogger("horolog")
 
 
 @dataclass(frozen=True)
@@ -49,16 +54,21 @@ class Line:
     error: HorologError | None = None
 
 
-class Client(Transport):
+class Client(Management):
     """Thread-safe API client. `timeout` is the total time for a call, including retries, in seconds."""
 
     def submit(self, task: Submission, *, timeout: float | None = None) -> Task:
         """Submits a task. Idempotent for the same app, id and content, so automatic retries are safe. A failed call can
         be repeated safely too if the caller supplies the id."""
-        headers = self._trace_headers()
-        if task.get("replace") == "always":
+        body, headers = self._prepare_submit(task)
+        return task_of(self.request("POST", "/v1/tasks", body, headers=headers, timeout=timeout))
+
+    def _prepare_submit(self, task: Submission) -> tuple[Shareable, dict[str, str]]:
+        body, headers = Shareable({"id": task["id"] if "id" in task else uuid(), **task}), self._trace_headers()
+        warn_about_bare_numbers(body)
+        if body.get("replace") == "always":
             headers["idempotency-key"] = uuid()
-        return task_of(self.request("POST", "/v1/tasks", {"id": uuid(), **task}, headers=headers, timeout=timeout))
+        return body, headers
 
     def submit_many(self, tasks: Iterable[Submission], *, timeout: float | None = None) -> Iterator[Submitted]:
         """Submits any number of tasks in batches, and then returns one result per task, in input order."""
@@ -111,11 +121,8 @@ class Client(Transport):
         self, app: str, id: str, patch: Patch, *, if_match: str | None = None, timeout: float | None = None
     ) -> Task:
         """Updates a task that has not started. With `if_match`, fails unless the task still has that `etag`."""
-        headers = {"if-match": if_match} if if_match else {}
-        # If the first try took effect, a retry would fail the precondition.
-        repeatable = not if_match
-        path = path_of(app, id)
-        return task_of(self.request("PATCH", path, patch, headers=headers, repeatable=repeatable, timeout=timeout))
+        warn_about_bare_numbers(patch)
+        return task_of(self._write("PATCH", path_of(app, id), patch, if_match, timeout))
 
     def done(
         self,
@@ -134,8 +141,8 @@ class Client(Transport):
         return task_of(self.request("POST", f"{path_of(app, id)}/done", body, timeout=timeout))
 
     def wait(self, app: str, id: str, *, timeout: float | None = None) -> Task:
-        """Waits until a task is done, dead or cancelled. With a `timeout` in seconds, also waits through an outage,
-        and then raises `TimeoutError`."""
+        """Waits until a task is done, dead or cancelled, also through an outage. Raises `TimeoutError` after `timeout`
+        seconds. Without a `timeout`, it raises if horolog itself keeps answering that it is unavailable."""
         waiting = Waiting(app, id, timeout)
         while not (task := waiting.poll(self)):
             time.sleep(waiting.next_delay())
@@ -157,8 +164,10 @@ class Waiting:
         try:
             task, self._outage = client.get(self._app, self._id, timeout=timeout), None
         except HorologError as error:
-            if self._deadline == math.inf or not is_retryable(error):
+            if not client._is_transient(error) or (self._deadline == math.inf and error.type):
                 raise
+            if not self._outage:
+                log.warning("still waiting for %s/%s, but the cluster is unavailable: %s", self._app, self._id, error)
             self._outage = error
             return None
         return task if task.stage in FINAL_STAGES else None
@@ -192,6 +201,7 @@ def line_of(task: Submission) -> Line:
     try:
         with_id: Submission = {"id": id, **task}
         app, id = with_id.get("app", ""), with_id["id"]
+        warn_about_bare_numbers(with_id)
         text = to_json(with_id)
         # Fails for a lone surrogate.
         text.encode()
@@ -206,9 +216,6 @@ def path_of(app: str, id: str) -> str:
 
 def uuid() -> str:
     """Returns a UUIDv7. Time-ordered ids keep new tasks adjacent in the server's store."""
-    random = int.from_bytes(os.urandom(10), "big")
-    bits = (time.time_ns() // 1_000_000) << 80 | random
-    bits = bits & ~(0xF << 76) | 0x7 << 76
-    bits = bits & ~(0x3 << 62) | 0x2 << 62
-    text = f"{bits:032x}"
-    return "-".join((text[:8], text[8:12], text[12:16], text[16:20], text[20:]))
+    time_part, random = f"{time.time_ns() // 1_000_000:012x}", os.urandom(10)
+    digits, variant = random.hex(), "89ab"[random[9] & 3]
+    return f"{time_part[:8]}-{time_part[8:]}-7{digits[:3]}-{variant}{digits[3:6]}-{digits[6:18]}"

@@ -7,10 +7,11 @@ import time
 from email.utils import parsedate_to_datetime
 from typing import Any
 
+from ._answer import Answer
 from ._client import Client
-from ._errors import HorologError, Invalid, is_retryable
+from ._errors import HorologError, Invalid
 from ._threads import in_thread
-from ._transport import Answer, backoff
+from ._transport import BACKOFF_MAX, backoff
 
 #: Items per request. With 4 KiB of progress and 1 KiB of text escaped sixfold, they stay below the 1 MiB limit.
 ITEMS_MAX = 90
@@ -32,9 +33,9 @@ class Connection:
         try:
             response = await in_thread(self.client.request, "POST", path, body, single_round=True, **limits)
         except HorologError as error:
-            if is_retryable(error) and not self._failures:
+            if self.is_transient(error) and not self._failures:
                 log.warning("the cluster is unavailable: %s", error)
-            if not isinstance(error, Invalid):
+            if error.foreign or not isinstance(error, Invalid):
                 self.problem = str(error)
                 self._failures += 1
             raise
@@ -43,11 +44,22 @@ class Connection:
         self.problem, self._failures = None, 0
         return response
 
+    def is_transient(self, error: HorologError) -> bool:
+        return self.client._is_transient(error)
+
     def retry_delay(self, error: HorologError) -> float:
-        return max(error.retry_after, backoff(min(self._failures, DOUBLINGS_MAX)))
+        # A maintenance page may ask for hours.
+        requested = min(error.retry_after, BACKOFF_MAX) if error.foreign else error.retry_after
+        return max(requested, backoff(min(self._failures, DOUBLINGS_MAX)))
+
+
+def is_too_large(error: HorologError) -> bool:
+    return error.problem.get("status") == 413
 
 
 def server_time(response: Answer) -> float:
     """Returns the server's Unix time, truncated to whole seconds."""
-    date = response.headers.get("date")
-    return parsedate_to_datetime(date).timestamp() if date else time.time()
+    try:
+        return parsedate_to_datetime(response.headers.get("date", "")).timestamp()
+    except ValueError:
+        return time.time()

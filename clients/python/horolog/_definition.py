@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, cast, overload
 
 from ._async import AsyncClient
 from ._client import Client
+from ._duration import Duration, warn_about_bare_numbers
 from ._json import PayloadDecoder, to_builtins
-from ._models import Duration, Instant, Submission, Task, TaskOptions
+from ._models import Instant, Submission, Task, TaskOptions
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -62,14 +63,14 @@ class TaskDefinition(Generic[P]):
     ) -> None:
         if name is not None and not _METHOD_NAME.fullmatch(name):
             raise ValueError(f"{name!r} is not a name such as mail.send")
-        _reject_unknown(defaults, _Defaults)
+        _check(defaults, _Defaults)
         self.app, self.queue, self.name = app, queue, name
         self._defaults = defaults
         self._decoder = PayloadDecoder(payload_type)
 
     def submission(self, payload: P, **options: Unpack[EnqueueOptions]) -> Submission:
         """Returns the plain task, for `submit_many` or an `Outbox`. Options override the defaults; labels merge."""
-        _reject_unknown(options, EnqueueOptions)
+        _check(options, EnqueueOptions)
         task: dict[str, Any] = {**self._defaults}
         if options.get("due_at") is not None:
             task.pop("delay", None)
@@ -130,6 +131,7 @@ class TaskDefinition(Generic[P]):
         return client.submit(self.submission(payload, id=id, delay=delay, replace="always", **options))
 
 
-def _reject_unknown(options: Mapping[str, object], known: type) -> None:
+def _check(options: Mapping[str, object], known: type) -> None:
     if unknown := options.keys() - known.__annotations__.keys():
         raise TypeError(f"unknown option: {', '.join(sorted(unknown))}")
+    warn_about_bare_numbers(options)

@@ -9,7 +9,7 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import Any, NamedTuple
 
-from ._errors import Snooze
+from ._errors import Retry, Snooze
 from ._job import Job, inherited_traceparent, job_of
 from ._json import PayloadDecoder
 from ._outcome import Settlement, WorkerError, failure, success, unwrap
@@ -85,8 +85,8 @@ class Execution:
         result, error = await self._capture(lambda: self._enter(0))
         if error is None:
             return success(lease, result)
-        if not job.stopped.is_set() and not isinstance(unwrap(error), Snooze):
-            log.warning("%s/%s failed", job.app, job.id, exc_info=error)
+        if not job.stopped.is_set() and not isinstance(unwrap(error), (Retry, Snooze)):
+            log.warning("%s/%s failed in attempt %d", job.app, job.id, job.attempt, exc_info=error)
         return {**failure(lease, error), **job._reported.latest}
 
     async def _capture(self, start: Callable[[], Any]) -> tuple[Any, BaseException | None]:

@@ -9,8 +9,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic
 
-from ._json import to_json
-from ._transport import to_datetime
+from ._json import to_datetime, to_json
 
 if TYPE_CHECKING:
     from typing_extensions import TypeVar

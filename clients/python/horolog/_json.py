@@ -16,7 +16,20 @@ T = TypeVar("T")
 
 
 def to_json(value: Any) -> str:
-    return json.dumps(value, default=_json_default, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+    return _encoder.encode(value)
+
+
+def from_json(data: bytes) -> Any:
+    try:
+        return msgspec.json.decode(data)
+    except (msgspec.DecodeError, ValueError):
+        # msgspec is faster, but rejects some JSON that a payload may hold, such as a lone surrogate or 1e999.
+        return json.loads(data)
+
+
+def to_datetime(text: str) -> datetime:
+    # Python 3.10 cannot parse the `Z` suffix.
+    return datetime.fromisoformat(text.replace("Z", "+00:00"))
 
 
 def _json_default(value: Any) -> Any:
@@ -28,6 +41,9 @@ def _json_default(value: Any) -> Any:
         # Base64 would silently change a webhook's body.
         raise TypeError("bytes cannot be written as JSON")
     return to_builtins(value)
+
+
+_encoder = json.JSONEncoder(default=_json_default, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 
 
 def to_builtins(value: Any) -> Any:

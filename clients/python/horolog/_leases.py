@@ -7,13 +7,13 @@ import math
 import time
 from typing import Any, Literal
 
-from ._connection import Connection, server_time
+from ._connection import Connection, is_too_large, server_time
 from ._duration import to_milliseconds
-from ._errors import HorologError, Invalid, is_retryable
+from ._errors import HorologError, Invalid
 from ._handlers import Execution
 from ._job import Progress
+from ._json import to_datetime
 from ._outcome import Settlement, WorkerError, failure
-from ._transport import to_datetime
 
 #: Minimum interval between progress reports for one task.
 PROGRESS_INTERVAL = 1.0
@@ -98,20 +98,20 @@ async def extend(connection: Connection, worker: str, leases: list[Lease]) -> No
     try:
         response = await connection.post("/v1/leases/extend", body, timeout=timeout)
     except HorologError as error:
-        if not is_retryable(error):
+        if not connection.is_transient(error):
             log.warning("%d leases could not be extended: %s", len(leases), error)
-        if not isinstance(error, Invalid):
-            # Send the progress again, unless the server rejected it: that would fail every later extension too.
+        if not (is_too_large(error) if error.foreign else isinstance(error, Invalid)):
+            # Send the progress again, unless it was rejected: that would fail every later extension too.
             reports = {}
         for lease in leases:
             lease.extend_at = time.monotonic() + EXTENSION_RETRY_DELAY
             if lease.until <= time.monotonic():
                 lease.stop("lost", "the lease could not be extended")
     else:
-        by_id = {lease.id: lease for lease in leases}
+        by_id, now = {lease.id: lease for lease in leases}, server_time(response)
         for state in response.body["leases"]:
             if state.get("until"):
-                by_id[state["lease"]].renew(state["until"], server_time(response))
+                by_id[state["lease"]].renew(state["until"], now)
             elif state.get("lost"):
                 by_id[state["lease"]].revoked = bool(state.get("revoked"))
                 by_id[state["lease"]].stop("lost", state["lost"])

@@ -4,18 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, fields
-from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypedDict
+from datetime import datetime
+from functools import cache
+from typing import TYPE_CHECKING, Any, Literal, TypeAlias, TypedDict, TypeVar
 
-from ._transport import Answer, to_datetime
+from ._answer import Answer
+from ._duration import Duration
+from ._json import to_datetime
 
 if TYPE_CHECKING:
     from typing_extensions import Required
 
+T = TypeVar("T")
+
 #: A timezone-aware `datetime`, a string with an offset, or epoch milliseconds.
 Instant: TypeAlias = datetime | str | int
-#: A `timedelta`, a string (`250ms`, `10s`, `1h30m`, `1d`, `PT5M`), or milliseconds.
-Duration: TypeAlias = timedelta | str | int
 Stage = Literal["scheduled", "triggered", "running", "accepted", "retrying", "done", "dead", "cancelled"]
 #: A placement strategy, or a node label: `{"label": "gpu=yes"}`.
 Placement: TypeAlias = Literal["owner", "round_robin", "random", "hash", "leader", "broadcast"] | dict[str, str]
@@ -196,10 +199,22 @@ class Task:
 
 
 def task_of(response: Answer) -> Task:
-    data: dict[str, Any] = {**response.body, "etag": response.headers.get("etag", "")}
-    for name in ("due_at", "created_at", "finished_at", "expires_at"):
-        if data.get(name):
-            data[name] = to_datetime(data[name])
-    # Missing fields become None. Unknown fields, as from a newer server, are ignored.
-    values: dict[str, Any] = {field.name: data.get(field.name) for field in fields(Task)}
-    return Task(**values)
+    return record_of(Task, response.body, etag=response.headers.get("etag", ""))
+
+
+def record_of(kind: type[T], data: dict[str, Any], **overrides: Any) -> T:
+    """Builds a dataclass. Missing fields become None. Unknown fields, as from a newer server, are ignored."""
+    names, timestamps = _fields_of(kind)  # type: ignore[arg-type]
+    # The constructor of a frozen dataclass is several times slower, because it sets each field with a call.
+    record = object.__new__(kind)
+    values = record.__dict__
+    values.update(zip(names, map(data.get, names), strict=True), **overrides)
+    for name in timestamps:
+        if values[name]:
+            values[name] = to_datetime(values[name])
+    return record
+
+
+@cache
+def _fields_of(kind: Any) -> tuple[list[str], list[str]]:
+    return [each.name for each in fields(kind)], [each.name for each in fields(kind) if "datetime" in str(each.type)]

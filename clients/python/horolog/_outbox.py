@@ -10,7 +10,7 @@ from datetime import datetime, timedelta, timezone
 from typing import Any, Literal
 
 from ._client import uuid
-from ._duration import to_milliseconds
+from ._duration import to_milliseconds, warn_about_bare_numbers
 from ._json import to_json
 from ._models import Submission
 
@@ -59,6 +59,7 @@ class Outbox:
         """Returns the statement without executing it. Use `named` for SQLAlchemy's `text`, and `dollar` for asyncpg.
         The default is `qmark` for SQLite, and otherwise `format`."""
         row: Submission = {"id": uuid(), **task}
+        warn_about_bare_numbers(row)
         if not _ID.fullmatch(row["id"]):
             raise ValueError(f"the outbox needs an id that matches {_ID.pattern}, not {row['id']!r}")
         if (delay := row.pop("delay", None)) is not None:

@@ -7,10 +7,9 @@ import math
 import sys
 from typing import Any, TypeAlias
 
-from ._duration import to_milliseconds
+from ._duration import Duration, to_milliseconds
 from ._errors import Final, Retry, Snooze
 from ._json import format_result, to_text
-from ._models import Duration
 
 #: The server stores this many bytes of a result or error.
 TEXT_BYTES_MAX = 1024

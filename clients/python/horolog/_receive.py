@@ -18,9 +18,8 @@ from standardwebhooks import Webhook, WebhookVerificationError
 
 from ._errors import Final, NotVerified, Retry, Snooze
 from ._job import inherited_traceparent
-from ._json import format_result
+from ._json import format_result, to_datetime
 from ._outcome import clamp_delay, describe_error, unwrap
-from ._transport import to_datetime
 
 #: Maximum number of tasks whose highest fencing token is remembered.
 FENCES_MAX = 100_000

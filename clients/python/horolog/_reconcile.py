@@ -73,7 +73,7 @@ class Reconciler:
                     return changes
                 continue
             except HorologError as error:
-                if error.problem.get("status") not in (404, 409, 412):
+                if error.foreign or error.problem.get("status") not in (404, 409, 412):
                     raise
             time.sleep(random.uniform(0, RESTART_JITTER))
         return self._reconcile(declared)
@@ -193,9 +193,12 @@ class Reconciler:
             # The deleted schedule keeps this label, which stops an older replica from creating it again. Changing a
             # finished schedule would restart its `max_runs`, and one that has just ended cannot be changed.
             if self._label is not None and stored.get("next"):
-                with contextlib.suppress(Invalid):
+                try:
                     label = {"labels": {REVISION: self._label}}
                     stored = self._client.request("PATCH", path, label, headers=_if_match(stored)).body
+                except Invalid as error:
+                    if error.foreign:
+                        raise
             with contextlib.suppress(NotFound):
                 self._client.request("DELETE", path, headers=_if_match(stored))
         self._record(stored["id"], "remove", {})

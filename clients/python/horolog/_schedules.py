@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._client import Client
+from ._duration import warn_about_bare_numbers
 from ._models import ScheduleDefinition
 from ._reconcile import Change, Reconciler
 
@@ -30,6 +31,7 @@ class Schedules:
     ) -> Callable[[F], F]:
         """Declares a schedule with one or more expressions, such as `0 9 * * 1-5` or `@every 90s`. Each occurrence runs
         the target or, if `queue` is given, the decorated function in a worker that polls that queue."""
+        warn_about_bare_numbers(definition)
         id = definition["id"]
         if id in self._declared:
             raise ValueError(f"the schedule {id} is declared twice")

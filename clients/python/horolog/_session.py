@@ -11,15 +11,16 @@ from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from ._answer import Answer
 from ._client import Client, uuid
 from ._connection import ITEMS_MAX, Connection, server_time
-from ._errors import HorologError, Invalid, is_retryable
+from ._errors import HorologError, Invalid
 from ._handlers import Execution, Handlers
 from ._json import parse_float
 from ._leases import Lease, extend
 from ._settlements import Settlements
 from ._threads import in_thread, spawn
-from ._transport import Answer, backoff
+from ._transport import backoff
 
 LONG_POLL_WAIT = 20.0
 #: Timeout of a request on top of its long-poll wait. Also bounds deregistration.
@@ -44,6 +45,8 @@ class Health:
     slots: int
     #: Slots in use, including those of handlers that were told to stop.
     busy: int
+    #: The worker has stopped for good, which no outage causes. Use this for a liveness probe.
+    failed: bool = False
 
 
 class Session:
@@ -76,13 +79,19 @@ class Session:
             reason = "the worker is stopping"
         elif sum(1 for lease in running if lease.stopped) >= self._slots:
             reason = "every slot is held by a handler that was told to stop"
-        return Health(reason is None, reason, self._slots, len(running))
+        return Health(reason is None, reason, self._slots, len(running), self.error is not None)
 
     def stop(self) -> None:
         self._stopping = True
         if self._loop:
             with contextlib.suppress(RuntimeError):  # The loop is closed, so the run is over.
                 self._loop.call_soon_threadsafe(self._stop_requested.set)
+
+    def fail(self, error: BaseException) -> None:
+        if self.error is None:
+            self.error = error
+            log.error("the worker has failed and takes no more tasks: %s", error, exc_info=error)
+        self.stop()
 
     async def run(self, declarations: Sequence[Callable[[], object]]) -> None:
         self._loop = asyncio.get_running_loop()
@@ -108,8 +117,7 @@ class Session:
         def on_done(task: asyncio.Task[None]) -> None:
             self._background.discard(task)
             if not task.cancelled() and (error := task.exception()):
-                self.error = self.error or error
-                self.stop()
+                self.fail(error)
 
         task = asyncio.create_task(work)
         self._background.add(task)
@@ -123,9 +131,10 @@ class Session:
                     await in_thread(apply)
                     break
                 except HorologError as error:
-                    if not is_retryable(error):
+                    if not self._connection.is_transient(error):
                         raise
-                    log.warning("failed to apply schedules; retrying: %s", error)
+                    if not tries:
+                        log.warning("failed to apply schedules; retrying: %s", error)
                     await asyncio.sleep(backoff(tries))
                     tries += 1
 
@@ -159,7 +168,7 @@ class Session:
                 self._polling = self._poll_has_settlements = carry_settlements = False
                 if self._stopping or (isinstance(error, Invalid) and settle):
                     continue
-                if not is_retryable(error):
+                if not self._connection.is_transient(error):
                     raise
                 # Keep the `request` id: the retry then returns any tasks that the server already leased.
                 await asyncio.sleep(self._connection.retry_delay(error))
@@ -171,6 +180,7 @@ class Session:
 
     def _start_tasks(self, response: Answer) -> None:
         tasks, exact = response.body["tasks"], None
+        now = server_time(response) if tasks else 0.0
         if self._stopping:
             self._settlements.add(*({"lease": task["lease"], "release": True} for task in tasks))
             return
@@ -178,7 +188,7 @@ class Session:
             if (handler := self._handlers.find(task)) and handler.decoder:
                 exact = exact or json.loads(response.raw, parse_float=parse_float)["tasks"]
                 task["payload"] = exact[index]["payload"]
-            lease = Lease(task, Execution(self._handlers, task), server_time(response))
+            lease = Lease(task, Execution(self._handlers, task), now)
             self._running.add(lease)
             spawn(self._execute(lease))
 

@@ -7,8 +7,8 @@ import logging
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from ._connection import ITEMS_MAX, Connection
-from ._errors import HorologError, Invalid, is_retryable
+from ._connection import ITEMS_MAX, Connection, is_too_large
+from ._errors import HorologError, Invalid
 from ._outcome import Settlement, WorkerError, failure
 
 #: How long outcomes wait for others, or for a poll to carry them, in seconds.
@@ -43,8 +43,10 @@ class Settlements:
         """Handles the server's reply for each settlement."""
         by_lease = {reply["lease"]: reply for reply in replies}
         for settlement in sent:
-            reply = by_lease.get(settlement["lease"], {})
-            if reply.get("error"):
+            reply = by_lease.get(settlement["lease"])
+            if reply is None:
+                self.add(settlement)
+            elif reply.get("error"):
                 self._substitute(settlement, reply["error"])
             elif reply.get("lost") and not settlement.get("release"):
                 log.warning("the result of lease %s arrived too late: %s", reply["lease"], reply["lost"])
@@ -52,26 +54,29 @@ class Settlements:
     async def _flush(self) -> None:
         await asyncio.sleep(FLUSH_DELAY)
         while batch := self.take():
-            await self._send(batch)
+            if delay := await self._send(batch):
+                await asyncio.sleep(delay)
         self.flushing = False
 
-    async def _send(self, batch: list[Settlement]) -> None:
+    async def _send(self, batch: list[Settlement]) -> float:
+        """Keeps what could not be reported, and then returns the seconds until the next try."""
         try:
             response = await self._connection.post("/v1/leases/settle", {"leases": batch})
-        except Invalid as error:
-            if len(batch) == 1:
-                self._substitute(batch[0], str(error))
-            else:
-                for settlement in batch:
-                    await self._send([settlement])
         except HorologError as error:
-            if is_retryable(error):
+            is_rejected = isinstance(error, Invalid) and not error.foreign
+            if len(batch) > 1 and (is_rejected or is_too_large(error)):
+                half = len(batch) // 2
+                return max(await self._send(batch[:half]), await self._send(batch[half:]))
+            if self._connection.is_transient(error):
                 self._pending += batch
-                await asyncio.sleep(self._connection.retry_delay(error))
+                return self._connection.retry_delay(error)
+            if is_rejected:
+                self._substitute(batch[0], str(error))
             else:
                 log.warning("%d results could not be reported: %s", len(batch), error)
         else:
             self.confirm(batch, response.body["leases"])
+        return 0
 
     def _substitute(self, rejected: Settlement, reason: str) -> None:
         if "snooze" in rejected:

@@ -1,35 +1,30 @@
-"""HTTP transport. Retries with backoff and fails over to other nodes when that is safe and may help."""
+"""Sends API requests. Retries with backoff and fails over to other nodes when that is safe and may help."""
 
 from __future__ import annotations
 
-import json
+import asyncio
 import os
 import random
 import ssl
 import threading
 import time
-from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from contextvars import ContextVar
-from dataclasses import dataclass, field
-from datetime import datetime
-from email.message import Message
-from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from operator import attrgetter
 from typing import Any
-from urllib.parse import urlsplit
 
-from ._errors import HorologError, TooFast, Unavailable, Unknown, Unreachable, error_of, is_retryable
+from ._answer import JSON, NDJSON, Answer, answer_of
+from ._errors import HorologError, NotSent, StaleConnection, TooFast, Unknown, Unreachable, is_retryable
 from ._json import to_json
+from ._node import DEFAULT_SERVER, Node, Response
+from ._sharing import SINGLE_PATH, Sharing
 
-DEFAULT_SERVER = "http://127.0.0.1:7400"
 #: Total timeout of a request, including retries, in seconds. Longer than a leader election.
 TIMEOUT = 15.0
 #: Timeout for one try, so that an unresponsive node leaves time to try the others.
 TRY_TIMEOUT = 5.0
 BACKOFF_MIN = 0.1
 BACKOFF_MAX = 5.0
-#: Connections idle for longer are not reused, because the server may be about to close them.
-IDLE_MAX = 30.0
 
 #: Set once the coroutine that awaits this thread's call is cancelled.
 call_cancelled: ContextVar[threading.Event | None] = ContextVar("horolog_call_cancelled", default=None)
@@ -39,74 +34,8 @@ class CallCancelled(Exception):
     """Ends the thread of a cancelled call."""
 
 
-@dataclass(frozen=True)
-class Answer:
-    status: int
-    headers: Message
-    body: Any
-    #: The body as it was received.
-    raw: bytes = field(default=b"", repr=False, compare=False)
-
-
-class _Node:
-    """A node's address and its pool of idle connections."""
-
-    def __init__(self, url: str, tls: ssl.SSLContext | None) -> None:
-        parts = urlsplit(url)
-        if parts.scheme not in ("http", "https") or not parts.hostname:
-            raise ValueError(f"`servers`: {url!r} is not a URL such as {DEFAULT_SERVER}")
-        self.url = url.rstrip("/")
-        self._host, self._port, self._prefix = parts.hostname, parts.port, parts.path.rstrip("/")
-        self._tls = (tls or ssl.create_default_context()) if parts.scheme == "https" else None
-        self._idle: deque[tuple[HTTPConnection, float, int]] = deque()
-        #: After a failure, the node is avoided until this time.
-        self.until = 0.0
-
-    def _connection(self, timeout: float) -> HTTPConnection:
-        try:
-            while True:
-                connection, since, process = self._idle.pop()
-                # After a fork the connection belongs to the parent.
-                if time.monotonic() - since < IDLE_MAX and process == os.getpid():
-                    return connection
-                connection.close()
-        except IndexError:
-            return self._connect(timeout)
-
-    def _connect(self, timeout: float) -> HTTPConnection:
-        connection = (
-            HTTPSConnection(self._host, self._port, timeout=timeout, context=self._tls)
-            if self._tls
-            else HTTPConnection(self._host, self._port, timeout=timeout)
-        )
-        try:
-            connection.connect()
-        except ssl.SSLError as error:
-            raise Unreachable(f"{self.url}: {error}") from error
-        except OSError as error:
-            raise Unavailable(f"{self.url}: {error}") from error
-        return connection
-
-    def send(
-        self, method: str, path: str, headers: Mapping[str, str], body: bytes | None, timeout: float, repeatable: bool
-    ) -> tuple[int, Message, bytes]:
-        deadline = time.monotonic() + timeout
-        connection = self._connection(timeout) if repeatable else self._connect(timeout)
-        try:
-            connection.sock.settimeout(max(0.001, deadline - time.monotonic()))
-            connection.request(method, self._prefix + path, body, dict(headers))
-            response = connection.getresponse()
-            data = response.read()
-        except (OSError, HTTPException) as error:
-            connection.close()
-            # The other pooled connections are probably closed too.
-            self._idle.clear()
-            raise Unknown(f"{self.url}: {error or type(error).__name__}") from error
-        if response.will_close:
-            connection.close()
-        else:
-            self._idle.append((connection, time.monotonic(), os.getpid()))
-        return response.status, response.headers, data
+class Shareable(dict[str, Any]):
+    """The body of a submit that may share a request. Its answer then has no header but the `etag`."""
 
 
 class Transport:
@@ -124,14 +53,18 @@ class Transport:
         servers = servers or os.environ.get("HOROLOG_SERVER", "")
         if isinstance(servers, str):
             servers = [url.strip() for url in servers.split(",") if url.strip()] or [DEFAULT_SERVER]
-        self._nodes = [_Node(url, tls) for url in servers]
-        self._traceparent = traceparent
         # A token from a file often ends with a line break.
         token = (token or os.environ.get("HOROLOG_TOKEN", "")).strip()
         if not token.isprintable():
             raise ValueError("the token contains a control character")
-        self._headers = {"authorization": f"Bearer {token}"} if token else {}
+        self._nodes = [Node(url, tls, {"authorization": f"Bearer {token}"} if token else {}) for url in servers]
+        self._sharing: dict[Node, Sharing] = {}
+        self._has_reached_cluster = False
+        self._traceparent = traceparent
         self.timeout = timeout
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {**self.__dict__, "_sharing": {}}
 
     def request(
         self,
@@ -149,38 +82,113 @@ class Transport:
         """Sends an arbitrary API request. `lines` is an NDJSON body to send instead of `body`. Unless `repeatable`, a
         request that may have reached the server is not retried. `try_timeout` limits each try. With
         `single_round`, the request fails after as many tries as there are nodes."""
-        kind, text = ("application/json", None if body is None else to_json(body))
-        if lines is not None:
-            kind, text = "application/x-ndjson", lines
-        headers = {**self._headers, **(headers or {}), **({"content-type": kind} if text is not None else {})}
+        kind, text = (NDJSON, lines) if lines is not None else (JSON, None if body is None else to_json(body))
         data = None if text is None else text.encode()
-        deadline = time.monotonic() + (self.timeout if timeout is None else timeout)
-        unknown = False
-        tries = 0
+        headers = headers or {}
+        call = _Call(self._nodes, self.timeout if timeout is None else timeout, try_timeout, repeatable, single_round)
         while True:
-            node = min(self._nodes, key=lambda node: node.until)
+            node, deadline = call.next_try()
             try:
-                try_limit = min(max(0.001, deadline - time.monotonic()), try_timeout)
-                response = _parse_response(node.url, *node.send(method, path, headers, data, try_limit, repeatable))
-                node.until = 0.0
-                return response
+                if data and repeatable and isinstance(body, Shareable):
+                    response = self._sharing_of(node).send(data, headers, deadline)
+                else:
+                    typed = headers if data is None else {**headers, "content-type": kind}
+                    response = node.send(method, path, typed, data, deadline, repeatable)
+                return self._answer(node, method, path, body, response)
             except HorologError as error:
-                unknown = unknown or isinstance(error, Unknown)
-                if not is_retryable(error) or (isinstance(error, Unknown) and not repeatable):
-                    raise
-                now = time.monotonic()
-                delay = max(error.retry_after, backoff(tries // len(self._nodes)))
-                node.until = now + delay
-                # Fail over immediately, unless the cluster is overloaded.
-                next_available = max(0.0, min(node.until for node in self._nodes) - now)
-                wait = delay if isinstance(error, TooFast) else next_available
-                if now + wait >= deadline or (single_round and tries + 1 >= len(self._nodes)):
-                    if unknown and not isinstance(error, Unknown):
-                        # The last try had no effect, but an earlier one may have.
-                        raise Unknown(str(error), error.problem) from error
-                    raise
-            sleep_before_retry(wait)
-            tries += 1
+                delay = call.delay_after(node, error)
+            sleep_before_retry(delay)
+
+    def _write(self, method: str, path: str, body: Any, if_match: str | None, timeout: float | None) -> Answer:
+        headers = {"if-match": if_match} if if_match else {}
+        # If the first try took effect, a retry would fail the precondition.
+        return self.request(method, path, body, headers=headers, repeatable=not if_match, timeout=timeout)
+
+    async def _submit_async(self, body: Shareable, headers: Mapping[str, str], timeout: float | None) -> Answer:
+        """Like `request` for a submit, but holds no thread while it waits."""
+        data = to_json(body).encode()
+        call = _Call(self._nodes, self.timeout if timeout is None else timeout)
+        while True:
+            node, deadline = call.next_try()
+            try:
+                response = await self._sharing_of(node).send_async(data, headers, deadline)
+                return self._answer(node, "POST", SINGLE_PATH, body, response)
+            except HorologError as error:
+                delay = call.delay_after(node, error)
+            await asyncio.sleep(delay)
+
+    def _is_transient(self, error: HorologError) -> bool:
+        """Returns whether a worker or `wait` should outlast this error, which a direct call may raise at once."""
+        return is_retryable(error) or error.foreign or (isinstance(error, Unreachable) and self._has_reached_cluster)
+
+    def _answer(self, node: Node, method: str, path: str, sent: Any, response: Response) -> Answer:
+        try:
+            answer = answer_of(node.url, method, path, sent, response)
+        except HorologError as error:
+            self._has_reached_cluster |= not error.foreign
+            raise
+        self._has_reached_cluster = True
+        node.until = 0.0
+        return answer
+
+    def _sharing_of(self, node: Node) -> Sharing:
+        sharing = self._sharing.get(node)
+        # A forked process inherits the parent's lock and waiting tries, but not its threads.
+        if not sharing or sharing.process != os.getpid():
+            sharing = self._sharing[node] = Sharing(node)
+        return sharing
+
+
+class _Call:
+    """Decides where each try of one call goes, and whether another follows."""
+
+    def __init__(
+        self,
+        nodes: list[Node],
+        timeout: float,
+        try_timeout: float = TRY_TIMEOUT,
+        repeatable: bool = True,
+        single_round: bool = False,
+    ) -> None:
+        self._nodes, self._try_timeout = nodes, try_timeout
+        self._repeatable, self._single_round = repeatable, single_round
+        self._deadline = time.monotonic() + timeout
+        self._tries = 0
+        self._may_have_arrived = self._has_reconnected = False
+        self._previous: HorologError | None = None
+
+    def next_try(self) -> tuple[Node, float]:
+        """Returns the node and the deadline."""
+        return min(self._nodes, key=_avoided_until), min(self._deadline, time.monotonic() + self._try_timeout)
+
+    def delay_after(self, node: Node, error: HorologError) -> float:
+        """Returns the seconds until the next try, or raises the call's error."""
+        now = time.monotonic()
+        self._may_have_arrived |= isinstance(error, Unknown)
+        if isinstance(error, StaleConnection) and not self._has_reconnected and now < self._deadline:
+            self._has_reconnected = True
+            return 0.0
+        if isinstance(error, NotSent):
+            error = self._previous or error
+        self._previous = error
+        delay = max(error.retry_after, backoff(self._tries // len(self._nodes)))
+        if is_retryable(error) or error.foreign or isinstance(error, Unreachable):
+            node.until = now + delay
+        if not is_retryable(error) or (isinstance(error, Unknown) and not self._repeatable):
+            raise error
+        if not isinstance(error, TooFast):
+            # Fail over immediately, unless the cluster is overloaded.
+            delay = max(0.0, min(map(_avoided_until, self._nodes)) - now)
+        self._tries += 1
+        if now + delay < self._deadline and not (self._single_round and self._tries >= len(self._nodes)):
+            return delay
+        if self._may_have_arrived and not isinstance(error, Unknown):
+            # The last try had no effect, but an earlier one may have.
+            raise Unknown(str(error), error.problem) from error
+        raise error
+
+
+_avoided_until: Callable[[Node], float] = attrgetter("until")
 
 
 def sleep_before_retry(seconds: float) -> None:
@@ -192,24 +200,3 @@ def sleep_before_retry(seconds: float) -> None:
 def backoff(tries: int) -> float:
     """Returns an exponential backoff delay with jitter, in seconds."""
     return min(BACKOFF_MAX, BACKOFF_MIN * 2.0 ** min(tries, 32)) * random.uniform(0.5, 1)
-
-
-def to_datetime(text: str) -> datetime:
-    # Python 3.10 cannot parse the `Z` suffix.
-    return datetime.fromisoformat(text.replace("Z", "+00:00"))
-
-
-def _parse_response(url: str, status: int, headers: Message, data: bytes) -> Answer:
-    kind = headers.get_content_type()
-    if status >= 300:
-        if kind == "application/problem+json":
-            raise error_of(json.loads(data))
-        # Not a problem document, so the response came from a proxy.
-        title = f"{url} returned {status}"
-        after = headers.get("retry-after", "")
-        detail = data[:200].decode(errors="replace")
-        retry_after = int(after) if after.isdecimal() else None
-        raise error_of({"title": title, "status": status, "detail": detail, "retry_after": retry_after})
-    if kind == "application/x-ndjson":
-        return Answer(status, headers, [json.loads(line) for line in data.splitlines() if line])
-    return Answer(status, headers, json.loads(data) if data else None, data)

@@ -21,6 +21,7 @@ from ._reconcile import check_revision
 from ._schedules import Schedules
 from ._session import Health, Session
 from ._signals import stop_on_signals
+from ._threads import resolve
 
 DEFAULT_SLOTS = 10
 #: In seconds.
@@ -39,7 +40,10 @@ class Worker:
 
     Up to 1 KiB of a handler's return value is stored with the task; an exception fails the attempt. `queues` are polled
     in addition to those passed to `on`, for tasks that invoke a method. After `stop`, running tasks may continue for
-    `grace` seconds."""
+    `grace` seconds.
+
+    A worker outlasts outages, and fails only if horolog rejects it. It then logs the error, lets its running tasks end,
+    and passes the error to `on_failure`, a function or coroutine function that runs in its event loop."""
 
     def __init__(
         self,
@@ -48,18 +52,20 @@ class Worker:
         slots: int = DEFAULT_SLOTS,
         queues: Iterable[str] = (),
         grace: float = DEFAULT_GRACE,
+        on_failure: Callable[[BaseException], object] | None = None,
     ) -> None:
         #: Unique per process and run, so that no other worker inherits its leases.
         self.id = uuid()
         self._process = os.getpid()
         self._client = client._client if isinstance(client, AsyncClient) else client
         self._slots, self._grace = slots, grace
+        self.on_failure = on_failure
         self._handlers = Handlers()
         self._handlers.queues.update(queues)
         self._declarations: list[Callable[[], object]] = []
         self._session: Session | None = None
         self._thread: threading.Thread | None = None
-        self._thread_error: Exception | None = None
+        self._thread_error: BaseException | None = None
 
     def on(self, queue: str) -> Callable[[F], F]:
         """Registers the handler for a queue: `@worker.on("mail")`."""
@@ -131,14 +137,14 @@ class Worker:
         """Like `run`, but in the current event loop. By default, it takes the signals only if the program has no
         SIGTERM handler of its own."""
         with stop_on_signals(self.stop, signals):
-            await self._new_session().run(self._declarations)
+            await self._run(self._new_session())
 
     @contextlib.asynccontextmanager
     async def running(self, _app: object = None, /) -> AsyncIterator[None]:
         """Runs the worker during an `async with` block, or as `FastAPI(lifespan=worker.running)`. Takes no signals. An
         error that stops the worker is logged at once, and raised at the end of the block."""
         session = self._new_session()
-        task = asyncio.create_task(self._run_in_background(session))
+        task = asyncio.create_task(self._run(session))
         try:
             yield
         finally:
@@ -151,9 +157,14 @@ class Worker:
 
         def run() -> None:
             try:
-                asyncio.run(self._run_in_background(session))
-            except Exception as error:
-                self._thread_error = error
+                asyncio.run(self._run(session))
+            except BaseException as error:
+                if self._session is session:
+                    self._thread_error = error
+                # A `sys.exit` in an asyncio task ends the event loop, and would end this thread without a word.
+                if session.error is None:
+                    session.fail(error)
+                    asyncio.run(self._report_failure(error))
             finally:
                 atexit.unregister(stop_at_exit)
 
@@ -174,12 +185,20 @@ class Worker:
         if self._thread_error:
             raise self._thread_error
 
-    async def _run_in_background(self, session: Session) -> None:
+    async def _run(self, session: Session) -> None:
         try:
             await session.run(self._declarations)
-        except Exception:
-            log.exception("the worker has stopped")
+        except Exception as error:
+            session.fail(error)
+            await self._report_failure(error)
             raise
+
+    async def _report_failure(self, error: BaseException) -> None:
+        try:
+            if self.on_failure:
+                await resolve(self.on_failure(error))
+        except Exception:
+            log.exception("`on_failure` raised an exception")
 
     def _active_session(self) -> Session | None:
         # A session does not survive a fork.

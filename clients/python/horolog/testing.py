@@ -10,15 +10,15 @@ from datetime import datetime, timedelta, timezone
 from email.message import Message
 from typing import Any, Generic, Literal, TypeVar
 
+from ._answer import Answer
 from ._async import AsyncClient
 from ._client import Client, uuid
 from ._definition import TaskDefinition
 from ._errors import HorologError, error_of
 from ._handlers import Execution
 from ._json import to_json
-from ._models import Submission
+from ._models import Submission, Task
 from ._threads import spawn
-from ._transport import Answer
 from ._worker import Worker
 
 __all__ = ["Enqueued", "FakeAsyncClient", "FakeClient", "Outcome", "run_handler", "run_handler_async"]
@@ -85,6 +85,9 @@ class FakeAsyncClient(AsyncClient):
 
     def __init__(self) -> None:
         self._client = FakeClient()
+
+    async def submit(self, task: Submission, *, timeout: float | None = None) -> Task:
+        return self._client.submit(task, timeout=timeout)
 
     @property
     def submissions(self) -> list[Submission]:

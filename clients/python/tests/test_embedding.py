@@ -9,7 +9,7 @@ import pytest
 
 from horolog import AsyncClient, Client, Denied, Job, Worker
 
-from .conftest import Serve, Server, problem_response
+from .conftest import MockRequest, MockResponse, Serve, Server, problem_response
 from .test_contract import wait_until
 
 
@@ -85,13 +85,56 @@ def test_event_loop_closes_although_handler_thread_hangs(horolog: Server) -> Non
     release.set()
 
 
-def test_join_raises_error_of_background_worker(serve: Serve) -> None:
-    worker = Worker(Client(serve(lambda _: problem_response(401, "unauthorized"))), queues=["mail"])
+def test_failed_background_worker_is_loud(serve: Serve, caplog: pytest.LogCaptureFixture) -> None:
+    failures: list[BaseException] = []
+
+    async def on_failure(error: BaseException) -> None:
+        failures.append(error)
+        raise ValueError("a broken callback must not hide the failure")
+
+    client = Client(serve(lambda _: problem_response(401, "unauthorized")))
+    worker = Worker(client, queues=["mail"], on_failure=on_failure)
     worker.start()
-    with pytest.raises(Denied):
+    with pytest.raises(Denied) as raised:
         worker.join()
-    assert not worker.health().ok
+    assert failures == [raised.value]
+    assert worker.health().failed and not worker.health().ok
     assert str(worker.health().reason).startswith("the worker has failed: ")
+    assert [record.levelname for record in caplog.records if "has failed" in record.message] == ["ERROR"]
+
+
+def test_exit_in_a_spawned_task_fails_the_background_worker(horolog: Server) -> None:
+    failures: list[BaseException] = []
+    worker = Worker(horolog.client, on_failure=failures.append)
+
+    async def exit() -> None:
+        sys.exit(3)
+
+    @worker.on("spawned-exit")
+    async def handle(job: Job) -> None:
+        await asyncio.create_task(exit())
+
+    horolog.client.submit({"app": "shop", "target": {"queue": "spawned-exit"}})
+    worker.start()
+    with pytest.raises(SystemExit):
+        worker.join()
+    assert worker.health().failed and [type(error) for error in failures] == [SystemExit]
+
+
+def test_outage_is_no_failure_and_warns_once(serve: Serve, caplog: pytest.LogCaptureFixture) -> None:
+    paths: list[str] = []
+
+    def respond(request: MockRequest) -> MockResponse:
+        paths.append(request.path)
+        return 403, "<html>blocked</html>", "text/html"
+
+    worker = Worker(Client(serve(respond)), queues=["mail"])
+    worker.start()
+    wait_until(lambda: len(paths) >= 3)
+    assert (worker.health().ok, worker.health().failed) == (False, False)
+    assert caplog.text.count("the cluster is unavailable") == 1
+    worker.stop()
+    worker.join()
 
 
 def test_background_worker_finishes_its_task_at_exit(horolog: Server) -> None:

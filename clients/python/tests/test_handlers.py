@@ -52,6 +52,20 @@ def test_every_style_of_handler_has_the_same_outcomes(style: Style, blocking_mid
         assert type(error).__name__ in (outcome(error).error or "")
 
 
+def test_only_failures_are_logged_and_with_their_cause(caplog: pytest.LogCaptureFixture) -> None:
+    worker = Worker(FakeClient())
+    errors = [Retry("busy", MINUTE), Snooze(MINUTE), ValueError("outer")]
+
+    @worker.on("mail")
+    def mail(job: Job) -> None:
+        raise errors[job.attempt - 1] from KeyError("inner")
+
+    for attempt in (1, 2, 3):
+        run_handler(worker, {**TASK, "id": "a"}, attempt=attempt)
+    assert caplog.messages == ["shop/a failed in attempt 3"]
+    assert "KeyError: 'inner'" in caplog.text and "in mail" in caplog.text
+
+
 def test_generator_handler_fails() -> None:
     worker = Worker(FakeClient())
 

@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import json
 import os
 import signal
@@ -193,7 +194,7 @@ def test_rejected_outcome_fails_alone(serve: Serve, rejection: str) -> None:
         accepted.update({item["lease"]: item for item in items if item not in bad})
         response = queue.respond(request)
         assert response
-        replies = [{"lease": item["lease"], "error": "it is invalid"} for item in bad]
+        replies = [{"lease": item["lease"], "error": "it is invalid" if item in bad else None} for item in items]
         return json_response({**json.loads(response[1]), "settled": replies, "leases": replies})
 
     queue = MockQueue(serve, [{"lease": name, "payload": name} for name in ("good", "bad", "snooze")])
@@ -211,6 +212,41 @@ def test_rejected_outcome_fails_alone(serve: Serve, rejection: str) -> None:
         "bad": {"lease": "bad", "ok": False, "error": "the server rejected the outcome: it is invalid"},
         "snooze": {"lease": "snooze", "ok": False, "error": "snoozed", "retry_after": 2000},
     }
+
+
+def test_results_are_split_until_a_gateway_accepts_them(serve: Serve) -> None:
+    def respond(request: MockRequest) -> MockResponse:
+        if len(request.body.get("settle") or request.body.get("leases") or ()) > 2:
+            return 413, "<html>too large</html>", "text/html"
+        return queue.respond(request)
+
+    queue = MockQueue(serve, [{"lease": str(n)} for n in range(9)])
+    queue.worker = Worker(Client(serve(respond)))
+
+    @queue.worker.on("mail")
+    async def mail(job: Job) -> None:
+        pass
+
+    queue.run_until(lambda: len(queue.settled()) == 9)
+    assert sorted(queue.settled(), key=str) == [{"lease": str(n)} for n in range(9)]
+
+
+def test_result_without_a_reply_is_sent_again(serve: Serve) -> None:
+    def respond(request: MockRequest) -> MockResponse:
+        body = request.body
+        first = (body.get("settle") or body.get("leases") or [])[:1]
+        text = json.dumps({**body, "settle": first, "leases": first})
+        return queue.respond(dataclasses.replace(request, text=text))
+
+    queue = MockQueue(serve, [{"lease": name} for name in "abc"])
+    queue.worker = Worker(Client(serve(respond)))
+
+    @queue.worker.on("mail")
+    async def mail(job: Job) -> None:
+        pass
+
+    queue.run_until(lambda: len(queue.settled()) == 3)
+    assert sorted(item["lease"] for item in queue.settled()) == ["a", "b", "c"]
 
 
 def test_run_raises_if_rejected_or_without_queue(serve: Serve) -> None:

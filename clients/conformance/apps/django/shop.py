@@ -2,6 +2,7 @@
 
 import datetime
 import os
+import signal
 from dataclasses import asdict, dataclass
 from decimal import Decimal
 from uuid import UUID, uuid4
@@ -32,10 +33,15 @@ class Order:
     date: datetime.date
 
 
+def shut_down(error: BaseException) -> None:
+    """Ends this process gracefully rather than serve without a worker; Gunicorn then replaces it."""
+    os.kill(os.getpid(), signal.SIGTERM)
+
+
 client = Client()
 place_order = TaskDefinition(Order, app=APP, queue=APP, name="orders.place")
 schedules = Schedules(APP)
-worker = Worker(client)
+worker = Worker(client, on_failure=shut_down)
 worker.use_sync(close_connections)
 
 

@@ -2,6 +2,7 @@
 
 import datetime
 import os
+import signal
 from dataclasses import asdict
 from decimal import Decimal
 from uuid import UUID, uuid4
@@ -22,10 +23,15 @@ class Order(BaseModel):
     date: datetime.date
 
 
+def shut_down(error: BaseException) -> None:
+    """Ends this process gracefully rather than serve without a worker; its supervisor then restarts it."""
+    os.kill(os.getpid(), signal.SIGTERM)
+
+
 client = AsyncClient()
 place_order = TaskDefinition(Order, app=APP, queue=APP, name="orders.place")
 schedules = Schedules(APP)
-worker = Worker(client)
+worker = Worker(client, on_failure=shut_down)
 app = FastAPI(lifespan=worker.running)
 
 

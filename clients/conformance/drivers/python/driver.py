@@ -9,6 +9,7 @@ import sys
 import threading
 import time
 from collections.abc import Awaitable, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import asdict, dataclass
@@ -17,9 +18,40 @@ from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
-from horolog import Client, Final, Job, Outbox, Retry, Schedules, Snooze, TaskDefinition, Worker
+from horolog import (
+    Client,
+    Conflict,
+    Denied,
+    Endpoint,
+    Final,
+    HorologError,
+    Invalid,
+    Job,
+    NotFound,
+    Outbox,
+    Retry,
+    Rule,
+    Schedules,
+    Snooze,
+    Submission,
+    Task,
+    TaskDefinition,
+    TooFast,
+    Unavailable,
+    Unknown,
+    Worker,
+)
 
 Command = dict[str, Any]
+ERRORS = {
+    Invalid: "invalid",
+    Denied: "denied",
+    NotFound: "not_found",
+    Conflict: "conflict",
+    TooFast: "too_fast",
+    Unavailable: "unavailable",
+    Unknown: "unknown",
+}
 
 traceparent: ContextVar[str | None] = ContextVar("traceparent", default=None)
 client = Client(traceparent=traceparent.get)
@@ -129,7 +161,8 @@ def watch_health(worker: Worker, previous: bool) -> None:
 
 
 def work(command: Command) -> None:
-    worker = Worker(client, slots=command["slots"], grace=command["grace_ms"] / 1000)
+    slots, grace = command["slots"], command["grace_ms"] / 1000
+    worker = Worker(client, slots=slots, grace=grace, on_failure=lambda error: emit("failed", message=str(error)))
     for name in ("outer", "inner") if command.get("middleware") else ():
         worker.use(partial(layer, name))
     for name in command.get("typed") or ():
@@ -146,18 +179,76 @@ def work(command: Command) -> None:
 
 def enqueue(command: Command) -> None:
     task, payload, id = mail(command, command.get("name")), Mail(command["to"], command["count"]), command["id"]
+    delay, max_delay = milliseconds(command, "debounce_ms"), milliseconds(command, "max_delay_ms")
     traceparent.set(command.get("traceparent"))
     try:
-        if command.get("max_delay_ms") is not None:
-            task.debounce(client, payload, id=id, delay=command["debounce_ms"], max_delay=command["max_delay_ms"])
-        elif command.get("debounce_ms") is not None:
-            task.debounce(client, payload, id=id, delay=command["debounce_ms"])
+        if delay and max_delay:
+            task.debounce(client, payload, id=id, delay=delay, max_delay=max_delay)
+        elif delay:
+            task.debounce(client, payload, id=id, delay=delay)
         elif command.get("upsert"):
             task.upsert(client, payload, id=id)
         else:
             task.enqueue(client, payload, id=id)
     finally:
         traceparent.set(None)
+
+
+def milliseconds(command: Command, field: str) -> str | None:
+    return None if command.get(field) is None else f"{command[field]}ms"
+
+
+def timeout_of(command: Command) -> float | None:
+    return command["timeout_ms"] / 1000 if command.get("timeout_ms") else None
+
+
+def result_of(call: Callable[[], object]) -> Any:
+    try:
+        result = call()
+    except HorologError as error:
+        return {"error": next(name for kind, name in ERRORS.items() if isinstance(error, kind)), "type": error.type}
+    match result:
+        case Task():
+            return {"id": result.id, "stage": result.stage, "etag": result.etag}
+        case Endpoint(settings=settings):
+            return {"url": settings["url"], "concurrency": settings.get("concurrency"), "paused": bool(result.paused)}
+        case Rule():
+            return {"url": result.settings["url"], "failures": result.settings.get("failures")}
+    return result
+
+
+def submit_each(command: Command) -> list[Any]:
+    start = threading.Barrier(len(command["tasks"]))
+
+    def submit(given: Command) -> Any:
+        task: Submission = {
+            "app": command["app"],
+            "id": given["id"],
+            "target": {"queue": given["queue"], "payload": given["payload"]},
+        }
+        if delay := milliseconds(given, "delay_ms"):
+            task["delay"] = delay
+        if given.get("replace"):
+            task["replace"] = given["replace"]
+        traceparent.set(given.get("traceparent"))
+        start.wait()
+        return result_of(lambda: client.submit(task, timeout=timeout_of(command)))
+
+    with ThreadPoolExecutor(start.parties) as threads:
+        return list(threads.map(submit, command["tasks"]))
+
+
+def manage(command: Command) -> object:
+    kind, action, app, name = command["command"], command["action"], command["app"], command["name"]
+    if action == "list":
+        return [each.name for each in getattr(client, f"list_{kind}s")(app)]
+    method = getattr(client, f"{action}_{kind}")
+    if action == "put":
+        return method(
+            app, name, {field: command[field] for field in ("url", "concurrency", "failures") if field in command}
+        )
+    result = method(app, name)
+    return result if action == "get" else None
 
 
 def execute(command: Command) -> None:
@@ -173,8 +264,19 @@ def execute(command: Command) -> None:
         case "outbox":
             recorded: Command = {}
             cursor = SimpleNamespace(execute=lambda sql, values: recorded.update(statement=sql, parameters=values))
-            row = mail(command, None).submission(Mail(command["to"], command["count"]), delay=command["delay_ms"])
+            row = mail(command, None).submission(
+                Mail(command["to"], command["count"]), delay=f"{command['delay_ms']}ms"
+            )
             emit("sql", id=Outbox("sqlite").enqueue(cursor, row), **recorded)
+        case "submit_each":
+            emit("submitted", results=submit_each(command))
+        case "get":
+            emit(
+                "found",
+                result=result_of(lambda: client.get(command["app"], command["id"], timeout=timeout_of(command))),
+            )
+        case "endpoint" | "rule":
+            emit("managed", result=result_of(lambda: manage(command)))
         case "wait":
             task = client.wait(command["app"], command["id"])
             emit("task", stage=task.stage, result=task.result)
