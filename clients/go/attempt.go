@@ -60,6 +60,7 @@ func (a *attempt) run(w *Worker) settlement {
 	})
 	switch {
 	case a.timedOut():
+		jobLog(w.log(), a.job).Error("an attempt timed out", "timeout", a.timeout)
 		return a.timeoutFailure()
 	case a.ctx.Err() != nil:
 		return settlement{Lease: a.lease, Release: true}
@@ -67,6 +68,7 @@ func (a *attempt) run(w *Worker) settlement {
 		return settlement{Lease: a.lease, Result: storedResult(a.job.Result())}
 	}
 	failed := classify(err)
+	logFailure(w.log(), a.job, err, failed)
 	outcome := failureSettlement(a.lease, failed.message)
 	switch {
 	case failed.snooze:

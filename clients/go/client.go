@@ -3,18 +3,15 @@
 package horolog
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"crypto/tls"
 	"encoding/json"
 	"errors"
-	"io"
 	"math/rand/v2"
-	"net"
 	"net/http"
 	"os"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -27,8 +24,6 @@ const (
 	// The retry delay doubles from backoffMin to backoffMax, with jitter.
 	backoffMin = 100 * time.Millisecond
 	backoffMax = 5 * time.Second
-	// idleConnections is the number of idle connections kept per node.
-	idleConnections = 64
 )
 
 // Client is an API client for a cluster. It is safe for concurrent use.
@@ -40,20 +35,23 @@ type Client struct {
 	Token string
 	// Timeout is the total timeout of a request, including retries; 30 s if zero. A context can cancel it earlier.
 	Timeout time.Duration
-	// HTTP overrides the HTTP client, for example to use custom certificates or a proxy.
+	// HTTP overrides the HTTP client, for example to use custom certificates or a proxy. Redirects are not followed
+	// unless it has a CheckRedirect.
 	HTTP *http.Client
+	// ShareSubmits lets concurrent submits share a request even though HTTP has a Transport other than an
+	// *http.Transport. Otherwise they do not, because such a RoundTripper may read a span or credentials from the
+	// caller's context, and a shared request has none of its callers' values. Set TraceParent to keep traces.
+	ShareSubmits bool
 	// TraceParent, if set, returns the W3C traceparent for a submit. If it returns "", the context's applies: see
 	// WithTraceParent.
 	TraceParent func(ctx context.Context) string
 
 	current atomic.Uint32
+	// reached means that horolog itself has responded at least once.
+	reached atomic.Bool
+	// submitQueues holds a *submitQueue per address.
+	submitQueues sync.Map
 }
-
-var defaultHTTP = func() *http.Client {
-	transport := http.DefaultTransport.(*http.Transport).Clone()
-	transport.MaxIdleConnsPerHost = idleConnections
-	return &http.Client{Transport: transport}
-}()
 
 // request describes one API call.
 type request struct {
@@ -63,6 +61,10 @@ type request struct {
 	// idempotencyKey lets the server tell a retry from new work.
 	idempotencyKey string
 	traceParent    string
+	// accept decodes the body of a success, and reports whether it has the shape of horolog's response.
+	accept func(body []byte) bool
+	// shareable marks a submit, which may share a request with others.
+	shareable bool
 	// singleRound gives up once every node has failed, for callers that do their own backoff.
 	singleRound bool
 	// once marks a request that is not idempotent.
@@ -73,14 +75,8 @@ type request struct {
 	tryTimeout time.Duration
 }
 
-// apiResponse is a response whose body has been read in full.
-type apiResponse struct {
-	status int
-	header http.Header
-	body   []byte
-}
-
 func (c *Client) totalTimeout() time.Duration {
+	warnIfBare("Client.Timeout", c.Timeout)
 	return cmp.Or(c.Timeout, defaultTimeout)
 }
 
@@ -103,16 +99,15 @@ func (c *Client) addresses() []string {
 // Do calls an API route that has no dedicated method and decodes the response into out, unless out is nil. The request
 // is retried when a node fails.
 func (c *Client) Do(ctx context.Context, method, path string, in, out any) error {
-	_, err := c.call(ctx, request{method: method, path: path, body: in}, out)
-	return err
-}
-
-func (c *Client) call(ctx context.Context, r request, out any) (*apiResponse, error) {
+	r := request{method: method, path: path, body: in}
+	if out != nil {
+		r.accept = json.Valid
+	}
 	resp, err := c.send(ctx, r)
 	if err != nil || out == nil {
-		return resp, err
+		return err
 	}
-	return resp, json.Unmarshal(resp.body, out)
+	return json.Unmarshal(resp.body, out)
 }
 
 // send retries until it gets a definitive response or times out.
@@ -126,34 +121,45 @@ func (c *Client) send(ctx context.Context, r request) (*apiResponse, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.totalTimeout()+r.longPoll)
 	defer cancel()
-	// The first try that may have taken effect. A later rejection does not prove that it did not.
-	var unknown *Error
+	try := c.try
+	if r.shareable {
+		try = c.trySubmit
+	}
+	// reported is the first try that may have taken effect, which no later failure disproves, or else the latest.
+	var reported *Error
 	addresses := c.addresses()
-	for tries := 1; ; tries++ {
+	for tries, stale := 0, 0; ; {
 		current := c.current.Load()
-		address := addresses[int(current)%len(addresses)]
-		resp, failure := c.try(ctx, address, r, body)
+		resp, failure := try(ctx, addresses[int(current)%len(addresses)], r, body)
 		if failure == nil {
 			return resp, nil
 		}
-		if failure.Kind == ErrUnknown && unknown == nil {
-			unknown = failure
+		// A try that the context kept from being sent explains less than the one before it.
+		if reported == nil || reported.Kind != ErrUnknown && (ctx.Err() == nil || failure.Kind == ErrUnknown) {
+			reported = failure
 		}
-		if !r.retryable(failure) {
-			return nil, failure
+		// Every idle connection may be dead, and each such try discards one.
+		if failure.isStale() && stale < idleConnections {
+			stale++
+			continue
 		}
+		tries++
 		pause := max(failure.RetryAfter, backoff(tries))
-		if failure.Kind != ErrTooFast && failure.Kind != ErrOverloaded {
+		if failure.blamesNode() && !errors.Is(ctx.Err(), context.Canceled) {
 			c.current.CompareAndSwap(current, current+1)
 			if tries%len(addresses) != 0 {
 				pause = 0
 			}
 		}
-		if r.singleRound && pause > 0 || !hasTimeFor(ctx, pause) || !sleep(ctx, pause) {
-			if unknown != nil {
-				return nil, unknown
+		if !r.retryable(failure) {
+			// If a try on a stale connection did arrive, it is the reason that the condition no longer holds.
+			if r.ifMatch != "" && reported.Kind == ErrUnknown {
+				return nil, reported
 			}
 			return nil, failure
+		}
+		if r.singleRound && pause > 0 || !hasTimeFor(ctx, pause) || !sleep(ctx, pause) {
+			return nil, reported
 		}
 	}
 }
@@ -164,72 +170,11 @@ func (r request) retryable(failure *Error) bool {
 	case ErrTooFast, ErrOverloaded:
 		return true
 	case ErrUnavailable:
-		var certificate *tls.CertificateVerificationError
-		return failure.Type != "feature-level" && !errors.As(failure.Cause, &certificate)
+		return failure.Type != "feature-level" && !failure.isMisconfigured()
 	case ErrUnknown:
 		return !r.once && r.ifMatch == ""
 	}
 	return false
-}
-
-func (c *Client) try(ctx context.Context, address string, r request, body []byte) (*apiResponse, *Error) {
-	ctx, cancel := context.WithTimeout(ctx, cmp.Or(r.tryTimeout, defaultTryTimeout)+r.longPoll)
-	defer cancel()
-	call, err := http.NewRequestWithContext(ctx, r.method, strings.TrimRight(address, "/")+r.path, bytes.NewReader(body))
-	if err != nil {
-		return nil, &Error{Kind: ErrInvalid, Detail: err.Error(), Cause: err}
-	}
-	if r.body != nil {
-		call.Header.Set("Content-Type", "application/json")
-	}
-	if _, isRaw := r.body.([]byte); isRaw {
-		call.Header.Set("Content-Type", "application/x-ndjson")
-	}
-	if r.ifMatch != "" {
-		call.Header.Set("If-Match", r.ifMatch)
-	}
-	if r.idempotencyKey != "" {
-		call.Header.Set("Idempotency-Key", r.idempotencyKey)
-	}
-	if r.traceParent != "" {
-		call.Header.Set("traceparent", r.traceParent)
-	}
-	if token := strings.TrimSpace(cmp.Or(c.Token, os.Getenv("HOROLOG_TOKEN"))); token != "" {
-		call.Header.Set("Authorization", "Bearer "+token)
-	}
-	client := c.HTTP
-	if client == nil {
-		client = defaultHTTP
-	}
-	response, err := client.Do(call)
-	if err != nil {
-		return nil, r.networkError(err)
-	}
-	defer response.Body.Close()
-	text, err := io.ReadAll(response.Body)
-	if err != nil {
-		return nil, r.networkError(err)
-	}
-	if response.StatusCode < http.StatusBadRequest {
-		return &apiResponse{response.StatusCode, response.Header, text}, nil
-	}
-	decoded := problem{Detail: response.Status}
-	// A proxy may respond in another format, in which case only the status is used.
-	_ = json.Unmarshal(text, &decoded)
-	decoded.Status = response.StatusCode
-	return nil, decoded.err()
-}
-
-// networkError classifies a request that got no response. A read or an unsent request had no effect.
-func (r request) networkError(err error) *Error {
-	var connection *net.OpError
-	var certificate *tls.CertificateVerificationError
-	unsent := errors.As(err, &connection) && connection.Op == "dial" || errors.As(err, &certificate)
-	kind := ErrUnknown
-	if r.method == http.MethodGet || unsent {
-		kind = ErrUnavailable
-	}
-	return &Error{Kind: kind, Detail: err.Error(), Cause: err}
 }
 
 // backoff returns the delay after the given number of tries.

@@ -138,7 +138,7 @@ func TestPermanentErrorsAreNotRetried(t *testing.T) {
 		{`422 {"type":"/problems/invalid"}`, ErrInvalid},
 		{`401 {"type":"/problems/unauthorized"}`, ErrDenied},
 		{`503 {"type":"/problems/feature-level"}`, ErrUnavailable},
-		{`404 <html>`, ErrNotFound},
+		{`404 {"type":"/problems/unknown-task"}`, ErrNotFound},
 	} {
 		client, bodies := scripted(t, c.response)
 		_, err := client.Cancel(testContext(t), "shop", "1")

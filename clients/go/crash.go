@@ -46,7 +46,7 @@ func isolate(f func()) *crashError {
 func guard(log *slog.Logger, job *Job, handle func() error) error {
 	var err error
 	if crashed := isolate(func() { err = handle() }); crashed != nil {
-		log.Error("a handler panicked", "app", job.App, "id", job.ID, "panic", crashed.Error(), "stack", string(crashed.stack))
+		jobLog(log, job).Error("a handler panicked", "panic", crashed.Error(), "stack", string(crashed.stack))
 		return crashed
 	}
 	return err

@@ -4,9 +4,14 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"path"
+	"strings"
 	"time"
 )
+
+// excerptBytes is how much of a foreign response an error quotes.
+const excerptBytes = 120
 
 // Error kinds, for use with errors.Is.
 var (
@@ -30,13 +35,26 @@ var (
 	ErrDenied = errors.New("denied")
 )
 
-// Error describes a failed request: a problem reported by the server, or a network error.
+// errForeign is the Cause of a response that something other than horolog wrote, such as a gateway.
+var errForeign = errors.New("the response is not from horolog")
+
+// addressError is the Cause of a request to something that is not a URL.
+type addressError struct{ error }
+
+func (e addressError) Unwrap() error { return e.error }
+
+// staleError is the Cause of a request whose reused connection broke before a response began.
+type staleError struct{ error }
+
+func (e staleError) Unwrap() error { return e.error }
+
+// Error describes a failed request: a problem reported by the server, a gateway's response, or a network error.
 type Error struct {
 	// Kind is one of the errors above, or nil.
 	Kind error
 	// Status is the HTTP status; 0 if there was no response.
 	Status int
-	// Type is the stable name of the problem, such as "content-differs".
+	// Type is the stable name of the problem, such as "content-differs". It is empty unless horolog responded.
 	Type string
 	// Detail says what happened, and what to change.
 	Detail string
@@ -47,7 +65,7 @@ type Error struct {
 }
 
 func (e *Error) Error() string {
-	if e.Status == 0 {
+	if e.Status == 0 || e.isForeign() {
 		return fmt.Sprintf("horolog: %v: %s", e.Kind, e.Detail)
 	}
 	return fmt.Sprintf("horolog: %s (%d %s)", e.Detail, e.Status, e.Type)
@@ -58,6 +76,75 @@ func (e *Error) Unwrap() []error {
 	return []error{e.Kind, e.Cause}
 }
 
+func (e *Error) isForeign() bool {
+	return e.Cause == errForeign
+}
+
+func (e *Error) isStale() bool {
+	return errors.As(e.Cause, new(staleError))
+}
+
+// isMisconfigured reports whether the address is invalid or its certificate is not trusted.
+func (e *Error) isMisconfigured() bool {
+	return errors.As(e.Cause, new(addressError)) || isUntrusted(e.Cause)
+}
+
+// blamesNode reports whether another node may do better.
+func (e *Error) blamesNode() bool {
+	return e.Kind == ErrUnavailable || e.Kind == ErrUnknown || e.isForeign() || e.isMisconfigured()
+}
+
+// isRejected reports whether horolog itself found the request invalid.
+func isRejected(err error) bool {
+	var failure *Error
+	return errors.As(err, &failure) && failure.Kind == ErrInvalid && !failure.isForeign() && !failure.isMisconfigured()
+}
+
+// isTooLargeForGateway reports whether a smaller request may get through.
+func isTooLargeForGateway(err error) bool {
+	var failure *Error
+	return errors.As(err, &failure) && failure.isForeign() && failure.Status == http.StatusRequestEntityTooLarge
+}
+
+// networkError describes a request that got no complete response.
+func networkError(mayHaveEffect bool, cause error) *Error {
+	kind := ErrUnavailable
+	if mayHaveEffect {
+		kind = ErrUnknown
+	}
+	return &Error{Kind: kind, Detail: cause.Error(), Cause: cause}
+}
+
+// foreignError describes a response that is not horolog's. It says nothing about a task or any other resource.
+func foreignError(address string, resp *apiResponse) *Error {
+	// An address can hold a gateway's password.
+	if parsed, err := url.Parse(address); err == nil {
+		address = parsed.Redacted()
+	}
+	detail := fmt.Sprintf("the response %d of %s is not from horolog", resp.status, address)
+	if excerpt := strings.Fields(string(resp.body[:min(len(resp.body), excerptBytes)])); len(excerpt) > 0 {
+		detail += fmt.Sprintf(": %q", strings.Join(excerpt, " "))
+	}
+	return &Error{Kind: foreignKind(resp.status), Status: resp.status, Detail: detail, Cause: errForeign}
+}
+
+func foreignKind(status int) error {
+	switch status {
+	case http.StatusNotFound, http.StatusMethodNotAllowed, http.StatusMisdirectedRequest, http.StatusServiceUnavailable:
+		return ErrUnavailable
+	case http.StatusTooManyRequests:
+		return ErrTooFast
+	case http.StatusUnauthorized, http.StatusForbidden:
+		return ErrDenied
+	case http.StatusBadRequest, http.StatusRequestEntityTooLarge:
+		return ErrInvalid
+	}
+	if status/100 == 3 {
+		return ErrUnavailable
+	}
+	return ErrUnknown
+}
+
 // problem is the server's error response (RFC 9457).
 type problem struct {
 	Type       string `json:"type"`
@@ -65,6 +152,10 @@ type problem struct {
 	Status     int    `json:"status"`
 	Detail     string `json:"detail"`
 	RetryAfter int64  `json:"retry_after"`
+}
+
+func (p problem) isOwn() bool {
+	return strings.HasPrefix(p.Type, "/problems/")
 }
 
 func (p problem) err() *Error {
@@ -85,7 +176,7 @@ func kindOf(status int, slug string) error {
 			return ErrTooFast
 		}
 		return ErrOverloaded
-	case http.StatusServiceUnavailable:
+	case http.StatusServiceUnavailable, http.StatusRequestTimeout:
 		return ErrUnavailable
 	case http.StatusBadGateway, http.StatusGatewayTimeout:
 		return ErrUnknown

@@ -3,7 +3,7 @@ package horolog
 import (
 	"context"
 	"encoding/json"
-	"errors"
+	"slices"
 	"time"
 )
 
@@ -15,9 +15,27 @@ const (
 	outcomeWait = time.Second
 )
 
+// pollResponse holds the results of a poll's settlements, and new tasks.
+type pollResponse struct {
+	Settled []leaseState `json:"settled"`
+	Tasks   []lease      `json:"tasks"`
+}
+
+// decode reports whether body is horolog's response to a poll with this many settlements.
+func (p *pollResponse) decode(body []byte, settlements int) bool {
+	if !decodeFresh(body, p) || !answersEach(p.Settled, settlements) {
+		return false
+	}
+	if len(p.Tasks) == 0 {
+		return hasField(body, "tasks")
+	}
+	return !slices.ContainsFunc(p.Tasks, func(task lease) bool { return task.Lease == "" })
+}
+
 // fetch polls in a loop, requesting one task per free slot. Handlers run under tasks and requests under polls; running
 // ends when the worker begins to stop.
 func (r *runner) fetch(tasks, polls, running context.Context) error {
+	outage := &outageLog{log: r.log, action: "fetch tasks"}
 	// Reusing the id after a lost response returns the same tasks.
 	for id, failures := newID(), 0; ; {
 		r.await(func() bool { return r.stopping || len(r.active) < r.slots })
@@ -25,7 +43,7 @@ func (r *runner) fetch(tasks, polls, running context.Context) error {
 			r.mutex.Unlock()
 			return nil
 		}
-		free, outcomes := min(r.slots-len(r.active), leasesMax), r.takeBatch()
+		free, outcomes := min(r.slots-len(r.active), leasesMax), r.takeForPoll()
 		// Outcomes need prompt confirmation, and an unhealthy worker a prompt response.
 		wait := fetchWait
 		if len(outcomes) > 0 || failures > 0 || r.requestErr != nil {
@@ -36,33 +54,31 @@ func (r *runner) fetch(tasks, polls, running context.Context) error {
 		r.mutex.Unlock()
 		slow := time.AfterFunc(outcomeWait, func() { r.update(func() { r.fetchBusy = true }) })
 
-		var decoded struct {
-			Settled []leaseState `json:"settled"`
-			Tasks   []lease      `json:"tasks"`
-		}
+		var decoded pollResponse
+		accept := func(body []byte) bool { return decoded.decode(body, len(outcomes)) }
 		body := map[string]any{
 			"worker": r.id, "queues": r.queues, "max": free, "wait": formatDuration(wait), "request": id, "settle": outcomes,
 		}
-		resp, err := r.post(polls, request{path: "/v1/leases", body: body, longPoll: wait}, &decoded)
+		resp, err := r.post(polls, request{path: "/v1/leases", body: body, longPoll: wait, accept: accept}, len(outcomes) > 0, outage)
 		slow.Stop()
 		if err == nil {
 			id, failures = newID(), 0
 			r.update(func() { r.polling, r.fetchBusy = false, false })
 			r.confirm(outcomes, decoded.Settled)
+			now := serverTime(resp)
 			for _, task := range decoded.Tasks {
-				r.start(tasks, task, serverTime(resp))
+				r.start(tasks, task, now)
 			}
 			continue
 		}
 		// If an outcome may be at fault, the next poll shows whether the poll itself is invalid.
-		suspect := len(outcomes) > 0 && errors.Is(err, ErrInvalid)
+		suspect := len(outcomes) > 0 && (isRejected(err) || isTooLargeForGateway(err))
 		r.update(func() { r.polling, r.fetchBusy = false, true })
-		r.requeue(outcomes, suspect)
+		r.requeue(outcomes, err)
 		if suspect || running.Err() != nil {
 			continue
 		}
-		r.log.Warn("cannot fetch tasks", "error", err)
-		if !isTransient(err) {
+		if !r.worker.Client.isTransient(err) {
 			return err
 		}
 		failures++

@@ -4,11 +4,15 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
+	"strings"
 )
+
+// failedReason starts the Reason of a worker that has failed.
+const failedReason = "the worker has failed: "
 
 var errNoResponse = errors.New("the cluster has not responded yet")
 
-// Health says whether a worker can process tasks. Use it for readiness and alerts, not as a liveness probe.
+// Health says whether a worker can process tasks. Use OK for readiness and alerts, and Failed for liveness.
 type Health struct {
 	OK bool `json:"ok"`
 	// Reason says why the worker is unhealthy.
@@ -17,15 +21,24 @@ type Health struct {
 	SlotsInUse int    `json:"slots_in_use"`
 }
 
+// Failed reports whether the worker has stopped for good because of an error. An outage is not a failure.
+func (h Health) Failed() bool {
+	return strings.HasPrefix(h.Reason, failedReason)
+}
+
 // Health returns the worker's current health. It is safe to call at any time, from any goroutine.
 func (w *Worker) Health() Health {
-	r := w.current.Load()
-	if r == nil {
-		if err := w.failure.Load(); err != nil {
-			return Health{Reason: "the worker has failed: " + (*err).Error(), Slots: w.slots()}
-		}
-		return Health{Reason: "the worker is not running", Slots: w.slots()}
+	health := Health{Reason: "the worker is not running", Slots: w.slots()}
+	if r := w.current.Load(); r != nil {
+		health = r.health()
 	}
+	if err := w.failure.Load(); err != nil {
+		health.OK, health.Reason = false, failedReason+(*err).Error()
+	}
+	return health
+}
+
+func (r *runner) health() Health {
 	r.mutex.Lock()
 	defer r.mutex.Unlock()
 	health := Health{Slots: r.slots, SlotsInUse: len(r.active)}
@@ -42,14 +55,26 @@ func (w *Worker) Health() Health {
 	return health
 }
 
-// HealthHandler serves Health as JSON, with the status 200 or 503.
+// HealthHandler serves Health as JSON, with the status 503 unless it is OK. Use it as a readiness probe.
 func (w *Worker) HealthHandler() http.Handler {
+	return w.probe(func(health Health) bool { return health.OK })
+}
+
+// LivenessHandler serves Health as JSON, with the status 503 only if the worker has failed.
+func (w *Worker) LivenessHandler() http.Handler {
+	return w.probe(func(health Health) bool { return !health.Failed() })
+}
+
+func (w *Worker) probe(passes func(Health) bool) http.Handler {
 	return http.HandlerFunc(func(response http.ResponseWriter, _ *http.Request) {
 		health := w.Health()
-		response.Header().Set("Content-Type", "application/json")
-		if !health.OK {
+		response.Header().Set("Content-Type", jsonType)
+		if !passes(health) {
 			response.WriteHeader(http.StatusServiceUnavailable)
 		}
-		_ = json.NewEncoder(response).Encode(health)
+		_ = json.NewEncoder(response).Encode(struct {
+			Health
+			Failed bool `json:"failed,omitzero"`
+		}{health, health.Failed()})
 	})
 }

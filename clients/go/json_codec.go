@@ -2,37 +2,109 @@ package horolog
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"reflect"
-	"strconv"
+	"slices"
 	"strings"
+	"sync"
 	"time"
 )
 
+// encodeBufferSize fits a typical task.
+const encodeBufferSize = 512
+
+// apiField is a field of a struct that encode and decode handle.
+type apiField struct {
+	// name is its JSON name, and goName is Type.Field.
+	name, goName string
+	index        int
+	// removedBy is the index of the bool field whose tag is removes:"name", or -1. If that is set, this one is null.
+	removedBy int
+}
+
+// fieldsByType caches apiFields.
+var fieldsByType sync.Map
+
+// apiFields returns the fields of a struct, sorted by name.
+func apiFields(structure reflect.Type) []apiField {
+	if cached, found := fieldsByType.Load(structure); found {
+		return cached.([]apiField)
+	}
+	var fields []apiField
+	all := reflect.VisibleFields(structure)
+	for i, field := range all {
+		if name := field.Tag.Get("json"); name != "-" {
+			removedBy := slices.IndexFunc(all, func(other reflect.StructField) bool { return other.Tag.Get("removes") == name })
+			fields = append(fields, apiField{name, structure.Name() + "." + field.Name, i, removedBy})
+		}
+	}
+	slices.SortFunc(fields, func(a, b apiField) int { return cmp.Compare(a.name, b.name) })
+	fieldsByType.Store(structure, fields)
+	return fields
+}
+
 // encode marshals a struct for the API: zero fields are omitted and durations become strings.
 func encode(v any) ([]byte, error) {
-	fields := map[string]any{}
-	value := reflect.ValueOf(v)
-	for i := range value.NumField() {
-		field, name := value.Field(i), value.Type().Field(i).Tag.Get("json")
-		if name == "-" || isZero(field) {
+	return appendStruct(make([]byte, 0, encodeBufferSize), reflect.ValueOf(v))
+}
+
+func appendStruct(text []byte, value reflect.Value) ([]byte, error) {
+	text = append(text, '{')
+	start := len(text)
+	for _, field := range apiFields(value.Type()) {
+		content := value.Field(field.index)
+		removed := field.removedBy >= 0 && value.Field(field.removedBy).Bool()
+		if !removed && isZero(content) {
 			continue
 		}
-		switch x := field.Interface().(type) {
+		if len(text) > start {
+			text = append(text, ',')
+		}
+		text = append(appendString(text, field.name), ':')
+		var err error
+		if removed {
+			text = append(text, "null"...)
+		} else if text, err = appendValue(text, field.goName, content); err != nil {
+			return nil, err
+		}
+	}
+	return append(text, '}'), nil
+}
+
+func appendValue(text []byte, goName string, value reflect.Value) ([]byte, error) {
+	v := value.Interface()
+	// A duration within a payload is the application's data.
+	if value.Kind() != reflect.Interface {
+		switch x := v.(type) {
+		case string:
+			return appendString(text, x), nil
+		case Target:
+			// Package json would scan the result of MarshalJSON, and so the payload, once more.
+			return appendStruct(text, value)
 		case time.Duration:
-			fields[name] = formatDuration(x)
+			warnIfBare(goName, x)
+			return appendString(text, formatDuration(x)), nil
 		case []time.Duration:
 			durations := make([]string, len(x))
 			for i, duration := range x {
+				warnIfBare(goName, duration)
 				durations[i] = formatDuration(duration)
 			}
-			fields[name] = durations
-		default:
-			fields[name] = x
+			v = durations
 		}
 	}
-	return marshal(fields)
+	return appendJSON(text, v)
+}
+
+func appendString(text []byte, s string) []byte {
+	if strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r > '~' || r == '"' || r == '\\' }) {
+		// Cannot fail for a string.
+		text, _ = appendJSON(text, s)
+		return text
+	}
+	return append(append(append(text, '"'), s...), '"')
 }
 
 // decode is the inverse of encode. Fields of type any keep their raw JSON, so that numbers lose no precision.
@@ -42,14 +114,13 @@ func decode(data []byte, v any) error {
 		return err
 	}
 	value := reflect.ValueOf(v).Elem()
-	for i := range value.NumField() {
-		name := value.Type().Field(i).Tag.Get("json")
-		raw, found := fields[name]
+	for _, field := range apiFields(value.Type()) {
+		raw, found := fields[field.name]
 		if !found || string(raw) == "null" {
 			continue
 		}
 		var err error
-		switch x := value.Field(i).Addr().Interface().(type) {
+		switch x := value.Field(field.index).Addr().Interface().(type) {
 		case *any:
 			*x = raw
 		case *time.Duration:
@@ -66,53 +137,28 @@ func decode(data []byte, v any) error {
 			err = json.Unmarshal(raw, x)
 		}
 		if err != nil {
-			return fmt.Errorf("%s: %w", name, err)
+			return fmt.Errorf("%s: %w", field.name, err)
 		}
 	}
 	return nil
 }
 
 func isZero(field reflect.Value) bool {
-	if at, ok := field.Interface().(time.Time); ok {
-		return at.IsZero()
-	}
-	return field.IsZero()
+	return field.IsZero() || field.Type() == reflect.TypeFor[time.Time]() && field.Interface().(time.Time).IsZero()
 }
 
 // marshal is json.Marshal without HTML escaping, so that receivers get the body unchanged.
 func marshal(v any) ([]byte, error) {
-	var text bytes.Buffer
-	encoder := json.NewEncoder(&text)
+	if task, ok := v.(Submission); ok {
+		return encode(task)
+	}
+	return appendJSON(nil, v)
+}
+
+func appendJSON(text []byte, v any) ([]byte, error) {
+	buffer := bytes.NewBuffer(text)
+	encoder := json.NewEncoder(buffer)
 	encoder.SetEscapeHTML(false)
 	err := encoder.Encode(v)
-	return bytes.TrimSuffix(text.Bytes(), []byte("\n")), err
-}
-
-// formatDuration formats d in milliseconds, the API's unit. It rounds up, because zero has a different meaning.
-func formatDuration(d time.Duration) string {
-	ms := d.Milliseconds()
-	if d%time.Millisecond > 0 {
-		ms++
-	}
-	return strconv.FormatInt(ms, 10) + "ms"
-}
-
-// parseDuration parses "250ms", "1d12h" or a number of milliseconds.
-func parseDuration(raw json.RawMessage) (time.Duration, error) {
-	var text string
-	if err := json.Unmarshal(raw, &text); err != nil {
-		var ms int64
-		err = json.Unmarshal(raw, &ms)
-		return time.Duration(ms) * time.Millisecond, err
-	}
-	days, rest, found := strings.Cut(text, "d")
-	if !found {
-		return time.ParseDuration(text)
-	}
-	n, err := strconv.ParseInt(days, 10, 32)
-	if err != nil || rest == "" {
-		return time.Duration(n) * 24 * time.Hour, err
-	}
-	duration, err := time.ParseDuration(rest)
-	return time.Duration(n)*24*time.Hour + duration, err
+	return bytes.TrimSuffix(buffer.Bytes(), []byte("\n")), err
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 )
 
@@ -65,6 +66,21 @@ type leaseState struct {
 	Error string `json:"error"`
 }
 
+// leaseStates is the response to settlements or extensions.
+type leaseStates struct {
+	Leases []leaseState `json:"leases"`
+}
+
+// accept returns the accept function of a request about n leases.
+func (s *leaseStates) accept(n int) func(body []byte) bool {
+	return func(body []byte) bool { return decodeFresh(body, s) && answersEach(s.Leases, n) }
+}
+
+// answersEach reports whether the states are horolog's results for n leases.
+func answersEach(states []leaseState, n int) bool {
+	return len(states) == n && !slices.ContainsFunc(states, func(state leaseState) bool { return state.Lease == "" })
+}
+
 // extension asks to renew a lease.
 type extension struct {
 	Lease    string          `json:"lease"`
@@ -78,7 +94,7 @@ type extension struct {
 // serverTime returns the server's time at the response, rounded up because the Date header has whole seconds. Leases
 // expire by the server's clock.
 func serverTime(a *apiResponse) time.Time {
-	if now, err := http.ParseTime(a.header.Get("Date")); err == nil {
+	if now, err := http.ParseTime(a.date); err == nil {
 		return now.Add(time.Second)
 	}
 	return time.Now()
@@ -110,6 +126,7 @@ func (r *runner) wake() {
 
 // extend renews each lease when a third of it has elapsed or there is progress to report.
 func (r *runner) extend(ctx context.Context) {
+	outage := &outageLog{log: r.log, action: "extend leases"}
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -121,7 +138,7 @@ func (r *runner) extend(ctx context.Context) {
 		}
 		due, expiry, next := r.dueExtensions()
 		if len(due) > 0 {
-			r.extendNow(ctx, due, expiry)
+			r.extendNow(ctx, due, expiry, outage)
 			next = time.Now()
 		}
 		timer.Reset(time.Until(next))
@@ -162,25 +179,29 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
-func (r *runner) extendNow(ctx context.Context, due []extension, expiry time.Time) {
+func (r *runner) extendNow(ctx context.Context, due []extension, expiry time.Time, outage *outageLog) {
 	left := time.Until(expiry)
 	ctx, cancel := context.WithTimeout(ctx, max(left, extendRetryDelay))
 	defer cancel()
-	var decoded struct {
-		Leases []leaseState `json:"leases"`
-	}
+	var decoded leaseStates
 	// Limit each try, so that an unresponsive node does not let the leases expire.
 	resp, err := r.post(ctx, request{
 		path: "/v1/leases/extend", body: map[string]any{"worker": r.id, "leases": due},
-		tryTimeout: max(left/3, extendRetryDelay),
-	}, &decoded)
+		tryTimeout: max(left/3, extendRetryDelay), accept: decoded.accept(len(due)),
+	}, len(due) > 1, outage)
 	states := map[string]leaseState{}
-	if err != nil {
-		r.log.Warn("cannot extend leases", "tasks", len(due), "error", err)
-	} else {
+	switch {
+	case err == nil:
 		for _, state := range decoded.Leases {
 			states[state.Lease] = state
 		}
+	case isTooLargeForGateway(err) && len(due) > 1:
+		for half := range slices.Chunk(due, (len(due)+1)/2) {
+			r.extendNow(ctx, half, expiry, outage)
+		}
+		return
+	case !r.worker.Client.isTransient(err):
+		outage.failed(err)
 	}
 	r.update(func() {
 		for _, item := range due {

@@ -69,6 +69,7 @@ func (o Outbox) Insert(ctx context.Context, tx Execer, task Submission) (string,
 		if !task.DueAt.IsZero() {
 			return "", invalidf("set Delay or DueAt, not both")
 		}
+		warnIfBare("Submission.Delay", task.Delay)
 		task.Delay, task.DueAt = 0, time.Now().Add(task.Delay).UTC()
 	}
 	row, err := marshal(task)

@@ -45,6 +45,7 @@ func RetryAfter(err error, after time.Duration) error {
 	if err == nil {
 		err = errors.New("retry requested")
 	}
+	warnIfBare("the delay of RetryAfter", after)
 	return retryError{err, clampDelay(after)}
 }
 
@@ -55,6 +56,7 @@ func (e snoozeError) Error() string { return fmt.Sprint("snoozed for ", e.delay)
 // Snooze returns the error with which a handler runs its task again after delay, without spending an attempt. The delay
 // is clamped as for RetryAfter.
 func Snooze(delay time.Duration) error {
+	warnIfBare("the delay of Snooze", delay)
 	return snoozeError{clampDelay(delay)}
 }
 

@@ -76,6 +76,9 @@ func (r *runner) run(ctx context.Context) error {
 	case <-ctx.Done():
 	case err = <-rejected:
 	}
+	if err != nil {
+		r.worker.fail(err)
+	}
 	r.update(func() { r.stopping = true })
 	stop()
 	r.drain()
@@ -127,32 +130,24 @@ func (r *runner) deregister(ctx context.Context) {
 	}
 }
 
-// post tries each node once, and records the outcome for Worker.Health.
-func (r *runner) post(ctx context.Context, call request, out any) (*apiResponse, error) {
+// post tries each node once, and records the outcome for Worker.Health and in the log. With canSplit, the caller
+// sends smaller requests if this one is too large.
+func (r *runner) post(ctx context.Context, call request, canSplit bool, outage *outageLog) (*apiResponse, error) {
 	call.method, call.singleRound = http.MethodPost, true
-	resp, err := r.worker.Client.call(ctx, call, out)
+	resp, err := r.worker.Client.send(ctx, call)
 	// An invalid request says nothing about the cluster.
-	if !errors.Is(err, ErrInvalid) {
-		r.mutex.Lock()
-		r.requestErr = err
-		r.mutex.Unlock()
+	if isRejected(err) || canSplit && isTooLargeForGateway(err) {
+		return nil, err
+	}
+	r.mutex.Lock()
+	r.requestErr = err
+	r.mutex.Unlock()
+	if err == nil {
+		outage.succeeded()
+	} else if r.worker.Client.isTransient(err) && !errors.Is(ctx.Err(), context.Canceled) {
+		outage.failed(err)
 	}
 	return resp, err
-}
-
-// isTransient reports whether a failed request may succeed later.
-func isTransient(err error) bool {
-	var failure *Error
-	return errors.As(err, &failure) && (request{}.retryable(failure) || failure.Status == http.StatusInternalServerError)
-}
-
-// pauseAfter returns the delay after this many consecutive failures, of which err is the last.
-func pauseAfter(err error, failures int) time.Duration {
-	var failure *Error
-	if errors.As(err, &failure) {
-		return max(failure.RetryAfter, backoff(failures))
-	}
-	return backoff(failures)
 }
 
 func (r *runner) update(mutate func()) {

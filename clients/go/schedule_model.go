@@ -87,8 +87,7 @@ func (c Calendars) MarshalJSON() ([]byte, error) { return encode(c) }
 
 // MarshalJSON writes {"all": …}, which distinguishes this policy from the other catch-up policies.
 func (c CatchUpAll) MarshalJSON() ([]byte, error) {
-	type plain CatchUpAll
-	all, err := encode(plain(c))
+	all, err := encode(c)
 	if err != nil {
 		return nil, err
 	}

@@ -47,7 +47,7 @@ type reconciler struct {
 // storedSchedule is the part of the server's response that reconciliation needs.
 type storedSchedule struct {
 	ID      string            `json:"id"`
-	Version int               `json:"version"`
+	Version uint64            `json:"version"`
 	State   string            `json:"state"`
 	Labels  map[string]string `json:"labels"`
 	// Next is null if there is no future occurrence. It is a time, or an array of them for a dry run.
@@ -62,7 +62,13 @@ func (s *storedSchedule) isLive() bool {
 }
 
 func (s *storedSchedule) etag() string {
-	return strconv.Quote(strconv.Itoa(s.Version))
+	return versionETag(s.Version)
+}
+
+// call sends a request whose response is a schedule, or the result of a dry run.
+func (r *reconciler) call(ctx context.Context, call request, out any) (*apiResponse, error) {
+	call.accept = decodeIf(out, "state", "exists", "differs")
+	return r.client.send(ctx, call)
 }
 
 func (r *reconciler) run(ctx context.Context) ([]Change, error) {
@@ -148,7 +154,7 @@ func (r *reconciler) read(ctx context.Context) (stored, obsolete []*storedSchedu
 		var found *storedSchedule
 		if at := slices.IndexFunc(obsolete, func(s *storedSchedule) bool { return s.ID == schedule.ID }); at >= 0 {
 			found = obsolete[at]
-		} else if err := r.client.Do(ctx, http.MethodGet, schedulePath(schedule.ID), nil, &found); err != nil && !errors.Is(err, ErrNotFound) {
+		} else if found, err = r.get(ctx, schedule.ID); err != nil {
 			return nil, nil, fmt.Errorf("schedule %s: %w", schedule.ID, err)
 		}
 		if found.isLive() {
@@ -162,6 +168,14 @@ func (r *reconciler) read(ctx context.Context) (stored, obsolete []*storedSchedu
 	return stored, obsolete, nil
 }
 
+// get returns nil if the schedule does not exist.
+func (r *reconciler) get(ctx context.Context, id string) (found *storedSchedule, err error) {
+	if _, err = r.call(ctx, request{method: http.MethodGet, path: schedulePath(id)}, &found); errors.Is(err, ErrNotFound) {
+		return nil, nil
+	}
+	return found, err
+}
+
 func (r *reconciler) listOwned(ctx context.Context) ([]*storedSchedule, error) {
 	query := url.Values{"label." + ownerLabel: {r.owner}}
 	var owned []*storedSchedule
@@ -170,7 +184,8 @@ func (r *reconciler) listOwned(ctx context.Context) ([]*storedSchedule, error) {
 			Schedules []*storedSchedule
 			Next      string
 		}
-		if err := r.client.Do(ctx, http.MethodGet, "/v1/schedules?"+query.Encode(), nil, &page); err != nil {
+		list := request{method: http.MethodGet, path: "/v1/schedules?" + query.Encode(), accept: decodeIf(&page, "schedules")}
+		if _, err := r.client.send(ctx, list); err != nil {
 			return nil, err
 		}
 		owned = append(owned, page.Schedules...)
@@ -198,7 +213,7 @@ func (r *reconciler) create(ctx context.Context, schedule Schedule) error {
 	schedule = withRevision(schedule, r.ownRevision())
 	var created storedSchedule
 	if !r.dryRun {
-		if err := r.client.Do(ctx, http.MethodPost, "/v1/schedules", schedule, &created); err != nil {
+		if _, err := r.call(ctx, request{method: http.MethodPost, path: "/v1/schedules", body: schedule}, &created); err != nil {
 			return raceIf(err, ErrConflict)
 		}
 	}
@@ -209,7 +224,7 @@ func (r *reconciler) create(ctx context.Context, schedule Schedule) error {
 
 // hasEnded reports whether a request failed only because the schedule's last occurrence has passed.
 func hasEnded(declared Schedule, stored *storedSchedule, err error) bool {
-	if !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), "would never") {
+	if !isRejected(err) || !strings.Contains(err.Error(), "would never") {
 		return false
 	}
 	if stored.isLive() {
@@ -233,9 +248,9 @@ func (r *reconciler) validate(ctx context.Context, schedule Schedule) error {
 		return err
 	}
 	fields["paused"] = json.RawMessage(strconv.FormatBool(schedule.Paused))
-	err = r.client.Do(ctx, http.MethodPost, "/v1/schedules"+dryRunQuery, fields, nil)
+	_, err = r.call(ctx, request{method: http.MethodPost, path: "/v1/schedules" + dryRunQuery, body: fields}, new(storedSchedule))
 	var failure *Error
-	if errors.As(err, &failure) && errors.Is(err, ErrInvalid) && noDryRun.MatchString(failure.Detail) {
+	if errors.As(err, &failure) && isRejected(err) && noDryRun.MatchString(failure.Detail) {
 		r.oldServer = true
 		if r.dryRun {
 			r.log.Warn("this version of the server cannot validate new schedules", "schedule", schedule.ID)
@@ -255,7 +270,7 @@ func (r *reconciler) update(ctx context.Context, schedule Schedule, stored *stor
 	if !r.oldServer {
 		compare.path += dryRunQuery
 	}
-	resp, err := r.client.call(ctx, compare, &compared)
+	resp, err := r.call(ctx, compare, &compared)
 	var failure *Error
 	switch {
 	case err == nil && resp.status == http.StatusCreated:
@@ -278,7 +293,7 @@ func (r *reconciler) update(ctx context.Context, schedule Schedule, stored *stor
 		put.path += dryRunQuery
 	}
 	var changed storedSchedule
-	if _, err := r.client.call(ctx, put, &changed); err != nil {
+	if _, err := r.call(ctx, put, &changed); err != nil {
 		return raceIf(err, ErrChanged, ErrNotFound, ErrUnknown)
 	}
 	r.notes[schedule.ID] = changed.Notes
@@ -293,12 +308,12 @@ func (r *reconciler) remove(ctx context.Context, stored *storedSchedule) error {
 		if own := r.ownRevision(); own != "" && stored.Next != nil && own != stored.Labels[revisionLabel] {
 			patch := map[string]any{"labels": map[string]string{revisionLabel: own}}
 			label := request{method: http.MethodPatch, path: schedulePath(stored.ID), body: patch, ifMatch: stored.etag()}
-			if _, err := r.client.call(ctx, label, stored); err != nil && !errors.Is(err, ErrInvalid) {
+			if _, err := r.call(ctx, label, stored); err != nil && !isRejected(err) {
 				return raceIf(err, ErrChanged, ErrNotFound, ErrUnknown)
 			}
 		}
 		remove := request{method: http.MethodDelete, path: schedulePath(stored.ID), ifMatch: stored.etag()}
-		if _, err := r.client.call(ctx, remove, nil); err != nil && !errors.Is(err, ErrNotFound) {
+		if _, err := r.call(ctx, remove, new(storedSchedule)); err != nil && !errors.Is(err, ErrNotFound) {
 			return raceIf(err, ErrChanged, ErrUnknown)
 		}
 	}

@@ -109,16 +109,18 @@ func (s *Schedules) Apply(ctx context.Context, client *Client, dryRun bool) ([]C
 
 // applyWhenReachable retries Apply until it succeeds, the cluster rejects it or the context ends.
 func (s *Schedules) applyWhenReachable(ctx context.Context, client *Client, log *slog.Logger) error {
+	log = cmp.Or(s.Log, log)
+	outage := &outageLog{log: log.With("owner", s.owner), action: "apply the schedules"}
 	for failures := 1; ; failures++ {
-		r := &reconciler{Schedules: s, client: client, log: cmp.Or(s.Log, log)}
+		r := &reconciler{Schedules: s, client: client, log: log}
 		_, err := r.run(ctx)
 		if err == nil || ctx.Err() != nil {
 			return nil
 		}
-		if !isTransient(err) && !errors.Is(err, errRace) {
+		if !client.isTransient(err) && !errors.Is(err, errRace) {
 			return err
 		}
-		r.log.Warn("cannot apply the schedules; retrying", "owner", s.owner, "error", err)
+		outage.failed(err)
 		if !sleep(ctx, pauseAfter(err, failures)) {
 			return nil
 		}

@@ -1,9 +1,9 @@
 package horolog
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"slices"
 )
 
@@ -32,8 +32,9 @@ type settlement struct {
 	// Progress is passed to the next attempt.
 	Progress json.RawMessage `json:"progress,omitempty"`
 
-	// alone means that its batch was rejected, so it gets a request of its own.
-	alone bool
+	// batchMax, if not zero, limits the settlements in its request, because a larger one was refused. It then does not
+	// go with a poll.
+	batchMax int
 	// lastResort marks the plain failure that replaces a rejected settlement.
 	lastResort bool
 	// expectLost means that the lease is known to be lost. The settlement only frees a cancelled task's key.
@@ -51,10 +52,11 @@ func (s settlement) maxSize() int {
 
 // settle reports the outcomes that cannot go with the next poll.
 func (r *runner) settle(ctx context.Context) {
+	outage := &outageLog{log: r.log, action: "report outcomes"}
 	for failures := 0; ; {
 		r.await(func() bool {
 			noPollSoon := r.fetchBusy || r.stopping || len(r.active) >= r.slots
-			return r.stopped || len(r.settlements) > 0 && (noPollSoon || r.settlements[0].alone)
+			return r.stopped || len(r.settlements) > 0 && (noPollSoon || r.settlements[0].batchMax > 0)
 		})
 		if ctx.Err() != nil {
 			if unsent := len(r.settlements); unsent > 0 {
@@ -63,26 +65,22 @@ func (r *runner) settle(ctx context.Context) {
 			r.mutex.Unlock()
 			return
 		}
-		outcomes := r.takeBatch()
-		if len(outcomes) == 0 {
-			outcomes = r.take(1)
-		}
+		outcomes := r.take(r.batchSize())
 		r.mutex.Unlock()
-		var decoded struct {
-			Leases []leaseState `json:"leases"`
-		}
-		_, err := r.post(ctx, request{path: "/v1/leases/settle", body: map[string]any{"leases": outcomes}}, &decoded)
+		var decoded leaseStates
+		_, err := r.post(ctx, request{
+			path: "/v1/leases/settle", body: map[string]any{"leases": outcomes}, accept: decoded.accept(len(outcomes)),
+		}, len(outcomes) > 1, outage)
 		switch {
 		case err == nil:
 			failures = 0
 			r.confirm(outcomes, decoded.Leases)
-		case errors.Is(err, ErrInvalid) && len(outcomes) > 1:
-			r.requeue(outcomes, true)
-		case errors.Is(err, ErrInvalid):
+		case len(outcomes) > 1 && (isRejected(err) || isTooLargeForGateway(err)):
+			r.requeue(outcomes, err)
+		case isRejected(err):
 			r.confirm(outcomes, []leaseState{{Lease: outcomes[0].Lease, Error: err.Error()}})
-		case isTransient(err):
-			r.log.Warn("cannot report outcomes; retrying", "tasks", len(outcomes), "error", err)
-			r.requeue(outcomes, false)
+		case r.worker.Client.isTransient(err):
+			r.requeue(outcomes, err)
 			failures++
 			sleep(ctx, pauseAfter(err, failures))
 		default:
@@ -92,13 +90,23 @@ func (r *runner) settle(ctx context.Context) {
 	}
 }
 
-// takeBatch removes the leading settlements that can share a request. The caller must hold the mutex.
-func (r *runner) takeBatch() []settlement {
-	n, size := 0, 0
-	for ; n < min(len(r.settlements), leasesMax) && !r.settlements[n].alone; n++ {
-		if size += r.settlements[n].maxSize(); size > leaseBytesMax {
-			break
+// batchSize returns how many of the leading settlements can share a request. The caller must hold the mutex.
+func (r *runner) batchSize() int {
+	size, limit := 0, leasesMax
+	for n, outcome := range r.settlements {
+		size, limit = size+outcome.maxSize(), min(limit, cmp.Or(outcome.batchMax, limit))
+		if n >= limit || size > leaseBytesMax {
+			return n
 		}
+	}
+	return len(r.settlements)
+}
+
+// takeForPoll removes the leading settlements that can go with a poll. The caller must hold the mutex.
+func (r *runner) takeForPoll() []settlement {
+	n := r.batchSize()
+	if refused := slices.IndexFunc(r.settlements[:n], func(s settlement) bool { return s.batchMax > 0 }); refused >= 0 {
+		n = refused
 	}
 	return r.take(n)
 }
@@ -111,12 +119,18 @@ func (r *runner) take(n int) []settlement {
 	return taken
 }
 
-// requeue returns the settlements of a failed request to the queue.
-func (r *runner) requeue(sent []settlement, singly bool) {
+// requeue returns the settlements of a failed request to the queue, in smaller batches if that may help.
+func (r *runner) requeue(sent []settlement, err error) {
+	batchMax := 0
+	if isRejected(err) {
+		batchMax = 1
+	} else if isTooLargeForGateway(err) {
+		batchMax = max(len(sent)/2, 1)
+	}
 	r.update(func() {
 		r.sending -= len(sent)
 		for _, outcome := range sent {
-			outcome.alone = outcome.alone || singly
+			outcome.batchMax = cmp.Or(batchMax, outcome.batchMax)
 			r.settlements = append(r.settlements, outcome)
 		}
 	})

@@ -28,7 +28,7 @@ func (q strictQueue) RoundTrip(r *http.Request) (*http.Response, error) {
 	for _, text := range q.forbidden {
 		if bytes.Contains(body, []byte(text)) {
 			response := httptest.NewRecorder()
-			http.Error(response, `{"type":"invalid","detail":"no"}`, http.StatusBadRequest)
+			http.Error(response, `{"type":"/problems/invalid","detail":"no"}`, http.StatusBadRequest)
 			return response.Result(), nil
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/binary"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -22,12 +23,12 @@ const (
 	pollIntervalMax = 2 * time.Second
 )
 
-// Submit submits a task. It is idempotent for the same ID and content.
+// Submit submits a task. It is idempotent for the same ID and content. Concurrent submits may share a request.
 func (c *Client) Submit(ctx context.Context, task Submission) (*Task, error) {
 	if task.ID == "" {
 		task.ID = newID()
 	}
-	r := request{method: http.MethodPost, path: "/v1/tasks", body: task, traceParent: c.traceParent(ctx)}
+	r := request{method: http.MethodPost, path: "/v1/tasks", body: task, traceParent: c.traceParent(ctx), shareable: true}
 	if task.Replace == "always" {
 		r.idempotencyKey = newID()
 	}
@@ -88,6 +89,7 @@ func (c *Client) submitBatch(ctx context.Context, lines [][]byte, pending []int,
 			body.WriteByte('\n')
 		}
 		r := request{method: http.MethodPost, path: "/v1/tasks/batch", body: body.Bytes(), traceParent: c.traceParent(ctx)}
+		r.accept = startsWithResult
 		resp, err := c.send(ctx, r)
 		if err != nil {
 			for _, i := range pending {
@@ -130,13 +132,31 @@ func (s *Submitted) recordFailure(err error) {
 	}
 }
 
-func (s *Submitted) parseResult(line []byte) *Error {
-	var decoded struct {
-		problem
-		Index uint64 `json:"index"`
+// batchResult is one line of the response to a batch: a stored task or a problem.
+type batchResult struct {
+	problem
+	ID    string `json:"id"`
+	Index uint64 `json:"index"`
+}
+
+// parseBatchResult reports whether the line is one that horolog writes.
+func parseBatchResult(line []byte) (result batchResult, ok bool) {
+	if json.Unmarshal(line, &result) != nil {
+		return result, false
 	}
-	if err := json.Unmarshal(line, &decoded); err != nil {
-		return &Error{Kind: ErrUnknown, Detail: err.Error(), Cause: err}
+	return result, result.Status/100 == 2 && result.ID != "" || result.Status >= http.StatusBadRequest && result.isOwn()
+}
+
+func startsWithResult(body []byte) bool {
+	first, _, _ := bytes.Cut(body, []byte("\n"))
+	_, ok := parseBatchResult(first)
+	return ok
+}
+
+func (s *Submitted) parseResult(line []byte) *Error {
+	decoded, ok := parseBatchResult(line)
+	if !ok {
+		return &Error{Kind: ErrUnknown, Detail: "the response has no valid result for this task"}
 	}
 	if decoded.Status >= http.StatusBadRequest {
 		return decoded.err()
@@ -175,14 +195,20 @@ func (c *Client) Done(ctx context.Context, app, id string, outcome Outcome) (*Ta
 	return c.task(ctx, request{method: http.MethodPost, path: taskPath(app, id) + "/done", body: body})
 }
 
-// Wait blocks until the task has finished or the context is done. A task that succeeded has its Result. If the
-// context has a deadline, Wait also waits through an outage.
+// Wait blocks until the task has finished or the context is done. A task that succeeded has its Result. Wait continues
+// through an outage until the context's deadline or, if it has none, for the client's Timeout.
 func (c *Client) Wait(ctx context.Context, app, id string) (*Task, error) {
 	_, hasDeadline := ctx.Deadline()
+	answeredAt := time.Now()
 	for pause := pollIntervalMin; ; pause = min(pause*3/2, pollIntervalMax) {
 		task, err := c.Get(ctx, app, id)
-		if err == nil && task.Stage.Final() || err != nil && !(hasDeadline && isTransient(err)) {
-			return task, err
+		switch {
+		case err == nil && task.Stage.Final():
+			return task, nil
+		case err == nil:
+			answeredAt = time.Now()
+		case !c.isTransient(err), !hasDeadline && time.Since(answeredAt)+pauseAfter(err, 1) > c.totalTimeout():
+			return nil, err
 		}
 		if !sleep(ctx, pause) {
 			if err != nil {
@@ -193,13 +219,18 @@ func (c *Client) Wait(ctx context.Context, app, id string) (*Task, error) {
 	}
 }
 
+// task calls a route that responds with a task.
 func (c *Client) task(ctx context.Context, r request) (*Task, error) {
 	task := new(Task)
-	resp, err := c.call(ctx, r, task)
+	r.accept = func(body []byte) bool {
+		// Applications' stubs for Wait respond with as little as a final stage.
+		return decodeFresh(body, task) && (task.ID != "" && task.Stage != "" || r.method == http.MethodGet && task.Stage.Final())
+	}
+	resp, err := c.send(ctx, r)
 	if err != nil {
 		return nil, err
 	}
-	task.ETag = resp.header.Get("ETag")
+	task.ETag = resp.etag
 	return task, nil
 }
 
@@ -217,5 +248,6 @@ func newID() string {
 	binary.BigEndian.PutUint16(id[4:], uint16(ms))
 	id[6] = id[6]&0x0f | 0x70
 	id[8] = id[8]&0x3f | 0x80
-	return fmt.Sprintf("%x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:])
+	text := hex.EncodeToString(id[:])
+	return text[:8] + "-" + text[8:12] + "-" + text[12:16] + "-" + text[16:20] + "-" + text[20:]
 }

@@ -141,6 +141,9 @@ func (v *Verifier) Handler(handle Handler) http.Handler {
 			return
 		}
 		failed := classify(err)
+		if !failed.later {
+			logFailure(slog.Default(), job, err, failed)
+		}
 		switch {
 		case failed.later:
 			w.WriteHeader(http.StatusAccepted)

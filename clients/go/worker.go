@@ -40,6 +40,9 @@ type Worker struct {
 	Grace time.Duration
 	// Log is the logger; slog.Default() if nil.
 	Log *slog.Logger
+	// OnFailure, if set, is called with the error that Run is about to return, once running tasks have ended. It lets a
+	// program that runs the worker in the background exit or raise an alert.
+	OnFailure func(err error)
 
 	handlers   map[string]Handler
 	methods    Methods
@@ -49,7 +52,7 @@ type Worker struct {
 	declared []*Schedules
 	// current is nil unless Run is active.
 	current atomic.Pointer[runner]
-	// failure is the error that ended the latest run.
+	// failure is the error that ends or has ended the latest run.
 	failure atomic.Pointer[error]
 }
 
@@ -112,11 +115,32 @@ func (w *Worker) addQueue(queue string) {
 }
 
 // Run processes tasks until the context is done. It then stops fetching, waits for running tasks, releases those that
-// exceed Grace, and returns nil. It returns an error if the server rejects the worker or its declared schedules.
+// exceed Grace, and returns nil. It outlives outages and gateways' responses. It returns an error, and logs it, if
+// horolog rejects the worker or its declared schedules, or if the cluster has never responded and an address is invalid
+// or its certificate is not trusted.
 func (w *Worker) Run(ctx context.Context) error {
 	queues := slices.AppendSeq(slices.Clone(w.Queues), maps.Keys(w.handlers))
 	slices.Sort(queues)
-	queues = slices.Compact(queues)
+	r := newRunner(w, slices.Compact(queues))
+	if !w.current.CompareAndSwap(nil, r) {
+		return errors.New("horolog: the worker is already running")
+	}
+	w.failure.Store(nil)
+	err := w.validate(r.queues)
+	if err == nil {
+		err = r.run(ctx)
+	} else {
+		w.fail(err)
+	}
+	w.current.Store(nil)
+	if err != nil && w.OnFailure != nil {
+		w.OnFailure(err)
+	}
+	return err
+}
+
+func (w *Worker) validate(queues []string) error {
+	warnIfBare("Worker.Grace", w.Grace)
 	switch {
 	case len(queues) == 0:
 		return errors.New("horolog: the worker has no queue: call On, or set Queues")
@@ -127,17 +151,13 @@ func (w *Worker) Run(ctx context.Context) error {
 	case w.Client == nil:
 		return errors.New("horolog: the worker has no Client")
 	}
-	r := newRunner(w, queues)
-	if !w.current.CompareAndSwap(nil, r) {
-		return errors.New("horolog: the worker is already running")
-	}
-	defer w.current.Store(nil)
-	w.failure.Store(nil)
-	err := r.run(ctx)
-	if err != nil {
-		w.failure.Store(&err)
-	}
-	return err
+	return nil
+}
+
+// fail reports that the worker stops for good, without waiting for its running tasks.
+func (w *Worker) fail(err error) {
+	w.failure.Store(&err)
+	w.log().Error("the worker has failed and takes no more tasks", "error", err)
 }
 
 func (w *Worker) slots() int {

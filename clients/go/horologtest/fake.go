@@ -135,10 +135,14 @@ type reply struct {
 }
 
 func refuse(status int, problem, format string, values ...any) reply {
-	return reply{Status: status, Type: problem, Detail: fmt.Sprintf(format, values...)}
+	return reply{Status: status, Type: "/problems/" + problem, Detail: fmt.Sprintf(format, values...)}
 }
 
 func respond(w http.ResponseWriter, r reply) {
+	w.Header().Set("Content-Type", "application/json")
+	if r.Task == nil {
+		w.Header().Set("Content-Type", "application/problem+json")
+	}
 	w.WriteHeader(r.Status)
 	_ = json.NewEncoder(w).Encode(r)
 }
@@ -150,6 +154,7 @@ func (f *Fake) serveSubmit(w http.ResponseWriter, r *http.Request) {
 
 func (f *Fake) serveBatch(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
+	w.Header().Set("Content-Type", "application/x-ndjson")
 	for line := range bytes.Lines(body) {
 		_ = json.NewEncoder(w).Encode(f.submit(bytes.TrimSpace(line)))
 	}

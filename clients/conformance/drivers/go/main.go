@@ -29,6 +29,10 @@ type command struct {
 	Revision                                              *int64
 	Schedules                                             map[string]string
 	Typed                                                 []string
+	Action, URL                                           string
+	Concurrency, Failures                                 int
+	TimeoutMS                                             millis `json:"timeout_ms"`
+	Tasks                                                 []singleSubmit
 	Declare                                               *command
 }
 
@@ -43,7 +47,15 @@ type mail struct {
 
 type fields = map[string]any
 
-var output sync.Mutex
+type traceKey struct{}
+
+var (
+	output sync.Mutex
+	client = &horolog.Client{TraceParent: func(ctx context.Context) string {
+		traceParent, _ := ctx.Value(traceKey{}).(string)
+		return traceParent
+	}}
+)
 
 func emit(event string, values fields) {
 	output.Lock()
@@ -56,7 +68,9 @@ func emit(event string, values fields) {
 
 func main() {
 	emit("ready", fields{})
-	for input := json.NewDecoder(os.Stdin); ; {
+	input := json.NewDecoder(os.Stdin)
+	input.UseNumber()
+	for {
 		var c command
 		if err := input.Decode(&c); err == io.EOF {
 			return
@@ -68,8 +82,9 @@ func main() {
 			emit("error", fields{"message": err.Error()})
 		}
 		if c.Command == "worker" {
+			// The library has logged the error.
 			if err != nil {
-				log.Fatal(err)
+				os.Exit(1)
 			}
 			return
 		}
@@ -77,7 +92,11 @@ func main() {
 }
 
 func (c command) execute(ctx context.Context) (err error) {
-	client := &horolog.Client{TraceParent: func(context.Context) string { return c.TraceParent }}
+	ctx = context.WithValue(ctx, traceKey{}, c.TraceParent)
+	if c.TimeoutMS > 0 {
+		client.Timeout = c.TimeoutMS.duration()
+		defer func() { client.Timeout = 0 }()
+	}
 	event, values := "ok", fields{}
 	switch c.Command {
 	case "submit_many":
@@ -86,8 +105,16 @@ func (c command) execute(ctx context.Context) (err error) {
 			tasks = append(tasks, horolog.Submission{App: c.App, ID: id, Target: horolog.Queue(c.Queue, nil)})
 		}
 		_, err = client.SubmitMany(ctx, tasks)
+	case "submit_each":
+		event, values = "submitted", fields{"results": c.submitEach(ctx)}
+	case "get":
+		event, values = "found", fields{"result": taskResult(client.Get(ctx, c.App, c.ID))}
+	case "endpoint":
+		event, values = "managed", fields{"result": orFailure(c.manageEndpoint(ctx))}
+	case "rule":
+		event, values = "managed", fields{"result": orFailure(c.manageRule(ctx))}
 	case "enqueue":
-		_, err = c.enqueue(ctx, client)
+		_, err = c.enqueue(ctx)
 	case "outbox":
 		record := horolog.ExecFunc(func(_ context.Context, statement string, parameters ...any) (any, error) {
 			event, values = "sql", fields{"statement": statement, "parameters": parameters}
@@ -111,7 +138,7 @@ func (c command) execute(ctx context.Context) (err error) {
 		}
 		event, values = "applied", fields{"changes": byID}
 	case "worker":
-		return c.work(ctx, client)
+		return c.work(ctx)
 	default:
 		err = fmt.Errorf("unknown command %q", c.Command)
 	}
@@ -127,7 +154,7 @@ func (c command) definition(name string) horolog.Definition[mail] {
 	}
 }
 
-func (c command) enqueue(ctx context.Context, client *horolog.Client) (*horolog.Task, error) {
+func (c command) enqueue(ctx context.Context) (*horolog.Task, error) {
 	definition, payload := c.definition(c.Name), mail{c.To, c.Count}
 	maxDelay := horolog.WithMaxDelay(c.MaxDelayMS.duration())
 	switch {

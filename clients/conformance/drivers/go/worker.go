@@ -23,10 +23,11 @@ type step struct {
 	MS                                 *millis
 }
 
-func (c command) work(ctx context.Context, client *horolog.Client) error {
+func (c command) work(ctx context.Context) error {
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM)
 	defer stop()
-	worker := &horolog.Worker{Client: client, Slots: c.Slots, Grace: max(c.GraceMS.duration(), time.Nanosecond)}
+	worker := &horolog.Worker{Client: client, Slots: c.Slots, Grace: max(c.GraceMS.duration(), time.Millisecond)}
+	worker.OnFailure = func(err error) { emit("failed", fields{"message": err.Error()}) }
 	if c.Middleware {
 		worker.Use(layer("outer"), layer("inner"))
 	}
@@ -44,7 +45,7 @@ func (c command) work(ctx context.Context, client *horolog.Client) error {
 			if err := job.Decode(&payload); err != nil {
 				return err
 			}
-			return payload.Steps[min(job.Attempt, len(payload.Steps))-1].run(ctx, client, job)
+			return payload.Steps[min(job.Attempt, len(payload.Steps))-1].run(ctx, job)
 		})
 	}
 	if c.Declare != nil {
@@ -94,7 +95,7 @@ func layer(name string) horolog.Middleware {
 	}
 }
 
-func (s step) run(ctx context.Context, client *horolog.Client, job *horolog.Job) error {
+func (s step) run(ctx context.Context, job *horolog.Job) error {
 	duration := time.Duration(math.MaxInt64)
 	if s.MS != nil {
 		duration = s.MS.duration()

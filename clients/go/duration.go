@@ -1,0 +1,58 @@
+package horolog
+
+import (
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+)
+
+// warnedFields holds the names that warnIfBare has reported.
+var warnedFields sync.Map
+
+// isBare reports whether d looks like a number without a unit, such as Timeout: 300. The API's resolution is 1 ms.
+func isBare(d time.Duration) bool {
+	return 0 < d && d < time.Millisecond
+}
+
+// warnIfBare logs such a duration, once per field.
+func warnIfBare(field string, d time.Duration) {
+	if !isBare(d) {
+		return
+	}
+	if _, warned := warnedFields.LoadOrStore(field, true); !warned {
+		slog.Warn(fmt.Sprintf("horolog: %s is %d, which Go reads as nanoseconds; write a unit, such as %[2]d * time.Second", field, int64(d)))
+	}
+}
+
+// formatDuration formats d in milliseconds, the API's unit. It rounds up, because zero has a different meaning.
+func formatDuration(d time.Duration) string {
+	ms := d.Milliseconds()
+	if d%time.Millisecond > 0 {
+		ms++
+	}
+	return strconv.FormatInt(ms, 10) + "ms"
+}
+
+// parseDuration parses "250ms", "1d12h" or a number of milliseconds.
+func parseDuration(raw json.RawMessage) (time.Duration, error) {
+	var text string
+	if err := json.Unmarshal(raw, &text); err != nil {
+		var ms int64
+		err = json.Unmarshal(raw, &ms)
+		return time.Duration(ms) * time.Millisecond, err
+	}
+	days, rest, found := strings.Cut(text, "d")
+	if !found {
+		return time.ParseDuration(text)
+	}
+	n, err := strconv.ParseInt(days, 10, 32)
+	if err != nil || rest == "" {
+		return time.Duration(n) * 24 * time.Hour, err
+	}
+	duration, err := time.ParseDuration(rest)
+	return time.Duration(n)*24*time.Hour + duration, err
+}
