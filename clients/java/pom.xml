@@ -5,6 +5,14 @@
   <artifactId>horolog-java</artifactId>
   <version>0.1.0</version>
   <packaging>pom</packaging>
+  <licenses>
+    <license>
+      <name>MIT</name>
+    </license>
+    <license>
+      <name>Apache-2.0</name>
+    </license>
+  </licenses>
   <modules>
     <module>client</module>
     <module>spring-boot-starter</module>
@@ -40,9 +48,27 @@
         <module>../conformance/apps/spring-boot4</module>
       </modules>
     </profile>
+    <profile>
+      <id>bench</id>
+      <modules>
+        <module>../bench/java</module>
+      </modules>
+    </profile>
   </profiles>
 
   <build>
+    <resources>
+      <resource>
+        <directory>src/main/resources</directory>
+      </resource>
+      <resource>
+        <directory>..</directory>
+        <includes>
+          <include>LICENSE-*</include>
+        </includes>
+        <targetPath>META-INF</targetPath>
+      </resource>
+    </resources>
     <pluginManagement>
       <plugins>
         <plugin>

@@ -1,12 +1,8 @@
 package horolog;
 
 import com.fasterxml.jackson.databind.JsonNode;
-import horolog.Transport.ApiResponse;
-import java.time.DateTimeException;
 import java.time.Duration;
 import java.time.Instant;
-import java.time.ZonedDateTime;
-import java.time.format.DateTimeFormatter;
 
 /** The lease of a running task. Guarded by the monitor of {@link Leases}. Times are from {@link System#nanoTime}. */
 final class ActiveLease {
@@ -49,24 +45,12 @@ final class ActiveLease {
     }
 
     /** Converts the server's expiry time to local expiry and renewal times. */
-    void updateExpiry(JsonNode lease, ApiResponse response) {
+    void updateExpiry(JsonNode lease, Instant serverTime) {
         Instant expiry = Instant.parse(lease.path("until").asText());
-        long remaining = Duration.between(serverTime(response), expiry).toNanos();
+        long remaining = Duration.between(serverTime, expiry).toNanos();
         until = System.nanoTime() + remaining;
         // The expiry stops advancing 30 s after the timeout, so renewals need a minimum interval.
         extendAt = System.nanoTime() + Math.max(remaining / 3, SECOND / 4);
-    }
-
-    /** The server's time at the response, rounded up because the Date header has whole seconds. */
-    private static Instant serverTime(ApiResponse response) {
-        String date = response.headers().firstValue("date").orElse("");
-        try {
-            return ZonedDateTime.parse(date, DateTimeFormatter.RFC_1123_DATE_TIME)
-                    .toInstant()
-                    .plusSeconds(1);
-        } catch (DateTimeException e) {
-            return Instant.now();
-        }
     }
 
     boolean hasUnsentProgress() {

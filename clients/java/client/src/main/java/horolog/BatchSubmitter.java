@@ -3,7 +3,6 @@ package horolog;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import horolog.HorologException.OutcomeUnknown;
-import horolog.Transport.Call;
 import java.io.ByteArrayOutputStream;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
@@ -17,6 +16,7 @@ final class BatchSubmitter {
     private static final int BATCH_TASKS = 1_000;
 
     private static final int BATCH_BYTES = 4 << 20;
+    private static final String NDJSON = "application/x-ndjson";
 
     private final Transport transport;
     private final String traceparent;
@@ -52,9 +52,11 @@ final class BatchSubmitter {
                 body.writeBytes(lines.get(i));
                 body.write('\n');
             }
-            Call call = new Call("POST", "/v1/tasks/batch", body.toByteArray());
+            Call call = new Call("POST", "/v1/tasks/batch", body.toByteArray(), BatchSubmitter::isResult);
+            // The JSON of such a response is its first line.
+            call.isAnswer = response -> response.mayBe(NDJSON) && isResult(response.json());
             call.traceparent = traceparent;
-            call.contentType = "application/x-ndjson";
+            call.contentType = NDJSON;
             call.timeout = Duration.ofNanos(Math.max(1, deadline - System.nanoTime()));
             String[] responseLines;
             try {
@@ -69,7 +71,7 @@ final class BatchSubmitter {
                 int i = pending.get(n);
                 JsonNode line =
                         Json.read((n < responseLines.length ? responseLines[n] : "").getBytes(StandardCharsets.UTF_8));
-                int status = line.path("status").asInt();
+                int status = isResult(line) ? line.path("status").asInt() : 0;
                 if (status >= 200 && status < 400) {
                     results[i] =
                             new Submitted(results[i].id(), line.path("index").asLong(), status == 201, null);
@@ -92,6 +94,10 @@ final class BatchSubmitter {
                 return;
             }
         }
+    }
+
+    private static boolean isResult(JsonNode line) {
+        return line.path("status").asInt() / 100 == 2 ? line.has("id") : HorologException.isProblem(line);
     }
 
     /** Records a failure, unless an earlier try may have taken effect. */

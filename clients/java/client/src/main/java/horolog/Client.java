@@ -2,10 +2,9 @@ package horolog;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
-import horolog.Transport.ApiResponse;
-import horolog.Transport.Call;
 import java.net.URLEncoder;
 import java.net.http.HttpClient;
+import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.security.SecureRandom;
 import java.time.Duration;
@@ -14,6 +13,7 @@ import java.util.Collection;
 import java.util.List;
 import java.util.Objects;
 import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.function.Supplier;
@@ -28,6 +28,9 @@ public final class Client {
     private static final long POLL_INTERVAL_MIN = 50;
 
     private static final long POLL_INTERVAL_MAX = 2_000;
+    /** The routes under {@code /v1} whose responses are not one JSON value. */
+    private static final List<String> STREAMS = List.of("/v1/tasks/batch", "/v1/feed", "/v1/backup");
+
     private static final SecureRandom RANDOM = new SecureRandom();
 
     final Transport transport;
@@ -77,8 +80,7 @@ public final class Client {
 
     /** Returns a client with this total timeout per request, including retries; 30 s by default. */
     public Client withTimeout(Duration timeout) {
-        return new Client(
-                new Transport(transport.addresses, transport.token, timeout, transport.http), codec, traceContext);
+        return new Client(transport.withTimeout(timeout), codec, traceContext);
     }
 
     /** Returns a client that uses this HTTP client, for example for custom certificates or a proxy. */
@@ -100,6 +102,11 @@ public final class Client {
         return new Client(transport, codec, traceparent);
     }
 
+    /** Returns a client for workers and waits, which no foreign response can reject. */
+    Client persistent() {
+        return new Client(transport.persistent(), codec, traceContext);
+    }
+
     public PayloadCodec codec() {
         return codec;
     }
@@ -109,12 +116,24 @@ public final class Client {
         return supplied == null || supplied.isEmpty() ? Job.currentTraceparent() : supplied;
     }
 
-    /** Submits a task. Idempotent for the same id and content. */
+    /** Submits a task. Idempotent for the same id and content. Concurrent submits share requests. */
     public Task submit(Submission task) {
-        Call call = new Call("POST", "/v1/tasks", task.toJson(codec));
+        return Task.read(transport.submit(submitCall(task)));
+    }
+
+    /**
+     * Like {@link #submit}, without blocking. The future fails with a {@link HorologException}. Cancelling it ends the
+     * retries, and withdraws the task if it has not been sent yet.
+     */
+    public CompletableFuture<Task> submitAsync(Submission task) {
+        return transport.submitAsync(submitCall(task), Task::read);
+    }
+
+    private Call submitCall(Submission task) {
+        Call call = new Call("POST", "/v1/tasks", task.toBytes(codec), Task::isTask);
         call.idempotencyKey = "always".equals(task.replace) ? newId() : null;
         call.traceparent = traceparent();
-        return task(call);
+        return call;
     }
 
     /**
@@ -185,34 +204,45 @@ public final class Client {
         return new Outbox(dialect, codec, "outbox", "payload");
     }
 
+    /** Manages the application's endpoints. */
+    public Endpoints endpoints(String app) {
+        return new Endpoints(transport, app);
+    }
+
+    /** Manages the application's notification rules. Those of {@code *} watch all applications. */
+    public NotificationRules notificationRules(String app) {
+        return new NotificationRules(transport, app);
+    }
+
     public Task get(String app, String id) {
-        return task(new Call("GET", path(app, id), null));
+        return task(new Call("GET", path(app, id), null, Task::isTask));
     }
 
     /** Cancels a pending or leased task. No delivery starts after a successful cancellation. */
     public Task cancel(String app, String id) {
-        return task(new Call("DELETE", path(app, id), null));
+        return task(new Call("DELETE", path(app, id), null, Task::isTask));
     }
 
     /** Updates a task that has not started. */
     public Task change(String app, String id, Patch patch) {
-        Call call = new Call("PATCH", path(app, id), Json.bytes(patch, codec));
+        Call call = new Call("PATCH", path(app, id), Json.bytes(patch, codec), Task::isTask);
         call.ifMatch = patch.ifMatch;
         return task(call);
     }
 
     /** Completes a task externally, for example after its webhook returned 202. */
     public Task done(String app, String id, Outcome outcome) {
-        return task(new Call("POST", path(app, id) + "/done", Json.bytes(outcome, codec)));
+        return task(new Call("POST", path(app, id) + "/done", Json.bytes(outcome, codec), Task::isTask));
     }
 
     /** Blocks until the task has finished, also through an outage, and returns it with its result. */
     public Task await(String app, String id, Duration atMost) throws TimeoutException, InterruptedException {
         long start = System.nanoTime();
+        Client persistent = persistent();
         for (long pause = POLL_INTERVAL_MIN; ; pause = Math.min(pause * 3 / 2, POLL_INTERVAL_MAX)) {
             String state;
             try {
-                Task task = get(app, id);
+                Task task = persistent.get(app, id);
                 if (task.stage().isFinal()) {
                     return task;
                 }
@@ -234,14 +264,17 @@ public final class Client {
     /** Calls an API route that has no dedicated method. */
     public JsonNode call(String method, String path, Object body) {
         Object encoded = body == null || body instanceof byte[] ? body : Json.bytes(body, codec);
-        return transport.send(new Call(method, path, encoded)).json();
+        Call call = new Call(method, path, encoded, JsonNode::isContainerNode);
+        if (method.equals("HEAD")
+                || !path.startsWith("/v1/")
+                || STREAMS.stream().anyMatch(path::startsWith)) {
+            call.isAnswer = response -> !"text/html".equals(response.mediaType());
+        }
+        return transport.send(call).json();
     }
 
     private Task task(Call call) {
-        ApiResponse response = transport.send(call);
-        ObjectNode task = (ObjectNode) response.json();
-        task.put("etag", response.headers().firstValue("etag").orElse(null));
-        return Json.as(task, Task.class);
+        return Task.read(transport.send(call));
     }
 
     private static String path(String app, String id) {
@@ -254,8 +287,11 @@ public final class Client {
 
     /** Returns a UUIDv7. Time-ordered ids keep tasks that are submitted together adjacent. */
     static String newId() {
-        long high = System.currentTimeMillis() << 16 | 0x7000 | RANDOM.nextInt(1 << 12);
-        long low = RANDOM.nextLong() >>> 2 | Long.MIN_VALUE;
+        // One call, because the generator has a lock.
+        ByteBuffer random = ByteBuffer.allocate(Short.BYTES + Long.BYTES);
+        RANDOM.nextBytes(random.array());
+        long high = System.currentTimeMillis() << 16 | 0x7000 | random.getShort() & 0xfff;
+        long low = random.getLong() >>> 2 | Long.MIN_VALUE;
         return new UUID(high, low).toString();
     }
 }

@@ -2,13 +2,15 @@ package horolog;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import java.time.Duration;
-import javax.net.ssl.SSLHandshakeException;
 
-/** A failed request: a problem reported by the server, or a network error. */
+/** A failed request: a problem reported by the server, a response from something else, or a network error. */
 public class HorologException extends RuntimeException {
     private final int status;
     private final String type;
     private final transient Duration retryAfter;
+    private boolean isForeign;
+    /** The address is invalid or its certificate untrusted, and the client has never reached the cluster. */
+    boolean isMisconfigured;
 
     HorologException(int status, String type, String detail, Duration retryAfter, Throwable cause) {
         super(detail, cause);
@@ -35,9 +37,18 @@ public class HorologException extends RuntimeException {
     /** Whether the cause can pass by itself, as an outage or overload can. Otherwise the request was rejected. */
     public boolean isTransient() {
         if (this instanceof Unavailable) {
-            return !"feature-level".equals(type) && !(getCause() instanceof SSLHandshakeException);
+            return !"feature-level".equals(type) && !isMisconfigured;
         }
-        return this instanceof OutcomeUnknown || status == 408 || status == 429 || status >= 500;
+        return this instanceof OutcomeUnknown || status == 429 || status >= 500;
+    }
+
+    /** Whether the response came from something other than horolog, such as a gateway. */
+    public boolean isForeign() {
+        return isForeign;
+    }
+
+    boolean isTooLarge() {
+        return status == 413;
     }
 
     /** The application exceeded its rate limit. The request had no effect. */
@@ -103,10 +114,30 @@ public class HorologException extends RuntimeException {
         }
     }
 
-    /**
-     * Parses a problem response (RFC 9457). A proxy may respond in another format, in which case only the status is
-     * used.
-     */
+    /** Classifies a response that is not horolog's. It never rejects a persistent call. */
+    static HorologException foreign(int status, String detail, Duration after, boolean isPersistent) {
+        boolean isRejection = status == 400 || status == 401 || status == 403 || status == 413;
+        boolean isNotForwarded = status / 100 == 3 || status == 404 || status == 405 || status == 421 || status == 503;
+        HorologException failure;
+        if (isRejection && !isPersistent) {
+            failure = status == 401 || status == 403 ? new Denied(status, "", detail) : new Invalid(status, "", detail);
+        } else if (isRejection || isNotForwarded) {
+            failure = new Unavailable(status, "", detail, after, null);
+        } else if (status == 429) {
+            failure = new TooFast(status, "", detail, after);
+        } else {
+            failure = new OutcomeUnknown(status, "", detail, after, null);
+        }
+        failure.isForeign = true;
+        return failure;
+    }
+
+    /** Whether the JSON is one of horolog's problems (RFC 9457). */
+    static boolean isProblem(JsonNode json) {
+        return json.path("type").asText().startsWith("/problems/");
+    }
+
+    /** Parses one of horolog's problems. */
     static HorologException of(int status, JsonNode problem) {
         String uri = problem.path("type").asText();
         String type = uri.substring(uri.lastIndexOf('/') + 1);
@@ -118,7 +149,7 @@ public class HorologException extends RuntimeException {
                 type.equals("too-fast")
                         ? new TooFast(status, type, detail, after)
                         : new Overloaded(status, type, detail, after);
-            case 503 -> new Unavailable(status, type, detail, after, null);
+            case 408, 503 -> new Unavailable(status, type, detail, after, null);
             case 502, 504 -> new OutcomeUnknown(status, type, detail, after, null);
             case 409 -> new Conflict(status, type, detail);
             case 412 -> new Changed(status, type, detail);

@@ -4,6 +4,7 @@ import com.fasterxml.jackson.core.type.TypeReference;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.TextNode;
 import java.io.IOException;
+import java.lang.System.Logger.Level;
 import java.lang.reflect.Type;
 import java.time.Instant;
 import java.util.Collection;
@@ -262,6 +263,17 @@ public final class Job {
             result = Futures.await(pending, this);
         } finally {
             scope.close();
+        }
+    }
+
+    /** Logs a failed attempt, with the stack trace of the cause unless that is null or a request for a retry. */
+    void logFailure(String error, Throwable cause) {
+        String message = "the task %s/%s failed in attempt %s: %s".formatted(app(), id(), attempt(), error);
+        try {
+            Worker.LOG.log(Level.WARNING, message, cause instanceof RetryAfterException ? null : cause);
+        } catch (RuntimeException | StackOverflowError e) {
+            // The exception's own methods can fail.
+            Worker.LOG.log(Level.WARNING, message);
         }
     }
 

@@ -25,7 +25,9 @@ import java.io.IOException;
 import java.time.Duration;
 import java.time.Instant;
 import java.time.temporal.ChronoUnit;
+import java.util.Collections;
 import java.util.Map;
+import java.util.TreeMap;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
@@ -56,7 +58,8 @@ final class Json {
                     .addSerializer(new Milliseconds())
                     .addSerializer(new Rfc3339())
                     .addSerializer(new WritePayload())
-                    .addDeserializer(Instant.class, new ReadInstant()));
+                    .addDeserializer(Instant.class, new ReadInstant())
+                    .addDeserializer(Duration.class, new ReadDuration()));
 
     private static final Pattern DURATION_PART = Pattern.compile("(\\d+)(ms|[dhms])");
     private static final Map<String, ChronoUnit> DURATION_UNITS = Map.of(
@@ -107,6 +110,31 @@ final class Json {
         }
     }
 
+    /** Returns null for a missing or null node. */
+    static <T> T asNullable(JsonNode node, Class<T> type) {
+        return node.isMissingNode() || node.isNull() ? null : as(node, type);
+    }
+
+    /** Returns an unmodifiable copy of an object of strings, or null. */
+    static Map<String, String> strings(JsonNode node) {
+        if (!node.isObject()) {
+            return null;
+        }
+        Map<String, String> strings = new TreeMap<>();
+        node.properties()
+                .forEach(field -> strings.put(field.getKey(), field.getValue().asText()));
+        return Collections.unmodifiableMap(strings);
+    }
+
+    /** Sets a field, or omits it if the value is null. */
+    static void set(ObjectNode object, String field, Object value) {
+        if (value == null) {
+            object.remove(field);
+        } else {
+            object.set(field, API.valueToTree(value));
+        }
+    }
+
     private static final class WritePayload extends StdSerializer<Payload> {
         WritePayload() {
             super(Payload.class);
@@ -142,6 +170,17 @@ final class Json {
             sum = sum.plus(Long.parseLong(part.group(1)), DURATION_UNITS.get(part.group(2)));
         }
         return sum;
+    }
+
+    private static final class ReadDuration extends StdDeserializer<Duration> {
+        ReadDuration() {
+            super(Duration.class);
+        }
+
+        @Override
+        public Duration deserialize(JsonParser json, DeserializationContext context) throws IOException {
+            return duration(json.getText());
+        }
     }
 
     private static final class Rfc3339 extends StdSerializer<Instant> {

@@ -4,10 +4,9 @@ import static horolog.ActiveLease.SECOND;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import horolog.HorologException.Invalid;
-import horolog.Transport.ApiResponse;
-import horolog.Transport.Call;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
@@ -21,6 +20,7 @@ final class LeaseExtender implements Runnable {
     private final Client client;
     private final String worker;
     private final Leases leases;
+    private final Outage outage = new Outage("extend leases");
 
     /** One lease in a request, with the progress to send or null. */
     private record Extension(ActiveLease task, JsonNode progress) {
@@ -38,30 +38,31 @@ final class LeaseExtender implements Runnable {
     @Override
     public void run() {
         while (!leases.terminated) {
-            List<Extension> due = takeDueOrWait();
-            if (!due.isEmpty()) {
+            List<Extension> due = takeDue();
+            if (due.isEmpty()) {
+                leases.extensionDue.await();
+            } else {
                 extend(due);
             }
         }
     }
 
-    private List<Extension> takeDueOrWait() {
+    /** Returns the extensions that are due, and sets the alarm for the others. */
+    private List<Extension> takeDue() {
         List<Extension> due = new ArrayList<>();
         synchronized (leases) {
             long now = System.nanoTime();
-            long wait = 20 * SECOND;
             for (ActiveLease task : leases.active()) {
-                long remaining = task.lost ? wait : task.nextExtensionAt() - now;
-                if (remaining > 0) {
-                    wait = Math.min(wait, remaining);
+                if (task.lost) {
+                    continue;
+                }
+                if (task.nextExtensionAt() - now > 0) {
+                    leases.extensionDue.ringBy(task.nextExtensionAt());
                 } else if (due.size() < EXTENSIONS_MAX) {
                     boolean report = task.hasUnsentProgress();
                     due.add(new Extension(task, report ? task.progress : null));
                     task.reportAt = report ? now + SECOND : task.reportAt;
                 }
-            }
-            if (due.isEmpty() && !leases.terminated) {
-                leases.pause(wait);
             }
         }
         return due;
@@ -75,19 +76,26 @@ final class LeaseExtender implements Runnable {
             remaining = Math.min(remaining, extension.task.until - System.nanoTime());
         }
         List<Map<String, Object>> items = due.stream().map(Extension::body).toList();
-        Call call = new Call("POST", "/v1/leases/extend", Map.of("worker", worker, "leases", items));
+        Call call = new Call(
+                "POST",
+                "/v1/leases/extend",
+                Map.of("worker", worker, "leases", items),
+                Call.resultsIn("leases", items.size()));
+        call.canShrink = due.size() > 1 || due.get(0).progress != null;
         // A lease that is about to expire must not leave the others in its request without time for a response.
         call.timeout = Duration.ofNanos(Math.max(remaining, SECOND));
         // Limit each try, so that an unresponsive node does not let the leases expire.
         call.tryTimeout = Duration.ofNanos(Math.max(remaining / 3, SECOND));
-        call.onRoundFailed = failure -> leases.connectionProblem = failure.getMessage();
+        call.onRoundFailed = this::requestFailed;
         try {
             ApiResponse response = client.transport.send(call);
             leases.connectionProblem = null;
+            outage.end();
+            Instant serverTime = response.serverTime();
             for (JsonNode item : response.json().path("leases")) {
                 Extension extension = byLease.remove(item.path("lease").asText());
                 if (extension != null) {
-                    extended(extension, item, response);
+                    extended(extension, item, serverTime);
                 }
             }
             byLease.values().forEach(this::failed);
@@ -96,9 +104,27 @@ final class LeaseExtender implements Runnable {
                 isolateRejectedProgress(due, e);
                 return;
             }
-            leases.connectionProblem = e.getMessage();
-            Worker.LOG.log(Level.WARNING, "cannot extend {0} leases: {1}", due.size(), e.getMessage());
+            if (e.isTooLarge() && call.canShrink) {
+                extendInSmallerRequests(due);
+                return;
+            }
+            requestFailed(e);
             due.forEach(this::failed);
+        }
+    }
+
+    private void requestFailed(HorologException failure) {
+        leases.connectionFailed(failure);
+        outage.failed(failure);
+    }
+
+    /** Progress that is too large even alone stays unsent, so that the lease is kept. */
+    private void extendInSmallerRequests(List<Extension> due) {
+        if (due.size() == 1) {
+            extend(List.of(new Extension(due.get(0).task, null)));
+        } else {
+            extend(due.subList(0, due.size() / 2));
+            extend(due.subList(due.size() / 2, due.size()));
         }
     }
 
@@ -117,13 +143,13 @@ final class LeaseExtender implements Runnable {
         }
     }
 
-    private void extended(Extension extension, JsonNode item, ApiResponse response) {
+    private void extended(Extension extension, JsonNode item, Instant serverTime) {
         synchronized (leases) {
             if (item.path("lost").isTextual()) {
                 extension.task.revoked = item.path("revoked").asBoolean();
                 leases.lose(extension.task, item.path("lost").asText());
             } else if (item.path("until").isTextual()) {
-                extension.task.updateExpiry(item, response);
+                extension.task.updateExpiry(item, serverTime);
                 if (extension.progress != null) {
                     extension.task.sentProgress = extension.progress;
                     leases.notifyAll();

@@ -10,6 +10,7 @@ import java.util.Deque;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.CompletableFuture;
 import java.util.function.BooleanSupplier;
 
 /** The state that a worker's threads share: active leases and unreported outcomes. Guarded by this object's monitor. */
@@ -21,14 +22,20 @@ final class Leases {
 
     private final Map<String, ActiveLease> active = new HashMap<>();
     private final Deque<Settlement> outcomes = new ArrayDeque<>();
-    /** Outcomes that the server may reject, and that therefore get a request each. */
-    private final Deque<Settlement> isolated = new ArrayDeque<>();
+    /** The parts of requests that were rejected or too large. Each gets a request of its own. */
+    private final Deque<List<Settlement>> isolated = new ArrayDeque<>();
     /** Number of outcomes in flight. */
     private int sending;
     /** Whether a poll is pending. From {@code settleSeparatelyAt} on, outcomes no longer wait for its response. */
     private boolean polling;
 
     private long settleSeparatelyAt;
+
+    /** These keep the threads that act on a deadline asleep while tasks start and finish. */
+    final Alarm extensionDue = new Alarm();
+
+    private final Alarm timeoutDue = new Alarm();
+    private final CompletableFuture<Void> stopped = new CompletableFuture<>();
 
     volatile int slots = 10;
     volatile boolean stopping;
@@ -49,7 +56,7 @@ final class Leases {
     }
 
     /** Waits for a change of state. The caller holds the monitor. */
-    void pause(long nanos) {
+    private void pause(long nanos) {
         try {
             wait(nanos / 1_000_000 + 1);
         } catch (InterruptedException e) {
@@ -60,6 +67,22 @@ final class Leases {
 
     synchronized void stop() {
         stopping = true;
+        stopped.complete(null);
+        notifyAll();
+    }
+
+    /** Waits for {@link #stop}, without waking at every other change. */
+    void awaitStop() {
+        stopped.join();
+    }
+
+    synchronized void setSlots(int slots) {
+        this.slots = slots;
+        notifyAll();
+    }
+
+    synchronized void connectionFailed(HorologException failure) {
+        connectionProblem = failure.getMessage();
         notifyAll();
     }
 
@@ -97,17 +120,19 @@ final class Leases {
         if (stopping) {
             return null;
         }
-        Poll poll = new Poll(Math.min(free(), LEASES_MAX), takeOutcomes());
+        // During an outage the settler has the outcomes, so that they do not depend on the poll's route and backoff.
+        Poll poll = new Poll(Math.min(free(), LEASES_MAX), connectionProblem == null ? takeOutcomes() : List.of());
         polling = true;
         // A poll without outcomes long-polls. One with outcomes returns promptly unless the server is slow.
         settleSeparatelyAt = System.nanoTime() + (poll.outcomes.isEmpty() ? 0 : ActiveLease.SECOND);
-        notifyAll();
+        if (!outcomes.isEmpty()) {
+            notifyAll();
+        }
         return poll;
     }
 
     synchronized void pollFinished() {
         polling = false;
-        notifyAll();
     }
 
     /** Waits for outcomes that cannot go with a poll. Returns null once the worker has terminated. */
@@ -115,10 +140,10 @@ final class Leases {
         while (!terminated) {
             long untilSeparate = polling ? settleSeparatelyAt - System.nanoTime() : Long.MAX_VALUE;
             if (!isolated.isEmpty()) {
-                sending++;
-                return List.of(isolated.remove());
+                sending += isolated.element().size();
+                return isolated.remove();
             }
-            if (!outcomes.isEmpty() && (stopping || free() <= 0 || untilSeparate <= 0)) {
+            if (!outcomes.isEmpty() && (stopping || connectionProblem != null || free() <= 0 || untilSeparate <= 0)) {
                 return takeOutcomes();
             }
             pause(outcomes.isEmpty() ? Long.MAX_VALUE : untilSeparate);
@@ -136,10 +161,23 @@ final class Leases {
         return taken;
     }
 
-    /** Ends a request for outcomes, and queues those that must now be sent one at a time. */
-    synchronized void sent(List<Settlement> sent, List<Settlement> sendSingly) {
+    /** Ends a request for outcomes, and queues the replacements of those that the server rejected. */
+    synchronized void sent(List<Settlement> sent, List<Settlement> replacements) {
         sending -= sent.size();
-        isolated.addAll(sendSingly);
+        replacements.forEach(outcome -> isolated.add(List.of(outcome)));
+        if (stopping || !replacements.isEmpty()) {
+            notifyAll();
+        }
+    }
+
+    /** Ends a request that was refused as a whole, and queues its halves. A single outcome stays as it is. */
+    synchronized void split(List<Settlement> sent) {
+        sending -= sent.size();
+        int half = (sent.size() + 1) / 2;
+        isolated.add(sent.subList(0, half));
+        if (half < sent.size()) {
+            isolated.add(sent.subList(half, sent.size()));
+        }
         notifyAll();
     }
 
@@ -162,9 +200,17 @@ final class Leases {
             return false;
         }
         // A repeated poll can return a lease that is already running.
-        boolean isNew = active.putIfAbsent(task.lease, task) == null;
-        notifyAll();
-        return isNew;
+        if (active.putIfAbsent(task.lease, task) != null) {
+            return false;
+        }
+        extensionDue.ringBy(task.extendAt);
+        if (task.timeout != null) {
+            timeoutDue.ringBy(task.timeoutAt);
+        }
+        if (free() <= 0 && !outcomes.isEmpty()) {
+            notifyAll();
+        }
+        return true;
     }
 
     /** Registers the current thread for interrupts. Returns false if the handler must not start any more. */
@@ -214,6 +260,7 @@ final class Leases {
 
     synchronized void report(ActiveLease task, JsonNode progress) {
         task.progress = progress;
+        extensionDue.ringBy(task.nextExtensionAt());
         notifyAll();
     }
 
@@ -230,25 +277,29 @@ final class Leases {
                 outcomes.add(task.timedOut());
             }
         }
+        extensionDue.ringBy(System.nanoTime());
         notifyAll();
     }
 
     /** Stops each handler at its task's timeout. The lease and the slot are held until the handler returns. */
-    synchronized void enforceTimeouts() {
+    void enforceTimeouts() {
         while (!terminated) {
-            long now = System.nanoTime();
-            long wait = Long.MAX_VALUE;
-            for (ActiveLease task : active.values()) {
-                if (task.timeout == null || task.stopReason != null) {
-                    continue;
-                }
-                if (task.timeoutAt - now <= 0) {
-                    task.stop(StopReason.TIMEOUT);
-                } else {
-                    wait = Math.min(wait, task.timeoutAt - now);
-                }
+            stopTimedOut();
+            timeoutDue.await();
+        }
+    }
+
+    private synchronized void stopTimedOut() {
+        long now = System.nanoTime();
+        for (ActiveLease task : active.values()) {
+            if (task.timeout == null || task.stopReason != null) {
+                continue;
             }
-            pause(wait);
+            if (task.timeoutAt - now <= 0) {
+                task.stop(StopReason.TIMEOUT);
+            } else {
+                timeoutDue.ringBy(task.timeoutAt);
+            }
         }
     }
 }

@@ -1,10 +1,8 @@
 package horolog;
 
 import com.fasterxml.jackson.databind.JsonNode;
-import horolog.Transport.ApiResponse;
-import horolog.Transport.Call;
-import java.lang.System.Logger.Level;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.List;
 import java.util.Map;
 import java.util.function.BiConsumer;
@@ -18,12 +16,11 @@ final class Poller implements Runnable {
     private final List<String> queues;
     private final Leases leases;
     private final Settler settler;
-    private final BiConsumer<JsonNode, ApiResponse> startTask;
+    private final BiConsumer<JsonNode, Instant> startTask;
+    private final Outage outage = new Outage("fetch tasks");
 
     /** Reusing the id after a lost response returns the same tasks. */
     private String request = Client.newId();
-    /** Number of consecutive polls that failed. */
-    private int failures;
 
     Poller(
             Client client,
@@ -31,7 +28,7 @@ final class Poller implements Runnable {
             List<String> queues,
             Leases leases,
             Settler settler,
-            BiConsumer<JsonNode, ApiResponse> startTask) {
+            BiConsumer<JsonNode, Instant> startTask) {
         this.client = client;
         this.worker = worker;
         this.queues = queues;
@@ -53,11 +50,12 @@ final class Poller implements Runnable {
             }
             leases.pollFinished();
             leases.connectionProblem = null;
-            failures = 0;
+            outage.end();
             request = Client.newId();
             JsonNode body = response.json();
             settler.settled(poll.outcomes(), body.path("settled"));
-            body.path("tasks").forEach(task -> startTask.accept(task, response));
+            Instant serverTime = response.serverTime();
+            body.path("tasks").forEach(task -> startTask.accept(task, serverTime));
         }
     }
 
@@ -72,27 +70,27 @@ final class Poller implements Runnable {
                 "wait", wait,
                 "request", request,
                 "settle", poll.outcomes());
-        Call call = new Call("POST", "/v1/leases", body);
+        Call call = new Call("POST", "/v1/leases", body, Call.listIn("tasks"));
+        call.canShrink = !poll.outcomes().isEmpty();
         call.longPoll = wait;
         call.singleRound = true;
         return call;
     }
 
     private void failed(Leases.Poll poll, HorologException failure) {
-        if (!failure.isTransient() && !poll.outcomes().isEmpty()) {
+        if ((!failure.isTransient() || failure.isTooLarge()) && !poll.outcomes().isEmpty()) {
             // An outcome may be the cause. The next poll shows whether the worker itself is rejected.
-            leases.sent(poll.outcomes(), poll.outcomes());
+            leases.split(poll.outcomes());
             return;
         }
         leases.requeue(poll.outcomes());
         if (leases.stopping) {
             return;
         }
-        leases.connectionProblem = failure.getMessage();
+        leases.connectionFailed(failure);
         if (!failure.isTransient()) {
             throw failure;
         }
-        Worker.LOG.log(failures == 0 ? Level.WARNING : Level.DEBUG, "cannot fetch tasks: {0}", failure.getMessage());
-        leases.await(Transport.backoff(++failures, failure), () -> leases.stopping);
+        leases.await(Transport.backoff(outage.failed(failure), failure), () -> leases.stopping);
     }
 }

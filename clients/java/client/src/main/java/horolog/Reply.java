@@ -16,15 +16,19 @@ public record Reply(int status, Map<String, String> headers, byte[] body) {
         try {
             job.run(handler);
         } catch (FinalException e) {
+            job.logFailure(describe(e), e);
             return text(410, Map.of(), e);
         } catch (RetryAfterException e) {
             long seconds = e.clampedDelay().plusNanos(999_999_999).toSeconds();
             Map<String, String> headers = new HashMap<>(Map.of("retry-after", String.valueOf(seconds)));
             if (e instanceof SnoozeException) {
                 headers.put("horolog-snooze", e.clampedDelay().toMillis() + "ms");
+            } else {
+                job.logFailure(describe(e), e);
             }
             return text(503, headers, e);
         } catch (Throwable e) {
+            job.logFailure(describe(e), e);
             if (e instanceof InterruptedException) {
                 Thread.currentThread().interrupt();
             }

@@ -8,8 +8,6 @@ import horolog.HorologException.Invalid;
 import horolog.HorologException.NotFound;
 import horolog.HorologException.OutcomeUnknown;
 import horolog.Schedules.Change;
-import horolog.Transport.ApiResponse;
-import horolog.Transport.Call;
 import java.lang.System.Logger;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
@@ -144,18 +142,14 @@ final class ScheduleReconciler {
     /** Returns the owner's live schedules, and whatever else has a declared id. */
     private Map<String, JsonNode> read() {
         Map<String, JsonNode> stored = new LinkedHashMap<>();
-        for (String cursor = ""; cursor != null; ) {
-            JsonNode page =
-                    client.call("GET", SCHEDULES + "?label." + OWNER + "=" + Client.encode(owner) + cursor, null);
-            page.path("schedules")
-                    .forEach(schedule -> stored.put(schedule.path("id").asText(), schedule));
-            cursor = page.path("next").isTextual()
-                    ? "&cursor=" + Client.encode(page.path("next").asText())
-                    : null;
-        }
+        client.transport
+                .list(SCHEDULES + "?label." + OWNER + "=" + Client.encode(owner), "schedules")
+                .forEach(schedule -> stored.put(schedule.path("id").asText(), schedule));
         for (String id : declared.keySet()) {
             try {
-                JsonNode schedule = stored.containsKey(id) ? stored.get(id) : client.call("GET", path(id), null);
+                JsonNode schedule = stored.containsKey(id)
+                        ? stored.get(id)
+                        : client.transport.send(call("GET", path(id), null)).json();
                 storedIds.put(id, schedule.path("id").asText());
                 stored.put(storedIds.get(id), schedule);
             } catch (NotFound e) {
@@ -172,7 +166,7 @@ final class ScheduleReconciler {
         // Servers without this dry run would create the schedule, but they reject the field.
         definition.put("paused", definition.path("paused").asBoolean());
         try {
-            client.call("POST", SCHEDULES + "?dry_run=true", definition);
+            client.transport.send(call("POST", SCHEDULES + "?dry_run=true", definition));
         } catch (Conflict e) {
             // It is valid, and differs from the stored one.
         } catch (Invalid e) {
@@ -190,6 +184,9 @@ final class ScheduleReconciler {
 
     /** Skips a schedule that is rejected only because its last occurrence has passed. Names any other in the error. */
     private void throwUnlessEnded(Schedule schedule, JsonNode existing, Invalid e) {
+        if (e.isForeign()) {
+            throw e;
+        }
         boolean hasEnded =
                 existing != null ? !existing.hasNonNull("next") : schedule.end != null || schedule.at != null;
         if (!hasEnded || !e.getMessage().contains(NEVER_RUNS)) {
@@ -216,7 +213,7 @@ final class ScheduleReconciler {
             return Change.CREATE;
         }
         try {
-            Call call = new Call("POST", SCHEDULES, definition(schedule, revisionLabel()));
+            Call call = call("POST", SCHEDULES, definition(schedule, revisionLabel()));
             return send(schedule.fullId(), call).status() == 201 ? Change.CREATE : Change.NONE;
         } catch (Conflict e) {
             throw new Race(e);
@@ -228,7 +225,7 @@ final class ScheduleReconciler {
             // POST only compares an existing schedule. With the stored revision, an unchanged one gets no new version.
             // The dry run keeps it from restoring a schedule that a newer revision has just deleted.
             String query = serverValidates ? "?dry_run=true" : "";
-            Call compare = new Call("POST", SCHEDULES + query, forUpdate(schedule, label(existing, REVISION)));
+            Call compare = call("POST", SCHEDULES + query, forUpdate(schedule, label(existing, REVISION)));
             ApiResponse response = send(schedule.fullId(), compare);
             if (!response.json().path("exists").asBoolean(true)) {
                 String message = "the schedule " + schedule.id + " was deleted concurrently";
@@ -242,7 +239,7 @@ final class ScheduleReconciler {
             }
         }
         String path = path(schedule.id) + (dryRun ? "?dry_run=true" : "");
-        sendIfUnchanged(existing, new Call("PUT", path, forUpdate(schedule, revisionLabel())));
+        sendIfUnchanged(existing, call("PUT", path, forUpdate(schedule, revisionLabel())));
         return Change.CHANGE;
     }
 
@@ -253,12 +250,12 @@ final class ScheduleReconciler {
         if (revision != null && revision != storedRevision(existing) && existing.hasNonNull("next")) {
             Object label = Map.of("labels", Map.of(REVISION, revisionLabel()));
             try {
-                current = sendIfUnchanged(existing, new Call("PATCH", path(id), label));
+                current = sendIfUnchanged(existing, call("PATCH", path(id), label));
             } catch (Invalid e) {
                 // It has just ended, and cannot be changed any more.
             }
         }
-        sendIfUnchanged(current, new Call("DELETE", path(id), null));
+        sendIfUnchanged(current, call("DELETE", path(id), null));
     }
 
     private JsonNode sendIfUnchanged(JsonNode existing, Call call) throws Race {
@@ -317,6 +314,11 @@ final class ScheduleReconciler {
 
     private static String label(JsonNode schedule, String name) {
         return schedule.path("labels").path(name).textValue();
+    }
+
+    /** Creates a call whose answer is a schedule, or the result of a dry run. */
+    private static Call call(String method, String path, Object body) {
+        return new Call(method, path, body, json -> json.has("id") && json.has("target") || json.has("notes"));
     }
 
     private static String path(String id) {

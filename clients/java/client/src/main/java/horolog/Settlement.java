@@ -7,6 +7,7 @@ import java.nio.ByteBuffer;
 import java.nio.CharBuffer;
 import java.nio.charset.CodingErrorAction;
 import java.nio.charset.StandardCharsets;
+import java.util.regex.Pattern;
 
 /**
  * An outcome that a worker reports. Several share a request, so each must be valid and small whatever its handler
@@ -15,6 +16,8 @@ import java.nio.charset.StandardCharsets;
 final class Settlement {
     /** The server stores at most this many bytes of a result or an error. */
     private static final int TEXT_MAX = 1 << 10;
+    /** The server groups tasks by their error, which is therefore one line. */
+    private static final Pattern LINE_BREAK = Pattern.compile("\\R\\s*");
 
     final String lease;
 
@@ -45,7 +48,9 @@ final class Settlement {
 
     static Settlement failure(String lease, String error) {
         Settlement outcome = new Settlement(lease);
-        outcome.json.put("ok", false).put("error", truncate(error));
+        outcome.json
+                .put("ok", false)
+                .put("error", LINE_BREAK.matcher(truncate(error)).replaceAll(" "));
         return outcome;
     }
 

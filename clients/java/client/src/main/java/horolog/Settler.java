@@ -2,7 +2,6 @@ package horolog;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import horolog.HorologException.Invalid;
-import horolog.Transport.Call;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -16,6 +15,7 @@ final class Settler implements Runnable {
 
     private final Client client;
     private final Leases leases;
+    private final Outage outage = new Outage("report outcomes");
 
     Settler(Client client, Leases leases) {
         this.client = client;
@@ -30,26 +30,36 @@ final class Settler implements Runnable {
     }
 
     private void send(List<Settlement> batch) {
-        Call call = new Call("POST", "/v1/leases/settle", Map.of("leases", batch));
-        call.onRoundFailed = failure -> leases.connectionProblem = failure.getMessage();
+        Call call =
+                new Call("POST", "/v1/leases/settle", Map.of("leases", batch), Call.resultsIn("leases", batch.size()));
+        call.canShrink = true;
+        call.onRoundFailed = this::failed;
         try {
             JsonNode response = client.transport.send(call).json();
             leases.connectionProblem = null;
+            outage.end();
             settled(batch, response.path("leases"));
         } catch (HorologException e) {
-            if (e instanceof Invalid || "feature-level".equals(e.type())) {
-                leases.sent(batch, batch.size() > 1 ? batch : fallback(batch.get(0), e.getMessage()));
-                return;
-            }
-            leases.connectionProblem = e.getMessage();
-            Worker.LOG.log(Level.WARNING, "cannot report {0} outcomes: {1}", batch.size(), e.getMessage());
-            if (e.isTransient()) {
+            boolean isRejected = e instanceof Invalid || "feature-level".equals(e.type());
+            if (batch.size() > 1 && (isRejected || e.isTooLarge())) {
+                leases.split(batch);
+            } else if (isRejected) {
+                leases.sent(batch, fallback(batch.get(0), e.getMessage()));
+            } else if (e.isTransient()) {
+                failed(e);
                 leases.await(RETRY_PAUSE, () -> false);
                 leases.requeue(batch);
             } else {
+                leases.connectionFailed(e);
+                Worker.LOG.log(Level.WARNING, "the server rejected {0} outcomes: {1}", batch.size(), e.getMessage());
                 leases.sent(batch, List.of());
             }
         }
+    }
+
+    private void failed(HorologException failure) {
+        leases.connectionFailed(failure);
+        outage.failed(failure);
     }
 
     /** Handles the server's response to each of the outcomes. */

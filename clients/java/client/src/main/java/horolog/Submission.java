@@ -1,8 +1,10 @@
 package horolog;
 
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.time.Instant;
+import java.util.Arrays;
 import java.util.Map;
 import java.util.TreeMap;
 
@@ -139,8 +141,20 @@ public final class Submission {
     }
 
     /** Serializes the task and generates a missing id before the first try, so that retries are safe. */
+    byte[] toBytes(PayloadCodec codec) {
+        byte[] json = Json.bytes(this, codec);
+        if (id != null) {
+            return json;
+        }
+        // The submission may be reused, so the id goes into the JSON only, in place of the closing brace.
+        String separator = json.length > "{}".length() ? "," : "";
+        byte[] end = (separator + "\"id\":\"" + Client.newId() + "\"}").getBytes(StandardCharsets.US_ASCII);
+        byte[] withId = Arrays.copyOf(json, json.length - 1 + end.length);
+        System.arraycopy(end, 0, withId, json.length - 1, end.length);
+        return withId;
+    }
+
     ObjectNode toJson(PayloadCodec codec) {
-        ObjectNode json = Json.tree(this, codec);
-        return id == null ? json.put("id", Client.newId()) : json;
+        return (ObjectNode) Json.read(toBytes(codec));
     }
 }

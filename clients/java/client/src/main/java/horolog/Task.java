@@ -2,8 +2,13 @@ package horolog;
 
 import com.fasterxml.jackson.annotation.JsonProperty;
 import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.time.Instant;
+import java.util.Arrays;
+import java.util.Locale;
 import java.util.Map;
+import java.util.Set;
+import java.util.stream.Collectors;
 
 /**
  * The current state of a task.
@@ -34,6 +39,10 @@ public record Task(
         long index,
         String etag,
         String result) {
+
+    private static final Set<String> STAGES = Arrays.stream(Stage.values())
+            .map(stage -> stage.name().toLowerCase(Locale.ROOT))
+            .collect(Collectors.toUnmodifiableSet());
 
     /** Creates a task without a result. */
     public Task(
@@ -81,6 +90,15 @@ public record Task(
                 index,
                 etag,
                 null);
+    }
+
+    /** Tells a task from other JSON. */
+    static boolean isTask(JsonNode json) {
+        return STAGES.contains(json.path("stage").asText());
+    }
+
+    static Task read(ApiResponse response) {
+        return Json.as(((ObjectNode) response.json()).put("etag", response.etag()), Task.class);
     }
 
     /** The status of a task. */

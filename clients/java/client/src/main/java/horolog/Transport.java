@@ -2,28 +2,20 @@ package horolog;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import horolog.HorologException.OutcomeUnknown;
-import horolog.HorologException.Overloaded;
-import horolog.HorologException.TooFast;
 import horolog.HorologException.Unavailable;
-import java.io.IOException;
-import java.net.ConnectException;
-import java.net.URI;
 import java.net.http.HttpClient;
-import java.net.http.HttpConnectTimeoutException;
-import java.net.http.HttpHeaders;
-import java.net.http.HttpRequest;
-import java.net.http.HttpResponse;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Future;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
-import java.util.function.Consumer;
-import javax.net.ssl.SSLHandshakeException;
+import java.util.function.Function;
 
-/** HTTP transport. Retries with backoff and fails over to other nodes while that is safe and time remains. */
+/** Retries calls with backoff and fails over to other nodes while that is safe and time remains. */
 final class Transport {
-    /** Limits one try, which bounds the time lost to an unresponsive node. */
-    private static final Duration TRY_TIMEOUT = Duration.ofSeconds(10);
     /** The retry delay doubles from the first value to the second, with jitter. */
     private static final Duration BACKOFF_MIN = Duration.ofMillis(100);
 
@@ -33,7 +25,9 @@ final class Transport {
     final String token;
     final Duration timeout;
     final HttpClient http;
-    private final AtomicInteger current = new AtomicInteger();
+    final List<Server> servers;
+    private final AtomicInteger current;
+    private final boolean isPersistent;
 
     Transport(List<String> addresses, String token, Duration timeout, HttpClient http) {
         this.addresses = List.copyOf(addresses);
@@ -44,136 +38,164 @@ final class Transport {
         }
         this.timeout = timeout;
         this.http = http;
+        AtomicBoolean hasReachedCluster = new AtomicBoolean();
+        this.servers = addresses.stream()
+                .map(address -> new Server(address, this.token, http, hasReachedCluster))
+                .toList();
+        this.current = new AtomicInteger();
+        this.isPersistent = false;
     }
 
-    /** Describes one API call. */
-    static final class Call {
-        final String method;
-        final String path;
-        final byte[] body;
-        String contentType = "application/json";
-        String ifMatch;
-        String idempotencyKey;
-        String traceparent;
-        /** Whether to give up once every node has been tried. */
-        boolean singleRound;
-        /** Called each time that every node has been tried without success. */
-        Consumer<HorologException> onRoundFailed = failure -> {};
-        /** How long the server may hold the request before it responds. */
-        Duration longPoll = Duration.ZERO;
-        /** Timeout for one try, on top of {@code longPoll}. */
-        Duration tryTimeout = TRY_TIMEOUT;
-        /** Total timeout including retries; null for the client's timeout. */
-        Duration timeout;
-
-        Call(String method, String path, Object body) {
-            this.method = method;
-            this.path = path;
-            this.body = body instanceof byte[] bytes ? bytes : body == null ? null : Json.bytes(body);
-        }
-
-        /** Whether resending the request is safe and may help. */
-        boolean isRetryable(HorologException failure) {
-            if (failure instanceof Unavailable) {
-                return failure.isTransient();
-            }
-            return isTransient(failure) && (!(failure instanceof OutcomeUnknown) || ifMatch == null);
-        }
+    /** Creates a copy that shares requests and the choice of node with the original. */
+    private Transport(Transport original, Duration timeout, boolean isPersistent) {
+        this.addresses = original.addresses;
+        this.token = original.token;
+        this.http = original.http;
+        this.servers = original.servers;
+        this.current = original.current;
+        this.timeout = timeout;
+        this.isPersistent = isPersistent;
     }
 
-    private static boolean isTransient(HorologException failure) {
-        return failure instanceof TooFast || failure instanceof Overloaded || failure instanceof OutcomeUnknown;
+    Transport withTimeout(Duration timeout) {
+        return new Transport(this, timeout, isPersistent);
     }
 
-    record ApiResponse(int status, HttpHeaders headers, byte[] body) {
-        JsonNode json() {
-            return Json.read(body);
-        }
+    /** Returns a copy whose calls are {@linkplain Call#isPersistent persistent}. */
+    Transport persistent() {
+        return new Transport(this, timeout, true);
     }
 
     ApiResponse send(Call call) {
-        Duration total = (call.timeout == null ? timeout : call.timeout).plus(call.longPoll);
-        long deadline = System.nanoTime() + total.toNanos();
-        // The first try that may have taken effect. A later rejection does not prove that it did not.
-        HorologException unknown = null;
-        for (int tries = 1; ; tries++) {
-            int index = current.get();
-            try {
-                return attempt(addresses.get(Math.floorMod(index, addresses.size())), call, deadline);
-            } catch (HorologException failure) {
-                if (unknown == null && failure instanceof OutcomeUnknown) {
-                    unknown = failure;
-                }
-                if (Thread.currentThread().isInterrupted() || !call.isRetryable(failure)) {
-                    throw failure;
-                }
-                Duration pause = backoff(tries, failure);
-                if (!(failure instanceof TooFast || failure instanceof Overloaded)) {
-                    current.compareAndSet(index, index + 1);
-                    if (tries % addresses.size() != 0) {
-                        pause = Duration.ZERO;
+        Tries tries = new Tries(call);
+        return tries.run(server -> server.send(call, tries.deadline));
+    }
+
+    /** Reads every page of a list. */
+    List<JsonNode> list(String path, String field) {
+        List<JsonNode> items = new ArrayList<>();
+        for (String cursor = ""; cursor != null; ) {
+            JsonNode page = send(new Call("GET", path + cursor, null, Call.listIn(field)))
+                    .json();
+            page.get(field).forEach(items::add);
+            String next = page.path("next").textValue();
+            cursor = next == null ? null : (path.contains("?") ? "&" : "?") + "cursor=" + Client.encode(next);
+        }
+        return items;
+    }
+
+    /** Sends a submit, which may share its request with others. */
+    ApiResponse submit(Call call) {
+        Tries tries = new Tries(call);
+        return tries.run(server -> server.submits.send(call, tries.deadline));
+    }
+
+    /** Like {@link #submit}, without blocking. Cancelling the result ends the call. */
+    <T> CompletableFuture<T> submitAsync(Call call, Function<ApiResponse, T> read) {
+        CompletableFuture<T> result = new CompletableFuture<>();
+        nextTry(new Tries(call), read, result);
+        return result;
+    }
+
+    private <T> void nextTry(Tries tries, Function<ApiResponse, T> read, CompletableFuture<T> result) {
+        if (result.isDone()) {
+            return;
+        }
+        SubmitQueue.Try sent = tries.nextServer().submits.enqueue(tries.call, tries.deadline);
+        Future<?> timer = Background.after(tries.deadline - System.nanoTime(), () -> sent.abandon("timed out"));
+        result.whenComplete((value, failure) -> sent.abandon("cancelled"));
+        // The caller's callbacks may block, so they must not run in the thread that serves the other callers.
+        sent.result.thenAcceptAsync(
+                response -> {
+                    timer.cancel(false);
+                    try {
+                        try {
+                            result.complete(read.apply(response.get()));
+                        } catch (HorologException failure) {
+                            if (!result.isDone()) {
+                                Background.after(tries.failed(failure).toNanos(), () -> nextTry(tries, read, result));
+                            }
+                        }
+                    } catch (RuntimeException | Error e) {
+                        result.completeExceptionally(e);
+                    }
+                },
+                Background.POOL);
+    }
+
+    /** The tries of one call. */
+    private final class Tries {
+        final Call call;
+        final long deadline;
+        private int count;
+        private int misconfigured;
+        private int index;
+        /** The failure to throw if no later try gets an answer. */
+        private HorologException reported;
+
+        Tries(Call call) {
+            this.call = call;
+            call.isPersistent = isPersistent;
+            Duration total = (call.timeout == null ? timeout : call.timeout).plus(call.longPoll);
+            this.deadline = System.nanoTime() + total.toNanos();
+        }
+
+        ApiResponse run(Function<Server, ApiResponse> send) {
+            while (true) {
+                try {
+                    return send.apply(nextServer());
+                } catch (HorologException failure) {
+                    if (!sleep(failed(failure))) {
+                        throw reported;
                     }
                 }
-                boolean roundFailed = tries % addresses.size() == 0;
-                if (roundFailed) {
-                    call.onRoundFailed.accept(failure);
-                }
-                if (roundFailed && call.singleRound
-                        || deadline - System.nanoTime() <= pause.toNanos()
-                        || !sleep(pause)) {
-                    throw unknown == null ? failure : unknown;
-                }
             }
         }
-    }
 
-    private ApiResponse attempt(String address, Call call, long deadline) {
-        Duration remaining = Duration.ofNanos(Math.max(1, deadline - System.nanoTime()));
-        Duration limit = call.tryTimeout.plus(call.longPoll);
-        HttpRequest.BodyPublisher body = call.body == null
-                ? HttpRequest.BodyPublishers.noBody()
-                : HttpRequest.BodyPublishers.ofByteArray(call.body);
-        HttpRequest.Builder request = HttpRequest.newBuilder(URI.create(address.replaceAll("/+$", "") + call.path))
-                .timeout(limit.compareTo(remaining) < 0 ? limit : remaining)
-                .method(call.method, body);
-        if (call.body != null) {
-            request.header("content-type", call.contentType);
+        Server nextServer() {
+            count++;
+            index = current.get();
+            return servers.get(Math.floorMod(index, servers.size()));
         }
-        if (call.ifMatch != null) {
-            request.header("if-match", call.ifMatch);
-        }
-        if (call.idempotencyKey != null) {
-            request.header("idempotency-key", call.idempotencyKey);
-        }
-        if (call.traceparent != null) {
-            request.header("traceparent", call.traceparent);
-        }
-        if (token != null) {
-            request.header("authorization", "Bearer " + token);
-        }
-        try {
-            HttpResponse<byte[]> response = http.send(request.build(), HttpResponse.BodyHandlers.ofByteArray());
-            if (response.statusCode() >= 400) {
-                throw HorologException.of(response.statusCode(), Json.read(response.body()));
+
+        /** Returns the pause before the next try, or throws if there is none. */
+        Duration failed(HorologException failure) {
+            // Another address may be right.
+            if (!call.isRetryable(failure) && !failure.isMisconfigured) {
+                throw failure;
             }
-            return new ApiResponse(response.statusCode(), response.headers(), response.body());
-        } catch (IOException e) {
-            throw networkError(address, call, e);
-        } catch (InterruptedException e) {
-            Thread.currentThread().interrupt();
-            throw networkError(address, call, e);
+            if (reported == null || saysMore(failure)) {
+                reported = failure;
+            }
+            misconfigured = failure.isMisconfigured ? misconfigured + 1 : 0;
+            if (Thread.currentThread().isInterrupted() || misconfigured == servers.size()) {
+                throw reported;
+            }
+            boolean roundFailed = count % servers.size() == 0;
+            Duration pause = backoff(count, failure);
+            // The cluster's limits hold at every node.
+            if (failure.status() != 429 || failure.isForeign()) {
+                current.compareAndSet(index, index + 1);
+                pause = roundFailed ? pause : Duration.ZERO;
+            }
+            if (roundFailed) {
+                call.onRoundFailed.accept(failure);
+            }
+            if (roundFailed && call.singleRound || deadline - System.nanoTime() <= pause.toNanos()) {
+                throw reported;
+            }
+            return pause;
         }
-    }
 
-    /** Classifies a request that got no response. A read or an unsent request had no effect. */
-    private static HorologException networkError(String address, Call call, Exception e) {
-        String detail = address + ": " + (e.getMessage() == null ? e.getClass().getSimpleName() : e.getMessage());
-        boolean unsent = e instanceof ConnectException
-                || e instanceof HttpConnectTimeoutException
-                || e instanceof SSLHandshakeException;
-        return unsent || call.method.equals("GET")
-                ? new Unavailable(0, "", detail, null, e)
-                : new OutcomeUnknown(0, "", detail, null, e);
+        private boolean saysMore(HorologException failure) {
+            // A later rejection does not prove that an earlier try had no effect.
+            if (reported instanceof OutcomeUnknown || failure.isMisconfigured) {
+                return false;
+            }
+            boolean ranOutOfTime =
+                    failure instanceof Unavailable && failure.status() == 0 && deadline - System.nanoTime() <= 0;
+            return !ranOutOfTime;
+        }
     }
 
     /** Returns the delay after the given number of tries. */
@@ -182,6 +204,10 @@ final class Transport {
         Duration pause =
                 Duration.ofMillis(ceiling / 2 + ThreadLocalRandom.current().nextLong(ceiling / 2));
         Duration after = failure.retryAfter();
+        if (after != null && failure.isForeign() && after.compareTo(BACKOFF_MAX) > 0) {
+            // A maintenance page that asks for an hour must not idle a worker for that long.
+            return BACKOFF_MAX;
+        }
         return after == null || after.compareTo(pause) < 0 ? pause : after;
     }
 

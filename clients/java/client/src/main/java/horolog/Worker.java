@@ -6,8 +6,10 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.Executor;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.function.Consumer;
 
 /** Fetches tasks from queues and runs each in a thread. */
 public final class Worker implements AutoCloseable {
@@ -19,6 +21,7 @@ public final class Worker implements AutoCloseable {
     private final Dispatcher dispatcher = new Dispatcher();
     private final Leases leases = new Leases();
     private final List<WorkerRun.Declared> declared = new ArrayList<>();
+    private final List<Consumer<? super RuntimeException>> failureCallbacks = new CopyOnWriteArrayList<>();
     private Duration grace = Duration.ofSeconds(30);
     private Executor executor = task -> daemon("horolog-task", task);
     private volatile WorkerRun running;
@@ -30,7 +33,7 @@ public final class Worker implements AutoCloseable {
 
     /** Sets the maximum number of concurrent tasks; 10 by default. */
     public Worker slots(int slots) {
-        leases.slots = slots;
+        leases.setSlots(slots);
         return this;
     }
 
@@ -52,6 +55,15 @@ public final class Worker implements AutoCloseable {
      */
     public Worker executor(Executor executor) {
         this.executor = executor;
+        return this;
+    }
+
+    /**
+     * Adds a callback for when the worker stops for good, for example because its token was revoked. An outage is no such
+     * failure. The callback runs once, in a thread of its own, and may close the worker or exit.
+     */
+    public Worker onFailure(Consumer<? super RuntimeException> callback) {
+        failureCallbacks.add(callback);
         return this;
     }
 
@@ -129,6 +141,7 @@ public final class Worker implements AutoCloseable {
         main.join();
         removeShutdownHook(hook);
         if (running.failure != null) {
+            running.awaitFailureCallbacks();
             throw running.failure;
         }
     }
@@ -141,7 +154,7 @@ public final class Worker implements AutoCloseable {
         }
     }
 
-    /** Runs in the background until {@link #close}, without a shutdown hook. A failure is logged and shown by {@link #health}. */
+    /** Runs in the background until {@link #close}, without a shutdown hook. See {@link #onFailure}. */
     public synchronized void start() {
         if (dispatcher.queues.isEmpty()) {
             throw new IllegalStateException("the worker has no queue: call on(…) or queues(…)");
@@ -153,7 +166,7 @@ public final class Worker implements AutoCloseable {
         if (main != null) {
             throw new IllegalStateException("a worker can only be started once");
         }
-        running = new WorkerRun(client, dispatcher, leases, executor);
+        running = new WorkerRun(client, dispatcher, leases, executor, failureCallbacks);
         main = new Thread(() -> running.run(grace, List.copyOf(declared)), "horolog-worker");
         main.start();
     }
@@ -190,10 +203,13 @@ public final class Worker implements AutoCloseable {
             return "the worker has not started";
         }
         if (running.failure != null) {
-            return "the worker has failed: " + Reply.describe(running.failure);
+            return WorkerHealth.FAILED + Reply.describe(running.failure);
         }
         if (leases.stopping) {
             return leases.terminated ? "the worker has stopped" : "the worker is stopping";
+        }
+        if (leases.slots <= 0) {
+            return "the worker has no slots";
         }
         String connection = leases.connectionProblem;
         if (connection == null && stoppedHandlers >= leases.slots) {

@@ -1,13 +1,13 @@
 package horolog;
 
 import com.fasterxml.jackson.databind.JsonNode;
-import horolog.Transport.ApiResponse;
-import horolog.Transport.Call;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.Executor;
+import java.util.function.Consumer;
 
 /** The threads of a started worker, from the first poll to deregistration. */
 final class WorkerRun {
@@ -19,16 +19,25 @@ final class WorkerRun {
     private final Dispatcher dispatcher;
     private final Leases leases;
     private final Executor executor;
+    private final List<Consumer<? super RuntimeException>> failureCallbacks;
     private final List<Thread> threads = new ArrayList<>();
 
     /** What stopped the worker, or null. */
     volatile RuntimeException failure;
 
+    private volatile Thread callbackThread;
+
     /** Schedules to apply in the background. */
     record Declared(Schedules schedules, boolean dryRun) {}
 
-    WorkerRun(Client client, Dispatcher dispatcher, Leases leases, Executor executor) {
-        this.client = client;
+    WorkerRun(
+            Client client,
+            Dispatcher dispatcher,
+            Leases leases,
+            Executor executor,
+            List<Consumer<? super RuntimeException>> failureCallbacks) {
+        this.failureCallbacks = failureCallbacks;
+        this.client = client.persistent();
         this.dispatcher = dispatcher;
         this.leases = leases;
         this.executor = executor;
@@ -36,6 +45,12 @@ final class WorkerRun {
 
     /** Returns when the worker has shut down. */
     void run(Duration grace, List<Declared> declared) {
+        failOnException(() -> runUntilStopped(grace, declared));
+        leases.terminate();
+        threads.forEach(Thread::interrupt);
+    }
+
+    private void runUntilStopped(Duration grace, List<Declared> declared) {
         Settler settler = new Settler(client, leases);
         List<String> queues = List.copyOf(dispatcher.queues);
         Thread poller = spawn("horolog-fetch", new Poller(client, id, queues, leases, settler, this::startTask));
@@ -44,7 +59,7 @@ final class WorkerRun {
         spawn("horolog-timeout", leases::enforceTimeouts);
         Thread applier = spawn("horolog-schedules", () -> declared.forEach(this::apply));
 
-        leases.await(null, () -> leases.stopping);
+        leases.awaitStop();
         applier.interrupt();
         leases.await(grace, () -> leases.handlersReturned() && leases.outcomesSent());
         leases.stopHandlers();
@@ -52,13 +67,11 @@ final class WorkerRun {
         leases.prepareToDeregister();
         leases.await(SHUTDOWN_TIMEOUT, () -> leases.progressSent() && leases.outcomesSent());
         deregister(poller);
-        leases.terminate();
-        threads.forEach(Thread::interrupt);
     }
 
     /** Ends the pending poll and releases the remaining leases. */
     private void deregister(Thread poller) {
-        Call call = new Call("DELETE", "/v1/workers/" + id, null);
+        Call call = new Call("DELETE", "/v1/workers/" + id, null, json -> json.has("released"));
         call.timeout = SHUTDOWN_TIMEOUT;
         try {
             client.transport.send(call);
@@ -72,21 +85,59 @@ final class WorkerRun {
 
     /** Starts a thread that the worker cannot do without: if it fails, the worker stops. */
     private Thread spawn(String name, Runnable loop) {
-        Thread thread = Worker.daemon(name, () -> {
-            try {
-                loop.run();
-            } catch (RuntimeException | Error e) {
-                failure = e instanceof RuntimeException cause ? cause : new IllegalStateException(e);
-                leases.stop();
-                Worker.LOG.log(Level.ERROR, "the worker has failed and takes no more tasks", e);
-            }
-        });
+        Thread thread = Worker.daemon(name, () -> failOnException(loop));
         threads.add(thread);
         return thread;
     }
 
+    private void failOnException(Runnable work) {
+        try {
+            work.run();
+        } catch (RuntimeException | Error e) {
+            fail(e instanceof RuntimeException cause ? cause : new IllegalStateException(e));
+        }
+    }
+
+    private synchronized void fail(RuntimeException cause) {
+        boolean isFirst = failure == null;
+        if (isFirst) {
+            failure = cause;
+        }
+        try {
+            Worker.LOG.log(
+                    Level.ERROR, "the worker has failed and takes no more tasks: " + Reply.describe(cause), cause);
+            if (isFirst) {
+                // A callback may close the worker or exit, and both wait for the worker's own threads.
+                Thread thread = new Thread(this::runFailureCallbacks, "horolog-failure");
+                thread.setDaemon(false);
+                thread.start();
+                callbackThread = thread;
+            }
+        } finally {
+            leases.stop();
+        }
+    }
+
+    private void runFailureCallbacks() {
+        for (Consumer<? super RuntimeException> callback : failureCallbacks) {
+            try {
+                callback.accept(failure);
+            } catch (RuntimeException e) {
+                Worker.LOG.log(Level.ERROR, "a failure callback of the worker has failed", e);
+            }
+        }
+    }
+
+    void awaitFailureCallbacks() throws InterruptedException {
+        Thread thread = callbackThread;
+        if (thread != null) {
+            thread.join(SHUTDOWN_TIMEOUT.toMillis());
+        }
+    }
+
     private void apply(Declared declared) {
-        for (int tries = 1; !leases.stopping; tries++) {
+        Outage outage = new Outage("apply the schedules yet");
+        while (!leases.stopping) {
             try {
                 Object changes = declared.schedules.apply(client, declared.dryRun);
                 Worker.LOG.log(Level.INFO, "schedules{0}: {1}", declared.dryRun ? " would be changed" : "", changes);
@@ -98,16 +149,15 @@ final class WorkerRun {
                 if (!e.isTransient()) {
                     throw e;
                 }
-                Worker.LOG.log(Level.WARNING, "cannot apply the schedules yet: {0}", e.getMessage());
-                leases.await(Transport.backoff(tries, e), () -> leases.stopping);
+                leases.await(Transport.backoff(outage.failed(e), e), () -> leases.stopping);
             }
         }
     }
 
-    private void startTask(JsonNode leased, ApiResponse response) {
+    private void startTask(JsonNode leased, Instant serverTime) {
         ActiveLease task = new ActiveLease(leased);
         try {
-            task.updateExpiry(leased, response);
+            task.updateExpiry(leased, serverTime);
             task.job = Dispatcher.job(leased, client.codec(), progress -> leases.report(task, progress));
         } catch (RuntimeException | StackOverflowError e) {
             leases.add(Settlement.failure(task.lease, "cannot read the task: " + Reply.describe(e)));
@@ -139,17 +189,7 @@ final class WorkerRun {
     private void complete(ActiveLease task, Dispatcher.Attempt attempt) {
         Settlement reported = leases.complete(task, attempt.outcome());
         if (reported != null && reported.isFailure()) {
-            String message = "the task %s/%s failed: %s"
-                    .formatted(
-                            task.job.app(),
-                            task.job.id(),
-                            reported.json.path("error").asText());
-            try {
-                Worker.LOG.log(Level.WARNING, message, attempt.failure());
-            } catch (RuntimeException | StackOverflowError e) {
-                // The exception's own methods can fail.
-                Worker.LOG.log(Level.WARNING, message);
-            }
+            task.job.logFailure(reported.json.path("error").asText(), attempt.failure());
         }
     }
 }

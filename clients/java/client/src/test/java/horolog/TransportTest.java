@@ -13,12 +13,14 @@ import horolog.HorologException.NotFound;
 import horolog.HorologException.OutcomeUnknown;
 import horolog.HorologException.TooFast;
 import horolog.HorologException.Unavailable;
+import java.io.IOException;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
 
 /** Tests retries, failover and error mapping. */
 class TransportTest {
@@ -132,12 +134,22 @@ class TransportTest {
     @Test
     void permanentErrorsAreNotRetried() {
         Map<String, Class<?>> rejections = Map.of(
-                "409 {\"type\":\"/problems/content-differs\",\"detail\":\"the task exists\"}", Conflict.class,
-                "412 {\"type\":\"/problems/changed\"}", Changed.class,
-                "422 {\"type\":\"/problems/invalid\"}", Invalid.class,
-                "401 {\"type\":\"/problems/unauthorized\"}", Denied.class,
-                "503 {\"type\":\"/problems/feature-level\"}", Unavailable.class,
-                "404 <html>", NotFound.class);
+                "409 {\"type\":\"/problems/content-differs\",\"detail\":\"the task exists\"}",
+                Conflict.class,
+                "412 {\"type\":\"/problems/changed\"}",
+                Changed.class,
+                "422 {\"type\":\"/problems/invalid\"}",
+                Invalid.class,
+                "401 {\"type\":\"/problems/unauthorized\"}",
+                Denied.class,
+                "503 {\"type\":\"/problems/feature-level\"}",
+                Unavailable.class,
+                "404 {\"type\":\"/problems/unknown-task\"}",
+                NotFound.class,
+                "403 <html>",
+                Denied.class,
+                "413 <html>",
+                Invalid.class);
         rejections.forEach((response, type) -> {
             try (Receiver node = responding(response)) {
                 Client client = Client.to(node.address());
@@ -150,6 +162,86 @@ class TransportTest {
             assertThrows(OutcomeUnknown.class, () -> Client.to(node.address()).change("shop", "1", patch));
             assertEquals(1, bodies.size(), "a conditional update must not be retried");
         }
+    }
+
+    @Test
+    void foreignResponsesFailOverAndAreNeverAnAnswer() {
+        Map<String, Class<?>> responses = Map.of(
+                "404 <html>\n" + "x".repeat(10 * Server.EXCERPT_BYTES_MAX),
+                Unavailable.class,
+                "409 {\"type\":\"about:blank\"}",
+                OutcomeUnknown.class,
+                "302 ",
+                Unavailable.class,
+                "429 ",
+                TooFast.class,
+                "200 {\"status\":200,\"stage\":\"prod\"}",
+                OutcomeUnknown.class,
+                "204 ",
+                OutcomeUnknown.class);
+        responses.forEach((response, type) -> {
+            try (Receiver gateway = new Receiver((request, body) -> response)) {
+                Call call = new Call("POST", "/v1/tasks", "", Task::isTask);
+                call.singleRound = true;
+                HorologException failure = assertThrows(
+                        HorologException.class,
+                        () -> Client.to(gateway.address()).transport.send(call));
+                assertInstanceOf(type, failure);
+                String start = gateway.address() + "/v1/tasks: the response with status " + response.substring(0, 3);
+                assertTrue(failure.getMessage().matches(start + " is not from horolog.{0,102}"), failure.getMessage());
+
+                Submission task = Submission.of("gateway", Target.queue("gateway", null));
+                assertTrue(Client.to(gateway.address(), Node.address())
+                                .submit(task)
+                                .index()
+                        > 0);
+                assertTrue(Client.to(gateway.address(), Node.address())
+                                .submitMany(List.of(task))
+                                .get(0)
+                                .index()
+                        > 0);
+            }
+        });
+    }
+
+    @Test
+    void awaitOutlastsForeignRejectionsAndTimeouts() throws Exception {
+        String slow = "408 {\"type\":\"/problems/request-timeout\"}";
+        try (Receiver node = responding("403 <html>", "400 ", slow, "200 {\"id\":\"1\",\"stage\":\"done\"}")) {
+            assertEquals(
+                    "1",
+                    Client.to(node.address())
+                            .await("shop", "1", Duration.ofMinutes(1))
+                            .id());
+        }
+    }
+
+    @Test
+    void invalidAddressIsSkipped() {
+        try (Receiver node = responding("200" + TASK)) {
+            assertEquals(
+                    "1", Client.to("not a URL", node.address()).get("shop", "1").id());
+        }
+    }
+
+    @Test
+    @Timeout(60)
+    void stalledBodyEndsAtTheDeadline() {
+        try (Receiver node = new Receiver((request, body) -> {
+            request.sendResponseHeaders(200, 100);
+            request.getResponseBody().write('{');
+            request.getResponseBody().flush();
+            Transport.sleep(Duration.ofHours(1));
+            throw new IOException("closed");
+        })) {
+            Client client = Client.to(node.address()).withTimeout(Duration.ofSeconds(1));
+            assertThrows(HorologException.class, () -> client.submit(ANY));
+        }
+    }
+
+    @Test
+    void legacyErrorsKeepTheirClass() {
+        assertThrows(Invalid.class, () -> Node.client().call("POST", "/submit", Map.of("unknown", 1)));
     }
 
     @Test

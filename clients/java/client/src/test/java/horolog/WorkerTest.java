@@ -1,7 +1,10 @@
 package horolog;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTimeoutPreemptively;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
@@ -17,7 +20,10 @@ import java.util.Deque;
 import java.util.Map;
 import java.util.TreeMap;
 import java.util.TreeSet;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Consumer;
 import org.junit.jupiter.api.Test;
 
@@ -32,6 +38,9 @@ class WorkerTest {
 
     /** Lease duration in seconds. */
     private int lease = 60;
+
+    /** How many outcomes or extensions the gateway lets through in one request. */
+    private int itemsMax = Integer.MAX_VALUE;
 
     private int settled;
     private boolean lost;
@@ -56,12 +65,16 @@ class WorkerTest {
             return null;
         }
         if (text.contains("\"result\":\"rejected\"")) {
-            return "400 {\"detail\":\"no\"}";
+            return "400 {\"type\":\"/problems/malformed\",\"detail\":\"no\"}";
+        }
+        if (body.path("settle").size() + body.path("leases").size() > itemsMax
+                || itemsMax == 1 && request.getRequestURI().getPath().endsWith("extend") && text.contains("progress")) {
+            events.add("too large");
+            return "413 <html>";
         }
         switch (request.getRequestURI().getPath()) {
             case "/v1/leases" -> {
-                settle(body.path("settle"));
-                response.putArray("settled");
+                response.set("settled", settle(body.path("settle")));
                 long end = System.nanoTime() + (body.path("wait").asText().equals("0ms") ? 0 : 300_000_000);
                 while (ready.isEmpty() && System.nanoTime() < end) {
                     pause();
@@ -78,14 +91,17 @@ class WorkerTest {
                     }
                     if (lost) {
                         ((ObjectNode) lease).put("lost", "cancelled").put("revoked", true);
-                    } else {
+                    } else if (held.containsKey(lease.path("lease").asText())) {
                         hold((ObjectNode) lease);
                     }
                 }
                 response.set("leases", body.path("leases"));
             }
-            case "/v1/leases/settle" -> settle(body.path("leases"));
-            default -> events.add(request.getRequestMethod() + " " + held.size() + " left");
+            case "/v1/leases/settle" -> response.set("leases", settle(body.path("leases")));
+            default -> {
+                events.add(request.getRequestMethod() + " " + held.size() + " left");
+                response.put("released", held.size());
+            }
         }
         return "200 " + response;
     }
@@ -104,12 +120,15 @@ class WorkerTest {
         return task.put("until", until.toString());
     }
 
-    private void settle(JsonNode leases) {
+    private ArrayNode settle(JsonNode leases) {
+        ArrayNode results = Json.API.createArrayNode();
         for (JsonNode lease : leases) {
+            results.addObject().set("lease", lease.get("lease"));
             Instant until = held.remove(((ObjectNode) lease).remove("lease").asText());
             events.add(lease + (until == null || Instant.now().isAfter(until) ? " too late" : ""));
             settled++;
         }
+        return results;
     }
 
     private synchronized void awaitMessage(String message) throws InterruptedException {
@@ -172,13 +191,13 @@ class WorkerTest {
                             switch (job.payload(int.class)) {
                                 case 1 -> throw new FinalException("no");
                                 case 2 -> throw new RetryAfterException(Duration.ofMinutes(1), "later");
-                                case 3 -> throw new AssertionError("oops");
+                                case 3 -> throw new AssertionError("oops\n  again");
                                 default -> assertEquals(4294967297L, job.fence());
                             }
                         }));
         assertEquals("""
                 DELETE 0 left
-                {"ok":false,"error":"AssertionError: oops"}
+                {"ok":false,"error":"AssertionError: oops again"}
                 {"ok":false,"error":"later","retry_after":"60000ms"}
                 {"ok":false,"error":"no","final":true}
                 {"result":4}
@@ -265,6 +284,56 @@ class WorkerTest {
                 DELETE 0 left
                 {"ok":false,"error":"the server rejected the outcome: no"}
                 {"result":"accepted"}""", events);
+    }
+
+    @Test
+    void requestsThatAreTooLargeForAGatewayAreSplit() throws Exception {
+        lease = SHORT;
+        itemsMax = 1;
+        add(4, "'payload':1");
+        String events = work(
+                4,
+                Duration.ofSeconds(5),
+                worker -> worker.on("mail", job -> {
+                    job.report("too large");
+                    Thread.sleep(1_200 * SHORT);
+                }));
+        assertEquals("DELETE 0 left\ntoo large\n{}", events);
+        assertEquals(4, settled);
+    }
+
+    @Test
+    void failureIsDistinctFromAnOutageAndCallsBack() throws Exception {
+        AtomicReference<String> response = new AtomicReference<>("401 <html>");
+        try (Receiver node = new Receiver((request, body) -> response.get())) {
+            Worker worker =
+                    new Worker(Client.to(node.address()).withTimeout(Duration.ofSeconds(1))).on("mail", job -> {});
+            CompletableFuture<RuntimeException> failure = new CompletableFuture<>();
+            worker.onFailure(cause -> {
+                throw new IllegalStateException("a broken callback does not affect the next");
+            });
+            worker.onFailure(cause -> {
+                worker.close();
+                failure.complete(cause);
+            });
+            worker.start();
+            assertTimeoutPreemptively(Duration.ofMinutes(1), () -> {
+                while (!worker.health().reason().contains("not from horolog")) {
+                    Thread.sleep(10);
+                }
+            });
+            assertFalse(worker.health().failed());
+            response.set("401 {\"type\":\"/problems/unauthorized\"}");
+            assertInstanceOf(Denied.class, failure.get(1, TimeUnit.MINUTES));
+            assertTrue(worker.health().failed());
+        }
+    }
+
+    @Test
+    void invalidAddressStopsAWorkerThatHasNoOther() {
+        Worker worker = new Worker(Client.to("localhost:7400")).on("mail", job -> {});
+        assertTrue(
+                assertThrows(HorologException.class, worker::run).getMessage().contains("invalid address"));
     }
 
     @Test

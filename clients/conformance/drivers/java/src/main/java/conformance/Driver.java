@@ -76,6 +76,10 @@ public final class Driver {
                 emit("ok");
             }
             case "enqueue" -> enqueue(command);
+            case "submit_each" -> CallCommands.submitEach(command);
+            case "get" -> CallCommands.get(command);
+            case "endpoint" -> CallCommands.endpoint(command);
+            case "rule" -> CallCommands.rule(command);
             case "outbox" -> outbox(command);
             case "wait" -> {
                 Task task = CLIENT.await(app, command.path("id").asText(), Duration.ofMinutes(5));

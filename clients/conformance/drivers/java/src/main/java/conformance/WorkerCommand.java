@@ -51,6 +51,7 @@ final class WorkerCommand {
         if (command.hasNonNull("declare")) {
             worker.declare(Driver.schedules(command.get("declare")));
         }
+        worker.onFailure(cause -> emit("failed", "message", cause.getMessage()));
         watchHealth(worker);
         try {
             worker.run();

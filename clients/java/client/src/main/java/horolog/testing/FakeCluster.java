@@ -52,6 +52,9 @@ final class FakeCluster {
         if (route.equals("POST /v1/tasks")) {
             return submit((ObjectNode) JSON.readTree(body));
         }
+        if (route.equals("POST /v1/tasks/submits")) {
+            return problem(404, "no-such-path", "the fake client takes submits singly");
+        }
         if (route.equals("POST /v1/tasks/batch")) {
             return submitBatch(body);
         }
@@ -61,10 +64,13 @@ final class FakeCluster {
         // An application may start its worker and apply its schedules: it gets no tasks, and finds no schedules.
         if (route.equals("POST /v1/leases")) {
             Thread.sleep(POLL_MILLIS);
-            return new Response(200, "{}");
+            return new Response(200, "{\"tasks\":[]}");
         }
-        if (route.matches("DELETE /v1/workers/[^/]+|GET /v1/schedules")) {
-            return new Response(200, "{}");
+        if (route.matches("DELETE /v1/workers/[^/]+")) {
+            return new Response(200, "{\"released\":0}");
+        }
+        if (route.equals("GET /v1/schedules")) {
+            return new Response(200, "{\"schedules\":[]}");
         }
         if (route.equals("POST /v1/schedules")) {
             return new Response(201, body);
