@@ -15,6 +15,7 @@ import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplicat
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
 import org.springframework.boot.context.properties.bind.Bindable;
 import org.springframework.boot.context.properties.bind.Binder;
+import org.springframework.context.ApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.context.annotation.DependsOn;
@@ -24,7 +25,7 @@ import org.springframework.core.env.Environment;
 /** Configures a client, a worker for annotated methods and imported jobs, a health indicator and a callback filter. */
 @AutoConfiguration
 @Import({HealthIndicators.Boot3.class, HealthIndicators.Boot4.class})
-@EnableConfigurationProperties({HorologProperties.class, HorologJobsProperties.class})
+@EnableConfigurationProperties({HorologProperties.class, HorologWorkerProperties.class, HorologJobsProperties.class})
 public class HorologAutoConfiguration {
     @Bean
     @ConditionalOnMissingBean
@@ -60,8 +61,14 @@ public class HorologAutoConfiguration {
     }
 
     @Bean
-    HorologLifecycle horologLifecycle(HorologProperties properties, HorologWorkerFactory factory, ImportedJobs jobs) {
-        return new HorologLifecycle(properties, factory, jobs.isEnabled());
+    HorologLifecycle horologLifecycle(
+            HorologProperties properties,
+            HorologWorkerProperties worker,
+            HorologWorkerFactory factory,
+            ImportedJobs jobs,
+            ApplicationContext context) {
+        BareDurations.warn(context.getEnvironment());
+        return new HorologLifecycle(properties, worker.enabled(), factory, jobs.isEnabled(), context);
     }
 
     @Configuration(proxyBeanMethods = false)

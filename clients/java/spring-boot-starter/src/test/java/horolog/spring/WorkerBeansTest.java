@@ -10,31 +10,41 @@ import horolog.Client;
 import horolog.FinalException;
 import horolog.Middleware;
 import horolog.Node;
+import horolog.Receiver;
 import horolog.Submission;
 import horolog.Target;
 import horolog.testing.FakeClient;
 import horolog.testing.TestOutcome;
 import horolog.testing.TestWorker;
+import java.time.Duration;
 import java.time.LocalDate;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 import java.util.stream.Stream;
 import java.util.stream.StreamSupport;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.extension.ExtendWith;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.springframework.aop.framework.ProxyFactoryBean;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.WebApplicationType;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 import org.springframework.boot.autoconfigure.ImportAutoConfiguration;
+import org.springframework.boot.availability.ApplicationAvailability;
+import org.springframework.boot.availability.ApplicationAvailabilityBean;
+import org.springframework.boot.availability.LivenessState;
 import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Scope;
 import org.springframework.context.annotation.ScopedProxyMode;
+import org.springframework.context.event.ContextRefreshedEvent;
+import org.springframework.context.event.EventListener;
 import org.springframework.core.annotation.Order;
 import org.springframework.scheduling.annotation.Async;
 import org.springframework.stereotype.Component;
@@ -153,7 +163,7 @@ class WorkerBeansTest {
     private static ConfigurableApplicationContext start(List<Class<?>> beans, String... properties) {
         SpringApplication application = new SpringApplication(beans.toArray(Class<?>[]::new));
         application.setWebApplicationType(WebApplicationType.NONE);
-        Stream<String> defaults = Stream.of("HOROLOG_SERVER= ," + Node.address(), "horolog.app=beans");
+        Stream<String> defaults = Stream.of("HOROLOG_SERVER= ," + Node.address(), "horolog.app=${app:beans}");
         return application.run(Stream.concat(defaults, Stream.of(properties))
                 .map(property -> "--" + property)
                 .toArray(String[]::new));
@@ -256,18 +266,92 @@ class WorkerBeansTest {
                 () -> start(List.of(WithoutMapper.class, Reports.class), "cron=61 25 * * *", "horolog.revision=7"));
     }
 
+    static class Failures {
+        final CompletableFuture<RuntimeException> cause = new CompletableFuture<>();
+
+        @EventListener
+        void failed(HorologWorkerFailedEvent event) {
+            cause.complete(event.getCause());
+        }
+
+        /** Lets the worker fail before Spring Boot declares the application live. */
+        @EventListener(ContextRefreshedEvent.class)
+        void delayStartup() throws Exception {
+            cause.get(1, TimeUnit.MINUTES);
+        }
+    }
+
+    private static String health(ConfigurableApplicationContext context) throws Exception {
+        Object indicator = context.getBean("horologHealthIndicator");
+        return ClassUtils.getMethod(indicator.getClass().getInterfaces()[0], "health")
+                .invoke(indicator)
+                .toString();
+    }
+
     @Test
-    void deadWorkerIsLoggedAndUnhealthy(CapturedOutput output) throws Exception {
+    void deadWorkerIsLoudAndBreaksLiveness(CapturedOutput output) throws Exception {
         try (ConfigurableApplicationContext context = start(
-                List.of(WithoutMapper.class, Mails.class), "horolog.schedules=ignore", "horolog.queue=not a queue")) {
-            while (!output.getAll().contains("the worker has failed")) {
-                Thread.sleep(10);
-            }
-            Object indicator = context.getBean("horologHealthIndicator");
-            String health = ClassUtils.getMethod(indicator.getClass().getInterfaces()[0], "health")
-                    .invoke(indicator)
-                    .toString();
+                List.of(WithoutMapper.class, Mails.class, Failures.class, ApplicationAvailabilityBean.class),
+                "horolog.schedules=ignore",
+                "horolog.queue=not a queue")) {
+            assertTrue(context.getBean(Failures.class).cause.get().getMessage().contains("queue"));
+            assertTrue(output.getAll().lines().anyMatch(line -> line.matches(".*ERROR.*the worker has failed.*")));
+            String health = health(context);
             assertTrue(health.startsWith("DOWN") && health.contains("the worker has failed"), health);
+            assertEquals(
+                    LivenessState.BROKEN,
+                    context.getBean(ApplicationAvailability.class).getLivenessState());
+        }
+    }
+
+    @ParameterizedTest
+    @CsvSource({
+        "producer, horolog.worker.enabled=false, unused=, 0",
+        "declarer, horolog.worker.enabled=false, horolog.schedules=apply, 1",
+        "slotless, horolog.slots=0, unused=, 1"
+    })
+    void producerIsHealthyAndRunsNothing(String app, String setting, String other, int schedules) throws Exception {
+        try (ConfigurableApplicationContext context =
+                start(List.of(WithoutMapper.class, Prototype.class), setting, other, "app=" + app)) {
+            Client client = context.getBean(Client.class);
+            String id = client.submit(Submission.of(app, Target.invoke(app, "prototype.run()")))
+                    .id();
+            assertThrows(TimeoutException.class, () -> client.await(app, id, Duration.ofMillis(300)));
+            String health = health(context);
+            assertTrue(health.startsWith("UP") && health.contains(setting), health);
+            assertEquals(
+                    schedules,
+                    client.call("GET", "/v1/schedules?group=" + app, null)
+                            .path("schedules")
+                            .size());
+        }
+    }
+
+    @Test
+    void gatewayRejectionDoesNotFailStartup() throws Exception {
+        try (Receiver gateway = new Receiver((request, body) ->
+                        request.getRequestMethod().equals("DELETE") ? "200 {\"released\":0}" : "403 <html>");
+                ConfigurableApplicationContext context = start(
+                        List.of(WithoutMapper.class, Prototype.class), "horolog.addresses=" + gateway.address())) {
+            String health = health(context);
+            assertTrue(health.startsWith("DOWN") && !health.contains("failed"), health);
+        }
+    }
+
+    @Test
+    void durationWithoutUnitGetsAWarning(CapturedOutput output) {
+        try (ConfigurableApplicationContext context =
+                start(List.of(WithoutMapper.class), "horolog.grace=30", "horolog.timeout=30s")) {
+            assertEquals(
+                    Duration.ofMillis(30),
+                    context.getBean(HorologProperties.class).grace());
+            assertEquals(
+                    1,
+                    output.getAll()
+                            .lines()
+                            .filter(line -> line.contains("has no unit"))
+                            .count());
+            assertTrue(output.getAll().contains("horolog.grace=30 has no unit and is read as milliseconds"));
         }
     }
 }
