@@ -106,10 +106,10 @@ fn embedding_page_matches_example() {
     );
 }
 
-/// `cargo install --git` searches every non-hidden directory and needs to find exactly one package.
-/// Its checkout has no `target` or `node_modules`, so they are skipped here.
+/// `cargo install --git` searches every non-hidden directory and needs to find exactly one package
+/// that has binaries. Its checkout has no `target` or `node_modules`, so they are skipped here.
 #[test]
-fn repository_has_one_package() {
+fn repository_has_one_package_with_binaries() {
     let mut folders = vec![root().to_owned()];
     let mut found = Vec::new();
     while let Some(folder) = folders.pop() {
@@ -127,6 +127,15 @@ fn repository_has_one_package() {
             }
         }
     }
+    found.retain(|manifest| {
+        let output = Command::new(env!("CARGO"))
+            .args(["metadata", "--format-version=1", "--no-deps", "--offline"])
+            .current_dir(manifest.parent().unwrap())
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stdout).contains(r#""kind":["bin"]"#)
+    });
     assert_eq!(found, [root().join("Cargo.toml")]);
 }
 
