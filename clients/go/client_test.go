@@ -199,3 +199,13 @@ func TestWaitWithDeadlineOutlastsOutage(t *testing.T) {
 	}
 	equal(t, must[*Task](t)(client.Wait(testContext(t), "shop", "1")).Stage.Final(), true)
 }
+
+func TestDecodingKeepsRawPayloadsAndSkipsNull(t *testing.T) {
+	var got Submission
+	text := `{"delay":null,"max_delay":5,"retry":null,"target":{"payload":9007199254740993,"params":null},"on_success":{"delay":"1d"}}`
+	equal(t, json.Unmarshal([]byte(text), &got), nil)
+	deepEqual(t, got, Submission{
+		MaxDelay: 5 * time.Millisecond, Target: Target{Payload: json.RawMessage("9007199254740993")},
+		OnSuccess: &Submission{Delay: 24 * time.Hour},
+	})
+}

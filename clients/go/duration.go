@@ -39,10 +39,10 @@ func formatDuration(d time.Duration) string {
 
 // parseDuration parses "250ms", "1d12h" or a number of milliseconds.
 func parseDuration(raw json.RawMessage) (time.Duration, error) {
-	var text string
-	if err := json.Unmarshal(raw, &text); err != nil {
-		var ms int64
-		err = json.Unmarshal(raw, &ms)
+	// Durations contain nothing that JSON escapes.
+	text, isString := strings.CutPrefix(strings.TrimSuffix(string(raw), `"`), `"`)
+	if !isString {
+		ms, err := strconv.ParseInt(text, 10, 64)
 		return time.Duration(ms) * time.Millisecond, err
 	}
 	days, rest, found := strings.Cut(text, "d")
@@ -55,4 +55,26 @@ func parseDuration(raw json.RawMessage) (time.Duration, error) {
 	}
 	duration, err := time.ParseDuration(rest)
 	return time.Duration(n)*24*time.Hour + duration, err
+}
+
+// jsonDuration and jsonDurations decode the API's durations.
+type (
+	jsonDuration  time.Duration
+	jsonDurations []time.Duration
+)
+
+func (d *jsonDuration) UnmarshalJSON(raw []byte) error {
+	parsed, err := parseDuration(raw)
+	*d = jsonDuration(parsed)
+	return err
+}
+
+func (d *jsonDurations) UnmarshalJSON(raw []byte) error {
+	var parsed []jsonDuration
+	err := json.Unmarshal(raw, &parsed)
+	*d = nil
+	for _, duration := range parsed {
+		*d = append(*d, time.Duration(duration))
+	}
+	return err
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
-	"fmt"
 	"reflect"
 	"slices"
 	"strings"
@@ -24,13 +23,20 @@ type apiField struct {
 	removedBy int
 }
 
-// fieldsByType caches apiFields.
-var fieldsByType sync.Map
+// apiLayout describes a struct to encode and decode.
+type apiLayout struct {
+	// fields is sorted by name.
+	fields []apiField
+	// standIn is a struct with the same JSON names in the same order, whose fields have the type any.
+	standIn reflect.Type
+}
 
-// apiFields returns the fields of a struct, sorted by name.
-func apiFields(structure reflect.Type) []apiField {
-	if cached, found := fieldsByType.Load(structure); found {
-		return cached.([]apiField)
+// layouts caches layoutOf.
+var layouts sync.Map
+
+func layoutOf(structure reflect.Type) *apiLayout {
+	if cached, found := layouts.Load(structure); found {
+		return cached.(*apiLayout)
 	}
 	var fields []apiField
 	all := reflect.VisibleFields(structure)
@@ -41,8 +47,14 @@ func apiFields(structure reflect.Type) []apiField {
 		}
 	}
 	slices.SortFunc(fields, func(a, b apiField) int { return cmp.Compare(a.name, b.name) })
-	fieldsByType.Store(structure, fields)
-	return fields
+	var untyped []reflect.StructField
+	for _, field := range fields {
+		original := all[field.index]
+		untyped = append(untyped, reflect.StructField{Name: original.Name, Type: reflect.TypeFor[any](), Tag: original.Tag})
+	}
+	layout := &apiLayout{fields, reflect.StructOf(untyped)}
+	layouts.Store(structure, layout)
+	return layout
 }
 
 // encode marshals a struct for the API: zero fields are omitted and durations become strings.
@@ -53,7 +65,7 @@ func encode(v any) ([]byte, error) {
 func appendStruct(text []byte, value reflect.Value) ([]byte, error) {
 	text = append(text, '{')
 	start := len(text)
-	for _, field := range apiFields(value.Type()) {
+	for _, field := range layoutOf(value.Type()).fields {
 		content := value.Field(field.index)
 		removed := field.removedBy >= 0 && value.Field(field.removedBy).Bool()
 		if !removed && isZero(content) {
@@ -107,39 +119,32 @@ func appendString(text []byte, s string) []byte {
 	return append(append(append(text, '"'), s...), '"')
 }
 
-// decode is the inverse of encode. Fields of type any keep their raw JSON, so that numbers lose no precision.
+// decode is the inverse of encode. It points each field of a stand-in struct at a field of v, so that package json
+// fills v in one pass, without calling v's UnmarshalJSON again.
 func decode(data []byte, v any) error {
-	var fields map[string]json.RawMessage
-	if err := json.Unmarshal(data, &fields); err != nil {
-		return err
-	}
 	value := reflect.ValueOf(v).Elem()
-	for _, field := range apiFields(value.Type()) {
-		raw, found := fields[field.name]
-		if !found || string(raw) == "null" {
-			continue
-		}
-		var err error
-		switch x := value.Field(field.index).Addr().Interface().(type) {
+	layout := layoutOf(value.Type())
+	standIn := reflect.New(layout.standIn)
+	for i, field := range layout.fields {
+		target := value.Field(field.index).Addr().Interface()
+		switch x := target.(type) {
 		case *any:
-			*x = raw
+			target = &rawTarget{x}
 		case *time.Duration:
-			*x, err = parseDuration(raw)
+			target = (*jsonDuration)(x)
 		case *[]time.Duration:
-			var durations []json.RawMessage
-			err = json.Unmarshal(raw, &durations)
-			for i := 0; i < len(durations) && err == nil; i++ {
-				var duration time.Duration
-				duration, err = parseDuration(durations[i])
-				*x = append(*x, duration)
-			}
-		default:
-			err = json.Unmarshal(raw, x)
+			target = (*jsonDurations)(x)
 		}
-		if err != nil {
-			return fmt.Errorf("%s: %w", field.name, err)
-		}
+		standIn.Elem().Field(i).Set(reflect.ValueOf(target))
 	}
+	return json.Unmarshal(data, standIn.Interface())
+}
+
+// rawTarget keeps the JSON of a field of type any, so that numbers lose no precision.
+type rawTarget struct{ field *any }
+
+func (t *rawTarget) UnmarshalJSON(raw []byte) error {
+	*t.field = json.RawMessage(bytes.Clone(raw))
 	return nil
 }
 
