@@ -64,10 +64,11 @@ export class Client extends Transport {
    * repeated safely too if the caller supplies the id. Concurrent submits share requests.
    */
   async submit(task: Submission, options: CallOptions = {}): Promise<TaskRead> {
-    const body = { ...task, id: task.id ?? uuid() };
+    const body = Object.assign({}, task, { id: task.id ?? uuid() });
     const headers = this.#traceHeaders();
     if (task.replace === "always") headers["idempotency-key"] = uuid();
-    return this.#requestTask("POST", "/v1/tasks", { ...options, body, headers, shareable: true });
+    const request = Object.assign({}, options, { body, headers, expects: isTask, shareable: true });
+    return taskOf(await this.request("POST", "/v1/tasks", request));
   }
 
   /**
@@ -195,7 +196,7 @@ interface BatchLine {
 function lineOf(task: Submission): BatchLine {
   const [app, id] = [task?.app, task?.id ?? uuid()];
   try {
-    return { app, id, text: stringifyRequest({ ...task, id }) };
+    return { app, id, text: stringifyRequest(Object.assign({}, task, { id })) };
   } catch (error) {
     // Throwing would lose the results of the earlier batches.
     return { app, id, text: "", error: new Invalid(`cannot be written as JSON: ${describeError(error)}`) };

@@ -6,8 +6,6 @@ import { describeError } from "./outcome.js";
 import { type Answer, headerOf, isTooLargeForGateway, type Shape } from "./response.js";
 import { isRetryable, type Request } from "./transport.js";
 
-/** Items per request. With 4 KiB of progress and 1 KiB of text escaped sixfold, they stay below the 1 MiB limit. */
-export const ITEMS_MAX = 90;
 /** The shortest interval between two warnings about an outage, in milliseconds. */
 const WARNING_INTERVAL = 30_000;
 

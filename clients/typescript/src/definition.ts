@@ -42,7 +42,7 @@ export class TaskDefinition<Payload> {
 
   /** Returns the plain task, for `submitMany` or an `Outbox`. Options override the defaults; labels are merged. */
   submission(payload: Payload, options: EnqueueOptions = {}): Submission {
-    const merged = { ...this.#defaults, ...defined(options) };
+    const merged = Object.assign({}, this.#defaults, defined(options));
     if (options.due_at !== undefined) merged.delay = options.delay;
     // A default `max_delay` is for upserts, and the server rejects it elsewhere.
     if (merged.replace !== "always") merged.max_delay = options.max_delay;
@@ -53,7 +53,7 @@ export class TaskDefinition<Payload> {
     const { key, priority, timeout, ...rest } = merged;
     const content = this.name ? { invoke: `${this.name}()`, params: payload as object } : { payload };
     const target = defined({ queue: this.queue, key, priority, timeout, ...content });
-    return { ...defined(rest), app: this.app, target };
+    return Object.assign(defined(rest), { app: this.app, target });
   }
 
   async enqueue(client: Client, payload: Payload, options?: EnqueueOptions, call?: CallOptions): Promise<TaskRead> {
@@ -84,5 +84,7 @@ export class TaskDefinition<Payload> {
 }
 
 function defined<T extends object>(options: T): T {
-  return Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined)) as T;
+  const copy = {} as T;
+  for (const name of Object.keys(options) as (keyof T)[]) if (options[name] !== undefined) copy[name] = options[name];
+  return copy;
 }

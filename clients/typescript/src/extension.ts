@@ -1,10 +1,12 @@
 /** Extends leases and sends progress. */
 
 import type { Attempt } from "./attempt.js";
-import { answersEach, type Connection, halves, ITEMS_MAX, throwIfTooLarge } from "./connection.js";
+import { answersEach, type Connection, halves, throwIfTooLarge } from "./connection.js";
 import { Invalid } from "./errors.js";
 import { isTooLargeForGateway } from "./response.js";
 
+/** Leases per request. With 4 KiB of progress each, they stay below the 1 MiB limit. */
+const LEASES_MAX = 90;
 /** Minimum interval between progress reports for one task. */
 const PROGRESS_INTERVAL = 1000;
 /** An extension gets this long even if the lease seems to have expired, as after a blocked event loop. */
@@ -32,7 +34,7 @@ export class Extender {
         stopped !== "lost" && !extending && (extendAt <= now || (job.unsent && reportAt <= now)),
     );
     const requests = [];
-    while (due.length) requests.push(this.#extend(due.splice(0, ITEMS_MAX)));
+    while (due.length) requests.push(this.#extend(due.splice(0, LEASES_MAX)));
     await Promise.all(requests);
   }
 

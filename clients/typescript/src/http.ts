@@ -100,7 +100,7 @@ function open({ method, url, headers, body, needsNewConnection }: HttpRequest): 
   try {
     // An agent has no option to skip its idle connections, but there are only so many of them.
     for (;;) {
-      const outgoing = client.request(target, { method, headers: { ...headers, ...length } });
+      const outgoing = client.request(target, { method, headers: Object.assign({}, headers, length) });
       if (!needsNewConnection || !outgoing.reusedSocket) return outgoing;
       outgoing.on("error", () => {}).destroy();
     }

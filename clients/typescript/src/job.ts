@@ -2,7 +2,7 @@
 
 import { parse, stringify } from "./json.js";
 
-const PROGRESS_MAX = 4096;
+export const PROGRESS_MAX = 4096;
 
 /** Runs a task. Up to 1 KiB of the return value is stored with the task; throwing fails the attempt. */
 export type JobHandler<Payload = any> = (job: Job<Payload>) => unknown;

@@ -29,7 +29,7 @@ export interface Decoded extends HttpResponse {
 export type Shape = (body: any) => boolean;
 
 export function decode(response: HttpResponse): Decoded {
-  const { status, headers, text } = response;
+  const { url, status, headers, text } = response;
   const type = headers["content-type"]?.split(";")[0]?.trim().toLowerCase();
   let json: unknown;
   try {
@@ -38,7 +38,7 @@ export function decode(response: HttpResponse): Decoded {
   } catch {
     // What does not parse is foreign.
   }
-  return { ...response, json };
+  return { url, status, headers, text, json };
 }
 
 export function isSuccess(status: number): boolean {

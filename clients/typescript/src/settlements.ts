@@ -1,13 +1,20 @@
 /** Reports outcomes in batches, so that one that the server rejects does not affect the others. */
 
-import { answersEach, type Connection, halves, ITEMS_MAX, isTransient, throwIfTooLarge } from "./connection.js";
+import { answersEach, type Connection, halves, isTransient, throwIfTooLarge } from "./connection.js";
 import { Invalid } from "./errors.js";
+import { PROGRESS_MAX } from "./job.js";
 import { failure, type Settlement } from "./outcome.js";
 import { isTooLargeForGateway } from "./response.js";
 import { backoff, pause } from "./transport.js";
 
 /** How long outcomes wait for others, or for a poll to carry them. */
 const FLUSH_DELAY = 5;
+/** The server's limit on the outcomes of one request. */
+const BATCH_MAX = 1000;
+/** Leaves room for the rest of a poll below the server's limit of 1 MiB. */
+const BATCH_BYTES_MAX = 900 << 10;
+/** Covers a settlement's field names and numbers. */
+const FIELD_BYTES = 128;
 
 export class Settlements {
   /** Resolves when nothing is left to send. */
@@ -28,7 +35,12 @@ export class Settlements {
 
   /** Removes a batch. The caller must `confirm` it or `add` it again. */
   take(): Settlement[] {
-    return this.#pending.splice(0, ITEMS_MAX);
+    let bytes = 0;
+    const end = this.#pending.findIndex((settlement, index) => {
+      bytes += sizeLimitOf(settlement);
+      return index === BATCH_MAX || bytes > BATCH_BYTES_MAX;
+    });
+    return this.#pending.splice(0, end < 0 ? this.#pending.length : end);
   }
 
   /** Handles the server's reply for each settlement. */
@@ -85,4 +97,9 @@ export class Settlements {
     this.#substitutes.add(substitute);
     this.add(substitute);
   }
+}
+
+/** An upper bound of a settlement's JSON in bytes. Escaping makes text at most six times as long. */
+function sizeLimitOf({ lease, result = "", error = "", progress }: Settlement): number {
+  return FIELD_BYTES + lease.length + 6 * (result.length + error.length) + (progress === undefined ? 0 : PROGRESS_MAX);
 }

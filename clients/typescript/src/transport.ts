@@ -112,7 +112,7 @@ export class Transport {
 
   #try(node: Node, method: string, path: string, request: Request, remaining: number): Promise<Decoded | NoResponse> {
     const body = request.lines ?? (request.body === undefined ? undefined : stringifyRequest(request.body));
-    const headers = { ...this.#headers, ...request.headers };
+    const headers = Object.assign({}, this.#headers, request.headers);
     if (body !== undefined) {
       headers["content-type"] = request.lines === undefined ? "application/json" : "application/x-ndjson";
     }

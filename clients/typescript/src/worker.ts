@@ -1,6 +1,7 @@
 /** Fetches tasks from queues and runs them. */
 
 import { once, setMaxListeners } from "node:events";
+import { setImmediate as nextTurn } from "node:timers/promises";
 
 import { Attempt } from "./attempt.js";
 import { type Client, uuid } from "./client.js";
@@ -25,6 +26,11 @@ const DEFAULT_GRACE = 30_000;
 /** How long handlers may clean up after the grace period. */
 const CLEANUP_TIME = 5_000;
 const LONG_POLL_WAIT = 20_000;
+/**
+ * The wait of a poll that carries outcomes, which delays only their confirmation. With no wait at all, the server
+ * would record them and lease tasks in two writes instead of one.
+ */
+const CARRYING_POLL_WAIT = 100;
 /** Interval between checks for timeouts and for leases that need extending. */
 const TICK_INTERVAL = 100;
 /** Interval between checks for the end of a shutdown phase. */
@@ -217,11 +223,13 @@ export class Worker {
         await new Promise<void>((resolve) => {
           this.#onSlotFree = resolve;
         });
+        await nextTurn();
         continue;
       }
       const settle = carrySettlements ? this.#settlements.take() : [];
-      // Outcomes and a recovery both need a prompt response.
-      const wait = settle.length || this.#connection.problem ? 0 : LONG_POLL_WAIT;
+      const isLong = !settle.length && !this.#connection.problem;
+      // A recovery needs a prompt response.
+      const wait = isLong ? LONG_POLL_WAIT : this.#connection.problem ? 0 : CARRYING_POLL_WAIT;
       const body = { worker: this.id, queues: [...this.handlers.queues], max, wait, request, settle };
       const onOutage = (): void => {
         body.wait = 0;
@@ -230,7 +238,7 @@ export class Worker {
       };
       const expects = (reply: any): boolean =>
         Array.isArray(reply?.tasks) && (!settle.length || answersEach(reply.settled, settle));
-      const limits = { timeout: 2 * wait || undefined, tryTimeout: wait + REQUEST_TIMEOUT, onOutage, expects };
+      const limits = { timeout: isLong ? 2 * wait : undefined, tryTimeout: wait + REQUEST_TIMEOUT, onOutage, expects };
       const done = this.#connection.post("/v1/leases", body, limits).then((response) => {
         this.#settlements.confirm(settle, response.settled ?? []);
         for (const task of response.tasks) {
@@ -245,6 +253,8 @@ export class Worker {
         });
         request = uuid();
         carrySettlements = true;
+        // Quick handlers finish meanwhile, so that the next poll carries their outcomes and refills their slots.
+        await nextTurn();
       } catch (error) {
         this.#settlements.add(...settle);
         carrySettlements = false;

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { once } from "node:events";
+import { EventEmitter, once } from "node:events";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client, Final, Retry, Worker } from "horolog";
@@ -109,6 +109,26 @@ test("settles each task once with its handler's outcome", async (t) => {
   // A poll that was in flight when the worker stopped may arrive after the DELETE.
   const withoutPolls = requests.filter(({ path, body }) => path !== "POST /v1/leases" || body.settle?.length);
   assert.equal(withoutPolls.at(-1)?.path, `DELETE /v1/workers/${worker.id}`);
+});
+
+test("reports outcomes in requests that the server accepts", async (t) => {
+  for (const [count, result] of /** @type {const} */ ([
+    [1100, undefined],
+    [200, "\0".repeat(1024)],
+  ])) {
+    const { client, requests, settled } = await queue(t, Array(count).fill({}));
+    const started = new EventEmitter().setMaxListeners(0);
+    const worker = new Worker(client, { slots: count, signals: [] });
+    const running = worker.on("mail", () => once(started, "all").then(() => result)).run();
+    await until(() => worker.health().busy === count);
+    started.emit("all");
+    await until(() => settled().length === count);
+    worker.stop();
+    await running;
+    for (const { body } of requests) {
+      assert.ok((body.settle ?? body.leases ?? []).length <= 1000 && JSON.stringify(body).length <= 1 << 20);
+    }
+  }
 });
 
 test("extends a lease and sends progress until the lease is lost", async (t) => {
