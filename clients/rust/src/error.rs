@@ -5,7 +5,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::timing::{DELAY_MAX, backoff};
+use crate::timing::backoff;
+
+/// Bounds a requested delay, so that a gateway's maintenance page cannot idle a worker for hours.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
 
 /// Why a request failed. Match on [`kind`](Self::kind).
 #[derive(Clone, Debug)]
@@ -132,9 +135,12 @@ impl Error {
     /// Whether a call repeats its request after this error.
     pub(crate) fn is_retryable(&self) -> bool {
         use ErrorKind::{TooFast, Unavailable, Unknown};
-        // A missing feature stays missing until every node is upgraded.
-        matches!(self.kind(), TooFast | Unavailable | Unknown)
-            && self.problem_type() != Some("feature-level")
+        matches!(self.kind(), TooFast | Unavailable | Unknown) && !self.needs_upgrade()
+    }
+
+    /// Whether the cluster lacks a feature. That lasts until every node is upgraded.
+    pub(crate) fn needs_upgrade(&self) -> bool {
+        self.problem_type() == Some("feature-level")
     }
 
     /// Whether a smaller request may succeed.
@@ -145,7 +151,7 @@ impl Error {
     /// The delay after this many failures in a row, of which this error is the last.
     pub(crate) fn pause(&self, failures: u32) -> Duration {
         let requested = self.retry_after().unwrap_or_default();
-        requested.clamp(backoff(failures), DELAY_MAX)
+        requested.clamp(backoff(failures), RETRY_AFTER_MAX)
     }
 }
 
@@ -183,4 +189,20 @@ pub(crate) fn one_line(text: &str) -> String {
 pub(crate) fn truncate(text: &str, bytes: usize) -> &str {
     let end = (0..=bytes).rev().find(|end| text.is_char_boundary(*end));
     &text[..end.unwrap_or(0)]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requested_delay_is_honoured_up_to_a_limit() {
+        let pause = |delay| {
+            Error::invalid("")
+                .with_response(503, None, Some(delay))
+                .pause(1)
+        };
+        assert_eq!(pause(RETRY_AFTER_MAX / 2), RETRY_AFTER_MAX / 2);
+        assert_eq!(pause(Duration::MAX), RETRY_AFTER_MAX);
+    }
 }

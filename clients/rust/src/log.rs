@@ -18,6 +18,6 @@ pub(crate) fn error(message: Arguments<'_>) {
 fn print_if_unheard(message: Arguments<'_>) {
     if tracing::dispatcher::get_default(|current| current.is::<NoSubscriber>()) {
         // Unlike `eprintln!`, this does not panic if standard error is closed.
-        let _ = writeln!(std::io::stderr(), "horolog: {message}");
+        let _ = std::io::stderr().write_all(format!("horolog: {message}\n").as_bytes());
     }
 }

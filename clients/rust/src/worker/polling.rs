@@ -134,7 +134,7 @@ impl Runner<'_> {
             self.polling.failures = self.polling.failures.saturating_add(1);
             self.polling.retry_at = after(error.pause(self.polling.failures));
         } else {
-            self.failure = Some(error);
+            self.fail(error);
         }
     }
 

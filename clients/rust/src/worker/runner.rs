@@ -41,7 +41,7 @@ pub(super) struct Runner<'a> {
     /// `Connecting`, or else `Healthy` or `Outage` by the latest request.
     pub connection: Status,
     pub is_stopping: bool,
-    pub failure: Option<Error>,
+    failure: Option<Error>,
     next_warning: Instant,
 }
 
@@ -129,7 +129,7 @@ impl<'a> Runner<'a> {
                 }
             }
             Some(Ok(applied)) = self.applies.join_next() => {
-                self.failure = self.failure.take().or(applied.err());
+                applied.unwrap_or_else(|error| self.fail(error));
             }
             () = self.reported.notified() => self.leases.review_now(),
             () = sleep_until(wake_at) => {}
@@ -169,6 +169,13 @@ impl<'a> Runner<'a> {
             };
             client.send(&request, decode).await
         })))
+    }
+
+    /// Makes the worker stop with this error, unless it is stopping already.
+    pub fn fail(&mut self, error: Error) {
+        if !self.is_stopping {
+            self.failure = Some(error);
+        }
     }
 
     /// Records that a request has failed, which makes the worker unhealthy until one succeeds.

@@ -161,7 +161,7 @@ impl Runner<'_> {
                     "cannot report {} outcomes: {error}",
                     sent.len()
                 ));
-                self.failure.get_or_insert(error);
+                self.fail(error);
                 Vec::new()
             }
         };
@@ -172,7 +172,7 @@ impl Runner<'_> {
 
 /// Whether the content of a request, or its size, is at fault.
 pub(super) fn is_refusal(error: &Error) -> bool {
-    error.is_too_large() || error.is_own(ErrorKind::Invalid)
+    error.is_too_large() || error.needs_upgrade() || error.is_own(ErrorKind::Invalid)
 }
 
 /// Decodes a response that has one answer for each of `count` leases.

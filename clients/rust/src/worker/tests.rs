@@ -218,6 +218,28 @@ async fn dropping_the_future_ends_handlers_and_requests() {
     worker.run(async {}).await.unwrap();
 }
 
+#[tokio::test(start_paused = true)]
+async fn rejected_schedules_fail_the_worker() {
+    let cluster = queue(0, |sent| {
+        let response = if sent.at < MINUTE {
+            html(400)
+        } else {
+            problem(400)
+        };
+        sent.path.starts_with("/v1/schedules").then_some(response)
+    });
+    let worker = builder(&cluster)
+        .handle_queue("q", succeed)
+        .declare(crate::Schedules::new("a"));
+    let error = worker
+        .build()
+        .unwrap()
+        .run(pending::<()>())
+        .await
+        .unwrap_err();
+    assert!(error.is_own(ErrorKind::Invalid), "{error}");
+}
+
 #[test]
 fn invalid_configuration_is_rejected() {
     let with_queues = |count| {
