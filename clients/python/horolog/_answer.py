@@ -6,11 +6,12 @@ import re
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from email.message import Message
+from functools import lru_cache
 from typing import Any
 
 from ._errors import HorologError, error_of, foreign_error_of
+from ._http import Response
 from ._json import from_json
-from ._node import Response
 
 JSON = "application/json"
 NDJSON = "application/x-ndjson"
@@ -116,6 +117,7 @@ _SHAPES: list[tuple[str, Shape]] = [
 _ROUTES = [(re.compile(pattern), shape) for pattern, shape in _SHAPES]
 
 
+@lru_cache
 def _shape_of(method: str, route: str) -> Shape:
     request = f"{method} {route}"
     for pattern, shape in _ROUTES:

@@ -6,6 +6,7 @@ So an interrupted caller strands no one, and no thread is left once the client i
 
 from __future__ import annotations
 
+import _thread
 import asyncio
 import contextlib
 import copy
@@ -20,7 +21,8 @@ import msgspec
 
 from ._answer import JSON, PROBLEM, error_in
 from ._errors import HorologError, NotSent, Unknown
-from ._node import Node, Response, time_left
+from ._http import Response, time_left
+from ._node import Node
 from ._threads import in_thread
 
 SINGLE_PATH = "/v1/tasks"
@@ -159,7 +161,8 @@ class Sharing:
     def _open_batch(self) -> _Batch | None:
         batch = _Batch()
         try:
-            threading.Thread(target=self._run, args=(batch,), name="horolog-submit", daemon=True).start()
+            # `Thread.start` would wait for the thread to run, and so make every other caller wait for the lock.
+            _thread.start_new_thread(self._run, (batch,))
         except RuntimeError:
             return None  # The process has run out of threads, or is exiting.
         # Only now, so that an interrupt cannot leave an open batch without a thread.

@@ -15,8 +15,9 @@ from typing import Any
 
 from ._answer import JSON, NDJSON, Answer, answer_of
 from ._errors import HorologError, NotSent, StaleConnection, TooFast, Unknown, Unreachable, is_retryable
+from ._http import Response
 from ._json import to_json
-from ._node import DEFAULT_SERVER, Node, Response
+from ._node import DEFAULT_SERVER, Node
 from ._sharing import SINGLE_PATH, Sharing
 
 #: Total timeout of a request, including retries, in seconds. Longer than a leader election.

@@ -7,7 +7,9 @@ import copy
 import os
 import pickle
 import signal
+import sys
 import threading
+import traceback
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
@@ -66,6 +68,11 @@ class BusyNode:
         self._released.set()
 
 
+def has_sender_threads() -> bool:
+    frames = [frame for top in sys._current_frames().values() for frame, _ in traceback.walk_stack(top)]
+    return any(frame.f_code is _sharing.Sharing._run.__code__ for frame in frames)
+
+
 @pytest.fixture
 def node(serve: Serve, monkeypatch: pytest.MonkeyPatch) -> Iterator[BusyNode]:
     monkeypatch.setattr(_sharing, "WAIT_MAX", FOREVER)
@@ -74,7 +81,7 @@ def node(serve: Serve, monkeypatch: pytest.MonkeyPatch) -> Iterator[BusyNode]:
         node = BusyNode(serve, threads)
         yield node
         node.release()
-    wait_until(lambda: not any(thread.name == "horolog-submit" for thread in threading.enumerate()))
+    wait_until(lambda: not has_sender_threads())
 
 
 def test_full_batch_leaves_and_coroutines_hold_no_threads(node: BusyNode) -> None:
