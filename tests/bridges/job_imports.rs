@@ -11,7 +11,7 @@ use crate::support::{now_ms, wait_for};
 
 /// SQL that creates sample tables of other schedulers for the import tests: Quartz with its job
 /// table, XXL-JOB, and a plain task table.
-const LEGACY_TABLES: &[&str] = &[
+pub const LEGACY_TABLES: &[&str] = &[
     "CREATE TABLE QRTZ_JOB_DETAILS (sched_name VARCHAR(120), job_name VARCHAR(200), \
      job_group VARCHAR(200), job_class_name VARCHAR(250), is_nonconcurrent BOOLEAN)",
     "CREATE TABLE QRTZ_TRIGGERS (sched_name VARCHAR(120), trigger_name VARCHAR(200), \
@@ -173,7 +173,7 @@ pub fn differences(report: &Value, kind: &str) -> String {
         .collect()
 }
 
-fn schedule(node: &Node, report: &Value) -> Value {
+pub fn schedule(node: &Node, report: &Value) -> Value {
     let id = report["schedule"]["id"]
         .as_str()
         .unwrap_or_else(|| panic!("{report}"));

@@ -12,6 +12,8 @@ mod external_servers;
 mod feed_sink_outages;
 #[cfg(feature = "sql")]
 mod job_imports;
+#[cfg(feature = "sql")]
+mod job_tables;
 #[cfg(feature = "kafka")]
 mod kafka;
 #[cfg(feature = "kafka")]

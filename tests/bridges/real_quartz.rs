@@ -1,7 +1,7 @@
 //! Imports from real Quartz on MariaDB, driven by the Java programs in `tests/bridges/quartz`.
 
 use rustix::process::{Pid, Signal, kill_process};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -295,6 +295,15 @@ fn application_moves_and_rolls_back_by_the_guide() {
     crate::support::sleep_for(std::time::Duration::from_secs(3));
     step(take_over).unwrap();
     wait_for_new_runs(&journal);
+    // The starter gives the job this key, and the journal records its name.
+    let report = node
+        .get("/v1/schedules/shop.shop.report")
+        .expect(200)
+        .json();
+    assert_eq!(
+        report["params"]["_quartz"]["job"],
+        json!({ "group": "shop", "name": "report" })
+    );
 
     step(pause).unwrap();
     wait_for("the last runs to end", || step(hand_back).ok());

@@ -9,10 +9,12 @@ use std::collections::BTreeMap;
 
 use super::job::{ImportedSchedule, JobOptions, SourceJob};
 use super::report::{JobReport, ReportedOutcome};
+use super::soft_delete::DeletedRow;
 use crate::cli::client::{ApiClient, RequestRejected, api_path};
 use crate::cli::output::{plural, print_line, print_note};
 use horolog::api::check_new_schedule;
 use horolog::api::response_types::ScheduleView;
+use horolog::model::split_schedule_id;
 
 struct Importer<'a> {
     server: &'a ApiClient,
@@ -39,13 +41,22 @@ pub async fn run(
     };
     let mut existed = 0;
     let mut rejected = 0;
+    let mut skipped = 0;
     for job in jobs {
         let mut report = JobReport::new(job);
-        let outcome = match &job.schedule {
-            Ok(schedule) => importer.import(job, schedule, &mut report).await,
-            Err(reason) => Err(anyhow!("{reason}")),
-        };
-        report.set_outcome(outcome);
+        match &job.schedule {
+            Ok(schedule) => {
+                let outcome = importer.import(job, schedule, &mut report).await;
+                report.set_outcome(outcome.as_ref().copied());
+            }
+            Err(reason) => {
+                report.set_outcome(Err(reason));
+                if let Some(row) = reason.downcast_ref::<DeletedRow>() {
+                    importer.warn_if_imported_earlier(row).await;
+                }
+            }
+        }
+        skipped += usize::from(report.outcome == ReportedOutcome::Skipped);
         existed += usize::from(report.outcome == ReportedOutcome::Exists);
         rejected += usize::from(report.outcome == ReportedOutcome::NotImported);
         report.print(server.as_json, is_dry_run)?;
@@ -60,10 +71,13 @@ pub async fn run(
     } else {
         String::new()
     };
-    let summary = format!(
+    let mut summary = format!(
         "{} {verb}, {rejected} rejected or unsupported{existed}",
-        plural(jobs.len() - rejected, "schedule")
+        plural(jobs.len() - rejected - skipped, "schedule")
     );
+    if skipped > 0 {
+        summary += &format!("; {} skipped", plural(skipped, "deleted job"));
+    }
     if server.as_json {
         print_note(&summary)
     } else {
@@ -134,10 +148,40 @@ impl<'a> Importer<'a> {
                 ));
             }
         }
+        if checked == ReportedOutcome::Created && self.options.app.is_some() && !self.is_offline {
+            self.warn_if_imported_without_app(schedule.id(), request.clone())
+                .await;
+        }
         if checked == ReportedOutcome::Created && !self.is_dry_run {
             self.server.post("/v1/schedules").json(&request).await?;
         }
         Ok(checked)
+    }
+
+    async fn warn_if_imported_without_app(&self, id: &str, mut request: Value) {
+        let (_, plain_id) = split_schedule_id(id);
+        request["id"] = plain_id.into();
+        if let Ok(ReportedOutcome::Exists) = self.check(plain_id, request).await {
+            print_note(&format!(
+                "warning: {plain_id} has the same definition as {id}; if both are this job, delete one, or it runs twice"
+            ));
+        }
+    }
+
+    async fn warn_if_imported_earlier(&self, row: &DeletedRow) {
+        if self.is_offline {
+            return;
+        }
+        let id = &row.schedule_id;
+        let response = self.server.get(api_path(["schedules", id])).await;
+        if let Ok(existing) = response.and_then(|response| response.parse::<ScheduleView>())
+            && existing.deleted.is_none()
+        {
+            print_note(&format!(
+                "warning: {id} exists and stays {}, although its job is deleted; remove it with `horolog schedule delete {id}`",
+                existing.state
+            ));
+        }
     }
 
     /// Asks the server what creating the schedule would do.
@@ -155,9 +199,13 @@ impl<'a> Importer<'a> {
         for name in ["start", "end"] {
             request[name] = existing[name].clone();
         }
+        let flag = match self.options.app {
+            Some(_) => "another --app",
+            None => "--app",
+        };
         self.dry_run(&request).await.map_err(|_| {
             conflict.context(format!(
-                "{id} exists with another definition, and stays unchanged"
+                "{id} exists with another definition, and stays unchanged; if it belongs to another application, pass {flag}"
             ))
         })
     }

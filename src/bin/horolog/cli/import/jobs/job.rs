@@ -9,7 +9,7 @@ use horolog::calendar::Plan;
 use horolog::model::limits::{
     DESCRIPTION_BYTES_MAX, MISFIRE_DEFAULT, QUEUE_MAX, TIMEOUT_MAX, WORK_TIMEOUT_MAX,
 };
-use horolog::model::{Span, Time};
+use horolog::model::{Span, Time, schedule_id, split_schedule_id};
 
 /// How far back a job that repeats all missed runs catches up.
 const CATCH_UP_WINDOW: Span = Span::days(7);
@@ -19,6 +19,8 @@ const INTERVAL_SAMPLE: usize = 100;
 /// Options for converting jobs.
 #[derive(Clone, Debug, Default)]
 pub struct JobOptions {
+    /// The application that gets the schedules, instead of each job's group.
+    pub app: Option<String>,
     /// Time zone for schedules whose rows have none.
     pub zone: Option<String>,
     pub runner: JobRunner,
@@ -31,6 +33,17 @@ pub struct JobOptions {
 }
 
 impl JobOptions {
+    /// Returns the id of a job's schedule: `group.name`, or `app.group.name`.
+    pub fn schedule_id(&self, group: &str, name: &str) -> Result<String> {
+        let Some(app) = &self.app else {
+            return Ok(imported_schedule_id(group, name));
+        };
+        // Only the name needs escaping. The application must stay as tokens and workers spell it.
+        let escaped = imported_schedule_id(group, &format!("{group}.{name}"));
+        let (_, name) = split_schedule_id(&escaped);
+        Ok(schedule_id(&format!("{app}@{name}"))?.to_string())
+    }
+
     /// Returns the time zone in which the old scheduler evaluated its expressions.
     pub fn default_zone(&self) -> Result<&str> {
         self.zone
@@ -118,13 +131,13 @@ pub struct ImportedSchedule {
 #[derive(Clone, Debug)]
 pub struct StoredTrigger {
     pub table: String,
-    pub column: &'static str,
+    pub column: String,
     /// The primary key, as columns and their values.
-    pub key: Vec<(&'static str, String)>,
+    pub key: Vec<(String, String)>,
     /// Whether times are in .NET ticks.
     pub uses_ticks: bool,
     /// The assignments for a job that will not fire again.
-    pub when_finished: &'static str,
+    pub when_finished: String,
     /// The table and column that count the job's runs, and that count.
     pub counter: Option<(String, &'static str, i64)>,
 }
@@ -133,15 +146,24 @@ pub struct StoredTrigger {
 pub fn plan_of(timing: &Value) -> Result<Plan> {
     let mut timing = timing.as_object().cloned().unwrap_or_default();
     timing.retain(|name, _| {
-        ["crons", "every", "at", "zone", "dst", "start", "end"].contains(&name.as_str())
+        [
+            "crons",
+            "every",
+            "fixed_delay",
+            "at",
+            "zone",
+            "dst",
+            "start",
+            "end",
+        ]
+        .contains(&name.as_str())
     });
     Plan::from_text("", &Value::from(timing).to_string()).map_err(|error| anyhow!(error))
 }
 
 impl ImportedSchedule {
     /// Starts a schedule that makes one attempt per run.
-    pub fn new(group: &str, id: &str, name: &str, remark: Option<&str>) -> ImportedSchedule {
-        let name = if name.is_empty() { id } else { name };
+    pub fn new(id: String, name: &str, remark: Option<&str>) -> ImportedSchedule {
         let mut description = match remark.filter(|remark| *remark != name) {
             Some(remark) => format!("{name}: {remark}"),
             None => name.to_owned(),
@@ -150,7 +172,7 @@ impl ImportedSchedule {
             description.pop();
         }
         let definition = json!({
-            "id": imported_schedule_id(group, id),
+            "id": id,
             "description": description,
             "labels": { NAME_LABEL: name_label(name) },
             "retry": { "attempts": 1 },

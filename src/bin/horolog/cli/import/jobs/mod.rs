@@ -3,14 +3,17 @@
 //! An import preserves a job's meaning or names the difference. The dry run and the real run share
 //! everything except the last request, so they report the same.
 
+mod columns;
 mod importer;
 mod invoke;
 mod job;
 mod quartz;
 mod report;
 mod rollback_sql;
+mod soft_delete;
 mod tables;
 mod xxl_job;
+mod zone_check;
 
 use anyhow::{Result, bail};
 use std::collections::BTreeSet;
@@ -25,6 +28,7 @@ use horolog::node::SystemClock;
 
 pub async fn run(args: &DatabaseArgs, remote: &ClientArgs) -> Result<()> {
     let options = JobOptions {
+        app: args.app.clone(),
         zone: args.zone.clone(),
         runner: match (&args.call, &args.queue) {
             (Some(url), _) => JobRunner::Url(url.clone()),
@@ -43,7 +47,16 @@ pub async fn run(args: &DatabaseArgs, remote: &ClientArgs) -> Result<()> {
     let server = ApiClient::new(remote)?;
     let url = args.quartz.as_ref().or(args.xxl_job.as_ref());
     let mut tables = JobTables::open(url.map_or("", String::as_str)).await?;
-    let ConvertedJobs { jobs, notes } = read(&mut tables, args, &options).await?;
+    let ConvertedJobs { mut jobs, notes } = read(&mut tables, args, &options).await?;
+    if let Some(evidence) = zone_check::check(&mut jobs, args.zone.as_deref()) {
+        // A take-over would start every job at a wrong time, and no later import could correct it.
+        if args.take_over == Some(None) && !args.dry_run {
+            bail!(
+                "nothing was imported: {evidence}. To keep this zone, give --take-over the time at which the old scheduler stopped"
+            );
+        }
+        print_note(&format!("warning: {evidence}"));
+    }
     if args.rollback_sql {
         return rollback_sql::print(&server, &jobs, tables.dialect()).await;
     }
@@ -63,7 +76,7 @@ async fn read(
 ) -> Result<ConvertedJobs> {
     let mut converted = match args.quartz {
         Some(_) => quartz::read(tables, args, options).await?,
-        None => xxl_job::read(tables, options).await?,
+        None => xxl_job::read(tables, &args.column, options).await?,
     };
     let groups: BTreeSet<&str> = converted
         .jobs

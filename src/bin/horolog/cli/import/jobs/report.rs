@@ -5,6 +5,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::job::{JobDifference, SourceJob};
+use super::soft_delete::DeletedRow;
 use crate::cli::output::{cell, print_data, print_line, print_note};
 use horolog::calendar::{Plan, time_zone};
 use horolog::model::Time;
@@ -18,6 +19,8 @@ pub enum ReportedOutcome {
     Created,
     Exists,
     NotImported,
+    /// The job is soft-deleted.
+    Skipped,
 }
 
 /// With `--json`, one line of the output.
@@ -48,10 +51,15 @@ impl<'a> JobReport<'a> {
         }
     }
 
-    pub fn set_outcome(&mut self, outcome: Result<ReportedOutcome>) {
+    pub fn set_outcome(&mut self, outcome: Result<ReportedOutcome, &anyhow::Error>) {
         match outcome {
             Ok(outcome) => self.outcome = outcome,
-            Err(reason) => self.reason = Some(reason.to_string()),
+            Err(reason) => {
+                if reason.is::<DeletedRow>() {
+                    self.outcome = ReportedOutcome::Skipped;
+                }
+                self.reason = Some(reason.to_string());
+            }
         }
     }
 
@@ -79,7 +87,11 @@ impl<'a> JobReport<'a> {
         if as_json {
             print_data(&serde_json::to_string(self)?);
         } else if let Some(reason) = &self.reason {
-            print(&format!("not imported: {}: {reason}", self.job));
+            let outcome = match self.outcome {
+                ReportedOutcome::Skipped => "skipped",
+                _ => "not imported",
+            };
+            print(&format!("{outcome}: {}: {reason}", self.job));
         } else if is_dry_run {
             self.print_details();
         } else if self.outcome == ReportedOutcome::Created {
@@ -105,7 +117,10 @@ impl<'a> JobReport<'a> {
             _ => "",
         };
         let target = &self.schedule["target"];
-        let when = crons.unwrap_or_else(|| field("every") + &field("at"));
+        let delay = self.schedule["fixed_delay"].as_str();
+        let when = crons
+            .or(delay.map(|delay| format!("{delay} after each run")))
+            .unwrap_or_else(|| field("every") + &field("at"));
         print_line(&format!(
             "{}  {when}  {}{state}",
             field("id"),

@@ -6,23 +6,39 @@ use http::StatusCode;
 
 use super::job::{ImportedSchedule, SourceJob, StoredTrigger, plan_of};
 use super::quartz::to_ticks;
+use super::soft_delete::DeletedRow;
 use crate::cli::client::{ApiClient, RequestRejected, api_path};
 use crate::cli::output::{print_data, print_note};
 use horolog::api::response_types::{RunHistoryPage, ScheduleView};
 use horolog::bridge::sql::Dialect;
-use horolog::model::Time;
+use horolog::model::{Span, Time};
 
 /// How far after a pause to look for runs, in milliseconds.
 const AFTER_PAUSE_MS: u64 = 30_000;
 
 pub async fn print(server: &ApiClient, jobs: &[SourceJob], dialect: Dialect) -> Result<()> {
     let mut all = Vec::new();
-    for schedule in jobs.iter().filter_map(|job| job.schedule.as_ref().ok()) {
+    for job in jobs {
+        let schedule = match &job.schedule {
+            Ok(schedule) => schedule,
+            Err(reason) => {
+                let outcome = if reason.is::<DeletedRow>() {
+                    "skipped"
+                } else {
+                    "no statement"
+                };
+                print_note(&format!("{outcome}: {}: {reason}", job.name));
+                continue;
+            }
+        };
         let Some(until) = handled_until(server, schedule.id()).await? else {
             continue;
         };
         match &schedule.stored_in {
-            Some(stored) => all.extend(statements(schedule, stored, until, dialect)?),
+            Some(stored) => {
+                let next = next_fire(server, schedule, until).await?;
+                all.extend(statements(schedule, stored, until, next, dialect)?);
+            }
             None => print_note(&format!(
                 "{}: no fire time is stored; start the old scheduler after {until}",
                 schedule.id()
@@ -41,6 +57,9 @@ async fn handled_until(server: &ApiClient, id: &str) -> Result<Option<Time>> {
                 .downcast_ref::<RequestRejected>()
                 .is_some_and(|error| error.status == StatusCode::NOT_FOUND) =>
         {
+            print_note(&format!(
+                "{id} does not exist, so it gets no statement; if it was imported, pass the same --app"
+            ));
             return Ok(None);
         }
         response => response?.parse()?,
@@ -77,10 +96,31 @@ async fn handled_until(server: &ApiClient, id: &str) -> Result<Option<Time>> {
     Ok(ran.map(|fire| fire.planned).max().or(Some(pause.since)))
 }
 
+/// Returns when the old scheduler must fire a job whose occurrences up to `until` are handled.
+async fn next_fire(
+    server: &ApiClient,
+    schedule: &ImportedSchedule,
+    until: Time,
+) -> Result<Option<Time>> {
+    let Some(delay) = schedule.definition["fixed_delay"].as_str() else {
+        return Ok(plan_of(&schedule.definition)?.next_after(until));
+    };
+    let mut last_end = None;
+    for outcome in ["fired", "late"] {
+        let request = server.get(api_path(["schedules", schedule.id(), "fires"]));
+        let request = request.query("outcome", Some(outcome));
+        let page: RunHistoryPage = request.await?.parse()?;
+        last_end = last_end.max(page.fires.iter().filter_map(|fire| fire.ended).max());
+    }
+    let delay = Span::parse(delay).map_err(anyhow::Error::msg)?;
+    Ok(Some(last_end.unwrap_or(until).plus(delay)))
+}
+
 fn statements(
     schedule: &ImportedSchedule,
     stored: &StoredTrigger,
     until: Time,
+    next: Option<Time>,
     dialect: Dialect,
 ) -> Result<Vec<String>> {
     let Some(from) = schedule.next_fire.filter(|from| *from <= until) else {
@@ -102,10 +142,10 @@ fn statements(
             key.join(" AND ")
         )
     };
-    let assignments = match plan.next_after(until) {
+    let assignments = match next {
         Some(next) if stored.uses_ticks => format!("{} = {}", stored.column, to_ticks(next)),
         Some(next) => format!("{} = {}", stored.column, next.0),
-        None => stored.when_finished.to_owned(),
+        None => stored.when_finished.clone(),
     };
     let counted = stored.counter.as_ref().map(|(table, column, before)| {
         let since = plan.count_between(from, Time(until.0 + 1)).n;

@@ -46,13 +46,16 @@ impl JobTables {
         ))
     }
 
+    pub async fn query(&mut self, query: &str) -> Result<Vec<SqlRow>> {
+        self.0.all_rows(query).await.map_err(anyhow::Error::msg)
+    }
+
     /// Returns the comment on a column of a table that was read, if there is one.
-    pub async fn column_comment(&mut self, table: &JobTable, column: &str) -> Option<String> {
+    pub async fn column_comment(&mut self, table: &str, column: &str) -> Option<String> {
         let query = match self.dialect() {
-            Dialect::Mysql => format!("SHOW FULL COLUMNS FROM {} LIKE '{column}'", table.name),
+            Dialect::Mysql => format!("SHOW FULL COLUMNS FROM {table} LIKE '{column}'"),
             Dialect::Postgres => format!(
-                "SELECT col_description(attrelid, attnum) AS comment FROM pg_attribute WHERE attrelid = '{}'::regclass AND attname = '{column}'",
-                table.name
+                "SELECT col_description(attrelid, attnum) AS comment FROM pg_attribute WHERE attrelid = '{table}'::regclass AND attname = '{column}'"
             ),
             Dialect::Sqlite => return None,
         };

@@ -4,15 +4,53 @@
 use anyhow::{Context as _, Result, bail};
 use serde_json::{Value, json};
 
+use super::columns::{Layout, MappedTable, code_of};
 use super::job::{
     ConvertedJobs, ImportedSchedule, JobOptions, JobRunner, SourceJob, StoredTrigger,
 };
 use super::quartz::cron_timing;
-use super::tables::{JobTable, JobTables};
+use super::soft_delete::{self, DELETED_NAMES, is_deleted};
+use super::tables::JobTables;
+use crate::cli::import::database::ColumnMapping;
 use horolog::bridge::sql::SqlRow;
 use horolog::model::limits::TEMPLATES_MAX;
 use horolog::model::{Argument, Invoke, Span, Time};
 
+const LAYOUT: Layout = Layout {
+    fields: &[
+        &["id"],
+        &["job_group"],
+        &["job_desc", "name"],
+        &["alarm_email"],
+        &["schedule_type"],
+        &["schedule_conf"],
+        &["job_cron"],
+        &["misfire_strategy"],
+        &["executor_route_strategy"],
+        &["executor_handler"],
+        &["executor_param"],
+        &["executor_block_strategy"],
+        &["executor_timeout"],
+        &["executor_fail_retry_count"],
+        &["glue_type"],
+        &["child_jobid"],
+        &["trigger_status"],
+        &["trigger_next_time"],
+        DELETED_NAMES,
+    ],
+    required: &[
+        &["id"],
+        &["executor_handler"],
+        &["schedule_type", "job_cron"],
+    ],
+    ignored: &[
+        "author",
+        "glue_source",
+        "glue_remark",
+        "glue_updatetime",
+        "trigger_last_time",
+    ],
+};
 /// The bean under which handlers are invoked.
 const BEAN: &str = "xxl";
 /// XXL-JOB looks for failed runs at this interval.
@@ -20,8 +58,13 @@ const RETRY_DELAY: Span = Span::seconds(10);
 /// The only occurrence of a job that is started by hand, because a schedule needs one.
 const FAR_FUTURE: &str = "2099-01-01T00:00:00Z";
 
-pub async fn read(tables: &mut JobTables, options: &JobOptions) -> Result<ConvertedJobs> {
-    let mut table = tables.read("xxl_job_info").await?;
+pub async fn read(
+    tables: &mut JobTables,
+    mappings: &[ColumnMapping],
+    options: &JobOptions,
+) -> Result<ConvertedJobs> {
+    let mut table = MappedTable::read(tables, "xxl_job_info", &LAYOUT, mappings).await?;
+    soft_delete::check_comment(tables, &table).await?;
     table.rows.sort_by_key(|row| row.number("id"));
     let executors = tables.read("xxl_job_group").await?.rows;
     let jobs = table.rows.iter().map(|row| {
@@ -32,12 +75,13 @@ pub async fn read(tables: &mut JobTables, options: &JobOptions) -> Result<Conver
             .and_then(|executor| executor.get("app_name").or(executor.get("appname")))
             .unwrap_or("xxl-job");
         SourceJob {
-            name: format!("job {} ({})", row.text("id"), name_of(row)),
+            name: format!("job {} ({})", row.text("id"), row.text("job_desc")),
             group: group.to_owned(),
             schedule: convert(row, group, &table, options),
         }
     });
     let mut notes = vec!["XXL-JOB handlers need a small change to run here (docs/guides/migrating.md). Routing strategies are dropped, and a run counts as missed after 1m instead of 5s".to_owned()];
+    notes.extend(table.unknown_columns_note());
     if let JobRunner::Url(_) = options.runner {
         notes.push("warning: --call cannot drive an XXL-JOB executor. It would respond with 200 and run nothing, so every run would look successful".to_owned());
     }
@@ -45,10 +89,6 @@ pub async fn read(tables: &mut JobTables, options: &JobOptions) -> Result<Conver
         jobs: jobs.collect(),
         notes,
     })
-}
-
-fn name_of(row: &SqlRow) -> &str {
-    row.get("job_desc").unwrap_or(row.text("name"))
 }
 
 fn is_sharded(row: &SqlRow) -> bool {
@@ -72,15 +112,13 @@ fn retry_of(row: &SqlRow) -> Value {
 fn convert(
     row: &SqlRow,
     group: &str,
-    table: &JobTable,
+    table: &MappedTable,
     options: &JobOptions,
 ) -> Result<ImportedSchedule> {
-    let mut schedule = ImportedSchedule::new(
-        group,
-        &format!("job-{}", row.text("id")),
-        name_of(row),
-        None,
-    );
+    let id = format!("job-{}", row.text("id"));
+    let name = row.get("job_desc").unwrap_or(&id);
+    let mut schedule = ImportedSchedule::new(options.schedule_id(group, &id)?, name, None);
+    soft_delete::check_live(row, table, schedule.id())?;
     let invoke = invoke_target(row)?;
     schedule.set_target(&invoke, timeout_of(row), options);
     let method = invoke.parse::<Invoke>()?.method().to_owned();
@@ -93,11 +131,11 @@ fn convert(
             ),
         );
     }
-    schedule.paused = row.text("trigger_status") == "0";
+    schedule.paused = code_of(row, "trigger_status") == "0";
     let peers = table
         .rows
         .iter()
-        .filter(|other| other.get("job_group") == row.get("job_group"));
+        .filter(|other| other.get("job_group") == row.get("job_group") && !is_deleted(other));
     let mut handlers = peers.map(|other| other.text("executor_handler").trim());
     if let Some(other) = handlers
         .find(|other| *other != row.text("executor_handler").trim() && method_name(other) == method)
@@ -108,12 +146,17 @@ fn convert(
         .number("trigger_next_time")
         .filter(|next| *next > 0)
         .map(|next| Time(next as u64));
+    let column = |field: &str| table.source(field).unwrap_or(field).to_owned();
     schedule.stored_in = Some(StoredTrigger {
         table: table.name.clone(),
-        column: "trigger_next_time",
-        key: vec![("id", row.text("id").to_owned())],
+        column: column("trigger_next_time"),
+        key: vec![(column("id"), row.text("id").to_owned())],
         uses_ticks: false,
-        when_finished: "trigger_status = 0, trigger_next_time = 0",
+        when_finished: format!(
+            "{} = 0, {} = 0",
+            column("trigger_status"),
+            column("trigger_next_time")
+        ),
         counter: None,
     });
     let definition = &mut schedule.definition;
@@ -143,8 +186,13 @@ fn convert(
             &mut schedule,
             options.now,
         )?,
-        "FIX_RATE" => {
-            definition["every"] = format!("{}s", row.text("schedule_conf").trim()).into();
+        kind @ ("FIX_RATE" | "FIX_DELAY") => {
+            let field = if kind == "FIX_RATE" {
+                "every"
+            } else {
+                "fixed_delay"
+            };
+            definition[field] = format!("{}s", row.text("schedule_conf").trim()).into();
             // Counting from the next trigger time keeps a daily job's time of day.
             definition["start"] = json!(schedule.next_fire.unwrap_or(options.now));
         }
@@ -178,7 +226,7 @@ fn convert(
 /// Makes the jobs that follow a successful run its follow-up tasks.
 fn chain_children(
     row: &SqlRow,
-    table: &JobTable,
+    table: &MappedTable,
     schedule: &mut ImportedSchedule,
     options: &JobOptions,
 ) -> Result<()> {
@@ -198,6 +246,13 @@ fn chain_children(
                 schedule.differs("target", format!("its child job {id} does not exist"));
                 continue;
             };
+            if is_deleted(child) {
+                schedule.differs(
+                    "target",
+                    format!("its child job {id} is deleted, and does not run"),
+                );
+                continue;
+            }
             if chain.len() == TEMPLATES_MAX {
                 bail!("its child jobs form a cycle, or are more than {TEMPLATES_MAX}");
             }

@@ -6,6 +6,8 @@
 mod compared_period;
 mod daily_interval;
 mod job_data;
+mod row_state;
+mod row_target;
 mod run_limit;
 mod sys_job;
 mod timing;
@@ -62,6 +64,12 @@ impl QuartzTrigger<'_> {
         self.row.text("trigger_state").starts_with("PAUSED")
     }
 
+    fn forbids_overlap(&self) -> bool {
+        // Quartz 1 has one flag for this and for saving the job data.
+        self.job
+            .is_some_and(|job| job.is_true("is_nonconcurrent") || job.is_true("is_stateful"))
+    }
+
     pub fn stored_in(&self) -> StoredTrigger {
         let key = [
             ("SCHED_NAME", "sched_name"),
@@ -82,13 +90,15 @@ impl QuartzTrigger<'_> {
         });
         StoredTrigger {
             table: self.table.to_owned(),
-            column: "NEXT_FIRE_TIME",
+            column: "NEXT_FIRE_TIME".to_owned(),
             key: key
                 .into_iter()
-                .filter_map(|(name, column)| Some((name, self.row.get(column)?.to_owned())))
+                .filter_map(|(name, column)| {
+                    Some((name.to_owned(), self.row.get(column)?.to_owned()))
+                })
                 .collect(),
             uses_ticks: self.uses_ticks(),
-            when_finished: "TRIGGER_STATE = 'COMPLETE', NEXT_FIRE_TIME = -1",
+            when_finished: "TRIGGER_STATE = 'COMPLETE', NEXT_FIRE_TIME = -1".to_owned(),
             counter,
         }
     }
@@ -167,6 +177,9 @@ pub async fn read(
     args: &DatabaseArgs,
     options: &JobOptions,
 ) -> Result<ConvertedJobs> {
+    if args.jobs.is_none() && !args.column.is_empty() {
+        bail!("--column applies to the application's job table: name that table with --jobs");
+    }
     let mut converted = ConvertedJobs::default();
     let quartz = match QuartzTables::read(tables, &args.prefix).await {
         Err(error) if args.jobs.is_some() => {
@@ -206,6 +219,13 @@ pub async fn read(
         Some(table) => sys_job::read(tables, table, &mut triggers, args, options).await?,
         None => ConvertedJobs::default(),
     };
+    if args.jobs.is_none()
+        && triggers
+            .iter()
+            .any(|trigger| sys_job::renren_id_of(trigger).is_some())
+    {
+        converted.notes.push("triggers named TASK_ usually belong to the application's job table, such as sys_job or schedule_job, which says what they call: name it with --jobs".to_owned());
+    }
     converted.jobs.extend(triggers.iter().map(|trigger| {
         let [scheduler, group, name] = key_of(trigger.row, "trigger");
         // Schedulers that share tables may have triggers with the same name.
@@ -246,7 +266,7 @@ fn convert(
             "its calendar {calendar:?} is a serialised Java object: list its days in the schedule's `exclude`"
         );
     }
-    if sys_job::job_id_of(trigger).is_some() {
+    if sys_job::ruoyi_id_of(trigger).is_some() {
         bail!(
             "it belongs to a row of the application's job table: name that table with --jobs, and check that the row exists"
         );
@@ -256,9 +276,8 @@ fn convert(
     };
     let remark = row.get("description").or(job.get("description"));
     let mut schedule = ImportedSchedule::new(
-        row.text("trigger_group"),
-        id,
-        row.text("trigger_name"),
+        options.schedule_id(row.text("trigger_group"), id)?,
+        row.get("trigger_name").unwrap_or(id),
         remark,
     );
     schedule.next_fire = Some(next_fire);
@@ -279,8 +298,7 @@ fn convert(
     set_catch_up(trigger, &mut schedule);
     job_data::convert(job, row, &mut schedule);
     schedule.definition["overlap"] = "allow".into();
-    // Quartz 1 has one flag for both.
-    if job.is_true("is_nonconcurrent") || job.is_true("is_stateful") {
+    if trigger.forbids_overlap() {
         schedule.forbid_overlap()?;
         if is_shared {
             schedule.differs(

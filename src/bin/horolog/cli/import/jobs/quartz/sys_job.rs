@@ -1,50 +1,87 @@
-//! Converts the rows of an application's own job table, as RuoYi and its derivatives keep it.
+//! Converts the rows of an application's own job table, as RuoYi, JeecgBoot and renren keep it.
 //!
-//! The application recreates its Quartz triggers from this table at every start. So the table takes
-//! precedence, and a trigger supplies only the time zone and the next fire time.
+//! The application creates its Quartz triggers from this table. So the table takes precedence, and a
+//! trigger supplies the time zone, the next fire time, and what the table has no column for.
 
 use anyhow::{Result, bail};
 
-use super::QuartzTrigger;
+use super::row_state::Codes;
+use super::row_target::{self, RowTarget};
 use super::timing::cron_timing;
 use super::zone::zone_name;
+use super::{QuartzTrigger, set_catch_up};
 use crate::cli::import::database::DatabaseArgs;
-use crate::cli::import::jobs::invoke::convert_invoke;
+use crate::cli::import::jobs::columns::{Layout, MappedTable};
 use crate::cli::import::jobs::job::{ConvertedJobs, ImportedSchedule, JobOptions, SourceJob};
-use crate::cli::import::jobs::tables::{JobTable, JobTables};
+use crate::cli::import::jobs::soft_delete::{self, DELETED_NAMES};
+use crate::cli::import::jobs::tables::JobTables;
+use crate::cli::import::jobs::zone_check;
+use crate::cli::output::plural;
 use horolog::bridge::sql::SqlRow;
-use horolog::model::Argument;
 
-/// The name of a row's trigger is this prefix and its `job_id`.
-const TRIGGER_PREFIX: &str = "TASK_CLASS_NAME";
-/// In the stock table, this code means both "paused" and "no overlap".
-const DEFAULT_CODE: &str = "1";
-/// Words with which a column's comment describes the code that switches something off.
-const OFF_WORDS: [&str; 12] = [
-    "暂停",
-    "停",
-    "禁",
-    "关",
-    "否",
-    "不允许",
-    "paus",
-    "stop",
-    "disab",
-    "inactiv",
-    "forbid",
-    "disallow",
-];
+const LAYOUT: Layout = Layout {
+    fields: &[
+        &["job_id", "id"],
+        &["job_name", "name", "description"],
+        &["job_group"],
+        &["remark"],
+        &["cron_expression", "cron"],
+        &["invoke_target"],
+        &["job_class_name"],
+        &["bean_name"],
+        &["method_name"],
+        &["method_params", "params", "parameter"],
+        &["status", "is_pause"],
+        &["concurrent"],
+        &["misfire_policy"],
+        &["trigger_name"],
+        DELETED_NAMES,
+    ],
+    required: &[
+        &["job_id"],
+        &["cron_expression"],
+        &[
+            "invoke_target",
+            "job_class_name",
+            "bean_name",
+            "method_name",
+        ],
+    ],
+    ignored: &[],
+};
+/// RuoYi names a row's trigger with this prefix and the row's id.
+const RUOYI_PREFIX: &str = "TASK_CLASS_NAME";
+/// So does renren with this one.
+const RENREN_PREFIX: &str = "TASK_";
 
-/// The values that mean "off" in the columns `status` and `concurrent`.
-struct Codes {
-    paused: String,
-    no_overlap: String,
+/// Returns the id of the row for which RuoYi created a trigger.
+pub fn ruoyi_id_of<'a>(trigger: &QuartzTrigger<'a>) -> Option<&'a str> {
+    let name = trigger.row.text("trigger_name").trim_start_matches('_');
+    Some(name.strip_prefix(RUOYI_PREFIX)?.trim_start_matches('_'))
 }
 
-/// Returns the `job_id` of the row for which the application created a trigger.
-pub fn job_id_of<'a>(trigger: &QuartzTrigger<'a>) -> Option<&'a str> {
-    let name = trigger.row.text("trigger_name").trim_start_matches('_');
-    Some(name.strip_prefix(TRIGGER_PREFIX)?.trim_start_matches('_'))
+/// Returns the id of the row for which renren created a trigger.
+pub fn renren_id_of<'a>(trigger: &QuartzTrigger<'a>) -> Option<&'a str> {
+    trigger.row.text("trigger_name").strip_prefix(RENREN_PREFIX)
+}
+
+/// Returns whether the application created the trigger for this row.
+fn belongs_to(trigger: &QuartzTrigger, row: &SqlRow) -> bool {
+    let name = trigger.row.text("trigger_name");
+    if let Some(own_name) = row.get("trigger_name") {
+        let is_in_group = |group| group == trigger.row.text("trigger_group");
+        return name == own_name && row.get("job_group").is_none_or(is_in_group);
+    }
+    let Some(id) = row.get("job_id") else {
+        return false;
+    };
+    ruoyi_id_of(trigger) == Some(id)
+        || match RowTarget::of(row) {
+            // Early versions of JeecgBoot name the trigger after the class.
+            Some(RowTarget::JobClass(class)) => name == id || name == class,
+            Some(RowTarget::Call(_)) => false,
+            _ => renren_id_of(trigger) == Some(id),
+        }
 }
 
 /// Converts every row, and removes its trigger from `triggers`.
@@ -55,156 +92,120 @@ pub async fn read(
     args: &DatabaseArgs,
     options: &JobOptions,
 ) -> Result<ConvertedJobs> {
-    let mut table = tables.read(name).await?;
-    table.rows.sort_by_key(|row| row.number("job_id"));
-    let codes = Codes {
-        paused: off_code(
-            tables,
-            &table,
-            "status",
-            ("--paused-code", &args.paused_code),
-        )
-        .await?,
-        no_overlap: off_code(
-            tables,
-            &table,
-            "concurrent",
-            ("--no-overlap-code", &args.no_overlap_code),
-        )
-        .await?,
+    let mut table = MappedTable::read(tables, name, &LAYOUT, &args.column).await?;
+    // Live rows come first, so that a deleted row with the same trigger name cannot take their trigger.
+    table.rows.sort_by_key(|row| {
+        let id = row.text("job_id").to_owned();
+        (soft_delete::is_deleted(row), row.number("job_id"), id)
+    });
+    soft_delete::check_comment(tables, &table).await?;
+    let converter = RowConverter {
+        codes: Codes::read(tables, &table, args).await?,
+        table: &table,
+        has_triggers: !triggers.is_empty(),
+        options,
     };
     let jobs = table.rows.iter().map(|row| {
         let own: Vec<QuartzTrigger> = triggers
-            .extract_if(.., |trigger| job_id_of(trigger) == row.get("job_id"))
+            .extract_if(.., |trigger| belongs_to(trigger, row))
             .collect();
         let group = row.get("job_group").unwrap_or("DEFAULT");
+        let name = row.get("job_name").unwrap_or(row.text("bean_name"));
         SourceJob {
-            name: format!("job {} ({})", row.text("job_id"), row.text("job_name")),
+            name: format!("job {} ({name})", row.text("job_id")),
             group: group.to_owned(),
-            schedule: convert(row, group, own.first(), &codes, options),
+            schedule: converter.convert(row, group, own.first()),
         }
     });
-    let note = format!(
-        "{name}: status {} is read as paused, and concurrent {} as no overlap; see --paused-code and --no-overlap-code",
-        codes.paused, codes.no_overlap
-    );
-    Ok(ConvertedJobs {
-        jobs: jobs.collect(),
-        notes: vec![note],
-    })
+    let jobs: Vec<SourceJob> = jobs.collect();
+    let mut notes = vec![format!("{name}: {}", converter.codes.describe())];
+    notes.extend(table.unknown_columns_note());
+    notes.extend(zone_check::compare_with_triggers(&jobs, options));
+    if !triggers.is_empty() {
+        notes.push(format!(
+            "{name} has no row for {}, such as {:?}; if it does, match them with --column trigger_name=COLUMN, or their jobs run twice",
+            plural(triggers.len(), "trigger"),
+            triggers[0].row.text("trigger_name")
+        ));
+    }
+    Ok(ConvertedJobs { jobs, notes })
 }
 
-/// Returns the code from the flag, or else the default unless the column's comment contradicts it.
-async fn off_code(
-    tables: &mut JobTables,
-    table: &JobTable,
-    column: &str,
-    (flag, given): (&str, &Option<String>),
-) -> Result<String> {
-    if let Some(code) = given {
-        return Ok(code.clone());
-    }
-    let comment = tables
-        .column_comment(table, column)
-        .await
-        .unwrap_or_default();
-    match off_code_in(&comment) {
-        Some(code) if code != DEFAULT_CODE => bail!(
-            "the comment on {}.{column} is {comment:?}, unlike in the stock table: if it is right, pass {flag} {code}, and otherwise {flag} {DEFAULT_CODE}",
-            table.name
-        ),
-        _ => Ok(DEFAULT_CODE.to_owned()),
-    }
+struct RowConverter<'a> {
+    table: &'a MappedTable,
+    codes: Codes,
+    /// Whether Quartz keeps its triggers in the database instead of in memory.
+    has_triggers: bool,
+    options: &'a JobOptions,
 }
 
-/// Finds the digit that a comment such as `状态（0正常 1暂停）` describes as switched off.
-fn off_code_in(comment: &str) -> Option<&str> {
-    let digits = comment.matches(|c: char| c.is_ascii_digit());
-    let meanings = comment
-        .split(|c: char| c.is_ascii_digit())
-        .skip(1)
-        .map(str::to_lowercase);
-    let mut codes = digits.zip(meanings);
-    codes
-        .find(|(_, meaning)| OFF_WORDS.iter().any(|word| meaning.contains(word)))
-        .map(|(digit, _)| digit)
-}
-
-fn convert(
-    row: &SqlRow,
-    group: &str,
-    trigger: Option<&QuartzTrigger>,
-    codes: &Codes,
-    options: &JobOptions,
-) -> Result<ImportedSchedule> {
-    let Some(id) = row.get("job_id") else {
-        bail!("the row has no job_id")
-    };
-    let mut schedule = ImportedSchedule::new(
-        group,
-        &format!("job-{id}"),
-        row.text("job_name"),
-        row.get("remark"),
-    );
-    schedule.set_target(&invoke_target(row)?, None, options);
-    let zone = trigger.and_then(|trigger| trigger.detail?.0.get("time_zone_id"));
-    cron_timing(
-        row.text("cron_expression"),
-        zone_name(zone, options)?,
-        &mut schedule,
-        options.now,
-    )?;
-    schedule.next_fire = trigger.and_then(|trigger| trigger.time("next_fire_time"));
-    schedule.stored_in = trigger.map(QuartzTrigger::stored_in);
-    match row.text("misfire_policy") {
-        "1" => schedule.catch_up_all(),
-        "3" => schedule.definition["catch_up"] = "skip".into(),
-        _ => schedule.definition["catch_up"] = "once".into(),
-    }
-    schedule.definition["overlap"] = "allow".into();
-    // Versions without this column never run a job concurrently.
-    if !row.0.contains_key("concurrent") || row.text("concurrent") == codes.no_overlap {
-        schedule.forbid_overlap()?;
-    }
-    let status = row.text("status");
-    schedule.paused = status == codes.paused;
-    if !schedule.paused && !["0", "1"].contains(&status) {
-        schedule.hold("state", &format!("its status {status:?} is unknown"));
-    } else if trigger.is_some_and(|trigger| trigger.is_paused() != schedule.paused) {
-        schedule.hold("state", &format!("its status {status} contradicts the state of its Quartz trigger, so check --paused-code"));
-    }
-    Ok(schedule)
-}
-
-fn invoke_target(row: &SqlRow) -> Result<String> {
-    let (None, Some(method)) = (row.get("invoke_target"), row.get("method_name")) else {
-        return convert_invoke(row.text("invoke_target"));
-    };
-    // Early versions use the job's name as the bean's, and pass at most one string.
-    let call = convert_invoke(&format!(
-        "{}.{method}",
-        row.get("bean_name").unwrap_or(row.text("job_name"))
-    ))?;
-    Ok(match row.get("method_params").or(row.get("params")) {
-        Some(argument) => format!("{call}({})", Argument::Text(argument.to_owned())),
-        None => call,
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn reads_codes_from_comments() {
-        for (comment, expected) in [
-            ("状态（0正常 1暂停）", Some("1")),
-            ("是否并发执行（0允许 1禁止）", Some("1")),
-            ("状态 0:停止 1:运行", Some("0")),
-            ("0 = Disabled, 1 = enabled", Some("0")),
-            ("status", None),
-        ] {
-            assert_eq!(off_code_in(comment), expected, "{comment}");
+impl RowConverter<'_> {
+    fn convert(
+        &self,
+        row: &SqlRow,
+        group: &str,
+        trigger: Option<&QuartzTrigger>,
+    ) -> Result<ImportedSchedule> {
+        let options = self.options;
+        let Some(id) = row.get("job_id") else {
+            bail!("the row has no job_id")
+        };
+        let mut schedule = ImportedSchedule::new(
+            options.schedule_id(group, &format!("job-{id}"))?,
+            row.get("job_name").unwrap_or(&format!("job-{id}")),
+            row.get("remark"),
+        );
+        soft_delete::check_live(row, self.table, schedule.id())?;
+        row_target::convert(row, group, trigger, &mut schedule, options)?;
+        let zone = trigger.and_then(|trigger| trigger.detail?.0.get("time_zone_id"));
+        cron_timing(
+            row.text("cron_expression"),
+            zone_name(zone, options)?,
+            &mut schedule,
+            options.now,
+        )?;
+        schedule.next_fire = trigger.and_then(|trigger| trigger.time("next_fire_time"));
+        schedule.stored_in = trigger.map(QuartzTrigger::stored_in);
+        self.set_policies(row, trigger, &mut schedule)?;
+        self.codes.set_state(row, trigger, &mut schedule);
+        // Unlike the others, JeecgBoot does not recreate missing triggers when it starts.
+        let is_job_class = matches!(RowTarget::of(row), Some(RowTarget::JobClass(_)));
+        if is_job_class && self.has_triggers && trigger.is_none() && !schedule.paused {
+            schedule.hold("state", "it has no trigger, so Quartz does not run it");
         }
+        Ok(schedule)
+    }
+
+    /// Sets what happens to missed and to overlapping runs.
+    fn set_policies(
+        &self,
+        row: &SqlRow,
+        trigger: Option<&QuartzTrigger>,
+        schedule: &mut ImportedSchedule,
+    ) -> Result<()> {
+        match (row.text("misfire_policy"), trigger) {
+            (_, Some(trigger)) if self.table.source("misfire_policy").is_none() => {
+                set_catch_up(trigger, schedule);
+            }
+            ("1", _) => schedule.catch_up_all(),
+            ("3", _) => schedule.definition["catch_up"] = "skip".into(),
+            _ => schedule.definition["catch_up"] = "once".into(),
+        }
+        if trigger.is_none() && self.table.source("misfire_policy").is_none() {
+            schedule.differs("misfire", "no misfire policy is stored, so it runs once after an outage; --column misfire_policy=3 skips instead");
+        }
+        let forbids_overlap = if self.table.source("concurrent").is_some() {
+            self.codes.forbids_overlap(row)
+        } else if let Some(trigger) = trigger {
+            trigger.forbids_overlap()
+        } else {
+            schedule.differs("overlap", "nothing says whether its runs may overlap, so they wait for each other; --column concurrent=0 allows it");
+            true
+        };
+        schedule.definition["overlap"] = "allow".into();
+        if forbids_overlap {
+            schedule.forbid_overlap()?;
+        }
+        Ok(())
     }
 }
