@@ -209,3 +209,12 @@ func TestDecodingKeepsRawPayloadsAndSkipsNull(t *testing.T) {
 		OnSuccess: &Submission{Delay: 24 * time.Hour},
 	})
 }
+
+func TestDecodingOverwritesOnlyGivenFields(t *testing.T) {
+	got := Submission{App: "shop", ID: "1", Delay: time.Hour, Target: Queue("q", 7), Retry: &Retry{Attempts: 3}}
+	equal(t, json.Unmarshal([]byte(`{"id":"","retry":{"backoff":{"list":["1s"]}}}`), &got), nil)
+	deepEqual(t, got, Submission{
+		App: "shop", Delay: time.Hour, Target: Queue("q", 7),
+		Retry: &Retry{Attempts: 3, Backoff: &Backoff{List: []time.Duration{time.Second}}},
+	})
+}

@@ -57,24 +57,14 @@ func parseDuration(raw json.RawMessage) (time.Duration, error) {
 	return time.Duration(n)*24*time.Hour + duration, err
 }
 
-// jsonDuration and jsonDurations decode the API's durations.
-type (
-	jsonDuration  time.Duration
-	jsonDurations []time.Duration
-)
+// jsonDuration decodes a duration of the API.
+type jsonDuration time.Duration
 
 func (d *jsonDuration) UnmarshalJSON(raw []byte) error {
+	if string(raw) == "null" {
+		return nil
+	}
 	parsed, err := parseDuration(raw)
 	*d = jsonDuration(parsed)
-	return err
-}
-
-func (d *jsonDurations) UnmarshalJSON(raw []byte) error {
-	var parsed []jsonDuration
-	err := json.Unmarshal(raw, &parsed)
-	*d = nil
-	for _, duration := range parsed {
-		*d = append(*d, time.Duration(duration))
-	}
 	return err
 }

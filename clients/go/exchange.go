@@ -44,6 +44,8 @@ type apiResponse struct {
 	status                  int
 	contentType, etag, date string
 	body                    []byte
+	// task replaces body for a submit whose shared response has been decoded as a whole.
+	task *Task
 }
 
 // try sends the request to one node, once.
@@ -106,7 +108,7 @@ func (r request) mediaType() string {
 
 // interpret returns the response if it is horolog's success, and otherwise horolog's problem or a foreign error.
 func (c *Client) interpret(address string, r request, resp *apiResponse) (*apiResponse, *Error) {
-	if r.isSuccess(resp) {
+	if resp.task != nil || r.isSuccess(resp) {
 		c.reached.Store(true)
 		return resp, nil
 	}

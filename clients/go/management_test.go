@@ -91,7 +91,7 @@ func TestManagedTypesHaveEveryFieldOfTheAPI(t *testing.T) {
 		"NotificationRuleSettings": RuleSettings{}, "Alert": Alert{}, "BotSignature": BotSignature{},
 	} {
 		var fields []string
-		for _, field := range layoutOf(reflect.TypeOf(value)).fields {
+		for _, field := range apiFields(reflect.TypeOf(value)) {
 			fields = append(fields, strings.TrimSuffix(field.name, ",omitzero"))
 		}
 		slices.Sort(fields)

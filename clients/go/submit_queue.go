@@ -217,15 +217,12 @@ func (q *submitQueue) send(ctx context.Context, submits []*waitingSubmit, size i
 	// The suffix replaces the last entry's comma.
 	body = append(body[:len(body)-1], suffix...)
 
-	var decoded struct {
-		Results []struct {
-			Status int             `json:"status"`
-			ETag   string          `json:"etag"`
-			Body   json.RawMessage `json:"body"`
-		} `json:"results"`
-	}
+	var responses []apiResponse
 	r := request{method: http.MethodPost, path: "/v1/tasks/submits", body: json.RawMessage(body)}
-	r.accept = func(body []byte) bool { return decodeFresh(body, &decoded) && len(decoded.Results) == len(submits) }
+	r.accept = func(body []byte) bool {
+		responses = splitResults(body)
+		return len(responses) == len(submits)
+	}
 	_, failure := q.client.try(ctx, q.address, r, body)
 	refused := failure != nil && refusesSharing(failure.Status)
 	if refused {
@@ -242,10 +239,43 @@ func (q *submitQueue) send(ctx context.Context, submits []*waitingSubmit, size i
 			own := *failure
 			submit.reply <- submitReply{failure: &own}
 		default:
-			result := decoded.Results[i]
-			submit.reply <- submitReply{response: &apiResponse{status: result.Status, etag: result.ETag, body: result.Body}}
+			submit.reply <- submitReply{response: &responses[i]}
 		}
 	}
+}
+
+// sharedResponse is the response to a shared request.
+type sharedResponse[Body any] struct {
+	Results []struct {
+		Status int    `json:"status"`
+		ETag   string `json:"etag"`
+		Body   Body   `json:"body"`
+	} `json:"results"`
+}
+
+// splitResults returns each submit's response, or nil if body is not the response to a shared request.
+func splitResults(body []byte) []apiResponse {
+	// Decoding dominates the cost of a submit, so the usual case, in which all succeeded, takes a single pass.
+	var tasks sharedResponse[Task]
+	allStored := decode(body, &tasks) == nil
+	responses := make([]apiResponse, len(tasks.Results))
+	for i := range responses {
+		result := &tasks.Results[i]
+		allStored = allStored && result.Status/100 == 2 && result.Body.isComplete()
+		responses[i] = apiResponse{status: result.Status, etag: result.ETag, task: &result.Body}
+	}
+	if allStored {
+		return responses
+	}
+	var mixed sharedResponse[json.RawMessage]
+	if json.Unmarshal(body, &mixed) != nil {
+		return nil
+	}
+	responses = make([]apiResponse, len(mixed.Results))
+	for i, result := range mixed.Results {
+		responses[i] = apiResponse{status: result.Status, etag: result.ETag, body: result.Body}
+	}
+	return responses
 }
 
 // refusesSharing reports whether single submits may succeed where a shared request got this status.

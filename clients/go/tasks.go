@@ -223,15 +223,23 @@ func (c *Client) Wait(ctx context.Context, app, id string) (*Task, error) {
 func (c *Client) task(ctx context.Context, r request) (*Task, error) {
 	task := new(Task)
 	r.accept = func(body []byte) bool {
+		*task = Task{}
 		// Applications' stubs for Wait respond with as little as a final stage.
-		return decodeFresh(body, task) && (task.ID != "" && task.Stage != "" || r.method == http.MethodGet && task.Stage.Final())
+		return decode(body, task) == nil && (task.isComplete() || r.method == http.MethodGet && task.Stage.Final())
 	}
 	resp, err := c.send(ctx, r)
 	if err != nil {
 		return nil, err
 	}
+	if resp.task != nil {
+		*task = *resp.task
+	}
 	task.ETag = resp.etag
 	return task, nil
+}
+
+func (t *Task) isComplete() bool {
+	return t.ID != "" && t.Stage != ""
 }
 
 func taskPath(app, id string) string {

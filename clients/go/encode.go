@@ -14,7 +14,7 @@ import (
 // encodeBufferSize fits a typical task.
 const encodeBufferSize = 512
 
-// apiField is a field of a struct that encode and decode handle.
+// apiField is a field of a struct that encode writes.
 type apiField struct {
 	// name is its JSON name, and goName is Type.Field.
 	name, goName string
@@ -23,20 +23,13 @@ type apiField struct {
 	removedBy int
 }
 
-// apiLayout describes a struct to encode and decode.
-type apiLayout struct {
-	// fields is sorted by name.
-	fields []apiField
-	// standIn is a struct with the same JSON names in the same order, whose fields have the type any.
-	standIn reflect.Type
-}
+// fieldsByType caches apiFields.
+var fieldsByType sync.Map
 
-// layouts caches layoutOf.
-var layouts sync.Map
-
-func layoutOf(structure reflect.Type) *apiLayout {
-	if cached, found := layouts.Load(structure); found {
-		return cached.(*apiLayout)
+// apiFields returns the fields of a struct, sorted by name.
+func apiFields(structure reflect.Type) []apiField {
+	if cached, found := fieldsByType.Load(structure); found {
+		return cached.([]apiField)
 	}
 	var fields []apiField
 	all := reflect.VisibleFields(structure)
@@ -47,14 +40,8 @@ func layoutOf(structure reflect.Type) *apiLayout {
 		}
 	}
 	slices.SortFunc(fields, func(a, b apiField) int { return cmp.Compare(a.name, b.name) })
-	var untyped []reflect.StructField
-	for _, field := range fields {
-		original := all[field.index]
-		untyped = append(untyped, reflect.StructField{Name: original.Name, Type: reflect.TypeFor[any](), Tag: original.Tag})
-	}
-	layout := &apiLayout{fields, reflect.StructOf(untyped)}
-	layouts.Store(structure, layout)
-	return layout
+	fieldsByType.Store(structure, fields)
+	return fields
 }
 
 // encode marshals a struct for the API: zero fields are omitted and durations become strings.
@@ -65,7 +52,7 @@ func encode(v any) ([]byte, error) {
 func appendStruct(text []byte, value reflect.Value) ([]byte, error) {
 	text = append(text, '{')
 	start := len(text)
-	for _, field := range layoutOf(value.Type()).fields {
+	for _, field := range apiFields(value.Type()) {
 		content := value.Field(field.index)
 		removed := field.removedBy >= 0 && value.Field(field.removedBy).Bool()
 		if !removed && isZero(content) {
@@ -117,35 +104,6 @@ func appendString(text []byte, s string) []byte {
 		return text
 	}
 	return append(append(append(text, '"'), s...), '"')
-}
-
-// decode is the inverse of encode. It points each field of a stand-in struct at a field of v, so that package json
-// fills v in one pass, without calling v's UnmarshalJSON again.
-func decode(data []byte, v any) error {
-	value := reflect.ValueOf(v).Elem()
-	layout := layoutOf(value.Type())
-	standIn := reflect.New(layout.standIn)
-	for i, field := range layout.fields {
-		target := value.Field(field.index).Addr().Interface()
-		switch x := target.(type) {
-		case *any:
-			target = &rawTarget{x}
-		case *time.Duration:
-			target = (*jsonDuration)(x)
-		case *[]time.Duration:
-			target = (*jsonDurations)(x)
-		}
-		standIn.Elem().Field(i).Set(reflect.ValueOf(target))
-	}
-	return json.Unmarshal(data, standIn.Interface())
-}
-
-// rawTarget keeps the JSON of a field of type any, so that numbers lose no precision.
-type rawTarget struct{ field *any }
-
-func (t *rawTarget) UnmarshalJSON(raw []byte) error {
-	*t.field = json.RawMessage(bytes.Clone(raw))
-	return nil
 }
 
 func isZero(field reflect.Value) bool {
