@@ -32,6 +32,10 @@ pub(crate) struct Https {
 impl Https {
     pub fn new(roots: RootCertStore, authorization: Option<HeaderValue>) -> Result<Self, Error> {
         // An explicit provider works whichever ones the application has enabled.
+        #[allow(
+            deprecated,
+            reason = "newer rustls prefers aws-lc, which is slow to build"
+        )]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let tls = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
