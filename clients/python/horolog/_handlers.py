@@ -13,7 +13,7 @@ from ._errors import Retry, Snooze
 from ._job import Job, inherited_traceparent, job_of
 from ._json import PayloadDecoder
 from ._outcome import Settlement, WorkerError, failure, success, unwrap
-from ._threads import in_thread, is_async, reject_generator, resolve
+from ._threads import in_own_thread, is_async, reject_generator, resolve
 
 log = logging.getLogger("horolog")
 
@@ -131,7 +131,7 @@ class Execution:
 
     async def _enter(self, index: int) -> Any:
         call, blocking = self._bind(index)
-        return await resolve(await self._join(in_thread(call)) if blocking else call())
+        return await resolve(await self._join(in_own_thread(call)) if blocking else call())
 
     def _enter_from_thread(self, index: int) -> Any:
         """Blocking layers share a thread, so that middleware can manage thread-local state such as connections."""

@@ -1,12 +1,11 @@
 """Lets concurrent submits to one node share a request.
 
 This works below the retry loop, on single tries, so each call keeps its own deadline, backoff and errors. A caller
-only ever sends its own task. Tries that have to wait join a batch, whose own thread is both its timer and its sender.
-So an interrupted caller strands no one, and no thread is left once the client is idle."""
+only ever sends its own task. Tries that have to wait join a batch, for which a pooled thread is both timer and
+sender, so an interrupted caller strands no one."""
 
 from __future__ import annotations
 
-import _thread
 import asyncio
 import contextlib
 import copy
@@ -23,7 +22,7 @@ from ._answer import JSON, PROBLEM, error_in
 from ._errors import HorologError, NotSent, Unknown
 from ._http import Response, time_left
 from ._node import Node
-from ._threads import in_thread
+from ._threads import in_thread, start_pooled
 
 SINGLE_PATH = "/v1/tasks"
 SHARED_PATH = "/v1/tasks/submits"
@@ -161,8 +160,7 @@ class Sharing:
     def _open_batch(self) -> _Batch | None:
         batch = _Batch()
         try:
-            # `Thread.start` would wait for the thread to run, and so make every other caller wait for the lock.
-            _thread.start_new_thread(self._run, (batch,))
+            start_pooled(lambda: self._run(batch))
         except RuntimeError:
             return None  # The process has run out of threads, or is exiting.
         # Only now, so that an interrupt cannot leave an open batch without a thread.

@@ -183,27 +183,28 @@ def test_serializes_timestamps_and_durations(serve: Serve) -> None:
         client.submit({**TASK, "labels": {"a": object()}})  # type: ignore[dict-item]
 
 
-def test_cancelled_call_is_not_retried(serve: Serve) -> None:
+@pytest.mark.parametrize("method", ["submit", "cancel"])
+def test_cancelled_call_is_not_retried(serve: Serve, method: str) -> None:
     requests, cancelled = [], threading.Event()
 
     def respond(request: MockRequest) -> MockResponse:
-        requests.append(request)
+        requests.append(request.path)
         cancelled.wait()
         return problem_response(503, "no-leader")
 
-    async def cancel(client: AsyncClient) -> set[threading.Thread]:
-        before = set(threading.enumerate())
-        call = asyncio.create_task(client.submit(TASK))
+    async def cancel(client: AsyncClient) -> None:
+        call = asyncio.create_task(client.submit(TASK) if method == "submit" else client.cancel("shop", "a"))
         while not requests:
             await asyncio.sleep(0.005)
         call.cancel()
         await asyncio.wait([call])
-        return {thread for thread in set(threading.enumerate()) - before if thread.name.endswith("(run)")}
+        cancelled.set()
+        # This call is retried for longer than the first backoff of the cancelled one.
+        with pytest.raises((Unavailable, Unknown)):
+            await client.get("shop", "other", timeout=1)
 
-    (thread,) = asyncio.run(cancel(AsyncClient(serve(respond))))
-    cancelled.set()
-    thread.join()
-    assert len(requests) == 1
+    asyncio.run(cancel(AsyncClient(serve(respond))))
+    assert requests.count(requests[0]) == 1
 
 
 def test_wait_with_a_timeout_outlasts_an_outage(serve: Serve) -> None:

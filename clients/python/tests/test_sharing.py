@@ -7,9 +7,9 @@ import copy
 import os
 import pickle
 import signal
+import subprocess
 import sys
 import threading
-import traceback
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
@@ -68,11 +68,6 @@ class BusyNode:
         self._released.set()
 
 
-def has_sender_threads() -> bool:
-    frames = [frame for top in sys._current_frames().values() for frame, _ in traceback.walk_stack(top)]
-    return any(frame.f_code is _sharing.Sharing._run.__code__ for frame in frames)
-
-
 @pytest.fixture
 def node(serve: Serve, monkeypatch: pytest.MonkeyPatch) -> Iterator[BusyNode]:
     monkeypatch.setattr(_sharing, "WAIT_MAX", FOREVER)
@@ -81,7 +76,6 @@ def node(serve: Serve, monkeypatch: pytest.MonkeyPatch) -> Iterator[BusyNode]:
         node = BusyNode(serve, threads)
         yield node
         node.release()
-    wait_until(lambda: not has_sender_threads())
 
 
 def test_full_batch_leaves_and_coroutines_hold_no_threads(node: BusyNode) -> None:
@@ -230,6 +224,20 @@ def test_threads_and_event_loops_use_one_client(horolog: Server) -> None:
 
     with ThreadPoolExecutor(8) as threads:
         list(threads.map(submit, range(8)))
+
+
+def test_idle_client_leaves_no_thread(horolog: Server) -> None:
+    program = f"""
+import asyncio, threading, time, horolog
+
+async def submit(client):
+    await asyncio.gather(*(client.submit({task("idle")}) for _ in range(10)))
+
+asyncio.run(submit(horolog.AsyncClient({horolog.url!r})))
+while threading.active_count() > 1:
+    time.sleep(0.01)
+"""
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=60)
 
 
 def test_used_client_can_be_copied(horolog: Server) -> None:
