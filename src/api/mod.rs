@@ -65,7 +65,7 @@ pub use schedules::dry_run::NO_FUTURE_OCCURRENCES;
 #[cfg(feature = "sql")]
 pub use schedules::dry_run::check_new_schedule;
 pub use serve::tls::{ServerTls, ServerTlsFiles};
-pub(crate) use tasks::batch::BatchDelimiter;
+pub(crate) use tasks::batch::CHUNK_LINES;
 pub use tasks::explain::explain;
 pub use tasks::history::event_views;
 pub use tasks::list::to_cursor;

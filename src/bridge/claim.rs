@@ -40,6 +40,8 @@ pub enum StopReason {
     /// Another node took over the bridge, or an operator paused it, resumed it or moved it to
     /// another offset.
     ClaimLost,
+    /// What the bridge holds in memory no longer matches the external system. It is restarted at once.
+    Outdated,
     /// An error occurred. The bridge is restarted after a delay.
     Failed(BridgeError),
 }
@@ -78,6 +80,7 @@ impl BridgeClaim {
         let has_new_ids = context.cluster.is_at(Level::IMPORTS);
         if version == 0 && has_new_ids && kind == BridgeKind::Source {
             status.reader.generation = Some(context.clock.wall().0);
+            status.reader.keys_final = context.cluster.is_at(Level::WORK_ITEMS);
         }
         let mut claim = BridgeClaim {
             context: context.clone(),
@@ -109,7 +112,8 @@ impl BridgeClaim {
     }
 
     /// Fails if the bridge has been paused or moved. Checking between reading and writing ensures that
-    /// nothing that happened after a pause gets through.
+    /// nothing that happened after a pause gets through. An idle bridge checks too, because its
+    /// watcher cannot tell a repeated seek from the one that started it.
     pub fn ensure_current(&self) -> Result<(), StopReason> {
         self.watch()
             .is_unchanged()

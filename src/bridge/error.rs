@@ -77,6 +77,14 @@ pub enum ConfigError {
     #[cfg(feature = "redis")]
     #[error("redis.servers: this server is a Sentinel; write redis+sentinel://HOST:PORT/MASTER")]
     UnexpectedSentinel,
+    #[cfg(feature = "redis")]
+    #[error("redis.servers: wait_replicas must be a positive number")]
+    InvalidWaitReplicas,
+    #[error("map.{field}: {source}")]
+    Placeholder {
+        field: String,
+        source: InvalidPlaceholder,
+    },
     #[error("sinks need the change feed: set feed.keep on every node")]
     FeedDisabled,
     #[error(transparent)]
@@ -96,6 +104,17 @@ pub enum ConfigError {
         name: String,
         expected: Vec<&'static str>,
     },
+}
+
+/// Why a string in `map` is neither a placeholder nor plain text.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidPlaceholder {
+    #[error(
+        "{0:?} is not a placeholder; expected `$`, `$.field`, `$key` or `$header.name`, or `$$` for a dollar sign"
+    )]
+    Unknown(String),
+    #[error("{0:?}: a placeholder must be the whole string; write `$$` for a dollar sign")]
+    Embedded(String),
 }
 
 /// Why a section of the settings does not describe a source, sink or target.
@@ -187,6 +206,10 @@ pub enum RecordError {
     InvalidDelay(#[source] serde_json::Error),
     #[error("the URL {url:?} is not permitted by `allow`")]
     UrlNotAllowed { url: String },
+    #[error("the target is not permitted, because `allow` does not list {entry:?}")]
+    TargetNotAllowed { entry: String },
+    #[error(transparent)]
+    Placeholder(#[from] InvalidPlaceholder),
     #[error("{excerpt:?} names no schedule: expected a message with `taskId`, or `group.name`")]
     NoSchedule { excerpt: String },
     /// The API rejected the request that was built from the record.
@@ -244,6 +267,10 @@ pub enum RedisBridgeError {
     },
     #[error("no Sentinel responded in time")]
     SentinelTimeout,
+    #[error("Sentinel is replacing the master, or has replaced it")]
+    MasterSwitched,
+    #[error("only {confirmed} of the {required} replicas in wait_replicas have confirmed")]
+    NotReplicated { confirmed: u32, required: u32 },
     #[error("unexpected response to {0}")]
     UnexpectedResponse(&'static str),
 }

@@ -18,8 +18,8 @@
 //! `targets.rs`.
 //!
 //! `settings/` has the configuration and `record/` maps records to submits.
-//! `source_loop.rs` and `sink_loop.rs` have the loops that all systems share. Each system is a
-//! Cargo feature.
+//! `source_loop.rs` and `sink_loop.rs` have the loops that all systems share. `backlog/` holds the
+//! records that wait for room. Each system is a Cargo feature.
 
 // Some shared code is unused unless the Kafka, Redis and SQL features are all enabled.
 #![cfg_attr(
@@ -27,6 +27,7 @@
     allow(dead_code, unused_imports, unused_variables, unreachable_code)
 )]
 
+mod backlog;
 mod claim;
 mod context;
 mod error;
@@ -37,6 +38,7 @@ mod mirror_audit;
 pub(crate) mod record;
 #[cfg(feature = "redis")]
 mod redis;
+mod rewind;
 mod seek;
 pub mod settings;
 mod setup;

@@ -24,6 +24,17 @@ pub trait Sink: Send {
     /// before it follows the change feed.
     const MIRRORS_TASKS: bool = false;
 
+    /// Returns a number that changes when a replica, which may lack the latest writes, replaces the
+    /// server.
+    fn epoch(&self) -> Option<u64> {
+        None
+    }
+
+    /// Fails if the server has been replaced. Called even while there is nothing to send.
+    fn check_server(&mut self) -> impl Future<Output = Result<(), Self::Error>> + Send {
+        std::future::ready(Ok(()))
+    }
+
     /// Sends events in order, and returns once the external system has confirmed all of them. Returns
     /// how many were skipped because the system would never accept them.
     fn send(

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::claim::{BridgeClaim, StopReason};
 use super::error::{BridgeError, ConfigError};
 use super::mirror_audit::{AUDIT_INTERVAL, MirrorAudit};
+use super::rewind::Rewind;
 use super::seek::Seek;
 use super::settings::{Begin, Events};
 use super::sink::{Sink, SinkEvent};
@@ -44,16 +45,28 @@ pub async fn run<S: Sink>(
     };
     let mut audit = MirrorAudit::new(tasks.clone());
     let is_rebuild = S::MIRRORS_TASKS && Seek::pending(&claim.status) == Some(Seek::Oldest);
-    let mut after = match start_position(claim, feed, selection.begin)?.filter(|_| !is_rebuild) {
+    let start = start_position(claim, feed, selection.begin)?.filter(|_| !is_rebuild);
+    let rewound = start.and_then(|_| Rewind::after_failover(claim, sink.epoch()));
+    // A mirror copies all tasks if the feed no longer has the events. Other sinks send what is left.
+    let rewound = rewound.map(|to| {
+        if S::MIRRORS_TASKS {
+            to
+        } else {
+            to.max(feed.oldest())
+        }
+    });
+    let mut after = match start.map(|start| rewound.map_or(start, |to| to.min(start))) {
         Some(after) if !S::MIRRORS_TASKS || cluster.follow(after).await.is_ok() => after,
         _ => copy_all(&cluster, sink, &tasks).await?,
     };
-    save_offset(claim, feed, after).await?;
+    let mut rewind = Rewind::new(claim, sink.epoch(), after);
+    save_offset(claim, feed, after, &mut rewind).await?;
     if claim.status.paused.is_some() {
         return Ok(());
     }
     let mut saved = after;
     let mut saved_at = claim.context.clock.steady();
+    let mut checked_at = saved_at;
     let mut has_unsaved = false;
     loop {
         let batch = cluster
@@ -88,6 +101,12 @@ pub async fn run<S: Sink>(
             claim.progressed = true;
             has_unsaved = true;
         }
+        let now = claim.context.clock.steady();
+        if now.saturating_sub(checked_at) >= SAVE_INTERVAL {
+            claim.ensure_current()?;
+            sink.check_server().await?;
+            checked_at = now;
+        }
         let caught_up = batch.upto == after;
         after = batch.upto;
         if S::MIRRORS_TASKS && audit.finds_loss(&cluster, sink, after).await? {
@@ -101,13 +120,13 @@ pub async fn run<S: Sink>(
             let started = tokio::time::Instant::now();
             after = copy_all(&cluster, sink, &tasks).await?;
             audit.rest_after_copy(started.elapsed());
-            save_offset(claim, feed, after).await?;
+            save_offset(claim, feed, after, &mut rewind).await?;
             continue;
         }
         let save_is_due = claim.context.clock.steady().saturating_sub(saved_at) >= SAVE_INTERVAL;
         if has_unsaved && save_is_due || after.index() > saved.index() + IDLE_SAVE_ENTRIES {
             has_unsaved = false;
-            save_offset(claim, feed, after).await?;
+            save_offset(claim, feed, after, &mut rewind).await?;
             saved = after;
             saved_at = claim.context.clock.steady();
         } else if caught_up {
@@ -135,8 +154,10 @@ async fn save_offset(
     claim: &mut BridgeClaim,
     feed: &Feed,
     after: FeedPosition,
+    rewind: &mut Rewind,
 ) -> Result<(), StopReason> {
     let status = &mut claim.status;
+    status.reader.rewind = rewind.advance(after, claim.context.clock.steady());
     status.places = [(OFFSET_KEY.to_owned(), after.to_string())].into();
     status.lag = Some(feed.end_position().index().saturating_sub(after.index()));
     status.from = None;

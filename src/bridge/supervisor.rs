@@ -106,7 +106,7 @@ async fn supervise(context: BridgeContext, name: String, settings: BridgeSetting
                 backoff = RESTART_BACKOFF.0;
             }
             match reason {
-                StopReason::ClaimLost => backoff = RESTART_BACKOFF.0,
+                StopReason::ClaimLost | StopReason::Outdated => backoff = RESTART_BACKOFF.0,
                 StopReason::Failed(error) => {
                     tracing::warn!(
                         bridge = name,
@@ -177,6 +177,7 @@ async fn run_source(
     options: &SourceOptions,
 ) -> Result<(), StopReason> {
     let records = &settings.records;
+    records.check_placeholders()?;
     match &settings.origin {
         #[cfg(feature = "kafka")]
         Origin::Kafka(topics) => {

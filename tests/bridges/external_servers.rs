@@ -169,11 +169,11 @@ pub fn start_redis(extra_args: Vec<String>) -> Server {
 }
 
 /// Starts a Sentinel that watches `master` under the name `main`.
-pub fn redis_sentinel(master: &Server) -> Server {
+pub fn redis_sentinel(master: &Server, quorum: usize) -> Server {
     let port = free_port();
     let dir = TempDir::with_prefix("horolog-sentinel-").unwrap();
     let settings = format!(
-        "port {port}\nbind 127.0.0.1\nsentinel monitor main 127.0.0.1 {} 1\nsentinel down-after-milliseconds main 1000\nsentinel failover-timeout main 3000\n",
+        "port {port}\nbind 127.0.0.1\nsentinel monitor main 127.0.0.1 {} {quorum}\nsentinel down-after-milliseconds main 1000\nsentinel failover-timeout main 3000\n",
         master.port
     );
     fs::write(dir.path().join("sentinel.conf"), settings).unwrap();
@@ -270,6 +270,31 @@ pub fn postgres_with(extra_args: &'static [&str]) -> Option<Server> {
     // Stop PostgreSQL with SIGQUIT, because SIGKILL would leak its shared memory.
     server.stop_signal = Signal::QUIT;
     Some(server)
+}
+
+/// Starts PgBouncer in transaction mode before `postgres`. Returns `None` if it is not installed.
+pub fn pgbouncer(postgres: &Server) -> Option<Server> {
+    let program = Path::new("/usr/sbin/pgbouncer");
+    if !program.exists() {
+        skip("PgBouncer", "apt-get install pgbouncer");
+        return None;
+    }
+    let dir = TempDir::with_prefix("horolog-pgbouncer-").unwrap();
+    chown(dir.path(), "postgres");
+    let port = free_port();
+    // The reset after each transaction stands in for the other clients of a busy pool.
+    let settings = format!(
+        "[databases]\npostgres = host=127.0.0.1 port={} user=postgres\n\
+         [pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\n\
+         auth_type = any\npool_mode = transaction\nserver_reset_query_always = 1\n",
+        postgres.port
+    );
+    fs::write(dir.path().join("pgbouncer.ini"), settings).unwrap();
+    Some(Server::new(port, dir, |dir| {
+        let mut command = as_user("postgres", program);
+        command.arg(dir.join("pgbouncer.ini"));
+        command
+    }))
 }
 
 /// Starts MariaDB. Returns `None` if it is not installed.

@@ -47,7 +47,7 @@ fn follows_a_sentinel_failover() {
         let info: String = redis::cmd("INFO").query(&mut connect(&replica)).ok()?;
         info.contains("master_link_status:up").then_some(())
     });
-    let sentinel = external_servers::redis_sentinel(&master);
+    let sentinel = external_servers::redis_sentinel(&master, 1);
     wait_for("the Sentinel to know the replica", || {
         let info: String = redis::cmd("INFO").query(&mut connect(&sentinel)).ok()?;
         info.contains("slaves=1").then_some(())
@@ -337,4 +337,42 @@ fn sink_without_matching_events_has_no_lag() {
         let written = Time::parse(status["at"].as_str()?).unwrap();
         (written.0 > killed && status["lag"] == 0).then_some(())
     });
+}
+
+#[test]
+fn reading_stops_while_too_many_records_wait() {
+    const MESSAGES: u64 = 100;
+    let Some(server) = external_servers::redis() else {
+        return;
+    };
+    let mut redis = connect(&server);
+    let cluster = with_settings(&source("in", "list", &url(&server), "tasks", "")).start();
+    let mut client = cluster.client(1);
+    let limit = |settings: Value| {
+        let node = &cluster.nodes[0];
+        node.send("PUT", "/v1/queues/q", &[], &settings).expect(200);
+    };
+    limit(json!({ "waiting": 1 }));
+    let task = json!({ "app": "shop", "target": { "queue": "q" } });
+    let mut direct = 0;
+    wait_for("the queue to be full", || {
+        let is_accepted = client.post("/v1/tasks", &task).unwrap().is_ok();
+        direct += u64::from(is_accepted);
+        (!is_accepted).then_some(())
+    });
+    // The padding counts as part of a record, but is not submitted.
+    let padding = " ".repeat(1 << 20);
+    for n in 0..MESSAGES {
+        let message = json!({ "app": "shop", "target": { "queue": "q", "payload": n } });
+        let _: () = redis.lpush("tasks", format!("{message}{padding}")).unwrap();
+    }
+    wait_for("the bridge to report the limit", || {
+        let status = bridge(&mut client, "in")?;
+        let error = status["error"].as_str()?;
+        (error.contains("too many records") && status["lag"] == MESSAGES).then_some(())
+    });
+    assert!(redis.llen::<_, u64>("tasks").unwrap() > 0);
+    limit(json!({}));
+    wait_tasks(&mut client, direct + MESSAGES);
+    wait_healthy(&mut client, "in");
 }

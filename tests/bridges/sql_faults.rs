@@ -219,3 +219,31 @@ fn backlog_larger_than_a_request_is_split() {
     });
     assert_eq!(status["rejected"], 0);
 }
+
+#[test]
+fn unknown_placeholder_stops_only_its_bridge() {
+    let test = TestDatabase::sqlite().unwrap();
+    let source = |name: &str, payload: &str| {
+        let map = format!(
+            "map = {{ app = 'shop', target = {{ queue = 'q', payload = '{payload}' }} }}\n"
+        );
+        outbox(name, &test.url, name) + &map
+    };
+    let settings = source("typo", "$guest") + &source("right", "$.guest");
+    assert_eq!(bridge_command("create", &settings).code, Some(0));
+    let mut database = test.connect();
+    for table in ["typo", "right"] {
+        database.run(&format!(
+            r#"INSERT INTO {table} (payload) VALUES ('{{"guest":1}}')"#
+        ));
+    }
+    let cluster = with_settings(&settings).start();
+    let mut client = cluster.client(1);
+    let error = wait_error(&mut client, "typo");
+    assert!(error.starts_with(r#"map.target: "$guest""#), "{error}");
+    wait_tasks(&mut client, 1);
+    assert_eq!(
+        database.column("SELECT payload FROM typo").unwrap().len(),
+        1
+    );
+}

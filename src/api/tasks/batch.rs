@@ -25,11 +25,12 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::line_reader::{LineItem, LineReader, too_large};
+use crate::api::bridges::record_batch::{Predecessors, RecordBatch};
 use crate::api::request::ApiState;
 use crate::api::request::auth::revocation::Grant;
 use crate::api::request::outcome::into_outcome;
 use crate::api::request::propose::{PreparedSubmit, unexpected_outcome};
-use crate::api::request::replace_options::explain_conflict;
+use crate::api::request::replace_options::{IdempotencyKey, explain_conflict};
 use crate::api::request::submitter::Submitter;
 use crate::api::types::body;
 use crate::api::types::problem::ProblemView;
@@ -40,7 +41,7 @@ use crate::model::{Key, Outcome, without_comma};
 use crate::raft::Busy;
 
 /// Maximum number of lines proposed together.
-const CHUNK_LINES: usize = 500;
+pub const CHUNK_LINES: usize = 500;
 /// Maximum number of chunks that one request proposes concurrently.
 const CHUNKS_IN_FLIGHT: usize = 4;
 /// Maximum number of result chunks buffered until the client reads them.
@@ -67,11 +68,6 @@ pub enum BatchResult {
     Accepted(BatchLine),
 }
 
-/// A request extension with which an in-process caller replaces the newline between tasks, so that
-/// payloads can contain newlines.
-#[derive(Clone, Copy, Debug)]
-pub struct BatchDelimiter(pub u8);
-
 /// A parsed and validated line, or its error.
 type ParsedLine = Result<PreparedSubmit, Problem>;
 
@@ -86,7 +82,7 @@ pub async fn batch(
     State(api): State<Arc<ApiState>>,
     submitter: Submitter,
     grant: Option<Extension<Arc<Grant>>>,
-    delimiter: Option<Extension<BatchDelimiter>>,
+    records: Option<Extension<RecordBatch>>,
     headers: HeaderMap,
     mut body: Body,
 ) -> ApiResult {
@@ -106,10 +102,11 @@ pub async fn batch(
     }
     let (sender, receiver) = mpsc::channel(MAX_BUFFERED_CHUNKS);
     let grant = grant.map(|Extension(grant)| grant);
-    let lines = LineReader::new(body)
-        .delimited_by(delimiter.map_or(b'\n', |Extension(BatchDelimiter(byte))| byte));
-    let processing =
-        AbortOnDropHandle::new(tokio::spawn(process(api, submitter, grant, lines, sender)));
+    let records = records.map(|Extension(records)| records);
+    let delimiter = records.as_ref().map_or(b'\n', |_| RecordBatch::DELIMITER);
+    let lines = LineReader::new(body).delimited_by(delimiter);
+    let processing = process(api, submitter, grant, records, lines, sender);
+    let processing = AbortOnDropHandle::new(tokio::spawn(processing));
     let results = futures::stream::unfold(
         (receiver, processing),
         |(mut receiver, processing)| async move {
@@ -126,10 +123,12 @@ async fn process(
     api: Arc<ApiState>,
     submitter: Submitter,
     grant: Option<Arc<Grant>>,
+    records: Option<RecordBatch>,
     lines: LineReader,
     sender: mpsc::Sender<Bytes>,
 ) {
-    let chunks = chunks(&api, submitter, lines).then(move |chunk| authorize(grant.clone(), chunk));
+    let chunks =
+        chunks(&api, submitter, records, lines).then(move |chunk| authorize(grant.clone(), chunk));
     let upsert_turn = Semaphore::new(1);
     let mut results = pin!(
         chunks
@@ -160,18 +159,27 @@ async fn authorize(grant: Option<Arc<Grant>>, chunk: Vec<ParsedLine>) -> Vec<Par
 fn chunks(
     api: &Arc<ApiState>,
     submitter: Submitter,
+    records: Option<RecordBatch>,
     lines: LineReader,
 ) -> impl Stream<Item = Vec<ParsedLine>> {
     let api = Arc::clone(api);
     let submitter = Arc::new(submitter);
-    futures::stream::unfold((lines, 0), move |(mut lines, mut number)| {
+    futures::stream::unfold((lines, 0_u64), move |(mut lines, mut number)| {
         let api = Arc::clone(&api);
         let submitter = Arc::clone(&submitter);
+        let records = records.clone();
         async move {
             let mut chunk = Vec::new();
+            let mut refused = Predecessors::default();
             while chunk.len() < CHUNK_LINES {
                 let parsed = match lines.next(chunk.is_empty()).await {
-                    LineItem::Line(line) => parse_line(&api, &submitter, &line, number),
+                    LineItem::Line(line) => {
+                        let parse = |key| parse_line(&api, &submitter, &line, key);
+                        match records.as_ref().and_then(|all| all.0.get(number as usize)) {
+                            Some(record) => record.admit_in_order(&mut refused, parse),
+                            None => parse(submitter.idempotency_key.for_line(number)),
+                        }
+                    }
                     LineItem::Invalid(problem) => Err(problem),
                     LineItem::Pending | LineItem::End => break,
                 };
@@ -183,9 +191,13 @@ fn chunks(
     })
 }
 
-fn parse_line(api: &ApiState, submitter: &Submitter, line: &[u8], number: u64) -> ParsedLine {
+fn parse_line(
+    api: &ApiState,
+    submitter: &Submitter,
+    line: &[u8],
+    key: IdempotencyKey,
+) -> ParsedLine {
     let submission: Submission = body::parse(without_comma(line))?;
-    let key = submitter.idempotency_key.for_line(number);
     let prepared = api.prepare_submit(submission, submitter, key)?;
     match (api.admit(&prepared.event)).and_then(|()| api.authorize(&prepared.event)) {
         Ok(()) => Ok(prepared),

@@ -12,11 +12,15 @@ use std::time::Duration;
 
 use super::client::{CONSUMER_DEFAULTS, REQUEST_TIMEOUT, config, partitions};
 use crate::api::bridges::reader::ReaderAnchor;
+use crate::bridge::backlog::positions::{Position, PositionRun, run_of};
 use crate::bridge::error::KafkaBridgeError;
 use crate::bridge::record::id::fingerprint;
 use crate::bridge::record::source::SourceRecord;
 use crate::bridge::settings::KafkaTopics;
 use crate::model::Time;
+
+/// A longer gap between two runs of records is skipped instead of read.
+const SEEK_DISTANCE: i64 = 1_000;
 
 /// The offsets of a partition's first record and of its next one, by partition number.
 pub type Watermarks = BTreeMap<i32, (i64, i64)>;
@@ -26,6 +30,11 @@ pub struct KafkaProbe(BaseConsumer);
 /// Returns the name under which a partition's offset is saved, such as `orders/0`.
 pub fn partition_name(topic: &str, partition: i32) -> String {
     format!("{topic}/{partition}")
+}
+
+/// Returns the offset of the record at a position.
+pub fn offset_of(position: Position) -> i64 {
+    i64::try_from(position.1).unwrap_or(i64::MAX) - 1
 }
 
 impl KafkaProbe {
@@ -40,6 +49,54 @@ impl KafkaProbe {
             .set("max.partition.fetch.bytes", "1024")
             .set("queued.min.messages", "1");
         Ok(KafkaProbe(config.create()?))
+    }
+
+    /// Reads the records in `runs` that still exist, with a consumer that fetches many at a time.
+    pub fn read_runs(
+        &self,
+        settings: &KafkaTopics,
+        (topic, partition): (&str, i32),
+        runs: &[PositionRun],
+    ) -> Result<Vec<SourceRecord>, KafkaBridgeError> {
+        let marks = self.0.fetch_watermarks(topic, partition, REQUEST_TIMEOUT);
+        let (low, high) = marks.map_err(|source| topic_error(topic, source))?;
+        let consumer: BaseConsumer =
+            config(&settings.brokers, &CONSUMER_DEFAULTS, &settings.client)?
+                .set("group.id", &settings.group)
+                .set("enable.partition.eof", "true")
+                .set("fetch.wait.max.ms", "10")
+                .create()?;
+        let mut records = Vec::new();
+        let mut next: Option<i64> = None;
+        for run in runs {
+            let first = offset_of(run.first).max(low);
+            let last = offset_of(run.last).min(high - 1);
+            if first > last {
+                continue;
+            }
+            if next.is_none_or(|next| first - next > SEEK_DISTANCE) {
+                let mut assignment = TopicPartitionList::new();
+                assignment.add_partition_offset(topic, partition, Offset::Offset(first))?;
+                consumer.assign(&assignment)?;
+            }
+            while next.is_none_or(|next| next <= last) {
+                let message = match consumer.poll(REQUEST_TIMEOUT) {
+                    Some(Ok(message)) => message,
+                    Some(Err(KafkaError::PartitionEOF(_))) => return Ok(records),
+                    Some(Err(source)) => return Err(topic_error(topic, source)),
+                    None => {
+                        let topic = topic.to_owned();
+                        return Err(KafkaBridgeError::ReadTimeout { topic });
+                    }
+                };
+                let after = message.offset() + 1;
+                next = Some(after);
+                if run_of(runs, Position(0, after as u64)).is_some() {
+                    records.push(to_source_record(&message));
+                }
+            }
+        }
+        Ok(records)
     }
 
     pub fn partitions(&self, topic: &str) -> Result<Vec<i32>, KafkaBridgeError> {

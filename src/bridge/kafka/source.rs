@@ -10,8 +10,10 @@ use tokio::time::Instant;
 
 use super::client::{CONSUMER_DEFAULTS, DetachedClient, config};
 use super::dead_letters::DeadLetterTopic;
-use super::probe::{KafkaProbe, partition_name, to_source_record};
+use super::probe::{KafkaProbe, offset_of, partition_name, to_source_record};
 use super::start_offsets::{StartPosition, TopicPosition, locate};
+use crate::api::bridges::reader::ReaderState;
+use crate::bridge::backlog::positions::{PositionRun, waiting_in};
 use crate::bridge::claim::{BridgeClaim, StopReason};
 use crate::bridge::error::KafkaBridgeError;
 use crate::bridge::record::id::IdentifiedRecord;
@@ -103,6 +105,10 @@ impl KafkaSource {
         for topic in &self.settings.topics {
             let start = self.start_of(topic, claim).await?;
             let is_first = matches!(start, StartPosition::First { .. });
+            let saved = match &start {
+                StartPosition::Saved(saved) => saved.clone(),
+                _ => BTreeMap::new(),
+            };
             let name = topic.clone();
             let known = status.reader.anchors.get(topic).copied();
             let position = match self
@@ -125,6 +131,12 @@ impl KafkaSource {
                 Err(error) => return Err(error.into()),
             };
             let reader = &mut status.reader;
+            for (partition, offset) in &position.offsets {
+                let continues = saved.get(partition).is_some_and(|saved| saved <= offset);
+                if position.is_recreated || !continues {
+                    reader.waiting.remove(&partition_name(topic, *partition));
+                }
+            }
             if position.is_recreated {
                 tracing::warn!(bridge = claim.name, "topic {topic} was recreated");
                 reader.old_ids_below.remove(topic);
@@ -147,6 +159,7 @@ impl KafkaSource {
                 .map(|(partition, offset)| (partition_name(topic, *partition), offset.to_string()))
         });
         status.places = places.collect();
+        (status.reader.waiting).retain(|partition, _| status.places.contains_key(partition));
         status.from = None;
         status.reader.group = Some(self.settings.group.clone());
         let is_recreated = topics.values().any(|position| position.is_recreated);
@@ -163,21 +176,31 @@ impl KafkaSource {
         self.refresh_at = Instant::now() + REFRESH_INTERVAL;
         if has_moved {
             self.consumer
-                .assign(&self.offsets()?)
+                .assign(&self.offsets(&ReaderState::default())?)
                 .map_err(KafkaBridgeError::Client)?;
         }
         Ok(())
     }
 
-    fn offsets(&self) -> Result<TopicPartitionList, KafkaBridgeError> {
+    /// Returns each partition's first offset that is unread, or that waits according to `reader`.
+    fn offsets(&self, reader: &ReaderState) -> Result<TopicPartitionList, KafkaBridgeError> {
         let mut all = TopicPartitionList::new();
         for (topic, position) in &self.topics {
-            for (partition, offset) in &position.offsets {
-                all.add_partition_offset(topic, *partition, Offset::Offset(*offset))?;
+            for (partition, unread) in &position.offsets {
+                let waiting = waiting_in(reader, &partition_name(topic, *partition)).next();
+                let offset = waiting.map_or(*unread, |run| offset_of(run.first));
+                all.add_partition_offset(topic, *partition, Offset::Offset(offset))?;
             }
         }
         Ok(all)
     }
+}
+
+/// Returns whether a record may have been read below feature level 11.
+fn has_old_id(reader: &ReaderState, (topic, partition): (&str, i32), offset: i64) -> bool {
+    let ends = reader.old_ids_below.get(topic);
+    let end = ends.and_then(|ends| ends.get(usize::try_from(partition).ok()?));
+    reader.generation.is_none() || end.is_some_and(|end| offset < *end)
 }
 
 /// Converts a message and advances its partition's offset.
@@ -186,11 +209,8 @@ fn accept(
     topics: &mut BTreeMap<String, TopicPosition>,
     claim: &BridgeClaim,
 ) -> IdentifiedRecord {
-    let reader = &claim.status.reader;
-    let old_below = reader.old_ids_below.get(message.topic());
-    let old_below = old_below.and_then(|ends| ends.get(usize::try_from(message.partition()).ok()?));
-    let is_old =
-        reader.generation.is_none() || old_below.is_some_and(|end| message.offset() < *end);
+    let partition = (message.topic(), message.partition());
+    let is_old = has_old_id(&claim.status.reader, partition, message.offset());
     if let Some(position) = topics.get_mut(message.topic()) {
         position
             .offsets
@@ -202,10 +222,31 @@ fn accept(
 impl Source for KafkaSource {
     const DELETES_RECORDS: bool = false;
 
+    async fn reread(
+        &mut self,
+        claim: &BridgeClaim,
+        partition: &str,
+        runs: &[PositionRun],
+    ) -> Result<Vec<IdentifiedRecord>, StopReason> {
+        let Some((topic, Ok(number))) =
+            (partition.rsplit_once('/')).map(|(topic, number)| (topic, number.parse()))
+        else {
+            return Ok(Vec::new());
+        };
+        let settings = self.settings.clone();
+        let name = topic.to_owned();
+        let runs = runs.to_vec();
+        let read = move |probe: &KafkaProbe| probe.read_runs(&settings, (&name, number), &runs);
+        let records = self.probe.blocking(read).await?.into_iter().map(|data| {
+            let offset = data.offset.1.parse::<i64>().unwrap_or_default() - 1;
+            let is_old = has_old_id(&claim.status.reader, (topic, number), offset);
+            to_record(data, &claim.name, is_old)
+        });
+        Ok(records.collect())
+    }
+
     async fn next(&mut self, claim: &mut BridgeClaim) -> Result<Vec<IdentifiedRecord>, StopReason> {
-        if Instant::now() >= self.refresh_at {
-            self.refresh(claim).await?;
-        }
+        self.measure_lag(claim).await?;
         let mut batch = Vec::new();
         let mut bytes = 0;
         let mut unanchored = BTreeSet::new();
@@ -250,10 +291,22 @@ impl Source for KafkaSource {
         Ok(self.dead_letters.send(letters, &self.probe).await?)
     }
 
-    async fn commit(&mut self, _: &mut BridgeClaim) -> Result<(), StopReason> {
+    async fn commit(
+        &mut self,
+        claim: &mut BridgeClaim,
+        _: &[&IdentifiedRecord],
+    ) -> Result<(), StopReason> {
         // The group's offsets are for monitoring tools. Those that count are in the Raft log.
-        if let Err(error) = self.consumer.commit(&self.offsets()?, CommitMode::Async) {
+        let offsets = self.offsets(&claim.status.reader)?;
+        if let Err(error) = self.consumer.commit(&offsets, CommitMode::Async) {
             tracing::debug!("cannot commit offsets to the consumer group: {error}");
+        }
+        Ok(())
+    }
+
+    async fn measure_lag(&mut self, claim: &mut BridgeClaim) -> Result<(), StopReason> {
+        if Instant::now() >= self.refresh_at {
+            self.refresh(claim).await?;
         }
         Ok(())
     }

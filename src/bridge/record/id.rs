@@ -22,6 +22,10 @@ const HASH_DIGITS: usize = 32;
 pub struct IdentifiedRecord {
     pub data: SourceRecord,
     pub id: RecordId,
+    /// Tells equal messages of a list apart, which have the same `id`.
+    pub occurrence: Option<String>,
+    /// The number by which a source that deletes its records finds this one again.
+    pub receipt: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,11 +35,34 @@ pub enum RecordId {
     Derived(String),
 }
 
+impl RecordId {
+    pub fn at(
+        data: &SourceRecord,
+        bridge: &str,
+        position: &str,
+        generation: Option<u64>,
+    ) -> RecordId {
+        generation.map_or(RecordId::Old, |generation| {
+            let hash = fingerprint(data, generation);
+            RecordId::Derived(format!("{bridge}-{position}-{hash:016x}"))
+        })
+    }
+}
+
 impl IdentifiedRecord {
+    pub fn new(data: SourceRecord, id: RecordId) -> IdentifiedRecord {
+        IdentifiedRecord {
+            data,
+            id,
+            occurrence: None,
+            receipt: 0,
+        }
+    }
+
     /// Wraps a record whose id is its name.
     pub fn named(data: SourceRecord) -> IdentifiedRecord {
         let id = RecordId::Derived(data.name.clone());
-        IdentifiedRecord { data, id }
+        IdentifiedRecord::new(data, id)
     }
 
     /// Wraps a record that `bridge` read at `position`. Without a `generation` it keeps its old id.
@@ -45,11 +72,14 @@ impl IdentifiedRecord {
         position: &str,
         generation: Option<u64>,
     ) -> IdentifiedRecord {
-        let id = generation.map_or(RecordId::Old, |generation| {
-            let hash = fingerprint(&data, generation);
-            RecordId::Derived(format!("{bridge}-{position}-{hash:016x}"))
-        });
-        IdentifiedRecord { data, id }
+        let id = RecordId::at(&data, bridge, position, generation);
+        IdentifiedRecord::new(data, id)
+    }
+
+    /// Returns a key that is the same when the record is read again, and differs for any other.
+    pub fn idempotency_key(&self) -> String {
+        let identity = self.occurrence.as_deref().unwrap_or(self.identity());
+        blake3::hash(identity.as_bytes()).to_string()
     }
 
     /// Returns the text from which the default task id is made.

@@ -3,5 +3,6 @@
 pub(crate) mod id;
 pub(crate) mod json;
 pub(crate) mod mapping;
+pub(crate) mod placeholder;
 pub(crate) mod source;
 pub(crate) mod template;

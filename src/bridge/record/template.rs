@@ -6,9 +6,10 @@ use serde_json::{Map, Value};
 
 use super::id::to_id;
 use super::json::raw;
+use super::placeholder::{Part, TemplateText};
 use super::source::SourceRecord;
 use crate::api::RawFields;
-use crate::bridge::error::{InvalidSection, RecordError};
+use crate::bridge::error::{InvalidPlaceholder, InvalidSection, RecordError};
 use crate::bridge::time_format::{TimeFormat, TimeUnit};
 
 /// The fields whose template may be a [`TimeTemplate`].
@@ -78,15 +79,17 @@ fn fill(
     value: &RawValue,
 ) -> Result<Option<Box<RawValue>>, RecordError> {
     Ok(Some(match template {
-        Value::String(text) if text.starts_with('$') => {
-            let path = text.strip_suffix('?').unwrap_or(text);
-            return match resolve_placeholder(path, record, value) {
-                None if path == text => Err(RecordError::MissingValue {
-                    placeholder: path.to_owned(),
-                }),
-                found => Ok(found),
-            };
-        }
+        Value::String(text) => match TemplateText::parse(text)? {
+            TemplateText::Literal(text) => raw(&text),
+            TemplateText::Placeholder { part, is_optional } => {
+                return match resolve(part, record, value) {
+                    None if !is_optional => Err(RecordError::MissingValue {
+                        placeholder: text.clone(),
+                    }),
+                    found => Ok(found),
+                };
+            }
+        },
         Value::Object(fields) => {
             let mut filled = RawFields::new();
             for (name, field) in fields {
@@ -104,29 +107,34 @@ fn fill(
     }))
 }
 
-/// Returns the part of a record that a template placeholder refers to: `$` is the whole JSON value,
-/// `$.a.b` a nested field, `$.list.0` an array element, `$key` the record's key and `$header.name`
-/// a header.
-fn resolve_placeholder(
-    path: &str,
-    record: &SourceRecord,
-    value: &RawValue,
-) -> Option<Box<RawValue>> {
+/// Checks every string in a template.
+pub fn check_placeholders(template: &Value) -> Result<(), InvalidPlaceholder> {
+    match template {
+        Value::String(text) => TemplateText::parse(text).map(drop),
+        Value::Object(fields) => fields.values().try_for_each(check_placeholders),
+        Value::Array(items) => items.iter().try_for_each(check_placeholders),
+        _ => Ok(()),
+    }
+}
+
+/// Returns a part of a record, whose JSON is `value`.
+fn resolve(part: Part<'_>, record: &SourceRecord, value: &RawValue) -> Option<Box<RawValue>> {
     // Escape bytes that are not UTF-8, because a lossy conversion would merge distinct values.
     let text = |bytes: &[u8]| match std::str::from_utf8(bytes) {
         Ok(text) => raw(&text),
         Err(_) => raw(&to_id(bytes)),
     };
-    if path == "$key" {
-        return record.key.as_deref().map(text);
+    match part {
+        Part::Key => record.key.as_deref().map(text),
+        Part::Header(name) => {
+            let header = record.headers.iter().find(|(header, _)| header == name);
+            header.map(|(_, value)| text(value))
+        }
+        Part::Value(steps) => {
+            let found = steps.into_iter().try_fold(value, child)?;
+            (found.get() != "null").then(|| found.to_owned())
+        }
     }
-    if let Some(name) = path.strip_prefix("$header.") {
-        let header = record.headers.iter().find(|(header, _)| header == name);
-        return header.map(|(_, value)| text(value));
-    }
-    let mut steps = path.strip_prefix('$')?.split('.').skip(1);
-    let found = steps.try_fold(value, child)?;
-    (found.get() != "null").then(|| found.to_owned())
 }
 
 /// Returns an array's element or an object's field.

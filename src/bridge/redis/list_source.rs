@@ -4,15 +4,21 @@
 //! there once its task is in the Raft log. A crash therefore loses nothing: the node that takes
 //! over reads the processing list first.
 //!
-//! Equal messages are one task, but two runs of a schedule. To tell a second message from one that
-//! is read again, a batch of run requests is closed by a random marker in the processing list. A
-//! message is identified by that marker and its distance from it. Messages are removed starting
-//! with the most distant, so an interrupted removal changes no identity.
+//! Equal messages are one task, but two runs of a schedule or two replacements of a task. To tell a
+//! second message from one that is read again, each batch is closed by a random marker in the
+//! processing list. A message is identified by that marker, its content and the number of equal
+//! messages after it in the batch. Equal messages finish and are removed in order, so no removal
+//! changes an identity.
+//!
+//! Below feature level 15, a run request is identified by its distance from the marker instead.
+//! No message waits there, so a batch is removed as a whole, starting with the most distant.
 
 use redis::cmd;
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::time::Duration;
 
 use super::connection::{BLOCK_TIMEOUT, RedisConnection};
-use crate::bridge::claim::{BridgeClaim, StopReason};
+use crate::bridge::claim::{BridgeClaim, StopReason, poll_delay};
 use crate::bridge::error::RedisBridgeError;
 use crate::bridge::record::id::{IdentifiedRecord, RecordId};
 use crate::bridge::record::mapping::Format;
@@ -20,10 +26,15 @@ use crate::bridge::record::source::SourceRecord;
 use crate::bridge::settings::RedisList;
 use crate::bridge::source::{DeadLetter, Source};
 use crate::bridge::source_loop::BATCH_BYTES;
+use crate::model::Level;
 
 /// Maximum number of messages per batch.
 const BATCH_MAX: usize = 500;
 const MARKER_PREFIX: &[u8] = b"\0horolog-batch:";
+/// Ends the marker of a batch whose messages may finish in any order.
+const UNORDERED_SUFFIX: &[u8] = b"*";
+/// How often an empty list is polled on a full server, where `BLMOVE` is refused.
+const FULL_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// `LPUSH` has no invalid form, so another write to the key stands in for it.
 pub const PUSH_PROBES: &[&[&str]] = &[&["LINSERT", "KEY", "nowhere", "", ""]];
 
@@ -36,10 +47,23 @@ pub struct ListSource {
     processing: String,
     dead_letters: String,
     has_run_requests: bool,
-    /// The entries of the processing list that belong to the current batch, oldest first.
-    held: Vec<Vec<u8>>,
+    /// The number of entries, from the tail of the processing list, that are in `unread` or were
+    /// returned by `next`.
+    known: usize,
+    /// Entries of the processing list that `next` has not returned yet, oldest first.
+    unread: VecDeque<Vec<u8>>,
+    /// The batches with unfinished messages, by the receipt of their first message.
+    batches: BTreeMap<u64, OpenBatch>,
+    next_receipt: u64,
     /// Number of messages left in the list.
     lag: u64,
+}
+
+struct OpenBatch {
+    marker: Option<Vec<u8>>,
+    unfinished: usize,
+    /// The names of the messages that occur more than once.
+    repeated: HashSet<String>,
 }
 
 fn is_marker(entry: &[u8]) -> bool {
@@ -60,7 +84,9 @@ impl ListSource {
             }
         };
         Ok(ListSource {
-            connection: RedisConnection::connect(&settings.redis).await?,
+            connection: RedisConnection::connect(&settings.redis)
+                .await?
+                .for_source(),
             processing: sibling_key("horolog"),
             dead_letters: settings
                 .dead_letters
@@ -68,7 +94,10 @@ impl ListSource {
                 .unwrap_or_else(|| sibling_key("rejected")),
             list,
             has_run_requests: format == Format::Cron,
-            held: Vec::new(),
+            known: 0,
+            unread: VecDeque::new(),
+            batches: BTreeMap::new(),
+            next_receipt: 0,
             lag: 0,
         })
     }
@@ -118,38 +147,108 @@ impl ListSource {
         }
     }
 
-    /// Returns the processing list up to its first marker, oldest first.
-    async fn read_held(&self) -> Result<Vec<Vec<u8>>, RedisBridgeError> {
-        let mut held: Vec<Vec<u8>> = self
-            .connection
-            .query(cmd("LRANGE").arg(&self.processing).arg(0).arg(-1))
-            .await?;
-        held.reverse();
-        if let Some(marker) = held.iter().position(|entry| is_marker(entry)) {
-            held.truncate(marker + 1);
+    /// Moves a batch from the tail of the list to the processing list. Returns whether there was one.
+    async fn move_batch(&self) -> Result<bool, RedisBridgeError> {
+        let command = |name| {
+            let mut command = cmd(name);
+            command.arg(&self.list).arg(&self.processing);
+            command.arg("RIGHT").arg("LEFT");
+            command
+        };
+        let mut count = 0;
+        let mut bytes = 0;
+        while count < BATCH_MAX && bytes < BATCH_BYTES {
+            let mut message: Option<Vec<u8>> = self.connection.query(&command("LMOVE")).await?;
+            if message.is_none() && count == 0 {
+                let mut wait = command("BLMOVE");
+                match (self
+                    .connection
+                    .query_as_is(wait.arg(BLOCK_TIMEOUT.as_secs())))
+                .await
+                {
+                    Err(error) if error.is_out_of_memory() => poll_delay(FULL_POLL_INTERVAL).await,
+                    moved => message = moved?,
+                }
+            }
+            let Some(message) = message else { break };
+            count += 1;
+            bytes += message.len();
         }
-        Ok(held)
+        Ok(count > 0)
     }
 
-    /// Moves a batch from the tail of the list to the processing list, and returns it.
-    async fn move_batch(&self) -> Result<Vec<Vec<u8>>, RedisBridgeError> {
-        let mut batch = Vec::new();
-        let mut bytes = 0;
-        while batch.len() < BATCH_MAX && bytes < BATCH_BYTES {
-            let mut command = cmd(if batch.is_empty() { "BLMOVE" } else { "LMOVE" });
-            command
-                .arg(&self.list)
-                .arg(&self.processing)
-                .arg("RIGHT")
-                .arg("LEFT");
-            command.arg(batch.is_empty().then_some(BLOCK_TIMEOUT.as_secs()));
-            let Some(message) = self.connection.query::<Option<Vec<u8>>>(&command).await? else {
-                break;
-            };
-            bytes += message.len();
-            batch.push(message);
+    /// Fills `unread` with what the processing list has gained: from an earlier owner, or else from
+    /// the list.
+    async fn fetch(&mut self, claim: &mut BridgeClaim) -> Result<(), StopReason> {
+        let redis = self.connection.clone();
+        redis.check_master().await?;
+        let length: usize = redis.query(cmd("LLEN").arg(&self.processing)).await?;
+        if length < self.known {
+            return Err(StopReason::Outdated);
         }
-        Ok(batch)
+        // No message can be read a second time now, so the id scheme may change.
+        if length == 0 && claim.status.reader.generation.is_none() && claim.has_new_ids {
+            claim.next_generation();
+            claim.save_status().await?;
+        }
+        if length == self.known && !self.move_batch().await? {
+            return Ok(());
+        }
+        let has_markers = claim.status.reader.generation.is_some();
+        if has_markers {
+            let mut head = cmd("LRANGE");
+            let head: Vec<Vec<u8>> = redis
+                .query(head.arg(&self.processing).arg(0).arg(0))
+                .await?;
+            if !head.iter().any(|entry| is_marker(entry)) {
+                let random = format!("{:032x}", rand::random::<u128>());
+                let mut marker = [MARKER_PREFIX, random.as_bytes()].concat();
+                if claim.context.cluster.is_at(Level::WORK_ITEMS) {
+                    marker.extend(UNORDERED_SUFFIX);
+                }
+                (redis.query::<()>(cmd("LPUSH").arg(&self.processing).arg(marker))).await?;
+            }
+        }
+        let mut range = cmd("LRANGE");
+        range.arg(&self.processing).arg(0);
+        range.arg(-1 - self.known as i64);
+        let entries: Vec<Vec<u8>> = redis.query(&range).await?;
+        // A new master must have the same batches, or their messages would change identity.
+        redis.confirm_writes().await?;
+        // A former owner may have moved a message after the marker. It belongs to the next batch.
+        let closed = (entries.into_iter()).skip_while(|entry| has_markers && !is_marker(entry));
+        self.unread = Vec::from_iter(closed).into_iter().rev().collect();
+        self.known += self.unread.len();
+        Ok(())
+    }
+
+    /// Identifies the messages of one batch, which are given oldest first.
+    fn identify(&self, messages: Vec<Vec<u8>>, marker: Option<&[u8]>) -> Vec<IdentifiedRecord> {
+        let marker = marker.and_then(|marker| marker.strip_prefix(MARKER_PREFIX));
+        let end = self.next_receipt + messages.len() as u64;
+        let mut later: HashMap<String, usize> = HashMap::new();
+        let record = |(distance, message): (u64, Vec<u8>)| {
+            let data = self.record(message);
+            let equal = later.entry(data.name.clone()).or_default();
+            *equal += 1;
+            let occurrence = match marker {
+                Some(marker) if self.has_run_requests && !marker.ends_with(UNORDERED_SUFFIX) => {
+                    format!("{}-{distance}", marker.escape_ascii())
+                }
+                Some(marker) => format!("{}-{}-{equal}", marker.escape_ascii(), data.name),
+                // Below feature level 11, nothing tells equal messages apart.
+                None => format!("{:x}", rand::random::<u128>()),
+            };
+            let id = marker.map_or(RecordId::Old, |_| RecordId::Derived(data.name.clone()));
+            IdentifiedRecord {
+                occurrence: Some(occurrence),
+                receipt: end - distance,
+                ..IdentifiedRecord::new(data, id)
+            }
+        };
+        let mut records: Vec<_> = (1..).zip(messages.into_iter().rev()).map(record).collect();
+        records.reverse();
+        records
     }
 }
 
@@ -157,83 +256,102 @@ impl Source for ListSource {
     const DELETES_RECORDS: bool = true;
 
     async fn next(&mut self, claim: &mut BridgeClaim) -> Result<Vec<IdentifiedRecord>, StopReason> {
-        self.held = self.read_held().await?;
-        if self.held.is_empty() {
-            // No message can be read a second time now, so the id scheme may change.
-            if claim.status.reader.generation.is_none() && claim.has_new_ids {
-                claim.next_generation();
-                claim.save_status().await?;
-            }
-            self.held = self.move_batch().await?;
+        if self.unread.is_empty() {
+            self.fetch(claim).await?;
         }
-        let is_old = claim.status.reader.generation.is_none();
-        if self.has_run_requests && !is_old && self.held.last().is_some_and(|last| !is_marker(last))
-        {
-            let marker = [
-                MARKER_PREFIX,
-                format!("{:032x}", rand::random::<u128>()).as_bytes(),
-            ]
-            .concat();
-            self.connection
-                .query::<()>(cmd("LPUSH").arg(&self.processing).arg(marker))
-                .await?;
-            self.held = self.read_held().await?;
+        let end = self.unread.iter().position(|entry| is_marker(entry));
+        let messages = Vec::from_iter(self.unread.drain(..end.unwrap_or(self.unread.len())));
+        let marker = self.unread.pop_front();
+        let batch = self.identify(messages, marker.as_deref());
+        let mut seen = HashSet::new();
+        let names = batch.iter().map(|record| &record.data.name);
+        let open = OpenBatch {
+            marker,
+            unfinished: batch.len(),
+            repeated: names.filter(|name| !seen.insert(*name)).cloned().collect(),
+        };
+        self.batches.insert(self.next_receipt, open);
+        self.next_receipt += batch.len() as u64;
+        if batch.is_empty() {
+            self.commit(claim, &[]).await?;
         }
         self.lag = self.connection.query(cmd("LLEN").arg(&self.list)).await?;
-        let marker = self
-            .held
-            .last()
-            .and_then(|last| last.strip_prefix(MARKER_PREFIX));
-        let messages = &self.held[..self.held.len() - usize::from(marker.is_some())];
-        let record = |(n, message): (usize, &Vec<u8>)| {
-            let data = self.record(message.clone());
-            let id = match marker.filter(|_| self.has_run_requests) {
-                Some(marker) => {
-                    RecordId::Derived(format!("{}-{}", marker.escape_ascii(), messages.len() - n))
-                }
-                None if is_old => RecordId::Old,
-                None => RecordId::Derived(data.name.clone()),
-            };
-            IdentifiedRecord { data, id }
-        };
-        let batch: Vec<IdentifiedRecord> = messages.iter().enumerate().map(record).collect();
-        if batch.is_empty() && marker.is_some() {
-            self.commit(claim).await?;
-        }
         Ok(batch)
     }
 
     async fn reject(&mut self, letters: &[DeadLetter<'_>]) -> Result<(), StopReason> {
-        let mut messages = cmd("LPUSH");
-        let mut reasons = cmd("LPUSH");
-        messages.arg(&self.dead_letters);
-        reasons.arg(self.reasons());
-        for (record, reason) in letters {
-            messages.arg(record.value.as_deref().unwrap_or_default());
-            reasons.arg(reason);
+        for letters in letters.chunks(BATCH_MAX) {
+            let mut messages = cmd("LPUSH");
+            let mut reasons = cmd("LPUSH");
+            messages.arg(&self.dead_letters);
+            reasons.arg(self.reasons());
+            for (record, reason) in letters {
+                messages.arg(record.value.as_deref().unwrap_or_default());
+                reasons.arg(reason);
+            }
+            self.connection.query::<()>(&messages).await?;
+            // An ACL may not cover this key. The reasons are in the node's log too.
+            if let Err(error) = self.connection.query::<()>(&reasons).await {
+                tracing::warn!("cannot write to {}: {error}", self.reasons());
+            }
         }
-        self.connection.query::<()>(&messages).await?;
-        // An ACL may not cover this key. The reasons are in the node's log too.
-        if let Err(error) = self.connection.query::<()>(&reasons).await {
-            tracing::warn!("cannot write to {}: {error}", self.reasons());
-        }
-        Ok(())
+        Ok(self.connection.confirm_writes().await?)
     }
 
-    async fn commit(&mut self, _: &mut BridgeClaim) -> Result<(), StopReason> {
+    async fn commit(
+        &mut self,
+        _: &mut BridgeClaim,
+        finished: &[&IdentifiedRecord],
+    ) -> Result<(), StopReason> {
         let mut remove = redis::pipe();
-        for entry in std::mem::take(&mut self.held) {
+        let mut add = |entry: &[u8], from_head: bool| {
+            let direction = if from_head { 1 } else { -1 };
             remove
                 .cmd("LREM")
                 .arg(&self.processing)
-                .arg(-1)
-                .arg(entry)
-                .ignore();
+                .arg(direction)
+                .arg(entry);
+        };
+        let newest = (self.batches.keys().next_back().copied()).filter(|_| self.unread.is_empty());
+        let mut finished = finished.to_vec();
+        finished.sort_by_key(|record| record.receipt);
+        for record in finished {
+            let Some((first, batch)) = self.batches.range_mut(..=record.receipt).next_back() else {
+                continue;
+            };
+            batch.unfinished -= 1;
+            // A search from the tail finds the oldest equal message, but passes all that wait.
+            let is_newest = Some(*first) == newest && !batch.repeated.contains(&record.data.name);
+            add(record.data.value.as_deref().unwrap_or_default(), is_newest);
         }
-        Ok(self.connection.run_pipeline(&remove).await?)
+        for (_, batch) in self
+            .batches
+            .extract_if(.., |_, batch| batch.unfinished == 0)
+        {
+            if let Some(marker) = &batch.marker {
+                add(marker, true);
+            }
+        }
+        if remove.is_empty() {
+            return Ok(());
+        }
+        let removed: Vec<usize> = self.connection.run_pipeline(&remove).await?;
+        self.known -= removed.len();
+        if removed.contains(&0) {
+            return Err(StopReason::Outdated);
+        }
+        // A task remembers few keys, so a new master must not bring back many finished messages.
+        Ok(self.connection.confirm_writes().await?)
+    }
+
+    async fn measure_lag(&mut self, _: &mut BridgeClaim) -> Result<(), StopReason> {
+        self.connection.check_master().await?;
+        self.lag = self.connection.query(cmd("LLEN").arg(&self.list)).await?;
+        Ok(())
     }
 
     fn lag(&self) -> Option<u64> {
-        Some(self.lag)
+        let unread = self.unread.iter().filter(|entry| !is_marker(entry));
+        Some(self.lag + unread.count() as u64)
     }
 }

@@ -84,6 +84,14 @@ impl Sink for StageMirror {
 
     const MIRRORS_TASKS: bool = true;
 
+    fn epoch(&self) -> Option<u64> {
+        self.connection.epoch()
+    }
+
+    async fn check_server(&mut self) -> Result<(), RedisBridgeError> {
+        self.connection.check_master().await
+    }
+
     async fn send(&mut self, events: &[SinkEvent]) -> Result<u64, RedisBridgeError> {
         // Keep only the last event of each task, because it would overwrite the earlier ones.
         let mut last = BTreeMap::new();

@@ -167,6 +167,23 @@ impl Stream {
         parse_entries(entries.unwrap_or(&Value::Okay), "XREAD")
     }
 
+    /// Returns the entries from `first` to `last`, including both.
+    pub async fn between(
+        &self,
+        first: StreamEntryId,
+        last: StreamEntryId,
+    ) -> Result<Vec<StreamEntry>, RedisBridgeError> {
+        // `XRANGE` would need another permission.
+        let mut range = cmd("XREVRANGE");
+        range
+            .arg(&self.key)
+            .arg(last.to_string())
+            .arg(first.to_string());
+        let mut entries = parse_entries(&self.connection.query(&range).await?, "XREVRANGE")?;
+        entries.reverse();
+        Ok(entries)
+    }
+
     /// Returns the last entry whose id is at most `id`.
     pub async fn at_or_before(
         &self,

@@ -33,6 +33,14 @@ impl StreamSink {
 impl Sink for StreamSink {
     type Error = RedisBridgeError;
 
+    fn epoch(&self) -> Option<u64> {
+        self.connection.epoch()
+    }
+
+    async fn check_server(&mut self) -> Result<(), RedisBridgeError> {
+        self.connection.check_master().await
+    }
+
     async fn send(&mut self, events: &[SinkEvent]) -> Result<u64, RedisBridgeError> {
         let add = |event: &SinkEvent| {
             let mut add = cmd("XADD");
@@ -48,6 +56,7 @@ impl Sink for StreamSink {
         for event in events {
             all.add_command(add(event)).ignore();
         }
-        self.connection.run_pipeline(&all).await.map(|()| 0)
+        self.connection.run_pipeline::<()>(&all).await?;
+        self.connection.confirm_writes().await.map(|()| 0)
     }
 }

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use super::connection::RedisConnection;
 use super::stream::{Stream, StreamEntry, StreamEntryId, StreamInfo};
 use crate::api::bridges::reader::ReaderState;
+use crate::bridge::backlog::positions::{Position, PositionRun, waiting_in};
 use crate::bridge::claim::{BridgeClaim, StopReason};
 use crate::bridge::error::RedisBridgeError;
 use crate::bridge::record::id::IdentifiedRecord;
@@ -52,7 +53,9 @@ impl StreamSource {
                 .clone()
                 .unwrap_or_else(|| format!("{key}:rejected")),
             stream: Stream {
-                connection: RedisConnection::connect(&settings.redis).await?,
+                connection: RedisConnection::connect(&settings.redis)
+                    .await?
+                    .for_source(),
                 key,
             },
             group: settings.group.clone(),
@@ -109,6 +112,10 @@ impl StreamSource {
             (None, None, Some(saved), _) => source.resume_from(saved, &info, claim).await?,
             (Some(Seek::Newest), ..) | (None, None, None, Begin::Newest) => info.last,
         };
+        if Seek::pending(&claim.status).is_some() {
+            claim.status.reader.waiting.clear();
+        }
+        (claim.status.reader.waiting).retain(|stream, _| *stream == settings.stream);
         source.read = info
             .group
             .filter(|group| group.delivered == source.cursor)
@@ -159,6 +166,7 @@ impl StreamSource {
             "stream {} was recreated",
             self.stream.key
         );
+        claim.status.reader.waiting.clear();
         Ok(StreamEntryId::default())
     }
 
@@ -185,16 +193,20 @@ impl StreamSource {
                 created => created?,
             }
         }
-        self.mirror_cursor().await
+        self.mirror_cursor(&claim.status.reader).await
     }
 
-    async fn mirror_cursor(&self) -> Result<(), StopReason> {
+    /// Moves the group to the cursor, but not past an entry that waits.
+    async fn mirror_cursor(&self, reader: &ReaderState) -> Result<(), StopReason> {
+        let waiting = waiting_in(reader, &self.stream.key).next();
+        let delivered = waiting.map_or(self.cursor, |run| entry_id(run.first).previous());
+        let read = self.read.filter(|_| waiting.is_none());
         let mut set = cmd("XGROUP");
         set.arg("SETID")
             .arg(&self.stream.key)
             .arg(&self.group)
-            .arg(self.cursor.to_string());
-        set.arg(self.read.map(|read| ("ENTRIESREAD", read)));
+            .arg(delivered.to_string());
+        set.arg(read.map(|read| ("ENTRIESREAD", read)));
         Ok(self.stream.connection.query(&set).await?)
     }
 
@@ -292,6 +304,10 @@ impl StreamSource {
     }
 }
 
+fn entry_id(position: Position) -> StreamEntryId {
+    StreamEntryId(position.0, position.1)
+}
+
 /// Tests that a key is a stream, or absent, and that entries may be added to it.
 pub const ADD_PROBES: &[&[&str]] = &[&["XADD", "KEY", "0-0", "field", "value"], &["XLEN", "KEY"]];
 
@@ -313,7 +329,24 @@ fn value_of(fields: &[(String, Vec<u8>)]) -> Vec<u8> {
 impl Source for StreamSource {
     const DELETES_RECORDS: bool = false;
 
+    async fn reread(
+        &mut self,
+        claim: &BridgeClaim,
+        _: &str,
+        runs: &[PositionRun],
+    ) -> Result<Vec<IdentifiedRecord>, StopReason> {
+        let mut records = Vec::new();
+        for run in runs {
+            let entries = (self.stream).between(entry_id(run.first), entry_id(run.last));
+            for entry in entries.await? {
+                records.push(self.record(entry, &claim.name, &claim.status.reader));
+            }
+        }
+        Ok(records)
+    }
+
     async fn next(&mut self, claim: &mut BridgeClaim) -> Result<Vec<IdentifiedRecord>, StopReason> {
+        self.stream.connection.check_master().await?;
         let entries = self.stream.read(self.cursor, self.batch_size).await?;
         // Check afterwards that the entries came from the stream that the cursor belongs to.
         let info = self.stream.info(&self.group).await?;
@@ -337,22 +370,26 @@ impl Source for StreamSource {
     }
 
     async fn reject(&mut self, letters: &[DeadLetter<'_>]) -> Result<(), StopReason> {
-        let mut add = redis::pipe();
         for (record, reason) in letters {
-            add.cmd("XADD").arg(&self.dead_letters).arg("*");
+            let mut add = cmd("XADD");
+            add.arg(&self.dead_letters).arg("*");
             for (name, value) in &record.headers {
                 add.arg(name).arg(value);
             }
             add.arg("horolog-reason")
                 .arg(reason)
                 .arg("horolog-record")
-                .arg(&record.name)
-                .ignore();
+                .arg(&record.name);
+            self.stream.connection.query::<()>(&add).await?;
         }
-        Ok(self.stream.connection.run_pipeline(&add).await?)
+        Ok(self.stream.connection.confirm_writes().await?)
     }
 
-    async fn commit(&mut self, _: &mut BridgeClaim) -> Result<(), StopReason> {
+    async fn commit(
+        &mut self,
+        claim: &mut BridgeClaim,
+        _: &[&IdentifiedRecord],
+    ) -> Result<(), StopReason> {
         let done = self.pending.extract_if(.., |id| *id <= self.cursor);
         let done: Vec<String> = done.map(|id| id.to_string()).collect();
         if !done.is_empty() {
@@ -361,7 +398,15 @@ impl Source for StreamSource {
                 .query::<()>(cmd("XACK").arg(&self.stream.key).arg(&self.group).arg(done))
                 .await?;
         }
-        self.mirror_cursor().await
+        self.mirror_cursor(&claim.status.reader).await
+    }
+
+    async fn measure_lag(&mut self, _: &mut BridgeClaim) -> Result<(), StopReason> {
+        self.stream.connection.check_master().await?;
+        let info = self.stream.info(&self.group).await?;
+        self.report_deleted(&info, &[]);
+        self.update_lag(&info);
+        Ok(())
     }
 
     fn lag(&self) -> Option<u64> {

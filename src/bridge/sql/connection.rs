@@ -1,7 +1,13 @@
 //! A database connection that runs generated statements with a timeout.
+//!
+//! PostgreSQL may be behind a pooler such as PgBouncer, which lends a server connection for one
+//! transaction at a time. Its statements are therefore unnamed, and are prepared and executed
+//! within one transaction.
 
+use sqlx::postgres::PgConnectOptions;
 use sqlx::{
-    AssertSqlSafe, Connection as _, MySqlConnection, PgConnection, Row as _, SqliteConnection,
+    AssertSqlSafe, ConnectOptions as _, Connection as _, MySqlConnection, PgConnection, Row as _,
+    SqliteConnection,
 };
 use std::time::Duration;
 
@@ -14,7 +20,10 @@ const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A connection to any supported database.
 pub enum SqlConnection {
-    Postgres(PgConnection),
+    Postgres {
+        connection: PgConnection,
+        in_transaction: bool,
+    },
     Mysql(MySqlConnection),
     Sqlite(SqliteConnection),
 }
@@ -94,7 +103,10 @@ pub async fn run_all(settings: &Database, statements: &[String]) -> Result<(), S
 macro_rules! with_driver {
     ($database:expr, |$connection:ident| $body:expr) => {
         match $database {
-            SqlConnection::Postgres($connection) => $body,
+            SqlConnection::Postgres {
+                connection: $connection,
+                ..
+            } => $body,
             SqlConnection::Mysql($connection) => $body,
             SqlConnection::Sqlite($connection) => $body,
         }
@@ -124,7 +136,12 @@ impl SqlConnection {
     pub(super) async fn open(url: &str) -> Result<SqlConnection, SqlError> {
         Ok(match Dialect::of(url)? {
             Dialect::Postgres => {
-                SqlConnection::Postgres(with_timeout(PgConnection::connect(url)).await?)
+                // PgBouncer refuses this parameter, and PostgreSQL has not needed it since version 12.
+                let options = url.parse::<PgConnectOptions>()?.extra_float_digits(None);
+                SqlConnection::Postgres {
+                    connection: with_timeout(options.connect()).await?,
+                    in_transaction: false,
+                }
             }
             Dialect::Mysql => {
                 SqlConnection::Mysql(with_timeout(MySqlConnection::connect(url)).await?)
@@ -137,7 +154,7 @@ impl SqlConnection {
 
     pub fn dialect(&self) -> Dialect {
         match self {
-            SqlConnection::Postgres(_) => Dialect::Postgres,
+            SqlConnection::Postgres { .. } => Dialect::Postgres,
             SqlConnection::Mysql(_) => Dialect::Mysql,
             SqlConnection::Sqlite(_) => Dialect::Sqlite,
         }
@@ -155,29 +172,83 @@ impl SqlConnection {
     /// Begins a transaction that writes. Dropping the connection rolls it back.
     pub async fn begin(&mut self) -> Result<(), SqlError> {
         match self.dialect() {
-            Dialect::Sqlite => self.run("BEGIN IMMEDIATE").await,
-            _ => self.run("BEGIN").await,
+            Dialect::Sqlite => self.transition("BEGIN IMMEDIATE", true).await,
+            _ => self.transition("BEGIN", true).await,
         }
+    }
+
+    pub async fn commit(&mut self) -> Result<(), SqlError> {
+        self.transition("COMMIT", false).await
+    }
+
+    pub async fn rollback(&mut self) -> Result<(), SqlError> {
+        self.transition("ROLLBACK", false).await
+    }
+
+    async fn transition(&mut self, statement: &str, begins: bool) -> Result<(), SqlError> {
+        if let SqlConnection::Postgres { in_transaction, .. } = self {
+            *in_transaction = begins;
+        }
+        self.run(statement).await
+    }
+
+    /// Begins a transaction for one statement if that needs one, and returns whether it did.
+    async fn begin_statement(&mut self) -> Result<bool, SqlError> {
+        let begins = matches!(
+            self,
+            SqlConnection::Postgres {
+                in_transaction: false,
+                ..
+            }
+        );
+        if begins {
+            self.begin().await?;
+        }
+        Ok(begins)
+    }
+
+    async fn end_statement<T>(
+        &mut self,
+        has_transaction: bool,
+        result: Result<T, SqlError>,
+    ) -> Result<T, SqlError> {
+        match &result {
+            Ok(_) if has_transaction => self.commit().await?,
+            // After any other error, the connection is dropped.
+            Err(error) if has_transaction && error.is_about_data() => self.rollback().await?,
+            _ => {}
+        }
+        result
     }
 
     /// Executes a statement and returns the number of affected rows.
     pub async fn execute(&mut self, text: &str, params: &[SqlParam]) -> Result<u64, SqlError> {
-        with_driver!(self, |connection| {
-            let result = with_timeout(statement!(text, params).execute(connection)).await?;
-            Ok(result.rows_affected())
-        })
+        let is_cached = self.dialect() != Dialect::Postgres;
+        let has_transaction = self.begin_statement().await?;
+        let result = with_driver!(&mut *self, |connection| {
+            let statement = statement!(text, params).persistent(is_cached);
+            let result = with_timeout(statement.execute(connection)).await;
+            result.map(|result| result.rows_affected())
+        });
+        self.end_statement(has_transaction, result).await
     }
 
     pub async fn query(&mut self, text: &str, params: &[SqlParam]) -> Result<Vec<Row>, SqlError> {
-        with_driver!(self, |connection| {
-            let rows = with_timeout(statement!(text, params).fetch_all(connection)).await?;
-            let rows = rows.iter().map(|row| {
-                (0..row.len())
-                    .map(|column| row.try_get_unchecked(column))
-                    .collect()
-            });
-            Ok(rows.collect::<sqlx::Result<_>>()?)
-        })
+        let is_cached = self.dialect() != Dialect::Postgres;
+        let has_transaction = self.begin_statement().await?;
+        let result = with_driver!(&mut *self, |connection| {
+            let statement = statement!(text, params).persistent(is_cached);
+            let rows = with_timeout(statement.fetch_all(connection)).await;
+            rows.and_then(|rows| {
+                let rows = rows.iter().map(|row| {
+                    (0..row.len())
+                        .map(|column| row.try_get_unchecked(column))
+                        .collect()
+                });
+                Ok(rows.collect::<sqlx::Result<Vec<Row>>>()?)
+            })
+        });
+        self.end_statement(has_transaction, result).await
     }
 
     /// Returns a column's type, and for MySQL its maximum length. `None` if the column does not

@@ -16,6 +16,9 @@ pub struct OutboxRow {
     pub payload: Option<Vec<u8>>,
 }
 
+/// A row, and the value of its key column.
+pub type KeyedRow = (OutboxRow, Option<Vec<u8>>);
+
 impl OutboxRow {
     pub fn id_text(&self) -> String {
         match &self.id {
@@ -39,6 +42,8 @@ pub struct OutboxTable {
     payload: String,
     /// The id, its kind (`integer`, `blob` or `text`), the payload and the key.
     select: String,
+    /// Like `select`, with null for the payload and the key.
+    select_ids: String,
 }
 
 /// Returns an expression for a column's bytes: as they are if it is binary, else its text in UTF-8.
@@ -87,6 +92,7 @@ impl OutboxTable {
         };
         Ok(OutboxTable {
             select: format!("SELECT {id_bytes}, {kind}, {payload}, {key} FROM {quoted}"),
+            select_ids: format!("SELECT {id_bytes}, {kind}, NULL, NULL FROM {quoted}"),
             id_cast: (dialect == Dialect::Postgres && !id_type.is_empty()).then_some(id_type),
             name: settings.table.clone(),
             dialect,
@@ -96,21 +102,51 @@ impl OutboxTable {
         })
     }
 
-    /// Returns the first rows in the order of their ids, each with its key.
+    /// Returns the first rows in the order of their ids.
     pub async fn read(
         &self,
         database: &mut SqlConnection,
         limit: usize,
-    ) -> Result<Vec<(OutboxRow, Option<Vec<u8>>)>, SqlError> {
-        let query = format!(
-            "{} ORDER BY {} LIMIT {}",
-            self.select,
-            self.id,
-            self.dialect.placeholder(1)
-        );
+    ) -> Result<Vec<KeyedRow>, SqlError> {
+        self.first(database, &self.select, limit).await
+    }
+
+    /// Returns the ids of the first rows, in order.
+    pub async fn read_ids(
+        &self,
+        database: &mut SqlConnection,
+        limit: usize,
+    ) -> Result<Vec<SqlParam>, SqlError> {
+        let rows = self.first(database, &self.select_ids, limit).await?;
+        Ok(rows.into_iter().map(|(row, _)| row.id).collect())
+    }
+
+    async fn first(
+        &self,
+        database: &mut SqlConnection,
+        select: &str,
+        limit: usize,
+    ) -> Result<Vec<KeyedRow>, SqlError> {
+        let placeholder = self.dialect.placeholder(1);
+        let query = format!("{select} ORDER BY {} LIMIT {placeholder}", self.id);
         let rows = database
             .query(&query, &[SqlParam::Int(limit as i64)])
             .await?;
+        Ok(rows.into_iter().map(parse_row).collect())
+    }
+
+    /// Returns the rows that have one of `ids`, in order.
+    pub async fn read_by_ids(
+        &self,
+        database: &mut SqlConnection,
+        ids: BTreeSet<&SqlParam>,
+    ) -> Result<Vec<KeyedRow>, SqlError> {
+        if ids.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (condition, params) = self.any_of(ids.into_iter());
+        let query = format!("{} WHERE {condition} ORDER BY {}", self.select, self.id);
+        let rows = database.query(&query, &params).await?;
         Ok(rows.into_iter().map(parse_row).collect())
     }
 
@@ -144,13 +180,10 @@ impl OutboxTable {
     ) -> Result<BTreeSet<&'a OutboxRow>, SqlError> {
         let read: BTreeSet<&OutboxRow> = rows.iter().collect();
         let ids: BTreeSet<&SqlParam> = rows.iter().map(|row| &row.id).collect();
-        let (condition, params) = self.any_of(ids.into_iter());
-        let current = database
-            .query(&format!("{} WHERE {condition}", self.select), &params)
-            .await?;
+        let current = self.read_by_ids(database, ids).await?;
         let mut present = BTreeSet::new();
         let mut rows_by_id = BTreeMap::new();
-        for (row, _) in current.into_iter().map(parse_row) {
+        for (row, _) in current {
             present.extend(read.get(&row).copied());
             *rows_by_id.entry(row.id).or_insert(0) += 1;
         }
@@ -194,7 +227,7 @@ impl OutboxTable {
     }
 }
 
-fn parse_row(mut row: Row) -> (OutboxRow, Option<Vec<u8>>) {
+fn parse_row(mut row: Row) -> KeyedRow {
     let text = text_at(&row, 0);
     let kind = text_at(&row, 1);
     let id = match (row[0].take(), kind.as_str(), text.parse()) {

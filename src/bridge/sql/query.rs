@@ -78,7 +78,7 @@ impl QuerySession {
         each: &mut dyn FnMut(SqlRow) -> io::Result<()>,
     ) -> Result<(), SqlError> {
         match &mut self.0 {
-            SqlConnection::Postgres(database) => read(database, query, each).await,
+            SqlConnection::Postgres { connection, .. } => read(connection, query, each).await,
             SqlConnection::Mysql(database) => read(database, query, each).await,
             SqlConnection::Sqlite(database) => read(database, query, each).await,
         }

@@ -134,7 +134,7 @@ impl TableMirror {
         }
         let found = self.present(&keys.each_ref()).await?;
         self.remove(&keys.each_ref().map(|key| (key, 0))).await?;
-        self.database.run("ROLLBACK").await?;
+        self.database.rollback().await?;
         if found.len() == keys.len() {
             Ok(())
         } else {

@@ -1,5 +1,7 @@
 //! The behaviour that every source and every sink must show, each against its real server.
 
+mod failover;
+mod refusals;
 mod sinks;
 mod sources;
 mod systems;
@@ -30,11 +32,13 @@ conformance! {
     redis_stream_source_with_own_ids: sources::check, redis(RedisKind::NumberedStream);
     sqlite_source: sources::check, TestDatabase::sqlite().map(Outbox::new);
     postgres_source: sources::check, TestDatabase::postgres().map(Outbox::new);
+    pgbouncer_source: sources::check, TestDatabase::postgres().and_then(Outbox::behind_pgbouncer);
     mariadb_source: sources::check, TestDatabase::mariadb().map(Outbox::new);
     kafka_sink: sinks::check, external_servers::kafka().map(Kafka::new);
     redis_stream_sink: sinks::check, redis(RedisKind::Stream);
     redis_stages_sink: sinks::check, redis(RedisKind::Stages);
-    sqlite_sink: sinks::check, TestDatabase::sqlite().map(Table);
-    postgres_sink: sinks::check, TestDatabase::postgres().map(Table);
-    mariadb_sink: sinks::check, TestDatabase::mariadb().map(Table);
+    sqlite_sink: sinks::check, TestDatabase::sqlite().map(Table::new);
+    postgres_sink: sinks::check, TestDatabase::postgres().map(Table::new);
+    pgbouncer_sink: sinks::check, TestDatabase::postgres().and_then(Table::behind_pgbouncer);
+    mariadb_sink: sinks::check, TestDatabase::mariadb().map(Table::new);
 }

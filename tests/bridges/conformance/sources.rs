@@ -15,17 +15,17 @@ use crate::support::wait_for;
 const LEVEL: &str = "HOROLOG_CLUSTER_FEATURE_LEVEL";
 
 /// A source under test, and the number of tasks that it must have created.
-struct Run<'a> {
-    origin: &'a mut dyn Origin,
-    cluster: Cluster,
+pub struct Run<'a> {
+    pub origin: &'a mut dyn Origin,
+    pub cluster: Cluster,
     receiver: Receiver,
-    tasks: u64,
+    pub tasks: u64,
 }
 
 pub fn check(origin: &mut dyn Origin) {
     let receiver = Receiver::start();
     let settings = format!(
-        "[sources.in]\n{}\nallow = ['{}']",
+        "[sources.in]\n{}\nallow = ['{}', 'queue:mail']",
         origin.source_settings(),
         receiver.url("/ok/")
     );
@@ -38,24 +38,55 @@ pub fn check(origin: &mut dyn Origin) {
     };
     run.wait_settled();
     run.upgrade_creates_no_second_tasks();
+    run.replacing_record_is_one_piece_of_work();
     run.payloads_and_order_are_kept();
     run.invalid_records_block_nothing();
     let checked = bridge_command("check", &settings);
     assert_eq!(checked.code, Some(0), "{}", checked.stdout);
+    let typo = format!("{settings}\nmap = {{ app = 'shop', target.queue = '$queue' }}");
+    let checked = bridge_command("check", &typo);
+    assert!(checked.code == Some(1) && checked.stdout.contains("not a placeholder"));
     run.recreation_loses_nothing();
     run.crashes_lose_nothing();
+    run.full_key_blocks_no_other();
+    run.rate_limit_blocks_no_other_application();
+    run.full_server_is_drained(&settings);
 }
 
 impl Run<'_> {
-    fn task(&self, body: Value) -> Value {
+    pub fn write(&mut self, tasks: &[Value]) {
+        let values = tasks.iter().map(|task| task.to_string().into_bytes());
+        self.origin.write(&values.collect::<Vec<_>>());
+    }
+
+    pub fn read_task(&self, id: &str) -> Value {
+        let mut client = self.cluster.client(1);
+        let response = client.get(&format!("/v1/tasks/shop/{id}"));
+        response.unwrap().expect(200).json()
+    }
+
+    /// Returns the number of records that have become tasks.
+    pub fn passed(&self) -> u64 {
+        let mut client = self.cluster.client(1);
+        wait_for("the status", || {
+            bridge(&mut client, "in")?["passed"].as_u64()
+        })
+    }
+
+    fn operate(&self, verb: &str, body: Value) {
+        let mut client = self.cluster.client(1);
+        let response = client.post(&format!("/v1/bridges/in/{verb}"), &body);
+        response.unwrap().expect(200);
+    }
+
+    pub fn task(&self, body: Value) -> Value {
         json!({ "app": "shop", "due_at": "2040-01-01T00:00:00Z", "target": { "http": { "url": self.receiver.url("/ok/later"), "body": body } } })
     }
 
     /// Writes tasks without ids, numbered from `from`.
-    fn write_numbered(&mut self, from: u64, count: u64) {
-        let values =
-            (from..from + count).map(|n| self.task(json!({ "n": n })).to_string().into_bytes());
-        self.origin.write(&values.collect::<Vec<_>>());
+    pub fn write_numbered(&mut self, from: u64, count: u64) {
+        let tasks = (from..from + count).map(|n| self.task(json!({ "n": n })));
+        self.write(&tasks.collect::<Vec<_>>());
         self.tasks += count;
     }
 
@@ -74,16 +105,11 @@ impl Run<'_> {
 
     /// Waits until a record that is written now has been processed and committed.
     fn flush(&mut self) {
-        let passed = |run: &Run| {
-            bridge(&mut run.cluster.client(1), "in").unwrap()["passed"]
-                .as_u64()
-                .unwrap()
-        };
-        let before = passed(self);
+        let before = self.passed();
         self.write_numbered(1_000_000 + self.tasks, 1);
         self.wait_settled();
         wait_for("the record to be counted", || {
-            (passed(self) > before).then_some(())
+            (self.passed() > before).then_some(())
         });
     }
 
@@ -114,13 +140,8 @@ impl Run<'_> {
         self.write_numbered(20, 5);
         self.flush();
         if self.origin.is_log() {
-            let before = bridge(&mut client, "in").unwrap()["passed"]
-                .as_u64()
-                .unwrap();
-            client
-                .post("/v1/bridges/in/from", &json!({ "from": "oldest" }))
-                .unwrap()
-                .expect(200);
+            let before = self.passed();
+            self.operate("from", json!({ "from": "oldest" }));
             wait_for("all records to be read again", || {
                 (bridge(&mut client, "in")?["passed"].as_u64()? >= before + self.tasks)
                     .then_some(())
@@ -128,6 +149,73 @@ impl Run<'_> {
             self.wait_settled();
         }
         assert_eq!(bridge(&mut client, "in").unwrap()["rejected"], 0);
+    }
+
+    fn replacing_record_is_one_piece_of_work(&mut self) {
+        let mut client = self.cluster.client(1);
+        wait_for("idempotency keys for `final`", || {
+            bridge(&mut client, "in")?["reader"]["keys_final"].as_bool()
+        });
+        let replacing = |id: &str, policy: &str, body: u64| {
+            let mut task = self.task(body.into());
+            (task["id"], task["replace"]) = (id.into(), policy.into());
+            task
+        };
+        // A task remembers 32 keys. A source repeats fewer, unless it is told to seek.
+        let count = if self.origin.is_log() { 3 } else { 41 };
+        let mut records = vec![replacing("once", "final", 0); 2];
+        records.extend((0..count).map(|n| replacing("upsert", "always", n % 2)));
+        let all = self.passed() + records.len() as u64;
+        self.tasks += 2;
+        self.origin.forbid_deletion(true);
+        self.write(&records);
+        let first;
+        if self.origin.is_log() {
+            wait_for("every record", || (self.passed() >= all).then_some(()));
+            first = self.read_task("upsert");
+            self.operate("from", json!({ "from": "oldest" }));
+            wait_for("the records to be read again", || {
+                (self.passed() >= all + self.tasks + count).then_some(())
+            });
+        } else {
+            wait_error(&mut client, "in");
+            first = self.read_task("upsert");
+            // Each restart writes the status, so after two the records have been read again.
+            for _ in 0..2 {
+                let written = bridge(&mut client, "in").unwrap()["at"].take();
+                wait_for("the source to restart", || {
+                    (bridge(&mut client, "in")?["at"] != written).then_some(())
+                });
+            }
+        }
+        assert_eq!(self.read_task("upsert"), first);
+        self.origin.forbid_deletion(false);
+        self.wait_settled();
+        wait_for("every record", || (self.passed() >= all).then_some(()));
+        let body = &self.read_task("upsert")["target"]["http"]["body"];
+        assert_eq!(
+            body, 0,
+            "the last record wins, although it equals the first"
+        );
+        assert_eq!(bridge(&mut client, "in").unwrap()["rejected"], 0);
+    }
+
+    fn full_server_is_drained(&mut self, settings: &str) {
+        if !self.origin.exhaust_memory(false) {
+            return;
+        }
+        let letters = self.origin.dead_letters().len();
+        self.cluster.node(1).terminate();
+        self.origin.write(&[b"invalid".to_vec()]);
+        self.write_numbered(10_000, 50);
+        self.origin.exhaust_memory(true);
+        let checked = bridge_command("check", settings);
+        assert_eq!(checked.code, Some(0), "{}", checked.stdout);
+        self.cluster.node(1).start();
+        self.wait_settled();
+        wait_for("the dead letter", || {
+            (self.origin.dead_letters().len() == letters + 1).then_some(())
+        });
     }
 
     fn payloads_and_order_are_kept(&mut self) {
@@ -225,15 +313,9 @@ impl Run<'_> {
             wait_healthy(&mut client, "in");
         }
         let before = self.tasks;
-        client
-            .post("/v1/bridges/in/pause", &json!({}))
-            .unwrap()
-            .expect(200);
+        self.operate("pause", json!({}));
         self.write_numbered(5_000, 2_000);
-        client
-            .post("/v1/bridges/in/resume", &json!({}))
-            .unwrap()
-            .expect(200);
+        self.operate("resume", json!({}));
         wait_for("the first tasks", || {
             (crate::status_helpers::count(&mut client, "scheduled")? > before + 100).then_some(())
         });

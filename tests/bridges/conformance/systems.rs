@@ -7,7 +7,7 @@ use redis::streams::StreamRangeReply;
 use serde_json::Value;
 use std::collections::BTreeSet;
 
-use crate::external_servers::Server;
+use crate::external_servers::{Server, pgbouncer};
 use crate::kafka::{config, consume, create_topics, recreate_topic, write};
 use crate::redis::connect;
 use crate::sql::TestDatabase;
@@ -33,6 +33,13 @@ pub trait Origin: System {
     /// Whether two equal records without an id are two tasks.
     fn tells_equal_records_apart(&self) -> bool {
         true
+    }
+    /// Makes the deletion of records fail, or succeed again. A log deletes none.
+    fn forbid_deletion(&mut self, _is_forbidden: bool) {}
+    /// Makes the server refuse writes for lack of memory, or accept them again. Returns whether it
+    /// has such a limit.
+    fn exhaust_memory(&mut self, _is_exhausted: bool) -> bool {
+        false
     }
 }
 
@@ -216,6 +223,20 @@ impl Origin for RedisServer {
     fn tells_equal_records_apart(&self) -> bool {
         self.kind != RedisKind::List
     }
+
+    fn forbid_deletion(&mut self, is_forbidden: bool) {
+        let rule = if is_forbidden { "-lrem" } else { "+lrem" };
+        let mut acl = redis::cmd("ACL");
+        acl.arg(&["SETUSER", "default", rule]);
+        acl.exec(&mut connect(&self.server)).unwrap();
+    }
+
+    fn exhaust_memory(&mut self, is_exhausted: bool) -> bool {
+        let mut limit = redis::cmd("CONFIG");
+        limit.arg(&["SET", "maxmemory"]).arg(u8::from(is_exhausted));
+        limit.exec(&mut connect(&self.server)).unwrap();
+        true
+    }
 }
 
 impl Destination for RedisServer {
@@ -254,13 +275,28 @@ impl Destination for RedisServer {
 }
 
 /// An outbox whose payload column takes any bytes, and whose dead-letter table does not exist yet.
-pub struct Outbox(TestDatabase);
+pub struct Outbox(TestDatabase, Pooler);
+
+/// A connection pooler between the bridge and its database, if there is one.
+struct Pooler(Option<Server>);
+
+impl Pooler {
+    fn url(&self, database: &TestDatabase) -> String {
+        let pooled = |it: &Server| format!("postgres://postgres@127.0.0.1:{}/postgres", it.port);
+        self.0.as_ref().map_or(database.url.clone(), pooled)
+    }
+}
 
 impl Outbox {
     pub fn new(database: TestDatabase) -> Outbox {
-        let mut outbox = Outbox(database);
+        let mut outbox = Outbox(database, Pooler(None));
         outbox.recreate();
         outbox
+    }
+
+    pub fn behind_pgbouncer(database: TestDatabase) -> Option<Outbox> {
+        let pooler = Pooler(Some(pgbouncer(database.server.as_ref()?)?));
+        Some(Outbox(Outbox::new(database).0, pooler))
     }
 
     fn is_postgres(&self) -> bool {
@@ -270,7 +306,7 @@ impl Outbox {
 
 impl System for Outbox {
     fn server(&mut self) -> Option<&mut Server> {
-        self.0.server.as_mut()
+        self.1.0.as_mut().or(self.0.server.as_mut())
     }
 
     fn recreate(&mut self) {
@@ -289,7 +325,7 @@ impl Origin for Outbox {
     fn source_settings(&self) -> String {
         format!(
             "type = 'sql-outbox'\ndatabase.url = '{}'\ntable = '{NAME}'\nevery = '50ms'",
-            self.0.url
+            self.1.url(&self.0)
         )
     }
 
@@ -329,13 +365,39 @@ impl Origin for Outbox {
     fn is_log(&self) -> bool {
         false
     }
+
+    fn forbid_deletion(&mut self, is_forbidden: bool) {
+        let trigger = format!("CREATE TRIGGER keep BEFORE DELETE ON {NAME} FOR EACH ROW");
+        let statement = match (self.0.url.split(':').next().unwrap(), is_forbidden) {
+            ("postgres", true) => format!(
+                "CREATE FUNCTION keep() RETURNS trigger AS 'BEGIN RETURN NULL; END' LANGUAGE plpgsql; \
+                 {trigger} EXECUTE FUNCTION keep()"
+            ),
+            ("postgres", false) => "DROP FUNCTION keep CASCADE".to_owned(),
+            ("mysql", true) => format!("{trigger} SIGNAL SQLSTATE '45000'"),
+            (_, true) => format!("{trigger} BEGIN SELECT RAISE(ABORT, 'kept'); END"),
+            (_, false) => "DROP TRIGGER keep".to_owned(),
+        };
+        self.0.connect().run(&statement);
+    }
 }
 
-pub struct Table(pub TestDatabase);
+pub struct Table(TestDatabase, Pooler);
+
+impl Table {
+    pub fn new(database: TestDatabase) -> Table {
+        Table(database, Pooler(None))
+    }
+
+    pub fn behind_pgbouncer(database: TestDatabase) -> Option<Table> {
+        let pooler = Pooler(Some(pgbouncer(database.server.as_ref()?)?));
+        Some(Table(database, pooler))
+    }
+}
 
 impl System for Table {
     fn server(&mut self) -> Option<&mut Server> {
-        self.0.server.as_mut()
+        self.1.0.as_mut().or(self.0.server.as_mut())
     }
 
     fn recreate(&mut self) {
@@ -350,7 +412,10 @@ impl System for Table {
 
 impl Destination for Table {
     fn sink_settings(&self) -> String {
-        format!("type = 'sql-table'\ndatabase.url = '{}'", self.0.url)
+        format!(
+            "type = 'sql-table'\ndatabase.url = '{}'",
+            self.1.url(&self.0)
+        )
     }
 
     fn tasks(&mut self) -> Option<BTreeSet<String>> {

@@ -10,9 +10,9 @@ use serde_json::{Map, Value};
 use super::id::{IdentifiedRecord, task_id};
 use super::json::{field, raw, read_json, strip_java_header};
 use super::source::SourceRecord;
-use super::template::{fill_template, time_format};
+use super::template::{check_placeholders, fill_template, time_format};
 use crate::api::{Compat, RawFields, to_v1_submission};
-use crate::bridge::error::RecordError;
+use crate::bridge::error::{ConfigError, RecordError};
 use crate::model::{Span, Time};
 
 /// Settings for how a source bridge converts the records that it reads into tasks.
@@ -23,7 +23,8 @@ pub struct Records {
     /// A template for the request that submits the task. Strings that start with `$` are replaced
     /// with parts of the record.
     pub map: Option<Map<String, Value>>,
-    /// URL prefixes that tasks may target. If empty, only the node's settings restrict targets.
+    /// What tasks may target: URL prefixes, `queue:NAME` and `invoke:HANDLER`. If empty, only the
+    /// node's settings restrict targets.
     pub allow: Vec<String>,
     /// Only records for these applications are accepted. If empty, all are.
     pub apps: Vec<String>,
@@ -87,6 +88,18 @@ impl Records {
         }
         for (name, value) in map {
             time_format(name, value)?;
+        }
+        Ok(())
+    }
+
+    /// Checks the placeholders in `map`. This is not part of [`Records::check`], which would keep a
+    /// node from starting with settings that earlier releases accept.
+    pub(crate) fn check_placeholders(&self) -> Result<(), ConfigError> {
+        for (field, template) in self.map.iter().flatten() {
+            check_placeholders(template).map_err(|source| ConfigError::Placeholder {
+                field: field.clone(),
+                source,
+            })?;
         }
         Ok(())
     }
@@ -189,17 +202,7 @@ impl Records {
         let mut unchecked = vec![task.clone()];
         let mut checked = 0;
         while let Some(task) = unchecked.pop() {
-            let http = field(&task, "target").and_then(|target| field(&target, "http"));
-            let url: String = http
-                .and_then(|http| field(&http, "url"))
-                .unwrap_or_default();
-            if !self
-                .allow
-                .iter()
-                .any(|prefix| is_under_prefix(&url, prefix))
-            {
-                return Err(RecordError::UrlNotAllowed { url });
-            }
+            self.check_target(&field(&task, "target").unwrap_or_default())?;
             checked += 1;
             if checked > crate::model::limits::TEMPLATES_MAX + 1 {
                 return Err(RecordError::ChainTooLong);
@@ -211,6 +214,30 @@ impl Records {
             );
         }
         Ok(())
+    }
+
+    fn check_target(&self, target: &RawFields) -> Result<(), RecordError> {
+        let http: Option<RawFields> = field(target, "http");
+        let text = |name| field::<String>(target, name);
+        let entry = match (&http, text("queue"), text("invoke")) {
+            (None, Some(queue), _) => format!("queue:{queue}"),
+            (None, None, Some(call)) => {
+                let handler = call.split('(').next().unwrap_or_default();
+                format!("invoke:{}", handler.trim())
+            }
+            _ => {
+                let url: String = http
+                    .and_then(|http| field(&http, "url"))
+                    .unwrap_or_default();
+                let is_allowed = (self.allow.iter()).any(|prefix| is_under_prefix(&url, prefix));
+                return is_allowed
+                    .then_some(())
+                    .ok_or(RecordError::UrlNotAllowed { url });
+            }
+        };
+        (self.allow.contains(&entry))
+            .then_some(())
+            .ok_or(RecordError::TargetNotAllowed { entry })
     }
 }
 

@@ -208,6 +208,27 @@ fn allow_list_covers_follow_ups() {
 }
 
 #[test]
+fn allow_list_names_queues_and_handlers() {
+    let records = records(r#"allow = ["http://a/", "queue:mail", "invoke:out.send"]"#);
+    let check = |target: Value| {
+        let task = json!({ "app": "a", "target": target }).to_string();
+        request(&records, &task, None).map_err(|error| error.to_string())
+    };
+    assert!(check(json!({ "queue": "mail", "invoke": "any.thing" })).is_ok());
+    assert!(check(json!({ "invoke": "out.send(1)" })).is_ok());
+    for (target, missing) in [
+        (json!({ "queue": "mail2" }), "queue:mail2"),
+        (json!({ "invoke": "out.sendAll" }), "invoke:out.sendAll"),
+        (
+            json!({ "queue": "mail", "http": { "url": "http://b/" } }),
+            "http://b/",
+        ),
+    ] {
+        assert!(check(target).unwrap_err().contains(missing), "{missing}");
+    }
+}
+
+#[test]
 fn skips_tasks_due_before_due_from() {
     let from = Time::parse("2030-01-01T00:00:00Z").unwrap();
     let is_skipped = |due: &str| {
