@@ -1,5 +1,6 @@
 //! Tests for each schedule policy. The test planner supports only fixed intervals.
 
+use super::upsert::advance;
 use super::*;
 use crate::model::limits::LATE_AFTER;
 
@@ -307,6 +308,31 @@ fn overlap_policies() {
         run_history(OverlapPolicy::CancelRunning),
         expected(1, "1500 Fired, 2000 Fired, 2500 Fired, 3000 Fired")
     );
+}
+
+#[test]
+fn queued_run_starts_during_a_pause() {
+    // The earlier level must keep its result, so that a mixed cluster agrees.
+    for (level, fate) in [(Level(14), "SkippedPaused"), (Level::WORK_ITEMS, "Late")] {
+        let mut fx = Fixture::new();
+        fx.apply(Raise { level });
+        let overlap = OverlapPolicy::QueueAll;
+        let definition = Definition {
+            overlap,
+            ..every(500)
+        };
+        fx.apply(put("a.b", true, definition));
+        fx.at(2_100).plan("a.b");
+        advance(&mut fx, 2_100);
+        fx.at(2_200).apply(pause("a.b", true));
+        // Anything that keeps the run from starting at once will do.
+        fx.apply(super::pause("a"));
+        fx.at(2_300).deliver("a.b");
+        fx.at(2_400).plan("a.b");
+        fx.apply(resume("a"));
+        advance(&mut fx, 2_500);
+        assert_eq!(fx.run_history("a.b")[1], format!("2000 {fate}"));
+    }
 }
 
 #[test]

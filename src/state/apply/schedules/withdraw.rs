@@ -55,6 +55,12 @@ impl State {
         if by_restore && task.is_some_and(|task| self.is_held_by_restore(&task.key.app)) {
             return false;
         }
+        // A run that was due as soon as it was created has only waited for its predecessor. Its
+        // occurrence came before the pause.
+        let was_queued = task.is_some_and(|task| task.at == task.created);
+        if was_queued && self.core.level >= Level::WORK_ITEMS {
+            return false;
+        }
         let run = s.running.iter().find(|run| run.seq == seq).copied();
         let Some(run) = run.filter(|run| self.is_pending_planned_run(s, *run)) else {
             return false;

@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use super::super::{AttemptEnding, EntryInfo, Model};
+use super::super::{AttemptEnding, EntryInfo, Model, WORK_ITEMS_LEVEL};
 use super::{Schedule, cancel_postponed};
 
 /// From this cluster feature level on, pausing or deleting a schedule cancels the tasks that it has
@@ -33,8 +33,12 @@ impl Model {
         let Some(mut schedule) = self.schedules.remove(&id) else {
             return false;
         };
-        let planned =
-            |(run, line): &&(u64, usize)| *run == seq && schedule.history[*line].cause == "planned";
+        // A run that is due when it is created, such as a queued one, was not created ahead of time.
+        let planned = |(run, line): &&(u64, usize)| {
+            let line = &schedule.history[*line];
+            let is_ahead = line.decided != due || self.level < WORK_ITEMS_LEVEL;
+            *run == seq && line.cause == "planned" && is_ahead
+        };
         let paused = schedule.paused.is_some_and(|since| due > since);
         let is_planned_run = schedule.running.iter().any(|run| planned(&run));
         let should_skip =
