@@ -58,7 +58,7 @@ const METHODS: [&str; 9] = [
     "FROBNICATE",
 ];
 
-const PATHS: [&str; 24] = [
+const PATHS: [&str; 25] = [
     "/v1/tasks",
     "/v1/tasks",
     "/v1/tasks",

@@ -3,8 +3,9 @@
 use horolog::model::limits::{SUBMITS_PER_REQUEST_MAX, TASK_BYTES_MAX};
 use serde_json::{Value, json};
 
-use super::task_helpers::{path, with};
+use super::task_helpers::{path, task, with};
 use crate::support::http_client;
+use crate::support::mock_webhook_receiver::receiver;
 use crate::support::node_process::shared;
 
 const ROUTE: &str = "/v1/tasks/submits";
@@ -84,7 +85,7 @@ fn idempotency_key_is_the_same_in_a_header_and_in_a_shared_request() {
 fn each_submit_has_its_own_trace_context() {
     let app = "shared-traces";
     let parent = |n: u8| format!("00-{n:032x}-00f067aa0ba902b7-01");
-    let due = |id| with(delayed(app, id), json!({ "delay": "0s" }));
+    let due = |id: &str| task(app, id, &receiver().url(&format!("/{app}/{id}")));
     let body = json!({ "submits": [
         { "task": due("traced"), "traceparent": parent(1), "tracestate": "shop=7" },
         { "task": due("untraced") },
@@ -95,20 +96,11 @@ fn each_submit_has_its_own_trace_context() {
     let body = body.to_string();
     http_client::send(shared().http, "POST", ROUTE, &headers, body.as_bytes()).expect(200);
 
-    let poll = json!({ "worker": app, "queues": [app], "max": 1, "wait": "20s" });
-    for _ in 0..2 {
-        let leased = shared().post("/v1/leases", &poll).expect(200).json()["tasks"][0].take();
-        if leased["id"] == "traced" {
-            assert_eq!(
-                leased["traceparent"].as_str().unwrap()[..35],
-                parent(1)[..35]
-            );
-            assert_eq!(leased["tracestate"], "shop=7");
-        } else {
-            assert_eq!(leased["id"], "untraced");
-            assert!(leased["traceparent"].is_null(), "{leased}");
-        }
-    }
+    let traced = &receiver().wait(&format!("/{app}/traced"), 1)[0];
+    assert_eq!(traced.header("traceparent"), parent(1));
+    assert_eq!(traced.header("tracestate"), "shop=7");
+    let untraced = &receiver().wait(&format!("/{app}/untraced"), 1)[0];
+    assert_eq!(untraced.header("traceparent"), "");
 }
 
 #[test]

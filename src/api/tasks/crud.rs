@@ -44,19 +44,11 @@ pub async fn submit(
     submitter: Submitter,
     Json(submission): Json<Submission>,
 ) -> ApiResult {
-    submit_task(&api, &submitter, submission).await
-}
-
-pub(super) async fn submit_task(
-    api: &ApiState,
-    submitter: &Submitter,
-    submission: Submission,
-) -> ApiResult {
     let PreparedSubmit {
         key,
         event,
         replace,
-    } = api.prepare_submit(submission, submitter, submitter.idempotency_key)?;
+    } = api.prepare_submit(submission, &submitter, submitter.idempotency_key)?;
     if api.admit(&event).is_err() {
         Box::pin(api.admit_after_barrier(&event)).await?;
     }

@@ -14,7 +14,7 @@ use std::io::Write as _;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use super::crud::submit_task;
+use super::crud;
 use crate::api::request::ApiState;
 use crate::api::request::auth::Principal;
 use crate::api::request::replace_options::IdempotencyKey;
@@ -98,7 +98,7 @@ pub async fn submit_each(
 }
 
 impl SingleSubmit {
-    async fn run(&self, api: &ApiState, by: By) -> ApiResult {
+    async fn run(&self, api: &Arc<ApiState>, by: By) -> ApiResult {
         let parent = self.traceparent.as_deref();
         let key = self.idempotency_key.as_deref().map(str::as_bytes);
         let submitter = Submitter {
@@ -108,7 +108,8 @@ impl SingleSubmit {
             idempotency_key: IdempotencyKey::from_values(key.as_slice()),
             if_match: None,
         };
-        submit_task(api, &submitter, body::parse(self.task.get().as_bytes())?).await
+        let task = body::parse(self.task.get().as_bytes())?;
+        crud::submit(State(api.clone()), submitter, Json(task)).await
     }
 }
 
