@@ -15,6 +15,9 @@ const IN_FLIGHT_MAX = 2;
 const WAIT_MAX = 50;
 /** The server's limit on the submits of one request. */
 const SUBMITS_MAX = 256;
+/** Waiting tries leave in two requests if they are this many, and this many times those in shared requests. */
+const SPLIT_MIN = 32;
+const SPLIT_RATIO = 3;
 /** Half of the server's limit on a request. */
 const REQUEST_BYTES_MAX = 512 << 10;
 /** A larger task always has its own request. */
@@ -48,6 +51,8 @@ export class SubmitSharing {
   #waitingBytes = 0;
   #waitTimer: NodeJS.Timeout | undefined;
   #inFlight = 0;
+  /** The tries in the shared requests that are in flight. */
+  #sharing = 0;
   #refusedUntil = 0;
 
   /** `headers` are those of every request of the client. */
@@ -109,15 +114,19 @@ export class SubmitSharing {
     if (!this.#waiting.size) this.#flush();
   }
 
-  /** Sends all waiting tries. */
-  #flush(): void {
+  /** Sends all waiting tries, in two requests if `split` is set. */
+  #flush(split = false): void {
     const members = [...this.#waiting];
     this.#waiting.clear();
     this.#waitingBytes = 0;
     clearTimeout(this.#waitTimer);
     this.#waitTimer = undefined;
-    if (members.length > 1 && performance.now() >= this.#refusedUntil) void this.#share(members);
-    else for (const member of members) member.resolve();
+    if (members.length < 2 || performance.now() < this.#refusedUntil) {
+      for (const member of members) member.resolve();
+      return;
+    }
+    if (split) void this.#share(members.splice(0, members.length / 2));
+    void this.#share(members);
   }
 
   async #share(members: Member[]): Promise<void> {
@@ -127,6 +136,7 @@ export class SubmitSharing {
       if (--remaining === 0) abandoned.abort();
     };
     for (const member of members) member.leave = leave;
+    this.#sharing += members.length;
     const response = await this.#send({
       method: "POST",
       url: `${this.node}/v1/tasks/submits`,
@@ -135,6 +145,7 @@ export class SubmitSharing {
       timeout: Math.max(...members.map(({ deadline }) => deadline)) - performance.now(),
       signal: abandoned.signal,
     }).catch(() => undefined);
+    this.#sharing -= members.length;
     if (!response) return;
     const isRefused = "status" in response && isRefusal(response.status);
     if (isRefused) this.#refusedUntil = performance.now() + REFUSAL_MEMORY;
@@ -152,7 +163,8 @@ export class SubmitSharing {
       // The callers that this response wakes often submit again at once, and can then join those that wait.
       setImmediate(() => {
         this.#inFlight--;
-        this.#flush();
+        // With most callers in one request, the client and the server would take turns at being idle.
+        this.#flush(this.#waiting.size >= Math.max(SPLIT_MIN, SPLIT_RATIO * this.#sharing));
       });
     }
   }

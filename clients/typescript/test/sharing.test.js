@@ -62,6 +62,21 @@ test("submits leave while others hang, in requests of limited count and size", a
   }
 });
 
+test("many callers that submit again at once are spread over two requests", async (t) => {
+  const { client, take } = await busyClient(t);
+  const submitTwice = (/** @type {number} */ n) =>
+    client.submit(taskOf(`${n}`)).then(() => client.submit(taskOf(`${n}`)));
+  const calls = Array.from({ length: 32 }, (_, n) => submitTwice(n));
+  (await take(1))[0].accept();
+  const requests = await take(2);
+  assert.deepEqual(
+    requests.map(({ ids }) => ids.length),
+    [16, 16],
+  );
+  for (const { accept } of requests) accept();
+  await Promise.all(calls);
+});
+
 test("a submit that gives up while waiting is never sent", async (t) => {
   const { client, take } = await busyClient(t);
   const controller = new AbortController();
