@@ -218,6 +218,8 @@ class Session:
 
     async def _shut_down(self) -> None:
         """Waits for running tasks, stops those that exceed the grace period, and deregisters."""
+        if self._running:
+            log.info("stopping; waiting up to %g s for %d running tasks", self._grace, len(self._running))
         grace_end = time.monotonic() + self._grace
         await _wait_until(lambda: not self._running, grace_end)
         self._overdue = {lease for lease in self._running if not lease.stopped}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import threading
 from collections.abc import Callable, Iterator
@@ -35,6 +36,16 @@ def stop_on_signals(stop: Callable[[], None], enabled: bool | None) -> Iterator[
                 # Keep a handler that the program installed in the meantime.
                 if signal.getsignal(number) is _notify:
                     signal.signal(number, signal.SIG_DFL if handler is None else handler)
+
+
+def _restore_in_child() -> None:
+    """A process that a handler forks runs no worker, and `multiprocessing` expects SIGTERM to end it."""
+    if signal.getsignal(signal.SIGTERM) is _notify:
+        signal.signal(signal.SIGTERM, _replaced[signal.SIGTERM] or signal.SIG_DFL)
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_restore_in_child)
 
 
 def _notify(*_: object) -> None:

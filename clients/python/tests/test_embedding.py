@@ -1,4 +1,5 @@
 import asyncio
+import os
 import signal
 import subprocess
 import sys
@@ -47,6 +48,25 @@ def test_run_async_respects_host_signals(horolog: Server, has_handler: bool, sig
 
     asyncio.run(run())
     assert signal.getsignal(signal.SIGTERM) is original
+
+
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+def test_sigterm_ends_a_process_that_a_handler_has_forked(horolog: Server) -> None:
+    worker = Worker(horolog.client)
+
+    @worker.on("forks")
+    def fork(_: object) -> int:
+        try:
+            if not (child := os.fork()):
+                signal.raise_signal(signal.SIGTERM)
+                os._exit(0)
+            return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+        finally:
+            worker.stop()
+
+    task = horolog.client.submit({"app": "shop", "target": {"queue": "forks"}})
+    worker.run()
+    assert horolog.client.wait("shop", task.id, timeout=60).result == str(-signal.SIGTERM)
 
 
 def test_worker_can_run_in_successive_lifespans(horolog: Server) -> None:
