@@ -52,7 +52,8 @@ export class Handlers {
     };
     try {
       return success(task.lease, await inheritedTraceparent.run(job.traceparent, layer, 0));
-    } catch (error) {
+    } catch (thrown) {
+      const error = readable(thrown);
       if (!job.signal.aborted && !(error instanceof Snooze)) onError(error);
       return { ...failure(task.lease, error), ...progressOf(job) };
     }
@@ -67,6 +68,16 @@ export class Handlers {
     const handler = this.#byMethod.get(invoke.name);
     if (!handler) throw new Error(`this worker has no method ${invoke.name}`);
     return handler(job, ...invoke.arguments.map(({ type, value }) => (type === "long" ? BigInt(value) : value)));
+  }
+}
+
+/** Replaces a thrown value that cannot even be inspected, such as a revoked proxy. */
+function readable(thrown: unknown): unknown {
+  try {
+    void (thrown instanceof Error && thrown.cause);
+    return thrown;
+  } catch (error) {
+    return new Error("the handler threw a value that cannot be read", { cause: error });
   }
 }
 

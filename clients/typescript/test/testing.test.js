@@ -22,7 +22,10 @@ test("the fake client records tasks through JSON, and upserts replace them", asy
 });
 
 test("runHandler maps whatever a handler throws", async () => {
+  const revoked = Proxy.revocable({}, {});
+  revoked.revoke();
   for (const [thrown, outcome] of [
+    [revoked.proxy, { status: "failed", error: "the handler threw a value that cannot be read" }],
     [{ code: 7 }, { status: "failed", error: "{ code: 7 }" }],
     [new RangeError("far"), { status: "failed", error: "RangeError: far" }],
     [new Error(`two\n  lines: ${new Error("inner").stack}`), { status: "failed", error: "two lines: Error: inner" }],
