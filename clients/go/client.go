@@ -152,8 +152,10 @@ func (c *Client) send(ctx context.Context, r request) (*apiResponse, error) {
 			}
 		}
 		if !r.retryable(failure) {
-			// If a try on a stale connection did arrive, it is the reason that the condition no longer holds.
-			if r.ifMatch != "" && reported.Kind == ErrUnknown {
+			// If a try on a stale connection did arrive, it is the reason that the condition no longer holds. And a try
+			// that the cluster never looked at says nothing about an earlier one.
+			isInconclusive := r.ifMatch != "" || failure.Kind == ErrDenied || failure.isForeign()
+			if isInconclusive && reported.Kind == ErrUnknown {
 				return nil, reported
 			}
 			return nil, failure

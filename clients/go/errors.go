@@ -130,7 +130,7 @@ func foreignError(address string, resp *apiResponse) *Error {
 
 func foreignKind(status int) error {
 	switch status {
-	case http.StatusNotFound, http.StatusMethodNotAllowed, http.StatusMisdirectedRequest, http.StatusServiceUnavailable:
+	case http.StatusNotFound, http.StatusMethodNotAllowed, http.StatusMisdirectedRequest:
 		return ErrUnavailable
 	case http.StatusTooManyRequests:
 		return ErrTooFast

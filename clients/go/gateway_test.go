@@ -43,7 +43,7 @@ func TestForeignResponsesAreClassifiedByStatus(t *testing.T) {
 	page := "<html>\n" + strings.Repeat("x", excerptBytes) + "</html>"
 	for status, kind := range map[int]error{
 		200: ErrUnknown, 302: ErrUnavailable, 400: ErrInvalid, 401: ErrDenied, 404: ErrUnavailable, 405: ErrUnavailable,
-		408: ErrUnknown, 409: ErrUnknown, 413: ErrInvalid, 429: ErrTooFast, 500: ErrUnknown, 503: ErrUnavailable,
+		408: ErrUnknown, 409: ErrUnknown, 413: ErrInvalid, 429: ErrTooFast, 500: ErrUnknown, 503: ErrUnknown,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			started := time.Now()

@@ -23,6 +23,7 @@ FOREIGN_RESPONSES = {
     "html-403": ("text/html", "403"),
     "html-408": ("text/html", f"408 {HTML}"),
     "html-413": ("text/html", "413"),
+    "html-503": ("text/html", "503"),
     "html-522": ("text/html", f"522 {HTML}"),
     "html-200": ("text/html", f"200 {HTML}"),
     "json-200": ("application/json", """200 '{"status":"ok"}'"""),

@@ -96,6 +96,24 @@ def foreign_response_is_not_mistaken_for_an_answer(t: Context) -> None:
 
 
 @scenario
+def gateway_does_not_hide_that_a_submit_may_have_succeeded(t: Context) -> None:
+    gateway, client = t.nginx(), t.driver()
+    tasks = [{"id": "a", "queue": t.name, "payload": 1}]
+    # Gateways also answer 503 when the node fails after it has received the request.
+    with gateway.responding("html-503"):
+        [result] = client.call("submit_each", "submitted", app=t.name, tasks=tasks, timeout_ms=3_000)["results"]
+    assert result.get("error") == "unknown", result
+
+    with gateway.responding("html-522"):
+        client.send("submit_each", app=t.name, tasks=tasks, timeout_ms=60_000)
+        eventually("the first try", lambda: gateway.count("/v1/tasks", "html-522"))
+        # Of two responses, the earlier one in `RESPONSES` wins.
+        with gateway.responding("html-401"):
+            [result] = client.response("submitted")["results"]
+    assert result.get("error") == "unknown", result
+
+
+@scenario
 def worker_outlives_broken_handshakes_and_a_wrong_certificate(t: Context) -> None:
     t.configure_queue(lease="5s")
     trusted, untrusted = Certificate(t.directory / "trusted"), Certificate(t.directory / "untrusted")

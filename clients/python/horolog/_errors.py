@@ -123,7 +123,7 @@ _KINDS: dict[int, type[HorologError]] = {
 }
 #: A gateway does not forward a request that it answers with one of these. After any other status, it may have.
 _FOREIGN_KINDS: dict[int, type[HorologError]] = {
-    **dict.fromkeys((*range(300, 400), 404, 405, 421, 503), Unavailable),
+    **dict.fromkeys((*range(300, 400), 404, 405, 421), Unavailable),
     **{status: _KINDS[status] for status in (400, 401, 403, 413, 429)},
 }
 

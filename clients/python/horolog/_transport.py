@@ -14,7 +14,7 @@ from operator import attrgetter
 from typing import Any
 
 from ._answer import JSON, NDJSON, Answer, answer_of
-from ._errors import HorologError, NotSent, StaleConnection, TooFast, Unknown, Unreachable, is_retryable
+from ._errors import Denied, HorologError, NotSent, StaleConnection, TooFast, Unknown, Unreachable, is_retryable
 from ._http import Response
 from ._json import to_json
 from ._node import DEFAULT_SERVER, Node
@@ -175,6 +175,9 @@ class _Call:
         delay = max(error.retry_after, backoff(self._tries // len(self._nodes)))
         if is_retryable(error) or error.foreign or isinstance(error, Unreachable):
             node.until = now + delay
+        if self._may_have_arrived and (isinstance(error, Denied) or (error.foreign and not is_retryable(error))):
+            # The cluster never looked at this try, so it says nothing about an earlier one.
+            raise Unknown(str(error), error.problem) from error
         if not is_retryable(error) or (isinstance(error, Unknown) and not self._repeatable):
             raise error
         if not isinstance(error, TooFast):

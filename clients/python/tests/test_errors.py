@@ -45,8 +45,8 @@ def test_exceptions_survive_copying_and_a_process_pool() -> None:
 @pytest.mark.parametrize(
     ("statuses", "kind"),
     [
-        ((302, 404, 405, 421, 503), Unavailable),
-        ((200, 408, 409, 410, 412, 422, 500, 522), Unknown),
+        ((302, 404, 405, 421), Unavailable),
+        ((200, 408, 409, 410, 412, 422, 500, 503, 522), Unknown),
         ((429,), TooFast),
         ((401, 403), Denied),
         ((400, 413), Invalid),

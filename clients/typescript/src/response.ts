@@ -9,7 +9,7 @@ import { parse } from "./json.js";
 /** How many characters of a foreign response an error quotes. */
 const EXCERPT_MAX = 120;
 /** Statuses with which a gateway says that it did not forward the request, besides redirects. */
-const NOT_FORWARDED = new Set([404, 405, 421, 503]);
+const NOT_FORWARDED = new Set([404, 405, 421]);
 /** Statuses with which a gateway rejects the request itself. */
 const REJECTIONS: Record<number, typeof HorologError> = { 400: Invalid, 401: Denied, 403: Denied, 413: Invalid };
 const RAW_HEADERS = Symbol("raw headers");

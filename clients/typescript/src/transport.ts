@@ -2,7 +2,7 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { HorologError, Invalid, TooFast, Unavailable, Unknown, Unreachable } from "./errors.js";
+import { Denied, HorologError, Invalid, TooFast, Unavailable, Unknown, Unreachable } from "./errors.js";
 import { exchange, type NoResponse } from "./http.js";
 import { stringifyRequest } from "./json.js";
 import { type Answer, type Decoded, decode, foreignError, interpret, type Shape } from "./response.js";
@@ -89,6 +89,10 @@ export class Transport {
         return result;
       }
       unknown ||= result instanceof Unknown;
+      // The cluster never looked at this try, so it says nothing about an earlier one.
+      if (unknown && (result instanceof Denied || (result instanceof Invalid && result.problem?.type === ""))) {
+        throw new Unknown(result.message, result.problem, { cause: result });
+      }
       if (!isRetryable(result) || (result instanceof Unknown && request.repeatable === false)) throw result;
       if ("Kind" in response && response.isStale && performance.now() < deadline) {
         // Each such try uses up an idle connection, so they end.

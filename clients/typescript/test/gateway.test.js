@@ -18,9 +18,9 @@ test("a foreign response has the error class of its status, and a short message"
   );
   const client = new Client({ servers });
   const classes = {
-    Unavailable: [302, 404, 405, 421, 503],
+    Unavailable: [302, 404, 405, 421],
     TooFast: [429],
-    Unknown: [200, 408, 409, 412, 422, 500, 522],
+    Unknown: [200, 408, 409, 412, 422, 500, 503, 522],
     Denied: [401, 403],
     Invalid: [400, 413],
   };

@@ -53,7 +53,9 @@ impl Client {
                 // An earlier try may be the very change that makes the condition fail.
                 let is_ambiguous = request.if_match.is_some()
                     && matches!(error.kind(), ErrorKind::Changed | ErrorKind::NotFound);
-                return Err(unknown.filter(|_| is_ambiguous).unwrap_or(error));
+                // A try that the cluster never looked at says nothing about an earlier one.
+                let is_refusal = origin == Origin::Gateway || error.kind() == ErrorKind::Denied;
+                return Err(unknown.filter(|_| is_ambiguous || is_refusal).unwrap_or(error));
             }
             if error.kind() == ErrorKind::Unknown && unknown.is_none() {
                 unknown = Some(error.clone());

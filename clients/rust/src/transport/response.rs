@@ -124,7 +124,7 @@ impl Response {
             401 | 403 => ErrorKind::Denied,
             429 => ErrorKind::TooFast,
             // The gateway has not forwarded the request.
-            300..400 | 404 | 405 | 421 | 503 => ErrorKind::Unavailable,
+            300..400 | 404 | 405 | 421 => ErrorKind::Unavailable,
             _ => ErrorKind::Unknown,
         };
         let remark = truncate(remark, EXCERPT_BYTES_MAX);

@@ -19,7 +19,6 @@ async fn foreign_responses_are_classified_by_status() {
         (404, Unavailable),
         (405, Unavailable),
         (421, Unavailable),
-        (503, Unavailable),
         (429, TooFast),
         (200, Unknown),
         (204, Unknown),
@@ -27,6 +26,7 @@ async fn foreign_responses_are_classified_by_status() {
         (409, Unknown),
         (412, Unknown),
         (502, Unknown),
+        (503, Unknown),
     ];
     for (status, kind) in at_once.into_iter().chain(retried) {
         let gateway = Scripted::new(move |_| (NOW, html(status)));

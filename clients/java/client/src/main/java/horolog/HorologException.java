@@ -117,7 +117,7 @@ public class HorologException extends RuntimeException {
     /** Classifies a response that is not horolog's. It never rejects a persistent call. */
     static HorologException foreign(int status, String detail, Duration after, boolean isPersistent) {
         boolean isRejection = status == 400 || status == 401 || status == 403 || status == 413;
-        boolean isNotForwarded = status / 100 == 3 || status == 404 || status == 405 || status == 421 || status == 503;
+        boolean isNotForwarded = status / 100 == 3 || status == 404 || status == 405 || status == 421;
         HorologException failure;
         if (isRejection && !isPersistent) {
             failure = status == 401 || status == 403 ? new Denied(status, "", detail) : new Invalid(status, "", detail);

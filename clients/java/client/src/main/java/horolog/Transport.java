@@ -162,7 +162,9 @@ final class Transport {
         Duration failed(HorologException failure) {
             // Another address may be right.
             if (!call.isRetryable(failure) && !failure.isMisconfigured) {
-                throw failure;
+                // A try that the cluster never looked at says nothing about an earlier one.
+                boolean isRefusal = failure instanceof HorologException.Denied || failure.isForeign();
+                throw isRefusal && !call.isPersistent && reported instanceof OutcomeUnknown ? reported : failure;
             }
             if (reported == null || saysMore(failure)) {
                 reported = failure;
