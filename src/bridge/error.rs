@@ -85,6 +85,10 @@ pub enum ConfigError {
         field: String,
         source: InvalidPlaceholder,
     },
+    #[error("map: {0}")]
+    UnknownTaskField(serde_json::Error),
+    #[error("allow: {0:?} is not a URL prefix, `queue:NAME` or `invoke:HANDLER`")]
+    InvalidAllowEntry(String),
     #[error("sinks need the change feed: set feed.keep on every node")]
     FeedDisabled,
     #[error(transparent)]

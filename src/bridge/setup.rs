@@ -137,7 +137,7 @@ async fn peek(
     source: &SourceSettings,
     name: &str,
 ) -> Result<Option<IdentifiedRecord>, BridgeError> {
-    source.records.check_placeholders()?;
+    source.records.check_strictly()?;
     match &source.origin {
         #[cfg(feature = "kafka")]
         Origin::Kafka(topics) => Ok(kafka::check_source(topics, name).await?),

@@ -150,6 +150,24 @@ pub async fn run<S: Sink>(
     }
 }
 
+/// Shows why a sink has failed, and how far it is behind. A sink that cannot connect would otherwise
+/// keep its last lag.
+pub async fn report_failure(claim: &mut BridgeClaim, error: String) -> Result<(), StopReason> {
+    let saved = claim.status.places.get(OFFSET_KEY);
+    let saved = saved.and_then(|position| position.parse::<FeedPosition>().ok());
+    let Some((feed, saved)) = claim.context.cluster.feed().zip(saved) else {
+        return claim.report_error(error).await;
+    };
+    claim.status.lag = Some(lag(feed, saved));
+    claim.status.error = Some(error);
+    claim.save_status().await
+}
+
+/// Returns how many log entries the feed has beyond a position.
+fn lag(feed: &Feed, after: FeedPosition) -> u64 {
+    feed.end_position().index().saturating_sub(after.index())
+}
+
 async fn save_offset(
     claim: &mut BridgeClaim,
     feed: &Feed,
@@ -159,7 +177,7 @@ async fn save_offset(
     let status = &mut claim.status;
     status.reader.rewind = rewind.advance(after, claim.context.clock.steady());
     status.places = [(OFFSET_KEY.to_owned(), after.to_string())].into();
-    status.lag = Some(feed.end_position().index().saturating_sub(after.index()));
+    status.lag = Some(lag(feed, after));
     status.from = None;
     claim.save_status().await
 }

@@ -150,7 +150,12 @@ async fn run(context: &BridgeContext, name: &str, settings: &BridgeSettings) -> 
     let reason = result.err().unwrap_or(StopReason::ClaimLost);
     if let StopReason::Failed(error) = &reason {
         // Saving the status fails if another node has taken over the bridge, which is harmless.
-        let _ = claim.report_error(error.to_string()).await;
+        let _ = match settings {
+            BridgeSettings::Sink(_) => {
+                sink_loop::report_failure(&mut claim, error.to_string()).await
+            }
+            _ => claim.report_error(error.to_string()).await,
+        };
     }
     (reason, claim.progressed)
 }
@@ -177,7 +182,7 @@ async fn run_source(
     options: &SourceOptions,
 ) -> Result<(), StopReason> {
     let records = &settings.records;
-    records.check_placeholders()?;
+    records.check_strictly()?;
     match &settings.origin {
         #[cfg(feature = "kafka")]
         Origin::Kafka(topics) => {

@@ -310,6 +310,30 @@ fn entries_trimmed_before_they_are_read_are_reported() {
 }
 
 #[test]
+fn lag_grows_while_a_sink_cannot_connect() {
+    let Some(mut server) = external_servers::redis() else {
+        return;
+    };
+    let mut cluster = with_settings(&format!(
+        "[sinks.out]\ntype = 'redis-stages'\nredis.servers = ['{}']\nprefix = 'task'\n",
+        url(&server)
+    ))
+    .start();
+    let mut client = cluster.client(1);
+    wait_for("the sink to start", || {
+        bridge(&mut client, "out")?["lag"].as_u64()
+    });
+    server.kill();
+    for n in 0..50 {
+        let task = future_task(n);
+        cluster.node(1).post("/v1/tasks", &task).expect(201);
+    }
+    wait_for("the lag to count the submits", || {
+        (bridge(&mut client, "out")?["lag"].as_u64()? >= 50).then_some(())
+    });
+}
+
+#[test]
 fn sink_without_matching_events_has_no_lag() {
     let Some(server) = external_servers::redis() else {
         return;

@@ -5,13 +5,13 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::id::{IdentifiedRecord, task_id};
 use super::json::{field, raw, read_json, strip_java_header};
 use super::source::SourceRecord;
 use super::template::{check_placeholders, fill_template, time_format};
-use crate::api::{Compat, RawFields, to_v1_submission};
+use crate::api::{Compat, RawFields, Submission, to_v1_submission};
 use crate::bridge::error::{ConfigError, RecordError};
 use crate::model::{Span, Time};
 
@@ -92,10 +92,19 @@ impl Records {
         Ok(())
     }
 
-    /// Checks the placeholders in `map`. This is not part of [`Records::check`], which would keep a
-    /// node from starting with settings that earlier releases accept.
-    pub(crate) fn check_placeholders(&self) -> Result<(), ConfigError> {
+    /// Finds mistakes that would spoil every record. This is not part of [`Records::check`], which
+    /// would keep a node from starting with settings that earlier releases accept.
+    pub(crate) fn check_strictly(&self) -> Result<(), ConfigError> {
+        if let Some(entry) = self.allow.iter().find(|entry| !is_allow_entry(entry)) {
+            return Err(ConfigError::InvalidAllowEntry(entry.clone()));
+        }
         for (field, template) in self.map.iter().flatten() {
+            // Only the name matters, and serde reports an unknown one before it reads the value.
+            if let Err(error) = Submission::deserialize(json!({ field: null }))
+                && error.to_string().starts_with("unknown field")
+            {
+                return Err(ConfigError::UnknownTaskField(error));
+            }
             check_placeholders(template).map_err(|source| ConfigError::Placeholder {
                 field: field.clone(),
                 source,
@@ -238,6 +247,15 @@ impl Records {
         (self.allow.contains(&entry))
             .then_some(())
             .ok_or(RecordError::TargetNotAllowed { entry })
+    }
+}
+
+/// Returns whether an entry of `allow` can match any target.
+fn is_allow_entry(entry: &str) -> bool {
+    match entry.split_once(':') {
+        Some(("queue" | "invoke", name)) => !name.is_empty() && !name.contains(['*', ' ']),
+        Some((scheme, _)) => ["http", "https"].contains(&&*scheme.to_ascii_lowercase()),
+        None => false,
     }
 }
 

@@ -229,6 +229,24 @@ fn allow_list_names_queues_and_handlers() {
 }
 
 #[test]
+fn settings_that_would_spoil_every_record_are_errors() {
+    let check = |text: &str| records(text).check_strictly().map_err(|e| e.to_string());
+    for entry in ["mail", "queue:", "queue:*", "queues:mail", ""] {
+        let error = check(&format!("allow = [{entry:?}]")).unwrap_err();
+        assert!(error.contains("`queue:NAME`"), "{error}");
+    }
+    assert_eq!(
+        check(r#"allow = ["https://a/", "queue:a", "invoke:a.b"]"#),
+        Ok(())
+    );
+
+    let map = |field| format!(r#"map = {{ app = "a", target = "$.to", {field} = "$.due?" }}"#);
+    assert_eq!(check(&map("due_at")), Ok(()));
+    let error = check(&map("due_att")).unwrap_err();
+    assert!(error.contains("unknown field `due_att`"), "{error}");
+}
+
+#[test]
 fn skips_tasks_due_before_due_from() {
     let from = Time::parse("2030-01-01T00:00:00Z").unwrap();
     let is_skipped = |due: &str| {
