@@ -145,7 +145,7 @@ fn two_ruoyi_databases_import_run_and_roll_back_separately() {
         );
     }
     let forgotten = run(&node, &job_table(&shop, "sys_job"), &["--rollback-sql"]);
-    assert_says(&forgotten, 0, "pass the same --app");
+    assert_says(&forgotten, 1, "pass the same --app");
 
     for (app, test) in apps {
         assert_says(
@@ -498,7 +498,7 @@ fn stored_fire_times_disprove_a_wrong_zone() {
         0,
         evidence,
     );
-    assert_says(&run(&node, &wrong, &["--rollback-sql"]), 0, evidence);
+    assert_says(&run(&node, &wrong, &["--rollback-sql"]), 1, evidence);
     let stopped = Time(now_ms()).to_string();
     let insisted = run(&node, &wrong, &["--app", "moved", "--take-over", &stopped]);
     assert_says(&insisted, 0, evidence);

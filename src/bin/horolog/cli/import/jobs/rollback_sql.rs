@@ -18,6 +18,8 @@ const AFTER_PAUSE_MS: u64 = 30_000;
 
 pub async fn print(server: &ApiClient, jobs: &[SourceJob], dialect: Dialect) -> Result<()> {
     let mut all = Vec::new();
+    let mut found = 0;
+    let mut missing = 0;
     for job in jobs {
         let schedule = match &job.schedule {
             Ok(schedule) => schedule,
@@ -31,7 +33,12 @@ pub async fn print(server: &ApiClient, jobs: &[SourceJob], dialect: Dialect) -> 
                 continue;
             }
         };
-        let Some(until) = handled_until(server, schedule.id()).await? else {
+        let Some(view) = read(server, schedule.id()).await? else {
+            missing += 1;
+            continue;
+        };
+        found += 1;
+        let Some(until) = handled_until(server, schedule.id(), view).await? else {
             continue;
         };
         match &schedule.stored_in {
@@ -45,13 +52,15 @@ pub async fn print(server: &ApiClient, jobs: &[SourceJob], dialect: Dialect) -> 
             )),
         }
     }
+    if found == 0 && missing > 0 {
+        bail!("none of these jobs has a schedule; pass the same --app as for the import");
+    }
     all.iter().for_each(|statement| print_data(statement));
     Ok(())
 }
 
-/// Returns the time up to which the schedule has taken over the occurrences, if it has ever run.
-async fn handled_until(server: &ApiClient, id: &str) -> Result<Option<Time>> {
-    let view: ScheduleView = match server.get(api_path(["schedules", id])).await {
+async fn read(server: &ApiClient, id: &str) -> Result<Option<ScheduleView>> {
+    match server.get(api_path(["schedules", id])).await {
         Err(error)
             if error
                 .downcast_ref::<RequestRejected>()
@@ -60,10 +69,14 @@ async fn handled_until(server: &ApiClient, id: &str) -> Result<Option<Time>> {
             print_note(&format!(
                 "{id} does not exist, so it gets no statement; if it was imported, pass the same --app"
             ));
-            return Ok(None);
+            Ok(None)
         }
-        response => response?.parse()?,
-    };
+        response => Ok(Some(response?.parse()?)),
+    }
+}
+
+/// Returns the time up to which the schedule has taken over the occurrences, if it has ever run.
+async fn handled_until(server: &ApiClient, id: &str, view: ScheduleView) -> Result<Option<Time>> {
     if view.state == "deleted" {
         print_note(&format!(
             "{id} was deleted, so it is unknown which occurrences it ran; the old scheduler may repeat them as misfires"
