@@ -11,7 +11,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 use tower::ServiceExt as _;
-use uuid::Uuid;
+
+use super::new_id;
 
 /// The principal that these submits are attributed to.
 pub(super) const EMBEDDED_ACTOR: &str = "embedded";
@@ -80,7 +81,7 @@ impl LocalClient {
             status: 422,
             detail: format!("the task must be a JSON object with a string as its `id`: {error}"),
         })?;
-        let key = Uuid::now_v7().to_string();
+        let key = new_id();
         let deadline = Instant::now() + SUBMIT_TIMEOUT;
         let mut may_have_effect = false;
         let detail = loop {
@@ -107,6 +108,7 @@ impl LocalClient {
             if Instant::now() + delay >= deadline {
                 break detail;
             }
+            #[allow(clippy::disallowed_methods)] // A backoff has no condition to wait for.
             sleep(delay).await;
         };
         if may_have_effect {
@@ -122,7 +124,7 @@ fn encode<T: Serialize + ?Sized>(task: &T) -> serde_json::Result<(String, Bytes)
         serde_json::from_str(&serde_json::to_string(task)?)?;
     let own_id = fields.get("id").map_or("null", |id| id.get());
     let id = serde_json::from_str::<Option<String>>(own_id)?;
-    let id = id.unwrap_or_else(|| Uuid::now_v7().to_string());
+    let id = id.unwrap_or_else(new_id);
     fields.insert("id".to_owned(), to_raw_value(&id)?);
     Ok((id, serde_json::to_vec(&fields)?.into()))
 }

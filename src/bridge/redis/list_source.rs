@@ -324,14 +324,11 @@ impl Source for ListSource {
             let is_newest = Some(*first) == newest && !batch.repeated.contains(&record.data.name);
             add(record.data.value.as_deref().unwrap_or_default(), is_newest);
         }
-        for (_, batch) in self
-            .batches
-            .extract_if(.., |_, batch| batch.unfinished == 0)
-        {
-            if let Some(marker) = &batch.marker {
-                add(marker, true);
-            }
+        let finished = self.batches.values().filter(|batch| batch.unfinished == 0);
+        for marker in finished.filter_map(|batch| batch.marker.as_ref()) {
+            add(marker, true);
         }
+        self.batches.retain(|_, batch| batch.unfinished > 0);
         if remove.is_empty() {
             return Ok(());
         }
