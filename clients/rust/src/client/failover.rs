@@ -55,7 +55,9 @@ impl Client {
                     && matches!(error.kind(), ErrorKind::Changed | ErrorKind::NotFound);
                 // A try that the cluster never looked at says nothing about an earlier one.
                 let is_refusal = origin == Origin::Gateway || error.kind() == ErrorKind::Denied;
-                return Err(unknown.filter(|_| is_ambiguous || is_refusal).unwrap_or(error));
+                return Err(unknown
+                    .filter(|_| is_ambiguous || is_refusal)
+                    .unwrap_or(error));
             }
             if error.kind() == ErrorKind::Unknown && unknown.is_none() {
                 unknown = Some(error.clone());
