@@ -313,7 +313,12 @@ fn check(bytes: &[u8], response: &HttpResponse) {
         let head = String::from_utf8_lossy(&bytes[..bytes.len().min(600)]).into_owned();
         format!("{head}\n→ {} {}", response.status, response.text())
     };
-    let served = (200..300).contains(&response.status);
+    // A mutation can cut the path down to `/`, which leads to the console.
+    let is_console = response.status == 303
+        && response
+            .header("location")
+            .is_some_and(|to| to.ends_with("ui"));
+    let served = (200..300).contains(&response.status) || is_console;
     let rejected = (400..500).contains(&response.status);
     assert!(served || rejected, "{}", describe());
     // Invalid HTTP is rejected below the API layer, without a body.
