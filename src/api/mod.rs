@@ -69,6 +69,7 @@ pub(crate) use tasks::batch::CHUNK_LINES;
 pub use tasks::explain::explain;
 pub use tasks::history::event_views;
 pub use tasks::list::to_cursor;
+pub(crate) use tasks::record_batch;
 pub use types::lenient::RawFields;
 pub use types::merge_patch::{MergeScope, RawObject, merge};
 pub use types::problem::{Kind, Problem};

@@ -11,14 +11,14 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 use super::backlog::positions::{Position, PositionRun, run_of, waiting_in};
-use super::backlog::{Backlog, FinishedRecord, RETRY_DELAY, WaitingRecord};
+use super::backlog::{Backlog, FinishedRecord, RETRY_DELAY};
 use super::claim::{BridgeClaim, StopReason, poll_delay};
 use super::error::RecordError;
 use super::record::id::IdentifiedRecord;
 use super::record::mapping::{MappedRequest, Records};
 use super::source::{DeadLetter, Source};
 use super::source_options::SourceOptions;
-use super::source_requests::{REQUEST_BYTES, RecordRequest, send_all};
+use super::source_requests::{REQUEST_BYTES, RecordRequest, WaitingRecord, send_all};
 use crate::model::Level;
 
 /// Header with the id of the cluster that wrote a record. A source skips its own cluster's records.

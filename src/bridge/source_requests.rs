@@ -9,20 +9,29 @@ use std::collections::BTreeMap;
 use tower::ServiceExt as _;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::backlog::WaitingRecord;
 use super::claim::{BridgeClaim, StopReason};
 use super::error::{BridgeApiError, RecordError};
 use super::imported_jobs::find_schedule;
 use super::record::id::{IdentifiedRecord, RecordId};
 use super::record::json::{field, raw};
 use super::record::mapping::MappedRun;
-use crate::api::bridges::record_batch::{Predecessors, RecordBatch, RecordLine, RecordOrder};
+use crate::api::record_batch::{Predecessors, RecordBatch, RecordLine, RecordOrder};
 use crate::api::{CHUNK_LINES, RawFields};
 use crate::model::encode;
 use crate::model::limits::TASK_BYTES_MAX;
 
 /// A request ends once its tasks have this many bytes, which keeps it far below the API's limit.
 pub const REQUEST_BYTES: usize = 8 << 20;
+
+/// A record that has been read, and has no result yet.
+pub struct WaitingRecord {
+    pub record: IdentifiedRecord,
+    pub request: RecordRequest,
+    /// Whether the request may have taken effect: before a restart, or without a response.
+    pub may_have_effect: bool,
+    /// A number that is consecutive for consecutive records of a partition.
+    pub ordinal: u64,
+}
 
 /// What a record asks for.
 pub struct RecordRequest {

@@ -4,7 +4,6 @@
 //! bridge.
 
 pub mod reader;
-pub(crate) mod record_batch;
 
 use axum::extract::State;
 use serde::{Deserialize, Serialize};

@@ -25,7 +25,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::line_reader::{LineItem, LineReader, too_large};
-use crate::api::bridges::record_batch::{Predecessors, RecordBatch};
+use super::record_batch::{Predecessors, RecordBatch};
 use crate::api::request::ApiState;
 use crate::api::request::auth::revocation::Grant;
 use crate::api::request::outcome::into_outcome;

@@ -15,5 +15,6 @@ pub(crate) mod list;
 pub(crate) mod pagination;
 pub(crate) mod patch;
 mod patch_schema;
+pub(crate) mod record_batch;
 pub(crate) mod stats;
 pub(crate) mod submits;

@@ -13,8 +13,8 @@ use tokio::time::Instant;
 use self::positions::{Position, PositionRun};
 use super::error::RecordError;
 use super::record::id::IdentifiedRecord;
-use super::source_requests::{RecordRequest, Reply};
-use crate::api::bridges::record_batch::Predecessors;
+use super::source_requests::{Reply, WaitingRecord};
+use crate::api::record_batch::Predecessors;
 use crate::model::limits::REQUEST_IDS_KEPT;
 
 /// A source stops reading while its waiting records have this many bytes.
@@ -32,15 +32,6 @@ const WINDOW_MAX: usize = 1_000;
 pub const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// A lane that is refused for this long is shown as the bridge's error. Longer than a failover.
 const STALL_AFTER: Duration = Duration::from_secs(10);
-
-pub struct WaitingRecord {
-    pub record: IdentifiedRecord,
-    pub request: RecordRequest,
-    /// Whether the request may have taken effect: before a restart, or without a response.
-    pub may_have_effect: bool,
-    /// A number that is consecutive for consecutive records of a partition.
-    pub ordinal: u64,
-}
 
 /// A lane that was refused, and still has waiting records.
 struct Throttle {

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::bridge::record::source::SourceRecord;
+use crate::bridge::source_requests::RecordRequest;
 
 fn backlog(tasks: impl IntoIterator<Item = Value>) -> Backlog {
     let waiting = |(ordinal, task): (u64, Value)| {

@@ -13,7 +13,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::sentinel::WatchedMaster;
+use super::sentinel::{WAIT_PARAMETER, WatchedMaster};
 use crate::bridge::error::{ConfigError, RedisBridgeError};
 use crate::bridge::settings::{RedisServers, Value};
 
@@ -23,8 +23,6 @@ pub const BLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long replicas may take to confirm a write.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(2);
-/// The URL parameter with the number of replicas that must confirm a write.
-pub const WAIT_PARAMETER: &str = "wait_replicas";
 /// Runs the command in its arguments although the server is at `maxmemory`. Needs Redis 7.
 const ALLOW_OOM_SCRIPT: &str = "#!lua flags=allow-oom\nreturn redis.call(unpack(ARGV))";
 

@@ -15,7 +15,6 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use super::connection::WAIT_PARAMETER;
 use crate::bridge::claim::poll_delay;
 use crate::bridge::error::{ConfigError, RedisBridgeError};
 use crate::bridge::settings::Value;
@@ -29,6 +28,8 @@ const FAILED_SENTINEL_REST: Duration = Duration::from_secs(10);
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(5);
 const SWITCH_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The URL parameter with the number of replicas that must confirm a write.
+pub const WAIT_PARAMETER: &str = "wait_replicas";
 /// The master at the time of connecting, and the Sentinels that watch it.
 pub struct WatchedMaster {
     pub client: Client,
