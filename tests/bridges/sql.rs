@@ -59,10 +59,17 @@ impl Database {
 
     /// Returns the first column of a query as text, or `None` if the query fails.
     pub fn column(&mut self, sql: &str) -> Option<Vec<String>> {
+        Some(self.columns::<1>(sql)?.into_flattened())
+    }
+
+    /// Like [`Self::column`] for the first `N` columns.
+    pub fn columns<const N: usize>(&mut self, sql: &str) -> Option<Vec<[String; N]>> {
         let rows = sqlx::query(AssertSqlSafe(sql.to_owned())).fetch_all(&mut self.connection);
         let text = |row: &sqlx::any::AnyRow| {
-            row.try_get(0)
-                .unwrap_or_else(|_| String::from_utf8(row.get(0)).unwrap())
+            std::array::from_fn(|n| {
+                row.try_get(n)
+                    .unwrap_or_else(|_| String::from_utf8(row.get(n)).unwrap())
+            })
         };
         Some(self.runtime.block_on(rows).ok()?.iter().map(text).collect())
     }

@@ -339,27 +339,18 @@ impl Origin for Outbox {
 
     fn dead_letters(&mut self) -> Vec<(Vec<u8>, String)> {
         use base64::Engine as _;
-        let mut database = self.0.connect();
-        let [values, reasons] = ["payload", "reason"].map(|column| {
-            database
-                .column(&format!(
-                    "SELECT {column} FROM orders_rejected ORDER BY record, reason"
-                ))
-                .unwrap_or_default()
-        });
-        let decode = |(value, reason): (String, String)| {
+        // One statement, because the bridge may be adding rows.
+        let query = "SELECT payload, reason FROM orders_rejected";
+        let rows = self.0.connect().columns(query).unwrap_or_default();
+        let decode = |[value, reason]: [String; 2]| {
             if reason.contains("base64") {
-                (
-                    base64::engine::general_purpose::STANDARD
-                        .decode(value)
-                        .unwrap(),
-                    reason,
-                )
+                let base64 = base64::engine::general_purpose::STANDARD;
+                (base64.decode(value).unwrap(), reason)
             } else {
                 (value.into_bytes(), reason)
             }
         };
-        values.into_iter().zip(reasons).map(decode).collect()
+        rows.into_iter().map(decode).collect()
     }
 
     fn is_log(&self) -> bool {
