@@ -496,7 +496,7 @@ fn stored_fire_times_disprove_a_wrong_zone() {
     assert_says(
         &run(&node, &wrong, &["--take-over", "--dry-run"]),
         0,
-        evidence,
+        &format!("nothing will be imported: {evidence}"),
     );
     assert_says(&run(&node, &wrong, &["--rollback-sql"]), 1, evidence);
     let stopped = Time(now_ms()).to_string();

@@ -50,12 +50,17 @@ pub async fn run(args: &DatabaseArgs, remote: &ClientArgs) -> Result<()> {
     let ConvertedJobs { mut jobs, notes } = read(&mut tables, args, &options).await?;
     if let Some(evidence) = zone_check::check(&mut jobs, args.zone.as_deref()) {
         // A take-over would start every job at a wrong time, and no later import could correct it.
-        if args.take_over == Some(None) && !args.dry_run {
-            bail!(
-                "nothing was imported: {evidence}. To keep this zone, give --take-over the time at which the old scheduler stopped"
-            );
+        let remedy =
+            "To keep this zone, give --take-over the time at which the old scheduler stopped";
+        if args.take_over != Some(None) {
+            print_note(&format!("warning: {evidence}"));
+        } else if args.dry_run {
+            print_note(&format!(
+                "warning: without --dry-run, nothing will be imported: {evidence}. {remedy}"
+            ));
+        } else {
+            bail!("nothing was imported: {evidence}. {remedy}");
         }
-        print_note(&format!("warning: {evidence}"));
     }
     if args.rollback_sql {
         return rollback_sql::print(&server, &jobs, tables.dialect()).await;
