@@ -139,3 +139,61 @@ async fn post(api: &Router, key: &str, body: Bytes) -> Option<(u16, ResponseBody
     let body = to_bytes(response.into_body(), usize::MAX).await.ok()?;
     Some((status, serde_json::from_slice(&body).ok()?))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use axum::http::{HeaderMap, StatusCode};
+    use serde_json::{Value, json};
+    use std::sync::Mutex;
+
+    /// Submits to an API that responds with `statuses` in turn, and repeats the last one. The
+    /// status 0 stands for no response. Returns the result and the number of tries.
+    async fn submit(statuses: &'static [u16]) -> (Result<Submitted, SubmitError>, usize) {
+        let tries = Arc::new(Mutex::new(Vec::new()));
+        let seen = tries.clone();
+        let respond = move |headers: HeaderMap, body: Bytes| {
+            let mut seen = seen.lock().unwrap();
+            let status = statuses[seen.len().min(statuses.len() - 1)];
+            seen.push((headers["idempotency-key"].clone(), body));
+            async move {
+                match StatusCode::from_u16(status) {
+                    Ok(status) => (status, r#"{"detail":"no leader"}"#),
+                    Err(_) => std::future::pending().await,
+                }
+            }
+        };
+        let api = Arc::new(Router::new().fallback(respond));
+        let task = json!({ "app": "shop" });
+        let result = LocalClient::new(&api).submit(&task).await;
+
+        let tries = tries.lock().unwrap();
+        assert!(tries.iter().all(|each| *each == tries[0]), "{tries:?}");
+        if let Ok(Submitted { id, .. }) | Err(SubmitError::Unknown { id, .. }) = &result {
+            let sent: Value = serde_json::from_slice(&tries[0].1).unwrap();
+            assert_eq!(sent["id"], **id);
+        }
+        (result, tries.len())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn retries_repeat_the_id_and_the_idempotency_key() {
+        let (result, tries) = submit(&[503, 429, 504, 200]).await;
+        assert!(!result.unwrap().is_new);
+        assert_eq!(tries, 4);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn submit_is_unavailable_only_if_no_try_may_have_had_an_effect() {
+        let start = Instant::now();
+        let (result, _) = submit(&[503]).await;
+        assert!(matches!(result, Err(SubmitError::Unavailable(why)) if why == "no leader"));
+        assert!(start.elapsed() + RETRY_INTERVAL >= SUBMIT_TIMEOUT);
+
+        for statuses in [&[504, 503], &[503, 0]] {
+            let (result, _) = submit(statuses).await;
+            let is_unknown = matches!(result, Err(SubmitError::Unknown { .. }));
+            assert!(is_unknown, "{statuses:?}: {result:?}");
+        }
+    }
+}
