@@ -116,8 +116,8 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::OverlapIgnored
         | Bug::CatchUpAll
         | Bug::CatchUpFromIgnored
-        | Bug::PauseIgnored => &[Tests("state::tests::schedules"), SIMULATED],
-        Bug::RunParamsLost => &[Tests("state::tests::schedules")],
+        | Bug::PauseIgnored => &[Tests("state::tests::schedule_policies"), SIMULATED],
+        Bug::RunParamsLost => &[Tests("state::tests::schedule_policies")],
         Bug::SnoozeDelayIgnored => &[STATE_MACHINE, SIMULATED],
         Bug::ElectionOutrunsVote => &[Scenario("slow_disks")],
         Bug::HeartbeatTimeoutShort => &[Scenario("idle_cluster")],
