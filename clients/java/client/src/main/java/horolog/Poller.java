@@ -10,6 +10,11 @@ import java.util.function.BiConsumer;
 /** Polls in a loop, requesting one task per free slot. Throws if the server rejects the worker. */
 final class Poller implements Runnable {
     private static final Duration LONG_POLL_WAIT = Duration.ofSeconds(20);
+    /**
+     * The wait of a poll that carries outcomes, which delays only their confirmation. With no wait at all, the server
+     * would record them and lease tasks in two writes instead of one.
+     */
+    private static final Duration CARRYING_POLL_WAIT = Duration.ofMillis(100);
 
     private final Client client;
     private final String worker;
@@ -60,9 +65,11 @@ final class Poller implements Runnable {
     }
 
     private Call call(Leases.Poll poll) {
-        // Outcomes need prompt confirmation, and an unhealthy worker a prompt response.
-        boolean longPoll = poll.outcomes().isEmpty() && leases.connectionProblem == null;
-        Duration wait = longPoll ? LONG_POLL_WAIT : Duration.ZERO;
+        Duration wait = poll.outcomes().isEmpty() ? LONG_POLL_WAIT : CARRYING_POLL_WAIT;
+        if (leases.connectionProblem != null) {
+            // A recovery needs a prompt response.
+            wait = Duration.ZERO;
+        }
         Map<String, Object> body = Map.of(
                 "worker", worker,
                 "queues", queues,

@@ -23,7 +23,7 @@ public final class Worker implements AutoCloseable {
     private final List<WorkerRun.Declared> declared = new ArrayList<>();
     private final List<Consumer<? super RuntimeException>> failureCallbacks = new CopyOnWriteArrayList<>();
     private Duration grace = Duration.ofSeconds(30);
-    private Executor executor = task -> daemon("horolog-task", task);
+    private Executor executor = Worker::runInNewThread;
     private volatile WorkerRun running;
     private volatile Thread main;
 
@@ -234,6 +234,20 @@ public final class Worker implements AutoCloseable {
     /** The client that this worker uses. */
     public Client client() {
         return client;
+    }
+
+    private static void runInNewThread(Runnable task) {
+        Thread thread = new Thread(task, "horolog-task");
+        thread.setDaemon(true);
+        // `start` blocks until the new thread is scheduled, which on a busy machine would hold up the next tasks.
+        Background.POOL.execute(() -> {
+            try {
+                thread.start();
+            } catch (OutOfMemoryError e) {
+                LOG.log(Logger.Level.WARNING, "cannot start a thread, so the task runs in a pooled one", e);
+                task.run();
+            }
+        });
     }
 
     static Thread daemon(String name, Runnable task) {

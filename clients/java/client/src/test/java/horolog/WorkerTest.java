@@ -156,6 +156,15 @@ class WorkerTest {
     }
 
     @Test
+    void threadLocalValuesDoNotReachTheNextTask() throws Exception {
+        add(40, "'payload':1");
+        ThreadLocal<AtomicInteger> tasksOfThread = ThreadLocal.withInitial(AtomicInteger::new);
+        Handler count = job -> job.result(tasksOfThread.get().incrementAndGet());
+        String events = work(40, Duration.ofSeconds(5), worker -> worker.on("mail", count));
+        assertEquals("DELETE 0 left\n{\"result\":1}", events);
+    }
+
+    @Test
     void runsTasksWithinSlotLimit() throws Exception {
         add(100, "'payload':{'to':'a'}");
         AtomicInteger running = new AtomicInteger();
