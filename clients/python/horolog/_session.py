@@ -12,10 +12,11 @@ from dataclasses import dataclass
 from typing import Any
 
 from ._answer import Answer
-from ._client import Client, uuid
+from ._client import Client
 from ._connection import ITEMS_MAX, Connection, server_time
 from ._errors import HorologError, Invalid
 from ._handlers import Execution, Handlers
+from ._ids import uuid
 from ._json import parse_float
 from ._leases import Lease, extend
 from ._settlements import Settlements
@@ -63,7 +64,7 @@ class Session:
         self._overdue: set[Lease] = set()
         self._background: set[asyncio.Task[None]] = set()
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._stopping = False
+        self._stopping = self._is_grace_over = False
         self._stop_requested = asyncio.Event()
         self._slot_free = asyncio.Event()
         self._polling = self._poll_has_settlements = False
@@ -86,6 +87,10 @@ class Session:
         if self._loop:
             with contextlib.suppress(RuntimeError):  # The loop is closed, so the run is over.
                 self._loop.call_soon_threadsafe(self._stop_requested.set)
+
+    def end_grace(self) -> None:
+        """Stops the running tasks without waiting for the rest of the grace period."""
+        self._is_grace_over = True
 
     def fail(self, error: BaseException) -> None:
         if self.error is None:
@@ -221,7 +226,9 @@ class Session:
         if self._running:
             log.info("stopping; waiting up to %g s for %d running tasks", self._grace, len(self._running))
         grace_end = time.monotonic() + self._grace
-        await _wait_until(lambda: not self._running, grace_end)
+        await _wait_until(lambda: not self._running or self._is_grace_over, grace_end)
+        if self._is_grace_over:
+            grace_end = time.monotonic()
         self._overdue = {lease for lease in self._running if not lease.stopped}
         for lease in self._overdue:
             lease.stop("shutdown", "the worker is stopping")

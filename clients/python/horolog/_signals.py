@@ -9,13 +9,14 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
-_listeners: list[Callable[[], None]] = []
+_listeners: list[Callable[[int], None]] = []
 _replaced: dict[signal.Signals, Any] = {}
 
 
 @contextmanager
-def stop_on_signals(stop: Callable[[], None], enabled: bool | None) -> Iterator[None]:
-    """If `enabled` is None, takes the signals only if the program has no SIGTERM handler of its own."""
+def stop_on_signals(stop: Callable[[int], None], enabled: bool | None) -> Iterator[None]:
+    """Calls `stop` with each signal's number. If `enabled` is None, takes the signals only if the program has no
+    SIGTERM handler of its own."""
     is_main = threading.current_thread() is threading.main_thread()
     if enabled is None:
         enabled = is_main and signal.getsignal(signal.SIGTERM) in (signal.SIG_DFL, _notify)
@@ -48,6 +49,6 @@ if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_restore_in_child)
 
 
-def _notify(*_: object) -> None:
+def _notify(number: int, _frame: object) -> None:
     for stop in _listeners:
-        stop()
+        stop(number)

@@ -7,15 +7,19 @@ import atexit
 import contextlib
 import functools
 import logging
+import math
 import os
+import signal
 import threading
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from typing import Any, TypeVar
 
 from ._async import AsyncClient
-from ._client import Client, uuid
+from ._client import Client
 from ._definition import TaskDefinition
 from ._handlers import Handler, Handlers, Layer
+from ._ids import uuid
 from ._job import Job
 from ._reconcile import check_revision
 from ._schedules import Schedules
@@ -26,6 +30,8 @@ from ._threads import resolve
 DEFAULT_SLOTS = 10
 #: In seconds.
 DEFAULT_GRACE = 30.0
+#: A Ctrl-C counts as a second one only after this many seconds, because a wrapper may forward the first one too.
+REPEATED_INTERRUPT_DELAY = 0.5
 
 log = logging.getLogger("horolog")
 F = TypeVar("F", bound=Callable[..., Any])
@@ -136,7 +142,17 @@ class Worker:
     async def run_async(self, *, signals: bool | None = None) -> None:
         """Like `run`, but in the current event loop. By default, it takes the signals only if the program has no
         SIGTERM handler of its own."""
-        with stop_on_signals(self.stop, signals):
+        interrupted_at = math.inf
+
+        def stop(number: int) -> None:
+            nonlocal interrupted_at
+            self.stop()
+            if number == signal.SIGINT:
+                interrupted_at = min(interrupted_at, time.monotonic())
+                if time.monotonic() >= interrupted_at + REPEATED_INTERRUPT_DELAY and self._session:
+                    self._session.end_grace()
+
+        with stop_on_signals(stop, signals):
             await self._run(self._new_session())
 
     @contextlib.asynccontextmanager

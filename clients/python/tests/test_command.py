@@ -1,5 +1,7 @@
 from __future__ import annotations
 
+import contextlib
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -10,11 +12,22 @@ from .conftest import Serve, Server, problem_response
 
 COMMAND = [sys.executable, "-m", "horolog", "worker"]
 PROGRAM = """
+import asyncio
 import horolog
 
 def create():
     worker = horolog.Worker(horolog.Client())
     worker.on("command")(lambda job: worker.health().slots)
+    return worker
+
+def slow():
+    worker = horolog.Worker(horolog.Client())
+
+    @worker.on("slow")
+    async def wait(job):
+        print("started", flush=True)
+        await asyncio.Event().wait()
+
     return worker
 
 def needs(argument): ...
@@ -48,6 +61,21 @@ def test_runs_a_factorys_worker_until_sigterm(horolog: Server) -> None:
             process.terminate()
         assert "polls command with 3 slots and 1.5 s of grace" in process.communicate(timeout=60)[1]
     assert process.returncode == 0
+
+
+def test_second_interrupt_ends_the_grace_period(horolog: Server) -> None:
+    task = horolog.client.submit({"app": "shop", "target": {"queue": "slow"}})
+    with subprocess.Popen([*COMMAND, "jobs:slow", "--grace", "3600"], stdout=subprocess.PIPE, text=True) as process:
+        try:
+            assert process.stdout and process.stdout.readline() == "started\n"
+            for _ in range(60):
+                process.send_signal(signal.SIGINT)
+                with contextlib.suppress(subprocess.TimeoutExpired):
+                    process.wait(1)
+            assert process.returncode == 0
+        finally:
+            process.kill()
+    assert horolog.client.get("shop", task.id).stage != "running"
 
 
 def test_failed_django_worker_logs_and_exits_with_1(serve: Serve, monkeypatch: pytest.MonkeyPatch) -> None:
