@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 import math
-import os
 import time
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -13,6 +12,7 @@ from urllib.parse import quote
 
 from ._duration import warn_about_bare_numbers
 from ._errors import HorologError, Invalid, Unknown, error_of, is_retryable
+from ._ids import uuid
 from ._job import inherited_traceparent
 from ._json import to_json
 from ._management import Management
@@ -212,10 +212,3 @@ def line_of(task: Submission) -> Line:
 
 def path_of(app: str, id: str) -> str:
     return f"/v1/tasks/{quote(app, safe='')}/{quote(id, safe='')}"
-
-
-def uuid() -> str:
-    """Returns a UUIDv7. Time-ordered ids keep new tasks adjacent in the server's store."""
-    time_part, random = f"{time.time_ns() // 1_000_000:012x}", os.urandom(10)
-    digits, variant = random.hex(), "89ab"[random[9] & 3]
-    return f"{time_part[:8]}-{time_part[8:]}-7{digits[:3]}-{variant}{digits[3:6]}-{digits[6:18]}"

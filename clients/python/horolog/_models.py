@@ -204,11 +204,13 @@ def task_of(response: Answer) -> Task:
 
 def record_of(kind: type[T], data: dict[str, Any], **overrides: Any) -> T:
     """Builds a dataclass. Missing fields become None. Unknown fields, as from a newer server, are ignored."""
-    names, timestamps = _fields_of(kind)  # type: ignore[arg-type]
+    missing, timestamps = _fields_of(kind)  # type: ignore[arg-type]
     # The constructor of a frozen dataclass is several times slower, because it sets each field with a call.
     record = object.__new__(kind)
-    values = record.__dict__
-    values.update(zip(names, map(data.get, names), strict=True), **overrides)
+    values = {**missing, **data, **overrides}
+    if len(values) > len(missing):
+        values = {name: values[name] for name in missing}
+    object.__setattr__(record, "__dict__", values)
     for name in timestamps:
         if values[name]:
             values[name] = to_datetime(values[name])
@@ -216,5 +218,7 @@ def record_of(kind: type[T], data: dict[str, Any], **overrides: Any) -> T:
 
 
 @cache
-def _fields_of(kind: Any) -> tuple[list[str], list[str]]:
-    return [each.name for each in fields(kind)], [each.name for each in fields(kind) if "datetime" in str(each.type)]
+def _fields_of(kind: Any) -> tuple[dict[str, None], list[str]]:
+    """Returns None for each field, and the names of the timestamps."""
+    missing = dict.fromkeys(each.name for each in fields(kind))
+    return missing, [each.name for each in fields(kind) if "datetime" in str(each.type)]

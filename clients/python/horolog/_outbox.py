@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
 from typing import Any, Literal
 
-from ._client import uuid
 from ._duration import to_milliseconds, warn_about_bare_numbers
+from ._ids import uuid
 from ._json import to_json
 from ._models import Submission
 

@@ -78,6 +78,8 @@ class _Try:
         self.outcome: _Outcome | None = None
 
     def is_shareable(self) -> bool:
+        if not self.headers:
+            return len(self.body) <= TASK_BYTES_MAX
         # A malformed header must fail as it does in a single request.
         return len(self.body) <= TASK_BYTES_MAX and all(
             name in _FIELDS and value.isascii() and value.isprintable() for name, value in self.headers.items()
@@ -88,6 +90,8 @@ class _Try:
         return now < self.deadline and not (isinstance(self.waiter, asyncio.Future) and self.waiter.done())
 
     def encode(self) -> bytes:
+        if not self.headers:
+            return b'{"task":%b}' % self.body
         fields = [b',"%b":%b' % (_FIELDS[name], msgspec.json.encode(value)) for name, value in self.headers.items()]
         return b'{"task":%b%b}' % (self.body, b"".join(fields))
 

@@ -12,10 +12,11 @@ from typing import Any, Generic, Literal, TypeVar
 
 from ._answer import Answer
 from ._async import AsyncClient
-from ._client import Client, uuid
+from ._client import Client
 from ._definition import TaskDefinition
 from ._errors import HorologError, error_of
 from ._handlers import Execution
+from ._ids import uuid
 from ._json import to_json
 from ._models import Submission, Task
 from ._threads import spawn
