@@ -178,6 +178,40 @@ fn replacing_a_token_ends_its_uploads_and_waits() {
 }
 
 #[test]
+fn submit_that_gets_401_was_not_stored() {
+    let node = Node::single(&SETTINGS);
+    let admin = Caller::admin(&node);
+    for round in 0..10 {
+        let token = admin.create_token("ci", "manage", &[]);
+        let submit_until_refused = |caller: usize| {
+            for n in 0.. {
+                let id = format!("{round}-{caller}-{n}");
+                let task = queue_task("shop", &id, "mail");
+                let response = if caller.is_multiple_of(2) {
+                    token.send("POST /v1/tasks", &task)
+                } else {
+                    let submits = json!({ "submits": [{ "task": task }] });
+                    token.send("POST /v1/tasks/submits", &submits)
+                };
+                if response.status == 401 {
+                    admin.call(&format!("GET /v1/tasks/shop/{id}")).expect(404);
+                    return;
+                }
+                assert!(response.is_ok() || response.status == 504);
+            }
+        };
+        std::thread::scope(|threads| {
+            for caller in 0..8 {
+                threads.spawn(move || submit_until_refused(caller));
+            }
+            let submitted = format!("GET /v1/tasks/shop/{round}-7-1");
+            wait_for("submits", || admin.call(&submitted).is_ok().then_some(()));
+            admin.call("DELETE /v1/tokens/ci").expect(200);
+        });
+    }
+}
+
+#[test]
 fn removing_a_token_aborts_its_backup_download() {
     let node = Node::single(&SETTINGS);
     let admin = Caller::admin(&node);

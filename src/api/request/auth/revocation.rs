@@ -1,8 +1,8 @@
 //! Aborts running requests whose credential is revoked or expires.
 //!
 //! Authentication yields a [`Grant`], and every handler runs under [`Grant::guard`]. When the
-//! credential becomes invalid, a running handler is dropped and the client gets 401; a streaming
-//! body is aborted.
+//! credential becomes invalid, a running handler is dropped and the client gets 401, or 504 for a
+//! submit; a streaming body is aborted.
 //!
 //! The grant is checked *after* a response or a chunk has been produced. The log is applied in
 //! order, so if the token is still in the local state, everything read from that state precedes its
@@ -65,6 +65,9 @@ pub enum RevocationBarrier {
     /// Catch up before running the handler, but do not check the token again afterwards, so that a
     /// token can revoke itself.
     BeforeOnly,
+    /// Like `Before`, but a revocation during the handler is an unknown outcome. After a 401, a
+    /// producer would submit its task again under another id.
+    BeforeSubmit,
 }
 
 impl RevocationBarrier {
@@ -78,6 +81,7 @@ impl RevocationBarrier {
             (&Method::DELETE, _) if path.starts_with("/v1/tokens/") => {
                 RevocationBarrier::BeforeOnly
             }
+            (&Method::POST, "/v1/tasks" | "/v1/tasks/submits") => RevocationBarrier::BeforeSubmit,
             _ => RevocationBarrier::Before,
         }
     }
@@ -111,7 +115,13 @@ impl Grant {
         if barrier == RevocationBarrier::BeforeOnly {
             return Ok(handler.await);
         }
-        let response = self.while_valid(handler).await?;
+        let response = match self.while_valid(handler).await {
+            Err(revoked) if barrier == RevocationBarrier::BeforeSubmit => {
+                let detail = format!("the submit may have taken effect, but {revoked}");
+                return Err(Problem::new(Kind::Outcome, detail));
+            }
+            response => response?,
+        };
         Ok(response.map(|body| match body.size_hint().exact() {
             Some(_) => body,
             None => self.guard_stream(body),
