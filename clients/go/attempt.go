@@ -51,6 +51,14 @@ func newAttempt(ctx context.Context, task lease, report func(progress json.RawMe
 
 // run calls the middleware and the handler, and returns what to report.
 func (a *attempt) run(w *Worker) settlement {
+	// A handler that hangs is logged too. The logger is built first, because the handler may change its job.
+	log := jobLog(w.log(), a.job)
+	logTimeout := sync.OnceFunc(func() {
+		if a.timedOut() {
+			log.Error("an attempt timed out", "timeout", a.timeout)
+		}
+	})
+	defer context.AfterFunc(a.ctx, logTimeout)()
 	err := guard(w.log(), a.job, func() error {
 		handle := Handler(w.dispatch)
 		for _, wrap := range slices.Backward(w.middleware) {
@@ -60,7 +68,7 @@ func (a *attempt) run(w *Worker) settlement {
 	})
 	switch {
 	case a.timedOut():
-		jobLog(w.log(), a.job).Error("an attempt timed out", "timeout", a.timeout)
+		logTimeout()
 		return a.timeoutFailure()
 	case a.ctx.Err() != nil:
 		return settlement{Lease: a.lease, Release: true}

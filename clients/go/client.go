@@ -130,7 +130,14 @@ func (c *Client) send(ctx context.Context, r request) (*apiResponse, error) {
 	addresses := c.addresses()
 	for tries, stale := 0, 0; ; {
 		current := c.current.Load()
-		resp, failure := try(ctx, addresses[int(current)%len(addresses)], r, body)
+		tryCtx, cancelTry := ctx, func() {}
+		if tries == 0 && len(addresses) > 1 && r.longPoll == 0 && r.isRepeatable() {
+			// An unresponsive node must leave time for another.
+			deadline, _ := ctx.Deadline()
+			tryCtx, cancelTry = context.WithTimeout(ctx, time.Until(deadline)/2)
+		}
+		resp, failure := try(tryCtx, addresses[int(current)%len(addresses)], r, body)
+		cancelTry()
 		if failure == nil {
 			return resp, nil
 		}
@@ -174,9 +181,14 @@ func (r request) retryable(failure *Error) bool {
 	case ErrUnavailable:
 		return failure.Type != "feature-level" && !failure.isMisconfigured()
 	case ErrUnknown:
-		return !r.once && r.ifMatch == ""
+		return r.isRepeatable()
 	}
 	return false
+}
+
+// isRepeatable reports whether the request may be resent after a try that may have taken effect.
+func (r request) isRepeatable() bool {
+	return !r.once && r.ifMatch == ""
 }
 
 // backoff returns the delay after the given number of tries.

@@ -9,7 +9,10 @@ import (
 
 const (
 	// fetchWait is the long-poll timeout of a request for tasks.
-	fetchWait = 20 * time.Second
+	fetchWait = 4 * time.Second
+	// fetchTryTimeout limits one try of a poll, including its wait, so that an unresponsive node delays a task by less
+	// than ten seconds.
+	fetchTryTimeout = 9 * time.Second
 	// outcomeWait is how long outcomes wait for a pending request, so that a slow server does not let their leases
 	// expire.
 	outcomeWait = time.Second
@@ -59,7 +62,11 @@ func (r *runner) fetch(tasks, polls, running context.Context) error {
 		body := map[string]any{
 			"worker": r.id, "queues": r.queues, "max": free, "wait": formatDuration(wait), "request": id, "settle": outcomes,
 		}
-		resp, err := r.post(polls, request{path: "/v1/leases", body: body, longPoll: wait, accept: accept}, len(outcomes) > 0, outage)
+		poll := request{path: "/v1/leases", body: body, longPoll: wait, tryTimeout: fetchTryTimeout - wait, accept: accept}
+		if len(outcomes) > 0 {
+			poll.tryTimeout = reportTryTimeout
+		}
+		resp, err := r.post(polls, poll, len(outcomes) > 0, outage)
 		slow.Stop()
 		if err == nil {
 			id, failures = newID(), 0

@@ -29,7 +29,7 @@ type Job struct {
 	Queue, Key string
 	// Name is the method that a queue task invokes, such as the name of its Definition.
 	Name string
-	// Previous is the progress reported by the previous attempt.
+	// Previous is the progress reported by the previous attempt. For a queue task without any, it is the JSON null.
 	Previous json.RawMessage
 
 	// Schedule and PlannedAt identify the schedule and occurrence, if the task is a run of a schedule.

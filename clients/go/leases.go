@@ -150,7 +150,7 @@ func (r *runner) dueExtensions() (due []extension, expiry, next time.Time) {
 	r.mutex.Lock()
 	defer r.mutex.Unlock()
 	now, size := time.Now(), 0
-	expiry, next = now.Add(fetchWait), now.Add(fetchWait)
+	expiry, next = now.Add(defaultTimeout), now.Add(defaultTimeout)
 	for _, h := range r.active {
 		if h.lost {
 			continue

@@ -125,7 +125,8 @@ func (r *runner) drain() {
 func (r *runner) deregister(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, shutdownTimeout)
 	defer cancel()
-	if err := r.worker.Client.Do(ctx, http.MethodDelete, "/v1/workers/"+url.PathEscape(r.id), nil, nil); err != nil {
+	call := request{method: http.MethodDelete, path: "/v1/workers/" + url.PathEscape(r.id), tryTimeout: reportTryTimeout}
+	if _, err := r.worker.Client.send(ctx, call); err != nil {
 		r.log.Warn("cannot deregister the worker", "error", err)
 	}
 }

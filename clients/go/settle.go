@@ -5,9 +5,13 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
+	"time"
 )
 
 const (
+	// reportTryTimeout limits one try to report outcomes or to deregister, so that unresponsive nodes leave time for
+	// another before the leases expire.
+	reportTryTimeout = 3 * time.Second
 	// leasesMax is the maximum number of leases in one request.
 	leasesMax = 1_000
 	// leaseBytesMax bounds the settlements or extensions in one request. It leaves room for the rest of a poll within
@@ -69,7 +73,8 @@ func (r *runner) settle(ctx context.Context) {
 		r.mutex.Unlock()
 		var decoded leaseStates
 		_, err := r.post(ctx, request{
-			path: "/v1/leases/settle", body: map[string]any{"leases": outcomes}, accept: decoded.accept(len(outcomes)),
+			path: "/v1/leases/settle", body: map[string]any{"leases": outcomes},
+			tryTimeout: reportTryTimeout, accept: decoded.accept(len(outcomes)),
 		}, len(outcomes) > 1, outage)
 		switch {
 		case err == nil:

@@ -3,6 +3,7 @@
 import select
 import socket
 import struct
+import sys
 import threading
 import time
 from contextlib import suppress
@@ -38,6 +39,10 @@ class TcpProxy:
     def forget(self) -> None:
         """Discards all further data of the open connections without closing them, as a NAT does."""
         self._silenced_below = self.connections
+
+    def freeze(self) -> None:
+        """Like `forget`, also for new connections. To a client, this is a node whose process is stopped."""
+        self._silenced_below = sys.maxsize
 
     def kill(self) -> None:
         self.disconnect()

@@ -2,6 +2,7 @@
 
 from harness.context import Context, scenario, slow_scenario
 from harness.node import free_port
+from harness.tcp_proxy import TcpProxy
 from harness.waiting import eventually
 
 
@@ -74,3 +75,46 @@ def tasks_survive_the_failure_of_each_node(t: Context) -> None:
     unblock()
     t.reaches("long", "done")
     assert len(worker.seen("start", id="long")) == 1
+
+
+def first_of_two_addresses(t: Context) -> TcpProxy:
+    proxy = t.tcp_proxy()
+    t.servers += f",{t.node.url}"
+    return proxy
+
+
+@slow_scenario
+def short_timeout_leaves_time_for_another_node(t: Context) -> None:
+    first_of_two_addresses(t).freeze()
+    tasks = [{"id": str(n), "queue": t.name, "payload": n} for n in range(8)]
+    results = t.driver().call("submit_each", "submitted", app=t.name, tasks=tasks, timeout_ms=5000)["results"]
+    assert [result.get("id") for result in results] == [task["id"] for task in tasks], results
+
+
+@slow_scenario
+def outcome_passes_frozen_nodes_within_the_lease(t: Context) -> None:
+    proxies = t.tcp_proxy(), t.tcp_proxy()
+    t.servers = ",".join([*(f"http://{proxy.address}" for proxy in proxies), t.node.url])
+    block, unblock = t.gate()
+    worker = t.worker()
+    t.submit("a", block)
+    worker.expect("start", id="a")
+    for proxy in proxies:
+        proxy.freeze()
+    unblock()
+    t.reaches("a", "done")
+
+
+@slow_scenario
+def shutdown_releases_tasks_past_a_frozen_node(t: Context) -> None:
+    t.configure_queue(lease="10m")
+    proxy = first_of_two_addresses(t)
+    block, _ = t.gate()
+    first = t.worker(grace_ms=100, slots=1)
+    t.submit("a", block, {"do": "return", "value": "ok"})
+    first.expect("start", id="a")
+    proxy.freeze()
+    first.terminate()
+    t.servers = t.node.url
+    t.worker()
+    t.reaches("a", "done")

@@ -4,6 +4,7 @@ import time
 
 from harness.context import Context, scenario, slow_scenario
 from harness.driver import Driver
+from harness.waiting import eventually
 
 #: How long to watch for something that must not happen, in seconds.
 QUIET = 1.0
@@ -51,6 +52,7 @@ def timed_out_handler_keeps_its_slot(t: Context) -> None:
     worker.expect_health(True)
     t.submit("a", block, RETURN, attempts=2, timeout="1s")
     worker.expect_health(False)
+    eventually("the timeout in the log", lambda: "timed out" in worker.log)
     t.submit("b")
     time.sleep(QUIET)
     unblock()

@@ -17,6 +17,8 @@ from ._transport import BACKOFF_MAX, backoff
 ITEMS_MAX = 90
 #: The backoff stops doubling after this many failures, so that a worker notices a recovery within two seconds.
 DOUBLINGS_MAX = 4
+#: Limits one try to report outcomes or to deregister, so that unresponsive nodes do not let the leases expire.
+REPORT_TRY_TIMEOUT = 3.0
 
 log = logging.getLogger("horolog")
 

@@ -7,7 +7,7 @@ import math
 import time
 from typing import Any, Literal
 
-from ._connection import Connection, is_too_large, server_time
+from ._connection import REPORT_TRY_TIMEOUT, Connection, is_too_large, server_time
 from ._duration import to_milliseconds
 from ._errors import HorologError, Invalid
 from ._handlers import Execution
@@ -96,7 +96,8 @@ async def extend(connection: Connection, worker: str, leases: list[Lease]) -> No
         lease.extending = True
         lease.report_at = time.monotonic() + PROGRESS_INTERVAL
     try:
-        response = await connection.post("/v1/leases/extend", body, timeout=timeout)
+        try_timeout = max(EXTENSION_TIMEOUT_MIN, min(timeout / 3, REPORT_TRY_TIMEOUT))
+        response = await connection.post("/v1/leases/extend", body, timeout=timeout, try_timeout=try_timeout)
     except HorologError as error:
         if not connection.is_transient(error):
             log.warning("%d leases could not be extended: %s", len(leases), error)

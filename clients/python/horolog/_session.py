@@ -13,7 +13,7 @@ from typing import Any
 
 from ._answer import Answer
 from ._client import Client
-from ._connection import ITEMS_MAX, Connection, server_time
+from ._connection import ITEMS_MAX, REPORT_TRY_TIMEOUT, Connection, server_time
 from ._errors import HorologError, Invalid
 from ._handlers import Execution, Handlers
 from ._ids import uuid
@@ -23,9 +23,11 @@ from ._settlements import Settlements
 from ._threads import in_thread, spawn
 from ._transport import backoff
 
-LONG_POLL_WAIT = 20.0
-#: Timeout of a request on top of its long-poll wait. Also bounds deregistration.
-REQUEST_TIMEOUT = 5.0
+LONG_POLL_WAIT = 4.0
+#: Limits one try of a poll, including its wait, so that an unresponsive node delays a task by less than 10 s.
+POLL_TRY_TIMEOUT = 9.0
+#: Bounds the last reports, and deregistration.
+SHUTDOWN_TIMEOUT = 5.0
 #: How long handlers may clean up after the grace period.
 CLEANUP_TIME = 5.0
 #: Interval between checks for timeouts and for leases that need extending.
@@ -164,9 +166,10 @@ class Session:
                 "settle": settle,
             }
             self._polling, self._poll_has_settlements = True, bool(settle)
+            try_timeout = REPORT_TRY_TIMEOUT if settle else POLL_TRY_TIMEOUT
             try:
                 response = await self._connection.post(
-                    "/v1/leases", body, timeout=2 * wait or None, try_timeout=wait + REQUEST_TIMEOUT
+                    "/v1/leases", body, timeout=2 * try_timeout if wait else None, try_timeout=try_timeout
                 )
             except HorologError as error:
                 self._settlements.add(*settle)
@@ -245,12 +248,12 @@ class Session:
             unsent = any(lease.has_unsent_progress and lease.stopped != "lost" for lease in self._overdue)
             return not (unsent or self._settlements.flushing or self._poll_has_settlements)
 
-        if not await _wait_until(all_reported, max(grace_end, time.monotonic() + REQUEST_TIMEOUT)):
+        if not await _wait_until(all_reported, max(grace_end, time.monotonic() + SHUTDOWN_TIMEOUT)):
             log.warning("timed out reporting the last results; their tasks will run again")
         try:
             # This ends the pending poll first, and then releases every lease that the worker still holds.
-            path = f"/v1/workers/{self._id}"
-            await in_thread(self._connection.client.request, "DELETE", path, timeout=REQUEST_TIMEOUT)
+            request, path = self._connection.client.request, f"/v1/workers/{self._id}"
+            await in_thread(request, "DELETE", path, timeout=SHUTDOWN_TIMEOUT, try_timeout=REPORT_TRY_TIMEOUT)
         except HorologError as error:
             log.warning("failed to deregister: %s", error)
 

@@ -7,7 +7,7 @@ import logging
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-from ._connection import ITEMS_MAX, Connection, is_too_large
+from ._connection import ITEMS_MAX, REPORT_TRY_TIMEOUT, Connection, is_too_large
 from ._errors import HorologError, Invalid
 from ._outcome import Settlement, WorkerError, failure
 
@@ -61,7 +61,9 @@ class Settlements:
     async def _send(self, batch: list[Settlement]) -> float:
         """Keeps what could not be reported, and then returns the seconds until the next try."""
         try:
-            response = await self._connection.post("/v1/leases/settle", {"leases": batch})
+            response = await self._connection.post(
+                "/v1/leases/settle", {"leases": batch}, try_timeout=REPORT_TRY_TIMEOUT
+            )
         except HorologError as error:
             is_rejected = isinstance(error, Invalid) and not error.foreign
             if len(batch) > 1 and (is_rejected or is_too_large(error)):

@@ -77,7 +77,7 @@ class Transport:
         headers: Mapping[str, str] | None = None,
         repeatable: bool = True,
         timeout: float | None = None,
-        try_timeout: float = TRY_TIMEOUT,
+        try_timeout: float | None = None,
         single_round: bool = False,
     ) -> Answer:
         """Sends an arbitrary API request. `lines` is an NDJSON body to send instead of `body`. Unless `repeatable`, a
@@ -147,11 +147,15 @@ class _Call:
         self,
         nodes: list[Node],
         timeout: float,
-        try_timeout: float = TRY_TIMEOUT,
+        try_timeout: float | None = None,
         repeatable: bool = True,
         single_round: bool = False,
     ) -> None:
-        self._nodes, self._try_timeout = nodes, try_timeout
+        self._nodes = nodes
+        self._try_timeout = self._first_try_timeout = TRY_TIMEOUT if try_timeout is None else try_timeout
+        if try_timeout is None and repeatable and len(nodes) > 1:
+            # An unresponsive node must leave time for another.
+            self._first_try_timeout = min(TRY_TIMEOUT, timeout / 2)
         self._repeatable, self._single_round = repeatable, single_round
         self._deadline = time.monotonic() + timeout
         self._tries = 0
@@ -160,7 +164,8 @@ class _Call:
 
     def next_try(self) -> tuple[Node, float]:
         """Returns the node and the deadline."""
-        return min(self._nodes, key=_avoided_until), min(self._deadline, time.monotonic() + self._try_timeout)
+        timeout = self._try_timeout if self._tries else self._first_try_timeout
+        return min(self._nodes, key=_avoided_until), min(self._deadline, time.monotonic() + timeout)
 
     def delay_after(self, node: Node, error: HorologError) -> float:
         """Returns the seconds until the next try, or raises the call's error."""

@@ -41,9 +41,11 @@ export class Attempt {
     this.#controller.abort(new Error(reason));
   }
 
-  checkTimeout(): void {
-    if (!this.stopped && performance.now() >= this.#deadline)
-      this.stop("timeout", `timed out after ${this.task.timeout}`);
+  /** Returns whether this call has stopped the handler. */
+  stopIfTimedOut(): boolean {
+    if (this.stopped || performance.now() < this.#deadline) return false;
+    this.stop("timeout", `timed out after ${this.task.timeout}`);
+    return true;
   }
 
   /** What to report instead of the handler's outcome once it was told to stop. */

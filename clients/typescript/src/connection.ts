@@ -8,6 +8,8 @@ import { isRetryable, type Request } from "./transport.js";
 
 /** The shortest interval between two warnings about an outage, in milliseconds. */
 const WARNING_INTERVAL = 30_000;
+/** Limits one try to report outcomes or to deregister, so that unresponsive nodes do not let the leases expire. */
+export const REPORT_TRY_TIMEOUT = 3_000;
 
 export class Connection {
   /** Why the cluster counts as unreachable, if it does. */

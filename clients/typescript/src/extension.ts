@@ -1,7 +1,7 @@
 /** Extends leases and sends progress. */
 
 import type { Attempt } from "./attempt.js";
-import { answersEach, type Connection, halves, throwIfTooLarge } from "./connection.js";
+import { answersEach, type Connection, halves, REPORT_TRY_TIMEOUT, throwIfTooLarge } from "./connection.js";
 import { Invalid } from "./errors.js";
 import { isTooLargeForGateway } from "./response.js";
 
@@ -51,7 +51,8 @@ export class Extender {
     const canShrink = attempts.length > 1 || reports[0] !== undefined;
     const expects = (body: any): boolean => answersEach(body?.leases, leases);
     try {
-      const options = { timeout, expects, onOutage: canShrink ? throwIfTooLarge : undefined };
+      const tryTimeout = Math.max(TIMEOUT_MIN, Math.min(timeout / 3, REPORT_TRY_TIMEOUT));
+      const options = { timeout, tryTimeout, expects, onOutage: canShrink ? throwIfTooLarge : undefined };
       const response = await this.connection.post("/v1/leases/extend", { worker: this.worker, leases }, options);
       for (const { lease, until, lost, revoked } of response.leases as ExtendedLease[]) {
         const attempt = attempts.find(({ task }) => task.lease === lease);

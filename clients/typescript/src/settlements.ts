@@ -1,6 +1,13 @@
 /** Reports outcomes in batches, so that one that the server rejects does not affect the others. */
 
-import { answersEach, type Connection, halves, isTransient, throwIfTooLarge } from "./connection.js";
+import {
+  answersEach,
+  type Connection,
+  halves,
+  isTransient,
+  REPORT_TRY_TIMEOUT,
+  throwIfTooLarge,
+} from "./connection.js";
 import { Invalid } from "./errors.js";
 import { PROGRESS_MAX } from "./job.js";
 import { failure, type Settlement } from "./outcome.js";
@@ -64,7 +71,8 @@ export class Settlements {
 
   async #send(leases: Settlement[]): Promise<void> {
     try {
-      const options = { expects: (body: any) => answersEach(body?.leases, leases), onOutage: throwIfTooLarge };
+      const expects = (body: any): boolean => answersEach(body?.leases, leases);
+      const options = { tryTimeout: REPORT_TRY_TIMEOUT, expects, onOutage: throwIfTooLarge };
       this.confirm(leases, (await this.connection.post("/v1/leases/settle", { leases }, options)).leases);
     } catch (error) {
       if (isTooLargeForGateway(error) && leases.length > 1) {

@@ -82,7 +82,10 @@ export class Transport {
     let unknown = false;
     for (let tries = 0; ; tries++) {
       const node = this.#nodes.reduce((best, node) => (node.until < best.until ? node : best));
-      const response = await this.#try(node, method, path, request, deadline - performance.now());
+      // An unresponsive node must leave time for another.
+      const isHalved = tries === 0 && this.#nodes.length > 1 && request.repeatable !== false && !request.tryTimeout;
+      const remaining = deadline - performance.now();
+      const response = await this.#try(node, method, path, request, isHalved ? remaining / 2 : remaining);
       const result = this.#resultOf(response, request, tries);
       if (!(result instanceof HorologError)) {
         node.until = 0;

@@ -5,7 +5,7 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 
 import { Attempt } from "./attempt.js";
 import { type Client, uuid } from "./client.js";
-import { answersEach, Connection, isTransient } from "./connection.js";
+import { answersEach, Connection, isTransient, REPORT_TRY_TIMEOUT } from "./connection.js";
 import type { TaskDefinition } from "./definition.js";
 import { toMilliseconds, warnIfLikelySeconds } from "./duration.js";
 import { Invalid } from "./errors.js";
@@ -25,7 +25,9 @@ const DEFAULT_SLOTS = 10;
 const DEFAULT_GRACE = 30_000;
 /** How long handlers may clean up after the grace period. */
 const CLEANUP_TIME = 5_000;
-const LONG_POLL_WAIT = 20_000;
+const LONG_POLL_WAIT = 4_000;
+/** Limits one try of a poll, including its wait, so that an unresponsive node delays a task by less than 10 s. */
+const POLL_TRY_TIMEOUT = 9_000;
 /**
  * The wait of a poll that carries outcomes, which delays only their confirmation. With no wait at all, the server
  * would record them and lease tasks in two writes instead of one.
@@ -35,8 +37,8 @@ const CARRYING_POLL_WAIT = 100;
 const TICK_INTERVAL = 100;
 /** Interval between checks for the end of a shutdown phase. */
 const SHUTDOWN_INTERVAL = 5;
-/** Timeout of a request on top of its long-poll wait. Also bounds deregistration. */
-const REQUEST_TIMEOUT = 5_000;
+/** Bounds the last reports, and deregistration. */
+const SHUTDOWN_TIMEOUT = 5_000;
 /** The server's limit on the tasks of one poll. */
 const LEASES_MAX = 1000;
 
@@ -168,7 +170,9 @@ export class Worker {
     const restoreSignals = stopOnSignals(this.#options.signals ?? ["SIGTERM", "SIGINT"], () => this.stop());
     const extender = new Extender(this.#connection, this.id, (error) => this.#reportError(error));
     const ticks = setInterval(() => {
-      for (const attempt of this.#attempts) attempt.checkTimeout();
+      for (const attempt of this.#attempts) {
+        if (attempt.stopIfTimedOut()) this.#reportError(attempt.job.signal.reason, attempt.job);
+      }
       void extender.extendDue(this.#attempts);
     }, TICK_INTERVAL);
     try {
@@ -238,7 +242,8 @@ export class Worker {
       };
       const expects = (reply: any): boolean =>
         Array.isArray(reply?.tasks) && (!settle.length || answersEach(reply.settled, settle));
-      const limits = { timeout: isLong ? 2 * wait : undefined, tryTimeout: wait + REQUEST_TIMEOUT, onOutage, expects };
+      const tryTimeout = settle.length ? REPORT_TRY_TIMEOUT : POLL_TRY_TIMEOUT;
+      const limits = { timeout: isLong ? 2 * tryTimeout : undefined, tryTimeout, onOutage, expects };
       const done = this.#connection.post("/v1/leases", body, limits).then((response) => {
         this.#settlements.confirm(settle, response.settled ?? []);
         for (const task of response.tasks) {
@@ -274,7 +279,6 @@ export class Worker {
     await undefined;
     const settlement = await this.handlers.run(task, attempt.job, (error) => this.#reportError(error, attempt.job));
     this.#attempts.delete(attempt);
-    if (attempt.stopped === "timeout") this.#reportError(attempt.job.signal.reason, attempt.job);
     if (attempt.stopped === "shutdown" && this.#polling) {
       // The pending poll would lease a released task again. Deregistering ends the poll first, then releases it.
       this.#unreleased.push(attempt);
@@ -304,7 +308,7 @@ export class Worker {
       if (attempt.stopped === "timeout") this.#settlements.add(attempt.stoppedSettlement());
     }
 
-    const deadline = Math.max(graceEnd, performance.now() + REQUEST_TIMEOUT);
+    const deadline = Math.max(graceEnd, performance.now() + SHUTDOWN_TIMEOUT);
     let reported = false;
     void this.#reportLast(extender, deadline).then(() => {
       reported = true;
@@ -313,7 +317,8 @@ export class Worker {
     if (!reported) this.#reportError(new Error("timed out reporting the last results; their tasks will run again"));
     try {
       // This ends the pending poll first, and then releases every lease that the worker still holds.
-      await this.#connection.request("DELETE", `/v1/workers/${this.id}`, { timeout: REQUEST_TIMEOUT });
+      const limits = { timeout: SHUTDOWN_TIMEOUT, tryTimeout: REPORT_TRY_TIMEOUT };
+      await this.#connection.request("DELETE", `/v1/workers/${this.id}`, limits);
     } catch (error) {
       this.#reportError(error);
     }

@@ -26,7 +26,12 @@ impl Client {
         loop {
             let current = cluster.current.load(Relaxed);
             let node = &cluster.nodes[current % cluster.nodes.len()];
-            let response = node.send(request, deadline.min(after(request.try_timeout)));
+            let mut try_timeout = request.try_timeout;
+            if failures == 0 && cluster.nodes.len() > 1 {
+                // An unresponsive node must leave time for another.
+                try_timeout = try_timeout.min(self.timeout / 2);
+            }
+            let response = node.send(request, deadline.min(after(try_timeout)));
             let result = response
                 .await
                 .and_then(|response| response.interpret(&node.url, &request.path, &decode));

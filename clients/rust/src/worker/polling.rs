@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::LEASES_MAX;
 use super::health::Status;
-use super::runner::{Pending, Runner, Timeouts};
+use super::runner::{Pending, REPORT_TRY_TIMEOUT, Runner, Timeouts};
 use super::settlement::Settlement;
 use super::settling::{Settled, is_refusal};
 use crate::handler::LeasedTask;
@@ -18,7 +18,10 @@ use crate::transport::Response;
 use crate::{Error, Job, StopReason, new_id};
 
 /// How long the server may hold a poll.
-const POLL_WAIT: Duration = Duration::from_secs(20);
+const POLL_WAIT: Duration = Duration::from_secs(4);
+/// Limits one try of a poll, including its wait, so that an unresponsive node delays a task by less
+/// than ten seconds.
+const POLL_TRY_TIMEOUT: Duration = Duration::from_secs(9);
 /// How long settlements wait for the next poll, so that a slow server does not let leases expire.
 const SETTLEMENT_WAIT: Duration = Duration::from_secs(1);
 
@@ -100,7 +103,11 @@ impl Runner<'_> {
             request: &self.polling.request_id,
             settle: &self.polling.carried,
         };
-        let timeouts = Timeouts::after_waiting(wait);
+        let timeouts = Timeouts::per_try(if count == 0 {
+            POLL_TRY_TIMEOUT
+        } else {
+            REPORT_TRY_TIMEOUT
+        });
         self.polling.request =
             self.post("/v1/leases", &poll, timeouts, move |it| decode(it, count));
         None

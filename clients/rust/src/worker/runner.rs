@@ -21,7 +21,7 @@ use super::polling::Polling;
 use super::settlement::Settlement;
 use super::settling::Settlements;
 use crate::timing::{DELAY_MAX, after};
-use crate::transport::{Request, Response, TRY_TIMEOUT};
+use crate::transport::{Request, Response};
 use crate::{BoxFuture, Error, lock, log, new_id};
 
 /// The shortest time between two warnings about failed requests.
@@ -207,6 +207,10 @@ impl<'a> Runner<'a> {
     }
 }
 
+/// Limits one try to report outcomes or to deregister, so that unresponsive nodes do not let the
+/// leases expire.
+pub(super) const REPORT_TRY_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// The time limits of one of the worker's requests.
 pub(super) struct Timeouts {
     pub each_try: Duration,
@@ -214,10 +218,10 @@ pub(super) struct Timeouts {
 }
 
 impl Timeouts {
-    /// For a request that the server may hold for `wait`. One try per node bounds the total.
-    pub fn after_waiting(wait: Duration) -> Self {
+    /// One try per node bounds the total.
+    pub fn per_try(each_try: Duration) -> Self {
         Self {
-            each_try: TRY_TIMEOUT + wait,
+            each_try,
             total: DELAY_MAX,
         }
     }

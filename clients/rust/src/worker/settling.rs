@@ -2,14 +2,13 @@
 
 use std::collections::VecDeque;
 use std::mem;
-use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::health::Status;
-use super::runner::{Pending, Runner, Timeouts};
+use super::runner::{Pending, REPORT_TRY_TIMEOUT, Runner, Timeouts};
 use super::settlement::Settlement;
 use super::{LEASE_BYTES_MAX, LEASES_MAX};
 use crate::timing::after;
@@ -122,7 +121,7 @@ impl Runner<'_> {
         }
         let sent = self.settlements.take_batch();
         let count = sent.len();
-        let timeouts = Timeouts::after_waiting(Duration::ZERO);
+        let timeouts = Timeouts::per_try(REPORT_TRY_TIMEOUT);
         let decode = move |response: &Response| decode_leases(response, count);
         self.settlements.request = self.post(
             "/v1/leases/settle",

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use tokio::time::Instant;
 
 use super::leases::Held;
-use super::runner::Runner;
+use super::runner::{REPORT_TRY_TIMEOUT, Runner};
 use super::settlement::Settlement;
 use crate::timing::after;
 use crate::transport::{Request, escape};
@@ -77,10 +77,11 @@ impl Runner<'_> {
             return;
         }
         let client = self.worker.client.with_timeout(STAGE_TIMEOUT);
-        let request = Request::new(
-            Method::DELETE,
-            format!("/v1/workers/{}", escape(&self.name)),
-        );
+        let path = format!("/v1/workers/{}", escape(&self.name));
+        let request = Request {
+            try_timeout: REPORT_TRY_TIMEOUT,
+            ..Request::new(Method::DELETE, path)
+        };
         if let Err(error) = client.send(&request, |it| it.json::<Farewell>()).await {
             log::warn(format_args!("cannot deregister the worker: {error}"));
         }

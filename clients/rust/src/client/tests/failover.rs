@@ -65,6 +65,11 @@ async fn call_moves_on_from_a_silent_node_and_stays_with_the_next() {
         ["silent", "good", "good"]
     );
     assert_eq!(sent[1].at, TRY_TIMEOUT);
+
+    let hurried = cluster
+        .client(&["silent", "good"])
+        .with_timeout(TRY_TIMEOUT);
+    hurried.submit(submission(2)).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

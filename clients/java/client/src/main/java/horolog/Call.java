@@ -9,6 +9,8 @@ import java.util.function.Predicate;
 final class Call {
     /** Limits one try, which bounds the time lost to an unresponsive node. */
     static final Duration TRY_TIMEOUT = Duration.ofSeconds(10);
+    /** Limits one try to report outcomes or to deregister, so that unresponsive nodes do not let the leases expire. */
+    static final Duration REPORT_TRY_TIMEOUT = Duration.ofSeconds(3);
 
     static final String JSON = "application/json";
 
@@ -57,10 +59,15 @@ final class Call {
         return listIn(field).and(json -> json.get(field).size() == items);
     }
 
+    /** Whether the request may be resent after a try that may have taken effect. */
+    boolean isRepeatable() {
+        return isIdempotent && ifMatch == null;
+    }
+
     /** Whether resending the request is safe and may help. */
     boolean isRetryable(HorologException failure) {
         if (failure instanceof HorologException.OutcomeUnknown) {
-            return isIdempotent && ifMatch == null;
+            return isRepeatable();
         }
         if (canShrink && failure.isTooLarge()) {
             return false;

@@ -296,6 +296,12 @@ final class Leases {
                 continue;
             }
             if (task.timeoutAt - now <= 0) {
+                Worker.LOG.log(
+                        Level.WARNING,
+                        "stopping task {0}/{1}: timed out after {2}",
+                        task.job.app(),
+                        task.job.id(),
+                        task.timeout);
                 task.stop(StopReason.TIMEOUT);
             } else {
                 timeoutDue.ringBy(task.timeoutAt);

@@ -9,7 +9,9 @@ import java.util.function.BiConsumer;
 
 /** Polls in a loop, requesting one task per free slot. Throws if the server rejects the worker. */
 final class Poller implements Runnable {
-    private static final Duration LONG_POLL_WAIT = Duration.ofSeconds(20);
+    private static final Duration LONG_POLL_WAIT = Duration.ofSeconds(4);
+    /** Limits one try, including its wait, so that an unresponsive node delays a task by less than ten seconds. */
+    private static final Duration TRY_TIMEOUT = Duration.ofSeconds(9);
     /**
      * The wait of a poll that carries outcomes, which delays only their confirmation. With no wait at all, the server
      * would record them and lease tasks in two writes instead of one.
@@ -21,7 +23,7 @@ final class Poller implements Runnable {
     private final List<String> queues;
     private final Leases leases;
     private final Settler settler;
-    private final BiConsumer<JsonNode, Instant> startTask;
+    private final BiConsumer<JsonNode, Instant> startTasks;
     private final Outage outage = new Outage("fetch tasks");
 
     /** Reusing the id after a lost response returns the same tasks. */
@@ -33,13 +35,13 @@ final class Poller implements Runnable {
             List<String> queues,
             Leases leases,
             Settler settler,
-            BiConsumer<JsonNode, Instant> startTask) {
+            BiConsumer<JsonNode, Instant> startTasks) {
         this.client = client;
         this.worker = worker;
         this.queues = queues;
         this.leases = leases;
         this.settler = settler;
-        this.startTask = startTask;
+        this.startTasks = startTasks;
     }
 
     @Override
@@ -59,8 +61,7 @@ final class Poller implements Runnable {
             request = Client.newId();
             JsonNode body = response.json();
             settler.settled(poll.outcomes(), body.path("settled"));
-            Instant serverTime = response.serverTime();
-            body.path("tasks").forEach(task -> startTask.accept(task, serverTime));
+            startTasks.accept(body.path("tasks"), response.serverTime());
         }
     }
 
@@ -80,6 +81,7 @@ final class Poller implements Runnable {
         Call call = new Call("POST", "/v1/leases", body, Call.listIn("tasks"));
         call.canShrink = !poll.outcomes().isEmpty();
         call.longPoll = wait;
+        call.tryTimeout = (poll.outcomes().isEmpty() ? TRY_TIMEOUT : Call.REPORT_TRY_TIMEOUT).minus(wait);
         call.singleRound = true;
         return call;
     }

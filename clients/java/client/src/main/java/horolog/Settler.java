@@ -33,6 +33,7 @@ final class Settler implements Runnable {
         Call call =
                 new Call("POST", "/v1/leases/settle", Map.of("leases", batch), Call.resultsIn("leases", batch.size()));
         call.canShrink = true;
+        call.tryTimeout = Call.REPORT_TRY_TIMEOUT;
         call.onRoundFailed = this::failed;
         try {
             JsonNode response = client.transport.send(call).json();

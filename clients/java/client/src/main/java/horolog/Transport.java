@@ -68,7 +68,7 @@ final class Transport {
 
     ApiResponse send(Call call) {
         Tries tries = new Tries(call);
-        return tries.run(server -> server.send(call, tries.deadline));
+        return tries.run(server -> server.send(call, tries.tryDeadline()));
     }
 
     /** Reads every page of a list. */
@@ -87,7 +87,7 @@ final class Transport {
     /** Sends a submit, which may share its request with others. */
     ApiResponse submit(Call call) {
         Tries tries = new Tries(call);
-        return tries.run(server -> server.submits.send(call, tries.deadline));
+        return tries.run(server -> server.submits.send(call, tries.tryDeadline()));
     }
 
     /** Like {@link #submit}, without blocking. Cancelling the result ends the call. */
@@ -101,8 +101,10 @@ final class Transport {
         if (result.isDone()) {
             return;
         }
-        SubmitQueue.Try sent = tries.nextServer().submits.enqueue(tries.call, tries.deadline);
-        Future<?> timer = Background.after(tries.deadline - System.nanoTime(), () -> sent.abandon("timed out"));
+        Server server = tries.nextServer();
+        long deadline = tries.tryDeadline();
+        SubmitQueue.Try sent = server.submits.enqueue(tries.call, deadline);
+        Future<?> timer = Background.after(deadline - System.nanoTime(), () -> sent.abandon("timed out"));
         result.whenComplete((value, failure) -> sent.abandon("cancelled"));
         // The caller's callbacks may block, so they must not run in the thread that serves the other callers.
         sent.result.thenAcceptAsync(
@@ -126,7 +128,7 @@ final class Transport {
     /** The tries of one call. */
     private final class Tries {
         final Call call;
-        final long deadline;
+        private final long deadline;
         private int count;
         private int misconfigured;
         private int index;
@@ -156,6 +158,12 @@ final class Transport {
             count++;
             index = current.get();
             return servers.get(Math.floorMod(index, servers.size()));
+        }
+
+        /** The first try gets half of the time, so that an unresponsive node leaves time for another. */
+        long tryDeadline() {
+            boolean isHalved = count == 1 && servers.size() > 1 && call.longPoll.isZero() && call.isRepeatable();
+            return isHalved ? deadline - (deadline - System.nanoTime()) / 2 : deadline;
         }
 
         /** Returns the pause before the next try, or throws if there is none. */

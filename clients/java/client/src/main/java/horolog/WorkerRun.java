@@ -7,12 +7,15 @@ import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.Executor;
+import java.util.concurrent.RejectedExecutionException;
 import java.util.function.Consumer;
 
 /** The threads of a started worker, from the first poll to deregistration. */
 final class WorkerRun {
     /** Bounds each shutdown step: the clean-up of stopped handlers, the last reports, and deregistering. */
     private static final Duration SHUTDOWN_TIMEOUT = Duration.ofSeconds(5);
+    /** How long a task waits after the executor has rejected it. Released at once, it would come straight back. */
+    private static final Duration REJECTION_DELAY = Duration.ofSeconds(1);
 
     private final String id = Client.newId();
     private final Client client;
@@ -53,7 +56,7 @@ final class WorkerRun {
     private void runUntilStopped(Duration grace, List<Declared> declared) {
         Settler settler = new Settler(client, leases);
         List<String> queues = List.copyOf(dispatcher.queues);
-        Thread poller = spawn("horolog-fetch", new Poller(client, id, queues, leases, settler, this::startTask));
+        Thread poller = spawn("horolog-fetch", new Poller(client, id, queues, leases, settler, this::startTasks));
         spawn("horolog-settle", settler);
         spawn("horolog-extend", new LeaseExtender(client, id, leases));
         spawn("horolog-timeout", leases::enforceTimeouts);
@@ -73,6 +76,7 @@ final class WorkerRun {
     private void deregister(Thread poller) {
         Call call = new Call("DELETE", "/v1/workers/" + id, null, json -> json.has("released"));
         call.timeout = SHUTDOWN_TIMEOUT;
+        call.tryTimeout = Call.REPORT_TRY_TIMEOUT;
         try {
             client.transport.send(call);
             // Any tasks that the poll still returns are released.
@@ -154,20 +158,41 @@ final class WorkerRun {
         }
     }
 
-    private void startTask(JsonNode leased, Instant serverTime) {
+    private void startTasks(JsonNode tasks, Instant serverTime) {
+        // All leases are extended from now on, even if the executor blocks or runs a task in this thread.
+        List<Runnable> starts = new ArrayList<>();
+        for (JsonNode leased : tasks) {
+            ActiveLease task = read(leased, serverTime);
+            if (task != null && leases.track(task)) {
+                starts.add(() -> startTask(leased, task));
+            }
+        }
+        starts.forEach(Runnable::run);
+    }
+
+    /** Returns null, and fails the attempt, if the task is unreadable. */
+    private ActiveLease read(JsonNode leased, Instant serverTime) {
         ActiveLease task = new ActiveLease(leased);
         try {
             task.updateExpiry(leased, serverTime);
             task.job = Dispatcher.job(leased, client.codec(), progress -> leases.report(task, progress));
+            return task;
         } catch (RuntimeException | StackOverflowError e) {
             leases.add(Settlement.failure(task.lease, "cannot read the task: " + Reply.describe(e)));
-            return;
+            return null;
         }
-        if (!leases.track(task)) {
-            return;
-        }
+    }
+
+    private void startTask(JsonNode leased, ActiveLease task) {
         try {
             executor.execute(() -> runTask(leased, task));
+        } catch (RejectedExecutionException e) {
+            Worker.LOG.log(
+                    Level.WARNING,
+                    "the executor has no room for task {0}/{1}, which is snoozed; it should accept one task per slot",
+                    task.job.app(),
+                    task.job.id());
+            leases.complete(task, Settlement.thrown(task.lease, new SnoozeException(REJECTION_DELAY)));
         } catch (RuntimeException | OutOfMemoryError e) {
             complete(task, new Dispatcher.Attempt(Settlement.thrown(task.lease, e), e));
         }

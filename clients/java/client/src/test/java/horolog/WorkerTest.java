@@ -21,6 +21,8 @@ import java.util.Map;
 import java.util.TreeMap;
 import java.util.TreeSet;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executor;
+import java.util.concurrent.RejectedExecutionException;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicReference;
@@ -162,6 +164,30 @@ class WorkerTest {
         Handler count = job -> job.result(tasksOfThread.get().incrementAndGet());
         String events = work(40, Duration.ofSeconds(5), worker -> worker.on("mail", count));
         assertEquals("DELETE 0 left\n{\"result\":1}", events);
+    }
+
+    @Test
+    void tasksKeepTheirLeasesWhileTheExecutorBlocks() throws Exception {
+        lease = SHORT;
+        add(2, "'payload':1");
+        AtomicInteger started = new AtomicInteger();
+        Handler firstIsSlow = job -> Thread.sleep(started.incrementAndGet() == 1 ? 1_200 * SHORT : 0);
+        String events = work(
+                2,
+                Duration.ofSeconds(5),
+                worker -> worker.executor(Runnable::run).on("mail", firstIsSlow));
+        assertEquals("DELETE 0 left\n{}", events);
+    }
+
+    @Test
+    void taskThatTheExecutorRejectsSpendsNoAttempt() throws Exception {
+        add(1, "'payload':1");
+        Executor full = task -> {
+            throw new RejectedExecutionException();
+        };
+        String events =
+                work(1, Duration.ofSeconds(5), worker -> worker.executor(full).on("mail", job -> {}));
+        assertEquals("DELETE 0 left\n{\"snooze\":\"1000ms\"}", events);
     }
 
     @Test
