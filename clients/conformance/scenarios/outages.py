@@ -1,5 +1,7 @@
 """Workers and clients while nodes are down."""
 
+import time
+
 from harness.context import Context, scenario, slow_scenario
 from harness.node import free_port
 from harness.tcp_proxy import TcpProxy
@@ -118,3 +120,21 @@ def shutdown_releases_tasks_past_a_frozen_node(t: Context) -> None:
     t.servers = t.node.url
     t.worker()
     t.reaches("a", "done")
+
+
+@slow_scenario
+def slow_responses_cost_no_lease(t: Context) -> None:
+    t.configure_queue(lease="30s")
+    proxy = t.tcp_proxy()
+    block, unblock = t.gate()
+    worker = t.worker()
+    t.submit("long", block)
+    worker.expect("start", id="long")
+    # Longer than one try to report an outcome.
+    proxy.delay = 3.5
+    # Longer than the lease.
+    time.sleep(32)
+    unblock()
+    t.reaches("long", "done")
+    t.submit("next")
+    t.reaches("next", "done")

@@ -7,13 +7,14 @@ import math
 import time
 from typing import Any, Literal
 
-from ._connection import REPORT_TRY_TIMEOUT, Connection, is_too_large, server_time
+from ._connection import Connection, is_too_large, server_time
 from ._duration import to_milliseconds
 from ._errors import HorologError, Invalid
 from ._handlers import Execution
 from ._job import Progress
 from ._json import to_datetime
 from ._outcome import Settlement, WorkerError, failure
+from ._transport import TRY_TIMEOUT
 
 #: Minimum interval between progress reports for one task.
 PROGRESS_INTERVAL = 1.0
@@ -96,7 +97,8 @@ async def extend(connection: Connection, worker: str, leases: list[Lease]) -> No
         lease.extending = True
         lease.report_at = time.monotonic() + PROGRESS_INTERVAL
     try:
-        try_timeout = max(EXTENSION_TIMEOUT_MIN, min(timeout / 3, REPORT_TRY_TIMEOUT))
+        # An unresponsive node must leave time for another before a lease expires.
+        try_timeout = max(EXTENSION_TIMEOUT_MIN, min(timeout / 3, TRY_TIMEOUT))
         response = await connection.post("/v1/leases/extend", body, timeout=timeout, try_timeout=try_timeout)
     except HorologError as error:
         if not connection.is_transient(error):

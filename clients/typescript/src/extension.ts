@@ -1,9 +1,10 @@
 /** Extends leases and sends progress. */
 
 import type { Attempt } from "./attempt.js";
-import { answersEach, type Connection, halves, REPORT_TRY_TIMEOUT, throwIfTooLarge } from "./connection.js";
+import { answersEach, type Connection, halves, throwIfTooLarge } from "./connection.js";
 import { Invalid } from "./errors.js";
 import { isTooLargeForGateway } from "./response.js";
+import { TRY_TIMEOUT } from "./transport.js";
 
 /** Leases per request. With 4 KiB of progress each, they stay below the 1 MiB limit. */
 const LEASES_MAX = 90;
@@ -51,7 +52,8 @@ export class Extender {
     const canShrink = attempts.length > 1 || reports[0] !== undefined;
     const expects = (body: any): boolean => answersEach(body?.leases, leases);
     try {
-      const tryTimeout = Math.max(TIMEOUT_MIN, Math.min(timeout / 3, REPORT_TRY_TIMEOUT));
+      // An unresponsive node must leave time for another before a lease expires.
+      const tryTimeout = Math.max(TIMEOUT_MIN, Math.min(timeout / 3, TRY_TIMEOUT));
       const options = { timeout, tryTimeout, expects, onOutage: canShrink ? throwIfTooLarge : undefined };
       const response = await this.connection.post("/v1/leases/extend", { worker: this.worker, leases }, options);
       for (const { lease, until, lost, revoked } of response.leases as ExtendedLease[]) {

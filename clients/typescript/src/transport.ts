@@ -12,7 +12,7 @@ const DEFAULT_SERVER = "http://127.0.0.1:7400";
 /** Total timeout of a request, including retries. Longer than a leader election. */
 const TIMEOUT = 15_000;
 /** Timeout for one try, so that an unresponsive node leaves time to try the others. */
-const TRY_TIMEOUT = 5_000;
+export const TRY_TIMEOUT = 5_000;
 const BACKOFF_MIN = 100;
 const BACKOFF_MAX = 5_000;
 
