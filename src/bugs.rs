@@ -194,6 +194,10 @@ bugs! {
     VersionNotTold = "version-not-told",
     /// Seeded bug: the end of a run is not recorded if its schedule is only on disk.
     RunEndMissed = "run-end-missed",
+    /// Seeded bug: the run history still shows a run as dead after a retry has succeeded.
+    RetriedRunStaysDead = "retried-run-stays-dead",
+    /// Seeded bug: a schedule with `pause_after_failures` pauses one failure too late.
+    PausesOneFailureLate = "pauses-one-failure-late",
     /// Seeded bug: a schedule set to skip overlapping runs starts them anyway.
     OverlapIgnored = "overlap-ignored",
     /// Seeded bug: all missed occurrences run, although they should be merged into one run.

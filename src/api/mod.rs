@@ -76,7 +76,8 @@ pub use types::problem::{Kind, Problem};
 pub use types::secret_headers::same_origin;
 pub use types::submission::Submission;
 pub use types::submission::check_submission;
-pub use types::wording::{display_outcome, display_principal, display_text};
+pub(crate) use types::task_view::retry_dto;
+pub use types::wording::{display_outcome, display_principal, display_text, with_message};
 
 #[cfg(any(test, fuzzing))]
 pub(crate) use fuzz::fuzz_request_bodies;

@@ -46,12 +46,13 @@ pub use super::schedules::calendars::dto::{
 };
 pub use super::schedules::dry_run::{DryRunDifference, ScheduleDryRun};
 pub use super::schedules::forecast::{ForecastBucket, ForecastView, NextRunView};
+pub use super::schedules::health::ScheduleHealth;
 pub use super::schedules::history::{
     RunDetails, RunHistoryEntry, RunHistoryPage, RunKey, ScheduleRun, ScheduleRuns,
 };
 pub use super::schedules::limits::{ScheduleHeadroom, ScheduleLimitsView};
 pub use super::schedules::list::{ListedSchedule, SchedulePage};
-pub use super::schedules::manual_runs::CreatedRuns;
+pub use super::schedules::manual_runs::{BackfillPreview, CreatedRuns};
 pub use super::schedules::occurrences::{
     ExcludedOccurrence, JumpView, NextOccurrence, NextOccurrences, OccurrencePeaks,
 };
@@ -65,14 +66,15 @@ pub use super::shard_sets::{FillView, PoppedView, ShardSetList, ShardSetView};
 pub use super::signing_keys::{CreatedKey, KeyState, KeyView, Keys};
 pub use super::targets::{TargetStatusDto, Targets};
 pub use super::tasks::batch::{BatchLine, BatchResult};
-pub use super::tasks::bulk::BulkProgress;
+pub use super::tasks::bulk::{BulkExample, BulkProgress};
 pub use super::tasks::error_groups::{ErrorGroupList, ErrorGroupView};
 pub use super::tasks::explain::incidents::IncidentView;
 pub use super::tasks::explain::time_window::{TaskAtTime, WindowExplanation};
 pub use super::tasks::history::{
-    AttemptView, Explanation, PurgeInfo, PurgedTaskView, TaskAttempts, TaskEvents, TaskHistoryEvent,
+    AttemptView, Explanation, ExplanationStep, PurgeInfo, PurgedTaskView, TaskAttempts, TaskEvents,
+    TaskHistoryEvent,
 };
-pub use super::tasks::lateness::{LatenessBucket, LatenessHistogram, OverdueTasks};
+pub use super::tasks::lateness::{LatenessBucket, LatenessHistogram, OverdueGroup, OverdueTasks};
 pub use super::tasks::stats::{AppStats, TaskStats};
 pub use super::tokens::{CallerView, CreatedToken, TokenView, Tokens};
 pub use super::types::lenient::{OpenEnum, RawFields};

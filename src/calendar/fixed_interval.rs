@@ -62,6 +62,10 @@ impl FixedInterval {
         })
     }
 
+    pub fn period(&self) -> Span {
+        Span(self.period as u64)
+    }
+
     /// Returns the first occurrence at or after `from`, in epoch milliseconds.
     pub fn at_or_after(&self, from: i64) -> i64 {
         let first = self.anchor + self.phase;

@@ -25,6 +25,19 @@ pub(super) struct LocalInterval {
 }
 
 impl LocalInterval {
+    /// Describes the interval after the word "every".
+    pub fn in_words(&self) -> String {
+        let (count, unit) = match (self.months, self.days % 7) {
+            (0, 0) => (self.days / 7, "week"),
+            (0, _) => (self.days, "day"),
+            (months, _) => (months, "month"),
+        };
+        match count {
+            1 => unit.to_owned(),
+            _ => format!("{count} {unit}s"),
+        }
+    }
+
     /// Parses `text` if it ends in `local`. `start` is the plan's start, or 0 if it has none.
     pub fn parse(
         json_path: &str,

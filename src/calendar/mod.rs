@@ -58,12 +58,14 @@ mod named_calendar;
 pub(crate) mod normalise;
 mod plan;
 mod plan_spec;
+mod previous_day;
 mod stored_calendar;
 mod stored_plan;
 #[cfg(test)]
 mod tests;
 mod time_zone;
 mod warnings;
+mod words;
 
 pub use cron::Dialect;
 pub use cron::dialect::{DayRule, Reading, SixFields};
@@ -86,15 +88,17 @@ pub use forecast::{Forecast, forecast};
 #[doc(hidden)]
 pub use named_calendar::CalendarExtras;
 pub use named_calendar::{Calendar, CalendarSpec, CalendarsSpec, Freeze, Ruling, Then};
+#[doc(hidden)]
+pub use named_calendar::{CalendarRules, ExcludedRuns};
 pub use plan::{Count, Occurrences, Plan};
 pub use plan_spec::PlanSpec;
 pub use stored_calendar::{
     CalendarVersion, calendar_memo, calendar_of, calendar_text, calendar_versions, current,
 };
 pub(crate) use stored_calendar::{StoredCalendar, decode_versions, encode_versions};
-pub(crate) use stored_plan::with_extensions;
-pub(crate) use stored_plan::with_options;
 pub use stored_plan::{from_text, to_text};
+pub(crate) use stored_plan::{plan_text, with_extensions, with_options};
 #[doc(hidden)]
 pub use time_zone::time_zone;
 pub use time_zone::{tz_version, zone_names};
+pub(crate) use words::MONTH_NAMES;

@@ -270,6 +270,35 @@ pub enum Then {
     NextDay,
 }
 
+/// [`CalendarsSpec`] with the policies that [`Then`] cannot gain, because it is public and exhaustive.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct CalendarRules {
+    pub except: Vec<String>,
+    #[serde(default)]
+    pub then: ExcludedRuns,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ExcludedRuns {
+    #[default]
+    Skip,
+    NextDay,
+    /// Run at the same local time on the last earlier day that no calendar excludes.
+    PreviousDay,
+}
+
+impl From<CalendarRules> for CalendarsSpec {
+    fn from(CalendarRules { except, then }: CalendarRules) -> CalendarsSpec {
+        let then = match then {
+            ExcludedRuns::NextDay => Then::NextDay,
+            ExcludedRuns::Skip | ExcludedRuns::PreviousDay => Then::Skip,
+        };
+        CalendarsSpec { except, then }
+    }
+}
+
 impl CalendarsSpec {
     /// Validates the list of calendar names.
     ///

@@ -13,7 +13,9 @@ use super::exclusions::Exclusions;
 use super::fixed_interval::FixedInterval;
 use super::local_interval::LocalInterval;
 use super::name_hash;
-use super::named_calendar::{AttachedCalendars, Calendar, CalendarsSpec, Ruling, Then};
+use super::named_calendar::{
+    AttachedCalendars, Calendar, CalendarRules, CalendarsSpec, ExcludedRuns, Ruling, Then,
+};
 use super::normalise::normalise_expression;
 use super::plan_spec::PlanSpec;
 use super::time_zone::{OffsetPeriod, Zone};
@@ -62,6 +64,9 @@ pub struct Plan {
     pub(super) dst: DstPolicy,
     pub(super) exclusions: Exclusions,
     pub(super) calendars: Option<CalendarsSpec>,
+    pub(super) excluded_runs: ExcludedRuns,
+    /// See [`Plan::with_candidates`].
+    pub(super) yields_candidates: bool,
     /// The named calendars (such as holidays) that apply to this schedule. An occurrence that they
     /// exclude is omitted, unless it is postponed to another day.
     pub(super) attached: Option<AttachedCalendars>,
@@ -139,6 +144,8 @@ impl Plan {
             dst: spec.dst.into(),
             exclusions: Exclusions::parse("exclude.", &spec.exclude)?,
             calendars: None,
+            excluded_runs: ExcludedRuns::Skip,
+            yields_candidates: false,
             attached: None,
             active_range: (start, end),
             fixed_delay: None,
@@ -312,7 +319,7 @@ impl Plan {
     ///
     /// `cached_period` holds the offset period in which the last search ended, where the next
     /// search usually starts.
-    fn next_planned(
+    pub(super) fn next_planned(
         &self,
         rule: &PlanRule,
         from: i64,
@@ -432,7 +439,31 @@ impl Plan {
     /// The list of calendars is empty, is too long or contains a duplicate.
     pub fn naming(mut self, calendars: Option<CalendarsSpec>) -> Result<Plan, PlanError> {
         self.calendars = calendars.map(CalendarsSpec::validated).transpose()?;
+        self.excluded_runs = match self.calendars.as_ref().map(|spec| spec.then) {
+            Some(Then::NextDay) => ExcludedRuns::NextDay,
+            Some(Then::Skip) | None => ExcludedRuns::Skip,
+        };
         Ok(self)
+    }
+
+    /// Like [`Plan::naming`], with a policy that a [`CalendarsSpec`] may be unable to express.
+    pub(crate) fn with_calendar_rules(
+        self,
+        rules: Option<CalendarRules>,
+    ) -> Result<Plan, PlanError> {
+        let excluded_runs = rules.as_ref().map(|rules| rules.then).unwrap_or_default();
+        let plan = self.naming(rules.map(CalendarsSpec::from))?;
+        Ok(Plan {
+            excluded_runs,
+            ..plan
+        })
+    }
+
+    pub(crate) fn calendar_rules(&self) -> Option<CalendarRules> {
+        Some(CalendarRules {
+            except: self.calendars.as_ref()?.except.clone(),
+            then: self.excluded_runs,
+        })
     }
 
     /// Returns the plan's calendar settings.
@@ -459,6 +490,12 @@ impl Plan {
     /// as planned.
     pub fn ruling(&self, planned: Time) -> Option<Ruling> {
         let attached = self.attached.as_ref()?;
+        if let Some(calendar) = self.stands_in(planned.0 as i64) {
+            return Some(Ruling {
+                calendar: calendar.clone(),
+                instead: Instead::Later(planned.plus(self.jitter_delay(planned))),
+            });
+        }
         let (calendar, _) = attached.find_exclusion(planned.0 as i64, &self.zone)?;
         let instead = match attached.then {
             Then::Skip => Instead::Nothing,
@@ -482,10 +519,9 @@ impl Plan {
     /// time. If the schedule already fires at that time, the two are coalesced into one run.
     fn postpone(&self, attached: &AttachedCalendars, planned: i64) -> Instead {
         for days in 1..=NEXT_DAY_WITHIN {
-            let Some(second) = self.zone.add_local_days(planned.div_euclid(1_000), days) else {
+            let Some(at) = self.shift(planned, days) else {
                 break;
             };
-            let at = second * 1_000 + planned.rem_euclid(1_000);
             if self.has_occurrence_at(at) {
                 return Instead::Another;
             }
@@ -510,8 +546,15 @@ impl Plan {
     ) -> Option<i64> {
         let mut from = from;
         for _ in 0..PASSED_OVER_MAX {
-            let at = self.next_planned(rule, from, cached_period)?;
+            let at = if self.yields_candidates || self.runs_early() && self.attached.is_some() {
+                self.next_candidate(rule, from)?
+            } else {
+                self.next_planned(rule, from, cached_period)?
+            };
             match self.resume_after_exclusion(at) {
+                None if self.attached.is_some() && self.is_unused_candidate(Time(at as u64)) => {
+                    from = at + 1;
+                }
                 None => return Some(at),
                 Some(next) => from = next,
             }
@@ -527,7 +570,7 @@ impl Plan {
     }
 
     /// Returns whether the plan has an occurrence at `at`, ignoring calendars.
-    fn has_occurrence_at(&self, at: i64) -> bool {
+    pub(super) fn has_occurrence_at(&self, at: i64) -> bool {
         let mut rules = self.rules.iter();
         rules.any(|(_, rule)| self.next_planned(rule, at, &mut None) == Some(at))
     }

@@ -6,20 +6,20 @@ use serde_json::{Map, Value};
 
 use super::cron::dialect::Reading;
 use super::dst::{DstPolicy, OverlapRule};
-use super::named_calendar::CalendarsSpec;
+use super::named_calendar::{CalendarRules, CalendarsSpec};
 use super::plan::Plan;
 use super::plan_spec::PlanSpec;
 use crate::model::ScheduleOptions;
 
 /// The stored JSON form of a plan.
 #[derive(Serialize)]
-struct StoredPlan<'a> {
+struct StoredPlan<'a, Calendars> {
     #[serde(flatten)]
     spec: &'a PlanSpec,
     #[serde(flatten)]
     reading: Reading,
     #[serde(skip_serializing_if = "Option::is_none")]
-    calendars: Option<&'a CalendarsSpec>,
+    calendars: Option<&'a Calendars>,
 }
 
 /// Serialises a schedule's timing rules as one JSON object: when it runs (`spec`), the cron dialect
@@ -31,6 +31,15 @@ pub fn to_text(
     spec: &PlanSpec,
     reading: Reading,
     calendars: Option<&CalendarsSpec>,
+) -> Result<String, serde_json::Error> {
+    plan_text(spec, reading, calendars)
+}
+
+/// Like [`to_text`], but also accepts [`CalendarRules`].
+pub(crate) fn plan_text(
+    spec: &PlanSpec,
+    reading: Reading,
+    calendars: Option<&impl Serialize>,
 ) -> Result<String, serde_json::Error> {
     serde_json::to_string(&StoredPlan {
         spec,
@@ -81,7 +90,7 @@ pub fn from_text(text: &str) -> Result<(PlanSpec, Reading), serde_json::Error> {
 
 fn parse_stored(
     text: &str,
-) -> Result<(PlanSpec, Reading, Option<CalendarsSpec>, DstPolicy), serde_json::Error> {
+) -> Result<(PlanSpec, Reading, Option<CalendarRules>, DstPolicy), serde_json::Error> {
     let mut fields: Map<String, Value> = serde_json::from_str(text)?;
     let mut reading = Map::new();
     for name in ["dialect", "day_rule"] {
@@ -113,7 +122,11 @@ impl Plan {
         let delay = ScheduleOptions::of(text).fixed_delay;
         spec.every = delay.map(|delay| delay.to_string()).or(spec.every);
         let mut plan = Plan::read(name, &spec, reading).map_err(|e| e.to_string())?;
-        plan.calendars = calendars;
+        plan.excluded_runs = calendars
+            .as_ref()
+            .map(|rules| rules.then)
+            .unwrap_or_default();
+        plan.calendars = calendars.map(CalendarsSpec::from);
         Ok(plan.with_dst(dst).with_fixed_delay(delay))
     }
 }

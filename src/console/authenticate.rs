@@ -7,12 +7,12 @@ use axum::response::{IntoResponse, Redirect, Response};
 use std::sync::Arc;
 
 use super::bulk_report::BulkReport;
-use super::client::{ConsoleClient, REFRESH_HEADER};
+use super::client::{ConsoleClient, REFRESH_HEADER, cookie};
 use super::error::PageResult;
 use super::layout::error_page;
 use super::state::ConsoleState;
 use super::url::build_url;
-use super::visitor::{Visitor, VisitorRole};
+use super::visitor::{Visitor, VisitorRole, ZONE_COOKIE};
 use crate::api::response_types::{CallerView, Role};
 
 impl FromRequestParts<Arc<ConsoleState>> for Visitor {
@@ -41,12 +41,9 @@ impl Visitor {
         let refresh_hash = parts.headers.get(REFRESH_HEADER).map(|hash| hash.to_str());
         let refresh_hash = refresh_hash.map(|hash| hash.unwrap_or_default().to_owned());
         let mut stale = None;
-        let mut me: PageResult<CallerView> = match refresh_hash {
-            Some(_) => client.get_local("/v1/me").await,
-            None => client.get("/v1/me").await,
-        };
+        let mut me: PageResult<CallerView> = client.get("/v1/me").await;
         if let Err(failure) = &me
-            && failure.status == StatusCode::SERVICE_UNAVAILABLE
+            && failure.status.is_server_error()
         {
             stale = Some(failure.detail.clone());
             me = client.get_local("/v1/me").await;
@@ -67,6 +64,7 @@ impl Visitor {
             },
             apps: me.apps,
             is_isolated: me.isolated,
+            zone: cookie(&parts.headers, ZONE_COOKIE),
             client,
             url: url.to_owned(),
             report,

@@ -3,7 +3,6 @@
 
 use axum::http::Method;
 use serde_json::{Map, Value, json};
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -11,8 +10,9 @@ use super::bulk_report::BulkReport;
 use super::client::{ConsoleClient, parse_response};
 use super::counts::plural;
 use super::error::PageResult;
+use super::url::build_url;
 use super::visitor::Visitor;
-use crate::api::response_types::{BulkProgress, ScheduleBulkProgress};
+use crate::api::response_types::{BulkExample, BulkProgress, ScheduleBulkProgress};
 
 /// Time limit for counting the items that a bulk action would affect.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -25,21 +25,19 @@ pub enum BulkRoute {
     Schedules,
 }
 
-/// The fields that the responses of both routes have.
-struct Progress {
-    changed: usize,
-    skipped: BTreeMap<Cow<'static, str>, usize>,
-    next: Option<String>,
-    as_of: Option<String>,
-}
-
 /// The result of a dry run.
+#[derive(Default)]
 pub struct BulkCount {
     pub items: u64,
     /// The number and kind of the items, such as `3 tasks`.
     pub text: String,
     /// Limits the real request to the items that matched during the dry run.
     pub as_of: Option<String>,
+    /// The items that match, but would be left alone, by reason.
+    pub skipped: BTreeMap<String, u64>,
+    /// Why the first of the invalid ones is.
+    pub invalid: Option<String>,
+    pub example: Option<BulkExample>,
 }
 
 impl BulkRoute {
@@ -63,38 +61,38 @@ impl BulkRoute {
         }
     }
 
-    async fn send(self, client: &ConsoleClient, body: &Value) -> PageResult<Progress> {
+    async fn send(self, client: &ConsoleClient, body: &Value) -> PageResult<BulkProgress> {
         let response = client.request(Method::POST, self.path(), Some(body));
         let response = response.await?;
-        let (changed, skipped, next, as_of) = match self {
-            BulkRoute::Tasks => parse_response(&response)
-                .map(|page: BulkProgress| (page.changed, page.skipped, page.next, page.as_of)),
-            BulkRoute::Schedules => parse_response(&response).map(|page: ScheduleBulkProgress| {
-                (page.changed, page.skipped, page.next, page.as_of)
-            }),
-        }?;
-        Ok(Progress {
-            changed,
-            skipped,
-            next,
-            as_of,
-        })
+        match self {
+            BulkRoute::Tasks => parse_response(&response),
+            BulkRoute::Schedules => {
+                parse_response(&response).map(|page: ScheduleBulkProgress| BulkProgress {
+                    changed: page.changed,
+                    skipped: page.skipped,
+                    next: page.next,
+                    as_of: page.as_of,
+                    ..BulkProgress::default()
+                })
+            }
+        }
     }
 
     /// Counts the items that the request `body` would affect.
     pub async fn count(self, visitor: &Visitor, mut body: Value) -> PageResult<BulkCount> {
         body["dry_run"] = true.into();
-        let mut items = 0;
+        let mut count = BulkCount::default();
         loop {
             let page = self.send(&visitor.client, &body).await?;
-            items += page.changed as u64;
+            add_skipped(&mut count.skipped, &page);
+            count.items += page.changed as u64;
+            count.invalid = count.invalid.or(page.invalid);
+            count.example = count.example.or(page.example);
             if page.next.is_none() || visitor.elapsed() >= COUNT_TIMEOUT {
                 let prefix = page.next.map_or("", |_| "at least ");
-                return Ok(BulkCount {
-                    items,
-                    text: format!("{prefix}{}", plural(items, self.noun())),
-                    as_of: page.as_of,
-                });
+                count.text = format!("{prefix}{}", plural(count.items, self.noun()));
+                count.as_of = page.as_of;
+                return Ok(count);
             }
             body["cursor"] = page.next.into();
             body["as_of"] = page.as_of.into();
@@ -111,15 +109,27 @@ impl BulkRoute {
         loop {
             let page = self.send(client, &body).await?;
             report.changed += page.changed as u64;
-            for (reason, count) in page.skipped {
-                *report.skipped.entry(reason.into_owned()).or_default() += count as u64;
-            }
+            add_skipped(&mut report.skipped, &page);
             match page.next {
                 Some(cursor) => body["cursor"] = cursor.into(),
                 None => return Ok(()),
             }
         }
     }
+}
+
+fn add_skipped(skipped: &mut BTreeMap<String, u64>, page: &BulkProgress) {
+    for (reason, count) in &page.skipped {
+        *skipped.entry(reason.to_string()).or_default() += *count as u64;
+    }
+}
+
+/// Returns the page of the schedules that were paused with this reason, which can resume just those.
+pub fn paused_together_url(reason: &str) -> String {
+    build_url(
+        "/ui/schedules",
+        [("state", "paused"), ("pause_reason", reason)],
+    )
 }
 
 /// Builds the filter of a bulk request from the fields that are not empty.

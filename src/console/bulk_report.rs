@@ -43,18 +43,27 @@ impl BulkReport {
         html! {
             p.notice.result role="status" { span {
                 strong { (format_count(self.changed)) " changed." }
-                @for (reason, count) in &self.skipped {
-                    " " (format_count(*count)) " skipped: "
-                    @match reason.as_str() {
-                        "newer" => "not part of what was confirmed",
-                        "same" => "no change needed",
-                        "changed" => "modified at the same time",
-                        "unknown" => "deleted",
-                        other => (other),
-                    }
-                    "."
-                }
+                (skipped_sentences(&self.skipped))
             } }
+        }
+    }
+}
+
+/// Says how many items an action leaves alone, and why.
+pub fn skipped_sentences(skipped: &BTreeMap<String, u64>) -> Markup {
+    html! {
+        @for (reason, count) in skipped {
+            " " (format_count(*count)) " skipped: "
+            @match reason.as_str() {
+                "newer" => "not part of what was confirmed",
+                "same" => "no change needed",
+                "changed" => "modified at the same time",
+                "unknown" => "deleted",
+                "unmatched" => "the URL does not start like the old one",
+                "secrets" => "a secret header is not sent to another host, unless you enter it again",
+                other => (other),
+            }
+            "."
         }
     }
 }

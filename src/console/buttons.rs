@@ -1,16 +1,16 @@
 //! Handles button clicks. Each button is a form that describes one API request.
 
 use axum::extract::Query;
-use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
-use maud::{Markup, html};
-use serde_json::{Map, Value};
+use maud::html;
 
-use super::bulk_actions::BulkRoute;
+use super::bulk_actions::{BulkRoute, paused_together_url};
 use super::bulk_report::BulkReport;
 use super::client::parse_response;
-use super::error::{ApiFailure, PageResult};
+use super::confirmation;
+use super::error::ApiFailure;
 use super::form_fields::FormFields;
+use super::form_request::FormRequest;
 use super::layout::components::{error_message, task_url};
 use super::layout::page;
 use super::layout::row_selection::{ROW_PLACEHOLDER, selected_rows};
@@ -19,55 +19,7 @@ use super::url::url_encode;
 use super::visitor::Visitor;
 use crate::api::response_types::{CreatedToken, TaskView};
 
-/// An API request decoded from an HTML form. The form field `call` holds the method and path. Form
-/// fields whose names start with `text.`, `json.` or `list.` become the fields of the JSON body.
-struct FormRequest {
-    method: Method,
-    path: String,
-    body: Value,
-}
-
-fn bad_request(detail: &str) -> ApiFailure {
-    ApiFailure::new(StatusCode::BAD_REQUEST, detail)
-}
-
 impl FormRequest {
-    fn from_fields(fields: &FormFields) -> Result<FormRequest, ApiFailure> {
-        let call = fields.get("call").map(String::as_str).unwrap_or_default();
-        let (method, path) = call
-            .split_once(' ')
-            .ok_or_else(|| bad_request("`call` is missing"))?;
-        let method = method
-            .parse()
-            .map_err(|_| bad_request("`call` has no method"))?;
-        // A `{name}` placeholder in the path is filled from the `path.name` field.
-        let mut path = path.to_owned();
-        let mut body = Map::new();
-        for (name, text) in fields.iter().filter(|(_, text)| !text.is_empty()) {
-            if let Some(name) = name.strip_prefix("text.") {
-                body.insert(name.to_owned(), text.as_str().into());
-            } else if let Some(name) = name.strip_prefix("json.") {
-                // Treat invalid JSON as a string.
-                let value = serde_json::from_str(text).unwrap_or_else(|_| text.as_str().into());
-                body.insert(name.to_owned(), value);
-            } else if let Some(name) = name.strip_prefix("list.") {
-                let items = text
-                    .split(',')
-                    .map(str::trim)
-                    .filter(|item| !item.is_empty());
-                body.insert(name.to_owned(), items.collect::<Vec<_>>().into());
-            } else if let Some(name) = name.strip_prefix("path.") {
-                let segment = url_encode(text);
-                path = path.replace(&format!("{{{name}}}"), &segment);
-            }
-        }
-        Ok(FormRequest {
-            method,
-            path,
-            body: Value::Object(body),
-        })
-    }
-
     /// Sends the request for each selected row. Returns the errors, each with its row.
     async fn send_for_rows(
         &self,
@@ -94,12 +46,19 @@ impl FormRequest {
 /// Sends the API request that a submitted form describes.
 pub async fn execute(PostedForm { visitor, fields }: PostedForm) -> Response {
     let back = return_path(&fields);
-    let call = match FormRequest::from_fields(&fields) {
+    let mut call = match FormRequest::from_fields(&fields) {
         Ok(call) => call,
         Err(failure) => return failure_page(&visitor, back, &[failure], None),
     };
     let mut report = BulkReport::default();
+    let mut next_page = back.to_owned();
     let failures = if let Some(route) = BulkRoute::of(&call.method, &call.path) {
+        if call.body["action"] == "pause" {
+            // The reason tells these schedules from those that were paused before.
+            let reason = format!("bulk pause of {}", visitor.client.now());
+            next_page = paused_together_url(&reason);
+            call.body["reason"] = reason.into();
+        }
         let result = route.run(&visitor.client, call.body, &mut report).await;
         result.err().into_iter().collect()
     } else if call.path.contains(ROW_PLACEHOLDER) {
@@ -117,7 +76,7 @@ pub async fn execute(PostedForm { visitor, fields }: PostedForm) -> Response {
         };
     };
     if failures.is_empty() {
-        Redirect::to(&report.append_to(back)).into_response()
+        Redirect::to(&report.append_to(&next_page)).into_response()
     } else {
         failure_page(&visitor, back, &failures, Some(&report))
     }
@@ -164,40 +123,6 @@ pub async fn confirm(Query(button): Query<FormFields>, submission: PostedForm) -
         mut fields,
     } = submission;
     fields.extend(button);
-    let body = confirmation_form(&visitor, &fields).await;
+    let body = confirmation::render(&visitor, &fields).await;
     page(&visitor, "Are you sure?", body)
-}
-
-async fn confirmation_form(visitor: &Visitor, fields: &FormFields) -> PageResult<Markup> {
-    let call = FormRequest::from_fields(fields)?;
-    let description = fields.get("what").map(String::as_str).unwrap_or_default();
-    let rows: Option<Vec<&str>> =
-        (call.path.contains(ROW_PLACEHOLDER)).then(|| selected_rows(fields).collect());
-    let count = match BulkRoute::of(&call.method, &call.path) {
-        Some(route) => Some(route.count(visitor, call.body).await?),
-        None => None,
-    };
-    let is_empty = count.as_ref().is_some_and(|count| count.items == 0)
-        || rows.as_ref().is_some_and(Vec::is_empty);
-    Ok(html! {
-        div.ask.question {
-            p { (description) "." }
-            @if let Some(count) = &count { p { "This affects " strong { (count.text) } "." } }
-            @if let Some(rows) = &rows {
-                p { strong { (rows.len()) " selected" } @if is_empty { ". Go back and select some rows." } @else { ": " (rows.join(", ")) } }
-            }
-            form method="post" action="/ui/do" {
-                @for (name, value) in fields {
-                    input type="hidden" name=(name) value=(value);
-                }
-                @if let Some(as_of) = count.and_then(|count| count.as_of) {
-                    input type="hidden" name="text.as_of" value=(as_of);
-                }
-                div.actions {
-                    @if !is_empty { button.danger { "Confirm" } }
-                    a.button href=(return_path(fields)) { @if is_empty { "Back" } @else { "No" } }
-                }
-            }
-        }
-    })
 }

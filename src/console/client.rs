@@ -56,7 +56,7 @@ impl ConsoleClient {
         }
         let token = token
             .map(str::to_owned)
-            .or_else(|| session_cookie(&parts.headers));
+            .or_else(|| cookie(&parts.headers, SESSION_COOKIE));
         let bearer = token.map(|token| format!("Bearer {token}"));
         if let Some(Ok(bearer)) = bearer.map(|bearer| HeaderValue::from_str(&bearer)) {
             headers.insert(header::AUTHORIZATION, bearer);
@@ -196,13 +196,12 @@ async fn parse_failure(response: Response) -> ApiFailure {
     ApiFailure { status, detail }
 }
 
-/// Returns the session from the cookie header.
-fn session_cookie(headers: &HeaderMap) -> Option<String> {
+/// Returns the value of a cookie.
+pub fn cookie(headers: &HeaderMap, wanted: &str) -> Option<String> {
     let all = headers.get_all(header::COOKIE).into_iter();
     let all = all.filter_map(|value| value.to_str().ok());
     let mut pairs = all
         .flat_map(|value| value.split(';'))
         .filter_map(|pair| pair.trim().split_once('='));
-    let session = pairs.find_map(|(name, value)| (name == SESSION_COOKIE).then_some(value));
-    session.map(str::to_owned)
+    pairs.find_map(|(name, value)| (name == wanted).then(|| value.to_owned()))
 }

@@ -12,6 +12,8 @@
 //! posted_form     the origin check and authentication of posted forms
 //! buttons         buttons, each of which describes one API request
 //! bulk_actions    counting, running and reporting actions on many items
+//! confirmation    the question before an action, with its scope and count
+//! input_zone      the time zone in which forms show and read times
 //! forms           the forms that create and edit resources
 //! relative_urls   support for a path prefix
 //! sign_in         sign-in and sign-out
@@ -26,10 +28,14 @@ mod bulk_report;
 mod buttons;
 mod charts;
 mod client;
+mod confirmation;
 mod counts;
+mod durations;
 mod error;
 mod form_fields;
+mod form_request;
 mod forms;
+mod input_zone;
 mod layout;
 mod pages;
 mod posted_form;
@@ -83,6 +89,7 @@ pub fn with_console(api: Router, clock: Arc<dyn Clock>, names: Vec<String>, http
         .route("/ui/schedules/{id}", get(schedule_detail::show))
         .route("/ui/calendars", get(calendars::show))
         .route("/ui/applications", get(applications::show))
+        .route("/ui/applications/{app}", get(applications::show_one))
         .route("/ui/endpoints", get(endpoints::show))
         .route("/ui/notifications", get(notifications::show))
         .route("/ui/forms/{name}", get(forms::show).post(forms::submit))

@@ -4,6 +4,15 @@ use std::time::Duration;
 
 use super::bulk_report::BulkReport;
 use super::client::ConsoleClient;
+use super::form_fields::FormFields;
+use super::input_zone::{InputZone, ZONE_FIELD};
+
+/// The cookie in which the browser names the time zone that the visitor has chosen.
+pub const ZONE_COOKIE: &str = "horolog-zone";
+/// Its value if the visitor has chosen each schedule's own zone.
+const EACH_SCHEDULE: &str = "theirs";
+/// The query parameter in which a schedule's page passes its zone to a form.
+pub const SCHEDULE_ZONE_PARAM: &str = "schedule-zone";
 
 /// The visitor's role. Each role includes the permissions of the earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -15,9 +24,9 @@ pub enum VisitorRole {
 
 /// The authenticated user of a page request.
 ///
-/// A newly opened page shows every write acknowledged before it: the node catches up once with a
-/// linearizable read, and all later reads are local. An automatic refresh uses only local reads.
-/// Without a leader the node cannot catch up, and the page shows a warning.
+/// A page shows every write acknowledged before it: the node catches up once with a linearizable
+/// read, and all later reads are local. Without a leader the node cannot catch up, and the page is
+/// marked as stale.
 pub struct Visitor {
     pub client: ConsoleClient,
     pub name: String,
@@ -26,6 +35,8 @@ pub struct Visitor {
     pub apps: Vec<String>,
     /// Whether the visitor may only read `apps`, and nothing about the cluster as a whole.
     pub is_isolated: bool,
+    /// The value of [`ZONE_COOKIE`].
+    pub zone: Option<String>,
     /// Path and query of the requested page.
     pub url: String,
     /// The result of the bulk action that led to this page.
@@ -62,6 +73,21 @@ impl Visitor {
     /// links; the API denies the data.
     pub fn may_open(&self, page: &str) -> bool {
         !(self.is_isolated && ["/ui/targets", "/ui/bridges", "/ui/cluster"].contains(&page))
+    }
+
+    /// Returns the zone of the times in a form: the one that its `fields` state, or else the one in
+    /// which the visitor reads pages.
+    pub fn input_zone(&self, fields: &FormFields) -> InputZone {
+        let chosen = match self.zone.as_ref() {
+            Some(zone) if zone == EACH_SCHEDULE => fields.get(SCHEDULE_ZONE_PARAM),
+            zone => zone,
+        };
+        InputZone::named(
+            fields
+                .get(ZONE_FIELD)
+                .or(chosen)
+                .map_or("UTC", String::as_str),
+        )
     }
 
     /// Returns the time spent on this page request so far.

@@ -87,12 +87,10 @@ pub use schedule::split_schedule_id;
 pub(crate) use schedule::{GROUP_SEPARATOR, join_schedule_id, schedule_of_run};
 pub use schedule::{Queued, Running, Schedule, SchedulePause, schedule_id};
 pub use spec::http::{Body, Http};
-pub(crate) use spec::http::{
-    NOTIFICATION_HEADER, RULE_SECRETS_HEADER, SCHEDULE_HEADER, check_header,
-};
+pub(crate) use spec::http::{NOTIFICATION_HEADER, RULE_SECRETS_HEADER, check_header};
 pub use spec::invoke::{Argument, Invoke, InvokeError};
 pub use spec::mistake::Mistake;
-pub(crate) use spec::mistake::target_group;
+pub(crate) use spec::mistake::{mask_message, target_group};
 pub(crate) use spec::next::related_tasks;
 pub use spec::next::{NEEDS_DELAY, Next, Template, all_that_follow};
 pub(crate) use spec::normalized_url::NormalizedUrl;

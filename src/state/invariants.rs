@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::State;
 use super::record::label_index::{LabelHash, labels};
 use super::record::schedule_hash::is_intact;
+use super::record::schedule_index::failing_row;
 use super::record::schedule_stats::ScheduleStats;
 use super::table::worker_queues::WorkerQueues;
 use crate::model::{Cause, Key, Seq, Ticket, Time};
@@ -123,11 +124,13 @@ impl State {
     fn audit_schedules(&self) {
         let mut stats = ScheduleStats::default();
         let mut index = BTreeMap::new();
+        let mut failing = Vec::new();
         for s in self.all_schedules().unwrap() {
             let id = &s.id;
             assert!(is_intact(&s));
             stats.add(&s);
             index.extend(self.table.schedules.indexed(&s).rows(id));
+            failing.extend(s.is_failing().then(|| failing_row(id)));
             let taken: u64 = s.totals.iter().sum::<u64>() + s.held.len() as u64;
             let by_version: u64 = s.versions.iter().map(|v| v.taken).sum();
             let has_all_versions = s.versions[0].number == 1;
@@ -159,6 +162,7 @@ impl State {
                 break;
             }
         }
+        scanned.retain(|row| !(self.table.has_work_items && failing.contains(row)));
         assert_eq!(scanned, Vec::from_iter(index), "the schedule index");
     }
 

@@ -54,6 +54,7 @@ pub use query::dry_run::DryRunSpan;
 pub use query::flows::{OutdatedAttempt, OutdatedScan};
 pub use query::forecast::ForecastScan;
 pub use query::history::{TaskHistory, archive_cutoff, for_each_history};
+pub(crate) use query::message_group;
 pub(crate) use query::planner_input::{IndexedAs, PlannerInput};
 pub(crate) use query::schedules::ScheduleSet;
 pub use query::time_window::TimeWindowScan;

@@ -117,6 +117,9 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::CatchUpAll
         | Bug::CatchUpFromIgnored
         | Bug::PauseIgnored => &[Tests("state::tests::schedule_policies"), SIMULATED],
+        Bug::RetriedRunStaysDead | Bug::PausesOneFailureLate => {
+            &[Tests("state::tests::schedule_health"), SIMULATED]
+        }
         Bug::RunParamsLost => &[Tests("state::tests::schedule_policies")],
         Bug::SnoozeDelayIgnored => &[STATE_MACHINE, SIMULATED],
         Bug::ElectionOutrunsVote => &[Scenario("slow_disks")],

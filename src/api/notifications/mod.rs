@@ -32,12 +32,12 @@ use crate::state::ActiveRule;
 
 /// Lists notification rules with their alerts.
 #[utoipa::path(get, path = "/v1/notification-rules", operation_id = "list_notification_rules", tag = "notifications",
-    params(("app" = Option<String>, Query)),
+    params(("app" = Option<String>, Query), ("read" = Option<String>, Query)),
     responses((status = 200, description = "The rules, sorted by application and name", body = RuleList)))]
 pub async fn list(State(api): State<Arc<ApiState>>, scope: Scope, params: Params) -> ApiResult {
     let only = scope.select_app(params.get("app").map(str::to_owned))?;
     let is_wanted = |app: &str| scope.has_app(app) && only.as_ref().is_none_or(|only| only == app);
-    let cluster = api.read_barrier(false).await?;
+    let cluster = api.read_barrier(params.local_read()?).await?;
     let found = cluster
         .state()
         .read(|state| state.notification_rules(is_wanted));

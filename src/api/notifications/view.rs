@@ -8,7 +8,7 @@ use super::settings::RuleSettings;
 use crate::api::request::ApiState;
 use crate::api::types::lenient::lenient;
 use crate::api::types::problem::Problem;
-use crate::model::{Alert, NotificationRule, RuleId, Time};
+use crate::model::{Alert, Key, NotificationRule, RuleId, Time};
 use crate::state::ActiveRule;
 
 #[derive(Clone, Serialize, Deserialize, ToSchema)]
@@ -53,6 +53,9 @@ pub struct AlertView {
     /// For `failures`: the task that failed last.
     pub task: Option<String>,
     pub error: Option<String>,
+    /// The receiver's message with that error.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
 }
 
 #[derive(Clone, Serialize, Deserialize, ToSchema)]
@@ -66,6 +69,7 @@ const UNENCRYPTED_WARNING: &str = "the rule's secrets are not encrypted with the
 
 impl ApiState {
     pub(super) fn rule_view(&self, id: &RuleId, active: &ActiveRule) -> Result<RuleView, Problem> {
+        let cluster = self.cluster()?;
         let alert_view = |(alert, since): &(Alert, Time)| {
             let failure = match alert {
                 Alert::Failures(name) => active.streaks.get(name).map(|streak| &streak.last),
@@ -73,7 +77,15 @@ impl ApiState {
             };
             let schedule = alert.schedule(id);
             let subject = alert.subject();
-            AlertView {
+            let key = failure.and_then(|failure| {
+                Key::new(failure.app.as_deref().unwrap_or(&id.app), &failure.task).ok()
+            });
+            let message = cluster.read(|state| {
+                let task = key.map(|key| state.task(&key)).transpose()?.flatten();
+                task.map_or(Ok(None), |task| state.message_of(&task))
+            })?;
+            Ok::<_, Problem>(AlertView {
+                message,
                 app: subject.and_then(|subject| subject.app).map(str::to_owned),
                 target: subject
                     .and_then(|subject| subject.target())
@@ -83,11 +95,11 @@ impl ApiState {
                 schedule: schedule.or_else(|| active.rule.schedule.clone()),
                 task: failure.map(|failure| failure.task.clone()),
                 error: failure.map(|failure| failure.error.clone()),
-            }
+            })
         };
         let mut warning = None;
         if let Some(schedule) = &active.rule.schedule {
-            let found = self.cluster()?.read(|state| state.schedule(schedule))?;
+            let found = cluster.read(|state| state.schedule(schedule))?;
             let is_missing = found.is_none_or(|found| found.deleted.is_some());
             warning = is_missing.then(|| format!("the schedule {schedule} does not exist"));
         }
@@ -99,7 +111,12 @@ impl ApiState {
             name: id.name.to_string(),
             version: active.version,
             settings: RuleSettings::masked(NotificationRule::clone(&active.rule)),
-            firing: active.status.firing.iter().map(alert_view).collect(),
+            firing: active
+                .status
+                .firing
+                .iter()
+                .map(alert_view)
+                .collect::<Result<_, _>>()?,
             last_success_at: active.status.last_success,
             notifications: active.status.sent,
             delivery_error: (active.status.undelivered.as_ref())

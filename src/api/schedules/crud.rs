@@ -41,6 +41,7 @@ pub async fn create(
 ) -> ApiResult {
     let missing = || Problem::invalid("`id` is required, in the form group.name");
     let id = dto.id.as_deref().ok_or_else(missing)?;
+    let note = api.new_id_note(id)?;
     let id = api.new_schedule_id(id, &by).await?;
     let paused = dto.paused == Some(true);
     let (definition, after) = api.validate_create(dto, &id)?;
@@ -77,7 +78,7 @@ pub async fn create(
                 &Refusal::ScheduleExists,
                 version.index,
             )),
-            version => api.creation_dry_run(&id, &definition, version.is_some()),
+            version => api.creation_dry_run(&id, &definition, version.is_some(), note),
         };
     }
     // Like a submit, this adds to the state, so it waits under backpressure and fails on a full
@@ -94,7 +95,7 @@ pub async fn create(
         }
         Err(problem) => return Err(problem),
     };
-    let response = api.written_schedule_response(schedule, index).await?;
+    let response = api.written_schedule_response(schedule, index, note).await?;
     Ok(if new {
         (StatusCode::CREATED, location, response).into_response()
     } else {
@@ -112,7 +113,7 @@ pub async fn read(
     params: Params,
 ) -> ApiResult {
     let schedule = api.schedule(&id, params.local_read()?).await?;
-    api.schedule_response(&schedule, schedule.index)
+    api.schedule_response(&schedule, schedule.index, None)
 }
 
 /// Replaces a schedule's definition, creating a new version.
@@ -289,7 +290,7 @@ impl ApiState {
     /// Proposes a schedule event and responds with the resulting schedule.
     pub(super) async fn update_schedule(&self, event: impl Into<LogEvent>) -> ApiResult {
         let (_, schedule, index) = self.propose_for_schedule(event).await?;
-        self.written_schedule_response(schedule, index).await
+        self.written_schedule_response(schedule, index, None).await
     }
 
     /// Responds with the schedule from the outcome of the write at `index`.
@@ -297,6 +298,7 @@ impl ApiState {
         &self,
         mut schedule: Box<Schedule>,
         index: u64,
+        note: Option<String>,
     ) -> ApiResult {
         // An outcome omits the run history, from which a fixed delay is counted. The write has been
         // committed, so a failed read must not fail the request.
@@ -308,14 +310,22 @@ impl ApiState {
             let fires = stored.iter().flat_map(|stored| &stored.fires);
             schedule.fires = fires.filter(|fire| fire.index <= index).cloned().collect();
         }
-        self.schedule_response(&schedule, index)
+        self.schedule_response(&schedule, index, note)
     }
 
-    fn schedule_response(&self, schedule: &Schedule, index: u64) -> ApiResult {
+    fn schedule_response(
+        &self,
+        schedule: &Schedule,
+        index: u64,
+        note: Option<String>,
+    ) -> ApiResult {
         let version = schedule.version().map_or(0, |v| v.number);
         let etag = etag_header(version);
         let calendars = CalendarSet::snapshot(self.cluster()?.state());
-        let response = json(&schedule_view(schedule, self.clock.wall(), &calendars)?);
+        let mut view = schedule_view(schedule, self.clock.wall(), &calendars)?;
+        let note = note.filter(|note| !view.notes.contains(note));
+        view.notes.extend(note);
+        let response = json(&view);
         Ok((etag, with_index_header(index, response)).into_response())
     }
 }

@@ -20,6 +20,9 @@ use crate::model::{Definition, Schedule, Span, Spec, Time, Version};
 /// the past and into the future.
 const DRY_RUN_RANGE: Span = Span::days(30);
 
+/// The number of upcoming runs that a dry run lists.
+const NEXT_RUNS: usize = 10;
+
 /// Why a definition whose occurrences are all in the past is rejected.
 pub const NO_FUTURE_OCCURRENCES: &str = "it has no future occurrences";
 
@@ -31,6 +34,8 @@ pub struct ScheduleDryRun {
     pub next_local: Vec<String>,
     pub notes: Vec<String>,
     pub past: DryRunDifference,
+    /// The new timing rules in English. Older servers do not say.
+    pub timing: Option<String>,
     /// Whether the change would create a new version. Older servers do not say.
     pub differs: Option<bool>,
     /// The fields that would change, each as `[old, new]`. Changes of masked values are not listed.
@@ -112,13 +117,15 @@ impl ApiState {
         id: &str,
         definition: &Definition,
         exists: bool,
+        note: Option<String>,
     ) -> ApiResult {
         let plan = self.plan_with_calendars(id, definition)?;
         let plan = plan.resuming_after(self.clock.wall());
-        let next: Vec<Time> = plan.after(self.clock.wall()).take(10).collect();
+        let next = next_runs(&plan, self.clock.wall());
+        let notes = Vec::from_iter(note.into_iter().chain(plan.notes_at(self.clock.wall())));
         let local: Vec<String> = next.iter().map(|at| plan.shown_with_weekday(*at)).collect();
         Ok(json(&serde_json::json!({
-            "exists": exists, "next": next, "next_local": local, "notes": plan.notes_at(self.clock.wall()),
+            "exists": exists, "next": next, "next_local": local, "notes": notes, "timing": plan.in_words(),
         })))
     }
 
@@ -180,7 +187,7 @@ impl ApiState {
         let plan = &resume(plan.clone(), schedule, now);
         let past = from.min(now);
         let future = to.max(now);
-        let next: Vec<Time> = plan.after(now).take(10).collect();
+        let next = next_runs(plan, now);
         let local = next.iter().map(|at| plan.shown_with_weekday(*at));
         Ok(json(&ScheduleDryRun {
             past: compare(&old, plan, past, now.min(to)).into(),
@@ -188,10 +195,17 @@ impl ApiState {
             next_local: local.collect(),
             next,
             notes: plan.notes_at(now),
+            timing: Some(plan.in_words()),
             differs,
             changed,
         }))
     }
+}
+
+/// Returns the first runs of a plan, on the days to which its calendars move them.
+fn next_runs(plan: &Plan, now: Time) -> Vec<Time> {
+    let planned = plan.after(now).take(NEXT_RUNS);
+    planned.map(|at| plan.moved(at).unwrap_or(at)).collect()
 }
 
 /// Validates the body of `POST /v1/schedules` as far as that is possible without a cluster, and

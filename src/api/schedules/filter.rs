@@ -9,8 +9,9 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use utoipa::ToSchema;
 
+use super::health::ScheduleHealth;
 use super::scans::ENTRIES_PER_BATCH;
-use super::view::schedule_status;
+use super::view::schedule_state;
 use crate::api::request::auth::scope::Scope;
 use crate::api::types::problem::Problem;
 use crate::model::limits::{SCHEDULE_SEARCH_TIME_MAX, SCHEDULES_READ_MAX, SCHEDULES_SEARCHED_MAX};
@@ -26,13 +27,17 @@ const YIELD_EVERY: usize = 64;
 #[serde(deny_unknown_fields, default)]
 pub struct ScheduleFilter {
     pub group: Option<String>,
-    /// `active`, `paused`, `finished` or `deleted`. By default, all but deleted schedules match.
+    /// `active`, `paused`, `finished`, `deleted`, or `failing` for the schedules in any state whose
+    /// latest result is a dead run. By default, all but deleted schedules match.
     pub state: Option<String>,
     pub labels: BTreeMap<String, String>,
     /// A substring of the schedule ID.
     pub id: Option<String>,
     /// A substring of the ID, the description or a label's value, in either case.
     pub search: Option<String>,
+    /// Only schedules that were paused with exactly this reason, such as those of one bulk pause.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pause_reason: Option<String>,
     #[serde(skip)]
     pub scope: Scope,
 }
@@ -86,14 +91,26 @@ impl ScheduleFilter {
         let is_large = counts.live + counts.deleted > SCHEDULES_READ_MAX as u64;
         let deadline = Instant::now() + SCHEDULE_SEARCH_TIME_MAX.std();
         let is_out_of_time = || is_large && Instant::now() >= deadline;
+        let only_failing = self.state.as_deref() == Some(ScheduleHealth::FAILING);
+        // Each entry of the index of failing schedules takes a further lookup.
+        let batch = if only_failing {
+            YIELD_EVERY
+        } else {
+            ENTRIES_PER_BATCH
+        };
         loop {
             let group = self.group.as_deref();
             let from = after.as_deref();
             let may_match = |id: &str, listing: &ScheduleListing<'_>| {
                 self.may_match(id, listing, search.as_deref())
             };
-            let page = cluster
-                .read(|state| state.search_schedules(group, from, ENTRIES_PER_BATCH, may_match))?;
+            let page = cluster.read(|state| {
+                if only_failing {
+                    state.search_failing_schedules(group, from, batch, may_match)
+                } else {
+                    state.search_schedules(group, from, batch, may_match)
+                }
+            })?;
             for id in &page.items {
                 let schedule = cluster.read(|state| state.schedule(id))?;
                 if let Some(schedule) = schedule.filter(|s| self.has_state(s, now)) {
@@ -112,7 +129,7 @@ impl ScheduleFilter {
                     tokio::task::yield_now().await;
                 }
             }
-            searched += ENTRIES_PER_BATCH;
+            searched += batch;
             after = page.next;
             if after.is_none() || searched >= SCHEDULES_SEARCHED_MAX || is_out_of_time() {
                 found.next = after.map(Arc::from);
@@ -122,11 +139,11 @@ impl ScheduleFilter {
         }
     }
 
-    /// Decides everything but whether the schedule has finished. `search` is in lower case.
+    /// Decides what the index can. `search` is in lower case.
     fn may_match(&self, id: &str, listing: &ScheduleListing<'_>, search: Option<&str>) -> bool {
         let (group, _) = split_schedule_id(id);
         let has_state = match self.state.as_deref() {
-            None => !listing.deleted,
+            None | Some(ScheduleHealth::FAILING) => !listing.deleted,
             Some("deleted") => listing.deleted,
             Some("paused") => listing.paused,
             Some(_) => !listing.deleted && !listing.paused,
@@ -137,6 +154,7 @@ impl ScheduleFilter {
         let values = listing.labels.iter().map(|(_, value)| *value);
         let mut texts = [id, listing.description].into_iter().chain(values);
         has_state
+            && (self.pause_reason.is_none() || listing.paused)
             && self.scope.has_app(group)
             && self.group.as_deref().is_none_or(|wanted| wanted == group)
             && self.id.as_deref().is_none_or(|part| id.contains(part))
@@ -145,9 +163,12 @@ impl ScheduleFilter {
     }
 
     fn has_state(&self, s: &Schedule, now: Time) -> bool {
-        match &self.state {
-            Some(state) => schedule_status(s, now).state == state,
-            None => s.deleted.is_none(),
-        }
+        let reason = s.paused.as_ref().and_then(|pause| pause.reason.as_deref());
+        (self.pause_reason.is_none() || self.pause_reason.as_deref() == reason)
+            && match self.state.as_deref() {
+                Some(ScheduleHealth::FAILING) => s.is_failing(),
+                Some(state) => schedule_state(s, now) == state,
+                None => s.deleted.is_none(),
+            }
     }
 }

@@ -13,8 +13,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use utoipa::ToSchema;
 
-use super::plan::{parse_plan, resume};
+use super::calendars::set::CalendarSet;
 use super::scans::{ENTRIES_PER_BATCH, first_ids};
+use super::upcoming::Upcoming;
 use crate::api::request::ApiState;
 use crate::api::request::propose::{json, unexpected_outcome};
 use crate::api::types::params::Params;
@@ -49,6 +50,8 @@ pub struct ForecastCache(Mutex<CacheState>);
 #[derive(Default)]
 struct CacheState {
     plans: BTreeMap<Arc<str>, PlanEntry>,
+    /// The calendars that `plans` observe.
+    calendars: CalendarSet,
     tasks: Option<TaskCounts>,
     sample: Option<Arc<Sample>>,
 }
@@ -154,7 +157,7 @@ pub async fn forecast(
         let schedules = &sample.schedules;
         let (active, _) = sample.key;
         let estimated = active > SCHEDULES_MAX as u64;
-        cached.sync(schedules);
+        cached.sync(schedules, CalendarSet::snapshot(cluster.state()));
         let deadline = api.clock.steady() + TIME_BUDGET;
         let out_of_time = || api.clock.steady() >= deadline;
         until = until.min(cached.expand(schedules, (now, end), out_of_time));
@@ -178,16 +181,17 @@ pub async fn forecast(
             };
             ForecastBucket { at, tasks, runs }
         });
+        let candidates = if estimated {
+            next_in_index(&cluster, now)?
+        } else {
+            cached.next()
+        };
         Ok::<_, Problem>(ForecastView {
             from: now,
             until,
             step,
             stretches: stretches.collect(),
-            next: if estimated {
-                next_in_index(&cluster, now)?
-            } else {
-                cached.next()
-            },
+            next: next_runs(&cluster, candidates, &cached.calendars, now)?,
             estimated,
         })
     };
@@ -195,23 +199,31 @@ pub async fn forecast(
     Ok(json(&result.map_err(|_| unexpected_outcome())??))
 }
 
-/// Returns the schedules that run next, as far as one batch of the index shows them.
-fn next_in_index(cluster: &Cluster, now: Time) -> Result<Vec<NextRunView>, Busy> {
+/// Returns the schedules that are due next, as far as one batch of the index shows them.
+fn next_in_index(cluster: &Cluster, now: Time) -> Result<Vec<Arc<str>>, Busy> {
     let page =
         cluster.read(|state| state.due_schedules((now, Time::MAX), None, ENTRIES_PER_BATCH))?;
+    Ok(page.items.into_iter().map(|(_, id)| id).collect())
+}
+
+/// Returns the next runs of the first `candidates` that have one, earliest first.
+fn next_runs(
+    cluster: &Cluster,
+    candidates: Vec<Arc<str>>,
+    calendars: &CalendarSet,
+    now: Time,
+) -> Result<Vec<NextRunView>, Busy> {
     let mut next = Vec::new();
-    for (due, id) in page.items {
+    for id in candidates.into_iter().take(ENTRIES_PER_BATCH) {
+        let schedule = cluster.read(|state| state.schedule(&id))?;
+        let upcoming = schedule.and_then(|s| Upcoming::of(&s, calendars, now).ok()?);
+        let at = upcoming.and_then(|upcoming| upcoming.next_run());
+        next.extend(at.map(|at| NextRunView { schedule: id, at }));
         if next.len() == MAX_NEXT_RUNS {
             break;
         }
-        let schedule = cluster.read(|state| state.schedule(&id))?;
-        if schedule.is_some_and(|s| s.paused.is_none()) {
-            next.push(NextRunView {
-                schedule: id,
-                at: due.at,
-            });
-        }
     }
+    next.sort_by(|a, b| (a.at, &a.schedule).cmp(&(b.at, &b.schedule)));
     Ok(next)
 }
 
@@ -259,8 +271,12 @@ impl CacheState {
     }
 
     /// Drops the cache entries of changed or inactive schedules, and adds entries for new ones.
-    fn sync(&mut self, schedules: &[Schedule]) {
+    fn sync(&mut self, schedules: &[Schedule], calendars: CalendarSet) {
         let mut before = std::mem::take(&mut self.plans);
+        if !calendars.is_same(&self.calendars) {
+            before.retain(|_, entry| entry.plan().is_some_and(|plan| plan.calendars().is_none()));
+            self.calendars = calendars;
+        }
         for schedule in schedules {
             let version = schedule.version().filter(|version| version.until.is_none());
             let Some(version) =
@@ -304,9 +320,8 @@ impl CacheState {
                 if out_of_time() {
                     return now;
                 }
-                let definition = schedule.version().map(|version| &version.definition);
-                let plan = definition.and_then(|d| parse_plan(&schedule.id, d).ok());
-                entry.plan = Some(plan.map(|plan| resume(plan, schedule, now)));
+                let upcoming = Upcoming::of(schedule, &self.calendars, now).ok().flatten();
+                entry.plan = Some(upcoming.map(|upcoming| upcoming.plan));
             }
             entry.advance(now, first);
         }
@@ -331,19 +346,15 @@ impl CacheState {
         buckets.map(|(slot, n)| (Time(slot * MIN_BUCKET.0), *n))
     }
 
-    /// Returns the schedules that run next, earliest first.
-    fn next(&self) -> Vec<NextRunView> {
-        let next = self.plans.iter();
-        let mut next: Vec<NextRunView> = next
-            .filter_map(|(id, entry)| {
-                let schedule = id.clone();
-                let at = entry.next?;
-                Some(NextRunView { schedule, at })
-            })
-            .collect();
-        next.sort_by(|a, b| (a.at, &a.schedule).cmp(&(b.at, &b.schedule)));
-        next.truncate(MAX_NEXT_RUNS);
-        next
+    /// Returns the schedules in the order of their next occurrences.
+    fn next(&self) -> Vec<Arc<str>> {
+        let plans = self.plans.iter();
+        let mut next = Vec::from_iter(plans.filter_map(|(id, entry)| {
+            let planned = entry.next?;
+            Some((entry.plan()?.moved(planned).unwrap_or(planned), id))
+        }));
+        next.sort_unstable();
+        next.into_iter().map(|(_, id)| id.clone()).collect()
     }
 
     /// Returns the waiting tasks per bucket, from the cache if it is still valid.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 
 use super::audit::{AuditReport, AuditView, GRACE, audit};
+use super::health::ScheduleHealth;
 use super::id::ScheduleId;
 use super::scans::{first_ids, for_each_schedule};
 use super::view::totals;
@@ -50,7 +51,7 @@ pub struct RunHistoryEntry {
     /// The task created for this occurrence.
     pub task: Option<RunKey>,
     pub ended: Option<Time>,
-    /// The final stage of the task.
+    /// The final stage of the task. If a dead run is retried and succeeds, this becomes `done`.
     pub stage: Option<Cow<'static, str>>,
 }
 
@@ -93,6 +94,8 @@ pub struct RunDetails {
 #[schema(as = Ledger)]
 pub struct RunHistoryPage {
     pub fires: Vec<RunHistoryEntry>,
+    /// Earlier releases do not report it.
+    pub health: Option<ScheduleHealth>,
     /// Pass as `before` to get the next page; null on the last page.
     pub next: Option<u64>,
     /// The number of occurrences since the schedule was created, by outcome.
@@ -189,6 +192,7 @@ pub async fn list_occurrences(
     let more = page.len() > limit;
     page.truncate(limit);
     Ok(json(&RunHistoryPage {
+        health: Some(ScheduleHealth::of(api.cluster()?, &schedule)?),
         next: page.last().filter(|_| more).map(|(n, _)| *n),
         fires: page
             .iter()

@@ -57,6 +57,18 @@ pub fn candidate_ids(text: &str) -> Result<Vec<Arc<str>>, Problem> {
     Ok(ids)
 }
 
+/// Warns that the `@` in the id `text` selects its application, if that looks unintended: the id ends
+/// like an email address, or the application is new.
+pub(super) fn separator_note(text: &str, is_new_app: bool) -> Option<String> {
+    let (app, name) = text.split_once(GROUP_SEPARATOR)?;
+    (is_new_app || name.contains('.')).then(|| {
+        format!(
+            "the {GROUP_SEPARATOR} in the id makes this the schedule {name} of the application {app}; \
+             if it is part of an email address, replace it with another character"
+        )
+    })
+}
+
 /// What is known about one schedule that an ambiguous id could refer to. Used to choose among
 /// several such schedules.
 struct Candidate {
@@ -79,6 +91,18 @@ impl ApiState {
             self.require_level(Level::SAFETY)?;
         }
         Ok(id)
+    }
+
+    /// Like [`separator_note`], for a schedule that is about to be created.
+    pub(super) fn new_id_note(&self, text: &str) -> Result<Option<String>, Problem> {
+        if !text.contains(GROUP_SEPARATOR) {
+            return Ok(None);
+        }
+        let (app, _) = split_schedule_id(text);
+        let is_new_app = self.cluster()?.read(|state| {
+            Ok(state.schedule_stats().of_app(app) == 0 && state.stats(Some(app))? == [0; 8])
+        })?;
+        Ok(separator_note(text, is_new_app))
     }
 
     /// Resolves the `schedule` query parameter to a stored schedule id.

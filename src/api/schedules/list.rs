@@ -2,11 +2,13 @@
 
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
 use super::calendars::set::CalendarSet;
 use super::filter::ScheduleFilter;
+use super::health::ScheduleHealth;
 use super::history::RunHistoryEntry;
 use super::limits::ScheduleHeadroom;
 use super::view::{ScheduleView, schedule_view};
@@ -40,6 +42,9 @@ deserialize_fields!(ListedSchedule {
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct SchedulePage {
     pub schedules: Vec<ListedSchedule>,
+    /// The health of each of them, by ID.
+    #[serde(default)]
+    pub health: BTreeMap<String, ScheduleHealth>,
     /// Pass as `cursor` to get the next page; null on the last page. With more than 10,000 schedules,
     /// a filtered page can be short or empty without being the last.
     #[schema(value_type = Option<String>)]
@@ -57,7 +62,8 @@ pub struct SchedulePage {
     ("fires" = Option<u32>, Query, description = "Include this many of each schedule's most recent run history entries; at most 50"),
     ("headroom" = Option<bool>, Query, description = "Also return how many more schedules may be created; requires `group`"),
     ("label.KEY" = Option<String>, Query),
-    ("state" = Option<String>, Query, description = "`active`, `paused`, `finished` or `deleted`; by default, all but deleted schedules"),
+    ("state" = Option<String>, Query, description = "`active`, `paused`, `finished`, `deleted` or `failing`; by default, all but deleted schedules"),
+    ("pause_reason" = Option<String>, Query, description = "Only schedules that were paused with exactly this reason"),
     ("limit" = Option<u32>, Query), ("cursor" = Option<String>, Query), ("read" = Option<String>, Query),
 ), responses((status = 200, description = "One page", body = SchedulePage)))]
 pub async fn list(State(api): State<Arc<ApiState>>, scope: Scope, params: Params) -> ApiResult {
@@ -70,6 +76,7 @@ pub async fn list(State(api): State<Arc<ApiState>>, scope: Scope, params: Params
         labels: params.labels(),
         id: params.get("id").map(str::to_owned),
         search: params.get("search").map(str::to_owned),
+        pause_reason: params.get("pause_reason").map(str::to_owned),
         scope,
     };
     let headroom = match (params.flag("headroom")?, &filter.group) {
@@ -94,7 +101,14 @@ pub async fn list(State(api): State<Arc<ApiState>>, scope: Scope, params: Params
                 .collect(),
         })
     });
+    let health = (found.schedules.iter()).map(|schedule| {
+        Ok((
+            schedule.id.to_string(),
+            ScheduleHealth::of(cluster, schedule)?,
+        ))
+    });
     Ok(json(&SchedulePage {
+        health: health.collect::<Result<_, Problem>>()?,
         schedules: schedules.collect::<Result<_, _>>()?,
         next: found.next,
         headroom,

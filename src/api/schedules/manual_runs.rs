@@ -16,6 +16,7 @@ use crate::api::request::replace_options::IdempotencyKey;
 use crate::api::request::submitter::Submitter;
 use crate::api::types::body::{Json, JsonOrDefault};
 use crate::api::types::merge_patch::{MergeScope, merge};
+use crate::api::types::params::Params;
 use crate::api::types::problem::{ApiResult, Kind, Problem};
 use crate::api::types::target::parse_params;
 use crate::model::limits::{MEMO_BYTES_MAX, PACE_DEFAULT, QUEUE_MAX};
@@ -47,6 +48,12 @@ pub struct BackfillDto {
 #[schema(as = Asked)]
 pub struct CreatedRuns {
     pub fires: Vec<RunHistoryEntry>,
+}
+
+/// The occurrences that a backfill would run.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct BackfillPreview {
+    pub planned: Vec<Time>,
 }
 
 /// Runs a schedule now, subject to its overlap policy.
@@ -91,11 +98,13 @@ pub async fn run(
 
 /// Backfills a schedule: runs its occurrences in a past time range, using the current definition.
 #[utoipa::path(post, path = "/v1/schedules/{id}/backfill", tag = "schedules",
+    params(("dry_run" = Option<bool>, Query, description = "Run nothing, and respond with the times of the occurrences in `planned`")),
     responses((status = 200, description = "The new run history entries", body = CreatedRuns)))]
 pub async fn backfill(
     State(api): State<Arc<ApiState>>,
     Principal(by): Principal,
     ScheduleId(id): ScheduleId,
+    params: Params,
     Json(dto): Json<BackfillDto>,
 ) -> ApiResult {
     let schedule = api.schedule(&id, false).await?;
@@ -122,6 +131,7 @@ pub async fn backfill(
             "`from`, `to`: the range contains more than {QUEUE_MAX} occurrences; use a shorter \
              range"
         ))),
+        _ if params.flag("dry_run")? => Ok(json(&BackfillPreview { planned })),
         _ => {
             let pace = dto.pace.unwrap_or(PACE_DEFAULT);
             api.start_runs(api.run_event(id, planned, pace, by)).await

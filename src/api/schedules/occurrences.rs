@@ -11,6 +11,7 @@ use super::calendars::set::CalendarSet;
 use super::id::ScheduleId;
 use super::plan::{parse_plan, resume};
 use super::scans::for_each_schedule;
+use super::upcoming::Upcoming;
 use crate::api::request::ApiState;
 use crate::api::request::propose::{json, unexpected_outcome};
 use crate::api::types::lenient::OpenEnum;
@@ -146,15 +147,15 @@ pub async fn next(
         &schedule,
         api.clock.wall(),
     );
-    let plan = CalendarSet::snapshot(api.cluster()?.state()).apply(unfiltered.clone());
+    let calendars = CalendarSet::snapshot(api.cluster()?.state());
+    let upcoming = Upcoming::of(&schedule, &calendars, api.clock.wall())?;
+    let plan = calendars.apply(unfiltered.clone());
     let from = params.time("from")?.unwrap_or_else(|| api.clock.wall());
-    let has_ended = schedule.deleted.is_some() || version.until.is_some();
-    let count = if has_ended {
-        0
-    } else {
-        count.unwrap_or(DEFAULT_COUNT)
-    };
-    let fires = plan.after(from).having_run(version.runs).take(count);
+    let count = count.unwrap_or(DEFAULT_COUNT);
+    let fires = upcoming
+        .iter()
+        .flat_map(|upcoming| upcoming.after(from))
+        .take(count);
     let calendar = |at| plan.ruling(at).map(|ruling| ruling.calendar);
     let fires = fires.map(|at| NextOccurrence {
         planned: at,
@@ -216,11 +217,12 @@ pub async fn peaks(State(api): State<Arc<ApiState>>, params: Params) -> ApiResul
         let mut counter = ForecastCounter::new(from, from.plus(span));
         let mut plans = Vec::new();
         for_each_schedule(&cluster, None, |s| {
-            let is_active = s.deleted.is_none() && s.paused.is_none();
-            let version = s.version().filter(|v| is_active && v.until.is_none());
             // Skip schedules whose timing rules cannot be parsed, because they never run.
-            let plan = version.and_then(|version| parse_plan(&s.id, &version.definition).ok());
-            plans.extend(plan.map(|plan| calendars.apply(resume(plan, s, now))));
+            let upcoming = s
+                .paused
+                .is_none()
+                .then(|| Upcoming::of(s, &calendars, now).ok()?);
+            plans.extend(upcoming.flatten().map(|upcoming| upcoming.plan));
             if plans.len() == SCHEDULES_MAX {
                 counter.add(&std::mem::take(&mut plans));
             }

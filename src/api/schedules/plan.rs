@@ -8,8 +8,8 @@
 
 use crate::api::types::problem::{Kind, Problem};
 use crate::calendar::{
-    CalendarsSpec, DayRule, DstPolicy, Plan, PlanError, PlanSpec, Reading, SixFields, from_text,
-    to_text, with_extensions, with_options,
+    CalendarRules, DayRule, DstPolicy, Plan, PlanError, PlanSpec, Reading, SixFields, from_text,
+    plan_text, with_extensions, with_options,
 };
 use crate::model::{Definition, Level, Schedule, ScheduleOptions, Time, Version};
 use crate::raft::Busy;
@@ -31,7 +31,7 @@ pub fn build_plan(
     written: &PlanSpec,
     zone: Option<&str>,
     (dialect, day_rule): (Option<SixFields>, Option<DayRule>),
-    calendars: Option<CalendarsSpec>,
+    calendars: Option<CalendarRules>,
     context: PlanContext<'_>,
 ) -> Result<(String, Plan), Problem> {
     let invalid = |e: PlanError| Problem::invalid(e.to_string());
@@ -59,7 +59,7 @@ pub fn build_plan(
         ..spec.clone()
     };
     let plan = Plan::read(id, &written, reading).map_err(invalid)?;
-    let plan = plan.naming(calendars).map_err(invalid)?;
+    let plan = plan.with_calendar_rules(calendars).map_err(invalid)?;
     // `DayRule` decides how a cron expression combines day of month and day of week. If the choice
     // makes no difference for this schedule, store `Either`, which older releases can parse too.
     let either = Reading {
@@ -72,6 +72,7 @@ pub fn build_plan(
     }
     let is_new = reading != Reading::default() || spec.zone.starts_with(['+', '-']);
     let needs = match (plan.calendars(), is_new) {
+        _ if plan.runs_early() => Level::WORK_ITEMS,
         (Some(_), _) => Level::CALENDARS,
         (None, true) => Level::DEFAULTS,
         (None, false) => Level::default(),
@@ -80,8 +81,8 @@ pub fn build_plan(
         let reached = context.level;
         return Err(Busy::Level { needs, reached }.into());
     }
-    let text =
-        to_text(&spec, reading, plan.calendars()).map_err(|e| Problem::invalid(e.to_string()))?;
+    let text = plan_text(&spec, reading, plan.calendar_rules().as_ref());
+    let text = text.map_err(|e| Problem::invalid(e.to_string()))?;
     Ok((text, plan))
 }
 
@@ -110,7 +111,10 @@ pub(super) fn add_options(
     options: ScheduleOptions,
     reached: Level,
 ) -> Result<(String, Plan), Problem> {
-    let needs = Level::OPERATIONS;
+    let needs = match options.pause_after_failures {
+        Some(_) => Level::WORK_ITEMS,
+        None => Level::OPERATIONS,
+    };
     if options == ScheduleOptions::default() {
         return Ok((text, plan));
     } else if reached < needs {

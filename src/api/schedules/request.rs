@@ -15,11 +15,12 @@ use crate::api::types::schemas::{CalendarsSchema, DstSchema, ExclusionsSchema};
 use crate::api::types::submission::{TemplateDto, parse_follow_ups};
 use crate::api::types::target::parse_params;
 use crate::calendar::{
-    CalendarsSpec, DayRule, DstPolicy, ExclusionSpec, Plan, PlanSpec, SixFields, Then,
+    CalendarRules, DayRule, DstPolicy, ExcludedRuns, ExclusionSpec, Plan, PlanSpec, SixFields,
 };
 use crate::model::limits::{
     CATCH_UP_MAX_DEFAULT, DESCRIPTION_BYTES_MAX, EVERY_MIN, LABELS_MAX, MISFIRE_DEFAULT,
-    PACE_DEFAULT, QUEUE_MAX, SCHEDULE_BYTES_MAX, SCHEDULE_TIMEOUT_DEFAULT, TIMEOUT_DEFAULT,
+    PACE_DEFAULT, PAUSE_AFTER_FAILURES_MAX, QUEUE_MAX, SCHEDULE_BYTES_MAX,
+    SCHEDULE_TIMEOUT_DEFAULT, TIMEOUT_DEFAULT,
 };
 use crate::model::{
     CatchUp, Definition, Level, MaxRunsScope, OverlapPolicy, Placement, ScheduleOptions, Span,
@@ -79,9 +80,10 @@ pub struct ScheduleDto {
     #[schema(value_type = ExclusionsSchema)]
     exclude: ExclusionSpec,
     /// Named calendars on whose days and hours the schedule does not run, and whether such a run is
-    /// skipped or moved to the next day: `{"except": ["holidays"], "then": "skip" | "next_day"}`
+    /// skipped or moved to a free day:
+    /// `{"except": ["holidays"], "then": "skip" | "next_day" | "previous_day"}`
     #[schema(value_type = Option<CalendarsSchema>)]
-    calendars: Option<CalendarsSpec>,
+    calendars: Option<CalendarRules>,
     start: Option<Time>,
     end: Option<Time>,
     max_runs: Option<u64>,
@@ -91,6 +93,9 @@ pub struct ScheduleDto {
     max_runs_scope: Option<MaxRunsScope>,
     /// Whether the schedule is deleted once it has no further occurrence and its last run has ended.
     delete_when_finished: Option<bool>,
+    /// Pause the schedule when this many runs in a row are dead. An edit or a resume restarts the
+    /// count.
+    pause_after_failures: Option<u32>,
     jitter: Option<Span>,
     /// The overlap policy, for when the previous run has not finished: `allow` (the default),
     /// `skip`, `queue_one`, `queue_all` or `cancel_running`.
@@ -192,13 +197,21 @@ fn set_default_timeout(target: &mut Target, current: Option<&Definition>) {
 }
 
 impl ScheduleDto {
-    /// Returns the options of feature level 13, and rejects those that could have no effect.
+    /// Returns the options that are stored with the plan, and rejects those that could have no effect.
     fn options(&self) -> Result<ScheduleOptions, Problem> {
         let options = ScheduleOptions {
             fixed_delay: self.fixed_delay,
             max_runs_scope: self.max_runs_scope.unwrap_or_default(),
             delete_when_finished: self.delete_when_finished.unwrap_or_default(),
+            pause_after_failures: self.pause_after_failures,
         };
+        let allowed = 1..=PAUSE_AFTER_FAILURES_MAX;
+        if (self.pause_after_failures).is_some_and(|count| !allowed.contains(&count)) {
+            return Err(invalid_field(
+                "pause_after_failures",
+                format!("must be between 1 and {PAUSE_AFTER_FAILURES_MAX}"),
+            ));
+        }
         if options.max_runs_scope == MaxRunsScope::Schedule && self.max_runs.is_none() {
             return Err(invalid_field("max_runs_scope", "requires `max_runs`"));
         }
@@ -211,10 +224,7 @@ impl ScheduleDto {
                 format!("must be at least {EVERY_MIN}"),
             ));
         }
-        let postpones = self
-            .calendars
-            .as_ref()
-            .is_some_and(|spec| spec.then == Then::NextDay);
+        let then = self.calendars.as_ref().map(|rules| rules.then);
         let conflicts = [
             ("`crons`", !self.crons.is_empty()),
             ("`every`", self.every.is_some()),
@@ -223,7 +233,14 @@ impl ScheduleDto {
                 "`catch_up.all`",
                 matches!(self.catch_up, Some(CatchUpDto::All { .. })),
             ),
-            ("`calendars.then`: next_day", postpones),
+            (
+                "`calendars.then`: next_day",
+                then == Some(ExcludedRuns::NextDay),
+            ),
+            (
+                "`calendars.then`: previous_day",
+                then == Some(ExcludedRuns::PreviousDay),
+            ),
         ];
         match conflicts.into_iter().find(|(_, is_set)| *is_set) {
             Some((other, _)) => Err(invalid_field(

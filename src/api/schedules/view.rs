@@ -10,8 +10,10 @@ use utoipa::openapi::{RefOr, Schema};
 use utoipa::{PartialSchema, ToSchema};
 
 use super::calendars::set::CalendarSet;
-use super::plan::{implicit_day_rule, parse_plan, resume};
+use super::id::separator_note;
+use super::plan::implicit_day_rule;
 use super::request::{CatchUpDto, ScheduleDto};
+use super::upcoming::Upcoming;
 use crate::api::types::lenient::{
     FieldReader, OpenEnum, RawFields, deserialize_fields, parse_lenient,
 };
@@ -20,7 +22,7 @@ use crate::api::types::retry::RetryDto;
 use crate::api::types::submission::TemplateDto;
 use crate::api::types::target::{HttpDto, TargetDto};
 use crate::api::types::task_view;
-use crate::calendar::{CalendarsSpec, Plan, PlanSpec};
+use crate::calendar::{CalendarRules, Plan, PlanSpec};
 use crate::model::{
     Body, By, Fate, OverlapPolicy, Placement, Schedule, SchedulePause, Span, Spec, Target, Time,
     Version,
@@ -79,12 +81,18 @@ impl DefinitionView {
         serde_json::from_str(self.plan.get("fixed_delay")?.get()).ok()
     }
 
+    /// Describes the timing rules in English, if this release can parse them.
+    pub fn timing_in_words(&self) -> Option<String> {
+        let plan = Plan::from_text(&self.id, &serde_json::to_string(&self.plan).ok()?);
+        Some(plan.ok()?.in_words())
+    }
+
     pub fn description(&self) -> Option<String> {
         serde_json::from_str(self.plan.get("description")?.get()).ok()
     }
 
     /// Returns the named calendars (such as holidays) that the schedule uses.
-    pub fn calendars(&self) -> Option<CalendarsSpec> {
+    pub fn calendars(&self) -> Option<CalendarRules> {
         parse_lenient(self.plan.get("calendars")?.clone()).ok()
     }
 }
@@ -175,7 +183,8 @@ pub struct ScheduleView {
     pub state: Cow<'static, str>,
     pub paused: Option<PauseView>,
     pub deleted: Option<DeletedView>,
-    /// The next occurrence. With `fixed_delay`, it is null while a run is unfinished.
+    /// The next run. It is null while the schedule is paused and, with `fixed_delay`, while a run is
+    /// unfinished.
     pub next: Option<Time>,
     /// The next occurrence in the schedule's time zone, with the weekday.
     pub next_local: Option<String>,
@@ -428,47 +437,19 @@ fn diff_fields(before: &RawFields, after: &RawFields) -> BTreeMap<String, FieldC
     pairs.filter(differ).collect()
 }
 
-/// A schedule's state, next occurrence and current timing rules. If the rules cannot be parsed,
-/// nothing runs and `problem` holds the error.
-pub struct ScheduleStatus {
-    pub state: &'static str,
-    pub next: Option<Time>,
-    pub plan: Option<Plan>,
-    pub problem: Option<String>,
-}
-
-/// Computes a schedule's status at `now`.
-pub fn schedule_status(schedule: &Schedule, now: Time) -> ScheduleStatus {
-    let open = schedule
-        .version()
-        .filter(|v| schedule.deleted.is_none() && v.until.is_none());
-    let plan = open.map(|version| parse_plan(&schedule.id, &version.definition));
-    let (plan, problem) = match plan.transpose() {
-        Ok(plan) => (plan.map(|plan| resume(plan, schedule, now)), None),
-        Err(problem) => (None, Some(problem.detail)),
+/// Returns `active`, `paused`, `finished` or `deleted`.
+pub fn schedule_state(schedule: &Schedule, now: Time) -> &'static str {
+    // Calendars can change, so a schedule whose occurrences they all exclude has not finished.
+    let has_finished = || match Upcoming::of(schedule, &CalendarSet::default(), now) {
+        Ok(upcoming) => upcoming.is_none_or(|upcoming| upcoming.first_planned().is_none()),
+        Err(_) => false,
     };
-    let next = plan.as_ref();
-    let next = next.and_then(|plan| plan.next_after(upcoming_after(schedule, now)));
-    let state = match (&schedule.deleted, &schedule.paused) {
+    match (&schedule.deleted, &schedule.paused) {
         (Some(_), _) => "deleted",
         (_, Some(_)) => "paused",
-        _ if next.is_none() && problem.is_none() => "finished",
+        _ if has_finished() => "finished",
         _ => "active",
-    };
-    ScheduleStatus {
-        state,
-        next,
-        plan,
-        problem,
     }
-}
-
-/// Returns the time after which the schedule's upcoming occurrences lie: the latest of `now`, the
-/// time up to which occurrences have already been processed, and the start of the schedule's
-/// current version.
-fn upcoming_after(schedule: &Schedule, now: Time) -> Time {
-    let from = schedule.version().map_or(Time(0), |version| version.from);
-    schedule.watermark.max(now).max(from)
 }
 
 /// Builds the API representation of a schedule.
@@ -484,19 +465,15 @@ pub fn schedule_view(
         .version()
         .ok_or_else(|| decode_error(&schedule.id, "no version"))?;
     let first = schedule.versions.front().map_or(version, |first| first);
-    let status = schedule_status(schedule, now);
-    let mut notes = Vec::new();
-    let mut next = status.next;
-    let plan = status.plan.map(|plan| calendars.apply(plan));
+    let (upcoming, problem) = match Upcoming::of(schedule, calendars, now) {
+        Ok(upcoming) => (upcoming, None),
+        Err(problem) => (None, Some(problem.detail)),
+    };
+    let next = upcoming.as_ref().and_then(Upcoming::next_run);
+    let plan = upcoming.map(|upcoming| upcoming.plan);
+    let mut notes = Vec::from_iter(separator_note(&schedule.id, false));
     if let Some(plan) = &plan {
-        notes = plan.notes_at(now);
-        if plan.calendars().is_some() {
-            let upcoming = plan.next_after(upcoming_after(schedule, now));
-            next = upcoming.map(|planned| plan.moved(planned).unwrap_or(planned));
-        }
-        if plan.fixed_delay().is_some() && !schedule.is_idle() {
-            next = None;
-        }
+        notes.extend(plan.notes_at(now));
         let missing = calendars.first_missing(plan).into_iter();
         notes.extend(
             missing.map(|name| format!("calendar {name} no longer exists and excludes nothing")),
@@ -508,7 +485,7 @@ pub fn schedule_view(
     });
     Ok(ScheduleView {
         definition: definition_view(&schedule.id, version)?,
-        state: status.state.into(),
+        state: schedule_state(schedule, now).into(),
         paused: schedule.paused.as_ref().map(PauseView::from),
         deleted,
         next,
@@ -516,7 +493,7 @@ pub fn schedule_view(
             .zip(plan)
             .map(|(next, plan)| plan.shown_with_weekday(next)),
         notes,
-        problem: status.problem,
+        problem,
         watermark: schedule.watermark,
         running: schedule.running.len(),
         queued: schedule.queue.len(),

@@ -20,6 +20,7 @@ use crate::raft::ProposalClass;
 /// The task is due now, unless the patch has `due_at` or `delay`.
 #[utoipa::path(post, path = "/v1/tasks/{app}/{id}/retry", operation_id = "retry_task", tag = "tasks", params(
     ("wait" = Option<String>, Query, description = "Wait up to this long for the task to finish before responding"),
+    ("current_definition" = Option<bool>, Query, description = "For a run of a schedule: start from the schedule's current definition"),
     ("if-match" = Option<String>, Header),
 ), request_body = Option<TaskPatch>, responses(
     (status = 200, description = "The task", body = TaskView),
@@ -35,12 +36,13 @@ pub async fn retry(
 ) -> ApiResult {
     let wait = params.span("wait", api.settings.wait_max)?;
     let when = patch.when()?;
+    let is_current = params.flag("current_definition")?;
     api.authorize_app(&by, &key.app)?;
     let expected = api.expected_task_version(&headers, &key).await?;
     let build = || async {
         let task = api.task(&key, false).await?;
         api.require_level(Level::OPERATIONS)?;
-        let mut event = api.retry_event(&task, patch.clone(), when, by.clone())?;
+        let mut event = api.retry_event(&task, is_current, patch.clone(), when, by.clone())?;
         event.if_match = expected.or(event.if_match.filter(|_| event.spec.is_some()));
         Ok(event)
     };
@@ -127,10 +129,12 @@ impl ApiState {
         }))
     }
 
-    /// Builds the event that retries this version of `task` at `when`, with `patch` applied.
+    /// Builds the event that retries this version of `task` at `when`, with `patch` applied to its
+    /// own definition or, with `current_definition`, to that of its schedule.
     pub(super) fn retry_event(
         &self,
         task: &Task,
+        current_definition: bool,
         patch: TaskPatch,
         when: Option<When>,
         by: By,
@@ -142,13 +146,14 @@ impl ApiState {
         }
         // Leave out the due time, which would be checked against the task's old `expires_at`.
         let patch = patch.touches_spec().then(|| patch.without_due_time());
+        let current = current_definition.then(|| self.with_current_definition(task));
+        let current = current.transpose()?;
+        let patched = patch.map(|patch| self.patched_spec(current.as_ref().unwrap_or(task), patch));
         Ok(RetryDead {
             key: task.key.clone(),
             if_match: Some((task.seq, task.version)),
             when: when.unwrap_or(When::Now),
-            spec: patch
-                .map(|patch| self.patched_spec(task, patch))
-                .transpose()?,
+            spec: patched.transpose()?.or(current.map(|task| task.spec)),
             by,
         })
     }

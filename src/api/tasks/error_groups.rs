@@ -1,4 +1,4 @@
-//! `GET /v1/mistakes`: groups dead (permanently failed) tasks by target and error.
+//! `GET /v1/mistakes`: groups failed tasks by target, error and the receiver's message.
 
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
@@ -13,15 +13,15 @@ use crate::api::request::ApiState;
 use crate::api::request::auth::scope::Scope;
 use crate::api::request::propose::json;
 use crate::api::types::params::Params;
-use crate::api::types::problem::ApiResult;
+use crate::api::types::problem::{ApiResult, Problem};
 use crate::model::limits::PAGE_MAX;
-use crate::model::{Mistake, Stage, Time};
-use crate::state::TaskFilter;
+use crate::model::{Mistake, RoutingDestination, RoutingFields, Stage, Time, mask_message};
+use crate::state::{TaskFilter, message_group};
 
-/// Maximum number of dead tasks examined per request, newest first. Takes about 100 ms.
+/// Maximum number of tasks examined per request.
 const MAX_EXAMINED: usize = 10_000;
 
-/// An error group: dead tasks with the same application, target and error.
+/// An error group: failed tasks with the same application, target, error and receiver's message.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Mistake)]
 pub struct ErrorGroupView {
@@ -36,11 +36,20 @@ pub struct ErrorGroupView {
     /// The error message that the tasks share. IDs within it are replaced by `…`, so that similar
     /// errors are grouped together.
     pub error: String,
+    /// The receiver's message that the tasks share, with numbers and IDs replaced by `…`.
+    #[serde(default)]
+    pub message: Option<String>,
+    /// Whether `target` is a URL, and not a handler or a queue.
+    #[serde(default)]
+    pub is_url: bool,
+    /// The schedule, if all of the tasks are its runs.
+    #[serde(default)]
+    pub schedule: Option<String>,
     /// The number of examined tasks in this group.
     pub tasks: usize,
-    /// When the first of these tasks became dead.
+    /// When the first of these tasks became dead, or is due for its retry.
     pub first: Time,
-    /// When the most recent of these tasks became dead.
+    /// The same for the last of them.
     pub last: Time,
     /// The ID of the most recent task in the group.
     pub example: String,
@@ -59,40 +68,71 @@ pub struct ErrorGroupList {
 
 /// Groups dead tasks by error. To list the tasks of a group, pass its `id` as the `mistake` filter.
 #[utoipa::path(get, path = "/v1/mistakes", operation_id = "list_mistakes", tag = "tasks", params(
-    ("app" = Option<String>, Query), ("read" = Option<String>, Query),
+    ("app" = Option<String>, Query),
+    ("stage" = Option<String>, Query, description = "`dead` (the default) or `retrying`"),
+    ("schedule" = Option<String>, Query, description = "Only the runs of the schedule with this ID"),
+    ("limit" = Option<u32>, Query, description = "Stop after about this many tasks; the default and upper limit is 10,000"),
+    ("read" = Option<String>, Query),
 ), responses((status = 200, description = "The error groups, largest first", body = ErrorGroupList)))]
 pub async fn list(State(api): State<Arc<ApiState>>, scope: Scope, params: Params) -> ApiResult {
+    let filter = scope.narrow(TaskFilterDto::from_params(&params)?)?;
+    let stage = filter.stage.unwrap_or(Stage::Dead);
+    if !matches!(stage, Stage::Dead | Stage::Retrying) {
+        return Err(Problem::invalid("`stage` must be dead or retrying"));
+    }
     let filter = TaskFilter {
-        stage: Some(Stage::Dead),
-        ..scope.narrow(TaskFilterDto::from_params(&params)?)?
+        stage: Some(stage),
+        ..filter
     };
+    let limit = params.number("limit", 1, MAX_EXAMINED)?;
     let cluster = api.read_barrier(params.local_read()?).await?;
-    let mut groups: BTreeMap<Mistake, ErrorGroupView> = BTreeMap::new();
+    let mut groups: BTreeMap<(Mistake, u64), ErrorGroupView> = BTreeMap::new();
     let mut examined = 0;
+    let mut read = 0;
     let mut next = None;
     loop {
-        let listed = list_page(cluster, &filter, ListOrder::Time, next.as_ref(), PAGE_MAX)?;
+        let size = limit.map_or(PAGE_MAX, |limit| limit.min(PAGE_MAX));
+        let listed = list_page(cluster, &filter, ListOrder::Time, next.as_ref(), size)?;
         examined += listed.tasks.len();
-        for task in &listed.tasks {
-            // Tasks are listed newest first, so the first task seen in each error group is its most
-            // recent one.
+        read += listed.examined;
+        // A task that was snoozed is retrying without having failed.
+        let failed =
+            (listed.tasks.iter()).filter(|task| stage == Stage::Dead || task.error.is_some());
+        for task in failed {
+            let error = task.error.as_deref().unwrap_or_default();
+            let message = cluster.read(|state| state.message_of(task))?;
+            let fields = RoutingFields::of(&task.spec);
+            let schedule = fields.as_ref().and_then(|fields| fields.schedule);
+            let key = (Mistake::of(task), message_group(message.as_deref(), error));
             let group = groups
-                .entry(Mistake::of(task))
-                .or_insert_with_key(|mistake| ErrorGroupView {
-                    id: format!("{:016x}", mistake.id()),
+                .entry(key)
+                .or_insert_with_key(|(mistake, message_group)| ErrorGroupView {
+                    id: format!("{:016x}{message_group:016x}", mistake.id()),
                     app: mistake.app.clone(),
                     target: mistake.target.clone(),
                     error: mistake.error.clone(),
+                    message: message.map(|message| mask_message(&message, error)),
+                    is_url: (fields.as_ref()).is_some_and(|fields| {
+                        matches!(fields.destination, RoutingDestination::Url(_))
+                    }),
+                    schedule: schedule.map(str::to_owned),
                     tasks: 0,
                     first: task.at,
                     last: task.at,
                     example: task.key.id.to_string(),
                 });
             group.tasks += 1;
-            group.first = task.at;
+            group.first = group.first.min(task.at);
+            group.last = group.last.max(task.at);
+            group.schedule.take_if(|id| Some(id.as_str()) != schedule);
         }
         next = listed.next;
-        if next.is_none() || examined >= MAX_EXAMINED {
+        // Matching tasks can be rare among those of the stage, so a `limit` also bounds the reading.
+        let is_enough = match limit {
+            Some(limit) => examined.max(read) >= limit,
+            None => examined >= MAX_EXAMINED,
+        };
+        if next.is_none() || is_enough {
             break;
         }
         tokio::task::yield_now().await;

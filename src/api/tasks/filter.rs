@@ -7,7 +7,9 @@ use utoipa::ToSchema;
 use crate::api::types::params::Params;
 use crate::api::types::problem::Problem;
 use crate::model::limits::LABELS_MAX;
-use crate::model::{NameKind, Stage, Time, check_label, check_queue};
+use crate::model::{
+    NameKind, Stage, Time, check_label, check_queue, schedule_id, split_schedule_id,
+};
 use crate::raft::Cluster;
 use crate::state::TaskFilter;
 
@@ -27,13 +29,21 @@ pub struct TaskFilterDto {
     /// Only tasks whose next attempt is due before this time. Unlike `due_to`, this uses the retry
     /// time of a retrying task.
     next_attempt_to: Option<Time>,
-    /// Only dead tasks in this error group: an `id` from `GET /v1/mistakes`.
+    /// Only tasks in this error group: an `id` from `GET /v1/mistakes`. They are dead, unless `stage`
+    /// is `retrying`.
     mistake: Option<String>,
     /// Only tasks whose target is this worker queue.
     queue: Option<String>,
     /// Only tasks that this endpoint covers. Requires `app`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) endpoint: Option<String>,
+    /// Only tasks with this text, in either case, in their ID, a label's value, their error or their
+    /// receiver's message.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    search: Option<String>,
+    /// Only the runs of the schedule with this ID.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    schedule: Option<String>,
 }
 
 impl TaskFilterDto {
@@ -50,6 +60,8 @@ impl TaskFilterDto {
             mistake: text("mistake"),
             queue: text("queue"),
             endpoint: None,
+            search: text("search"),
+            schedule: text("schedule"),
         };
         filter.validate()
     }
@@ -75,12 +87,26 @@ impl TaskFilterDto {
             .as_deref()
             .map(parse_error_group_id)
             .transpose()?;
+        if self
+            .search
+            .as_ref()
+            .is_some_and(|text| text.trim().is_empty())
+        {
+            return Err(Problem::invalid(
+                "`search` is empty; give a value or leave it out",
+            ));
+        }
+        let schedule = self.schedule.as_deref().map(schedule_id).transpose();
+        let schedule =
+            schedule.map_err(|error| Problem::invalid(format!("`schedule`: {error}")))?;
+        let group = schedule.as_deref().map(|id| split_schedule_id(id).0);
         Ok(TaskFilter {
-            app: self.app,
-            // A filter by error group (`mistake`) implies the stage `Dead`, because only dead tasks
-            // are grouped by error.
+            app: self.app.or(group.map(str::to_owned)),
             stage: requested_stage.or(mistake.map(|_| Stage::Dead)),
-            error_group: mistake,
+            error_group: mistake.map(|(error, _)| error),
+            message_group: mistake.and_then(|(_, message)| message),
+            search: self.search.map(|text| text.to_lowercase()),
+            schedule: schedule.as_deref().map(str::to_owned),
             queue: self.queue,
             labels: self.labels.into_iter().collect(),
             due_from: self.due_from,
@@ -108,9 +134,16 @@ pub(super) fn select_endpoint(
     Ok(())
 }
 
-fn parse_error_group_id(id: &str) -> Result<u64, Problem> {
+/// Returns the parts of an error group's id. One from an earlier release has no part for the
+/// receiver's message.
+fn parse_error_group_id(id: &str) -> Result<(u64, Option<u64>), Problem> {
     let invalid = |_| Problem::invalid("`mistake` must be an `id` from GET /v1/mistakes");
-    u64::from_str_radix(id, 16).map_err(invalid)
+    let number = u128::from_str_radix(id, 16).map_err(invalid)?;
+    Ok(if id.len() > 16 {
+        ((number >> 64) as u64, Some(number as u64))
+    } else {
+        (number as u64, None)
+    })
 }
 
 fn parse_stage(name: &str) -> Result<Stage, Problem> {

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use super::explain::explain;
+use super::explain::{explain, sentences_per_row};
 use crate::api::request::ApiState;
 use crate::api::request::propose::json;
 use crate::api::request::read::task_not_found;
@@ -29,6 +29,9 @@ pub struct TaskHistoryEvent {
     pub status: Option<u16>,
     #[schema(value_type = Option<String>)]
     pub error: Option<Arc<str>>,
+    /// The receiver's message with that error.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
     /// The principal that requested the event.
     #[schema(value_type = Option<String>)]
     pub by: Option<Arc<str>>,
@@ -108,6 +111,9 @@ pub struct AttemptView {
     /// The first KiB of the receiver's response.
     #[schema(value_type = Option<String>)]
     pub answer: Option<Arc<str>>,
+    /// If the attempt failed: the message in that response, on one line.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
@@ -130,12 +136,26 @@ pub struct Explanation {
     pub stage: Cow<'static, str>,
     /// The sentences in chronological order. The last one describes the current state.
     pub sentences: Vec<String>,
+    /// The events that the first sentences describe. The remaining ones concern the present.
+    #[serde(default)]
+    pub steps: Vec<ExplanationStep>,
     #[serde(flatten)]
     pub retirement: PurgeInfo,
     /// Earlier tasks with the same ID, newest first. Omitted if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(no_recursion)]
     pub past: Vec<Explanation>,
+}
+
+/// An event in an explanation.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct ExplanationStep {
+    pub at: Time,
+    pub kind: Cow<'static, str>,
+    /// The fencing token of the attempt, or 0 before the first one.
+    pub fence: u64,
+    /// How many of the explanation's sentences describe the event.
+    pub sentences: usize,
 }
 
 /// Lists the events of a task, in log order.
@@ -197,6 +217,15 @@ pub async fn explanation(
             api.clock.wall(),
             is_paused(history),
         ),
+        steps: (history.rows.iter())
+            .zip(sentences_per_row(&history.task, &history.rows))
+            .map(|(row, sentences)| ExplanationStep {
+                at: row.at,
+                kind: row.kind.name().into(),
+                fence: row.fence.number(),
+                sentences,
+            })
+            .collect(),
         retirement: PurgeInfo::from_history(history),
         past: Vec::new(),
     };
@@ -255,6 +284,7 @@ pub fn event_view(row: &Row) -> TaskHistoryEvent {
             .error
             .clone()
             .or_else(|| end.and_then(|end| end.error.clone())),
+        message: end.and_then(|end| end.message()),
         by: row.by.clone(),
     }
 }
@@ -305,6 +335,7 @@ fn update_attempt(attempt: &mut AttemptView, row: &Row) {
         attempt.status = (end.status != 0).then_some(end.status);
         attempt.error = end.error.clone();
         attempt.answer = end.answer.clone();
+        attempt.message = end.message();
     } else if attempt.ended.is_none() && matches!(row.kind, RowKind::Retry | RowKind::Dead) {
         // The attempt was abandoned without reporting an outcome.
         attempt.ended = Some(row.at);

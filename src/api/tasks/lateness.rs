@@ -2,18 +2,21 @@
 
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
+use super::explain::explain;
 use super::filter::TaskFilterDto;
 use crate::api::request::ApiState;
 use crate::api::request::auth::scope::Scope;
 use crate::api::request::propose::json;
 use crate::api::types::params::Params;
-use crate::api::types::problem::ApiResult;
+use crate::api::types::problem::{ApiResult, Problem};
 use crate::api::types::task_view::TaskView;
 use crate::model::limits::PAGE_MAX;
-use crate::model::{Span, Stage, Task, Time};
+use crate::model::{Mistake, Span, Stage, Task, Time};
 use crate::state::{DELAY_BUCKETS_MS, MINUTES_KEPT, MinuteDelayStats, TaskFilter, TimelineScan};
 
 /// By default, a task that has not started counts as overdue this long after its due time. Nodes
@@ -25,6 +28,8 @@ const MAX_OVERDUE_THRESHOLD: Span = Span::days(366);
 const DEFAULT_SPAN: Span = Span::hours(3);
 /// Maximum number of time buckets in a response.
 const MAX_BUCKETS: u64 = 90;
+/// Maximum number of groups of overdue tasks. Explaining one may take a request to every node.
+const GROUPS_MAX: usize = 20;
 const MINUTE: Span = Span::minutes(1);
 
 /// Overdue tasks: due, but not yet started.
@@ -37,17 +42,38 @@ pub struct OverdueTasks {
     pub more: bool,
     /// Some of the tasks, most overdue first.
     pub tasks: Vec<TaskView>,
+    /// If requested: the 1,000 most overdue tasks by application and target, largest group first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<OverdueGroup>,
+}
+
+/// Overdue tasks with the same application and target, which usually wait for the same reason.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[schema(as = LateGroup)]
+pub struct OverdueGroup {
+    pub app: String,
+    /// The URL with its IDs replaced by `…`, the handler or the queue.
+    pub target: String,
+    pub tasks: usize,
+    /// The ID of the most overdue task.
+    pub example: String,
+    /// When that task became due.
+    pub since: Time,
+    /// What that task waits for, as `explain` says.
+    pub cause: String,
 }
 
 /// Lists overdue tasks: tasks that are due but whose delivery has not started.
 #[utoipa::path(get, path = "/v1/late", operation_id = "list_late", tag = "tasks", params(
     ("app" = Option<String>, Query),
     ("by" = Option<String>, Query, description = "Only tasks overdue by more than this; 2 s by default"),
+    ("groups" = Option<u32>, Query, description = "Also return up to this many groups with their causes; at most 20"),
     ("limit" = Option<u32>, Query), ("read" = Option<String>, Query),
 ), responses((status = 200, description = "The most overdue tasks", body = OverdueTasks)))]
 pub async fn late(State(api): State<Arc<ApiState>>, scope: Scope, params: Params) -> ApiResult {
     let selected = scope.narrow(TaskFilterDto::from_params(&params)?)?;
     let limit = params.limit()?;
+    let groups = params.number("groups", 1, GROUPS_MAX)?;
     let threshold = params
         .span("by", MAX_OVERDUE_THRESHOLD)?
         .unwrap_or(DEFAULT_OVERDUE_THRESHOLD);
@@ -69,7 +95,7 @@ pub async fn late(State(api): State<Arc<ApiState>>, scope: Scope, params: Params
     let (mut count, mut more, listed) = if is_partial {
         (0, false, PAGE_MAX)
     } else {
-        (overdue, is_lower_bound, limit)
+        (overdue, is_lower_bound, groups.map_or(limit, |_| PAGE_MAX))
     };
     let mut tasks = Vec::<Task>::new();
     for stage in [Stage::Triggered].into_iter().chain(untriggered) {
@@ -87,13 +113,54 @@ pub async fn late(State(api): State<Arc<ApiState>>, scope: Scope, params: Params
         }
     }
     tasks.sort_by_key(|task| (task.at, task.seq));
+    let groups = match groups {
+        Some(max) => api.overdue_groups(&tasks, max).await?,
+        None => Vec::new(),
+    };
     tasks.truncate(limit);
     let tasks = tasks.iter().map(|task| TaskView::new(task, shards));
     Ok(json(&OverdueTasks {
         count,
         more,
         tasks: tasks.collect::<Result<_, _>>()?,
+        groups,
     }))
+}
+
+impl ApiState {
+    /// Returns the `max` largest groups among `tasks`, which are sorted by time.
+    async fn overdue_groups(
+        &self,
+        tasks: &[Task],
+        max: usize,
+    ) -> Result<Vec<OverdueGroup>, Problem> {
+        let mut groups = BTreeMap::new();
+        for task in tasks {
+            let Mistake { app, target, .. } = Mistake::of(task);
+            groups.entry((app, target)).or_insert((task, 0)).1 += 1;
+        }
+        let mut groups = Vec::from_iter(groups);
+        groups.sort_by_key(|(_, (first, count))| (Reverse(*count), first.at));
+        let explained =
+            groups
+                .into_iter()
+                .take(max)
+                .map(|((app, target), (first, tasks))| async move {
+                    let is_paused =
+                        (self.cluster()?.state()).read(|state| state.pause_of(first).is_some());
+                    let mut sentences = explain(first, &[], self.clock.wall(), is_paused);
+                    self.explain_wait(first, &mut sentences).await?;
+                    Ok(OverdueGroup {
+                        app: app.to_string(),
+                        target,
+                        tasks,
+                        example: first.key.id.to_string(),
+                        since: first.at,
+                        cause: sentences.pop().unwrap_or_default(),
+                    })
+                });
+        futures::future::try_join_all(Vec::from_iter(explained)).await
+    }
 }
 
 /// A histogram of scheduling delay (start time minus due time), over time.
@@ -123,6 +190,12 @@ pub struct LatenessBucket {
     pub late: Vec<u64>,
     /// The number of failed attempts.
     pub failed: u64,
+    /// The number of tasks that became done.
+    #[serde(default)]
+    pub done: u64,
+    /// The number of tasks that became dead.
+    #[serde(default)]
+    pub dead: u64,
 }
 
 /// Returns a histogram of scheduling delay across all nodes, per time bucket.
@@ -147,6 +220,8 @@ pub async fn lateness(State(api): State<Arc<ApiState>>, params: Params) -> ApiRe
             at: bucket_start(slot),
             late: vec![0; DELAY_BUCKETS_MS.len() + 1],
             failed: 0,
+            done: 0,
+            dead: 0,
         })
         .collect();
     let (since, minutes): (_, Vec<(Time, MinuteDelayStats)>) = cluster.state().read(|state| {
@@ -159,6 +234,8 @@ pub async fn lateness(State(api): State<Arc<ApiState>>, params: Params) -> ApiRe
             let counts = bucket.late.iter_mut().zip(minute.late);
             counts.for_each(|(sum, n)| *sum += u64::from(n));
             bucket.failed += u64::from(minute.failed);
+            bucket.done += u64::from(minute.done);
+            bucket.dead += u64::from(minute.dead);
         }
     }
     Ok(json(&LatenessHistogram {

@@ -1,6 +1,7 @@
 //! The route that lists tasks, and the cursor for a listing by key.
 
 use axum::extract::State;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::filter::{TaskFilterDto, select_endpoint};
@@ -25,6 +26,9 @@ use crate::model::limits::SEARCHED_APPS_MAX;
     ("queue" = Option<String>, Query, description = "Only tasks whose target is this worker queue"),
     ("endpoint" = Option<String>, Query, description = "Only tasks that this endpoint covers; requires `app`"),
     ("id" = Option<String>, Query, description = "Only tasks whose ID starts with this prefix; returns at most one page"),
+    ("search" = Option<String>, Query, description = "Only tasks with this text, in either case, in their ID, a label's value, their \
+         error or their receiver's message. A page looks at up to 20,000 tasks, so it can be empty without being the last"),
+    ("schedule" = Option<String>, Query, description = "Only the runs of the schedule with this ID"),
     ("order" = Option<String>, Query, description = "`name` (the default) or `time`. `time` requires `stage`, and lists waiting tasks by \
          earliest due time and finished tasks by latest finish time"),
     ("limit" = Option<u32>, Query), ("cursor" = Option<String>, Query), ("read" = Option<String>, Query),
@@ -67,7 +71,14 @@ pub async fn list(State(api): State<Arc<ApiState>>, scope: Scope, params: Params
         .iter()
         .map(|task| TaskView::new(task, shards))
         .collect();
+    let mut messages = BTreeMap::new();
+    for task in page.tasks.iter().filter(|task| task.error.is_some()) {
+        let message = cluster.read(|state| state.message_of(task))?;
+        messages.extend(message.map(|message| (task.key.to_string(), message)));
+    }
     let page = TaskPage {
+        messages,
+        examined: filter.search.as_ref().map(|_| page.examined),
         tasks: tasks?,
         next: page.next.as_ref().map(ListCursor::encode),
     };

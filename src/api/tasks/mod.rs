@@ -4,6 +4,7 @@ pub(crate) mod actions;
 pub(crate) mod batch;
 pub(crate) mod bulk;
 pub(crate) mod crud;
+mod current_definition;
 pub(crate) mod dead_letters;
 pub(crate) mod error_groups;
 pub(crate) mod explain;

@@ -93,6 +93,33 @@ impl TaskPatch {
             .is_some_and(|raw| raw.get() != "null")
     }
 
+    /// Makes the patch also set the URL of an HTTP target.
+    pub fn with_url(self, url: &str) -> Result<TaskPatch, Problem> {
+        let mut target = RawObject::read(self.target.as_ref().map_or("{}", |raw| raw.get()))?;
+        let mut http = RawObject::read(target.get("http").unwrap_or("{}"))?;
+        if http.get("url").is_some() {
+            return Err(Problem::invalid(
+                "set either `rewrite_url` or `change.target.http.url`",
+            ));
+        }
+        http.put("url", serde_json::Value::from(url).to_string());
+        let http = http.to_string();
+        target.put("http", http);
+        let target = Some(task_view::raw_json(target.to_string())?);
+        Ok(TaskPatch { target, ..self })
+    }
+
+    /// Returns whether the patch sets or removes the header `name` of an HTTP target.
+    pub fn names_header(&self, name: &str) -> bool {
+        let target = self
+            .target
+            .as_ref()
+            .map(|raw| serde_json::from_str(raw.get()));
+        let target: serde_json::Value = target.and_then(Result::ok).unwrap_or_default();
+        let headers = target["http"]["headers"].as_object();
+        headers.is_some_and(|headers| headers.keys().any(|key| key.eq_ignore_ascii_case(name)))
+    }
+
     pub fn without_due_time(self) -> TaskPatch {
         TaskPatch {
             due_at: None,

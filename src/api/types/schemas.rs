@@ -143,4 +143,4 @@ macro_rules! object_schema {
 
 object_schema!(DstSchema, "Dst", "gap": one_of(["skip", "after"]), "overlap": one_of(["once", "twice"]));
 object_schema!(ExclusionsSchema, "Exclusions", "dates": strings(), "weekdays": strings());
-object_schema!(CalendarsSchema, "ObservedCalendars", "except": strings(), "then": one_of(["skip", "next_day"]));
+object_schema!(CalendarsSchema, "ObservedCalendars", "except": strings(), "then": one_of(["skip", "next_day", "previous_day"]));

@@ -143,6 +143,19 @@ pub struct TaskPage {
     pub tasks: Vec<TaskView>,
     /// Pass as `cursor` to get the next page; null on the last page.
     pub next: Option<String>,
+    /// By `app/id`: the receiver's message for each task whose `error` came with one.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub messages: BTreeMap<String, String>,
+    /// With `search`: the number of stored tasks that this page has looked at.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub examined: Option<usize>,
+}
+
+impl TaskPage {
+    pub fn message(&self, task: &TaskView) -> Option<&str> {
+        let message = self.messages.get(&format!("{}/{}", task.app, task.id));
+        message.map(String::as_str)
+    }
 }
 
 fn warning(task: &Task, spec: &Spec) -> Option<&'static str> {

@@ -140,6 +140,14 @@ pub fn display_text(stored: &str) -> Cow<'_, str> {
     text
 }
 
+/// Appends the receiver's message to an error: `HTTP 500 ("card declined")`.
+pub fn with_message(error: &str, message: Option<&str>) -> String {
+    match message {
+        Some(message) => format!("{error} (\"{message}\")"),
+        None => error.to_owned(),
+    }
+}
+
 /// Rewords a task's `outcome` text, as stored in the replicated state, for display to users.
 pub fn display_outcome(stored: &str) -> Cow<'_, str> {
     match stored {

@@ -46,15 +46,15 @@ pub(super) struct Cron {
     /// only if other cron implementations would interpret them differently.
     pub note: Option<String>,
     /// Bit n is set if second n matches.
-    seconds: u64,
+    pub seconds: u64,
     /// Bit n is set if minute n matches.
-    minutes: u64,
+    pub minutes: u64,
     /// Bit n is set if hour n matches.
-    hours: u64,
+    pub hours: u64,
     pub days: DayFields,
     /// The matching months, as a bit set. Bit 1 is January.
-    months: u64,
-    years: Option<YearBits>,
+    pub months: u64,
+    pub years: Option<YearBits>,
 }
 
 /// A bit set of years. Bit 0 is [`YEAR_FIRST`].
@@ -192,7 +192,7 @@ impl Cron {
         })
     }
 
-    fn has_year(&self, year: i16) -> bool {
+    pub fn has_year(&self, year: i16) -> bool {
         match (&self.years, usize::try_from(year - YEAR_FIRST)) {
             (Some(years), Ok(at)) => years
                 .get(at / 64)

@@ -7,6 +7,8 @@
 const RENDER_TIME_FACTOR = 150;
 const MIN_REFRESH_MS = 2000;
 const MAX_REFRESH_MS = 30000;
+/** A refresh that takes longer counts as failed. */
+const REFRESH_TIMEOUT_MS = 10000;
 
 const main = document.querySelector("main[data-live]");
 /** The URL of the console, including any path prefix that a proxy adds. */
@@ -80,6 +82,7 @@ function patch(old, fresh) {
     return;
   }
   const kept = old.nodeName === "DETAILS" ? ["open"] : [];
+  if (old.matches(".time-input")) return;
   for (const { name } of [...old.attributes]) {
     if (!fresh.hasAttribute(name) && !kept.includes(name)) old.removeAttribute(name);
   }
@@ -91,61 +94,97 @@ function patch(old, fresh) {
   after.forEach((child, n) => (before[n] ? patch(before[n], child) : old.append(child)));
 }
 
-/** Whether to skip a refresh: the tab is hidden, or the user is using a form or has selected rows, which must not move.
+/** Whether the content must not move: the user is in a form or a menu, or has selected rows.
  *  The buttons at the top of a page do not count as hovered, because the pointer rests there after a click. */
-function shouldSkipRefresh() {
-  return document.hidden || main.querySelector("form:hover:not(main > .actions > *), form:focus-within, .selectable :checked") !== null;
+function isInUse() {
+  return main.querySelector("form:hover:not(.page-actions *), form:focus-within, .menu[open], .selectable :checked") !== null;
 }
 
 /** Identifies the content on display, so that the server can omit an unchanged page. */
 let contentTag = "";
+/** When the content on display was last known to be current. */
+let currentAt = Date.now();
 
 /** Fetches the page again and patches it in. Returns the delay until the next refresh, in milliseconds. */
 async function refresh() {
-  const response = await fetch(location.href, { headers: { "x-again": contentTag }, redirect: "manual" });
+  const signal = AbortSignal.timeout(REFRESH_TIMEOUT_MS);
+  const response = await fetch(location.href, { headers: { "x-again": contentTag }, redirect: "manual", signal });
   // A redirect means that the user must sign in again.
   if (response.type === "opaqueredirect") return location.reload();
-  const renderMs = Number(/dur=([\d.]+)/.exec(response.headers.get("server-timing"))?.[1] ?? 0);
-  const delay = Math.min(Math.max(MIN_REFRESH_MS, renderMs * RENDER_TIME_FACTOR), MAX_REFRESH_MS);
-  if (response.status === 200) {
+  // Only the node states its render time. Any other response comes from a proxy.
+  const renderMs = /page;dur=([\d.]+)/.exec(response.headers.get("server-timing"))?.[1];
+  if (renderMs === undefined || response.status >= 500) throw new Error(`HTTP ${response.status}`);
+  if (response.status === 204) currentAt = Date.now();
+  else {
     const page = main.cloneNode(false);
     page.innerHTML = await response.text();
-    if (!shouldSkipRefresh()) {
-      contentTag = response.headers.get("x-seen") ?? "";
+    if (!isInUse()) {
+      [contentTag, currentAt] = [response.headers.get("x-seen") ?? "", Date.now()];
       showTimes(page);
       patch(main, page);
     }
   }
   showTimes(main);
-  return delay;
+  return Math.min(Math.max(MIN_REFRESH_MS, renderMs * RENDER_TIME_FACTOR), MAX_REFRESH_MS);
+}
+
+const isLive = () => byId("live").getAttribute("aria-pressed") === "true";
+
+/** Shows whether the page is live, and marks its content as stale if it is not. */
+function showConnection(isLost) {
+  const isHeld = Date.now() - currentAt > 2 * MAX_REFRESH_MS;
+  const state = isLost ? "Disconnected" : isLive() && !isHeld ? "Live" : "Paused";
+  byId("live").textContent = isLost ? "Offline" : state;
+  byId("live").classList.toggle("lost", isLost);
+  const zone = zoneOf(main);
+  const since = `${formatInZone(currentAt + clockOffset, zone).slice(11)} ${zone ?? ""}`.trim();
+  const notice = state === "Live" ? "" : `${state}. This page shows data from ${since}.`;
+  if (byId("disconnected").textContent !== notice) byId("disconnected").textContent = notice;
+}
+
+/** Reveals the button that pauses and resumes live updates. */
+function bindLiveButton(onChange) {
+  byId("live").hidden = false;
+  byId("live").addEventListener("click", () => {
+    byId("live").setAttribute("aria-pressed", String(!isLive()));
+    onChange();
+  });
 }
 
 function startAutoRefresh() {
-  const live = byId("live");
-  live.hidden = false;
-  const isOn = () => live.getAttribute("aria-pressed") === "true";
   let timer;
   const next = async () => {
-    let delay = MIN_REFRESH_MS;
-    if (isOn() && !shouldSkipRefresh()) {
+    let [delay, isLost] = [MIN_REFRESH_MS, false];
+    if (isLive() && !document.hidden) {
       try {
         delay = await refresh();
-        live.classList.remove("lost");
       } catch {
-        // The node is unreachable: keep the content and mark it as stale.
-        live.classList.add("lost");
+        isLost = true;
       }
     }
+    showConnection(isLost);
     clearTimeout(timer);
     timer = setTimeout(next, delay);
   };
-  live.addEventListener("click", () => {
-    live.setAttribute("aria-pressed", String(!isOn()));
-    if (isOn()) next();
-  });
+  bindLiveButton(next);
   // Refresh immediately when the tab becomes visible again.
   document.addEventListener("visibilitychange", () => document.hidden || next());
   timer = setTimeout(next, MIN_REFRESH_MS);
+}
+
+// Forms.
+
+/** Reveals the date picker beside a text field for a time, and copies what is picked into that field. */
+function bindTimePicker(picker) {
+  const field = picker.previousElementSibling;
+  picker.hidden = false;
+  picker.addEventListener("focus", () => (picker.value = field.value.trim().replace(" ", "T").slice(0, 16)));
+  picker.addEventListener("input", () => (field.value = picker.value.replace("T", " ")));
+}
+
+/** Closes the open menus, except the one that contains `element`. */
+function closeMenus(element) {
+  for (const menu of main.querySelectorAll(".menu[open]")) menu.open = menu.contains(element);
 }
 
 /** Updates a form's preview as the user types, debounced. */
@@ -229,12 +268,17 @@ function streamEvents(container) {
     time.dateTime = event.time;
     time.dataset.millis = "";
     const data = event.data ?? {};
-    const details = [data.error ?? data.reason, data.by && `by ${PRINCIPALS.get(data.by) ?? data.by}`].filter(Boolean).join(", ");
+    const details = [data.error ?? data.reason, data.message, data.by && `by ${PRINCIPALS.get(data.by) ?? data.by}`].filter(Boolean).join(", ");
     row.append(cell(time), cell(type), cell(link(event.subject ?? "", type)), cell(details));
     return row;
   };
-  source.onopen = () => (status.textContent = "Listening.");
+  let isLost = false;
+  source.onopen = () => {
+    isLost = false;
+    status.textContent = "Listening.";
+  };
   source.onerror = () => {
+    isLost = true;
     const isClosed = source.readyState === EventSource.CLOSED;
     status.textContent = isClosed ? "The node closed the connection. Reload the page." : "Reconnecting…";
   };
@@ -244,7 +288,9 @@ function streamEvents(container) {
     if (pending.length > MAX_ROWS) pending.shift();
   };
   setInterval(() => {
-    if (pending.length === 0 || byId("live").getAttribute("aria-pressed") !== "true") return;
+    if (isLive() && !isLost) currentAt = Date.now();
+    showConnection(isLost);
+    if (pending.length === 0 || !isLive()) return;
     rows.prepend(...pending.reverse().map((data) => row(JSON.parse(data))));
     pending = [];
     while (rows.rows.length > MAX_ROWS) rows.lastElementChild.remove();
@@ -266,8 +312,20 @@ function bindPreference(id, name, onChange) {
   });
 }
 
+/** Tells the node the chosen time zone, in which its forms show and read times. */
+function sendZone() {
+  const chosen = byId("zone").value;
+  const zone = chosen === "mine" ? Intl.DateTimeFormat().resolvedOptions().timeZone : chosen;
+  const seconds = chosen === "utc" ? 0 : 400 * 86400;
+  document.cookie = `horolog-zone=${zone}; Path=${new URL(consoleUrl).pathname}; Max-Age=${seconds}; SameSite=Strict`;
+}
+
 if (main) {
-  bindPreference("zone", "zone", () => showTimes(main));
+  bindPreference("zone", "zone", () => {
+    sendZone();
+    showTimes(main);
+  });
+  sendZone();
   bindPreference("theme", "theme", (theme) => (document.documentElement.dataset.theme = theme));
   showTimes(main);
   setInterval(() => document.hidden || showTimes(main), 10000);
@@ -277,15 +335,15 @@ if (main) {
   const address = main.querySelector("input[name=console_url]");
   if (address) address.value ||= new URL("../..", location.href).href;
   if (stream) {
-    byId("live").hidden = false;
-    byId("live").addEventListener("click", ({ target }) => {
-      target.setAttribute("aria-pressed", String(target.getAttribute("aria-pressed") !== "true"));
-    });
+    bindLiveButton(() => {});
     streamEvents(stream);
   }
   const nextRuns = main.querySelector("[data-next-runs]");
   if (nextRuns) startNextRuns(nextRuns);
   main.addEventListener("change", selectRows);
+  main.querySelectorAll(".time-input [type=datetime-local]").forEach(bindTimePicker);
+  document.addEventListener("click", ({ target }) => closeMenus(target));
+  document.addEventListener("keydown", ({ key }) => key === "Escape" && closeMenus(null));
   // Never refresh a form, a confirmation prompt, or a form's result, which is shown only once.
   const isStatic = "submitted" in main.dataset || main.querySelector("form.editor") !== null;
   if (!previewForm && !stream && !isStatic) startAutoRefresh();

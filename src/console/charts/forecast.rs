@@ -5,7 +5,8 @@ use maud::{Markup, html};
 use super::{time_axis, tooltip};
 use crate::api::response_types::ForecastView;
 use crate::console::counts::{format_count, plural};
-use crate::console::layout::components::{absolute_time, format_duration};
+use crate::console::durations::format_duration;
+use crate::console::layout::components::absolute_time;
 
 const HEIGHT: f64 = 100.0;
 /// Minimum height of a non-zero bar, so that small counts stay visible.
@@ -36,8 +37,9 @@ pub fn render(forecast: &ForecastView) -> Markup {
     html! {
         figure.plot {
             figcaption {
-                span { strong { (format_count(tasks)) } " pending tasks and " strong { (format_count(runs)) } " runs, at most " (format_count(max_count)) " per " (format_duration(step)) }
-                span { span { span.key.tasks {} "tasks" } span { span.key.runs {} "runs" } }
+                span { span.key.tasks {} strong { (format_count(tasks)) } " tasks" }
+                span { span.key.runs {} strong { (format_count(runs)) } " runs" }
+                span { "at most " (format_count(max_count)) " per " (format_duration(step)) }
             }
             div.canvas {
                 svg viewBox={ "0 0 " (bars.len()) " " (HEIGHT) } preserveAspectRatio="none" role="img" aria-label=(summary) {

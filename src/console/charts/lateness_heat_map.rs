@@ -3,15 +3,14 @@
 
 use maud::{Markup, html};
 
-use super::{time_axis, tooltip};
+use super::{recorded_buckets, time_axis, tooltip};
 use crate::api::response_types::LatenessHistogram;
 use crate::console::counts::{format_count, plural};
-use crate::console::layout::components::{absolute_time, format_duration};
+use crate::console::durations::format_duration;
+use crate::console::layout::components::absolute_time;
 
 /// Row height; must match the style sheet.
 const ROW_HEIGHT: usize = 16;
-/// Minimum number of time buckets drawn.
-const BUCKETS_MIN: usize = 30;
 /// The heat map's rows are ranges of delay. This many of the shortest ranges, covering delays up to
 /// 100 ms, count as on time.
 const ON_TIME_CLASSES: usize = 2;
@@ -19,14 +18,7 @@ const ON_TIME_CLASSES: usize = 2;
 /// Renders the response of `GET /v1/lateness`.
 pub fn render(response: &LatenessHistogram) -> Markup {
     let bounds = &response.bounds;
-    let buckets = &response.stretches;
-    // Drop the buckets from before the node started: they have no data and could fill most of the
-    // chart.
-    let since = response.since.unwrap_or_default();
-    let first_known = buckets
-        .partition_point(|bucket| bucket.at < since)
-        .saturating_sub(1);
-    let buckets = &buckets[first_known.min(buckets.len().saturating_sub(BUCKETS_MIN))..];
+    let buckets = recorded_buckets(response);
     let (Some(first), Some(last)) = (buckets.first(), buckets.last()) else {
         return html! {};
     };
@@ -40,8 +32,7 @@ pub fn render(response: &LatenessHistogram) -> Markup {
     let sums: Vec<u64> = (0..classes).map(sum).collect();
     let all = sums.iter().sum::<u64>();
     let on_time = sums.iter().take(ON_TIME_CLASSES).sum::<u64>();
-    let failed: u64 = buckets.iter().map(|bucket| bucket.failed).sum();
-    if all == 0 && failed == 0 {
+    if all == 0 {
         return html! { p.none.empty { "No deliveries since " (absolute_time(response.since)) "." } };
     }
     let max_count = buckets.iter().flat_map(|bucket| &bucket.late).max();
@@ -61,24 +52,18 @@ pub fn render(response: &LatenessHistogram) -> Markup {
     let percent = on_time as f64 / all.max(1) as f64 * 100.0;
     // Round down, so that 100 % is shown only if every delivery was on time.
     let percent = format!("{:.2} %", (percent * 100.0).floor() / 100.0);
-    let summary = format!(
-        "{}, {percent} within 100 ms, {}",
-        plural(all, "attempt"),
-        plural(failed, "failure")
-    );
-    let chart_height = (classes + 1) * ROW_HEIGHT;
+    let summary = format!("{}, {percent} within 100 ms", plural(all, "attempt"));
+    let chart_height = classes * ROW_HEIGHT;
     html! {
         figure.plot.heat {
             figcaption {
                 span {
-                    strong { (format_count(all)) } " attempts, " strong { (percent) } " within 100 ms"
-                    @if failed > 0 { ", " strong { (format_count(failed)) } " failed" }
+                    strong { (format_count(all)) } " attempts, " strong { (percent) } " started within 100 ms"
                 }
             }
             div.canvas {
                 ul.rows aria-hidden="true" {
                     @for class in (0..classes).rev() { li { (name(class)) } }
-                    li { "failed" }
                 }
                 svg viewBox={ "0 0 " (buckets.len()) " " (chart_height) } preserveAspectRatio="none" role="img" aria-label=(summary) {
                     @for (n, bucket) in buckets.iter().enumerate() {
@@ -86,12 +71,6 @@ pub fn render(response: &LatenessHistogram) -> Markup {
                             rect.{ (colour(class)) } x=(n) y=((classes - 1 - class) * ROW_HEIGHT + 1) width="1" height=(ROW_HEIGHT - 2)
                                 fill-opacity={ (format!("{:.2}", shade(*count))) } {
                                 (tooltip(bucket.at, &format!("{} {}", plural(*count, "attempt"), name(class))))
-                            }
-                        }
-                        @if bucket.failed > 0 {
-                            rect.bad x=(n) y=(classes * ROW_HEIGHT + 1) width="1" height=(ROW_HEIGHT - 2)
-                                fill-opacity={ (format!("{:.2}", shade(bucket.failed).min(1.0))) } {
-                                (tooltip(bucket.at, &plural(bucket.failed, "failed attempt")))
                             }
                         }
                     }

@@ -258,7 +258,13 @@ pub fn render_calendar(data: &CalendarData<'_>, requested: Option<CalendarScale>
         (CalendarScale::Day, Some(next)) => next.min(now.saturating_add(7.days())).max(now),
         _ => now,
     };
-    let rows = scale.rows(last, data.ahead);
+    let mut rows = scale.rows(last, data.ahead);
+    if scale != CalendarScale::Day && !data.ahead {
+        // Leave out the rows before the first occurrence.
+        let first = cells.keys().next().map(|(row, _)| *row);
+        let empty = rows.partition_point(|row| Some(*row) < first);
+        rows.drain(..empty.min(rows.len() - 1));
+    }
     let kept = data.kept_from.and_then(|at| data.wall.local_time(at));
     let kept = kept.map(|at| scale.cell(at));
     let cell = |row: DateTime, column: i8| {
@@ -364,7 +370,7 @@ fn legend(cells: &BTreeMap<(DateTime, i8), CalendarCell>) -> Markup {
 pub fn outcome_strip(occurrences: &[RunHistoryEntry]) -> Markup {
     let kinds: Vec<CellOutcome> = occurrences.iter().map(CellOutcome::from_entry).collect();
     if kinds.is_empty() {
-        return html! { span.none { "–" } };
+        return html! {};
     }
     let mut counts: BTreeMap<CellOutcome, u64> = BTreeMap::new();
     for kind in &kinds {

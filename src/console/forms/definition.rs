@@ -23,6 +23,8 @@ pub struct Form {
     pub parent: &'static str,
     /// The page to show afterwards. Its placeholders may also name fields of the API's response.
     pub done: &'static str,
+    /// If not empty, the request is first shown with its scope, and this statement to confirm.
+    pub question: &'static str,
 }
 
 /// Where to read a resource, and how to get its editable JSON from the response.
@@ -30,6 +32,8 @@ pub struct Form {
 pub struct FormSource {
     pub path: &'static str,
     pub extract: fn(&[u8]) -> PageResult<String>,
+    /// Whether the form creates a copy of the resource, instead of changing it.
+    pub is_template: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -46,6 +50,8 @@ pub enum Style {
     Folded,
     /// A schedule's timing rules, with a preview of the next runs.
     Timing,
+    /// Further timing rules, which are collapsed.
+    FoldedTiming,
 }
 
 impl Form {
@@ -55,6 +61,10 @@ impl Form {
 
     pub fn replaces_resource(&self) -> bool {
         self.call.starts_with("PUT ")
+    }
+
+    pub fn copies_resource(&self) -> bool {
+        self.source.is_some_and(|source| source.is_template)
     }
 
     /// Returns whether the field belongs in the request's URL instead of its body.

@@ -5,7 +5,9 @@ use super::field::{Field, FieldKind};
 /// Returns the field whose path the message starts with or quotes, or else one that claims the
 /// message with [`Field::errors`].
 pub fn locate<'a>(fields: &[&'a Field], message: &str) -> Option<&'a Field> {
-    let fields = || (fields.iter().copied()).filter(|f| !matches!(f.kind, FieldKind::Variant(_)));
+    let fields = || {
+        (fields.iter().copied()).filter(|f| f.options().is_empty() && f.kind != FieldKind::Hidden)
+    };
     let is_inside = |path: &str, outer: &str| {
         let rest = path.strip_prefix(outer);
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
@@ -48,7 +50,7 @@ mod tests {
             ("`target.http.url`: no scheme", Some("target.http.url")),
             ("`retry.backoff.fixed`: invalid", Some("retry.backoff")),
             ("`target.http`: missing field", Some("target.http.url")),
-            ("plan: found nothing", Some("crons")),
+            ("plan: found nothing", Some("every")),
             ("no leader is available", None),
         ] {
             let found = locate(&fields, message).map(|field| field.path);

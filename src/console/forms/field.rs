@@ -1,17 +1,31 @@
 //! The description of one form field, and how its text maps to JSON.
 
+use super::field_error::FieldError;
+
+/// See [`FieldKind::OneOf`].
+pub const SEVERAL: &str = "several";
+
 /// How a field's text maps to JSON.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum FieldKind {
     Text,
     /// The name of a time zone.
     Zone,
+    /// A point in time, shown and read in the form's zone.
+    Time,
+    /// A duration, or an interval with a phase. It needs a unit.
+    Duration,
+    /// A value that the link to the form provides.
+    Hidden,
     Number,
     Flag,
     Choice(&'static [&'static str]),
     /// Which of several keys an object has, with their labels. Changing it replaces the object.
     /// A key without a label can be kept, but not chosen.
     Variant(&'static [(&'static str, &'static str)]),
+    /// Which of several fields the resource has, with their labels. It is not sent itself. The key
+    /// [`SEVERAL`] stands for a stored combination, which can be kept, but not chosen.
+    OneOf(&'static [(&'static str, &'static str)]),
     /// An array of strings, one per line.
     Lines,
     /// An array of strings, separated by commas.
@@ -45,6 +59,10 @@ pub struct Field {
     pub kind: FieldKind,
     pub hint: &'static str,
     pub example: &'static str,
+    /// Returns what applies if the field is left empty.
+    pub default: Option<fn() -> String>,
+    /// Checks changed text that the API would accept, but probably misread.
+    pub check: Option<fn(&str) -> Result<(), FieldError>>,
     /// The height of a text area, or 1 for a single line.
     pub rows: u8,
     pub is_wide: bool,
@@ -71,6 +89,8 @@ pub const fn field(path: &'static str, label: &'static str, kind: FieldKind) -> 
         kind,
         hint: "",
         example: "",
+        default: None,
+        check: None,
         rows: if is_multiline { 2 } else { 1 },
         is_wide: is_multiline,
         is_required: false,
@@ -89,6 +109,24 @@ impl Field {
 
     pub const fn example(self, example: &'static str) -> Field {
         Field { example, ..self }
+    }
+
+    pub const fn default(mut self, default: fn() -> String) -> Field {
+        self.default = Some(default);
+        self
+    }
+
+    pub const fn check(mut self, check: fn(&str) -> Result<(), FieldError>) -> Field {
+        self.check = Some(check);
+        self
+    }
+
+    /// Returns the choices of a field that selects among variants.
+    pub fn options(&self) -> &'static [(&'static str, &'static str)] {
+        match self.kind {
+            FieldKind::Variant(options) | FieldKind::OneOf(options) => options,
+            _ => &[],
+        }
     }
 
     /// Makes the field wide, and `rows` lines high.

@@ -1,5 +1,6 @@
 //! Why the text in a form field is rejected before the API sees it.
 
+use crate::console::input_zone::TimeInputError;
 use crate::model::MASK;
 
 /// An invalid field. The message is shown next to it.
@@ -14,6 +15,14 @@ pub enum FieldError {
          the line"
     )]
     SecretToOtherHost,
+    #[error("A stored secret is not copied. Replace {MASK} with the value, or remove the line")]
+    SecretNotCopied,
+    #[error("A follow-up task of the original has a secret header, which cannot be copied here")]
+    FollowUpSecret,
+    #[error("{0} needs a unit, such as {0}s for seconds, {0}m for minutes or {0}h for hours")]
+    NoUnit(String),
+    #[error(transparent)]
+    Time(#[from] TimeInputError),
     #[error("{0:?} is not a number")]
     NotANumber(String),
     #[error("{line:?} is not of the form name{separator}value")]

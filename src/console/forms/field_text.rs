@@ -5,8 +5,9 @@ use serde_json::{Map, Number, Value};
 
 use super::field::{Field, FieldKind};
 use super::field_error::FieldError;
-use super::json_paths;
+use super::{durations, json_paths};
 use crate::console::layout::json_text::text_or_json;
+use crate::model::Span;
 
 /// Returns the text for a JSON value. A value that the field's notation cannot express, such as a
 /// label with a line break, is shown as JSON, which [`parse`] also accepts.
@@ -20,6 +21,11 @@ pub fn show(field: &Field, json: &str) -> String {
             return key.unwrap_or_default().to_owned();
         }
         (FieldKind::Text | FieldKind::Zone | FieldKind::Choice(_), _) => return text_or_json(json),
+        (FieldKind::Duration, _) => {
+            // A stored bare number gets its unit.
+            let text = text_or_json(json);
+            return text.parse().map_or(text, |millis| Span(millis).to_string());
+        }
         (FieldKind::Flag, Some(Value::Bool(false))) => return String::new(),
         (FieldKind::Lines | FieldKind::Words | FieldKind::Numbers, Some(Value::Array(items))) => {
             let separator = if field.kind == FieldKind::Lines {
@@ -69,9 +75,9 @@ pub fn parse(field: &Field, typed: &str) -> Result<Option<String>, FieldError> {
     };
     let looks_like_json = text.starts_with(['{', '[']);
     let value = match field.kind {
-        FieldKind::Text | FieldKind::Zone | FieldKind::Choice(_) | FieldKind::Variant(_) => {
-            text.into()
-        }
+        FieldKind::Text | FieldKind::Zone | FieldKind::Choice(_) => text.into(),
+        FieldKind::Duration => durations::normalize(text)?.into(),
+        FieldKind::Hidden if !looks_like_json => text.into(),
         FieldKind::Number => number(text)?,
         FieldKind::Flag => true.into(),
         FieldKind::JsonOrText if !looks_like_json && json().is_err() => typed.into(),

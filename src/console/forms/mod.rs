@@ -6,6 +6,7 @@
 //! field           the types that describe one field
 //! catalog         every form
 //! field_text      a field's JSON value as text, and back
+//! durations       durations, which need a unit
 //! json_paths      reading and writing JSON without disturbing the rest
 //! draft           what the visitor has changed, and the request that results
 //! error_location  the field that an error is about
@@ -19,6 +20,7 @@
 mod catalog;
 mod definition;
 mod draft;
+mod durations;
 mod error_location;
 mod field;
 mod field_error;
@@ -37,13 +39,15 @@ use self::definition::Form;
 use self::draft::{Draft, DraftBase, FieldErrors, VERSION_FIELD};
 use self::error_location::{locate, without_position};
 use self::render::Feedback;
+use super::confirmation;
 use super::error::{ApiFailure, PageResult};
 use super::form_fields::FormFields;
 use super::layout::json_text::text_or_json;
 use super::layout::page;
-use super::posted_form::PostedForm;
+use super::posted_form::{PostedForm, return_path};
 use super::url::{build_url, url_encode};
 use super::visitor::Visitor;
+use crate::api::RawFields;
 
 const URL_PREFIX: &str = "/ui/forms/";
 /// The entity tag of a resource that does not exist.
@@ -120,7 +124,7 @@ pub async fn submit(
         return Html(preview::render(&editor).await.into_string()).into_response();
     }
     let version = fields.get(VERSION_FIELD).map_or("", String::as_str);
-    let has_source = editor.draft.form.source.is_some();
+    let has_source = editor.edits_source();
     if has_source && version != editor.draft.stored.etag {
         return editor.conflict().await;
     }
@@ -131,6 +135,9 @@ pub async fn submit(
             return editor.respond(status, Feedback::for_fields(errors)).await;
         }
     };
+    if !editor.draft.form.question.is_empty() {
+        return editor.ask(&body).await;
+    }
     match editor.send(body).await {
         Ok(response) => {
             Redirect::to(&editor.url(editor.draft.form.done, &response)).into_response()
@@ -184,13 +191,18 @@ impl<'a> Editor<'a> {
         };
         // A link may give initial values for a new resource, but cannot change a stored one.
         let is_link_to_stored = form.source.is_some() && !visitor.is_submission;
+        let zone = visitor.input_zone(posted);
         let nothing = FormFields::new();
         let posted = if is_link_to_stored { &nothing } else { posted };
         Ok(Editor {
             visitor,
             query,
-            draft: Draft::new(form, DraftBase { json, etag }, posted),
+            draft: Draft::new(form, DraftBase { json, etag }, zone, posted),
         })
+    }
+
+    fn edits_source(&self) -> bool {
+        self.draft.form.source.is_some() && !self.draft.form.copies_resource()
     }
 
     /// Returns the value of a placeholder: that of the field, or else of the query parameter.
@@ -218,10 +230,42 @@ impl<'a> Editor<'a> {
     async fn send(&self, body: String) -> PageResult<String> {
         let form = self.draft.form;
         let (method, path) = self.call();
-        let is_conditional = form.source.is_some() || form.replaces_resource();
+        let is_conditional = self.edits_source() || form.replaces_resource();
         let if_match = is_conditional.then_some(&*self.draft.stored.etag);
         let sent = (self.visitor.client).versioned(method, &path, Some(body), if_match);
         Ok(String::from_utf8_lossy(&sent.await?.0).into_owned())
+    }
+
+    /// Shows what the request `body` would affect, with the button that sends it.
+    async fn ask(&self, body: &str) -> Response {
+        let (method, path) = self.call();
+        let body: RawFields = serde_json::from_str(body).unwrap_or_default();
+        let body = body
+            .iter()
+            .map(|(name, json)| (format!("json.{name}"), json.get().to_owned()));
+        let mut fields = FormFields::from_iter(body);
+        fields.insert("call".into(), format!("{method} {path}"));
+        fields.insert(
+            "what".into(),
+            fill(self.draft.form.question, |name| self.placeholder(name)),
+        );
+        fields.insert("back".into(), self.origin());
+        match confirmation::render(self.visitor, &fields).await {
+            Ok(question) => page(self.visitor, "Are you sure?", Ok(question)),
+            Err(failure) => self.respond(failure.status, self.explain(&failure)).await,
+        }
+    }
+
+    /// Returns the page from which the form was opened.
+    fn origin(&self) -> String {
+        let form = self.draft.form;
+        if self.query.contains_key("back") {
+            return_path(self.query).to_owned()
+        } else if !form.copies_resource() && (form.source.is_some() || form.title.contains('{')) {
+            self.url(form.done, "{}")
+        } else {
+            form.parent.to_owned()
+        }
     }
 
     /// Attaches an error from the API to its field, if it has one.
@@ -256,14 +300,14 @@ impl<'a> Editor<'a> {
     async fn respond(&self, status: StatusCode, feedback: Feedback) -> Response {
         let form = self.draft.form;
         let title = fill(form.title, |name| self.placeholder(name));
-        let is_about_resource = form.source.is_some() || form.title.contains('{');
-        let cancel = if is_about_resource {
-            self.url(form.done, "{}")
-        } else {
-            form.parent.to_owned()
-        };
         let preview = preview::render(self).await;
-        let body = render::form(self.visitor, &self.draft, &feedback, &preview, &cancel);
+        let body = render::form(
+            self.visitor,
+            &self.draft,
+            &feedback,
+            &preview,
+            &self.origin(),
+        );
         (status, page(self.visitor, &title, Ok(body))).into_response()
     }
 }

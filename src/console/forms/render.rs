@@ -4,10 +4,11 @@ use maud::{Markup, html};
 
 use super::definition::{Form, FormSection, Style};
 use super::draft::{Draft, FieldErrors, SHOWN_PREFIX, VERSION_FIELD, text_hash};
-use super::field::{Field, FieldKind};
+use super::field::{Field, FieldKind, SEVERAL};
 use crate::calendar::zone_names;
 use crate::console::form_fields::FormFields;
-use crate::console::layout::components::error_message;
+use crate::console::input_zone::ZONE_FIELD;
+use crate::console::layout::components::{error_message, time_picker};
 use crate::console::visitor::Visitor;
 
 /// Why a form was not saved.
@@ -66,8 +67,9 @@ pub fn form(
         form.editor method="post" action=(visitor.url) autocomplete="off" spellcheck="false" {
             input type="hidden" name="back" value=(visitor.url);
             input type="hidden" name=(VERSION_FIELD) value=(draft.stored.etag);
+            input type="hidden" name=(ZONE_FIELD) value=(draft.zone.name);
             @for section in draft.form.sections {
-                @if section.style == Style::Folded {
+                @if matches!(section.style, Style::Folded | Style::FoldedTiming) {
                     details.panel open[section.fields.iter().any(needs_attention)] {
                         summary { (section.title) }
                         (fields(section))
@@ -77,7 +79,7 @@ pub fn form(
                         @if !section.title.is_empty() { h2 { (section.title) } }
                         (fields(section))
                         @if section.style == Style::Timing {
-                            div.preview { h3 { "Next runs" } div data-next-runs aria-live="polite" { (preview) } }
+                            div.preview data-next-runs aria-live="polite" { (preview) }
                         }
                     }
                 }
@@ -116,6 +118,9 @@ fn labelled(draft: &Draft, field: &Field, error: Option<&String>, has_focus: boo
     let id = control_id(field);
     let stored = draft.stored_text(field);
     let variants = Some(field.variants.join(" ")).filter(|names| !names.is_empty());
+    if field.kind == FieldKind::Hidden {
+        return html! { input type="hidden" name=(field.path) value=(draft.text(field)); };
+    }
     html! {
         div.field.wide[field.is_wide] data-variants=[variants] {
             label.required[field.is_required] for=(id) { (field.label) }
@@ -125,6 +130,9 @@ fn labelled(draft: &Draft, field: &Field, error: Option<&String>, has_focus: boo
                 @if let Some(error) = error { p.bad { (error) } }
                 @if draft.is_outdated(field) {
                     p.warn { "Changed meanwhile to: " @if stored.is_empty() { "nothing" } @else { code { (stored) } } }
+                }
+                @if field.kind == FieldKind::Time {
+                    p.hint { "In " @if draft.zone_field().is_some() { "the schedule's time zone" } @else { (draft.zone.name) } "." }
                 }
                 @if !field.hint.is_empty() { p.hint { (field.hint) } }
             }
@@ -138,27 +146,41 @@ fn control(field: &Field, text: &str, is_invalid: bool, has_focus: bool) -> Mark
     let notes = format!("{id}-notes");
     let invalid = is_invalid.then_some("true");
     let required = field.is_required.then_some("true");
-    let example = Some(field.example).filter(|example| !example.is_empty());
-    let select = |options: Vec<(&str, &str)>| {
+    let default = field.default.map(|default| default());
+    let example = match (&default, field.example, field.kind) {
+        (Some(default), ..) => Some(format!("{default} (default)")),
+        (None, _, FieldKind::Time) => Some("YYYY-MM-DD hh:mm".to_owned()),
+        (None, "", _) => None,
+        (None, example, _) => Some(format!("e.g. {example}")),
+    };
+    let select = |options: Vec<(&str, String)>| {
         let is_listed = options.iter().any(|(value, _)| *value == text);
         html! {
-            select id=(id) name=(name) data-variant[matches!(field.kind, FieldKind::Variant(_))]
+            select id=(id) name=(name)
                 aria-describedby=(notes) aria-invalid=[invalid] autofocus[has_focus] {
                 @for (value, label) in options { option value=(value) selected[value == text] { (label) } }
-                @if !is_listed { option value=(text) selected { (text) } }
+                @if !is_listed { option value=(text) selected { @if text == SEVERAL { "Several of these" } @else { (text) } } }
             }
         }
     };
     match field.kind {
-        FieldKind::Variant(variants) => select(Vec::from_iter(
-            variants
-                .iter()
-                .copied()
-                .filter(|(_, label)| !label.is_empty()),
-        )),
+        FieldKind::Variant(options) | FieldKind::OneOf(options) => {
+            let offered = options.iter().filter(|(_, label)| !label.is_empty());
+            select(
+                offered
+                    .map(|(key, label)| (*key, (*label).to_owned()))
+                    .collect(),
+            )
+        }
         FieldKind::Choice(choices) => {
-            let choices = choices.iter().map(|choice| (*choice, *choice));
-            select([("", "default")].into_iter().chain(choices).collect())
+            let is_listed =
+                |choice: &&&str| Some(**choice) != default.as_deref() || **choice == text;
+            let choices = choices
+                .iter()
+                .filter(is_listed)
+                .map(|choice| (*choice, choice.replace('_', " ")));
+            let unset = example.as_deref().unwrap_or("none").replace('_', " ");
+            select([("", unset)].into_iter().chain(choices).collect())
         }
         FieldKind::Flag => html! {
             input type="checkbox" id=(id) name=(name) value="true" checked[!text.is_empty()]
@@ -171,8 +193,11 @@ fn control(field: &Field, text: &str, is_invalid: bool, has_focus: bool) -> Mark
         },
         _ => html! {
             @let zones = (field.kind == FieldKind::Zone).then_some("zones");
-            input id=(id) name=(name) value=(text) placeholder=[example] list=[zones]
-                aria-describedby=(notes) aria-required=[required] aria-invalid=[invalid] autofocus[has_focus];
+            @let input = html! {
+                input id=(id) name=(name) value=(text) placeholder=[example] list=[zones]
+                    aria-describedby=(notes) aria-required=[required] aria-invalid=[invalid] autofocus[has_focus];
+            };
+            @if field.kind == FieldKind::Time { (time_picker(field.label, &input)) } @else { (input) }
             @if let Some(list) = zones {
                 datalist id=(list) { @for zone in zone_names() { option value=(zone) {} } }
             }

@@ -4,13 +4,24 @@ use maud::{Markup, Render, html};
 
 use super::asset_url;
 use super::json_text::indent;
+use crate::api::display_text;
 use crate::console::counts::format_count;
 use crate::console::url::url_encode;
 use crate::console::visitor::{Visitor, VisitorRole};
-use crate::model::{Span, Time};
+use crate::model::Time;
 
 pub fn error_message(detail: &str) -> Markup {
     html! { p.problem role="alert" { (detail) } }
+}
+
+/// Renders a task's error with the receiver's message.
+pub fn error_text(error: &str, message: Option<&str>) -> Markup {
+    html! {
+        span.error {
+            @if error.is_empty() { span.soft { "no error message" } } @else { span.bad { (display_text(error)) } }
+            @if let Some(message) = message { " " q { (message) } }
+        }
+    }
 }
 
 /// Renders a value, or nothing if it is absent.
@@ -44,30 +55,6 @@ pub fn absolute_time(at: impl Into<Option<Time>>) -> Markup {
     optional_time(at.into(), None, false)
 }
 
-/// Renders an absolute time as the visitor wrote it in a query parameter.
-pub fn absolute_time_text(at: &str) -> Markup {
-    time_element(at, None, false)
-}
-
-/// Renders a sentence from the API's explanation of a task, turning each timestamp into a `<time>`
-/// element.
-pub fn explain_sentence(text: &str) -> Markup {
-    /// Length of `2030-01-31T09:00:00.000Z`, and the offset of its `T`.
-    const TIMESTAMP_LAYOUT: (usize, usize) = (24, 10);
-    let timestamp = text.match_indices('T').find_map(|(at, _)| {
-        let from = at.checked_sub(TIMESTAMP_LAYOUT.1)?;
-        let timestamp = text.get(from..from + TIMESTAMP_LAYOUT.0)?;
-        let is_timestamp = timestamp.ends_with('Z') && Time::parse(timestamp).is_ok();
-        is_timestamp.then_some((from, timestamp))
-    });
-    match timestamp {
-        Some((from, timestamp)) => html! {
-            (text[..from]) (time_element(timestamp, None, true)) (explain_sentence(&text[from + TIMESTAMP_LAYOUT.0..]))
-        },
-        None => html! { (text) },
-    }
-}
-
 fn optional_time(at: Option<Time>, near: Option<&str>, millis: bool) -> Markup {
     match at {
         Some(at) => time_element(&at.to_string(), near, millis),
@@ -79,32 +66,6 @@ fn time_element(at: &str, near: Option<&str>, millis: bool) -> Markup {
     let truncated = at.get(..if millis { 23 } else { 19 }).unwrap_or(at);
     html! {
         time datetime=(at) data-near=[near] data-millis[millis] { (truncated.replace('T', " ")) }
-    }
-}
-
-/// Formats a duration with at most two units.
-pub fn format_duration(span: Span) -> String {
-    const UNITS: [(&str, u64); 4] = [
-        ("d", 86_400_000),
-        ("h", 3_600_000),
-        ("min", 60_000),
-        ("s", 1_000),
-    ];
-    let ms = span.0;
-    if ms < 1_000 {
-        return format!("{ms} ms");
-    }
-    if ms < 10_000 && !ms.is_multiple_of(1_000) {
-        return format!("{:.1} s", ms as f64 / 1e3);
-    }
-    let largest = UNITS.iter().position(|(_, unit)| ms >= *unit).unwrap_or(3);
-    let (name, unit) = UNITS[largest];
-    let rest = UNITS
-        .get(largest + 1)
-        .map(|(name, part)| (name, ms % unit / part));
-    match rest.filter(|(_, rest)| *rest > 0) {
-        Some((part, rest)) => format!("{} {name} {rest} {part}", ms / unit),
-        None => format!("{} {name}", ms / unit),
     }
 }
 
@@ -120,15 +81,33 @@ pub fn icon(class: &str, symbol: &str) -> Markup {
 pub fn status_badge(name: &str) -> Markup {
     let (class, symbol) = match name {
         "" => return html! {},
-        "done" | "fired" | "delivered" | "active" | "closed" | "leader" | "alive" | "ok" => {
-            ("good", "check")
+        // Green is only for what has been seen to work.
+        "done" | "healthy" | "closed" | "ready" => ("good", "check"),
+        "dead" | "missed" | "failed" | "failing" | "open" | "unreachable" | "stalled"
+        | "firing" | "alert firing" => ("bad", "cross"),
+        "retrying" | "half_open" | "queued" | "paused" | "blocked" | "not ready" => {
+            ("warn", "alert")
         }
-        "dead" | "expired" | "missed" | "failed" | "open" | "gone" | "firing" => ("bad", "cross"),
-        "retrying" | "retry" | "late" | "half_open" | "queued" | "paused" => ("warn", "alert"),
         "running" | "triggered" | "accepted" => ("busy", "run"),
         _ => ("calm", "dot"),
     };
-    html! { span.state.{ (class) } { (icon(class, symbol)) (name.replace('_', " ")) } }
+    badge(class, symbol, &name.replace('_', " "))
+}
+
+pub fn badge(class: &str, symbol: &str, text: &str) -> Markup {
+    html! { span.state.{ (class) } { (icon(class, symbol)) (text) } }
+}
+
+pub fn app_url(app: &str) -> String {
+    format!("/ui/applications/{}", url_encode(app))
+}
+
+pub fn schedule_url(id: &str) -> String {
+    format!("/ui/schedules/{}", url_encode(id))
+}
+
+pub fn schedule_link(id: &str) -> Markup {
+    html! { a.name href=(schedule_url(id)) { (id) } }
 }
 
 /// Returns the URL of a task's page.
@@ -139,6 +118,33 @@ pub fn task_url(app: &str, id: &str) -> String {
 /// Renders a link to a task's page.
 pub fn task_link(app: &str, id: &str) -> Markup {
     html! { a.name href=(task_url(app, id)) { span.soft { (app) "/" } wbr; (id) } }
+}
+
+/// Renders the buttons beside the page's heading.
+pub fn page_actions(buttons: &Markup) -> Markup {
+    html! { div.actions.page-actions { (buttons) } }
+}
+
+/// Marks a button or link as the page's main action.
+pub fn primary(button: &Markup) -> Markup {
+    html! { @if !button.0.is_empty() { span.primary { (button) } } }
+}
+
+/// Renders the less common actions as a menu, or nothing if there are none.
+pub fn menu(buttons: &Markup) -> Markup {
+    labelled_menu("More", buttons)
+}
+
+pub fn labelled_menu(label: &str, buttons: &Markup) -> Markup {
+    html! { @if !buttons.0.is_empty() { details.menu { summary.button { (label) } div { (buttons) } } } }
+}
+
+/// Adds a date picker to a text `input` for a time, which also takes pasted text. JavaScript reveals
+/// the picker.
+pub fn time_picker(label: &str, input: &Markup) -> Markup {
+    html! {
+        div.time-input { (input) input type="datetime-local" aria-label={ "Pick: " (label) } hidden; }
+    }
 }
 
 /// A button that sends an API request and then returns to the current page.
@@ -179,20 +185,24 @@ impl ActionButton<'_> {
     }
 }
 
-/// Renders a table whose rows become cards on narrow screens. A header that starts with `#` marks a
-/// numeric column.
+/// Renders a table whose rows become compact lines on narrow screens. A header that starts with `#`
+/// marks a numeric column, and one that starts with `~` a column that those screens leave out.
 pub fn table(headers: &[&str], rows: Vec<Vec<Markup>>, empty_text: &str) -> Markup {
     if rows.is_empty() {
         return html! { p.none.empty { (empty_text) } };
     }
-    let number = |head: &str| head.starts_with('#');
+    let class = |head: &str| match head.chars().next() {
+        Some('#') => Some("number"),
+        Some('~') => Some("optional"),
+        _ => None,
+    };
     html! {
         div.table {
             table role="table" {
                 thead role="rowgroup" { tr role="row" {
                     @for head in headers {
-                        th scope="col" role="columnheader" class=[number(head).then_some("number")] {
-                            (head.trim_start_matches('#'))
+                        th scope="col" role="columnheader" class=[class(head)] {
+                            (head.trim_start_matches(['#', '~']))
                             @if head.is_empty() { span.unseen { "Actions" } }
                         }
                     }
@@ -201,8 +211,8 @@ pub fn table(headers: &[&str], rows: Vec<Vec<Markup>>, empty_text: &str) -> Mark
                     @for row in &rows {
                         tr role="row" {
                             @for (cell, head) in row.iter().zip(headers) {
-                                td role="cell" class=[number(head).then_some("number")]
-                                    data-head=(head.trim_start_matches('#')) { div { (cell) } }
+                                td role="cell" class=[class(head)]
+                                    data-head=(head.trim_start_matches(['#', '~'])) { div { (cell) } }
                             }
                         }
                     }
@@ -239,34 +249,7 @@ pub fn count_cell(count: u64) -> Markup {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use crate::console::url::build_url;
-
-    #[test]
-    fn formats_durations_with_two_units() {
-        for (ms, expected) in [
-            (0, "0 ms"),
-            (999, "999 ms"),
-            (1_000, "1 s"),
-            (1_500, "1.5 s"),
-            (61_000, "1 min 1 s"),
-            (3_600_000, "1 h"),
-            (90_061_000, "1 d 1 h"),
-        ] {
-            assert_eq!(format_duration(Span(ms)), expected);
-        }
-    }
-
-    #[test]
-    fn marks_up_timestamps_in_sentences() {
-        let html =
-            explain_sentence("Tried at 2030-01-31T09:00:00.000Z, and <b>T</b> 2030.").into_string();
-        let time = "<time datetime=\"2030-01-31T09:00:00.000Z\" data-millis>2030-01-31 09:00:00.000</time>";
-        assert_eq!(
-            html,
-            format!("Tried at {time}, and &lt;b&gt;T&lt;/b&gt; 2030.")
-        );
-    }
 
     #[test]
     fn escapes_user_input_in_urls() {

@@ -6,6 +6,7 @@ pub mod components;
 pub mod json_text;
 mod navigation;
 pub mod row_selection;
+pub mod sentences;
 
 use axum::extract::Path;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -90,7 +91,7 @@ pub fn page_with_heading(
     let main = html! {
         h1 { (heading) }
         @if let Some(reason) = &visitor.stale {
-            p.problem role="status" {
+            p.stale role="status" {
                 "This page shows the node's local state, which may be out of date. " (reason) "."
             }
         }
@@ -130,30 +131,33 @@ fn with_frame(visitor: &Visitor, title: &str, main: &Markup) -> Html<String> {
         a.skip href="#main" { "Skip to content" }
         header {
             a.home href="/ui" { img src=(asset_url("icon.svg")) alt="" width="22" height="22"; span { "horolog" } }
-            (navigation::sections(visitor))
-            div.tools {
-                select #zone hidden aria-label="Display time zone" {
-                    option value="utc" { "UTC" }
-                    option value="mine" { "Browser time zone" }
-                    option value="theirs" { "Schedule time zone" }
-                }
-                select #theme hidden aria-label="Theme" {
-                    option value="" { "Auto" }
-                    option value="light" { "Light" }
-                    option value="dark" { "Dark" }
-                }
-                button #live type="button" aria-pressed="true" hidden title="This page refreshes automatically" { "Live" }
-                @if visitor.name != "loopback" {
-                    form method="post" action="/ui/sign-out" {
-                        button title={ "Signed in as " (display_principal(&visitor.name)) } { "Sign out" }
+            button #live type="button" aria-pressed="true" hidden title="This page refreshes automatically" { "Live" }
+            button.open-menu type="button" popovertarget="menu" { "Menu" }
+            div #menu popover {
+                (navigation::render(visitor))
+                div.tools {
+                    select #zone hidden aria-label="Display time zone" {
+                        option value="utc" { "UTC" }
+                        option value="mine" { "Browser time zone" }
+                        option value="theirs" { "Schedule time zone" }
+                    }
+                    select #theme hidden aria-label="Theme" {
+                        option value="" { "Automatic theme" }
+                        option value="light" { "Light theme" }
+                        option value="dark" { "Dark theme" }
+                    }
+                    @if visitor.name != "loopback" {
+                        form method="post" action="/ui/sign-out" {
+                            button title={ "Signed in as " (display_principal(&visitor.name)) } { "Sign out" }
+                        }
                     }
                 }
             }
+            p #disconnected.stale role="status" {}
         }
-        (navigation::pages(visitor))
         main #main tabindex="-1" data-live data-submitted[visitor.is_submission] data-now=(visitor.client.now()) { (main) }
     };
-    document(title, frame)
+    document(title, html! { div.frame { (frame) } })
 }
 
 /// Renders a page without the console's navigation.

@@ -1,4 +1,4 @@
-//! The navigation: one line of sections, and below it the pages of the current section.
+//! The navigation: every page, in groups. On a narrow screen it is a menu.
 
 use maud::{Markup, html};
 
@@ -8,24 +8,29 @@ use crate::console::visitor::{Visitor, VisitorRole};
 /// A page's label, path and required role.
 type Page = (&'static str, &'static str, VisitorRole);
 
-/// Each section's label and pages. A section links to its first page.
-const SECTIONS: [(&str, &[Page]); 5] = [
-    ("Overview", &[("Overview", "/ui", VisitorRole::Read)]),
+/// Each group's label and pages.
+const GROUPS: [(&str, &[Page]); 5] = [
     (
-        "Tasks",
+        "",
+        &[
+            ("Overview", "/ui", VisitorRole::Read),
+            ("Applications", "/ui/applications", VisitorRole::Read),
+            ("Notifications", "/ui/notifications", VisitorRole::Read),
+        ],
+    ),
+    (
+        "Work",
         &[
             ("Tasks", "/ui/tasks", VisitorRole::Read),
             ("Dead letters", "/ui/dead", VisitorRole::Read),
-            ("Applications", "/ui/applications", VisitorRole::Read),
             ("Events", "/ui/events", VisitorRole::Read),
         ],
     ),
     (
-        "Schedules",
+        "Timing",
         &[
             ("Schedules", "/ui/schedules", VisitorRole::Read),
             ("Calendars", "/ui/calendars", VisitorRole::Read),
-            ("Notifications", "/ui/notifications", VisitorRole::Read),
         ],
     ),
     (
@@ -38,7 +43,7 @@ const SECTIONS: [(&str, &[Page]); 5] = [
         ],
     ),
     (
-        "Cluster",
+        "System",
         &[
             ("Cluster", "/ui/cluster", VisitorRole::Read),
             ("Tokens", "/ui/tokens", VisitorRole::Operate),
@@ -46,37 +51,22 @@ const SECTIONS: [(&str, &[Page]); 5] = [
     ),
 ];
 
-/// Returns whether the visitor is on `page` or on a page below it.
-fn is_current(visitor: &Visitor, (_, path, _): &Page) -> bool {
+/// Returns whether the visitor is on the page at `path` or on one below it.
+fn is_current(visitor: &Visitor, path: &str) -> bool {
     let current = visitor.url.split('?').next().unwrap_or_default();
     let current = parent_page(current).unwrap_or(current);
-    current == *path || *path != "/ui" && current.starts_with(path)
+    current == path || path != "/ui" && current.starts_with(path)
 }
 
-pub fn sections(visitor: &Visitor) -> Markup {
+pub fn render(visitor: &Visitor) -> Markup {
+    let is_allowed = |(_, path, needs): &&Page| visitor.role >= *needs && visitor.may_open(path);
     html! {
-        nav aria-label="Sections" {
-            @for (name, pages) in SECTIONS.into_iter().filter(|(_, pages)| visitor.may_open(pages[0].1)) {
-                @let is_open = pages.iter().any(|page| is_current(visitor, page));
-                a href=(pages[0].1) aria-current=[is_open.then_some("true")] { (name) }
-            }
-        }
-    }
-}
-
-/// Renders the pages of the current section, if the visitor may see more than one.
-pub fn pages(visitor: &Visitor) -> Markup {
-    let mut sections = SECTIONS.into_iter().map(|(_, pages)| pages);
-    let section = sections.find(|pages| pages.iter().any(|page| is_current(visitor, page)));
-    let pages = section.unwrap_or_default().iter();
-    let pages: Vec<&Page> = pages
-        .filter(|(_, path, needs)| visitor.role >= *needs && visitor.may_open(path))
-        .collect();
-    html! {
-        @if pages.len() > 1 {
-            nav.pages aria-label="Pages" {
-                @for page in pages {
-                    a href=(page.1) aria-current=[is_current(visitor, page).then_some("page")] { (page.0) }
+        nav aria-label="Pages" {
+            @for (group, pages) in GROUPS {
+                @let pages = Vec::from_iter(pages.iter().filter(is_allowed));
+                @if !pages.is_empty() && !group.is_empty() { p { (group) } }
+                @for (label, path, _) in pages {
+                    a href=(path) aria-current=[is_current(visitor, path).then_some("page")] { (label) }
                 }
             }
         }

@@ -59,7 +59,7 @@ async fn body(visitor: &Visitor) -> PageResult<Markup> {
         "",
     ];
     Ok(html! {
-        p.hint { "Bridges create tasks from messages in other systems, and publish events to them. \
+        p.lead { "Bridges create tasks from messages in other systems, and publish events to them. \
              They are configured in the settings." }
         (table(&headers, rows.collect(), "No bridge has run yet."))
     })

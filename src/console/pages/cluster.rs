@@ -5,10 +5,10 @@ use maud::{Markup, html};
 use std::collections::BTreeMap;
 
 use crate::api::response_types::{ClusterDto, NodeDto, StoreSizeDto};
+use crate::console::durations::format_duration;
 use crate::console::error::PageResult;
 use crate::console::layout::components::{
-    ActionButton, count_cell, format_duration, icon, optional, panel, status_badge, summary_list,
-    table,
+    ActionButton, count_cell, icon, optional, panel, status_badge, summary_list, table,
 };
 use crate::console::layout::page;
 use crate::console::visitor::{Visitor, VisitorRole};
@@ -100,19 +100,13 @@ fn bar(fraction: f64, class: &str) -> Markup {
     }
 }
 
-/// Renders a short table of the nodes for the overview page.
-pub fn node_summary(cluster: &ClusterDto) -> Markup {
-    let rows = cluster.nodes.iter().map(|node| {
-        let id = node.id.to_string();
-        let (fraction, label) = shard_share(cluster, &id);
-        vec![
-            html! { (id) },
-            status_badge(if node.alive { "alive" } else { "gone" }),
-            html! { (node.role) },
-            html! { (bar(fraction, "busy")) span.soft { (label) " shards" } },
-        ]
-    });
-    table(&["Node", "State", "Role", "Shards"], rows.collect(), "")
+fn node_state(node: &NodeDto) -> &'static str {
+    match (node.alive, &node.stalled, &node.problem) {
+        (false, ..) => "unreachable",
+        (_, Some(_), _) => "stalled",
+        (.., Some(_)) => "not ready",
+        _ => "ready",
+    }
 }
 
 fn nodes(cluster: &ClusterDto, visitor: &Visitor) -> Markup {
@@ -122,14 +116,13 @@ fn nodes(cluster: &ClusterDto, visitor: &Visitor) -> Markup {
         let load = node.load;
         let queue_age = Span(node.queue_age_ms);
         vec![
-            html! { strong { (id) } },
+            html! { strong { (id) } div.soft { (node.role) } },
             html! {
-                (status_badge(if node.alive { "alive" } else { "gone" }))
+                (status_badge(node_state(node)))
                 @if let Some(problem) = &node.problem { div.soft { "Node " (id) " " (problem) } }
             },
-            html! { (node.role) },
             html! { (bar(fraction, "busy")) span.soft { (label) " shards" } },
-            html! { (bar(load, if load > 0.8 { "warn" } else { "good" })) span.soft { (format!("{:.0} %", load * 100.0)) @if queue_age.0 > 0 { ", queue age " (format_duration(queue_age)) } } },
+            html! { (bar(load, if load > 0.8 { "warn" } else { "busy" })) span.soft { (format!("{:.0} %", load * 100.0)) @if queue_age.0 > 0 { ", queue age " (format_duration(queue_age)) } } },
             html! { (node.http) div.soft { "peers: " (node.peer) } },
             html! { (node.version) @if let Some(timing) = node.timing.as_ref().filter(|_| cluster.timing.is_none()) { div.soft { "timing: " (timing) } } },
             count_cell(node.last_applied),
@@ -139,11 +132,10 @@ fn nodes(cluster: &ClusterDto, visitor: &Visitor) -> Markup {
     let headers = [
         "Node",
         "State",
-        "Role",
         "Shards",
         "Load",
-        "Address",
-        "Version",
+        "~Address",
+        "~Version",
         "#Log index",
         "",
     ];
@@ -217,7 +209,7 @@ fn add_node_form() -> Markup {
                 input type="hidden" name="back" value="/ui/cluster";
                 label { span { "Node id" } input name="json.id" inputmode="numeric" pattern="[0-9]+" size="4" required; }
                 label { span { "Peer address" } input name="text.peer" placeholder="10.0.0.4:7500" required; }
-                button.main { "Add" }
+                button { "Add" }
             }
         },
     )
@@ -239,7 +231,7 @@ fn replace_node_form(cluster: &ClusterDto) -> Markup {
                 } }
                 label { span { "New node id" } input name="json.id" inputmode="numeric" pattern="[0-9]+" size="4" required; }
                 label { span { "Peer address" } input name="text.peer" placeholder="10.0.0.4:7500" required; }
-                button.main { "Replace…" }
+                button { "Replace…" }
             }
         },
     )

@@ -29,7 +29,7 @@ pub async fn show(visitor: Visitor, Query(params): Query<FormFields>) -> Respons
             label.wide { span { "Expression" } input name="cron" value=(cron) placeholder="0 30 9 ? * MON-FRI, or @every 90s" autocomplete="off" spellcheck="false" autofocus; }
             label { span { "Time zone" } input name="zone" value=(zone) placeholder="UTC" list="zones" size="22"; }
             datalist #zones { @for name in zone_names() { option value=(name) {} } }
-            button.main { "Show" }
+            button { "Show" }
         }
         div data-preview aria-live="polite" {
             @if cron.is_empty() {
@@ -88,6 +88,7 @@ fn render_preview(cron: &str, zone: &str, now: Time) -> Result<Markup, PlanError
         ahead: true,
     };
     Ok(html! {
+        p.in-words { (plan.in_words()) }
         @for note in plan.notes() { p.hint { (note) } }
         div.panels {
             (panel("Next", None, &table(&["Time", "Schedule time zone"], rows.collect(), "This expression never fires.")))

@@ -5,6 +5,7 @@ use maud::{Markup, html};
 use std::cmp::Reverse;
 
 use crate::api::response_types::Targets;
+use crate::console::durations::format_duration;
 use crate::console::error::PageResult;
 use crate::console::layout::components::{count_cell, status_badge, table};
 use crate::console::layout::page;
@@ -27,7 +28,7 @@ async fn body(visitor: &Visitor) -> PageResult<Markup> {
     let rows = targets.iter().map(|target| {
         vec![
             html! { span.name { (target.target) } },
-            html! { (status_badge(&target.breaker)) @if let Some(retry_in) = target.tried_again_in { div.soft { "retry in " (retry_in) } } },
+            html! { (status_badge(&target.breaker)) @if let Some(retry_in) = target.tried_again_in { div.soft { "retry in " (format_duration(retry_in)) } } },
             count_cell(target.queued as u64),
             html! { (target.in_flight) span.soft { " of " (target.places) } },
             count_cell(target.calls.into()),
@@ -43,7 +44,7 @@ async fn body(visitor: &Visitor) -> PageResult<Markup> {
         "#Failed",
     ];
     Ok(html! {
-        p.hint {
+        p.lead {
             "As seen by node " (node) "; each node tracks only its own deliveries. An open circuit breaker means that \
                  a target failed too often, so its due tasks wait."
         }

@@ -9,11 +9,13 @@ use std::collections::BTreeSet;
 use super::applications;
 use super::queues::format_limit;
 use crate::api::response_types::{EndpointPage, EndpointView};
+use crate::console::durations::format_duration;
 use crate::console::error::PageResult;
 use crate::console::form_fields::FormFields;
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
-    ActionButton, count_cell, error_message, format_duration, relative_time, status_badge, table,
+    ActionButton, count_cell, error_message, page_actions, primary, relative_time, status_badge,
+    table,
 };
 use crate::console::layout::page;
 use crate::console::url::{build_url, url_encode};
@@ -28,12 +30,11 @@ pub async fn show(visitor: Visitor, Query(params): Query<FormFields>) -> Respons
     let app = param("app");
     let list = list(&visitor, app, param("cursor")).await;
     let body = html! {
+        (page_actions(&primary(&form_link(&visitor, ("New endpoint", "new-endpoint"), visitor.app_or_own(app), &[("app", app)]))))
         form.filter action="/ui/endpoints" role="search" {
-            label { span { "Application" } input name="app" value=(app) size="14"; }
-            button.main { "Show" }
+            label { span.unseen { "Application" } input name="app" value=(app) placeholder="Application"; }
+            button { "Search" }
             @if !app.is_empty() { a.button href="/ui/endpoints" { "Clear" } }
-            span.push {}
-            (form_link(&visitor, ("New endpoint", "new-endpoint"), visitor.app_or_own(app), &[("app", app)]))
         }
         @match list { Ok(list) => (list), Err(failure) => (error_message(&failure.detail)) }
         p.hint {
@@ -65,8 +66,8 @@ async fn list(visitor: &Visitor, app: &str, cursor: &str) -> PageResult<Markup> 
         "State",
         "Limits",
         "#Backlog",
-        "Oldest",
-        "Drain time",
+        "~Oldest",
+        "~Drain time",
         "",
     ];
     Ok(html! {
@@ -106,7 +107,7 @@ fn row(visitor: &Visitor, endpoint: &EndpointView) -> Vec<Markup> {
     vec![
         html! { strong.name { span.soft { (app) "/" } wbr; (name) } div.soft { (settings.url) } },
         html! {
-            (status_badge(if endpoint.paused.is_some() { "paused" } else { "active" }))
+            (status_badge(match (&endpoint.paused, &endpoint.credentials_error) { (Some(_), _) => "paused", (_, Some(_)) => "failing", _ => "active" }))
             @if let Some(reason) = endpoint.paused.as_ref().and_then(|pause| pause.reason.as_ref()) { div.soft { (reason) } }
             @if let Some(error) = &endpoint.credentials_error { div.bad { (error) } }
             @if let Some(warning) = &endpoint.warning { div.soft title=(warning) { "credentials not encrypted" } }

@@ -74,7 +74,7 @@ async fn body(visitor: &Visitor, params: &FormFields) -> PageResult<Markup> {
             label { span { "Events" } select name="kinds" {
                 @for (kinds, name) in kinds { option value=(kinds) selected[param("kinds") == kinds] { (name) } }
             } }
-            button.main { "Show" }
+            button { "Show" }
         }
         @match probe_error {
             Some(ApiFailure { status: StatusCode::NOT_FOUND, .. }) => div.notice {

@@ -1,6 +1,7 @@
 //! The console's pages, one module each.
 
 pub mod applications;
+mod attention;
 pub mod bridges;
 pub mod calendars;
 pub mod cluster;
@@ -14,7 +15,12 @@ pub mod overview;
 pub mod queues;
 pub mod schedule_detail;
 pub mod schedule_list;
+mod schedule_runs;
+mod schedule_settings;
+mod settings;
 mod task_actions;
 pub mod task_detail;
 pub mod task_list;
+mod task_search;
+mod task_timeline;
 pub mod tokens;

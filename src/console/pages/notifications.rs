@@ -4,11 +4,14 @@ use axum::extract::Query;
 use axum::response::Response;
 use maud::{Markup, html};
 
+use super::attention::item::alert_summary;
 use crate::api::response_types::{RuleList, RuleView};
+use crate::console::durations::exact_duration;
 use crate::console::form_fields::FormFields;
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
-    ActionButton, error_message, relative_time, status_badge, table, task_link,
+    ActionButton, error_message, error_text, page_actions, primary, relative_time, status_badge,
+    table, task_link,
 };
 use crate::console::layout::page;
 use crate::console::url::{build_url, url_encode};
@@ -20,19 +23,18 @@ const PATH: &str = "/ui/notifications";
 pub async fn show(visitor: Visitor, Query(params): Query<FormFields>) -> Response {
     let app = params.get("app").map_or("", |app| app.trim());
     let url = build_url("/v1/notification-rules", [("app", app)]);
-    let list = visitor.client.get::<RuleList>(&url).await;
+    let list = visitor.client.get_local::<RuleList>(&url).await;
     let rows = list.map(|mut list| {
         list.rules.sort_by_key(|rule| rule.firing.is_empty());
         list.rules.iter().map(|rule| row(&visitor, rule)).collect()
     });
-    let headers = ["Rule", "State", "Notifies after", "Last success", ""];
+    let headers = ["Rule", "State", "Notifies after", "~Last success", ""];
     let body = html! {
+        (page_actions(&primary(&form_link(&visitor, ("New rule", "new-rule"), visitor.app_or_own(app), &[("app", app)]))))
         form.filter action=(PATH) role="search" {
-            label { span { "Application" } input name="app" value=(app) size="14"; }
-            button.main { "Show" }
+            label { span.unseen { "Application" } input name="app" value=(app) placeholder="Application"; }
+            button { "Search" }
             @if !app.is_empty() { a.button href=(PATH) { "Clear" } }
-            span.push {}
-            (form_link(&visitor, ("New rule", "new-rule"), visitor.app_or_own(app), &[("app", app)]))
         }
         @match rows {
             Ok(rows) => (table(&headers, rows, "No notification rules.")),
@@ -78,13 +80,12 @@ fn row(visitor: &Visitor, rule: &RuleView) -> Vec<Markup> {
             div.soft { (NormalizedUrl::parse(&settings.url).origin()) }
         },
         html! {
-            (status_badge(if rule.firing.is_empty() { "ok" } else { "firing" }))
+            (status_badge(if rule.firing.is_empty() { "quiet" } else { "firing" }))
             @for alert in &rule.firing {
-                div { (alert.condition.trim_end_matches("_for").replace('_', " ")) ", " (relative_time(alert.since)) }
-                @if let Some(app) = &alert.app { div.soft { (app) } }
+                div { (alert_summary(rule, alert, alert.app.as_deref().unwrap_or(app))) ", " (relative_time(alert.since)) }
                 @if let Some(target) = &alert.target { div.soft { (target) } }
                 @if let Some((task, error)) = alert.task.as_ref().zip(alert.error.as_ref()) {
-                    div.soft { (task_link(alert.app.as_deref().unwrap_or(app), task)) " " (error) }
+                    div.soft { (task_link(alert.app.as_deref().unwrap_or(app), task)) " " (error_text(error, alert.message.as_deref())) }
                 }
             }
             @if let Some(until) = settings.muted_until { div.soft { "Muted until " (relative_time(until)) } }
@@ -95,8 +96,8 @@ fn row(visitor: &Visitor, rule: &RuleView) -> Vec<Markup> {
             @if let Some(count) = settings.failures {
                 div { (count) @if settings.count_retries { " failed attempt" } @else { " failure" } @if count > 1 { "s in a row" } }
             }
-            @if let Some(limit) = settings.no_success_for { div { "no success for " (limit.to_string()) } }
-            @if let Some(limit) = settings.backlog_age { div { "a backlog older than " (limit.to_string()) } }
+            @if let Some(limit) = settings.no_success_for { div { "no success for " (exact_duration(limit)) } }
+            @if let Some(limit) = settings.backlog_age { div { "a backlog older than " (exact_duration(limit)) } }
             @if let Some(schedule) = &settings.schedule { div.soft { "only " (schedule) } }
             @for (name, value) in &settings.labels { div.soft { "only " (name) "=" (value) } }
         },

@@ -9,7 +9,7 @@ use crate::console::error::PageResult;
 use crate::console::form_fields::FormFields;
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
-    ActionButton, count_cell, panel, status_badge, table, time_with_relative,
+    ActionButton, count_cell, page_actions, panel, primary, status_badge, table, time_with_relative,
 };
 use crate::console::layout::page;
 use crate::console::url::{build_url, url_encode};
@@ -37,7 +37,7 @@ async fn body(visitor: &Visitor, after: &str) -> PageResult<Markup> {
         "State",
         "#Ready",
         "#Leased",
-        "Oldest",
+        "~Oldest",
         "#Workers waiting",
         "Limits",
         "",
@@ -57,11 +57,8 @@ async fn body(visitor: &Visitor, after: &str) -> PageResult<Markup> {
         "No more queues."
     };
     Ok(html! {
-        div.actions {
-            p.hint.push { "Workers lease tasks from queues instead of receiving webhooks. A queue exists as \
-                 soon as a task names it." }
-            (form_link(visitor, ("New queue", "new-queue"), None, &[]))
-        }
+        (page_actions(&primary(&form_link(visitor, ("New queue", "new-queue"), None, &[]))))
+        p.lead { "Workers lease tasks from queues instead of receiving webhooks. A queue exists as soon as a task names it." }
         (table(&headers, rows.collect(), empty_text))
         @if queues.next.is_some() || !after.is_empty() {
             div.actions {
@@ -99,7 +96,7 @@ fn row(visitor: &Visitor, queue: &QueueView) -> Vec<Markup> {
     };
     vec![
         html! { a.name href=(build_url("/ui/tasks", [("queue", &**name)])) { (name) } },
-        html! { (status_badge(if paused { "paused" } else { "active" })) @if !blocked_by.is_empty() { div.soft { (blocked_by) } } },
+        html! { (status_badge(match (paused, blocked_by) { (true, _) => "paused", (_, "") => "active", _ => "blocked" })) @if !blocked_by.is_empty() { div.soft { (blocked_by) } } },
         count_cell(queue.ready as u64),
         count_cell(queue.leased as u64),
         time_with_relative(queue.oldest_at),

@@ -1,16 +1,16 @@
-//! The detail page of a schedule: run history, upcoming occurrences and versions.
+//! The detail page of a schedule: its health, its runs, its settings and their versions.
 
 use axum::extract::{Path, Query};
 use axum::response::Response;
 use maud::{Markup, html};
 use serde_json::value::RawValue;
 
-use super::schedule_list::{format_timing, group, next_run, schedule_button};
-use super::task_list::format_target;
-use crate::api::response_types::{
-    NextOccurrences, RunHistoryEntry, RunHistoryPage, ScheduleTargetView, ScheduleView, VersionList,
-};
-use crate::api::{display_principal, display_text};
+use super::attention::{fetch_rules, firing_alerts, item};
+use super::schedule_list::health_badges;
+use super::task_actions::retry_runs_button;
+use super::{schedule_runs, schedule_settings};
+use crate::api::display_principal;
+use crate::api::response_types::{NextOccurrences, RunHistoryPage, ScheduleView, VersionList};
 use crate::console::charts::run_calendar::{
     CalendarData, CalendarScale, ZoneClock, render_calendar,
 };
@@ -20,209 +20,211 @@ use crate::console::error::PageResult;
 use crate::console::form_fields::FormFields;
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
-    ActionButton, absolute_time_text, panel, raw_json, status_badge, summary_list, table,
-    task_link, time_with_relative,
+    ActionButton, app_url, menu, optional, page_actions, panel, primary, raw_json, relative_time,
+    schedule_url, summary_list, table, time_with_relative,
 };
 use crate::console::layout::page_with_heading;
 use crate::console::url::{build_url, url_encode};
-use crate::console::visitor::{Visitor, VisitorRole};
-use crate::model::Time;
+use crate::console::visitor::{SCHEDULE_ZONE_PARAM, Visitor, VisitorRole};
+use crate::model::{Time, split_schedule_id};
 
-/// Number of run history entries shown in the calendar: two API pages.
-const CALENDAR_ENTRIES: usize = 2_000;
+/// Number of run history entries read beyond those that the visitor has paged past: two API pages.
+const ENTRIES_READ: usize = 2_000;
 const PAGE_SIZE: usize = 1_000;
-/// Number of run history entries listed in the table.
-const TABLE_ENTRIES: usize = 25;
-/// Number of upcoming occurrences listed.
-const UPCOMING_ROWS: usize = 8;
+/// Number of upcoming runs listed.
+const UPCOMING_ROWS: usize = 5;
 
 pub async fn show(
     visitor: Visitor,
     Path(id): Path<String>,
     Query(params): Query<FormFields>,
 ) -> Response {
-    let (_, name) = crate::model::split_schedule_id(&id);
-    let heading = html! { span.soft { (id.strip_suffix(name).unwrap_or_default()) } wbr; (name) };
+    let (app, name) = split_schedule_id(&id);
+    let separator = id
+        .strip_suffix(name)
+        .and_then(|rest| rest.strip_prefix(app));
+    let heading = html! {
+        @if let Some(separator) = separator { a.soft href=(app_url(app)) { (app) } span.soft { (separator) } wbr; }
+        (name)
+    };
     let body = body(&visitor, &id, &params).await;
     page_with_heading(&visitor, &id, &heading, body)
 }
 
 async fn body(visitor: &Visitor, id: &str, params: &FormFields) -> PageResult<Markup> {
     let param = |name: &str| params.get(name).map_or("", |value| value.trim());
+    let skipped: usize = param("skip").parse().unwrap_or(0);
     let path = format!("/v1/schedules/{}", url_encode(id));
     let next = format!("{path}/next?count=50");
-    let history = format!("{path}/history");
-    let limit = TABLE_ENTRIES.to_string();
-    let entries = ["from", "to", "outcome", "before"].map(|name| (name, param(name)));
-    let entries = entries.into_iter().chain([("limit", limit.as_str())]);
-    let entries = build_url(&format!("{path}/fires"), entries);
+    let versions = format!("{path}/history");
     let client = &visitor.client;
-    let (raw, mut next, fires, entries, history) = tokio::try_join!(
+    let (raw, mut next, history, versions, rules) = tokio::try_join!(
         client.get_local_raw(&path),
         client.get_local::<NextOccurrences>(&next),
-        fetch_run_history(client, &path),
-        client.get_local::<RunHistoryPage>(&entries),
-        client.get_local::<VersionList>(&history),
+        fetch_run_history(client, &path, skipped.saturating_add(ENTRIES_READ)),
+        client.get_local::<VersionList>(&versions),
+        fetch_rules(visitor),
     )?;
     let schedule: ScheduleView = parse_response(&raw)?;
     // The URL may spell the id without its group, so use the canonical id.
     let id = &*schedule.definition.id;
-    if next_run(&schedule).is_none() {
+    if schedule.next.is_none() {
         next.fires.clear();
     }
     let zone = &next.zone;
-    let upcoming: Vec<Time> = next.fires.iter().map(|fire| fire.planned).collect();
-    let base = format!("/ui/schedules/{}", url_encode(id));
+    let base = schedule_url(id);
+
+    let health = history.health.as_ref();
+    let alerts =
+        firing_alerts(&rules).filter(|(_, alert, _)| alert.schedule.as_deref() == Some(id));
+    let mut problems =
+        Vec::from_iter(alerts.map(|(rule, alert, app)| item::alert(rule, alert, app)));
+    let failing = health.filter(|health| health.is_failing() && schedule.state != "deleted");
+    problems.extend(failing.map(|health| item::failing_schedule(visitor, &schedule, health)));
+
+    let from = Time::parse(param("from")).unwrap_or(Time(0));
+    let to = Time::parse(param("to")).unwrap_or(Time::MAX);
+    let listed = history
+        .fires
+        .iter()
+        .filter(|entry| (from..to).contains(&entry.planned));
+    let listed = Vec::from_iter(listed.skip(skipped).cloned());
+    let (runs, shown) = schedule_runs::render(client, &listed).await;
+    let older = (skipped + shown).to_string();
+    let older = ["by", "from", "to"]
+        .map(|name| (name, param(name)))
+        .into_iter()
+        .chain([("skip", &*older)]);
+
+    let upcoming = Vec::from_iter(next.fires.iter().map(|fire| fire.fires_at));
     let data = CalendarData {
-        fires: &fires,
+        fires: &history.fires,
         upcoming: &upcoming,
-        kept_from: entries.kept_from,
+        kept_from: history.kept_from,
         wall: &ZoneClock::for_zone(zone),
         now: client.now(),
         base: &base,
         ahead: false,
     };
     Ok(html! {
-        @if let Some(description) = schedule.definition.description() { p { (description) } }
-        (buttons(visitor, id, &path, &schedule))
-        (summary(&schedule, zone))
+        (page_actions(&buttons(visitor, &schedule, &path, zone)))
+        @if let Some(description) = schedule.definition.description() { p.lead { (description) } }
+        (summary(&schedule, health_badges(&schedule, health, &rules), zone))
         @if let Some(problem) = &schedule.problem { p.problem { "This schedule cannot fire: " (problem) } }
-        @for note in &schedule.notes { p.hint { (note) } }
-        div.panels data-zone=(zone) {
-            (panel("Run history", None, &html! {
-                (scale_tabs(&base, param("by")))
-                (render_calendar(&data, CalendarScale::from_name(param("by"))))
-            }))
-            (panel("Next", None, &upcoming_table(&next)))
-        }
-        div data-zone=(zone) {
-            div #lines { (panel("History entries", None, &html! {
-                @if !param("from").is_empty() {
-                    p.hint { "Showing entries planned from " (absolute_time_text(param("from"))) ". " a href={ (base) "#lines" } { "All entries" } }
+        (item::list("Needs attention", &problems))
+        @for note in &schedule.notes { p.notice { (note) } }
+        div.split data-zone=(zone) {
+            div {
+                div #lines { (panel("Runs", Some(("Dead runs", &build_url("/ui/tasks", [("schedule", id), ("stage", "dead")]))), &html! {
+                    (runs)
+                    div.actions {
+                        @if shown < listed.len() { a.button href={ (build_url(&base, older)) "#lines" } { "Older" } }
+                        @if skipped > 0 || from > Time(0) { a.button href={ (base) "#lines" } { "Latest" } }
+                    }
+                })) }
+                @if !history.fires.is_empty() {
+                    (panel("History", None, &html! {
+                        (scale_tabs(&base, param("by")))
+                        (render_calendar(&data, CalendarScale::from_name(param("by"))))
+                        p.hint { (totals(&schedule)) }
+                    }))
                 }
-                (history_table(&entries))
-                @if let Some(before) = entries.next {
-                    @let rest = ["by", "from", "to", "outcome"].map(|name| (name, param(name)));
-                    p.actions { a.button href={ (build_url(&base, rest.into_iter().chain([("before", before.to_string().as_str())]))) "#lines" } { "Older entries" } }
-                }
-            })) }
-            (panel("Versions", None, &versions(visitor, id, &path, &history)))
+                (panel("Versions", None, &version_table(visitor, id, &path, &versions)))
+            }
+            div {
+                (panel("Next runs", None, &upcoming_list(&next)))
+                (panel("Settings", None, &schedule_settings::render(&schedule.definition)))
+            }
         }
         (raw_json(&raw))
     })
 }
 
-/// Fetches the latest run history entries, newest first.
-async fn fetch_run_history(client: &ConsoleClient, path: &str) -> PageResult<Vec<RunHistoryEntry>> {
-    let mut entries = Vec::new();
-    let mut before = String::new();
-    while entries.len() < CALENDAR_ENTRIES {
-        let page: RunHistoryPage = client
-            .get_local(&format!("{path}/fires?limit={PAGE_SIZE}{before}"))
-            .await?;
-        entries.extend(page.fires);
-        match page.next {
-            Some(next) => before = format!("&before={next}"),
-            None => break,
-        }
+/// Fetches at least the latest `count` run history entries, newest first.
+async fn fetch_run_history(
+    client: &ConsoleClient,
+    path: &str,
+    count: usize,
+) -> PageResult<RunHistoryPage> {
+    let url = format!("{path}/fires?limit={PAGE_SIZE}");
+    let mut history: RunHistoryPage = client.get_local(&url).await?;
+    while history.fires.len() < count
+        && let Some(before) = history.next
+    {
+        let older: RunHistoryPage = client.get_local(&format!("{url}&before={before}")).await?;
+        history.fires.extend(older.fires);
+        history.next = older.next;
     }
-    Ok(entries)
+    Ok(history)
 }
 
-fn buttons(visitor: &Visitor, id: &str, path: &str, schedule: &ScheduleView) -> Markup {
-    let state = &*schedule.state;
-    if state == "deleted" || !visitor.is_allowed(VisitorRole::Manage, Some(group(id))) {
+fn buttons(visitor: &Visitor, schedule: &ScheduleView, path: &str, zone: &str) -> Markup {
+    let id = &*schedule.definition.id;
+    let app = Some(split_schedule_id(id).0);
+    if schedule.state == "deleted" || !visitor.is_allowed(VisitorRole::Manage, app) {
         return html! {};
     }
-    let delete = ActionButton {
-        name: "Delete",
-        call: format!("DELETE {path}"),
-        body: &[],
-        confirm: Some(format!("{id} will be deleted and stop firing")),
-        needs: VisitorRole::Manage,
-        app: Some(group(id)),
+    let button = |name, call, confirm| {
+        let button = ActionButton {
+            name,
+            call,
+            body: &[],
+            confirm,
+            needs: VisitorRole::Manage,
+            app,
+        };
+        button.render(visitor)
     };
-    let stop = ActionButton {
-        name: "Stop runs",
-        call: format!("POST {path}/pause?cancel_runs=true"),
-        body: &[],
-        confirm: Some(format!(
-            "{id} will be paused, and its unfinished runs cancelled"
-        )),
-        needs: VisitorRole::Manage,
-        app: Some(group(id)),
-    };
-    let link = |form| form_link(visitor, form, Some(group(id)), &[("id", id)]);
+    let link = |form| form_link(visitor, form, app, &[("id", id)]);
+    let is_paused = schedule.state == "paused";
+    let run = button("Run now", format!("POST {path}/run"), None);
     html! {
-        div.actions {
-            (link(("Edit", "edit-schedule")))
-            (schedule_button(visitor, id, "Run now", "run"))
+        (link(("Edit", "edit-schedule")))
+        @if is_paused { (primary(&button("Resume", format!("POST {path}/resume"), None))) } @else { (primary(&run)) }
+        (menu(&html! {
+            @if is_paused { (run) } @else { (link(("Pause…", "pause-schedule"))) }
             (link(("Run with parameters…", "run-schedule")))
-            (link(("Backfill…", "backfill")))
-            @if state == "paused" { (schedule_button(visitor, id, "Resume", "resume")) } @else {
-                form.action.joined method="post" action="/ui/do" {
-                    input type="hidden" name="call" value={ "POST " (path) "/pause" };
-                    input type="hidden" name="back" value=(visitor.url);
-                    input name="text.reason" placeholder="reason (optional)" aria-label="Reason for pausing" size="16";
-                    button { "Pause" }
-                }
+            (form_link(visitor, ("Backfill…", "backfill"), app, &[("id", id), (SCHEDULE_ZONE_PARAM, zone)]))
+            (retry_runs_button(visitor, id))
+            (form_link(visitor, ("Duplicate…", "duplicate-schedule"), app, &[("original", id)]))
+            @if schedule.running + schedule.queued > 0 {
+                (button("Stop runs", format!("POST {path}/pause?cancel_runs=true"), Some(format!("{id} will be paused, and its unfinished runs cancelled"))))
             }
-            @if schedule.running + schedule.queued > 0 { (stop.render(visitor)) }
-            (delete.render(visitor))
+            span.destructive { (button("Delete", format!("DELETE {path}"), Some(format!("{id} will be deleted and stop firing")))) }
+        }))
+    }
+}
+
+fn summary(schedule: &ScheduleView, badges: Markup, zone: &str) -> Markup {
+    let health = html! {
+        (badges)
+        @if let Some(pause) = &schedule.paused {
+            div.soft { (relative_time(pause.since)) " by " (display_principal(&pause.by)) @if let Some(reason) = &pause.reason { ": " (reason) } }
         }
-    }
+    };
+    summary_list(&[
+        ("Health", health),
+        ("When", optional(schedule.definition.timing_in_words())),
+        (
+            "Next run",
+            html! { span data-zone=(zone) { (time_with_relative(schedule.next)) } },
+        ),
+    ])
 }
 
-fn summary(schedule: &ScheduleView, zone: &str) -> Markup {
-    let totals = schedule.totals.iter().filter(|(_, n)| **n > 0);
-    let totals: Vec<String> = totals
-        .map(|(name, n)| format!("{} {}", format_count(*n), total_label(name)))
-        .collect();
-    let mut items = vec![
-        (
-            "State",
-            html! {
-                (status_badge(&schedule.state))
-                @if let Some(paused) = &schedule.paused {
-                    div.soft { "by " (display_principal(&paused.by)) @if let Some(reason) = &paused.reason { ": " (reason) } }
-                }
-            },
-        ),
-        ("Fires", html! { code { (format_timing(schedule)) } }),
-        (
-            "Next",
-            html! { span data-zone=(zone) { (time_with_relative(next_run(schedule))) } },
-        ),
-        (
-            "Target",
-            html! { code { (format_schedule_target(&schedule.definition.target)) } },
-        ),
-        (
-            "Overlap policy",
-            html! { (schedule.definition.overlap.to_string().replace('_', " ")) },
-        ),
-    ];
-    if !totals.is_empty() {
-        items.push(("Totals", html! { (totals.join(", ")) }));
-    }
-    summary_list(&items)
-}
-
-fn format_schedule_target(target: &ScheduleTargetView) -> String {
-    match target {
-        ScheduleTargetView::Http { http } => http.url.clone(),
-        ScheduleTargetView::Remote { invoke, url, .. } => format!("{invoke} at {url}"),
-        ScheduleTargetView::Handler { invoke, .. } => invoke.clone(),
-        ScheduleTargetView::Queue(target) => format_target(target),
-    }
-}
-
-/// Returns the label for a key of a schedule's `totals`.
-fn total_label(name: &str) -> String {
-    match name {
-        // The `skipped_paused` total also includes occurrences that a calendar excludes.
-        "skipped_paused" => "skipped: paused or excluded by a calendar".to_owned(),
-        _ => name.replacen('_', ": ", 1).replace('_', " "),
+/// Counts the regular occurrences that became tasks, and those that did not.
+fn totals(schedule: &ScheduleView) -> String {
+    let label = |name: &str| match name {
+        "fired" => "started on time".to_owned(),
+        "late" => "started late".to_owned(),
+        "skipped_paused" => "skipped during a pause or by a calendar".to_owned(),
+        _ => name.replacen('_', ": ", 1).replace('_', "-"),
+    };
+    let totals = schedule.totals.iter().filter(|(_, count)| **count > 0);
+    let totals = totals.map(|(name, count)| format!("{} {}", format_count(*count), label(name)));
+    match Vec::from_iter(totals).join(", ") {
+        totals if totals.is_empty() => totals,
+        totals => format!("Since it was created: {totals}."),
     }
 }
 
@@ -242,35 +244,16 @@ fn scale_tabs(base: &str, chosen: &str) -> Markup {
     }
 }
 
-fn upcoming_table(next: &NextOccurrences) -> Markup {
-    let rows = next.fires.iter().take(UPCOMING_ROWS).map(|fire| {
-        vec![
-            time_with_relative(fire.fires_at),
-            html! { (fire.weekday) " " (fire.local.get(..25).unwrap_or_default().replace('T', " ")) },
-        ]
-    });
-    table(
-        &["Time", "Schedule time zone"],
-        rows.collect(),
-        "No upcoming occurrences.",
-    )
+fn upcoming_list(next: &NextOccurrences) -> Markup {
+    html! {
+        @if next.fires.is_empty() { p.none { "None." } }
+        ol.plain { @for fire in next.fires.iter().take(UPCOMING_ROWS) {
+            li { (time_with_relative(fire.fires_at)) @if let Some(calendar) = &fire.calendar { div.soft { "moved by the calendar " (calendar) } } }
+        } }
+    }
 }
 
-fn history_table(entries: &RunHistoryPage) -> Markup {
-    let rows = entries.fires.iter().map(|entry| {
-        vec![
-            time_with_relative(entry.planned),
-            html! { (status_badge(&entry.outcome)) @if let Some(reason) = &entry.reason { " " span.soft { (display_text(reason).replace('_', " ")) } } },
-            status_badge(entry.stage.as_deref().unwrap_or_default()),
-            html! { @if let Some(task) = &entry.task { (task_link(&task.app, &task.id)) } },
-            html! { (entry.cause) span.soft { ", version " (entry.version) } },
-        ]
-    });
-    let headers = ["Planned", "Outcome", "Stage", "Task", "Cause"];
-    table(&headers, rows.collect(), "No occurrences yet.")
-}
-
-fn versions(visitor: &Visitor, id: &str, path: &str, history: &VersionList) -> Markup {
+fn version_table(visitor: &Visitor, id: &str, path: &str, history: &VersionList) -> Markup {
     let rows = history.versions.iter().enumerate().map(|(n, version)| {
         let number = version.version.to_string();
         let revert = ActionButton {
@@ -279,14 +262,12 @@ fn versions(visitor: &Visitor, id: &str, path: &str, history: &VersionList) -> M
             body: &[("version", &number)],
             confirm: Some(format!("{id} will be rolled back to version {number}")),
             needs: VisitorRole::Manage,
-            app: Some(group(id)),
+            app: Some(split_schedule_id(id).0),
         };
         vec![
-            html! { (number) },
-            time_with_relative(version.at),
-            html! { (display_principal(&version.by)) },
-            html! { (version.why) },
+            html! { span.nowrap { "Version " (number) } },
             html! {
+                (version.why) " " (relative_time(version.at)) " by " (display_principal(&version.by))
                 @for (name, [old, new]) in version.changed.iter().flatten() {
                     div.change { strong { (name) } " " del { (format_value(old.as_deref())) } " → " ins { (format_value(new.as_deref())) } }
                 }
@@ -294,8 +275,7 @@ fn versions(visitor: &Visitor, id: &str, path: &str, history: &VersionList) -> M
             html! { @if n > 0 { (revert.render(visitor)) } },
         ]
     });
-    let headers = ["#Version", "Since", "By", "Change type", "Changes", ""];
-    table(&headers, rows.collect(), "")
+    table(&["Version", "Change", ""], rows.collect(), "")
 }
 
 /// Returns the old or new value of a changed field as JSON.

@@ -1,71 +1,31 @@
-//! The detail page of a task: stage, explanation, attempts and events.
+//! The detail page of a task: its state, its timeline and its settings.
 
 use axum::extract::Path;
 use axum::response::Response;
 use maud::{Markup, html};
 
-use super::task_list::{format_target, label_search_url};
+use super::settings;
+use super::task_timeline::{self, current_status};
 use crate::api::response_types::{
-    AttemptView, Explanation, PurgedTaskView, TaskAttempts, TaskEvents, TaskHistoryEvent, TaskView,
+    Explanation, TaskAttempts, TaskEvents, TaskHistoryEvent, TaskView,
 };
-use crate::api::{display_outcome, display_principal, display_text};
-use crate::console::charts::attempt_timeline::{AttemptTimeline, attempt_duration};
+use crate::api::{display_outcome, display_principal};
 use crate::console::client::parse_response;
 use crate::console::error::PageResult;
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
-    ActionButton, absolute_time, exact_time, explain_sentence, format_duration, optional, panel,
-    raw_json, status_badge, summary_list, table, task_link, time_with_relative,
+    ActionButton, app_url, error_text, exact_time, menu, optional, page_actions, panel, primary,
+    raw_json, schedule_link, status_badge, summary_list, table, task_link, time_with_relative,
 };
-use crate::console::layout::json_text::text_or_json;
 use crate::console::layout::page_with_heading;
+use crate::console::layout::sentences::explain_sentence;
 use crate::console::url::url_encode;
 use crate::console::visitor::{Visitor, VisitorRole};
-use crate::model::{NodeId, Time};
-
-/// The fields that the page shows for both existing and purged tasks.
-#[derive(Default)]
-struct TaskSummary<'a> {
-    stage: &'a str,
-    created_at: Option<Time>,
-    due_at: Option<Time>,
-    finished_at: Option<Time>,
-    owner: Option<NodeId>,
-    outcome: Option<&'a str>,
-    error: Option<&'a str>,
-}
-
-impl<'a> From<&'a TaskView> for TaskSummary<'a> {
-    fn from(task: &'a TaskView) -> TaskSummary<'a> {
-        TaskSummary {
-            stage: &task.stage,
-            created_at: Some(task.created_at),
-            due_at: Some(task.due_at),
-            finished_at: task.finished_at,
-            owner: task.owner,
-            outcome: task.outcome.as_deref(),
-            error: task.error.as_deref(),
-        }
-    }
-}
-
-impl<'a> From<&'a PurgedTaskView> for TaskSummary<'a> {
-    fn from(task: &'a PurgedTaskView) -> TaskSummary<'a> {
-        TaskSummary {
-            stage: &task.stage,
-            created_at: Some(task.created_at),
-            due_at: Some(task.due_at),
-            finished_at: task.finished_at,
-            owner: None,
-            outcome: task.outcome.as_deref(),
-            error: task.error.as_deref(),
-        }
-    }
-}
+use crate::model::{Key, Schedule, schedule_of_run};
 
 pub async fn show(visitor: Visitor, Path((app, id)): Path<(String, String)>) -> Response {
     let title = format!("{app}/{id}");
-    let heading = html! { span.soft { (app) "/" } wbr; (id) };
+    let heading = html! { a.soft href=(app_url(&app)) { (app) } span.soft { "/" } wbr; (id) };
     let body = body(&visitor, &app, &id).await;
     page_with_heading(&visitor, &title, &heading, body)
 }
@@ -84,30 +44,28 @@ async fn body(visitor: &Visitor, app: &str, id: &str) -> PageResult<Markup> {
     // shown.
     let raw = client.get_local_raw(&path).await.ok();
     let task: Option<TaskView> = raw.as_deref().map(parse_response).transpose()?;
-    let common = match (&task, &events.retirement.task) {
-        (Some(task), _) => task.into(),
-        (None, Some(purged)) => purged.into(),
-        (None, None) => TaskSummary::default(),
-    };
+    let is_run =
+        (events.events.first()).is_some_and(|first| first.by.as_deref() == Some(Schedule::ACTOR));
+    let key = Key::new(app, id).ok().filter(|_| is_run);
+    let schedule = key.and_then(|key| schedule_of_run(&key));
+    let status = current_status(&explanation);
     Ok(html! {
         @match &task {
-            Some(task) => (buttons(visitor, task, &path)),
-            None => p.hint { "This task has been purged. Only its history remains." },
+            Some(task) => (page_actions(&buttons(visitor, task, &path, is_run))),
+            None => p.notice { "This task has been purged. Only its history remains." },
         }
-        (summary(&common, &attempts.attempts))
-        div.panels {
-            (panel("History", None, &html! {
-                ol.story { @for line in &explanation.sentences { li { (explain_sentence(line)) } } }
-            }))
-            (panel("Details", None, &details_list(&common, task.as_ref())))
+        (summary(&explanation.stage, task.as_ref(), &events))
+        @if !status.is_empty() { p.notice { span { @for sentence in status { (explain_sentence(sentence)) " " } } } }
+        div.split {
+            (panel("Timeline", None, &task_timeline::render(&explanation, &attempts.attempts)))
+            @if let Some(task) = &task { (panel("Settings", None, &settings_list(task, schedule.as_deref()))) }
         }
-        (panel("Attempts", None, &attempts_table(&attempts.attempts, client.now())))
-        (panel("Events", None, &events_table(&events.events)))
+        details { summary { "Log entries" } (events_table(&events.events)) }
         @if let Some(raw) = &raw { (raw_json(raw)) }
     })
 }
 
-fn buttons(visitor: &Visitor, task: &TaskView, path: &str) -> Markup {
+fn buttons(visitor: &Visitor, task: &TaskView, path: &str, is_run: bool) -> Markup {
     let app = &*task.app;
     let stage = &*task.stage;
     let button_with_body = |name, call: String, confirm: Option<&str>, body| {
@@ -123,18 +81,23 @@ fn buttons(visitor: &Visitor, task: &TaskView, path: &str) -> Markup {
     };
     let button = |name, call, confirm| button_with_body(name, call, confirm, &[]);
     let link = |form| form_link(visitor, form, Some(app), &[("app", app), ("id", &task.id)]);
+    let run = || format!("POST {path}/run");
     html! {
-        div.actions {
-            @match stage {
-                "scheduled" | "retrying" | "triggered" => (link(("Edit", "edit-task"))),
-                "dead" => (link(("Correct and retry", "retry-task"))),
-                _ => {},
-            }
-            @match stage {
-                "scheduled" | "retrying" => (button("Run now", format!("POST {path}/run"), None)),
-                "dead" | "cancelled" => (button("Run again", format!("POST {path}/run"), Some("This task will run again"))),
-                "done" => (button_with_body("Run again", format!("POST {path}/run"), Some("This task is done, and will run again"), &[("again", "true")])),
-                _ => {},
+        @match stage {
+            "scheduled" | "retrying" => { (primary(&button("Run now", run(), None))) (link(("Edit", "edit-task"))) },
+            "triggered" => (link(("Edit", "edit-task"))),
+            "dead" => (primary(&link(("Correct and retry", "retry-task")))),
+            "cancelled" => (button("Run again", run(), Some("This task will run again"))),
+            "done" => (button_with_body("Run again", run(), Some("This task is done, and will run again"), &[("again", "true")])),
+            _ => {},
+        }
+        (menu(&html! {
+            @if stage == "dead" {
+                (button("Run again", run(), Some("This task will run again, unchanged")))
+                @if is_run {
+                    (button("Retry with current definition", format!("POST {path}/retry?current_definition=true"),
+                        Some("This run will be retried with the target and settings that its schedule has now")))
+                }
             }
             @if ["scheduled", "retrying", "triggered"].contains(&stage) {
                 (button("Cancel", format!("DELETE {path}"), Some("This task will be cancelled and will not run")))
@@ -142,115 +105,72 @@ fn buttons(visitor: &Visitor, task: &TaskView, path: &str) -> Markup {
             @if !["done", "dead", "cancelled"].contains(&stage) {
                 (button("Mark as done", format!("POST {path}/done"), Some("This task will be marked as done and will not run again")))
             }
-        }
+        }))
     }
 }
 
-/// Renders the key facts at the top of the page.
-fn summary(task: &TaskSummary<'_>, attempts: &[AttemptView]) -> Markup {
-    let first = attempts.first();
-    let started = first.and_then(|attempt| attempt.started);
-    let late = started
-        .zip(task.due_at)
-        .filter(|(started, due)| started > due);
+/// Renders the key facts at the top of the page. `task` is `None` if the task has been purged.
+fn summary(stage: &str, task: Option<&TaskView>, events: &TaskEvents) -> Markup {
+    let (due_at, finished_at, outcome, error) = match (task, &events.retirement.task) {
+        (Some(task), _) => (
+            Some(task.due_at),
+            task.finished_at,
+            task.outcome.as_deref(),
+            task.error.as_deref(),
+        ),
+        (None, Some(task)) => (
+            Some(task.due_at),
+            task.finished_at,
+            task.outcome.as_deref(),
+            task.error.as_deref(),
+        ),
+        (None, None) => (None, None, None, None),
+    };
     let mut items = vec![
-        ("Stage", status_badge(task.stage)),
-        ("Submitted", time_with_relative(task.created_at)),
-        ("Due", time_with_relative(task.due_at)),
+        (
+            "Stage",
+            html! { (status_badge(stage)) @if let Some(outcome) = outcome { " " span.soft { (display_outcome(outcome)) } } },
+        ),
+        ("Due", time_with_relative(due_at)),
     ];
-    if let Some(first) = first {
-        let started = html! {
-            (absolute_time(first.started))
-            @if let Some((started, due)) = late { " " span.soft { (format_duration(started.since(due))) " late" } }
-        };
-        items.push(("First attempt", started));
+    if finished_at.is_some() {
+        items.push(("Finished", time_with_relative(finished_at)));
     }
-    if task.finished_at.is_some() {
-        items.push(("Finished", time_with_relative(task.finished_at)));
-    }
-    if let Some(owner) = task.owner {
-        items.push(("Node", html! { (owner) }));
+    if let Some(error) = error {
+        let cause = (events.events.iter()).rfind(|event| event.error.as_deref() == Some(error));
+        items.push((
+            "Error",
+            error_text(error, cause.and_then(|event| event.message.as_deref())),
+        ));
     }
     summary_list(&items)
 }
 
-/// Renders the task's target, labels and outcome. `task` is `None` if the task has been purged.
-fn details_list(common: &TaskSummary<'_>, task: Option<&TaskView>) -> Markup {
+fn settings_list(task: &TaskView, schedule: Option<&str>) -> Markup {
     html! {
         dl.pairs {
-            @if let Some(task) = task {
-                @if let Some(http) = &task.target.http {
-                    dt { "Target" } dd { code { (optional(http.method.as_ref())) " " (http.url) } }
-                    @if let Some(body) = &http.body { dt { "Body" } dd { pre.short { (text_or_json(body.get())) } } }
-                } @else {
-                    dt { "Target" } dd { code { (format_target(&task.target)) } }
-                    @if let Some(priority) = task.target.priority { dt { "Priority" } dd { (priority) } }
-                    @if let Some(payload) = &task.target.payload { dt { "Payload" } dd { pre.short { (payload.get()) } } }
-                    @if let Some(params) = &task.target.params { dt { "Parameters" } dd { pre.short { (params.get()) } } }
-                }
-                @if !task.labels.is_empty() {
-                    dt { "Labels" }
-                    dd.chips { @for (key, value) in &task.labels {
-                        a.chip href=(label_search_url(key, value)) { (key) "=" (value) }
-                    } }
-                }
-            }
-            @if let Some(outcome) = common.outcome { dt { "Outcome" } dd { (display_outcome(outcome)) } }
-            @if let Some(error) = common.error { dt { "Error" } dd.bad { (display_text(error)) } }
-            @if let Some(TaskView { app, part_of: Some(group), .. }) = task { dt { "Member of" } dd { (task_link(app, group)) } }
+            @if let Some(id) = schedule { dt { "Schedule" } dd { (schedule_link(id)) } }
+            (settings::target(&task.target))
+            (settings::retry(&task.retry, task.accept_timeout))
+            @if task.expires_at.is_some() { dt { "Expires" } dd { (time_with_relative(task.expires_at)) } }
+            (settings::labels(&task.labels))
+            (settings::follow_ups(task.on_success.as_deref(), task.on_failure.as_deref()))
+            @if let Some(group) = &task.part_of { dt { "Member of" } dd { (task_link(&task.app, group)) } }
         }
     }
-}
-
-fn attempts_table(attempts: &[AttemptView], now: Time) -> Markup {
-    let timeline = AttemptTimeline::from_attempts(attempts, now);
-    let rows = attempts.iter().map(|attempt| {
-        vec![
-            html! { (attempt.attempt) },
-            exact_time(attempt.started),
-            html! { (attempt_duration(attempt)) },
-            html! { @if let Some(timeline) = timeline { (timeline.bar(attempt, now)) } },
-            optional(attempt.node),
-            html! {
-                @if let Some(error) = &attempt.error { span.bad { (display_text(error)) } }
-                @else if let Some(status) = attempt.status { "HTTP " (status) }
-                @if let Some(response) = attempt.answer.as_deref().filter(|response| !response.is_empty()) {
-                    pre.short { (response) }
-                }
-            },
-        ]
-    });
-    let headers = [
-        "#Attempt",
-        "Started",
-        "#Duration",
-        "Timeline",
-        "Node",
-        "Response",
-    ];
-    table(&headers, rows.collect(), "No attempts yet.")
 }
 
 fn events_table(events: &[TaskHistoryEvent]) -> Markup {
     let rows = events.iter().map(|event| {
         vec![
             exact_time(event.at),
-            status_badge(&event.kind),
+            html! { (event.kind) },
             html! { (event.attempt) },
             optional(event.node),
             optional(event.by.as_deref().map(display_principal)),
-            optional(event.error.as_deref().map(display_text)),
             html! { (event.index) },
         ]
     });
-    let headers = [
-        "Time",
-        "Event",
-        "#Attempt",
-        "Node",
-        "By",
-        "Details",
-        "#Log index",
-    ];
+    let headers = ["Time", "Event", "#Attempt", "#Node", "By", "#Log index"];
     table(&headers, rows.collect(), "")
 }

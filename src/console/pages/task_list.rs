@@ -1,39 +1,31 @@
 //! The task list page. Its filters are query parameters, so that a search can be linked to.
 
 use axum::extract::Query;
+use axum::http::StatusCode;
 use axum::response::Response;
 use maud::{Markup, html};
-use serde_json::{Value, json};
 
+use super::settings::format_target;
 use super::task_actions::{bulk_buttons, row_actions};
-use crate::api::display_text;
-use crate::api::response_types::{OverdueTasks, TargetDto, TaskPage, TaskStats, TaskView};
-use crate::console::bulk_actions::bulk_filter;
-use crate::console::counts::format_count;
-use crate::console::error::PageResult;
+use super::task_search::{ANY, LATE, SearchTerm, TaskSearch};
+use crate::api::response_types::{OverdueTasks, TaskPage, TaskStats, TaskView};
+use crate::console::counts::{format_count, plural};
+use crate::console::error::{ApiFailure, PageResult};
 use crate::console::form_fields::FormFields;
 use crate::console::forms::form_link;
+use crate::console::input_zone::{InputZone, ZONE_FIELD};
 use crate::console::layout::components::{
-    error_message, status_badge, table, task_link, time_with_relative,
+    error_message, error_text, labelled_menu, page_actions, primary, schedule_link, status_badge,
+    table, task_link, time_picker, time_with_relative,
 };
 use crate::console::layout::page;
 use crate::console::layout::row_selection::{selectable, selection_bar};
-use crate::console::url::{build_url, url_encode};
+use crate::console::url::build_url;
 use crate::console::visitor::{Visitor, VisitorRole};
-use crate::model::{Span, Stage, Time};
+use crate::model::Stage;
 
-/// Tasks per page.
-const PAGE_SIZE: usize = 50;
 /// Number of applications suggested in the filter; the busiest come first.
 const APP_SUGGESTIONS: &str = "200";
-/// Value of the stage filter that matches tasks in every stage.
-const ANY: &str = "any";
-/// Value of the stage filter that matches overdue tasks.
-const LATE: &str = "late";
-/// How long after its due time a task is late, as in `GET /v1/late`.
-const LATE_AFTER: Span = Span::seconds(2);
-/// The stage in which tasks have no attempts yet.
-const SCHEDULED: &str = Stage::Scheduled.name();
 /// The task stages in the order of their tabs. The default tab is the first stage that has tasks.
 const STAGES: [&str; 8] = [
     Stage::Scheduled.name(),
@@ -45,242 +37,167 @@ const STAGES: [&str; 8] = [
     Stage::Done.name(),
     Stage::Cancelled.name(),
 ];
-/// The query parameters that make up the filter.
-const FILTER_PARAMS: [&str; 7] = [
-    "find", "app", "queue", "stage", "due_from", "due_to", "mistake",
-];
+/// The query parameters that narrow the list in ways that the API does not count.
+const SEARCH_PARAMS: [&str; 6] = ["find", "queue", "schedule", "due_from", "due_to", "mistake"];
+const OTHER_PARAMS: [&str; 3] = ["app", "stage", ZONE_FIELD];
 
-/// The parsed contents of the search box.
-enum SearchTerm<'a> {
-    Empty,
-    Label(&'a str, &'a str),
-    /// A search by task id: the application, if one was given, and a prefix of the id.
-    Id(Option<&'a str>, &'a str),
+/// The query of the page.
+struct ListQuery<'a> {
+    params: &'a FormFields,
+    zone: InputZone,
 }
 
-impl SearchTerm<'_> {
-    fn parse(text: &str) -> SearchTerm<'_> {
-        match (text.split_once('='), text.split_once('/')) {
-            _ if text.is_empty() => SearchTerm::Empty,
-            (Some((key, value)), _) => SearchTerm::Label(key.trim(), value.trim()),
-            (None, Some((app, id))) => SearchTerm::Id(Some(app), id),
-            (None, None) => SearchTerm::Id(None, text),
-        }
+impl<'a> ListQuery<'a> {
+    fn get(&self, name: &str) -> &'a str {
+        self.params.get(name).map_or("", |value| value.trim())
+    }
+
+    fn is_searching(&self) -> bool {
+        SEARCH_PARAMS.iter().any(|name| !self.get(name).is_empty())
+    }
+
+    /// Returns the URL of the page with some parameters changed.
+    fn url_with(&self, changes: &[(&str, &str)]) -> String {
+        let names = OTHER_PARAMS.into_iter().chain(SEARCH_PARAMS);
+        let kept = names.filter(|name| changes.iter().all(|(changed, _)| changed != name));
+        let kept = kept.map(|name| (name, self.get(name)));
+        build_url("/ui/tasks", kept.chain(changes.iter().copied()))
+    }
+
+    fn search(&self, stage: &'a str) -> PageResult<TaskSearch<'a>> {
+        let time = |name| {
+            let text = Some(self.get(name)).filter(|text| !text.is_empty());
+            let parsed = text.map(|text| self.zone.parse(text)).transpose();
+            parsed.map_err(|error| ApiFailure::new(StatusCode::BAD_REQUEST, error.to_string()))
+        };
+        Ok(TaskSearch {
+            term: SearchTerm::parse(self.get("find")),
+            app: self.get("app"),
+            stage,
+            queue: self.get("queue"),
+            schedule: self.get("schedule"),
+            error_group: self.get("mistake"),
+            due_from: time("due_from")?,
+            due_to: time("due_to")?,
+        })
     }
 }
 
 pub async fn show(visitor: Visitor, Query(params): Query<FormFields>) -> Response {
-    page(&visitor, "Tasks", body(&visitor, &params).await)
+    let query = ListQuery {
+        zone: visitor.input_zone(&params),
+        params: &params,
+    };
+    page(&visitor, "Tasks", body(&visitor, &query).await)
 }
 
-async fn body(visitor: &Visitor, params: &FormFields) -> PageResult<Markup> {
-    let param = |name: &str| params.get(name).map_or("", |value| value.trim());
-    let term = SearchTerm::parse(param("find"));
-    let app = match term {
-        SearchTerm::Id(Some(app), _) => app,
-        _ => param("app"),
-    };
+async fn body(visitor: &Visitor, query: &ListQuery<'_>) -> PageResult<Markup> {
+    let app = query.get("app");
     let client = &visitor.client;
-    let stats_url = build_url("/v1/stats", [("app", app), ("apps", APP_SUGGESTIONS)]);
-    // The API counts tasks by application and stage only, and late tasks only in total.
-    let is_searching = ["find", "queue", "due_from", "due_to", "mistake"]
-        .iter()
-        .any(|name| !param(name).is_empty());
-    let is_filtered = is_searching || !app.is_empty();
-    // Fetch a full page of late tasks only for the "late" tab. The other tabs need only their
-    // count.
-    let late_rows = if param("stage") == LATE && !is_filtered {
-        PAGE_SIZE
-    } else {
-        1
-    };
-    let late_url = format!("/v1/late?limit={late_rows}");
+    let stats = build_url("/v1/stats", [("app", app), ("apps", APP_SUGGESTIONS)]);
+    let late = build_url("/v1/late", [("app", app), ("limit", "1")]);
     let (stats, late) = tokio::try_join!(
-        client.get_local::<TaskStats>(&stats_url),
-        client.get_local::<OverdueTasks>(&late_url)
+        client.get_local::<TaskStats>(&stats),
+        client.get_local::<OverdueTasks>(&late)
     )?;
-    let stage = match param("stage") {
-        "" if !is_searching => STAGES
-            .into_iter()
+    let stage = match query.get("stage") {
+        "" if query.is_searching() => ANY,
+        "" => (STAGES.into_iter())
             .find(|stage| stage_count(&stats, stage) > 0)
             .unwrap_or(ANY),
-        "" => ANY,
         stage => stage,
     };
-    let response = match stage {
-        LATE if !is_filtered => Ok(TaskPage {
-            tasks: late.tasks,
-            next: None,
-        }),
-        _ => {
-            client
-                .get_local(&tasks_url(params, &term, (app, stage), client.now()))
-                .await
-        }
-    };
-    let tabs = stage_tabs(
-        params,
-        stage,
-        &stats,
-        late.count as u64,
-        |stage| match stage {
-            LATE => !is_filtered,
-            _ => !is_searching,
-        },
+    let queue = query.get("queue");
+    let target = if queue.is_empty() { "" } else { "queue" };
+    let initial = [("app", app), ("target", target), ("target.queue", queue)];
+    let new_task = form_link(
+        visitor,
+        ("New task", "new-task"),
+        visitor.app_or_own(app),
+        &initial,
     );
-    let response = match response {
-        Ok(response) => response,
-        // Keep the form visible, so that an invalid filter can be corrected.
-        Err(failure) => {
-            return Ok(
-                html! { (filter_form(params, &stats)) (tabs) (error_message(&failure.detail)) },
-            );
-        }
+    let found = async {
+        let search = query.search(stage)?;
+        let page = search.fetch(visitor, query.get("cursor")).await?;
+        Ok::<_, ApiFailure>((search, page))
     };
-    let next = response.next.as_deref().map(|cursor| {
-        let rest =
-            FILTER_PARAMS.map(|name| (name, if name == "stage" { stage } else { param(name) }));
-        build_url("/ui/tasks", rest.into_iter().chain([("cursor", cursor)]))
-    });
-    let empty_text = match next {
-        Some(_) => "No matches among the tasks scanned so far. Continue on the next page.",
-        None => "No matching tasks.",
-    };
-    let actions = row_actions(stage);
-    let is_selectable = |task: &TaskView| {
-        !actions.is_empty() && visitor.is_allowed(VisitorRole::Manage, Some(&task.app))
-    };
-    let rows = (response.tasks.iter()).map(|task| row(task, stage, is_selectable(task)));
-    let target = if param("queue").is_empty() {
-        ""
-    } else {
-        "queue"
-    };
-    let initial = [
-        ("app", app),
-        ("target", target),
-        ("target.queue", param("queue")),
-    ];
-    let when = match stage {
-        "done" | "dead" | "cancelled" => "Finished",
-        _ => "Due",
-    };
-    let headers: &[&str] = match stage {
-        SCHEDULED => &["Task", "Stage", when, "Target"],
-        _ => &["Task", "Stage", when, "Target", "#Attempts", "Error"],
-    };
+    let found = found.await;
     Ok(html! {
-        (filter_form(params, &stats))
-        div.actions {
-            (tabs)
-            span.push {}
-            @if let Some(filter) = filter_json(params, &term, (app, stage)) { (bulk_buttons(visitor, &filter, app, stage)) }
-            (form_link(visitor, ("New task", "new-task"), visitor.app_or_own(app), &initial))
-        }
-        @if response.tasks.iter().any(is_selectable) { (selection_bar(visitor, actions)) }
-        (table(headers, rows.collect(), empty_text))
-        div.actions {
-            @if let Some(next) = next { a.button href=(next) { "Next page" } }
-            @if params.contains_key("cursor") { a.button href=(build_url("/ui/tasks", FILTER_PARAMS.map(|name| (name, param(name))))) { "First page" } }
+        (page_actions(&html! {
+            @if let Ok((search, _)) = &found {
+                (labelled_menu("All matching", &bulk_buttons(visitor, &search.bulk_filter(client.now()), app, stage)))
+            }
+            (primary(&new_task))
+        }))
+        (filter_form(query, &stats))
+        (stage_tabs(query, stage, &stats, &late))
+        @match &found {
+            Ok((search, page)) => (results(visitor, query, search, page)),
+            // The form stays visible, so that an invalid filter can be corrected.
+            Err(failure) => (error_message(&failure.detail)),
         }
     })
 }
 
-/// Builds the API query. Orders by time where the API supports it, so that the most relevant tasks
-/// come first.
-fn tasks_url(
-    params: &FormFields,
-    term: &SearchTerm<'_>,
-    (app, stage): (&str, &str),
-    now: Time,
-) -> String {
-    let param = |name: &str| params.get(name).map_or("", |value| value.trim());
-    let late_before = Time(now.0.saturating_sub(LATE_AFTER.0));
-    let (stage, due_to) = match (stage, param("due_to")) {
-        (LATE, "") => (Stage::Triggered.name(), late_before.to_string()),
-        (LATE, text) => {
-            let earlier = Time::parse(text).map(|to| to.min(late_before).to_string());
-            (Stage::Triggered.name(), earlier.unwrap_or(text.to_owned()))
-        }
-        (stage, text) => (stage, text.to_owned()),
+fn results(
+    visitor: &Visitor,
+    query: &ListQuery<'_>,
+    search: &TaskSearch<'_>,
+    page: &TaskPage,
+) -> Markup {
+    let stage = search.stage;
+    let actions = row_actions(stage);
+    let is_selectable = |task: &TaskView| {
+        !actions.is_empty() && visitor.is_allowed(VisitorRole::Manage, Some(&task.app))
     };
-    let limit = PAGE_SIZE.to_string();
-    let mut query = vec![
-        ("limit", limit.as_str()),
-        ("app", app),
-        ("stage", if stage == ANY { "" } else { stage }),
-        ("due_to", &due_to),
-    ];
-    query.extend(["queue", "due_from", "mistake", "cursor"].map(|name| (name, param(name))));
-    match term {
-        SearchTerm::Id(_, id) => query.push(("id", id)),
-        // An empty label value is a filter too, but `build_url` would leave it out.
-        SearchTerm::Label(key, value) => {
-            let key = url_encode(key);
-            let value = url_encode(value);
-            return format!("{}&label.{key}={value}", build_url("/v1/tasks", query));
-        }
-        SearchTerm::Empty if stage != ANY && stage != "accepted" => query.push(("order", "time")),
-        SearchTerm::Empty => {}
-    }
-    build_url("/v1/tasks", query)
-}
-
-/// Returns the filter of a bulk request for the listed tasks, if the bulk API supports it.
-fn filter_json(
-    params: &FormFields,
-    term: &SearchTerm<'_>,
-    (app, stage): (&str, &str),
-) -> Option<Value> {
-    let param = |name: &str| params.get(name).map_or("", |value| value.trim());
-    let rest = ["queue", "due_from", "due_to", "mistake"].map(|name| (name, param(name)));
-    let mut filter = bulk_filter([("app", app), ("stage", stage)].into_iter().chain(rest));
-    match term {
-        SearchTerm::Id(_, "") | SearchTerm::Empty => {}
-        SearchTerm::Id(..) => return None,
-        SearchTerm::Label(key, value) => {
-            drop(filter.insert("labels".into(), json!({ *key: value })))
-        }
-    }
-    Some(filter.into())
-}
-
-fn row(task: &TaskView, stage: &str, is_selectable: bool) -> Vec<Markup> {
+    let has_errors = page.tasks.iter().any(|task| task.error.is_some());
     let is_finished = matches!(stage, "done" | "dead" | "cancelled");
-    let truncated = |text: &str| html! { span.cut title=(text) { (text) } };
-    let mut cells = vec![
-        selectable(
-            &format!("{}/{}", task.app, task.id),
-            is_selectable,
-            &task_link(&task.app, &task.id),
-        ),
-        status_badge(&task.stage),
-        time_with_relative(if is_finished {
-            task.finished_at
-        } else {
-            Some(task.due_at)
-        }),
-        truncated(&format_target(&task.target)),
+    let rows = page.tasks.iter().map(|task| {
+        let key = format!("{}/{}", task.app, task.id);
+        let target = format_target(&task.target);
+        let mut cells = vec![
+            selectable(&key, is_selectable(task), &task_link(&task.app, &task.id)),
+            status_badge(&task.stage),
+            time_with_relative(if is_finished { task.finished_at } else { Some(task.due_at) }),
+            html! { span.cut.soft title=(target) { (target) } },
+        ];
+        cells.extend(has_errors.then(|| html! {
+            @if let Some(error) = &task.error { span.cut { (error_text(error, page.message(task))) } }
+        }));
+        cells
+    });
+    let headers = [
+        "Task",
+        "Stage",
+        if is_finished { "Finished" } else { "Due" },
+        "~Target",
+        "Error",
     ];
-    if stage != SCHEDULED {
-        cells.extend([
-            html! { (task.attempt) },
-            truncated(&display_text(task.error.as_deref().unwrap_or_default())),
-        ]);
-    }
-    cells
-}
-
-/// Formats a target as its URL, its handler call or its queue.
-pub fn format_target(target: &TargetDto) -> String {
-    match (&target.http, &target.invoke, &target.queue) {
-        (Some(http), ..) => http.url.clone(),
-        (_, invoke, Some(queue)) => {
-            let key = target.key.iter().map(|key| format!(", key {key}"));
-            let invoke = invoke.iter().map(|invoke| format!(": {invoke}"));
-            format!("queue {queue}{}", String::from_iter(key.chain(invoke)))
+    let headers = &headers[..headers.len() - usize::from(!has_errors)];
+    let empty_text = match (&page.next, search.term) {
+        (Some(_), _) => "No match so far.",
+        (None, SearchTerm::Label(..)) => {
+            "No matching task has exactly this label. To search for the text instead, put it in double quotes."
         }
-        (_, invoke, None) => invoke.clone().unwrap_or_default(),
+        (None, _) => "No matching tasks.",
+    };
+    let next = page
+        .next
+        .as_ref()
+        .map(|cursor| query.url_with(&[("stage", stage), ("cursor", cursor)]));
+    html! {
+        @if page.tasks.iter().any(is_selectable) { (selection_bar(visitor, actions)) }
+        (table(headers, rows.collect(), empty_text))
+        div.actions {
+            @if let Some(next) = &next { a.button href=(next) { @if page.examined.is_some() { "Search further" } @else { "Next page" } } }
+            @if !query.get("cursor").is_empty() { a.button href=(query.url_with(&[])) { "First page" } }
+            @if let Some(examined) = page.examined {
+                p.hint {
+                    "Searched ids, label values, errors and receivers' messages"
+                    @if next.is_some() { " of " (plural(examined as u64, "task")) ". More tasks remain; a stage or an application narrows the search." } @else { "." }
+                }
+            }
+        }
     }
 }
 
@@ -289,78 +206,58 @@ pub fn stage_count(stats: &TaskStats, stage: &str) -> u64 {
     stats.tasks.get(stage).copied().unwrap_or_default()
 }
 
-fn filter_form(params: &FormFields, stats: &TaskStats) -> Markup {
-    let param = |name: &str| params.get(name).cloned().unwrap_or_default();
+fn filter_form(query: &ListQuery<'_>, stats: &TaskStats) -> Markup {
     let apps = stats.apps.iter().flatten().map(|app| &app.app);
+    let is_set = |name: &&str| !query.get(name).is_empty();
+    let is_open = ["app", "queue", "due_from", "due_to"].iter().any(is_set);
     html! {
         form.filter action="/ui/tasks" role="search" {
-            label.wide { span { "Find" } input type="search" name="find" value=(param("find")) placeholder="id, app/id, or label=value"; }
-            label { span { "Application" } input name="app" value=(param("app")) list="apps" size="14"; }
-            datalist #apps { @for app in apps { option value=(app) {} } }
-            label { span { "Queue" } input name="queue" value=(param("queue")) size="10"; }
-            label { span { "Due from" } input name="due_from" value=(param("due_from")) placeholder="2030-01-31T09:00Z" size="17"; }
-            label { span { "Due before" } input name="due_to" value=(param("due_to")) placeholder="2030-02-01T09:00Z" size="17"; }
-            @for hidden_param in ["stage", "mistake"].into_iter().filter(|name| !param(name).is_empty()) {
-                input type="hidden" name=(hidden_param) value=(param(hidden_param));
+            label.wide { span.unseen { "Find" } input type="search" name="find" value=(query.get("find")) placeholder="Part of an id, a label's value or an error, or label=value"; }
+            button { "Search" }
+            @if query.is_searching() || is_open { a.button href="/ui/tasks" { "Clear" } }
+            details.more-filters open[is_open] {
+                summary { "Filters" }
+                div {
+                    label { span { "Application" } input name="app" value=(query.get("app")) list="apps"; }
+                    datalist #apps { @for app in apps { option value=(app) {} } }
+                    label { span { "Queue" } input name="queue" value=(query.get("queue")); }
+                    @for (name, label) in [("due_from", "Due from"), ("due_to", "Due before")] {
+                        div.field {
+                            label for=(name) { (label) " (" (query.zone.name) ")" }
+                            (time_picker(label, &html! { input id=(name) name=(name) value=(query.get(name)) placeholder="YYYY-MM-DD hh:mm"; }))
+                        }
+                    }
+                }
             }
-            button.main { "Show" }
-            @if FILTER_PARAMS.iter().any(|name| !param(name).is_empty()) { a.button href="/ui/tasks" { "Clear" } }
+            input type="hidden" name=(ZONE_FIELD) value=(query.zone.name);
+            @for name in ["stage", "mistake", "schedule"].into_iter().filter(is_set) {
+                input type="hidden" name=(name) value=(query.get(name));
+            }
         }
-        @if !param("mistake").is_empty() {
-            p.hint { "Showing only dead letters with the same error. " a href="/ui/dead" { "All errors" } }
-        }
+        @if is_set(&"mistake") { p.hint { "Showing only tasks with one error. " a href="/ui/dead" { "All errors" } } }
+        @if is_set(&"schedule") { p.hint { "Showing only the runs of " (schedule_link(query.get("schedule"))) "." } }
     }
 }
 
-/// Renders the stage tabs with those counts that are exact for the filter. Each link keeps the rest
-/// of the filter.
+/// Renders the stage tabs, with their counts unless a search narrows the list.
 fn stage_tabs(
-    params: &FormFields,
+    query: &ListQuery<'_>,
     chosen: &str,
     stats: &TaskStats,
-    late: u64,
-    is_exact: impl Fn(&str) -> bool,
+    late: &OverdueTasks,
 ) -> Markup {
-    let param = |name: &str| params.get(name).map_or("", |value| value.trim());
     let count_of = |stage: &str| stage_count(stats, stage);
     let all = STAGES.iter().map(|stage| count_of(stage)).sum();
-    let counted = [(ANY, all), (LATE, late)].into_iter();
+    let counted = [(ANY, all), (LATE, late.count as u64)].into_iter();
     let counted = counted.chain(STAGES.into_iter().map(|stage| (stage, count_of(stage))));
     html! {
         nav.tabs aria-label="Stages" {
             @for (stage, count) in counted.filter(|(stage, count)| *count > 0 || *stage == chosen || *stage == ANY) {
-                @let rest = FILTER_PARAMS.into_iter().filter(|name| !["stage", "mistake"].contains(name));
-                a href=(build_url("/ui/tasks", rest.map(|name| (name, param(name))).chain([("stage", stage)])))
-                    aria-current=[(stage == chosen).then_some("page")] {
-                    (stage) @if is_exact(stage) { " " span.soft { (format_count(count)) } }
+                a href=(query.url_with(&[("stage", stage), ("mistake", "")])) aria-current=[(stage == chosen).then_some("page")] {
+                    (stage)
+                    @if !query.is_searching() { " " span.soft { (format_count(count)) @if stage == LATE && late.more { "+" } } }
                 }
             }
-        }
-    }
-}
-
-/// Returns the URL of the task list filtered by a label.
-pub fn label_search_url(key: &str, value: &str) -> String {
-    format!("/ui/tasks?find={}", url_encode(&format!("{key}={value}")))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn formats_every_type_of_target() {
-        for (json, expected) in [
-            (r#"{"http":{"url":"http://a/b"}}"#, "http://a/b"),
-            (r#"{"invoke":"mail.send()"}"#, "mail.send()"),
-            (
-                r#"{"queue":"mail","invoke":"mail.send()"}"#,
-                "queue mail: mail.send()",
-            ),
-            (r#"{"queue":"mail","key":"acme"}"#, "queue mail, key acme"),
-        ] {
-            let target = serde_json::from_str(json).unwrap();
-            assert_eq!(format_target(&target), expected);
         }
     }
 }

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use crate::api::display_principal;
 use crate::api::response_types::Tokens;
 use crate::console::error::PageResult;
-use crate::console::layout::components::{ActionButton, panel, table, time_with_relative};
+use crate::console::layout::components::{ActionButton, panel, relative_time, table};
 use crate::console::layout::page;
 use crate::console::url::url_encode;
 use crate::console::visitor::{Visitor, VisitorRole};
@@ -38,7 +38,7 @@ async fn body(visitor: &Visitor) -> PageResult<Markup> {
                 @if token.isolated { ", isolated" }
                 @if !token.queues.is_empty() { ", with queues " code { (token.queues.join(", ")) } }
             },
-            time_with_relative(token.made),
+            relative_time(token.made),
             html! { (display_principal(&token.by)) },
             revoke.render(visitor),
         ]

@@ -2,10 +2,12 @@
 //!
 //! Closing the connection early would abort a receiver that reports progress while it works.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use http::header::RETRY_AFTER;
+use encoding_rs::{Encoding, UTF_8};
+use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use tokio::time::{Instant, timeout_at};
@@ -31,8 +33,9 @@ pub(super) async fn read_response(
     if let Some(HasResponded(answered)) = head.extensions.get() {
         answered.store(true, Relaxed);
     }
-    // Buffer enough to recognise a secret that starts in the last byte that is kept.
-    let capacity = ANSWER_KEPT_BYTES + secrets.iter().map(|s| s.len()).max().unwrap_or(0);
+    let header = |name: &str| Some(head.headers.get(name)?.to_str().ok()?.to_owned());
+    // Buffer enough to recognise a secret that starts in the last byte that is kept, also in UTF-16.
+    let capacity = 2 * (ANSWER_KEPT_BYTES + secrets.iter().map(|s| s.len()).max().unwrap_or(0)) + 2;
     let mut start = Vec::new();
     let failure = loop {
         match timeout_at(deadline, body.frame()).await {
@@ -54,21 +57,43 @@ pub(super) async fn read_response(
             }
         }
     };
-    let header = |name: &str| Some(head.headers.get(name)?.to_str().ok()?.to_owned());
     DeliveryResult {
         status: head.status.as_u16(),
         retry_after: header(RETRY_AFTER.as_str()),
         snooze: header("horolog-snooze"),
-        body: (!start.is_empty()).then(|| excerpt(&start, secrets)),
+        body: (!start.is_empty()).then(|| {
+            let text = decode(&start, header(CONTENT_TYPE.as_str()).as_deref());
+            excerpt(&text, secrets)
+        }),
         failure,
     }
 }
 
+/// Decodes a body by the charset in its `Content-Type`. Valid UTF-8 is read as such, because servlet
+/// containers declare ISO-8859-1 for any body.
+fn decode<'a>(body: &'a [u8], content_type: Option<&str>) -> Cow<'a, str> {
+    let mut parameters = content_type.unwrap_or_default().split(';');
+    let declared = parameters.find_map(|parameter| {
+        let (name, value) = parameter.split_once('=')?;
+        let label = value.trim().trim_matches('"').as_bytes();
+        (name.trim().eq_ignore_ascii_case("charset"))
+            .then(|| Encoding::for_label_no_replacement(label))?
+    });
+    // The body may be cut off within a character.
+    let is_utf8 = || match str::from_utf8(body) {
+        Ok(_) => true,
+        Err(error) => error.error_len().is_none() && body.len() > ANSWER_KEPT_BYTES,
+    };
+    let encoding = declared.filter(|encoding| !encoding.is_ascii_compatible() || !is_utf8());
+    encoding.unwrap_or(UTF_8).decode(body).0
+}
+
 /// Returns the text to store for a body that begins with `start`.
-fn excerpt(start: &[u8], secrets: &[&[u8]]) -> Arc<str> {
+fn excerpt(start: &str, secrets: &[&[u8]]) -> Arc<str> {
     if secrets.is_empty() {
-        return truncate(&String::from_utf8_lossy(start), ANSWER_KEPT_BYTES);
+        return truncate(start, ANSWER_KEPT_BYTES);
     }
+    let start = start.as_bytes();
     let mut masked = Vec::new();
     let mut at = 0;
     while at < start.len().min(ANSWER_KEPT_BYTES) {
@@ -85,4 +110,26 @@ fn excerpt(start: &[u8], secrets: &[&[u8]]) -> Arc<str> {
         }
     }
     truncate(&String::from_utf8_lossy(&masked), ANSWER_KEPT_BYTES)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn decodes_by_the_declared_charset() {
+        for (body, content_type, expected) in [
+            (
+                &b"\xd3\xe0\xb6\xee"[..],
+                "text/plain;Charset=\"GBK\"",
+                "余额",
+            ),
+            (b"caf\xe9", "text/html; charset=ISO-8859-1", "café"),
+            ("café".as_bytes(), "text/html; charset=ISO-8859-1", "café"),
+            (b"o\0k\0", "text/plain; charset=utf-16le", "ok"),
+            (b"caf\xe9", "text/plain; charset=unknown", "caf\u{fffd}"),
+        ] {
+            assert_eq!(decode(body, Some(content_type)), expected);
+        }
+    }
 }

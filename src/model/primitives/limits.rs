@@ -176,6 +176,8 @@ pub const PAGE_DEFAULT: usize = 100;
 pub const PAGE_MAX: usize = 1_000;
 /// Maximum number of records scanned per page, so that a filter with few matches stays cheap.
 pub const PAGE_EXAMINED_MAX: usize = 20_000;
+/// A receiver's message is cut to this many characters, so that it fits into a list.
+pub const MESSAGE_CHARS_MAX: usize = 200;
 /// Maximum number of tasks per category (dead, retrying, archived and so on) that a search for
 /// activity in a time window scans. Takes a few tenths of a second.
 pub const AROUND_EXAMINED_MAX: usize = 20_000;
@@ -252,6 +254,8 @@ pub const CALENDAR_IMPORT_YEARS: i16 = 10;
 pub const CALENDARS_OBSERVED_MAX: usize = 8;
 /// Maximum number of days by which a calendar can postpone an occurrence.
 pub const NEXT_DAY_WITHIN: i64 = 366;
+/// An excluded occurrence moves back by at most this many days. The planner looks at each of them.
+pub const PREVIOUS_DAY_WITHIN: i64 = 31;
 /// Maximum runs per day for a schedule that postpones calendar-excluded occurrences to the next
 /// allowed day. Each postponed run is checked against that day's regular runs, and this limit
 /// bounds the cost.
@@ -383,6 +387,9 @@ pub const FIRES_KEPT_LEAST: usize = 50;
 /// Each schedule keeps at most this many run history entries, however large its share of
 /// [`FIRES_KEPT`] is.
 pub const FIRES_KEPT_MOST: usize = 5_000;
+/// The highest `pause_after_failures`. The failures are counted in the run history, which also has
+/// to hold the occurrences that were skipped between them.
+pub const PAUSE_AFTER_FAILURES_MAX: u32 = 100;
 /// Maximum number of occurrences per `Fire` event. Bounds how long the state is locked.
 pub const FIRE_MAX: usize = 1_024;
 /// Maximum number of a schedule's occurrences that can be queued until its current run finishes.

@@ -5,6 +5,7 @@
 
 pub(crate) mod definition;
 pub(crate) mod fire;
+mod health;
 pub(crate) mod limits;
 pub(crate) mod options;
 mod progress;

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::definition::Definition;
 use crate::model::primitives::span::Span;
 
-/// The options of feature level 13. A default value is not stored.
+/// The options of feature levels 13 and 15. A default value is not stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct ScheduleOptions {
@@ -17,6 +17,9 @@ pub(crate) struct ScheduleOptions {
     pub max_runs_scope: MaxRunsScope,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub delete_when_finished: bool,
+    /// The number of dead runs in a row after which the schedule pauses. Needs feature level 15.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pause_after_failures: Option<u32>,
 }
 
 /// Which runs count towards `max_runs`.
@@ -37,7 +40,12 @@ impl MaxRunsScope {
 
 impl ScheduleOptions {
     /// The names under which the options are stored.
-    pub const FIELDS: [&str; 3] = ["fixed_delay", "max_runs_scope", "delete_when_finished"];
+    pub const FIELDS: [&str; 4] = [
+        "fixed_delay",
+        "max_runs_scope",
+        "delete_when_finished",
+        "pause_after_failures",
+    ];
 
     /// Reads the options in a stored plan.
     pub fn of(plan: &str) -> ScheduleOptions {

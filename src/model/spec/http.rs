@@ -31,7 +31,7 @@ const RESERVED_HEADERS: [&str; 8] = [
 ];
 
 /// Names the schedule of a run. Clients cannot set headers with this prefix.
-pub(crate) const SCHEDULE_HEADER: &str = "horolog-schedule";
+pub(super) const SCHEDULE_HEADER: &str = "horolog-schedule";
 /// Marks a task as a notification, and names its rule and the version of its webhook.
 pub(crate) const NOTIFICATION_HEADER: &str = "horolog-notification";
 /// Holds the secrets of a notification's rule. It is masked like any secret header, and never sent.

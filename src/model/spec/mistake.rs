@@ -35,10 +35,7 @@ impl Mistake {
         Mistake {
             app: task.key.app.clone(),
             target: target.unwrap_or_default(),
-            error: mask_ids(error, ERROR_ID_DIGITS_MIN)
-                .chars()
-                .take(ERROR_CHARS_MAX)
-                .collect(),
+            error: mask_error(error).chars().take(ERROR_CHARS_MAX).collect(),
         }
     }
 
@@ -60,7 +57,11 @@ pub(crate) fn target_group(destination: RoutingDestination<'_>) -> String {
                 .match_indices('/')
                 .nth(2)
                 .map_or(url.len(), |(at, _)| at);
-            format!("{}{}", &url[..path], mask_ids(&url[path..], 1))
+            format!(
+                "{}{}",
+                &url[..path],
+                mask_ids(&url[path..], 1, char::is_alphanumeric)
+            )
         }
         RoutingDestination::Handler(name) | RoutingDestination::Queue { name, .. } => {
             name.to_owned()
@@ -68,10 +69,36 @@ pub(crate) fn target_group(destination: RoutingDestination<'_>) -> String {
     }
 }
 
+/// A word ends at a character that is not ASCII, because some scripts put no space around a number.
+fn mask_error(error: &str) -> String {
+    mask_ids(error, ERROR_ID_DIGITS_MIN, |c| c.is_ascii_alphanumeric())
+}
+
+/// Replaces what varies between a receiver's messages for the same cause with `…`: every word with a
+/// digit, and email addresses. An error code is kept, and so is the HTTP status in `error`.
+pub(crate) fn mask_message(message: &str, error: &str) -> String {
+    let is_word = |c: char| c.is_ascii_alphanumeric() || "_@.-".contains(c);
+    let mut masked = String::with_capacity(message.len());
+    let mut previous = "";
+    for piece in message.split_inclusive(|c| !is_word(c)) {
+        let word = piece.trim_end_matches(|c| !is_word(c) || c == '.');
+        let varies = word.contains(|c: char| c.is_ascii_digit() || c == '@');
+        let is_code = previous.to_ascii_lowercase().ends_with("code")
+            || error.split([' ', ';']).nth(1) == Some(word);
+        masked.extend([
+            if varies && !is_code { "…" } else { word },
+            &piece[word.len()..],
+        ]);
+        if !word.is_empty() {
+            previous = word;
+        }
+    }
+    masked
+}
+
 /// Replaces each id with `…`: a UUID, a long word with a digit, and a number of at least
 /// `number_digits_min` digits. A number that begins a path segment is always an id.
-fn mask_ids(text: &str, number_digits_min: usize) -> String {
-    let is_word = |c: char| c.is_alphanumeric();
+fn mask_ids(text: &str, number_digits_min: usize, is_word: fn(char) -> bool) -> String {
     let mut masked = String::with_capacity(text.len());
     let mut rest = text;
     while !rest.is_empty() {
@@ -122,10 +149,25 @@ mod tests {
             ("order 471123 is unknown", "order … is unknown"),
             ("/orders/471123/pay", "/orders/…/pay"),
             ("", ""),
+            ("订单471123不存在", "订单…不存在"),
             ("ü: 0193a7c2, ok", "ü: …, ok"),
         ] {
-            assert_eq!(mask_ids(text, ERROR_ID_DIGITS_MIN), expected);
+            assert_eq!(mask_error(text), expected);
         }
-        assert_eq!(mask_ids("/v2/order-17/s3", 1), "/v2/order-…/s3");
+        let url = RoutingDestination::Url("http://a:80/v2/order-17/s3?x");
+        assert_eq!(target_group(url), "http://a:80/v2/order-…/s3");
+    }
+
+    #[test]
+    fn masks_every_number_in_a_message_except_codes() {
+        for (message, expected) in [
+            ("order 7 of zoe@example.com.", "order … of …."),
+            ("at 10:22:33, took 231ms", "at …:…:…, took …"),
+            ("code 51; error_code: E7", "code 51; error_code: E7"),
+            ("404 Not Found nginx/1.22", "404 Not Found nginx/…"),
+            ("订单17已关闭", "订单…已关闭"),
+        ] {
+            assert_eq!(mask_message(message, "HTTP 404"), expected);
+        }
     }
 }

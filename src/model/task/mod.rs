@@ -2,6 +2,7 @@
 //! partitions in which consumers read them.
 
 pub(crate) mod history;
+mod message;
 pub(crate) mod pause;
 pub(crate) mod shard_set;
 pub(crate) mod stage;

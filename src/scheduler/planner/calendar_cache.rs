@@ -47,6 +47,7 @@ impl CalendarCache {
         }
         let find = |name: &str| self.0.get(&*calendar_memo(name))?.1.clone();
         let plan = plan.observing(find);
+        (observed.stretch.occurrences).retain(|(planned, _)| !plan.is_unused_candidate(*planned));
         let planned = observed.stretch.occurrences.iter();
         let excluded = planned.filter_map(|(planned, _)| {
             let ruling = plan.ruling(*planned)?;

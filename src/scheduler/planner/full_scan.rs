@@ -56,7 +56,7 @@ impl FullScan {
             return false;
         };
         let was = Some(was).filter(|at| *at != Schedule::NEVER);
-        let is = next_after(&plan, after);
+        let is = next_after(&plan.with_candidates(), after);
         self.moves += usize::from(was != is);
         if was != is && self.moves <= LOGGED_MOVES_MAX {
             let was = was.map(|at| at.to_string());

@@ -24,7 +24,7 @@ use std::time::Duration;
 use crate::bugs::{self, Bug};
 use crate::calendar::Plan;
 use crate::model::limits::FIRE_MAX;
-use crate::model::{DeleteSchedule, LogEvent, Stretch, Time};
+use crate::model::{DeleteSchedule, LogEvent, Schedule, Stretch, Time};
 use crate::raft::{
     BEAT_INTERVAL, ControlLoop, LeaderTerm, ProposalClass, ProposalResult, SchedulerContext,
 };
@@ -46,8 +46,6 @@ const SCHEDULES_PER_EVENT: usize = 256;
 const YIELD_EVERY: usize = 32;
 /// Maximum number of index batches read between two events.
 const INDEX_BATCHES_PER_STEP: usize = 16;
-/// The actor that deletes schedules with `delete_when_finished`.
-const DELETION_ACTOR: &str = "schedule";
 
 /// The in-memory state of the planner. It lasts for one Raft term on the leader.
 struct Planner {
@@ -178,7 +176,7 @@ impl Planner {
             let deletion = DeleteSchedule {
                 id: input.id,
                 if_version: Some(input.version),
-                by: DELETION_ACTOR.into(),
+                by: Schedule::ACTOR.into(),
             };
             return proposals.deletions.push(deletion.into());
         }

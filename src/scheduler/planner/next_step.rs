@@ -35,7 +35,7 @@ pub(super) fn wake_time(at: Time, allows_overlap: bool) -> Time {
 /// logged, and the schedule waits for a release that can parse it.
 pub(super) fn parse(input: &PlannerInput) -> Option<Plan> {
     match Plan::from_text(&input.id, &input.plan) {
-        Ok(plan) => Some(plan),
+        Ok(plan) => Some(plan.with_candidates()),
         Err(why) => {
             tracing::error!(schedule = %input.id, why, "cannot parse the schedule's plan; it will not run");
             None

@@ -22,7 +22,7 @@ pub(super) fn planned_ahead(s: &Schedule, now: Time) -> Option<Ahead> {
             .until
             .map_or(s.watermark, |until| until.min(s.watermark));
         let count = |(n, proof): (u64, u64), planned| (n + 1, proof_with(proof, planned));
-        let (n, proof) = if plan.fixed_delay().is_some() {
+        let (n, proof) = if plan.fixed_delay().is_some() || plan.runs_early() {
             // These occurrences cannot be computed again.
             let entries = s.fires.iter().filter(|fire| {
                 (fire.version, fire.cause) == (version.number, Cause::Planned)

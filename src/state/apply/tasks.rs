@@ -472,7 +472,11 @@ impl State {
         });
         self.changes.push(Change::Finished { seq, stage });
         self.count_outcome(entry, seq);
+        self.delay_stats.record_result(stage, entry.now);
         self.on_run_finished(entry, seq, stage);
+        if !first {
+            self.on_run_finished_again(seq, stage);
+        }
         self.submit_follow_up(entry, seq, stage);
         if first {
             self.count_group_member(entry, seq, stage);

@@ -36,6 +36,7 @@ use crate::state::table::{NamePage, TableLookup};
 pub use dispatch::Dispatch;
 pub use list_scan::{ListScan, TaskListPage};
 pub use task_filter::TaskFilter;
+pub(crate) use task_filter::message_group;
 
 /// Number of keys that a list query examines before it releases the state lock. Reading a record
 /// from disk takes about 10 µs. Small in tests, to exercise batch boundaries.
@@ -226,6 +227,19 @@ impl State {
         }))
     }
 
+    /// Returns the message in the HTTP response that caused a task's current error.
+    pub(crate) fn message_of(&self, task: &Task) -> StoreResult<Option<String>> {
+        let Some(error) = (task.error.as_deref()).filter(|error| error.starts_with("HTTP ")) else {
+            return Ok(None);
+        };
+        let caused_error = |row: &Row| {
+            let cause = row.end.as_ref().and_then(|end| end.error.as_deref());
+            row.kind != RowKind::Stale && cause.is_some_and(|cause| error.starts_with(cause))
+        };
+        let row = self.table.last_row(task.seq, caused_error)?;
+        Ok(row.and_then(|row| row.end?.message()))
+    }
+
     fn seq(&self, key: &Key) -> StoreResult<Option<Seq>> {
         match self.table.lookup_key(key) {
             TableLookup::Found(seq) => Ok(Some(seq)),
@@ -294,7 +308,9 @@ impl State {
             } else {
                 self.task_by_seq(seq)?
             };
-            if let Some(task) = found.filter(|task| filter.matches(task)) {
+            if let Some(task) = found
+                && self.matches(filter, &task)?
+            {
                 page.tasks.push(task);
                 if page.tasks.len() == listing.limit {
                     page.next = Some(key);

@@ -78,6 +78,37 @@ impl State {
         Ok(ScheduleScanPage { items, next })
     }
 
+    /// Like [`State::search_schedules`], but returns only schedules that may be failing. Below feature
+    /// level 15 there is no index of those, and all are examined.
+    pub(crate) fn search_failing_schedules(
+        &self,
+        group: Option<&str>,
+        after: Option<&str>,
+        max: usize,
+        matches: impl Fn(&str, &ScheduleListing<'_>) -> bool,
+    ) -> Result<ScheduleScanPage<String, String>, StoreFault> {
+        if !self.table.has_work_items {
+            return self.search_schedules(group, after, max, matches);
+        }
+        let prefix = group.map(|group| join_schedule_id(group, ""));
+        let prefix = IndexSection::Failing.key(&[prefix.unwrap_or_default().as_bytes()]);
+        let after = after.map(|id| IndexSection::Failing.key(&[id.as_bytes()]));
+        let page = (self.table).schedule_index((&prefix, &prefix), after.as_deref(), max)?;
+        let mut items = Vec::new();
+        for id in page.items.iter().map(|(key, _)| indexed_id(key)) {
+            let key = IndexSection::Listing.key(&[id.as_bytes()]);
+            // The range also covers longer ids, which sort after this one.
+            let listings = (self.table).schedule_index((&key, &key), None, 1)?;
+            let listing = listings.items.first();
+            let listing = listing.and_then(|(_, value)| decode_borrowed(value));
+            if listing.is_some_and(|listing| matches(id, &listing)) {
+                items.push(id.to_owned());
+            }
+        }
+        let next = page.next.map(|key| indexed_id(&key).to_owned());
+        Ok(ScheduleScanPage { items, next })
+    }
+
     /// Returns the ids of about `max` schedules of a set.
     pub(crate) fn schedule_ids(
         &self,

@@ -132,24 +132,20 @@ impl<'a> TimelineScan<'a> {
         }
     }
 
-    fn matches(&self, task: &Task) -> bool {
+    fn add_candidate(&mut self, state: &State, task: &Task) -> StoreResult<()> {
         let rank = self.rank((task.at, task.seq));
-        task.at < self.until
-            && self
-                .start_after
-                .is_none_or(|start_after| self.rank(start_after) < rank)
+        if task.at < self.until
+            && (self.start_after).is_none_or(|start_after| self.rank(start_after) < rank)
+            && !self.is_beyond(rank)
             && self.filter.matches_app(&task.key)
-            && self.filter.matches(task)
-    }
-
-    fn add_candidate(&mut self, task: &Task) {
-        let rank = self.rank((task.at, task.seq));
-        if self.matches(task) && !self.is_beyond(rank) {
+            && state.matches(self.filter, task)?
+        {
             self.found.insert(rank, task.clone());
             if self.found.len() > self.limit + 1 {
                 self.found.pop_last();
             }
         }
+        Ok(())
     }
 
     /// Returns whether a task with the sort key `rank` cannot be on this page, because the page is
@@ -196,13 +192,14 @@ impl<'a> TimelineScan<'a> {
         }
     }
 
-    fn add_record(&mut self, record: &TaskRecord, watermark: TimelinePosition) {
-        match record.is_backlogged(watermark) {
-            true if self.stage == Stage::Triggered => {
-                self.add_candidate(&record.reported(watermark))
-            }
-            true => {}
-            false => self.add_candidate(&record.task),
+    fn add_record(&mut self, state: &State, record: &TaskRecord) -> StoreResult<()> {
+        let watermark = state.table.flows.watermark;
+        if !record.is_backlogged(watermark) {
+            self.add_candidate(state, &record.task)
+        } else if self.stage == Stage::Triggered {
+            self.add_candidate(state, &record.reported(watermark))
+        } else {
+            Ok(())
         }
     }
 }
@@ -258,8 +255,9 @@ impl State {
                         return Ok(true);
                     }
                     page.examined += 1;
-                    let task = self.task_by_seq(*seq)?;
-                    task.iter().for_each(|task| page.add_candidate(task));
+                    if let Some(task) = self.task_by_seq(*seq)? {
+                        page.add_candidate(self, &task)?;
+                    }
                 }
                 let next = batch.next.filter(|next| page.filter.matches_app(next));
                 page.step = TimelinePhase::SmallApp(next.clone());
@@ -272,9 +270,9 @@ impl State {
                     more = last;
                     // Skip tasks that changed again after the checkpoint began: the newest changes
                     // are scanned next.
-                    let tasks =
+                    let mut tasks =
                         tasks.filter(|record| !table.dirty.deltas.contains_key(&record.task.seq));
-                    tasks.for_each(|record| page.add_record(record, table.flows.watermark));
+                    tasks.try_for_each(|record| page.add_record(self, record))?;
                 }
                 page.step = more.map_or(TimelinePhase::Dirty(None), |last| {
                     TimelinePhase::Frozen(Some(last))
@@ -282,8 +280,8 @@ impl State {
                 Ok(false)
             }
             TimelinePhase::Dirty(after) => {
-                let (tasks, more) = layer_tasks(&table.dirty, after);
-                tasks.for_each(|record| page.add_record(record, table.flows.watermark));
+                let (mut tasks, more) = layer_tasks(&table.dirty, after);
+                tasks.try_for_each(|record| page.add_record(self, record))?;
                 let next = || TimelinePhase::Store(page.start_after);
                 page.step = more.map_or_else(next, |last| TimelinePhase::Dirty(Some(last)));
                 Ok(false)
@@ -315,7 +313,7 @@ impl State {
     ) -> StoreResult<bool> {
         for (at, seq) in positions {
             if let Some(task) = self.task_by_seq(*seq)?.filter(|task| task.at == *at) {
-                page.add_candidate(&task);
+                page.add_candidate(self, &task)?;
             }
         }
         let last = positions.last().copied();
@@ -386,8 +384,11 @@ impl State {
             let has_prefix = |(key, _): &(Key, Seq)| key.app == *app && key.id.starts_with(prefix);
             let following = following.into_iter().take_while(has_prefix);
             for (_, seq) in exactly.into_iter().chain(following) {
-                let task = self.task_by_seq(seq)?;
-                found.extend(task.filter(|task| filter.matches(task)));
+                if let Some(task) = self.task_by_seq(seq)?
+                    && self.matches(filter, &task)?
+                {
+                    found.push(task);
+                }
             }
             if found.len() >= limit {
                 found.truncate(limit);

@@ -1,11 +1,11 @@
-//! Per-minute statistics on scheduling delay. They cover the whole cluster, because every node
-//! applies every result.
+//! Per-minute statistics on scheduling delay and results. They cover the whole cluster, because every
+//! node applies every result.
 //!
 //! The statistics are not replicated, reset on restart and affect no decision.
 
 use std::collections::BTreeMap;
 
-use crate::model::Time;
+use crate::model::{Stage, Time};
 
 /// Upper bounds of the delay histogram's buckets, in milliseconds. A final bucket holds longer
 /// delays.
@@ -21,6 +21,10 @@ pub struct MinuteDelayStats {
     pub late: [u32; DELAY_BUCKETS_MS.len() + 1],
     /// Attempts that failed in this minute.
     pub failed: u32,
+    /// Tasks that became done in this minute.
+    pub done: u32,
+    /// Tasks that became dead in this minute.
+    pub dead: u32,
 }
 
 /// Delay histograms and failure counts for the most recent minutes.
@@ -57,6 +61,15 @@ impl DelayStats {
         self.minute(now).failed += 1;
     }
 
+    /// Records that a task has finished in `stage`.
+    pub(crate) fn record_result(&mut self, stage: Stage, now: Time) {
+        match stage {
+            Stage::Done => self.minute(now).done += 1,
+            Stage::Dead => self.minute(now).dead += 1,
+            _ => {}
+        }
+    }
+
     /// Records `now` as the time at which statistics collection began, unless that time is already
     /// set.
     pub(crate) fn mark_started(&mut self, now: Time) {
@@ -88,7 +101,11 @@ mod tests {
         }
         stats.record_start(now, Time(now.0 + MINUTE_MS), now);
         stats.record_failure(now);
+        stats.record_result(Stage::Dead, now);
+        stats.record_result(Stage::Cancelled, now);
         let minute = MinuteDelayStats {
+            done: 0,
+            dead: 1,
             late: [3, 1, 1, 0, 0, 0, 1],
             failed: 1,
         };

@@ -10,14 +10,14 @@ use std::sync::{Arc, OnceLock};
 
 use crate::bugs::{self, Bug};
 use crate::model::limits::HISTORY_ROWS_MAX;
-use crate::model::{Key, Row, Schedule, Seq, Stage, Task, Time};
+use crate::model::{Key, Level, Row, Schedule, Seq, Stage, Task, Time};
 use crate::state::record::archive::{ArchiveEntry, ArchivedTask};
 use crate::state::record::catalog_changes::CatalogChanges;
 use crate::state::record::catalog_key::{CatalogRow, CatalogWrites};
 use crate::state::record::flow_index::FlowIndexChanges;
 use crate::state::record::key_filter::KeyFilter;
 use crate::state::record::label_index::{LabelHash, labels};
-use crate::state::record::schedule_index::{IndexChanges, IndexedSchedule};
+use crate::state::record::schedule_index::{IndexChanges, IndexedSchedule, failing_row};
 use crate::state::record::task::TaskRecord;
 use crate::state::record::{CompletionMark, RetentionClass};
 
@@ -244,10 +244,10 @@ impl Layer {
     }
 
     /// Adds a schedule with its index entries, for a store that does not have it yet.
-    pub(crate) fn import_schedule(&mut self, schedule: Arc<Schedule>) {
-        let rows = IndexedSchedule::of(&schedule)
-            .rows(&schedule.id)
-            .into_iter();
+    pub(crate) fn import_schedule(&mut self, schedule: Arc<Schedule>, level: Level) {
+        let is_failing = level >= Level::WORK_ITEMS && schedule.is_failing();
+        let rows = IndexedSchedule::of(&schedule).rows(&schedule.id);
+        let rows = (rows.into_iter()).chain(is_failing.then(|| failing_row(&schedule.id)));
         self.schedule_index
             .extend(rows.map(|(key, value)| (key, Some(value))));
         self.schedule_weight += schedule_weight(&schedule);

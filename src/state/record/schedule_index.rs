@@ -12,7 +12,11 @@
 //! Calendar  name, a zero byte               -                uses the calendar
 //! Sample    hash of the id                  -                is neither paused nor deleted
 //! Deleted   -                               -                is deleted
+//! Failing   -                               -                is failing
 //! ```
+//!
+//! `Failing` is written from feature level 15, whenever a failing schedule changes. It can therefore
+//! lack a schedule that has had no occurrence since then.
 
 use bincode::{BorrowDecode, Encode};
 use serde::Deserialize;
@@ -35,6 +39,7 @@ pub(crate) enum IndexSection {
     Calendar = 5,
     Sample = 6,
     Deleted = 7,
+    Failing = 8,
 }
 
 impl IndexSection {
@@ -45,6 +50,11 @@ impl IndexSection {
         parts.iter().for_each(|part| key.extend_from_slice(part));
         key
     }
+}
+
+/// Returns the entry of [`IndexSection::Failing`] for the schedule `id`.
+pub(crate) fn failing_row(id: &str) -> IndexRow {
+    (IndexSection::Failing.key(&[id.as_bytes()]), Vec::new())
 }
 
 /// Returns the schedule id at the end of an index key, or an empty string if the key is invalid.
@@ -145,7 +155,7 @@ impl IndexedSchedule {
         }
     }
 
-    /// Returns all index entries of the schedule `id`.
+    /// Returns the index entries that the schedule `id` must have.
     pub(crate) fn rows(&self, id: &str) -> Vec<IndexRow> {
         self.rows_unlike(&IndexedSchedule::default(), id)
     }

@@ -229,7 +229,8 @@ impl SnapshotRestorer {
         }
         self.received.schedules += 1;
         self.tally.add_schedule(&schedule);
-        self.layer.import_schedule(Arc::new(schedule));
+        let level = self.meta.as_ref().map(|meta| meta.core.level);
+        (self.layer).import_schedule(Arc::new(schedule), level.unwrap_or_default());
         Ok(())
     }
 

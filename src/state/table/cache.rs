@@ -64,13 +64,18 @@ impl Table {
 
     /// Loads a task, its flows, and its schedule if it is a run.
     pub(crate) fn prefetch_seq(&mut self, seq: Seq) -> PrefetchResult {
+        self.prefetch_record(seq)?;
+        self.prefetch_schedule_of(seq)
+    }
+
+    /// Loads a task and its flows.
+    fn prefetch_record(&mut self, seq: Seq) -> PrefetchResult {
         if matches!(self.lookup_record(seq), TableLookup::NotCached)
             && let Some(record) = self.take_stored(seq)?
         {
             self.read_cache[0].insert(seq, record);
         }
-        self.prefetch_flows_of(seq)?;
-        self.prefetch_schedule_of(seq)
+        self.prefetch_flows_of(seq)
     }
 
     /// Returns the store's record of a task, which the caller must put into the read cache.
@@ -249,7 +254,7 @@ impl Table {
             };
             self.purge_cursor[class_index] = Some(*last);
             for (at, seq) in rows {
-                self.prefetch_seq(seq)?;
+                self.prefetch_record(seq)?;
                 if self.liveness(seq, |record| is_finished(record, class, at))
                     == TimerLiveness::Valid
                 {

@@ -64,4 +64,18 @@ impl Table {
         truncate_history(&mut rows);
         Ok(rows)
     }
+
+    /// Returns the newest history event that `is_wanted` accepts. Reads the store only if it must.
+    pub(crate) fn last_row(
+        &self,
+        seq: Seq,
+        is_wanted: impl Fn(&Row) -> bool,
+    ) -> StoreResult<Option<Row>> {
+        let deltas = (self.unwritten_layers()).filter_map(|layer| layer.deltas.get(&seq));
+        let mut recent = deltas.flat_map(|delta| delta.rows.iter().rev());
+        match recent.find(|row| is_wanted(row)) {
+            Some(row) => Ok(Some(row.clone())),
+            None => Ok(self.store.rows(seq)?.into_iter().rfind(is_wanted)),
+        }
+    }
 }

@@ -14,7 +14,7 @@ use crate::model::{Schedule, ScheduleLimits, Seq, Time, schedule_of_run};
 use crate::state::record::layer::schedule_weight;
 use crate::state::record::schedule_hash::schedule_hash;
 use crate::state::record::schedule_index::{
-    IndexChanges, IndexSection, IndexedSchedule, ScheduleDue, indexed_id,
+    IndexChanges, IndexSection, IndexedSchedule, ScheduleDue, failing_row, indexed_id,
 };
 use crate::state::record::schedule_stats::{ScheduleCounts, ScheduleStats};
 use crate::state::store::StoreFault;
@@ -47,6 +47,7 @@ pub(crate) struct ScheduleTable {
 pub(crate) struct DerivedSchedule {
     indexed: IndexedSchedule,
     counts: ScheduleCounts,
+    is_failing: bool,
     /// The schedule's share of the dirty layer's weight.
     weight: usize,
 }
@@ -202,12 +203,14 @@ impl Table {
         Ok(())
     }
 
-    /// Loads the schedule of task `seq`, if the task may be an unfinished run of one.
+    /// Loads the schedule of task `seq`, if the task may be a run of one. A run that has finished
+    /// before needs it too, because it can finish again.
     pub(super) fn prefetch_schedule_of(&mut self, seq: Seq) -> Result<(), StoreFault> {
-        if self.task(seq).is_none_or(|task| task.stage.is_final()) {
-            return Ok(());
-        }
-        match self.possible_schedule(seq) {
+        let id = match self.task(seq) {
+            Some(task) if task.ended => schedule_of_run(&task.key),
+            _ => self.possible_schedule(seq),
+        };
+        match id {
             Some(id) if !bugs::on(Bug::RunEndMissed) => self.prefetch_schedule(&id),
             _ => Ok(()),
         }
@@ -226,6 +229,7 @@ impl Table {
         let derived = DerivedSchedule {
             indexed: self.schedules.indexed(&schedule),
             counts: ScheduleCounts::of(&schedule),
+            is_failing: schedule.is_failing(),
             weight: was_dirty.flatten().map_or(0, |_| weight),
         };
         Some((schedule, derived))
@@ -239,6 +243,11 @@ impl Table {
         let counts = ScheduleCounts::of(&schedule);
         self.schedules.stats.replace(&id, old.counts, counts);
         self.reindex(&id, &old.indexed, &indexed);
+        let is_failing = schedule.is_failing();
+        if self.has_work_items && (is_failing || old.is_failing) {
+            let (key, value) = failing_row(&id);
+            (self.dirty.schedule_index).insert(key, is_failing.then_some(value));
+        }
         self.schedules.wake_planner(&id, &indexed);
         if schedule.deleted.is_some() || !self.schedules.is_on_disk() {
             self.schedules.resident.insert(id.clone(), schedule.clone());

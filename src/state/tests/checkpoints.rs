@@ -59,7 +59,7 @@ impl State {
             layer.import_task(record.clone(), rows);
         }
         for schedule in self.all_schedules().unwrap() {
-            layer.import_schedule(schedule);
+            layer.import_schedule(schedule, self.level());
         }
         for entry in self.all_archived() {
             layer.import_archived(entry);

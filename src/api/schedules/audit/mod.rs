@@ -60,7 +60,7 @@ pub struct AuditReport {
     /// verified in aggregate, by comparing their count and the sum of their hashes.
     pub by_count_only: u64,
     /// The schedule versions that could not be fully verified, because they have too many
-    /// occurrences to recompute in one request. Only the run history entries that are still kept
+    /// occurrences to recompute in one request, or move runs to the previous day. Only the run history entries that are still kept
     /// were checked.
     pub unproven: Vec<String>,
     /// The number of discrepancies; 0 means that the run history is verified.
@@ -132,7 +132,12 @@ pub fn audit(schedule: &Schedule, from: Time, to: Time, report: &mut AuditReport
             check_delays(schedule, version, &plan, (from, to), report);
             continue;
         }
-        check_totals(schedule, version, &plan, report);
+        if !plan.runs_early() {
+            check_totals(schedule, version, &plan, report);
+        } else if schedule.first > 0 {
+            // The totals include early runs, which depend on the calendars of their time.
+            (report.unproven).push(format!("{} version {}", schedule.id, version.number));
+        }
         check_entries(
             schedule,
             version,
@@ -247,8 +252,12 @@ fn check_entries(
         let detail = format!("{behind} occurrences from this one on have not been processed yet");
         report.record(schedule, version.number, first, "behind", Some(detail));
     }
-    for planned in entries.into_keys() {
-        report.record(schedule, version.number, Some(planned), "unexpected", None);
+    for (planned, count) in entries {
+        if count == 1 && plan.may_stand_in(planned) {
+            report.expected += 1;
+        } else {
+            report.record(schedule, version.number, Some(planned), "unexpected", None);
+        }
     }
 }
 
@@ -376,9 +385,10 @@ mod tests {
         let mut schedule = consistent_schedule();
         schedule.versions[0].definition.plan = r#"{"every":"1s","zone":"Europe/Atlantis"}"#.into();
         assert_eq!(findings(&schedule, 100_000), [("unreadable", None)]);
-        let status = crate::api::schedules::view::schedule_status(&schedule, Time(100_000));
-        assert_eq!((status.state, status.next), ("active", None));
-        assert!(status.problem.unwrap().contains("Europe/Atlantis"));
+        let now = Time(100_000);
+        assert_eq!(super::super::view::schedule_state(&schedule, now), "active");
+        let upcoming = super::super::upcoming::Upcoming::of(&schedule, &Default::default(), now);
+        assert!(upcoming.err().unwrap().detail.contains("Europe/Atlantis"));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crate::api::request::ApiState;
 use crate::api::schedules::plan::parse_plan;
 use crate::api::types::problem::Problem;
-use crate::calendar::{Calendar, Plan, Then, calendar_of, current};
+use crate::calendar::{Calendar, ExcludedRuns, Plan, calendar_of, current};
 use crate::model::limits::NEXT_DAY_RUNS_MAX;
 use crate::model::{Definition, MemoKind, Span, Time};
 use crate::state::{SharedState, State};
@@ -32,6 +32,11 @@ impl CalendarSet {
             texts: state.read(texts),
             parsed: Mutex::default(),
         }
+    }
+
+    /// Returns whether no calendar has changed between two snapshots.
+    pub fn is_same(&self, other: &CalendarSet) -> bool {
+        self.texts == other.texts
     }
 
     fn find(&self, name: &str) -> Option<Arc<Calendar>> {
@@ -82,10 +87,10 @@ impl ApiState {
     /// them to the rules.
     ///
     /// # Errors
-    /// Fails if a calendar does not exist, or if excluded runs are to be moved to the next day
-    /// (`next_day`) but the schedule runs too many times a day for that.
+    /// Fails if a calendar does not exist, or if excluded runs are to be moved to another day
+    /// but the schedule runs too many times a day for that.
     pub(crate) fn validate_calendars(&self, plan: Plan, now: Time) -> Result<Plan, Problem> {
-        let Some(spec) = plan.calendars() else {
+        let Some(rules) = plan.calendar_rules() else {
             return Ok(plan);
         };
         let calendars = CalendarSet::snapshot(self.cluster()?.state());
@@ -99,10 +104,11 @@ impl ApiState {
         let mut next = plan.after(now).without_limit();
         let first = next.next().unwrap_or(Time::MAX);
         let at_limit = next.nth(NEXT_DAY_RUNS_MAX - 1);
-        if spec.then == Then::NextDay && at_limit.is_some_and(|at| at.since(first) < Span::days(1))
+        if rules.then != ExcludedRuns::Skip
+            && at_limit.is_some_and(|at| at.since(first) < Span::days(1))
         {
             let detail = format!(
-                "`calendars.then`: next_day requires a schedule that runs at most \
+                "`calendars.then`: moving runs to another day requires a schedule that runs at most \
                  {NEXT_DAY_RUNS_MAX} times a day"
             );
             return Err(Problem::invalid(detail));

@@ -3,15 +3,18 @@
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use super::BulkExample;
+use super::url_rewrite::UrlRewrite;
 use crate::api::request::ApiState;
 use crate::api::tasks::patch::TaskPatch;
 use crate::api::types::body;
 use crate::api::types::problem::Problem;
+use crate::api::types::secret_headers::same_origin;
 use crate::api::types::submission::check_expiry;
 use crate::api::types::task_view::decode_spec;
 use crate::model::{
-    By, Cancel, ChangeTask, Complete, IfMatch, Level, LogEvent, PurgeTask, Run, Span, Stage, Task,
-    When,
+    By, Cancel, ChangeTask, Complete, IfMatch, Level, LogEvent, PurgeTask, Run, Span, Spec, Stage,
+    Task, When, is_secret,
 };
 use crate::raft::ProposalClass;
 
@@ -21,8 +24,25 @@ const SPREAD_NEEDS_TIME: &str = "`spread` requires `due_at` or `delay` in `chang
 pub(super) struct BulkEdit {
     pub action: TaskAction,
     pub patch: Option<Box<RawValue>>,
+    pub rewrite_url: Option<UrlRewrite>,
+    pub current_definition: bool,
     pub spread: Span,
     pub by: By,
+}
+
+/// Why an action leaves out a task that is in a suitable stage.
+pub(super) enum Skip {
+    /// `rewrite_url` does not apply to the task's target.
+    Unmatched,
+    /// `rewrite_url` would drop a secret header.
+    Secrets,
+    Invalid(Problem),
+}
+
+impl<T: Into<Problem>> From<T> for Skip {
+    fn from(problem: T) -> Skip {
+        Skip::Invalid(problem.into())
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,6 +84,22 @@ impl TaskAction {
 impl BulkEdit {
     /// Checks that the arguments suit the action, and that the cluster supports it.
     pub fn validate(&self, api: &ApiState) -> Result<(), Problem> {
+        if self.current_definition
+            && (self.action != TaskAction::Retry || self.rewrite_url.is_some())
+        {
+            return Err(Problem::invalid(
+                "`current_definition` is only allowed with the action \"retry\", and without `rewrite_url`",
+            ));
+        }
+        if let Some(rewrite) = &self.rewrite_url {
+            if !matches!(self.action, TaskAction::Change | TaskAction::Retry) {
+                return Err(Problem::invalid(
+                    "`rewrite_url` is only allowed with the actions \"change\" and \"retry\"",
+                ));
+            }
+            rewrite.validate()?;
+            self.patch_at(0)?.0.with_url(&rewrite.to)?;
+        }
         match (&self.patch, self.action) {
             (Some(raw), TaskAction::Change | TaskAction::Retry) => {
                 let when = parse_patch(raw)?.when()?;
@@ -71,7 +107,7 @@ impl BulkEdit {
                     return Err(Problem::invalid(SPREAD_NEEDS_TIME));
                 }
             }
-            (None, TaskAction::Change) => {
+            (None, TaskAction::Change) if self.rewrite_url.is_none() => {
                 return Err(Problem::invalid("`change` is required"));
             }
             (Some(_), _) => {
@@ -79,7 +115,9 @@ impl BulkEdit {
                     "`change` is only allowed with the actions \"change\" and \"retry\"",
                 ));
             }
-            (None, TaskAction::Retry | TaskAction::Purge) if self.spread > Span::ZERO => {
+            (None, TaskAction::Change | TaskAction::Retry | TaskAction::Purge)
+                if self.spread > Span::ZERO =>
+            {
                 return Err(Problem::invalid(SPREAD_NEEDS_TIME));
             }
             (None, _) => {}
@@ -105,8 +143,24 @@ impl BulkEdit {
         Ok((patch, when))
     }
 
+    /// Like `patch_at`, with the corrected URL of `task`.
+    fn patch_for(&self, task: &Task, position: usize) -> Result<(TaskPatch, Option<When>), Skip> {
+        let (patch, when) = self.patch_at(position)?;
+        let Some(rewrite) = &self.rewrite_url else {
+            return Ok((patch, when));
+        };
+        let target = decode_spec(task)?.target;
+        let http = target.http().ok_or(Skip::Unmatched)?;
+        let url = rewrite.apply(&http.url).ok_or(Skip::Unmatched)?;
+        let is_dropped = |name: &String| is_secret(name) && !patch.names_header(name);
+        if !same_origin(&http.url, &url) && http.headers.keys().any(is_dropped) {
+            return Err(Skip::Secrets);
+        }
+        Ok((patch.with_url(&url)?, when))
+    }
+
     /// Builds the event that applies the action to this version of the task.
-    pub fn event(&self, api: &ApiState, task: &Task, position: usize) -> Result<LogEvent, Problem> {
+    pub fn event(&self, api: &ApiState, task: &Task, position: usize) -> Result<LogEvent, Skip> {
         let key = task.key.clone();
         let by = self.by.clone();
         let if_match: IfMatch = Some((task.seq, task.version));
@@ -124,7 +178,7 @@ impl BulkEdit {
                 by,
             }),
             TaskAction::Change => {
-                let (patch, when) = self.patch_at(position)?;
+                let (patch, when) = self.patch_for(task, position)?;
                 if let Some(when) = when.filter(|_| !patch.touches_spec()) {
                     check_expiry(decode_spec(task)?.expires_at, when)?;
                 }
@@ -142,8 +196,8 @@ impl BulkEdit {
                 })
             }
             TaskAction::Retry => {
-                let (patch, when) = self.patch_at(position)?;
-                api.retry_event(task, patch, when, by)?.into()
+                let (patch, when) = self.patch_for(task, position)?;
+                (api.retry_event(task, self.current_definition, patch, when, by)?).into()
             }
             TaskAction::Purge => PurgeTask { key, if_match, by }.into(),
             TaskAction::Done => LogEvent::from(Complete {
@@ -157,6 +211,24 @@ impl BulkEdit {
                 by,
             }),
         })
+    }
+}
+
+impl BulkExample {
+    pub(super) fn new(task: &Task, event: &LogEvent) -> BulkExample {
+        let url_in = |spec: &[u8]| Some(Spec::decode(spec).ok()?.target.http()?.url.clone());
+        let new_spec = match event {
+            LogEvent::Change(change) => change.spec.as_deref(),
+            LogEvent::RetryDead(retry) => retry.spec.as_deref(),
+            _ => None,
+        };
+        let url = url_in(&task.spec);
+        BulkExample {
+            app: task.key.app.to_string(),
+            id: task.key.id.to_string(),
+            new_url: (new_spec.and_then(url_in)).filter(|new| Some(new) != url.as_ref()),
+            url,
+        }
     }
 }
 

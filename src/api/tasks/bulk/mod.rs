@@ -7,6 +7,7 @@
 
 mod edit;
 mod scan;
+mod url_rewrite;
 
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
@@ -18,6 +19,7 @@ use utoipa::ToSchema;
 
 use self::edit::TaskAction;
 use self::scan::BulkScan;
+use self::url_rewrite::UrlRewrite;
 use super::filter::TaskFilterDto;
 use super::patch::TaskPatch;
 use crate::api::request::ApiState;
@@ -39,6 +41,11 @@ pub struct BulkRequest {
     /// If the action is `change` or `retry`: the JSON Merge Patch to apply to each task.
     #[schema(value_type = Option<TaskPatch>)]
     change: Option<Box<RawValue>>,
+    /// If the action is `change` or `retry`: corrects each task's URL.
+    rewrite_url: Option<UrlRewrite>,
+    /// If the action is `retry`: each run of a schedule starts from that schedule's current definition.
+    #[serde(default)]
+    current_definition: bool,
     /// If `change` sets a due time, each task becomes due this much later than the previous one,
     /// such as `10ms`.
     #[serde(default)]
@@ -65,7 +72,8 @@ pub struct BulkProgress {
     pub changed: usize,
     /// The number of matching tasks that were left unchanged, by reason: the task stage that
     /// prevents the action, `newer` (not counted by the dry run), `changed` (modified concurrently),
-    /// `unknown`, `invalid` or `forbidden`.
+    /// `unknown`, `invalid`, `forbidden`, `unmatched` (by `rewrite_url`) or `secrets` (it has a secret
+    /// header, which `change` must set again for another host).
     pub skipped: BTreeMap<Cow<'static, str>, usize>,
     /// Resend the request with this as `cursor` to continue; null when finished.
     pub next: Option<String>,
@@ -73,6 +81,22 @@ pub struct BulkProgress {
     /// After a dry run: send this with its next page, and the last one with the real request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub as_of: Option<String>,
+    /// After a dry run: the first task that would change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub example: Option<BulkExample>,
+    /// Why the first of the tasks that were skipped as `invalid` cannot be changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub invalid: Option<String>,
+}
+
+/// A task that a bulk action would change.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct BulkExample {
+    pub app: String,
+    pub id: String,
+    pub url: Option<String>,
+    /// Its URL afterwards, if that differs.
+    pub new_url: Option<String>,
 }
 
 /// Applies one action to every task that matches a filter.

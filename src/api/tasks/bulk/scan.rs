@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::edit::{BulkEdit, TaskAction};
-use super::{BulkProgress, BulkRequest};
+use super::edit::{BulkEdit, Skip, TaskAction};
+use super::{BulkExample, BulkProgress, BulkRequest};
 use crate::api::request::ApiState;
 use crate::api::tasks::filter::select_endpoint;
 use crate::api::tasks::pagination::{ListCursor, ListOrder, list_page};
@@ -56,12 +56,17 @@ impl BulkScan<'_> {
         let edit = BulkEdit {
             action: request.action,
             patch: request.change,
+            rewrite_url: request.rewrite_url,
+            current_definition: request.current_definition,
             spread: request.spread,
             by,
         };
         edit.validate(api)?;
-        let selection =
+        let mut selection =
             serde_json::json!(["tasks", request.filter, request.action, request.spread]);
+        if edit.rewrite_url.is_some() || edit.current_definition {
+            selection = serde_json::json!([selection, edit.rewrite_url]);
+        }
         let digest = BulkDigest::new(&selection, edit.patch.as_deref(), &edit.by);
         let endpoint = request.filter.endpoint.clone();
         let mut filter = api.scope(&edit.by)?.narrow(request.filter.validate()?)?;
@@ -186,12 +191,14 @@ impl BulkScan<'_> {
     }
 
     /// Reads a concurrently modified task again and retries the action.
-    async fn retry_task(&self, key: &Key, reads: usize) -> Result<ActionOutcome, Problem> {
+    async fn retry_task(&mut self, key: &Key, reads: usize) -> Result<ActionOutcome, Problem> {
         let cluster = self.api.read_barrier(false).await?;
         let Some(task) = cluster.read(|state| state.task(key))? else {
             return Ok(ActionOutcome::Skipped("unknown"));
         };
-        if reads > MAX_READS_PER_TASK || !self.filter.matches(&task) {
+        if reads > MAX_READS_PER_TASK
+            || !cluster.read(|state| state.matches(&self.filter, &task))?
+        {
             return Ok(ActionOutcome::Skipped("changed"));
         }
         let position = self.progress.matched;
@@ -204,7 +211,11 @@ impl BulkScan<'_> {
 
     /// Applies the action and returns one result per task, in order. `position` is the first task's
     /// index among all matches.
-    async fn apply(&self, tasks: &[Task], position: usize) -> Vec<Result<ActionOutcome, Problem>> {
+    async fn apply(
+        &mut self,
+        tasks: &[Task],
+        position: usize,
+    ) -> Vec<Result<ActionOutcome, Problem>> {
         let mut results = Vec::with_capacity(tasks.len());
         let mut events = Vec::new();
         let mut proposed = Vec::new();
@@ -221,10 +232,19 @@ impl BulkScan<'_> {
                 self.edit.event(self.api, task, position + n),
             ) {
                 (Some(stage), _) => Some(stage),
-                (None, Err(_)) => Some("invalid"),
+                (None, Err(Skip::Unmatched)) => Some("unmatched"),
+                (None, Err(Skip::Secrets)) => Some("secrets"),
+                (None, Err(Skip::Invalid(problem))) => {
+                    let reason = || format!("{}: {}", task.key, problem.detail);
+                    self.progress.invalid.get_or_insert_with(reason);
+                    Some("invalid")
+                }
                 (None, Ok(event)) if self.api.authorize(&event).is_err() => Some("forbidden"),
                 (None, Ok(event)) => {
-                    if !self.progress.dry_run {
+                    if self.progress.dry_run {
+                        (self.progress.example)
+                            .get_or_insert_with(|| BulkExample::new(task, &event));
+                    } else {
                         events.push(event);
                         proposed.push(n);
                     }

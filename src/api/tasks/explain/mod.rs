@@ -31,6 +31,11 @@ pub fn explain(task: &Task, rows: &[Row], now: Time, is_paused: bool) -> Vec<Str
     sentences
 }
 
+/// Returns how many of the sentences of [`explain`] describe each row.
+pub fn sentences_per_row(task: &Task, rows: &[Row]) -> Vec<usize> {
+    Narrator::from_rows(task, rows).counts
+}
+
 /// Returns the lateness of each finished attempt, with the history entry that ended it.
 pub fn attempt_lateness<'a>(task: &'a Task, rows: &'a [Row]) -> Vec<(&'a Row, LatenessBreakdown)> {
     Narrator::from_rows(task, rows).attempts

@@ -7,7 +7,7 @@ use super::phrases::{
     relative_to, shard_move_reason,
 };
 use super::upserts::describe_upsert;
-use crate::api::types::wording::display_text;
+use crate::api::types::wording::{display_text, with_message};
 use crate::executor::UNSENT_CAUSE;
 use crate::model::{
     Defer, FlowAction, Recall, RetryUncounted, Row, RowKind, Snooze, Spec, Stage, Task, Time,
@@ -33,12 +33,18 @@ pub(super) struct Narrator<'a> {
     trigger_delay: DelayCause,
     pub attempts: Vec<(&'a Row, LatenessBreakdown)>,
     pub sentences: Vec<String>,
+    /// The number of sentences for each row.
+    pub counts: Vec<usize>,
 }
 
 impl<'a> Narrator<'a> {
     pub fn from_rows(task: &'a Task, rows: &'a [Row]) -> Narrator<'a> {
         let mut narrator = Narrator::new(task);
-        rows.iter().for_each(|row| narrator.add_row(row));
+        for row in rows {
+            let before = narrator.sentences.len();
+            narrator.add_row(row);
+            narrator.counts.push(narrator.sentences.len() - before);
+        }
         narrator
     }
 
@@ -54,6 +60,7 @@ impl<'a> Narrator<'a> {
             trigger_delay: DelayCause::Uncommitted,
             attempts: Vec::new(),
             sentences: Vec::new(),
+            counts: Vec::new(),
         }
     }
 
@@ -326,6 +333,8 @@ impl<'a> Narrator<'a> {
 
     fn died(&mut self, row: &Row) {
         let error = display_text(row.error.as_deref().unwrap_or("no reason was given"));
+        let message = row.end.as_ref().and_then(|end| end.message());
+        let error = with_message(&error, message.as_deref());
         self.push(format!(
             "It failed permanently at {}{}: {error}{}.",
             row.at,

@@ -3,7 +3,7 @@
 
 use std::cmp::Ordering;
 
-use crate::api::types::wording::{display_principal, display_text};
+use crate::api::types::wording::{display_principal, display_text, with_message};
 use crate::model::{AttemptEnd, Defer, Paused, Rate, Recall, Row, Span, Spec, Target, Time, Wait};
 use crate::raft::LiveNodes;
 
@@ -294,12 +294,13 @@ pub fn describe_result(end: &AttemptEnd, executor: ExecutorKind) -> String {
         0 => String::from("no response"),
         status => format!("HTTP {status}"),
     };
-    match end.error.as_deref().map(display_text) {
+    let result = match end.error.as_deref().map(display_text) {
         None => status,
         // If the error text already starts with the HTTP status, do not repeat the status.
         Some(error) if error.starts_with(&status) => error.into_owned(),
         Some(error) => format!("{status}, {error}"),
-    }
+    };
+    with_message(&result, end.message().as_deref())
 }
 
 /// Returns a suffix such as ` by the API token`, or an empty string if the history entry has no

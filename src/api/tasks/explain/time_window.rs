@@ -250,7 +250,7 @@ impl ExplainQuery {
         }
         let mut scan = TimeWindowScan::new(self.from, self.to, self.filter.app.as_deref());
         cluster.scan_time_window(&mut scan, &mut |history| {
-            if found.len() < PAGE_MAX && self.filter.matches(&history.task) {
+            if found.len() < PAGE_MAX && self.filter.matches_record(&history.task) {
                 found.push(history.clone());
             }
         })?;

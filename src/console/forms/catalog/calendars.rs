@@ -55,6 +55,7 @@ pub const NEW: Form = Form {
     needs: VisitorRole::Manage,
     parent: "/ui/calendars",
     done: "/ui/calendars",
+    question: "",
 };
 
 pub const EDIT: Form = Form {
@@ -63,6 +64,7 @@ pub const EDIT: Form = Form {
     submit: "Save",
     source: Some(FormSource {
         path: "/v1/calendars/{name}",
+        is_template: false,
         extract: |body| {
             let calendar = parse_response::<CalendarView>(body)?.version.calendar;
             // Without `[]` in it, the field shows its example.

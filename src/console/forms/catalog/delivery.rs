@@ -1,7 +1,14 @@
 //! The fields that tasks and schedules share: target, retries and labels.
 
+use crate::api::retry_dto;
+use crate::console::durations::exact_duration;
 use crate::console::forms::definition::{FormSection, Style, section};
+use crate::console::forms::durations;
 use crate::console::forms::field::{Field, FieldKind, field};
+use crate::model::Retry;
+use crate::model::limits::{
+    ATTEMPTS_NEW, JITTER_DEFAULT_MILLI, PRIORITY_DEFAULT, TIMEOUT_DEFAULT, WORK_TIMEOUT_DEFAULT,
+};
 
 pub const HTTP: &[&str] = &["http"];
 pub const QUEUE: &[&str] = &["queue"];
@@ -22,9 +29,10 @@ pub const METHOD: Field = field(
     "Method",
     FieldKind::Choice(&["GET", "POST", "PUT", "PATCH", "DELETE"]),
 )
+.default(|| "POST".into())
 .only(HTTP);
-pub const HTTP_TIMEOUT: Field = field("target.http.timeout", "Timeout", FieldKind::Text)
-    .example("30s")
+pub const HTTP_TIMEOUT: Field = field("target.http.timeout", "Timeout", FieldKind::Duration)
+    .default(|| exact_duration(TIMEOUT_DEFAULT))
     .only(HTTP);
 pub const URL: Field = field("target.http.url", "URL", FieldKind::Text)
     .example("https://shop.example/hooks/report")
@@ -51,9 +59,13 @@ pub const KEY: Field = field("target.key", "Fairness key", FieldKind::Text)
     .only(QUEUE);
 pub const PRIORITY: Field = field("target.priority", "Priority", FieldKind::Number)
     .hint("0 to 9; higher goes first.")
+    .default(|| PRIORITY_DEFAULT.to_string())
     .only(QUEUE);
-pub const TIMEOUT: Field = field("target.timeout", "Attempt timeout", FieldKind::Text)
-    .example("30s")
+pub const TIMEOUT: Field = field("target.timeout", "Attempt timeout", FieldKind::Duration)
+    .default(|| {
+        let [queue, handler] = [WORK_TIMEOUT_DEFAULT, TIMEOUT_DEFAULT].map(exact_duration);
+        format!("queue {queue}, handler {handler}")
+    })
     .only(QUEUE_OR_HANDLER);
 pub const INVOKE: Field = field("target.invoke", "Handler", FieldKind::Text)
     .example("reports.build(\"daily\")")
@@ -73,11 +85,18 @@ pub const RETRIES: FormSection = section(
     "Retries",
     Style::Folded,
     &[
-        field("retry.attempts", "Attempts", FieldKind::Number).hint("Including the first."),
-        field("retry.max_age", "Give up after", FieldKind::Text).example("1d"),
-        field("retry.jitter", "Backoff jitter", FieldKind::Number).example("0.1"),
+        field("retry.attempts", "Attempts", FieldKind::Number)
+            .hint("Including the first.")
+            .default(|| ATTEMPTS_NEW.to_string()),
+        field("retry.max_age", "Give up after", FieldKind::Duration).example("1d"),
+        field("retry.jitter", "Backoff jitter", FieldKind::Number)
+            .default(|| (f64::from(JITTER_DEFAULT_MILLI) / 1_000.0).to_string()),
         field("retry.backoff", "Backoff", FieldKind::Json)
-            .example("{\"fixed\": \"30s\"}")
+            .hint("For equal delays, write {\"fixed\": \"30s\"}.")
+            .default(|| {
+                serde_json::to_string(&retry_dto(&Retry::default()).backoff).unwrap_or_default()
+            })
+            .check(|text| durations::check_json(&text.parse().unwrap_or_default(), &["factor"]))
             .merged(),
     ],
 );

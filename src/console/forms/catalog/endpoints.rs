@@ -134,6 +134,7 @@ pub const NEW: Form = Form {
     needs: VisitorRole::Manage,
     parent: "/ui/endpoints",
     done: "/ui/endpoints?app={app}",
+    question: "",
 };
 
 pub const EDIT: Form = Form {
@@ -142,6 +143,7 @@ pub const EDIT: Form = Form {
     submit: "Save",
     source: Some(FormSource {
         path: "/v1/apps/{app}/endpoints/{name}",
+        is_template: false,
         extract: |body| to_json(&parse_response::<EndpointView>(body)?.settings),
     }),
     sections: &[

@@ -18,16 +18,17 @@ const CONDITIONS: FormSection = section(
             "Count by",
             FieldKind::Choice(&["target", "schedule"]),
         )
+        .default(|| "target".into())
         .hint("By schedule, all other tasks are counted together."),
         field("count_retries", "Count retries", FieldKind::Flag)
             .hint("Every failed attempt is a failure."),
-        field("no_success_for", "No success for", FieldKind::Text).example("25h"),
-        field("backlog_age", "Backlog older than", FieldKind::Text).example("10m"),
-        field("cooldown", "Cooldown", FieldKind::Text)
+        field("no_success_for", "No success for", FieldKind::Duration).example("25h"),
+        field("backlog_age", "Backlog older than", FieldKind::Duration).example("10m"),
+        field("cooldown", "Cooldown", FieldKind::Duration)
             .hint("Minimum time from an alert to its recovery.")
             .example("15m"),
-        field("remind_every", "Remind every", FieldKind::Text).example("4h"),
-        field("muted_until", "Muted until", FieldKind::Text).example("2030-01-01T09:00:00Z"),
+        field("remind_every", "Remind every", FieldKind::Duration).example("4h"),
+        field("muted_until", "Muted until", FieldKind::Time),
     ],
 );
 
@@ -62,7 +63,7 @@ const WEBHOOK: FormSection = section(
         )
         .clear(Clear::Parent),
         field("signature.secret", "Signing secret", FieldKind::Text),
-        field("rate", "Rate", FieldKind::Text).example("20/m"),
+        field("rate", "Rate", FieldKind::Text).default(|| "20/m".into()),
         field("console_url", "Console address", FieldKind::Text)
             .hint("For the link in each notification.")
             .wide(1)
@@ -95,6 +96,7 @@ pub const NEW: Form = Form {
     needs: VisitorRole::Manage,
     parent: "/ui/notifications",
     done: "/ui/notifications?app={app}",
+    question: "",
 };
 
 pub const EDIT: Form = Form {
@@ -103,6 +105,7 @@ pub const EDIT: Form = Form {
     submit: "Save",
     source: Some(FormSource {
         path: "/v1/apps/{app}/notification-rules/{name}",
+        is_template: false,
         extract: |body| to_json(&parse_response::<RuleView>(body)?.settings),
     }),
     sections: &[CONDITIONS, FILTER, WEBHOOK],

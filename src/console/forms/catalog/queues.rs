@@ -1,8 +1,9 @@
 //! The forms that set a queue's limits.
 
 use super::to_json;
-use crate::api::response_types::QueueView;
+use crate::api::response_types::{QueueSettings, QueueView};
 use crate::console::client::parse_response;
+use crate::console::durations::exact_duration;
 use crate::console::forms::definition::{Form, FormSection, FormSource, Style, section};
 use crate::console::forms::field::{FieldKind, field};
 use crate::console::visitor::VisitorRole;
@@ -14,8 +15,11 @@ const LIMITS: FormSection = section(
         field("concurrency", "Concurrency", FieldKind::Number).hint("Tasks leased at once."),
         field("rate", "Rate", FieldKind::Text).example("500/s"),
         field("waiting", "Waiting tasks", FieldKind::Number).hint("Further submits are rejected."),
-        field("lease", "Lease", FieldKind::Text).example("30s"),
-        field("weight", "Weight", FieldKind::Number).hint("For workers that poll several queues."),
+        field("lease", "Lease", FieldKind::Duration)
+            .default(|| exact_duration(QueueSettings::default().lease())),
+        field("weight", "Weight", FieldKind::Number)
+            .hint("For workers that poll several queues.")
+            .default(|| QueueSettings::default().weight.to_string()),
     ],
 );
 
@@ -62,6 +66,7 @@ pub const NEW: Form = Form {
     needs: VisitorRole::Operate,
     parent: "/ui/queues",
     done: "/ui/queues",
+    question: "",
 };
 
 pub const EDIT: Form = Form {
@@ -70,6 +75,7 @@ pub const EDIT: Form = Form {
     submit: "Save",
     source: Some(FormSource {
         path: "/v1/queues/{queue}",
+        is_template: false,
         extract: |body| {
             // `PUT` keeps the pauses, and rejects a request that has them.
             let mut settings = parse_response::<QueueView>(body)?.settings;

@@ -1,4 +1,4 @@
-//! The forms that submit, edit and retry a task, and pause an application's tasks.
+//! The forms that submit, edit and retry one task or many, and pause an application's tasks.
 
 use super::delivery::{
     BINARY_BODY, BODY, HEADERS, HTTP_TIMEOUT, INVOKE, KEY, LABELS, METHOD, PAYLOAD, PRIORITY,
@@ -10,6 +10,7 @@ use crate::console::visitor::VisitorRole;
 
 const SOURCE: FormSource = FormSource {
     path: "/v1/tasks/{app}/{id}",
+    is_template: false,
     extract: |body| Ok(String::from_utf8_lossy(body).into_owned()),
 };
 
@@ -17,8 +18,8 @@ const APP: Field = field("app", "Application", FieldKind::Text)
     .example("shop")
     .errors(&["this request affects"])
     .required();
-const DUE_AT: Field = field("due_at", "Due at", FieldKind::Text).example("2030-01-31T09:00Z");
-const DELAY: Field = field("delay", "Delay", FieldKind::Text).example("10m");
+const DUE_AT: Field = field("due_at", "Due at", FieldKind::Time);
+const DELAY: Field = field("delay", "Delay", FieldKind::Duration).example("10m");
 
 const fn target_fields(target: Field) -> [Field; 13] {
     [
@@ -81,6 +82,7 @@ pub const NEW: Form = Form {
     needs: VisitorRole::Manage,
     parent: "/ui/tasks",
     done: "/ui/tasks/{app}/{id}",
+    question: "",
 };
 
 pub const EDIT: Form = Form {
@@ -114,6 +116,55 @@ pub const RETRY: Form = Form {
     ..EDIT
 };
 
+pub const EDIT_MANY: Form = Form {
+    name: "edit-tasks",
+    title: "Correct tasks",
+    submit: "Preview",
+    call: "POST /v1/tasks/bulk",
+    sections: &[
+        section(
+            "URL",
+            Style::Open,
+            &[
+                field("filter", "Filter", FieldKind::Hidden),
+                field("action", "Action", FieldKind::Hidden),
+                field("rewrite_url.from", "Old URL", FieldKind::Text)
+                    .hint("The start of the URL. A * stands for a part that differs between tasks, such as an id.")
+                    .example("https://shop.example/order/*/close")
+                    .wide(1),
+                field("rewrite_url.to", "New URL", FieldKind::Text)
+                    .hint("Each task keeps its own text for each *, and the rest of its URL.")
+                    .example("https://shop.example/orders/*/close")
+                    .wide(1),
+            ],
+        ),
+        section(
+            "Headers, timeout and timing",
+            Style::Folded,
+            &[
+                field("change.target.http.headers", "Set headers", FieldKind::Pairs(": "))
+                    .hint("One per line. Other headers are kept.")
+                    .example("Authorization: Bearer …"),
+                field("change.target.http.timeout", "Timeout", FieldKind::Duration).example("30s"),
+                field("change.delay", "Delay", FieldKind::Duration).hint("From now.").example("1m"),
+                field("spread", "Time between tasks", FieldKind::Duration)
+                    .hint("Spares the receiver. Needs a delay.")
+                    .example("100ms"),
+            ],
+        ),
+    ],
+    question: "These tasks will be corrected",
+    ..NEW
+};
+
+pub const RETRY_MANY: Form = Form {
+    name: "retry-tasks",
+    title: "Correct and retry tasks",
+    parent: "/ui/dead",
+    question: "These tasks will be corrected, and run again",
+    ..EDIT_MANY
+};
+
 pub const PAUSE_APPLICATION: Form = Form {
     name: "pause-application",
     title: "Pause an application",
@@ -130,5 +181,6 @@ pub const PAUSE_APPLICATION: Form = Form {
     )],
     needs: VisitorRole::Manage,
     parent: "/ui/applications",
-    done: "/ui/applications",
+    done: "/ui/applications/{app}",
+    question: "",
 };

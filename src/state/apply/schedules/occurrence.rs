@@ -4,15 +4,14 @@
 use std::sync::Arc;
 
 use super::rewind::early_runs;
-use super::run_inputs::set_input;
 use super::run_limit::{count_runs, reached_max_runs};
 use super::{is_next_range, prune_pauses, prune_versions, resolve_queued, version_mut};
 use crate::bugs::{self, Bug};
 use crate::model::limits::*;
 use crate::model::{
     CatchUp, Cause, Fate, Fire, FireObserved, Instead, Key, Level, Observed, Outcome,
-    OverlapPolicy, Queued, RowKind, RunOf, Running, SCHEDULE_HEADER, Schedule, Seq, Spec, Stage,
-    Submit, Target, Time, When, proof_with,
+    OverlapPolicy, Queued, RowKind, RunOf, Running, Schedule, Seq, Spec, Stage, Submit, Time, When,
+    proof_with,
 };
 use crate::state::apply::State;
 use crate::state::record::EntryContext;
@@ -337,28 +336,14 @@ impl State {
         let version = s.version_of(o.version).or(s.version())?;
         let mut spec = Spec::decode(&version.definition.task).ok()?;
         if let Some(input) = input {
-            set_input(&mut spec.target, &input);
+            spec.target.set_input(&input);
         }
-        let run_of = || RunOf {
+        spec.target.set_run(RunOf {
             schedule: s.id.to_string(),
             version: o.version,
             planned: o.planned,
             cause: o.cause,
-        };
-        match &mut spec.target {
-            Target::Handler(handled) => handled.run_of = Some(run_of()),
-            Target::Queue(work) => work.run_of = Some(run_of()),
-            Target::Http(http) => {
-                for (name, value) in [
-                    (SCHEDULE_HEADER, s.id.to_string()),
-                    ("horolog-schedule-version", o.version.to_string()),
-                    ("horolog-planned-at", o.planned.to_string()),
-                    ("horolog-cause", o.cause.name().to_owned()),
-                ] {
-                    http.headers.insert(name.to_owned(), value);
-                }
-            }
-        }
+        });
         let spec = spec.encode();
         let when = When::At(o.at);
         let event = Submit {
@@ -366,7 +351,7 @@ impl State {
             key,
             when,
             spec,
-            by: "schedule".into(),
+            by: Schedule::ACTOR.into(),
         };
         match self.submit(entry, event) {
             Outcome::Task { new: true, task } => Some(task.seq),
@@ -443,6 +428,11 @@ impl State {
             ended: None,
         };
         let counts = &self.table.schedules.stats.counts;
-        s.write(fire, (counts.live + counts.deleted) as usize)
+        // Failures that count towards a pause keep the longest history, however many schedules exist.
+        let sharing = match s.failures_towards_pause() {
+            Some((1.., _)) => 1,
+            _ => (counts.live + counts.deleted) as usize,
+        };
+        s.write(fire, sharing)
     }
 }

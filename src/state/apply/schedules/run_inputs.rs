@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use crate::bugs::{self, Bug};
-use crate::model::{Body, Cause, MemoKind, Outcome, Refusal, RunWithInput, Target};
+use crate::model::{Cause, MemoKind, Outcome, Refusal, RunWithInput};
 use crate::state::apply::State;
 use crate::state::record::{EntryContext, Memo};
 
@@ -76,12 +76,4 @@ impl State {
 
 fn memo_name(schedule: &str, tag: &str) -> String {
     format!("{}{schedule}/{tag}", MemoKind::RunInput.prefix())
-}
-
-pub(super) fn set_input(target: &mut Target, input: &str) {
-    match target {
-        Target::Http(http) => http.body = Body::Json(input.to_owned()),
-        Target::Handler(handled) => handled.params = Some(input.to_owned()),
-        Target::Queue(work) => work.payload = Some(input.to_owned()),
-    }
 }

@@ -55,10 +55,11 @@ impl CopyProgress {
                 }
                 CopyProgress::Schedules(ref after) => {
                     let mut next = CopyProgress::Tasks(None);
+                    let level = image.checkpoint_meta()?.map(|meta| meta.core.level);
                     for schedule in image.schedules_after(after.as_deref(), READ_BATCH)? {
                         next = CopyProgress::Schedules(Some(schedule.id.clone()));
                         bytes += schedule.bytes();
-                        layer.import_schedule(Arc::new(schedule));
+                        layer.import_schedule(Arc::new(schedule), level.unwrap_or_default());
                     }
                     next
                 }

@@ -13,7 +13,7 @@ use crate::state::record::CompletionMark;
 use crate::state::record::archive::ArchiveEntry;
 use crate::state::record::label_index::labels;
 use crate::state::record::layer::IndexEntry;
-use crate::state::record::schedule_index::{IndexedSchedule, indexed_id};
+use crate::state::record::schedule_index::{IndexedSchedule, failing_row, indexed_id};
 use crate::state::store::StoreResult;
 use crate::state::store::redb::integrity::{IntegrityChecker, archived_subject, task_subject};
 use crate::state::store::redb::rows::{decode_key, encode_key};
@@ -219,11 +219,11 @@ impl EntryCheck<'_> {
             }
             TreeId::ScheduleIndex => {
                 let id = indexed_id(key);
-                let rows = self
-                    .view
-                    .schedule(id)?
-                    .map(|s| IndexedSchedule::of(&s).rows(id));
-                let matches = rows.iter().flatten().any(|(expected, _)| expected == key);
+                let matches = self.view.schedule(id)?.is_some_and(|s| {
+                    let mut rows = IndexedSchedule::of(&s).rows(id);
+                    rows.extend(s.is_failing().then(|| failing_row(id)));
+                    rows.iter().any(|(expected, _)| expected == key)
+                });
                 return Ok((!matches).then(|| format!("schedule {id}")));
             }
             TreeId::ArchiveIds => {
