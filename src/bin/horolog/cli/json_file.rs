@@ -1,6 +1,7 @@
-//! JSON input files, whose errors are reported with the line that they refer to.
+//! JSON input files, whose errors are reported with the line that they refer to. They may contain
+//! comments and trailing commas.
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use http::StatusCode;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -26,7 +27,7 @@ impl JsonFile {
         };
         let bytes = read_input(path)?;
         let text = utf8(&bytes).map_err(|reason| anyhow!("{name}: {reason}"))?;
-        let text = text.to_owned();
+        let text = blank_comments(text).with_context(|| format!("{name} is not JSON"))?;
         Ok(JsonFile { name, text })
     }
 
@@ -45,6 +46,32 @@ impl JsonFile {
         let line = memchr::memchr_iter(b'\n', before).count() + 1;
         format!("{}, line {line}", self.name)
     }
+}
+
+/// Replaces comments and trailing commas with spaces, so that all else keeps its line and column.
+fn blank_comments(text: &str) -> Result<String> {
+    // The library ends a line comment only at a line feed, and accepts an unclosed block comment,
+    // which would hide the rest of the file. Such a comment also blanks the final marker.
+    let mut bytes = format!("{}\n0", text.replace('\r', "\n")).into_bytes();
+    let has_stray_slash = json_strip_comments::strip_slice(&mut bytes).is_err();
+    ensure!(
+        bytes.pop() == Some(b'0'),
+        "a comment starts with /* but does not end with */"
+    );
+    bytes.truncate(text.len());
+    let mut last_blanked = None;
+    for (index, original) in text.bytes().enumerate() {
+        if matches!(original, b'\r' | b'\n') {
+            bytes[index] = original;
+        } else if bytes[index] != original {
+            last_blanked = Some(index);
+        }
+    }
+    // The library stops after blanking that slash. The JSON parser reports it with its position.
+    if let Some(index) = last_blanked.filter(|_| has_stray_slash) {
+        bytes[index] = b'/';
+    }
+    Ok(String::from_utf8(bytes)?)
 }
 
 /// Adds the line to the server's rejection of a body that was made from `file`. `overridden` says
@@ -97,4 +124,26 @@ pub fn child<'a>(parent: &'a str, step: &str) -> Option<&'a str> {
 /// Returns the fields of an object, or none if `text` is not an object.
 pub fn fields(text: &str) -> BTreeMap<String, &RawValue> {
     serde_json::from_str(text).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn comments_are_blanked_in_place() {
+        for (text, expected) in [
+            ("[1, // é\r2,]", "[1,      \r2 ]"),
+            ("/* a\r\nb */1 # c", "    \r\n    1    "),
+            (
+                r#""http://a/#b /* \" // ,]""#,
+                r#""http://a/#b /* \" // ,]""#,
+            ),
+            ("/**/ 1 / 2", "     1 / 2"),
+            ("1 /", "1 /"),
+        ] {
+            assert_eq!(blank_comments(text).unwrap(), expected);
+        }
+        assert!(blank_comments("{} /* {}").is_err());
+    }
 }
