@@ -32,6 +32,7 @@ mod signature;
 mod task;
 mod token;
 mod top;
+mod unitless;
 mod work_dir;
 
 use anyhow::{Context, Result};

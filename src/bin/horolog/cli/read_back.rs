@@ -20,7 +20,7 @@ use horolog::model::{MASK, is_secret};
 pub fn schedule(text: &str) -> Result<RawObject<'_>> {
     static STATUS: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
         let mut names = &own_fields::<ScheduleView>() | &own_fields::<ListedSchedule>();
-        names.insert("version".to_owned());
+        names.extend(["version", "warnings"].map(str::to_owned));
         names
     });
     let mut definition = without_status(text, "changed_at", &STATUS)?;

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use http::{Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::cli::output::print_data;
@@ -127,6 +128,17 @@ impl ApiResponse {
     /// Fails if the response does not have that shape.
     pub fn parse<T: DeserializeOwned>(&self) -> Result<T> {
         serde_json::from_str(&self.text).context("cannot parse the server's response")
+    }
+
+    /// Returns the server's `warnings` about the request. Older servers send none.
+    pub fn warnings(&self) -> Vec<String> {
+        #[derive(Deserialize)]
+        struct Warned {
+            warnings: Vec<String>,
+        }
+        self.parse::<Warned>()
+            .map(|warned| warned.warnings)
+            .unwrap_or_default()
     }
 
     /// Prints the raw response with `--json`; otherwise parses it and calls `print_text`.

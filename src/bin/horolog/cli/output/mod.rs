@@ -73,6 +73,11 @@ pub fn print_note(text: &str) {
     let _ = writeln!(io::stderr().lock(), "{}", escape_control(text));
 }
 
+/// Prints a warning to standard error.
+pub fn print_warning(text: &str) {
+    print_note(&format!("warning: {text}"));
+}
+
 /// Escapes control, separator and bidirectional formatting characters as `\uXXXX`. Keeps line feeds.
 fn escape_control(text: &str) -> Cow<'_, str> {
     let needs_escape = |c: char| {

@@ -1,36 +1,49 @@
-//! `horolog schedule apply`: makes the cluster's schedules match a file.
+//! `horolog schedule apply`: makes the cluster's schedules match files.
 
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use anyhow::{Result, anyhow, bail, ensure};
 use clap::Args;
 use futures::{StreamExt as _, stream};
 use http::{Method, StatusCode};
-use serde::Serialize;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::count_limits::early_deletions;
-use super::export::{for_each_schedule, id_of, scope_of};
-use super::format::{self, Scope};
-use super::plan::{PlannedAction, PlannedChange, compact, is_reformatted, plan};
-use crate::cli::UsageError;
+use super::export::{id_of, scope_of};
+use super::format;
+use super::plan::{PlannedAction, PlannedChange, is_reformatted, plan, warnings_in};
+use super::prune::{plan_deletions, prune_scopes};
+use super::report::{print_change, print_summary};
+use super::secrets::{Secrets, masked};
+use super::sources::read_all;
+use super::variables::{expand, warn_about_placeholders};
 use crate::cli::client::{ApiClient, Unreachable, api_path, is_rejected};
 use crate::cli::json_file::{JsonFile, rejected_value};
-use crate::cli::output::{escape_inline, plural, print_data, print_line, print_note};
-use horolog::api::response_types::ScheduleView;
+use crate::cli::output::{plural, print_note, print_warning};
+use crate::cli::unitless::check_request;
 use horolog::model::split_schedule_id;
 
 /// Maximum number of requests in flight.
 const CONCURRENCY: usize = 16;
 /// Planning stops after this many invalid schedules.
 const ERRORS_MAX: usize = 20;
+/// Further durations without a unit are only counted, since a generated file has one per schedule.
+const UNITLESS_SHOWN_MAX: usize = 20;
 
 #[derive(Debug, Args)]
 pub struct ApplyArgs {
-    /// JSON file with the schedules, or - for standard input.
-    file: PathBuf,
-    /// Also delete the schedules that are in scope but not in the file. The scope is the one that
-    /// `export` recorded in the file, unless --group is given.
+    /// JSON files with the schedules, or - for standard input. A directory stands for the .json,
+    /// .jsonc, .jsonl and .ndjson files in and below it, except hidden ones.
+    #[arg(required = true, value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Replace ${NAME} in string values with the environment variable NAME, which must be set.
+    ///
+    /// $${ stands for a literal ${. The values are hidden in the output, except in schedule ids.
+    /// The server stores them, and masks only those in secret headers.
+    #[arg(long)]
+    expand_env: bool,
+    /// Also delete the schedules that are in scope but in none of the files. The scope is what
+    /// `export` recorded in the files, unless --group is given.
     #[arg(long)]
     prune: bool,
     /// With --prune: delete only in this group; may be repeated.
@@ -44,22 +57,62 @@ pub struct ApplyArgs {
     dry_run: bool,
 }
 
+/// A schedule as it is written in a file.
+#[derive(Clone, Copy)]
+struct WrittenSchedule<'a> {
+    file: &'a JsonFile,
+    /// A slice of the file's text.
+    text: &'a str,
+}
+
 pub async fn apply(server: &ApiClient, args: &ApplyArgs) -> Result<()> {
-    let file = JsonFile::read(&args.file)?;
-    let contents = format::parse(&file)?;
-    let scope = args
-        .prune
-        .then(|| prune_scope(args, contents.scope))
-        .transpose()?;
-    let mut changes = plan_all(server, &file, &contents.schedules).await?;
-    if let Some(scope) = scope {
-        let is_in_scope = |id: &String| scope.groups.contains(split_schedule_id(id).0);
-        ensure!(
-            args.group.is_empty() || changes.is_empty() || changes.keys().any(is_in_scope),
-            "{} has no schedule in --group; nothing was changed",
-            file.name
+    let mut files = read_all(&args.files)?;
+    let mut secrets = Secrets::default();
+    for file in &mut files {
+        if args.expand_env {
+            // Syntax errors are reported first, with the columns of the file as it is written.
+            format::parse(file)?;
+            file.text =
+                expand(file, &mut secrets).map_err(|error| error.context("nothing was changed"))?;
+        } else {
+            warn_about_placeholders(file);
+        }
+    }
+    let mut schedules = Vec::new();
+    let mut recorded = Vec::new();
+    for file in &files {
+        let contents = format::parse(file)?;
+        schedules.extend(
+            contents
+                .schedules
+                .into_iter()
+                .map(|text| WrittenSchedule { file, text }),
         );
-        plan_deletions(server, &scope, &mut changes).await?;
+        recorded.extend(contents.scope);
+    }
+    let scopes = if args.prune {
+        prune_scopes(&scope_of(&args.group, &args.label)?, &recorded)?
+    } else {
+        Vec::new()
+    };
+    warn_about_units(&schedules, &secrets);
+    let mut changes = plan_all(server, &schedules, &secrets).await?;
+    let is_in_group = |id: &String| {
+        args.group
+            .iter()
+            .any(|group| group == split_schedule_id(id).0)
+    };
+    ensure!(
+        args.group.is_empty() || changes.is_empty() || changes.keys().any(is_in_group),
+        "{} has no schedule in --group; nothing was changed",
+        if let [file] = &files[..] {
+            &file.name
+        } else {
+            "the input"
+        }
+    );
+    for scope in &scopes {
+        plan_deletions(server, scope, &mut changes).await?;
     }
     let mut changes = Vec::from_iter(changes.into_values());
     // Deletions come last where the count limits allow, so that a schedule that was renamed is not
@@ -72,58 +125,72 @@ pub async fn apply(server: &ApiClient, args: &ApplyArgs) -> Result<()> {
         )
     });
     if !args.dry_run {
-        execute_all(server, &changes).await?;
+        execute_all(server, &changes, &secrets).await?;
     } else if !server.as_json {
         changes.iter().for_each(print_change);
     }
     print_summary(server, &changes, args.dry_run)
 }
 
-fn prune_scope(args: &ApplyArgs, recorded: Option<Scope>) -> Result<Scope> {
-    let mut scope = scope_of(&args.group, &args.label)?;
-    let Some(recorded) = recorded else {
-        let message = "--prune needs a scope: pass --group, or use a file from `schedule export`";
-        ensure!(!scope.groups.is_empty(), UsageError(message.to_owned()));
-        return Ok(scope);
-    };
-    if scope.groups.is_empty() {
-        scope.groups = recorded.groups;
+fn warn_about_units(schedules: &[WrittenSchedule<'_>], secrets: &Secrets) {
+    let mut found = schedules.iter().flat_map(|schedule| {
+        check_request(schedule.text)
+            .into_iter()
+            .map(|field| (schedule.file, field))
+    });
+    for (file, field) in found.by_ref().take(UNITLESS_SHOWN_MAX) {
+        print_warning(&format!(
+            "{}: {}",
+            file.position(field.value),
+            secrets.redact(&field.warning)
+        ));
     }
-    // An export by label lacks the other schedules of its groups, so its labels always apply.
-    for (key, value) in recorded.labels {
-        let given = scope.labels.entry(key.clone()).or_insert(value.clone());
-        ensure!(
-            *given == value,
-            "--label conflicts with {key}={value} in the file's `scope`"
-        );
+    let more = found.count();
+    if more > 0 {
+        print_warning(&format!("{} without a unit", plural(more, "more duration")));
     }
-    Ok(scope)
 }
 
-/// Plans the file's schedules, by id. Prints every invalid one, and then fails.
+/// Plans the schedules, by id. Prints every invalid one, and then fails.
 async fn plan_all(
     server: &ApiClient,
-    file: &JsonFile,
-    schedules: &[&str],
+    schedules: &[WrittenSchedule<'_>],
+    secrets: &Secrets,
 ) -> Result<BTreeMap<String, PlannedChange>> {
     let plans = schedules
         .iter()
-        .map(|text| async move { (*text, plan(server, text).await) });
+        .map(|written| async move { (*written, plan(server, written.text).await) });
     let mut plans = stream::iter(plans).buffered(CONCURRENCY);
     let mut changes = BTreeMap::new();
+    let mut origins = BTreeMap::new();
     let mut errors = 0;
-    while let Some((text, result)) = plans.next().await {
-        let error = match result.map(|change| changes.insert(change.id.clone(), change)) {
-            Ok(None) => continue,
-            Ok(Some(_)) => anyhow!("the file has this id twice"),
+    while let Some((written, result)) = plans.next().await {
+        let error = match result {
+            Ok(mut change) => match *origins.entry(change.id.clone()).or_insert(written) {
+                first if std::ptr::eq(first.text, written.text) => {
+                    hide_secrets(&mut change, secrets);
+                    print_warnings(&change.id, &change.warnings, secrets);
+                    changes.insert(change.id.clone(), change);
+                    continue;
+                }
+                first if std::ptr::eq(first.file, written.file) => {
+                    anyhow!("the file has this id twice")
+                }
+                first => anyhow!(
+                    "this id is also defined in {}",
+                    first.file.position(first.text)
+                ),
+            },
             Err(error) if is_about_the_server(&error) => {
                 return Err(error.context("nothing was changed"));
             }
             Err(error) => error,
         };
+        let WrittenSchedule { file, text } = written;
         let value = rejected_value(&error, text).map_or(text, |(_, value)| value);
         let id = id_of(text).map(|id| format!(" ({id})")).unwrap_or_default();
-        print_note(&format!("{}{id}: {error:#}", file.position(value)));
+        let error = secrets.redact(&format!("{error:#}"));
+        print_note(&format!("{}{id}: {error}", file.position(value)));
         errors += 1;
         if errors == ERRORS_MAX {
             break;
@@ -137,36 +204,34 @@ async fn plan_all(
     Ok(changes)
 }
 
+fn hide_secrets(change: &mut PlannedChange, secrets: &Secrets) {
+    change
+        .changed
+        .retain(|_, values| !(secrets.is_revealed_by(values) && is_reformatted(values)));
+    for values in change.changed.values_mut() {
+        if secrets.is_revealed_by(values) {
+            *values = masked(values);
+        }
+    }
+}
+
+fn print_warnings(id: &str, warnings: &[String], secrets: &Secrets) {
+    for warning in warnings {
+        print_warning(&format!("{id}: {}", secrets.redact(warning)));
+    }
+}
+
 /// Returns whether every other schedule of the file would fail in the same way.
 fn is_about_the_server(error: &anyhow::Error) -> bool {
     error.is::<Unreachable>() || is_rejected(error, StatusCode::UNAUTHORIZED)
 }
 
-async fn plan_deletions(
-    server: &ApiClient,
-    scope: &Scope,
-    changes: &mut BTreeMap<String, PlannedChange>,
-) -> Result<()> {
-    for group in &scope.groups {
-        for_each_schedule(server, Some(group), &scope.labels, |id, text| {
-            if !changes.contains_key(id) && split_schedule_id(id).0 == group {
-                let version = serde_json::from_str::<ScheduleView>(text)?
-                    .definition
-                    .version;
-                changes.insert(
-                    id.to_owned(),
-                    PlannedChange::new(id, PlannedAction::Delete, version),
-                );
-            }
-            Ok(())
-        })
-        .await?;
-    }
-    Ok(())
-}
-
 /// Makes the changes in batches, and stops after a batch with a failure.
-async fn execute_all(server: &ApiClient, changes: &[PlannedChange]) -> Result<()> {
+async fn execute_all(
+    server: &ApiClient,
+    changes: &[PlannedChange],
+    secrets: &Secrets,
+) -> Result<()> {
     let changes = Vec::from_iter(
         changes
             .iter()
@@ -180,9 +245,17 @@ async fn execute_all(server: &ApiClient, changes: &[PlannedChange]) -> Result<()
         let mut failures = Vec::new();
         for (change, result) in batch.iter().zip(results.await) {
             match result {
-                Ok(()) if server.as_json => {}
-                Ok(()) => print_change(change),
-                Err(error) => failures.push(format!("{}: {error:#}", change.id)),
+                Ok(mut warnings) => {
+                    if !server.as_json {
+                        print_change(change);
+                    }
+                    warnings.retain(|warning| !change.warnings.contains(warning));
+                    print_warnings(&change.id, &warnings, secrets);
+                }
+                Err(error) => {
+                    let error = secrets.redact(&format!("{error:#}"));
+                    failures.push(format!("{}: {error}", change.id));
+                }
             }
         }
         for failure in &failures {
@@ -197,7 +270,8 @@ async fn execute_all(server: &ApiClient, changes: &[PlannedChange]) -> Result<()
     Ok(())
 }
 
-async fn execute(server: &ApiClient, change: &PlannedChange) -> Result<()> {
+/// Makes one change, and returns the server's warnings about it.
+async fn execute(server: &ApiClient, change: &PlannedChange) -> Result<Vec<String>> {
     let conditional = |method| {
         let request = server.request(method, api_path(["schedules", &change.id]));
         request.if_match(change.version.into())
@@ -207,100 +281,18 @@ async fn execute(server: &ApiClient, change: &PlannedChange) -> Result<()> {
     if change.paused == Some(true) {
         post("pause").json(&json!({})).await?;
     }
-    match (change.action, change.body.clone()) {
+    let warnings = match (change.action, change.body.clone()) {
         (PlannedAction::Create, Some(body)) => {
-            _ = server.post("/v1/schedules").raw_json(body).await?
+            warnings_in(&server.post("/v1/schedules").raw_json(body).await?)
         }
-        (PlannedAction::Update, Some(body)) => _ = conditional(Method::PUT).raw_json(body).await?,
-        (PlannedAction::Delete, _) => _ = conditional(Method::DELETE).await?,
-        _ => {}
-    }
+        (PlannedAction::Update, Some(body)) => {
+            warnings_in(&conditional(Method::PUT).raw_json(body).await?)
+        }
+        (PlannedAction::Delete, _) => conditional(Method::DELETE).await?.warnings(),
+        _ => Vec::new(),
+    };
     if change.paused == Some(false) {
         post("resume").await?;
     }
-    Ok(())
-}
-
-fn print_change(change: &PlannedChange) {
-    let id = &change.id;
-    match change.action {
-        PlannedAction::Create => print_line(&format!("+ {id}")),
-        PlannedAction::Update => print_line(&format!("~ {id}")),
-        PlannedAction::Delete => print_line(&format!("- {id}")),
-        PlannedAction::Skip => print_line(&format!(
-            "! {id} is not created: it has no future occurrences"
-        )),
-        PlannedAction::Keep => {}
-    }
-    let changed = Vec::from_iter(
-        change
-            .changed
-            .iter()
-            .filter(|(_, values)| !is_reformatted(values)),
-    );
-    for &(field, values) in &changed {
-        for (sign, value) in ['-', '+'].iter().zip(values) {
-            if let Some(value) = value {
-                print_line(&format!(
-                    "    {sign} {field}: {}",
-                    escape_inline(&compact(value))
-                ));
-            }
-        }
-    }
-    if change.action == PlannedAction::Update && change.body.is_some() && changed.is_empty() {
-        print_line("    ~ secret headers");
-    }
-    if let Some(paused) = change.paused {
-        print_line(&format!(
-            "    - paused: {}\n    + paused: {paused}",
-            !paused
-        ));
-    }
-}
-
-fn print_summary(server: &ApiClient, changes: &[PlannedChange], dry_run: bool) -> Result<()> {
-    #[derive(Serialize)]
-    struct Summary<'a> {
-        dry_run: bool,
-        unchanged: usize,
-        changes: Vec<&'a PlannedChange>,
-    }
-    let count = |action| {
-        changes
-            .iter()
-            .filter(|change| change.action == action)
-            .count()
-    };
-    let unchanged = count(PlannedAction::Keep);
-    if server.as_json {
-        let changes = changes
-            .iter()
-            .filter(|change| change.action != PlannedAction::Keep)
-            .collect();
-        let summary = serde_json::to_string(&Summary {
-            dry_run,
-            unchanged,
-            changes,
-        });
-        print_data(&summary.context("cannot encode the changes")?);
-        return Ok(());
-    }
-    let [created, updated, deleted] = [
-        PlannedAction::Create,
-        PlannedAction::Update,
-        PlannedAction::Delete,
-    ]
-    .map(count);
-    print_line(&if dry_run {
-        format!(
-            "{created} to create, {updated} to update, {deleted} to delete, {unchanged} unchanged"
-        )
-    } else {
-        format!("{created} created, {updated} updated, {deleted} deleted, {unchanged} unchanged")
-    });
-    if dry_run {
-        print_note("nothing was changed; leave out --dry-run to apply");
-    }
-    Ok(())
+    Ok(warnings)
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::cli::json_file::{JsonFile, fields};
 
 /// The schedules of which a file is the complete list: those in one of `groups` with all `labels`.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Scope {
     pub groups: BTreeSet<String>,

@@ -7,8 +7,8 @@ use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
 use super::export::id_of;
-use crate::cli::client::{ApiClient, api_path, is_rejected};
-use crate::cli::json_file::fields;
+use crate::cli::client::{ApiClient, ApiResponse, api_path, is_rejected};
+use crate::cli::json_file::{child, fields};
 use crate::cli::read_back::{self, check_masked_headers, secret_headers};
 use horolog::api::NO_FUTURE_OCCURRENCES;
 use horolog::api::response_types::{FieldChange, ScheduleDryRun, ScheduleView};
@@ -42,6 +42,9 @@ pub struct PlannedChange {
     /// The version that the change was planned against.
     #[serde(skip)]
     pub version: u32,
+    /// The server's warnings and notes about the new definition.
+    #[serde(skip)]
+    pub warnings: Vec<String>,
 }
 
 impl PlannedChange {
@@ -53,6 +56,7 @@ impl PlannedChange {
             paused: None,
             body: None,
             version,
+            warnings: Vec::new(),
         }
     }
 }
@@ -82,20 +86,31 @@ pub async fn plan(server: &ApiClient, text: &str) -> Result<PlannedChange> {
 async fn plan_create(server: &ApiClient, id: &str, text: &str) -> Result<PlannedChange> {
     let body = read_back::schedule(text)?.to_string();
     let request = server.post("/v1/schedules").query("dry_run", Some(true));
-    match request.raw_json(body.clone()).await {
+    let warnings = match request.raw_json(body.clone()).await {
         // A file stays valid after one of its schedules has finished and been deleted.
         Err(error) if error.to_string().ends_with(NO_FUTURE_OCCURRENCES) => {
             return Ok(PlannedChange::new(id, PlannedAction::Skip, 0));
         }
         // The server checks the count limits last. Whether the file fits depends on all its changes.
-        Err(error) if is_at_count_limit(&error) => {}
-        response => _ = response?,
-    }
+        Err(error) if is_at_count_limit(&error) => Vec::new(),
+        response => warnings_in(&response?),
+    };
     check_masked_headers(&body, None)?;
     Ok(PlannedChange {
         body: Some(body),
+        warnings,
         ..PlannedChange::new(id, PlannedAction::Create, 0)
     })
+}
+
+/// Returns the `warnings` of a response, and its `notes`, which `apply` shows nowhere else.
+pub fn warnings_in(response: &ApiResponse) -> Vec<String> {
+    let notes = child(&response.text, "notes").unwrap_or_default();
+    [
+        response.warnings(),
+        serde_json::from_str(notes).unwrap_or_default(),
+    ]
+    .concat()
 }
 
 fn is_at_count_limit(error: &anyhow::Error) -> bool {
@@ -130,7 +145,8 @@ async fn plan_update(
             .query("dry_run", Some(true))
             .query("from", now)
             .query("to", now);
-        let dry_run: ScheduleDryRun = request.raw_json(body.clone()).await?.parse()?;
+        let response = request.raw_json(body.clone()).await?;
+        let dry_run: ScheduleDryRun = response.parse()?;
         let Some(differs) = dry_run.differs else {
             bail!("the server is too old to compare definitions; upgrade it");
         };
@@ -144,6 +160,7 @@ async fn plan_update(
                     "`version` is {expected}, but the schedule is at version {version}"
                 );
             }
+            change.warnings = warnings_in(&response);
             change.changed = dry_run.changed;
             change.body = Some(body);
         }
