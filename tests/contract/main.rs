@@ -8,6 +8,7 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod cli_helpers;
 mod task_helpers;
 
 mod api_tls;
@@ -19,9 +20,11 @@ mod bulk_actions;
 mod calendar_files;
 mod calendars;
 mod cli_commands;
+mod cli_durations_and_times;
 mod cli_log;
 mod cli_output;
 mod cli_top;
+mod cli_updates;
 mod consumer_shard_sets;
 mod dead_letters;
 mod dev_cluster;
@@ -57,6 +60,7 @@ mod queues;
 mod release_script;
 mod reports;
 mod round_trip;
+mod schedule_apply_inputs;
 mod schedule_definitions;
 mod schedule_files;
 mod schedule_import_fields;

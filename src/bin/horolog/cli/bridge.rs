@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::client::{ApiClient, RemoteCommand, api_path};
+use super::flags::time::normalize_time;
 use super::output::problem::without_json_position;
 use super::output::{cell, print_line, print_rows};
 use horolog::api::response_types::{Bridges, NamedBridge};
@@ -42,7 +43,7 @@ pub enum BridgeCommand {
         name: String,
         /// `newest`, `oldest`, a time (for a source), or a change feed position (for a sink).
         /// `oldest` rebuilds a mirror.
-        #[arg(value_name = "POSITION")]
+        #[arg(value_name = "POSITION", value_parser = normalize_time)]
         place: String,
     },
     /// Deletes the stored offset of a bridge that is no longer configured.

@@ -14,9 +14,11 @@ mod demo;
 mod dev;
 mod endpoint;
 mod examples;
+mod flags;
 mod import;
 mod input;
 mod json_file;
+mod json_path;
 mod key;
 mod local_cluster;
 mod log;
@@ -113,7 +115,7 @@ enum Command {
     /// Submits the tasks in a file.
     ///
     /// The import is idempotent: tasks that were already submitted are not created again.
-    Import(import::ImportArgs),
+    Import(Box<import::ImportArgs>),
     /// Inspects and verifies the data directory of a stopped node.
     Log(log::LogArgs),
     /// Forms a new cluster from one surviving node after the quorum is permanently lost.
@@ -143,8 +145,12 @@ pub fn run() -> ExitCode {
     // install a hook that does not print their backtraces.
     horolog::log::install_engine_panic_hook();
     // Exits with status 2 on a usage error.
-    let matches = examples::add_to_help(Cli::command()).get_matches();
+    let mut command = examples::add_to_help(Cli::command());
+    let matches = command.get_matches_mut();
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|e| e.exit());
+    for warning in flags::duration::unitless_warnings(&command, &matches) {
+        output::print_warning(&warning);
+    }
     let result = match cli.command {
         Command::Dev(args) => dev::run(&args),
         Command::Serve(args) => serve::run(&args),
@@ -166,7 +172,7 @@ pub fn run() -> ExitCode {
         Command::Token(args) => block_on(token::run(args)),
         Command::Sign(args) => signature::sign(&args),
         Command::Verify(args) => signature::verify(&args),
-        Command::Import(args) => block_on(import::run(args)),
+        Command::Import(args) => block_on(import::run(*args)),
         Command::Log(args) => log::run(&args),
         Command::Recover(args) => cluster::recover::run(&args),
         Command::Completions { shell } => {

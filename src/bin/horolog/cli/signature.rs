@@ -6,6 +6,7 @@ use clap::Args;
 use std::path::PathBuf;
 
 use super::UsageError;
+use super::flags::time::parse_time;
 use super::input::read_input;
 use super::output::{print_data, print_line};
 use horolog::executor::signing::Secret;
@@ -54,7 +55,7 @@ pub struct SignArgs {
     #[arg(long, default_value = "task_by_hand")]
     id: String,
     /// Timestamp of the request. Default: now. Use an old one to test that the receiver rejects it.
-    #[arg(long, value_name = "TIME", value_parser = Time::parse)]
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
     at: Option<Time>,
     /// File with the request body; `-` for standard input. Default: an empty body.
     body: Option<PathBuf>,

@@ -6,13 +6,62 @@ use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
 use crate::cli::UsageError;
+use crate::cli::flags::clear::Clearing::{Entries, Headers, Remove, Required, Reset};
+use crate::cli::flags::clear::{CLEAR_HELP, Clearable, Cleared, Clearing, clear_value};
 use crate::cli::input::{parse_pairs, read_input};
+
+const PART_OF_OAUTH2: Clearing = Required("remove the whole OAuth2 client with --clear oauth2");
+
+const CLEARABLE: Clearable = Clearable(&[
+    ("url", Required("an endpoint needs a URL prefix")),
+    ("rate", Remove(&["rate", "burst"])),
+    ("burst", Remove(&["burst"])),
+    ("concurrency", Remove(&["concurrency"])),
+    ("key-label", Remove(&["per_key"])),
+    ("key-rate", Remove(&["per_key.rate"])),
+    ("key-concurrency", Remove(&["per_key.concurrency"])),
+    (
+        "key-ordered",
+        Remove(&["per_key.ordered", "per_key.block_on_dead"]),
+    ),
+    ("key-block-on-dead", Remove(&["per_key.block_on_dead"])),
+    ("success", Remove(&["statuses.success"])),
+    ("permanent", Remove(&["statuses.permanent"])),
+    ("retry-uncounted", Remove(&["statuses.retry_uncounted"])),
+    ("header-file", Headers(&["credentials.headers"])),
+    ("header-env", Headers(&["credentials.headers"])),
+    ("oauth2", Reset("credentials.oauth2", "null")),
+    ("oauth2-token-url", PART_OF_OAUTH2),
+    ("oauth2-client-id", PART_OF_OAUTH2),
+    ("oauth2-secret-file", PART_OF_OAUTH2),
+    ("oauth2-secret-env", PART_OF_OAUTH2),
+    (
+        "oauth2-client-auth",
+        Remove(&["credentials.oauth2.client_auth"]),
+    ),
+    ("oauth2-scope", Remove(&["credentials.oauth2.scopes"])),
+    ("oauth2-param", Entries("credentials.oauth2.params")),
+    (
+        "oauth2-single-token",
+        Reset("credentials.oauth2.single_token", "true"),
+    ),
+    (
+        "client-cert",
+        Reset("credentials.client_certificate", "null"),
+    ),
+    (
+        "client-key",
+        Required("remove it together with its certificate, with --clear client-cert"),
+    ),
+]);
 
 #[derive(Debug, Args)]
 pub struct EndpointFlags {
     /// The URL prefix of the tasks that the endpoint covers. Required to create one.
     #[arg(long)]
     url: Option<String>,
+    #[arg(long, value_name = "FLAG,…", value_delimiter = ',', value_parser = CLEARABLE, help = CLEAR_HELP)]
+    clear: Vec<Cleared>,
 
     /// Rate limit across the cluster, such as 500/s, 30/m or 10/h; `none` removes it.
     #[arg(long, help_heading = "Limits")]
@@ -153,6 +202,7 @@ fn set(settings: &mut Value, path: &[&str], value: Option<impl Into<Value>>) {
 impl EndpointFlags {
     /// Applies the flags to `settings`, which is null for a new endpoint.
     pub fn apply(&self, settings: &mut Value) -> Result<()> {
+        clear_value(&self.clear, settings)?;
         set(settings, &["url"], self.url.clone());
         set(settings, &["rate"], limit(&self.rate));
         if self.rate.as_deref() == Some("none") {
@@ -187,6 +237,14 @@ impl EndpointFlags {
                 return Err(UsageError(format!("--key-{name} needs --key-label")).into());
             }
             set(settings, &["per_key", name], value);
+        }
+        // The server refuses a label without a limit, so clearing the last limit removes both.
+        let per_key = &settings["per_key"];
+        let has_limit = !per_key["rate"].is_null()
+            || !per_key["concurrency"].is_null()
+            || per_key["ordered"] == true;
+        if !has_limit && !self.clear.is_empty() && self.key_label.is_none() {
+            settings["per_key"] = Value::Null;
         }
         Ok(())
     }

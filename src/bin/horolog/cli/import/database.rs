@@ -2,8 +2,9 @@
 
 use clap::{ArgGroup, Args};
 
+use crate::cli::flags::time::TimeFlag;
 use crate::cli::output::print_note;
-use horolog::model::{IdError, Key, Span, Time};
+use horolog::model::{IdError, Key, Span};
 
 /// Options for importing from a database.
 #[derive(Debug, Args)]
@@ -91,8 +92,8 @@ pub struct DatabaseArgs {
     ///
     /// Without TIME, each job continues at the next fire time that is stored for it, and nothing is
     /// imported if those times show that --zone is wrong.
-    #[arg(long, value_name = "TIME", value_parser = Time::parse, requires = "scheduler", conflicts_with = "paused")]
-    pub take_over: Option<Option<Time>>,
+    #[arg(long, value_name = "TIME", value_parser = TimeFlag::parse, requires = "scheduler", conflicts_with = "paused")]
+    pub take_over: Option<Option<TimeFlag>>,
     /// Import nothing; print the SQL that makes the old scheduler continue where the imported
     /// schedules were paused.
     #[arg(long, requires = "scheduler", conflicts_with_all = ["dry_run", "paused", "take_over", "timeout"])]

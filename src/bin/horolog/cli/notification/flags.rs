@@ -1,20 +1,46 @@
 //! The flags of `horolog notification set`, and how they change a rule's settings.
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
+use crate::cli::flags::clear::Clearing::{Entries, Headers, Remove, Required, Reset};
+use crate::cli::flags::clear::{CLEAR_HELP, Clearable, Cleared};
+use crate::cli::flags::time::normalize_time;
 use crate::cli::input::{parse_pairs, read_input};
 use horolog::api::RawObject;
-use horolog::model::{Clock as _, Span};
+use horolog::model::{Clock as _, Span, Time};
 use horolog::node::SystemClock;
 
 /// The value that removes a setting.
 const NONE: &str = "none";
 
+const CLEARABLE: Clearable = Clearable(&[
+    ("failures", Remove(&["failures", "count_retries"])),
+    ("count-by", Reset("count_by", r#""target""#)),
+    ("count-retries", Remove(&["count_retries"])),
+    ("no-success-for", Remove(&["no_success_for"])),
+    ("backlog-age", Remove(&["backlog_age"])),
+    ("schedule", Remove(&["schedule"])),
+    ("label", Entries("labels")),
+    ("cooldown", Remove(&["cooldown"])),
+    ("remind-every", Remove(&["remind_every"])),
+    ("mute", Remove(&["muted_until"])),
+    ("url", Required("a rule needs a URL")),
+    ("header", Headers(&["headers"])),
+    ("body", Remove(&["body"])),
+    ("rate", Reset("rate", r#""20/m""#)),
+    ("signature", Remove(&["signature"])),
+    ("signature-secret-file", Remove(&["signature"])),
+    ("console-url", Remove(&["console_url"])),
+]);
+
 #[derive(Debug, clap::Args)]
 pub struct NotificationFlags {
+    #[arg(long, value_name = "FLAG,…", value_delimiter = ',', value_parser = CLEARABLE, help = CLEAR_HELP)]
+    pub clear: Vec<Cleared>,
+
     /// Notify after this many dead tasks in a row.
     #[arg(long, value_name = "COUNT", help_heading = "Conditions")]
     failures: Option<String>,
@@ -44,7 +70,7 @@ pub struct NotificationFlags {
     #[arg(long, value_name = "DURATION", help_heading = "Conditions")]
     remind_every: Option<String>,
     /// Fire no alert for this long, such as 2h, or until this timestamp.
-    #[arg(long, value_name = "DURATION|TIME", help_heading = "Conditions")]
+    #[arg(long, value_name = "DURATION|TIME", value_parser = normalize_time, help_heading = "Conditions")]
     mute: Option<String>,
 
     /// The URL that receives the notifications.
@@ -141,6 +167,10 @@ fn to_json(field: &str, values: &[String]) -> Result<String> {
             let now = SystemClock::default().wall();
             json!(now.plus(Span::parse(text).unwrap_or_default())).to_string()
         }
+        "muted_until" if text.parse::<u64>().is_ok() && Time::parse(text).is_err() => bail!(
+            "--mute {text} has no unit; write {text}s for seconds, or a time such as \
+             2030-01-31T09:30:00Z"
+        ),
         "labels" => json!(parse_pairs("--label", '=', values)?).to_string(),
         "headers" => json!(parse_pairs("--header", ':', values)?).to_string(),
         "body" => serde_json::from_str::<&RawValue>(text)

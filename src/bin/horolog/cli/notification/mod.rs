@@ -10,8 +10,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::client::{ApiClient, ApiResponse, RemoteCommand, api_path, is_rejected};
+use super::flags::clear::clear;
 use super::json_file::{JsonFile, child, with_line};
 use super::output::{cell, print_fields, print_line, print_note, print_rows};
+use super::unitless::warn_about_file;
 use flags::NotificationFlags;
 use horolog::api::RawObject;
 use horolog::api::response_types::{RuleList, RuleView, TaskAttempts, TaskView};
@@ -94,9 +96,20 @@ async fn set(
         Err(error) => return Err(error),
     };
     let text = file.as_ref().map_or(&stored, |file| &file.text);
-    let settings = RawObject::read(child(text, "settings").unwrap_or(text));
-    let mut settings = settings.map_err(|problem| anyhow!(problem.detail))?;
-    let given = flags.apply(&mut settings)?;
+    let settings = child(text, "settings").unwrap_or(text.trim());
+    if let Some(file) = &file {
+        warn_about_file(file, settings);
+    }
+    let settings = clear(&flags.clear, settings)?;
+    let mut settings = RawObject::read(&settings).map_err(|problem| anyhow!(problem.detail))?;
+    let mut given = flags.apply(&mut settings)?;
+    if flags
+        .clear
+        .iter()
+        .any(|cleared| cleared.flag == "console-url")
+    {
+        given.push("console_url");
+    }
     if settings.get("url").is_none() {
         bail!("the rule {}/{} needs a URL; give --url", id.app, id.name);
     }

@@ -1,4 +1,6 @@
 //! Builds a schedule definition by applying flags on top of a file or the current definition.
+//!
+//! A new flag needs a field in [`DefinitionArgs`], a row in `plain_fields` and one in [`CLEARABLE`].
 
 use anyhow::{Result, anyhow};
 use clap::Args;
@@ -6,13 +8,75 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
+use super::files::warn_about_placeholders;
 use super::next::parse_dst;
+use super::target::TargetFlags;
+use super::zone::zone_of;
 use crate::cli::UsageError;
+use crate::cli::flags::clear::Clearing::{Entries, Headers, Remove};
+use crate::cli::flags::clear::{Clearable, Clearing};
+use crate::cli::flags::retry::RetryFlags;
+use crate::cli::flags::time::{TimeFlag, resolve_optional};
 use crate::cli::input::parse_pairs;
-use crate::cli::json_file::{JsonFile, child, fields, with_line};
-use horolog::api::{MergeScope, RawObject, merge};
+use crate::cli::json_file::JsonFile;
+use crate::cli::json_path;
+use crate::cli::output::print_warning;
+use crate::cli::unitless::warn_about_file;
+use horolog::api::{MergeScope, merge};
 use horolog::calendar::DstPolicy;
-use horolog::model::{Span, Time};
+use horolog::model::Span;
+
+const BODY: Clearing = Remove(&["target.http.body", "target.http.body_base64"]);
+
+pub const CLEARABLE: Clearable = Clearable(&[
+    ("description", Remove(&["description"])),
+    ("cron", Remove(&["crons"])),
+    ("every", Remove(&["every"])),
+    ("fixed-delay", Remove(&["fixed_delay"])),
+    ("at", Remove(&["at"])),
+    ("start", Remove(&["start"])),
+    ("end", Remove(&["end"])),
+    ("zone", Remove(&["zone"])),
+    ("dialect", Remove(&["dialect"])),
+    ("dst", Remove(&["dst"])),
+    (
+        "url",
+        Remove(&["target.http", "target.url", "target.headers"]),
+    ),
+    ("invoke", Remove(&["target.invoke"])),
+    (
+        "queue",
+        Remove(&[
+            "target.queue",
+            "target.key",
+            "target.priority",
+            "target.payload",
+        ]),
+    ),
+    ("method", Remove(&["target.http.method"])),
+    (
+        "header",
+        Headers(&["target.http.headers", "target.headers"]),
+    ),
+    ("body", BODY),
+    ("body-json", BODY),
+    (
+        "timeout",
+        Remove(&["target.http.timeout", "target.timeout"]),
+    ),
+    ("attempts", Remove(&["retry.attempts"])),
+    ("backoff", Remove(&["retry.backoff"])),
+    ("max-age", Remove(&["retry.max_age"])),
+    ("params", Remove(&["params"])),
+    ("overlap", Remove(&["overlap"])),
+    ("catch-up", Remove(&["catch_up"])),
+    ("misfire", Remove(&["misfire"])),
+    ("label", Entries("labels")),
+    ("except", Remove(&["calendars"])),
+    ("max-runs", Remove(&["max_runs", "max_runs_scope"])),
+    ("max-runs-scope", Remove(&["max_runs_scope"])),
+    ("delete-when-finished", Remove(&["delete_when_finished"])),
+]);
 
 /// A schedule definition: a JSON file, or flags for the most common fields.
 #[derive(Debug, Args)]
@@ -33,12 +97,15 @@ pub struct DefinitionArgs {
     /// Fire at once, and then this long after each run has ended.
     #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
     fixed_delay: Option<Span>,
-    /// Fire once, at this time.
-    #[arg(long, value_name = "TIME", value_parser = Time::parse)]
-    at: Option<Time>,
+    /// Fire once, at this time. Like --start and --end, it may be a local time in the schedule's zone.
+    #[arg(long, value_name = "TIME", value_parser = TimeFlag::parse)]
+    at: Option<TimeFlag>,
     /// Fire from this time on. Intervals count from it.
-    #[arg(long, value_name = "TIME", value_parser = Time::parse)]
-    start: Option<Time>,
+    #[arg(long, value_name = "TIME", value_parser = TimeFlag::parse)]
+    start: Option<TimeFlag>,
+    /// Fire only before this time.
+    #[arg(long, value_name = "TIME", value_parser = TimeFlag::parse)]
+    end: Option<TimeFlag>,
     /// Time zone, such as Europe/Berlin. Default: UTC.
     #[arg(long)]
     zone: Option<String>,
@@ -49,22 +116,10 @@ pub struct DefinitionArgs {
     /// overlap=last or overlap=twice for repeated ones.
     #[arg(long, value_name = "gap=…,overlap=…", value_parser = parse_dst)]
     dst: Option<DstPolicy>,
-    /// URL to call. With --invoke, the URL that runs the handler.
-    #[arg(long)]
-    url: Option<String>,
-    /// Handler to run, such as 'bean.method("a", 2L)'. Without --url, it runs in a program that
-    /// embeds a node.
-    #[arg(long, value_name = "TARGET")]
-    invoke: Option<String>,
-    /// Queue from which a worker leases each run, instead of calling a URL.
-    #[arg(long, conflicts_with_all = ["url", "header"])]
-    queue: Option<String>,
-    /// HTTP header to send; may be repeated. Other headers are kept.
-    #[arg(long, value_name = "NAME:VALUE")]
-    header: Vec<String>,
-    /// Timeout of each attempt.
-    #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
-    timeout: Option<Span>,
+    #[command(flatten)]
+    target: TargetFlags,
+    #[command(flatten)]
+    retry: RetryFlags,
     /// Parameters for the handler, a JSON object.
     #[arg(long, value_name = "JSON")]
     params: Option<String>,
@@ -98,114 +153,93 @@ pub struct DefinitionArgs {
 }
 
 impl DefinitionArgs {
-    /// Applies the flags to a schedule definition. Fields that no flag sets are kept
-    /// verbatim.
-    pub fn apply_to<'a>(&self, mut definition: RawObject<'a>) -> Result<RawObject<'a>> {
-        let mut set = |name: &str, value: Option<Value>| {
-            if let Some(value) = value {
-                definition.put(name, value.to_string());
+    /// Returns the path and value of each field that a flag replaces, or null if it is not given.
+    fn plain_fields(&self) -> Vec<(&'static str, Value)> {
+        let list = |items: &[String]| json!(Some(items).filter(|items| !items.is_empty()));
+        let json_or_text = |text: &String| serde_json::from_str(text).unwrap_or(json!(text));
+        vec![
+            ("description", json!(self.description)),
+            ("crons", list(&self.cron)),
+            ("every", json!(self.every)),
+            ("fixed_delay", json!(self.fixed_delay)),
+            ("zone", json!(self.zone)),
+            ("dialect", json!(self.dialect)),
+            ("dst", json!(self.dst)),
+            ("overlap", json!(self.overlap)),
+            ("catch_up", json!(self.catch_up.as_ref().map(json_or_text))),
+            ("misfire", json!(self.misfire)),
+            ("calendars.except", list(&self.except)),
+            ("max_runs", json!(self.max_runs)),
+            ("max_runs_scope", json!(self.max_runs_scope)),
+            ("delete_when_finished", json!(self.delete_when_finished)),
+        ]
+    }
+
+    /// Applies the flags to a schedule definition. Fields that no flag sets are kept verbatim.
+    pub fn apply_to(&self, mut definition: String) -> Result<String> {
+        for (path, value) in self.plain_fields() {
+            if !value.is_null() {
+                definition = json_path::set(&definition, path, &value.to_string())?;
             }
-        };
-        let crons = (!self.cron.is_empty()).then(|| json!(self.cron));
-        set("crons", crons);
-        set(
-            "description",
-            self.description.as_ref().map(|text| json!(text)),
-        );
-        set("start", self.start.map(|start| json!(start)));
-        set("every", self.every.as_ref().map(|text| json!(text)));
-        set("at", self.at.map(|at| json!(at)));
-        set("zone", self.zone.as_ref().map(|text| json!(text)));
-        set("dialect", self.dialect.as_ref().map(|text| json!(text)));
-        set("overlap", self.overlap.as_ref().map(|text| json!(text)));
-        let catch_up = self.catch_up.as_ref();
-        let catch_up = catch_up.map(|text| serde_json::from_str(text).unwrap_or(json!(text)));
-        set("catch_up", catch_up);
-        set("dst", self.dst.map(|dst| json!(dst)));
-        set("fixed_delay", self.fixed_delay.map(|span| json!(span)));
-        set(
-            "max_runs_scope",
-            self.max_runs_scope.as_ref().map(|text| json!(text)),
-        );
-        set(
-            "delete_when_finished",
-            self.delete_when_finished.map(Value::from),
-        );
-        set("misfire", self.misfire.map(|span| json!(span)));
-        set("max_runs", self.max_runs.map(|n| json!(n)));
+        }
+        let zone = zone_of(&definition);
+        for (field, time) in [("at", self.at), ("start", self.start), ("end", self.end)] {
+            if let Some(time) = resolve_optional(time, &format!("--{field}"), zone.as_deref())? {
+                definition = json_path::set(&definition, field, &json!(time).to_string())?;
+            }
+        }
+        for (field, value) in self.retry.fields() {
+            definition =
+                json_path::set(&definition, &format!("retry.{field}"), &value.to_string())?;
+        }
         if let Some(params) = &self.params {
             let invalid = |e| UsageError(format!("--params: {e}"));
             let params: &RawValue = serde_json::from_str(params).map_err(invalid)?;
-            definition.put("params", params.get().to_owned());
+            definition = json_path::set(&definition, "params", params.get())?;
         }
-        let labels = parse_pairs("--label", '=', &self.label)?.into_iter();
-        let labels = labels.map(|(key, value)| (key.to_owned(), json!(value)));
-        let labels = Value::Object(labels.collect());
-        let target = self.target_patch(definition.get("target").unwrap_or_default())?;
-        let calendars = (!self.except.is_empty()).then(|| json!({ "except": self.except }));
-        let calendars = calendars.map(|calendars| ("calendars", calendars, MergeScope::Any));
-        let merged = [
-            ("labels", labels, MergeScope::Any),
-            ("target", target, MergeScope::Target),
+        if !self.label.is_empty() {
+            let patch = json!({ "labels": parse_pairs("--label", '=', &self.label)? });
+            let merged = merge(&definition, &patch.to_string(), MergeScope::Any);
+            definition = merged.map_err(|problem| anyhow!(problem.detail))?;
+        }
+        let target = self
+            .target
+            .apply_to(json_path::get(&definition, "target").unwrap_or("{}"))?;
+        if json_path::get(&definition, "params").is_some()
+            && json_path::get(&target, "http.body").is_some()
+        {
+            print_warning(
+                "the target has a body, so `params` is not sent; `schedule update` removes one with --clear body or --clear params",
+            );
+        }
+        json_path::set(&definition, "target", &target)
+    }
+
+    /// Returns the names of the given flags that say when the schedule fires.
+    pub fn timing_flags(&self) -> Vec<&'static str> {
+        let flags = [
+            ("cron", !self.cron.is_empty()),
+            ("every", self.every.is_some()),
+            ("at", self.at.is_some()),
+            ("fixed-delay", self.fixed_delay.is_some()),
         ];
-        for (name, patch, part) in merged.into_iter().chain(calendars) {
-            let current = definition.get(name).unwrap_or("{}");
-            let current =
-                merge(current, &patch.to_string(), part).map_err(|e| anyhow!(e.detail))?;
-            definition.put(name, current);
-        }
-        Ok(definition)
+        flags
+            .into_iter()
+            .filter_map(|(flag, is_given)| is_given.then_some(flag))
+            .collect()
     }
 
-    /// Returns the JSON merge patch that applies the flags to the schedule's `current` target.
-    ///
-    /// The patch keeps other HTTP headers. However, the server drops secret headers if the host
-    /// changes.
-    fn target_patch(&self, current: &str) -> Result<Value> {
-        let has = |field| child(current, field).is_some_and(|value| value != "null");
-        let headers = parse_pairs("--header", ':', &self.header)?;
-        let mut request = json!({});
-        if !headers.is_empty() {
-            // Header names ignore case, so another spelling of the same name is replaced.
-            let stored = child(child(current, "http").unwrap_or(current), "headers");
-            for old in fields(stored.unwrap_or_default()).into_keys() {
-                if headers.keys().any(|name| name.eq_ignore_ascii_case(&old)) {
-                    request["headers"][old] = Value::Null;
-                }
-            }
-            for (name, value) in headers {
-                request["headers"][name] = json!(value);
-            }
-        }
-        if let Some(url) = &self.url {
-            request["url"] = json!(url);
-        }
-        if let Some(timeout) = self.timeout {
-            request["timeout"] = json!(timeout);
-        }
-        let names_other = self.invoke.is_some() || self.queue.is_some() || has("invoke");
-        let is_http = !names_other && (self.url.is_some() || has("http"));
-        if is_http && request != json!({}) {
-            return Ok(json!({ "http": request }));
-        }
-        for (name, value) in [("invoke", &self.invoke), ("queue", &self.queue)] {
-            if let Some(value) = value {
-                request[name] = json!(value);
-            }
-        }
-        Ok(request)
-    }
-
-    /// Returns the contents of `--file`, if given.
+    /// Returns the contents of `--file`, if given, and warns about what may be misread in it.
     pub fn read_file(&self) -> Result<Option<JsonFile>> {
-        self.file.as_deref().map(JsonFile::read_object).transpose()
-    }
-
-    /// Adds the line of `file` to the server's rejection, unless a flag set the rejected field.
-    pub fn with_line(&self, error: anyhow::Error, file: Option<&JsonFile>) -> anyhow::Error {
-        let flags = self.apply_to(RawObject::default()).unwrap_or_default();
-        with_line(error, file, |field| {
-            flags.get(field).is_some_and(|value| value != "{}")
-        })
+        let file = self
+            .file
+            .as_deref()
+            .map(JsonFile::read_object)
+            .transpose()?;
+        if let Some(file) = &file {
+            warn_about_file(file, file.text.trim());
+            warn_about_placeholders(file);
+        }
+        Ok(file)
     }
 }

@@ -1,4 +1,7 @@
-//! `horolog schedule update --dry-run`: summarises which occurrences would differ.
+//! `--dry-run` of `horolog schedule create` and `update`: summarises the occurrences that would
+//! result.
+
+use serde::Deserialize;
 
 use crate::cli::output::{plural, print_line, print_note};
 use horolog::api::response_types::{DryRunDifference, ScheduleDryRun};
@@ -7,16 +10,34 @@ use horolog::model::Time;
 /// Maximum number of occurrences shown per list. `--json` has more.
 const SHOWN_MAX: usize = 3;
 
+#[derive(Deserialize)]
+pub struct CreationDryRun {
+    exists: bool,
+    next_local: Vec<String>,
+    notes: Vec<String>,
+}
+
+pub fn print_creation_dry_run(dry_run: &CreationDryRun) {
+    if dry_run.exists {
+        print_note("the schedule already exists with this definition");
+    }
+    print_outlook(&dry_run.next_local, &dry_run.notes);
+}
+
 pub fn print_dry_run(dry_run: &ScheduleDryRun) {
     print_line(&describe_difference("past", &dry_run.past));
     print_line(&describe_difference("future", &dry_run.future));
-    if dry_run.next_local.is_empty() {
+    print_outlook(&dry_run.next_local, &dry_run.notes);
+}
+
+fn print_outlook(next_local: &[String], notes: &[String]) {
+    if next_local.is_empty() {
         print_line("next: none");
     }
-    for local_time in dry_run.next_local.iter().take(SHOWN_MAX) {
+    for local_time in next_local.iter().take(SHOWN_MAX) {
         print_line(&format!("next: {local_time}"));
     }
-    dry_run.notes.iter().for_each(|note| print_note(note));
+    notes.iter().for_each(|note| print_note(note));
     print_note("nothing was changed; leave out --dry-run to apply");
 }
 

@@ -3,13 +3,19 @@
 pub(crate) mod audit;
 mod definition;
 mod dry_run;
+mod edit;
 mod files;
 mod history;
+mod id;
 pub(crate) mod limits;
 mod next;
 mod selection;
 mod show;
+mod target;
+mod timing;
 mod tz_diff;
+mod upcoming;
+mod zone;
 
 use anyhow::Result;
 use clap::Subcommand;
@@ -18,35 +24,28 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::client::{ApiClient, RemoteCommand, SCAN_TIMEOUT, api_path};
-use super::json_file::child;
-use super::read_back::{self, check_masked_headers};
-use definition::DefinitionArgs;
-use dry_run::print_dry_run;
+use super::flags::time::TimeFlag;
+use super::output::print_warning;
+use edit::{CreateArgs, UpdateArgs};
 use history::{print_created_runs, show_run_history, show_runs};
-use horolog::api::response_types::ScheduleView;
-use horolog::model::{Span, Time, schedule_id};
+use horolog::model::Span;
+use id::{qualified_id, schedule_path};
 use next::{NextArgs, print_next_occurrences};
 use selection::{ScheduleBulkArgs, ScheduleFilterArgs, bulk, list};
 use show::{print_forecast, print_schedule, print_versions};
 use tz_diff::tz_diff;
+use zone::fetch_zone;
 
 #[derive(Debug, Subcommand)]
 pub enum ScheduleCommand {
-    /// Prints the next occurrences of cron expressions, and how DST transitions affect them.
+    /// Prints the next occurrences of a schedule or of cron expressions, and how DST transitions
+    /// affect them.
     ///
-    /// Works without a server. Five fields are Unix cron; six or seven are Quartz. Shortcuts such
-    /// as @daily and @every 90s are also supported.
+    /// A schedule's calendars are taken into account. Expressions need no server. Five fields are
+    /// Unix cron; six or seven are Quartz. Shortcuts such as @daily and @every 90s are also supported.
     Next(NextArgs),
     /// Creates a schedule.
-    Create {
-        /// Id of the schedule: GROUP.NAME, or NAME in the group DEFAULT.
-        id: String,
-        #[command(flatten)]
-        definition: DefinitionArgs,
-        /// Create the schedule in the paused state.
-        #[arg(long)]
-        paused: bool,
-    },
+    Create(Box<CreateArgs>),
     /// Shows a schedule.
     Get {
         /// Id of the schedule.
@@ -56,24 +55,15 @@ pub enum ScheduleCommand {
     List(ScheduleFilterArgs),
     /// Updates the definition of a schedule, which creates a new version.
     ///
-    /// Fields without a flag are unchanged. With --file, the file replaces the whole definition.
-    Update {
-        /// Id of the schedule.
-        id: String,
-        #[command(flatten)]
-        definition: DefinitionArgs,
-        /// Update the schedule only if this is its current version.
-        #[arg(long, value_name = "N")]
-        if_version: Option<u32>,
-        /// Change nothing; show which occurrences would differ.
-        #[arg(long)]
-        dry_run: bool,
-    },
+    /// Fields without a flag are unchanged, as are other labels and headers, and other kinds of
+    /// timing; --clear removes them. With --file, the file replaces the whole definition.
+    Update(Box<UpdateArgs>),
     /// Prints the definitions of schedules as a JSON file for `horolog schedule apply`.
     Export(files::ExportArgs),
-    /// Creates and updates schedules so that they match a file, and prints the differences.
+    /// Creates and updates schedules so that they match files, and prints the differences.
     ///
-    /// Nothing changes if any schedule in the file is invalid.
+    /// Nothing changes if any schedule in the files is invalid. The files are JSON, and may have
+    /// comments.
     Apply(files::ApplyArgs),
     /// Pauses a schedule. Its occurrences are skipped until it is resumed.
     Pause {
@@ -111,12 +101,12 @@ pub enum ScheduleCommand {
     Backfill {
         /// Id of the schedule.
         id: String,
-        /// Start of the range.
-        #[arg(long, value_name = "TIME", value_parser = Time::parse)]
-        from: Time,
+        /// Start of the range. Like --to, it may be a local time in the schedule's zone.
+        #[arg(long, value_name = "TIME", value_parser = TimeFlag::parse)]
+        from: TimeFlag,
         /// End of the range.
-        #[arg(long, value_name = "TIME", value_parser = Time::parse)]
-        to: Time,
+        #[arg(long, value_name = "TIME", value_parser = TimeFlag::parse)]
+        to: TimeFlag,
         /// Interval between the backfilled runs.
         #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
         pace: Option<Span>,
@@ -177,64 +167,15 @@ pub enum ScheduleCommand {
 /// request fails.
 pub async fn run(args: RemoteCommand<ScheduleCommand>) -> Result<()> {
     if let ScheduleCommand::Next(next) = &args.verb {
-        return print_next_occurrences(next, args.remote.json);
+        return print_next_occurrences(next, &args.remote).await;
     }
     let server = ApiClient::new(&args.remote)?;
-    let schedule_path = |id: &str| api_path(["schedules", &qualified_id(id)]);
     let part = |id: &str, part: &str| api_path(["schedules", &qualified_id(id), part]);
     let request = match args.verb {
         ScheduleCommand::Next(_) => return Ok(()),
-        ScheduleCommand::Create {
-            id,
-            definition,
-            paused,
-        } => {
-            let file = definition.read_file()?;
-            let base = file.as_ref().map_or("{}", |file| &file.text);
-            let mut body = definition.apply_to(read_back::schedule(base)?)?;
-            body.put("id", json!(id).to_string());
-            if paused {
-                body.put("paused", "true".into());
-            }
-            let body = body.to_string();
-            check_masked_headers(&body, None)?;
-            let response = server.post("/v1/schedules").raw_json(body).await;
-            let response = response.map_err(|error| definition.with_line(error, file.as_ref()));
-            return response?.print(print_schedule);
-        }
+        ScheduleCommand::Create(args) => return edit::create(&server, &args).await,
         ScheduleCommand::Get { id } => server.get(schedule_path(&id)),
-        ScheduleCommand::Update {
-            id,
-            definition,
-            if_version,
-            dry_run,
-        } => {
-            let current = server.get(schedule_path(&id)).await?;
-            let file = definition.read_file()?;
-            let base = file.as_ref().map_or(&current.text, |file| &file.text);
-            let mut body = definition.apply_to(read_back::schedule(base)?)?;
-            if child(base, "paused").is_some_and(|pause| pause.starts_with('{')) {
-                body.remove("paused");
-            }
-            if file.is_some() {
-                check_masked_headers(&body.to_string(), Some(&current.text))?;
-            }
-            body.put("id", json!(id).to_string());
-            let version = match if_version {
-                Some(version) => version,
-                None => current.parse::<ScheduleView>()?.definition.version,
-            };
-            body.put("version", version.to_string());
-            let request = server.request(Method::PUT, schedule_path(&id));
-            let request = request.raw_json(body.to_string());
-            let response = request.query("dry_run", dry_run.then_some(true)).await;
-            let response = response.map_err(|error| definition.with_line(error, file.as_ref()))?;
-            return if dry_run {
-                response.print(print_dry_run)
-            } else {
-                response.print(print_schedule)
-            };
-        }
+        ScheduleCommand::Update(args) => return edit::update(&server, &args).await,
         ScheduleCommand::Export(args) => return files::export(&server, &args).await,
         ScheduleCommand::Apply(args) => return files::apply(&server, &args).await,
         ScheduleCommand::Pause {
@@ -264,6 +205,9 @@ pub async fn run(args: RemoteCommand<ScheduleCommand>) -> Result<()> {
             return request.await?.print(print_created_runs);
         }
         ScheduleCommand::Backfill { id, from, to, pace } => {
+            let zone = fetch_zone(&server, &id, [from, to]).await?;
+            let from = from.resolve("--from", zone.as_deref())?;
+            let to = to.resolve("--to", zone.as_deref())?;
             let mut body = json!({ "from": from, "to": to });
             if let Some(pace) = pace {
                 body["pace"] = json!(pace);
@@ -293,15 +237,15 @@ pub async fn run(args: RemoteCommand<ScheduleCommand>) -> Result<()> {
             return request.query("span", span).await?.print(print_forecast);
         }
     };
-    request.await?.print(print_schedule)
+    let response = request.await?;
+    response.print(print_schedule)?;
+    response
+        .warnings()
+        .iter()
+        .for_each(|warning| print_warning(warning));
+    Ok(())
 }
 
 fn parse_json(text: &str) -> serde_json::Result<Box<RawValue>> {
     serde_json::from_str(text)
-}
-
-/// Prefixes an id with its group, so that a schedule named `bulk` is not mistaken for the route
-/// `/v1/schedules/bulk`. An invalid id is passed through for the server to reject.
-fn qualified_id(id: &str) -> String {
-    schedule_id(id).map_or_else(|_| id.to_owned(), |qualified| qualified.to_string())
 }

@@ -1,7 +1,8 @@
 //! Prints a schedule, its versions, and the forecast of all schedules.
 
 use crate::cli::output::{cell, plural, print_fields, print_note, print_rows};
-use horolog::api::response_types::{OccurrencePeaks, ScheduleView, VersionList};
+use crate::cli::unitless::{crons_with_units, interval_with_units, with_units};
+use horolog::api::response_types::{OccurrencePeaks, ScheduleView, VersionList, VersionView};
 
 /// Prints a schedule, one field per line.
 pub fn print_schedule(schedule: &ScheduleView) {
@@ -13,10 +14,15 @@ pub fn print_schedule(schedule: &ScheduleView) {
         ("version", cell(&definition.version)),
         ("state", cell(&schedule.state)),
         ("paused", cell(&schedule.paused)),
-        ("crons", cell(&plan.crons)),
-        ("every", cell(&plan.every)),
+        ("crons", cell(&crons_with_units(&plan.crons))),
+        (
+            "every",
+            cell(&plan.every.as_deref().map(interval_with_units)),
+        ),
         ("fixed_delay", cell(&definition.fixed_delay())),
         ("at", cell(&plan.at)),
+        ("start", cell(&plan.start)),
+        ("end", cell(&plan.end)),
         ("zone", cell(&plan.zone)),
         ("calendars", cell(&definition.calendars())),
         ("next", cell(&schedule.next)),
@@ -44,11 +50,21 @@ pub fn print_versions(list: &VersionList) {
             ("version", |version| cell(&version.version)),
             ("at", |version| cell(&version.at)),
             ("by", |version| cell(&version.by)),
-            ("changed", |version| cell(&version.changed)),
+            ("changed", changed_cell),
             ("why", |version| cell(&version.why)),
             ("occurrences", |version| cell(&version.occurrences)),
         ],
     );
+}
+
+fn changed_cell(version: &VersionView) -> String {
+    let mut changed = version.changed.clone();
+    for (field, values) in changed.iter_mut().flatten() {
+        for value in values.iter_mut().flatten() {
+            *value = with_units(field, value);
+        }
+    }
+    cell(&changed)
 }
 
 pub fn print_forecast(forecast: &OccurrencePeaks) {

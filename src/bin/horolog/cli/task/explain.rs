@@ -7,6 +7,7 @@ use super::TaskNameArgs;
 use super::history::print_purged_heading;
 use super::list::{ListArgs, TaskFilterArgs, fetch_page};
 use crate::cli::client::ApiClient;
+use crate::cli::flags::time::normalize_time;
 use crate::cli::output::{escape_inline, print_line, print_note};
 use horolog::api::response_types::{Explanation, WindowExplanation};
 use horolog::model::Span;
@@ -26,7 +27,7 @@ pub struct ExplainArgs {
     ///
     /// With --label, reports what the matching tasks did. Otherwise reports what failed, was late
     /// or moved to another node. Times are shown in the UTC offset given here.
-    #[arg(long, value_name = "TIME", conflicts_with = "id")]
+    #[arg(long, value_name = "TIME", value_parser = normalize_time, conflicts_with = "id")]
     at: Option<String>,
     /// With --at: how far to look before and after. Default: 1m.
     #[arg(long, value_name = "DURATION", requires = "at", value_parser = Span::parse)]

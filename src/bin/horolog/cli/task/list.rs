@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::show::describe_target;
 use crate::cli::client::{ApiClient, ApiRequest};
+use crate::cli::flags::time::normalize_time;
 use crate::cli::input::parse_label_filter;
 use crate::cli::output::{cell, plural, print_data, print_note, print_rows, stored_cell};
 use horolog::api::response_types::TaskView;
@@ -26,10 +27,10 @@ pub struct TaskFilterArgs {
     #[arg(long, value_name = "KEY=VALUE")]
     pub label: Vec<String>,
     /// Only tasks that are due at this time or later.
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIME", value_parser = normalize_time)]
     pub due_from: Option<String>,
     /// Only tasks that are due before this time.
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIME", value_parser = normalize_time)]
     pub due_to: Option<String>,
     /// Only tasks whose target is this worker queue.
     #[arg(long, value_name = "NAME")]

@@ -132,7 +132,7 @@ pub async fn run(args: RemoteCommand<TaskCommand>) -> Result<()> {
         TaskCommand::Done(args) => server.post(args.name.sub_path("done")).json(&args.body()),
         TaskCommand::Update(args) => {
             let request = server.request(Method::PATCH, args.name.path());
-            request.raw_json(args.what.body()?)
+            request.raw_json(args.what.body(&server, &args.name).await?)
         }
         TaskCommand::Run(args) => {
             let mut request = server.post(args.name.sub_path("run"));
@@ -143,7 +143,8 @@ pub async fn run(args: RemoteCommand<TaskCommand>) -> Result<()> {
         }
         TaskCommand::Retry(args) => {
             let request = server.post(args.name.sub_path("retry"));
-            return run_and_wait(request.raw_json(args.what.body()?), args.wait).await;
+            let body = args.what.body(&server, &args.name).await?;
+            return run_and_wait(request.raw_json(body), args.wait).await;
         }
         TaskCommand::Purge(name) => {
             let response = server.post(name.sub_path("purge")).await?;

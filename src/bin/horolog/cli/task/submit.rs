@@ -5,17 +5,22 @@ use clap::{ArgGroup, Args};
 use http::HeaderValue;
 use serde::Serialize;
 use serde_json::value::RawValue;
+use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use crate::cli::client::{ApiClient, ApiResponse};
+use crate::cli::flags::request::RequestFlags;
+use crate::cli::flags::retry::RetryFlags;
+use crate::cli::flags::time::parse_time;
 use crate::cli::input::parse_pairs;
 use crate::cli::json_file::{JsonFile, with_line};
 use crate::cli::read_back;
+use crate::cli::unitless::warn_about_file;
 use horolog::model::{Placement, Span, Time};
 
 /// The flags that conflict with `--file`.
-const FIELD_FLAGS: [&str; 25] = [
+const FIELD_FLAGS: [&str; 27] = [
     "app",
     "id",
     "at",
@@ -33,6 +38,8 @@ const FIELD_FLAGS: [&str; 25] = [
     "body_json",
     "timeout",
     "attempts",
+    "backoff",
+    "max_age",
     "accept_timeout",
     "expires_at",
     "label",
@@ -58,7 +65,7 @@ pub struct SubmitArgs {
     #[arg(long)]
     id: Option<String>,
     /// Due time, as RFC 3339 or in epoch milliseconds. Default: now.
-    #[arg(long, value_name = "TIME", value_parser = Time::parse, conflicts_with = "delay")]
+    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "delay")]
     at: Option<Time>,
     /// Due time, relative to now: 250ms, 10s, 1h30m, 1d.
     #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
@@ -68,7 +75,7 @@ pub struct SubmitArgs {
     url: Option<String>,
     /// Handler to run instead of calling a URL, in a program that embeds a node: 'bean.method("a",
     /// 2L)'.
-    #[arg(long, value_name = "TARGET", conflicts_with = "url")]
+    #[arg(long, value_name = "TARGET", conflicts_with_all = ["url", "header"])]
     invoke: Option<String>,
     /// Parameters for the handler, a JSON object.
     #[arg(long, value_name = "JSON", requires = "invoke", conflicts_with_all = ["url", "payload"])]
@@ -91,30 +98,19 @@ pub struct SubmitArgs {
         conflicts_with_all = ["url", "invoke"]
     )]
     payload: Option<String>,
-    /// HTTP method. Default: POST.
-    #[arg(long, conflicts_with_all = ["invoke", "queue"])]
-    method: Option<String>,
-    /// HTTP header to send; may be repeated.
-    #[arg(long, value_name = "NAME:VALUE", conflicts_with_all = ["invoke", "queue"])]
-    header: Vec<String>,
-    /// Text to send as the body.
-    #[arg(long, value_name = "TEXT", conflicts_with_all = ["body_json", "invoke", "queue"])]
-    body: Option<String>,
-    /// JSON to send as the body, exactly as written.
-    #[arg(long, value_name = "JSON", conflicts_with_all = ["invoke", "queue"])]
-    body_json: Option<String>,
+    #[command(flatten)]
+    request: RequestFlags,
     /// Timeout of each attempt.
     #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
     timeout: Option<Span>,
-    /// Maximum number of attempts, including the first.
-    #[arg(long, value_name = "N")]
-    attempts: Option<u32>,
+    #[command(flatten)]
+    retry: RetryFlags,
     /// If the receiver responds with 202, how long to wait for the outcome to be reported with
     /// `horolog task done`.
     #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
     accept_timeout: Option<Span>,
     /// Mark the task as dead if no attempt has started by this time.
-    #[arg(long, value_name = "TIME", value_parser = Time::parse)]
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
     expires_at: Option<Time>,
     /// Label to find the task by; may be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
@@ -156,8 +152,8 @@ struct SubmitBody<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     delay: Option<Span>,
     target: TargetBody<'a>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    retry: Option<RetryBody>,
+    #[serde(skip_serializing_if = "Map::is_empty")]
+    retry: Map<String, Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
     accept_timeout: Option<Span>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -218,11 +214,6 @@ struct HttpTargetBody<'a> {
     timeout: Option<Span>,
 }
 
-#[derive(Serialize)]
-struct RetryBody {
-    attempts: u32,
-}
-
 impl SubmitArgs {
     /// Submits the task.
     pub async fn submit(&self, server: &ApiClient) -> Result<ApiResponse> {
@@ -234,6 +225,7 @@ impl SubmitArgs {
         let file = JsonFile::read(path)?;
         let syntax = serde_json::from_str::<&RawValue>(&file.text);
         syntax.with_context(|| format!("{} is not JSON", file.name))?;
+        warn_about_file(&file, file.text.trim());
         let Some(task) = read_back::task(&file.text)? else {
             return request.raw_json(file.text).keep_error_positions(true).await;
         };
@@ -247,11 +239,6 @@ impl SubmitArgs {
         let json = |text: &String| serde_json::from_str(text);
         let parse_flag = |flag: &'static str, text: &Option<String>| {
             text.as_ref().map(json).transpose().context(flag)
-        };
-        let body = match (&self.body, &self.body_json) {
-            (Some(text), _) => Some(serde_json::value::to_raw_value(text)?),
-            (None, Some(text)) => Some(json(text).context("--body-json")?),
-            (None, None) => None,
         };
         let task = SubmitBody {
             app: &self.app,
@@ -275,15 +262,15 @@ impl SubmitArgs {
                 },
                 (None, None) => TargetBody::Http {
                     http: HttpTargetBody {
-                        method: &self.method,
+                        method: &self.request.method,
                         url: &self.url,
-                        headers: parse_pairs("--header", ':', &self.header)?,
-                        body,
+                        headers: self.request.headers()?,
+                        body: self.request.body()?,
                         timeout: self.timeout,
                     },
                 },
             },
-            retry: self.attempts.map(|attempts| RetryBody { attempts }),
+            retry: self.retry.fields(),
             accept_timeout: self.accept_timeout,
             expires_at: self.expires_at,
             labels: parse_pairs("--label", '=', &self.label)?,

@@ -22,11 +22,13 @@ use self::job::{ConvertedJobs, JobOptions, JobRunner, SourceJob};
 use self::tables::JobTables;
 use super::database::DatabaseArgs;
 use crate::cli::client::{ApiClient, ClientArgs};
+use crate::cli::flags::time::resolve_optional;
 use crate::cli::output::{plural, print_note};
 use horolog::model::{Clock as _, Time};
 use horolog::node::SystemClock;
 
 pub async fn run(args: &DatabaseArgs, remote: &ClientArgs) -> Result<()> {
+    let resolve = |time| resolve_optional(time, "--take-over", args.zone.as_deref());
     let options = JobOptions {
         app: args.app.clone(),
         zone: args.zone.clone(),
@@ -37,7 +39,7 @@ pub async fn run(args: &DatabaseArgs, remote: &ClientArgs) -> Result<()> {
         },
         timeout: args.timeout,
         paused: args.paused,
-        take_over: args.take_over,
+        take_over: args.take_over.map(resolve).transpose()?,
         now: SystemClock::default().wall(),
     };
     args.zone

@@ -72,7 +72,7 @@ impl<'a> JobReport<'a> {
             let at = jiff::Timestamp::from_millisecond(at.0 as i64)
                 .ok()?
                 .to_zoned(time_zone(plan.zone()).ok()?);
-            Some(at.strftime("%A %Y-%m-%d %H:%M:%S %Z").to_string())
+            Some(at.strftime("%A %Y-%m-%d %H:%M:%S%:z").to_string())
         };
         self.next = plan
             .since(from)

@@ -1,5 +1,7 @@
 //! `horolog queue`: shows queues and workers, sets limits, and pauses and resumes queues.
 
+mod flags;
+
 use anyhow::Result;
 use clap::Subcommand;
 use serde::de::DeserializeOwned;
@@ -8,9 +10,11 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::client::{ApiClient, RemoteCommand, api_path};
+use super::flags::time::parse_time;
 use super::output::{cell, print_data, print_line, print_rows};
+use flags::QueueFlags;
 use horolog::api::response_types::{QueueView, Workers};
-use horolog::model::{Span, Time, json_line};
+use horolog::model::{Time, json_line};
 
 #[derive(Debug, Subcommand)]
 pub enum QueueCommand {
@@ -29,37 +33,8 @@ pub enum QueueCommand {
     Update {
         /// Queue name.
         queue: String,
-        /// Maximum number of tasks leased to workers at the same time.
-        #[arg(long, value_name = "N")]
-        concurrency: Option<String>,
-        /// Maximum rate at which tasks are leased to workers, such as 500/s, 30/m or 10/h.
-        #[arg(long)]
-        rate: Option<String>,
-        /// Maximum number of due tasks waiting for a worker.
-        #[arg(long, value_name = "N")]
-        waiting: Option<String>,
-        /// Maximum number of concurrent leases per fairness key (such as a tenant).
-        #[arg(long, value_name = "N")]
-        key_concurrency: Option<String>,
-        /// Maximum rate at which tasks are leased to workers, per fairness key (such as a tenant).
-        #[arg(long, value_name = "RATE")]
-        key_rate: Option<String>,
-        /// Maximum number of due tasks waiting per fairness key.
-        #[arg(long, value_name = "N")]
-        key_waiting: Option<String>,
-        /// Whether the tasks of each fairness key run one at a time and in order, across retries.
-        #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
-        key_ordered: Option<bool>,
-        /// Whether a task that dies blocks its ordered key until it is retried, replaced or purged.
-        #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
-        key_block_on_dead: Option<bool>,
-        /// How long a worker may hold a task before its lease expires, unless the worker extends
-        /// it.
-        #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
-        lease: Option<Span>,
-        /// Relative weight: how often this queue is tried first when a worker polls several queues.
-        #[arg(long, value_name = "N")]
-        weight: Option<u32>,
+        #[command(flatten)]
+        flags: Box<QueueFlags>,
     },
     /// Stops leasing tasks to workers. Existing leases are not affected.
     Pause {
@@ -69,7 +44,7 @@ pub enum QueueCommand {
         #[arg(long)]
         key: Option<String>,
         /// Resume automatically at this time.
-        #[arg(long, value_name = "TIME", value_parser = Time::parse)]
+        #[arg(long, value_name = "TIME", value_parser = parse_time)]
         until: Option<Time>,
         /// Reason for the pause.
         #[arg(long)]
@@ -100,15 +75,6 @@ struct QueueList<T> {
     next: Option<String>,
 }
 
-/// Converts a limit flag to JSON: a number, a rate, or null for `none`.
-fn limit_to_json(value: &str) -> Value {
-    match (value, value.parse::<u64>()) {
-        ("none", _) => Value::Null,
-        (_, Ok(number)) => number.into(),
-        (text, _) => text.into(),
-    }
-}
-
 /// Runs a `queue` subcommand.
 pub async fn run(args: RemoteCommand<QueueCommand>) -> Result<()> {
     let server = ApiClient::new(&args.remote)?;
@@ -117,53 +83,10 @@ pub async fn run(args: RemoteCommand<QueueCommand>) -> Result<()> {
         QueueCommand::List => return list(&server).await,
         QueueCommand::Workers => return server.get("/v1/workers").await?.print(print_workers),
         QueueCommand::Get { queue } => server.get(api_path(["queues", &queue])).await?,
-        QueueCommand::Update {
-            queue,
-            concurrency,
-            rate,
-            waiting,
-            key_concurrency,
-            key_rate,
-            key_waiting,
-            key_ordered,
-            key_block_on_dead,
-            lease,
-            weight,
-        } => {
+        QueueCommand::Update { queue, flags } => {
             let queue_path = api_path(["queues", &queue]);
             let EditableQueue { mut settings } = server.get(queue_path.clone()).await?.parse()?;
-            let queue_limits = [
-                ("concurrency", concurrency),
-                ("rate", rate),
-                ("waiting", waiting),
-            ];
-            let key_limits = [
-                ("concurrency", key_concurrency),
-                ("rate", key_rate),
-                ("waiting", key_waiting),
-            ];
-            for (name, value) in queue_limits {
-                if let Some(value) = value {
-                    settings[name] = limit_to_json(&value);
-                }
-            }
-            for (name, value) in key_limits {
-                if let Some(value) = value {
-                    settings["per_key"][name] = limit_to_json(&value);
-                }
-            }
-            if let Some(ordered) = key_ordered {
-                settings["per_key"]["ordered"] = json!(ordered);
-            }
-            if let Some(blocks) = key_block_on_dead {
-                settings["per_key"]["block_on_dead"] = json!(blocks);
-            }
-            if let Some(lease) = lease {
-                settings["lease"] = json!(lease);
-            }
-            if let Some(weight) = weight {
-                settings["weight"] = json!(weight);
-            }
+            flags.apply(&mut settings)?;
             for pause in ["paused", "paused_keys"] {
                 settings.as_object_mut().map(|fields| fields.remove(pause));
             }
