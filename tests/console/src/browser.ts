@@ -37,6 +37,8 @@ function findBrowser(): string {
 export interface PageOptions {
   theme?: "light" | "dark";
   width?: number;
+  /** Device pixels per CSS pixel. */
+  scale?: number;
 }
 
 /**
@@ -47,7 +49,7 @@ export interface PageOptions {
  */
 export async function withPage(
   site: { url: string },
-  { theme = "light", width = 1280 }: PageOptions,
+  { theme = "light", width = 1280, scale = 1 }: PageOptions,
   run: (page: Page) => Promise<void>,
 ): Promise<void> {
   const server = await chromium.launchServer({ executablePath: findBrowser(), args: BROWSER_ARGS, host: "127.0.0.1" });
@@ -59,6 +61,7 @@ export async function withPage(
       ignoreHTTPSErrors: true,
       colorScheme: theme,
       viewport: { width, height: width < 600 ? 844 : 900 },
+      deviceScaleFactor: scale,
       timezoneId: "Europe/Berlin",
     });
     // Pages can take up to 30 s to auto-refresh.
@@ -95,10 +98,8 @@ export async function submitToken(page: Page, token: string): Promise<void> {
   await page.waitForURL((url) => !url.pathname.endsWith("/sign-in"));
 }
 
-/** Opens a section of the navigation, and one of its pages if that is not the first. */
-export async function navigate(page: Page, section: string, name = section): Promise<void> {
-  const link = (bar: string, name: string) => page.getByRole("navigation", { name: bar }).getByRole("link", { name, exact: true });
-  await link("Sections", section).click();
-  if (name !== section) await link("Pages", name).click();
+/** Opens a page of the navigation. */
+export async function navigate(page: Page, name: string): Promise<void> {
+  await page.getByRole("navigation", { name: "Pages" }).getByRole("link", { name, exact: true }).click();
   await page.getByRole("heading", { name, level: 1, exact: true }).waitFor();
 }

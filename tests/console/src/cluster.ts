@@ -159,9 +159,14 @@ export class Cluster {
     if (!response.ok || rejected) throw new Error(`a batch was rejected: ${JSON.stringify(rejected)}`);
   }
 
+  /** Sends a signal to a node's process. */
+  signal(id: number, signal: NodeJS.Signals): void {
+    this.nodes.find((node) => node.id === id)?.process?.kill(signal);
+  }
+
   async stop(): Promise<void> {
     const exits = this.nodes.map(async ({ process }) => {
-      if (process?.exitCode !== null) return;
+      if (process?.exitCode !== null || process.signalCode !== null) return;
       const end = new Promise((done) => process.once("exit", done));
       process.kill("SIGKILL");
       await end;
@@ -171,7 +176,13 @@ export class Cluster {
   }
 }
 
-/** A webhook receiver. Responds with the status given to `set`, else the one that starts the path (`/404/…`), else 200. */
+/** Chooses the status and body of a response by the request's path. */
+type Responder = (path: string) => [number, string] | undefined;
+
+/**
+ * A webhook receiver. Responds as its `Responder` says, else with the status given to `set`, else the one that starts
+ * the path (`/404/…`), else 200.
+ */
 export class Receiver {
   readonly requests: string[] = [];
   /** The `Authorization` header of each request. */
@@ -182,7 +193,7 @@ export class Receiver {
 
   private constructor(private readonly server: Server) {}
 
-  static async start(): Promise<Receiver> {
+  static async start(respond?: Responder): Promise<Receiver> {
     const server = createServer();
     const receiver = new Receiver(server);
     server.on("request", (request, response) => {
@@ -192,9 +203,10 @@ export class Receiver {
       const chunks: Buffer[] = [];
       request.on("data", (chunk: Buffer) => chunks.push(chunk));
       request.on("end", () => receiver.bodies.push(Buffer.concat(chunks).toString()));
-      const status = receiver.statuses.get(path) ?? (Number(path.slice(1, 4)) || 200);
-      response.writeHead(status, { "content-type": "text/plain" });
-      response.end(status < 300 ? "thank you" : "<b>no</b> such order");
+      const usual = receiver.statuses.get(path) ?? (Number(path.slice(1, 4)) || 200);
+      const [status, body] = respond?.(path) ?? [usual, usual < 300 ? "thank you" : "<b>no</b> such order"];
+      response.writeHead(status, { "content-type": "text/plain; charset=utf-8" });
+      response.end(body);
     });
     server.listen(0, "127.0.0.1");
     await new Promise((done) => server.once("listening", done));

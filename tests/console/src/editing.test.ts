@@ -46,7 +46,7 @@ async function chatMessage(count: number): Promise<string[]> {
 test("creates a schedule, is notified that it fails, corrects its URL, retries and is notified again", async () => {
   const description = "每晚结算订单";
   await behindProxy(async (page) => {
-    await navigate(page, "Schedules", "Notifications");
+    await navigate(page, "Notifications");
     await follow(page, "New rule");
     await field(page, "Application").fill("shop");
     await field(page, "Name").fill("on-call");
@@ -62,10 +62,12 @@ test("creates a schedule, is notified that it fails, corrects its URL, retries a
     await follow(page, "New schedule");
     await field(page, "Id").fill("shop.settle");
     await field(page, "Description").fill(description);
+    assert.equal(await field(page, "Interval").isVisible(), false);
     await field(page, "Cron expressions").fill("30 2 1 1 *");
     await field(page, "Time zone").fill("Asia/Shanghai");
     await page.getByText("-01-01 02:30:00+08:00").first().waitFor();
     await field(page, "URL").fill("shop/settle");
+    await page.getByText("Headers, body and parameters").click();
     await field(page, "Headers").fill("Authorization: Bearer s3cret");
     await page.getByText("Retries", { exact: true }).click();
     await field(page, "Attempts").fill("1");
@@ -108,11 +110,11 @@ test("creates a schedule, is notified that it fails, corrects its URL, retries a
     assert.deepEqual(receiver.requests, ["/404/settle", "/settle", "/settle"]);
     assert.deepEqual(receiver.authorizations, Array(3).fill("Bearer s3cret"), "edits keep the masked secret");
 
-    await navigate(page, "Tasks", "Events");
+    await navigate(page, "Events");
     await page.getByRole("link", { name: "shop.settle", exact: true }).first().click();
     await page.getByRole("heading", { name: "shop.settle" }).waitFor();
 
-    await navigate(page, "Schedules", "Notifications");
+    await navigate(page, "Notifications");
     await press(page, "Send test");
     await page.getByRole("heading", { name: "shop/notification-on-call" }).waitFor();
     assert.match((await chatMessage(3))[0] ?? "", /TEST/, "nothing else was sent");
@@ -132,7 +134,7 @@ test("creates queue tasks, selects rows, and survives a lost session and a concu
       await press(page, "Create");
       await page.getByRole("heading", { name: `mail/${id}` }).waitFor();
     }
-    await navigate(page, "Delivery", "Queues");
+    await navigate(page, "Queues");
     await follow(page, "Edit");
     await field(page, "Rate").fill("5/s");
     await cluster.request("PUT", "/v1/queues/letters", { concurrency: 3 });

@@ -62,7 +62,7 @@ test("the overview lists a late task and the task page explains the delay", asyn
   await cluster.request("POST", "/v1/tasks", { app: "store", id: "pick-1", target: http(receiver.at("/pick")) });
   await withSignedInPage(async (page) => {
     // The task becomes late while the page is open, so auto-refresh must show it.
-    await page.getByRole("heading", { name: "Late now" }).waitFor();
+    await page.getByRole("link", { name: "1 late task in store" }).waitFor();
     await page.getByRole("link", { name: "pick-1" }).click();
     await page.getByText(/paused/).first().waitFor();
     await navigate(page, "Overview");
@@ -76,15 +76,17 @@ test("pauses a schedule with a reason and resumes it", async () => {
   await withSignedInPage(async (page) => {
     await navigate(page, "Schedules");
     await page.getByLabel("Find").fill("bea");
-    await page.getByRole("button", { name: "Show" }).click();
+    await page.getByRole("button", { name: "Search" }).click();
     await page.getByRole("link", { name: "ops.beat" }).click();
-    await page.getByLabel("Reason for pausing").fill("too loud");
+    await page.getByText("More", { exact: true }).click();
+    await page.getByRole("link", { name: "Pause…" }).click();
+    await page.getByLabel("Reason").fill("too loud");
     await page.getByRole("button", { name: "Pause", exact: true }).click();
     await page.getByText("too loud").first().waitFor();
     const paused = await cluster.request("GET", "/v1/schedules/ops.beat");
     assert.equal(paused["state"], "paused");
     await page.getByRole("button", { name: "Resume" }).click();
-    await page.getByRole("button", { name: "Pause", exact: true }).waitFor();
+    await page.getByRole("button", { name: "Resume" }).waitFor({ state: "detached" });
     assert.equal((await cluster.request("GET", "/v1/schedules/ops.beat"))["state"], "active");
   });
 });
@@ -101,12 +103,12 @@ test("retries all dead letters in an error group", async () => {
   await until("dead tasks", () => dead(4));
   receiver.set("/invoices", 200);
   await withSignedInPage(async (page) => {
-    await navigate(page, "Tasks", "Dead letters");
-    const cause = page.getByRole("row").filter({ hasText: "/invoices" });
+    await navigate(page, "Dead letters");
+    const cause = page.getByRole("listitem").filter({ hasText: "/invoices" });
     await cause.getByRole("button", { name: "Retry all" }).click();
     await page.getByText("3 tasks").waitFor();
     assert.ok(await dead(4), "nothing is retried before confirmation");
-    await confirm(page, /with this error will run again/);
+    await confirm(page, /will run again, unchanged/);
     await page.getByText("3 changed.").waitFor();
     await until("the retried tasks to finish", () => dead(1));
   });
@@ -148,7 +150,7 @@ test("a read-only token sees no write actions", async () => {
   await cluster.request("POST", "/v1/tasks", { app: "read", id: "waits", delay: "1h", target: http(receiver.at("/x")) });
   await cluster.request("POST", "/v1/schedules", { id: "read.daily", crons: ["@daily"], target: http(receiver.at("/x")) });
   await withSignedInPage(async (page) => {
-    for (const path of ["/ui", "/ui/tasks", "/ui/tasks/read/waits", "/ui/dead", "/ui/schedules", "/ui/schedules/read.daily", "/ui/applications", "/ui/endpoints", "/ui/notifications", "/ui/bridges", "/ui/cluster"]) {
+    for (const path of ["/ui", "/ui/tasks", "/ui/tasks/read/waits", "/ui/dead", "/ui/schedules", "/ui/schedules/read.daily", "/ui/applications", "/ui/applications/read", "/ui/endpoints", "/ui/notifications", "/ui/bridges", "/ui/cluster"]) {
       await page.goto(path);
       const forms = await page.locator("main form[method=post], main a[href*='/forms/'], main [type=checkbox]").count();
       assert.equal(forms, 0, path);
@@ -171,12 +173,21 @@ test("previews a cron expression as it is typed", async () => {
 
 test("streams events live and shows times in the chosen zone", async () => {
   await withSignedInPage(async (page) => {
-    await navigate(page, "Tasks", "Events");
+    await navigate(page, "Events");
     await page.getByText("Listening").waitFor();
     await cluster.request("POST", "/v1/tasks", { app: "live", id: "now", due_at: "2030-01-31T23:30:00Z", target: http(receiver.at("/x")) });
     await page.getByRole("link", { name: "live/now" }).click();
     await page.getByText("2030-01-31 23:30:00").first().waitFor();
     await page.getByLabel("Display time zone").selectOption("mine");
     await page.getByText("2030-02-01 00:30:00").first().waitFor();
+
+    await page.getByRole("link", { name: "Edit" }).click();
+    const due = page.getByLabel("Due at", { exact: true });
+    assert.equal(await due.inputValue(), "2030-02-01 00:30:00", "the form uses the same zone");
+    await page.getByLabel("Pick: Due at").fill("2030-07-01T09:00");
+    assert.equal(await due.inputValue(), "2030-07-01 09:00");
+    await page.getByRole("button", { name: "Save" }).click();
+    await page.getByText("2030-07-01 09:00:00").first().waitFor();
+    assert.equal((await cluster.request("GET", "/v1/tasks/live/now"))["due_at"], "2030-07-01T07:00:00.000Z");
   });
 });

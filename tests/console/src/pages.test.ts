@@ -5,9 +5,9 @@ import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { after, before, test } from "node:test";
 import type { AxeResults } from "axe-core";
-import { signIn, withPage } from "./browser.js";
+import { navigate, signIn, withPage } from "./browser.js";
 import { Cluster, Receiver } from "./cluster.js";
-import { PAGES, populate } from "./world.js";
+import { PAGES, populate, sampleResponse } from "./world.js";
 
 const AXE = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
@@ -15,7 +15,7 @@ let cluster: Cluster;
 let receiver: Receiver;
 
 before(async () => {
-  [cluster, receiver] = await Promise.all([Cluster.start(1), Receiver.start()]);
+  [cluster, receiver] = await Promise.all([Cluster.start(1), Receiver.start(sampleResponse)]);
   await populate(cluster, receiver, 150);
 });
 
@@ -35,8 +35,6 @@ for (const [theme, width] of [["light", 1280], ["dark", 1280], ["light", 390]] a
         assert.deepEqual(violations, [], name);
         const overflow = await page.evaluate(() => document.documentElement.scrollWidth - window.innerWidth);
         assert.ok(overflow <= 0, `${name} is ${overflow} pixels too wide`);
-        const isCut = await page.evaluate(() => [...document.querySelectorAll("header nav, nav.pages")].some((nav) => nav.scrollWidth > nav.clientWidth));
-        assert.ok(!isCut, `the navigation of ${name} does not fit on its line`);
       };
       await checkPage("sign-in");
       await signIn(page);
@@ -44,6 +42,17 @@ for (const [theme, width] of [["light", 1280], ["dark", 1280], ["light", 390]] a
         await page.goto(path);
         assert.equal(await page.getByRole("alert").count(), 0, name);
         await checkPage(name);
+      }
+      await page.goto(PAGES["schedule"] ?? "");
+      await page.getByText("More", { exact: true }).click();
+      await checkPage("the menu of a schedule");
+      await page.getByRole("button", { name: "Retry with current definition" }).first().click();
+      await page.getByRole("button", { name: "Confirm" }).waitFor();
+      await checkPage("a confirmation");
+      if (width < 600) {
+        await page.getByRole("button", { name: "Menu" }).click();
+        await checkPage("the navigation");
+        await navigate(page, "Tasks");
       }
     });
   });

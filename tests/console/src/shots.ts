@@ -3,11 +3,11 @@
 import { join } from "node:path";
 import { signIn, withPage } from "./browser.js";
 import { Cluster, Receiver } from "./cluster.js";
-import { PAGES, populate, SIMILAR_PAGES } from "./world.js";
+import { PAGES, populate, sampleResponse, SIMILAR_PAGES } from "./world.js";
 
 const [folder = "shots", ...wanted] = process.argv.slice(2);
 const pages = Object.entries({ ...PAGES, ...SIMILAR_PAGES }).filter(([name]) => wanted.length === 0 || wanted.includes(name));
-const [cluster, receiver] = await Promise.all([Cluster.start(3), Receiver.start()]);
+const [cluster, receiver] = await Promise.all([Cluster.start(3), Receiver.start(sampleResponse)]);
 try {
   await populate(cluster, receiver);
   for (const width of [1280, 390]) {

@@ -4,6 +4,14 @@ import { type Cluster, type Json, type Receiver, until } from "./cluster.js";
 
 const LONG_ID = "invoice-reminder-for-customers-who-have-not-answered-the-second-letter-2026-12";
 
+/** What the sample's receiver says when it fails. */
+export function sampleResponse(path: string): [number, string] | undefined {
+  const number = Number(/\d+$/.exec(path)?.[0]);
+  if (path.endsWith("/statement")) return [500, '{"error": "账本已锁定 (ledger is locked)"}'];
+  if (!path.includes("/invoices/")) return undefined;
+  return [500, number % 3 ? `{"message": "card declined for invoice ${number}"}` : "db timeout after 3000 ms"];
+}
+
 function task(app: string, id: string, url: string, overrides: Json = {}): Json {
   return { app, id, target: { http: { url, method: "POST", body: { order: id, note: "<script>alert(1)</script>" } } }, ...overrides };
 }
@@ -44,7 +52,7 @@ export async function populate(cluster: Cluster, receiver: Receiver, tasks = 400
         labels: { order: String(n), country: n % 2 ? "de" : "fr" },
       })),
     ...many(60, (n) => task("shop", `done-${n}`, receiver.at("/200/hook"))),
-    ...many(14, (n) => task("billing", `invoice-${710_000 + n}`, receiver.at("/500/invoices"), once)),
+    ...many(14, (n) => task("billing", `invoice-${710_000 + n}`, receiver.at(`/500/invoices/${710_000 + n}`), once)),
     ...many(5, (n) => task("mailing", `letter-${n}`, receiver.at(`/404/letters/${880_000 + n}/send`), once)),
     task("mailing", LONG_ID, "http://127.0.0.1:9/closed", once),
     { app: "mailing", id: "welcome", delay: "1h", target: { queue: "mail", key: "acme", payload: { to: "zoe@example.com" } } },
@@ -82,6 +90,7 @@ export const PAGES: Record<string, string> = {
   cluster: "/ui/cluster",
   tokens: "/ui/tokens",
   applications: "/ui/applications",
+  application: "/ui/applications/billing",
   endpoints: "/ui/endpoints",
   notifications: "/ui/notifications",
   "new-task": "/ui/forms/new-task?target=queue",
@@ -91,6 +100,8 @@ export const PAGES: Record<string, string> = {
 
 /** Pages that are built like one of `PAGES`, and so only get screenshots. */
 export const SIMILAR_PAGES: Record<string, string> = {
+  search: "/ui/tasks?find=declined",
+  "retry-tasks": `/ui/forms/retry-tasks?action=retry&filter=${encodeURIComponent('{"app":"billing","stage":"dead"}')}`,
   "queue-tasks": "/ui/tasks?queue=mail",
   "new-schedule": "/ui/forms/new-schedule",
   "run-schedule": "/ui/forms/run-schedule?id=billing.nightly-statement",
