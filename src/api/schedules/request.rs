@@ -247,7 +247,7 @@ impl ScheduleDto {
                 "fixed_delay",
                 format!(
                     "cannot be combined with {other}; to switch an existing schedule, remove one \
-                     of them with `horolog schedule update --file`, or set it to null with PATCH"
+                     of them with `horolog schedule update --clear`, or set it to null with PATCH"
                 ),
             )),
             None => Ok(options),

@@ -40,6 +40,8 @@ pub fn print_skipped(count: usize, code: &str) {
         "done" => "already done",
         "cancelled" => "already cancelled",
         "deleted" => "already deleted",
+        "unmatched" => "the URL does not match",
+        "secrets" => "a secret header would go to another host; set it again with --set",
         other => other,
     };
     print_line(&format!("{count} skipped: {reason}"));

@@ -17,7 +17,7 @@ use std::fmt::Display;
 use std::io::{self, Write};
 use std::sync::OnceLock;
 
-use horolog::api::display_text;
+use horolog::api::{display_text, with_message};
 use horolog::node::telemetry::in_colour;
 pub use table::print_table;
 
@@ -131,6 +131,11 @@ pub fn cell(field: &impl Serialize) -> String {
 /// text into the wording shown to users.
 pub fn stored_cell(stored: Option<&str>) -> String {
     cell(&stored.map(display_text))
+}
+
+/// Formats a stored error, followed by the receiver's message.
+pub fn error_cell(stored: Option<&str>, message: Option<&str>) -> String {
+    cell(&stored.map(|error| with_message(&display_text(error), message)))
 }
 
 /// Formats a count with its noun: "1 entry", "2 entries". The noun must have a regular plural.

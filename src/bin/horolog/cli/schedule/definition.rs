@@ -73,6 +73,8 @@ pub const CLEARABLE: Clearable = Clearable(&[
     ("misfire", Remove(&["misfire"])),
     ("label", Entries("labels")),
     ("except", Remove(&["calendars"])),
+    ("then", Remove(&["calendars.then"])),
+    ("pause-after-failures", Remove(&["pause_after_failures"])),
     ("max-runs", Remove(&["max_runs", "max_runs_scope"])),
     ("max-runs-scope", Remove(&["max_runs_scope"])),
     ("delete-when-finished", Remove(&["delete_when_finished"])),
@@ -141,6 +143,12 @@ pub struct DefinitionArgs {
     /// list of calendars.
     #[arg(long, value_name = "CALENDAR")]
     except: Vec<String>,
+    /// What happens to a run on an excluded day. Default: skip.
+    #[arg(long, value_name = "POLICY", value_parser = ["skip", "next_day", "previous_day"])]
+    then: Option<String>,
+    /// Pause the schedule when this many runs in a row are dead.
+    #[arg(long, value_name = "N")]
+    pause_after_failures: Option<u32>,
     /// Finish the schedule after this many runs.
     #[arg(long, value_name = "N")]
     max_runs: Option<u64>,
@@ -169,6 +177,8 @@ impl DefinitionArgs {
             ("catch_up", json!(self.catch_up.as_ref().map(json_or_text))),
             ("misfire", json!(self.misfire)),
             ("calendars.except", list(&self.except)),
+            ("calendars.then", json!(self.then)),
+            ("pause_after_failures", json!(self.pause_after_failures)),
             ("max_runs", json!(self.max_runs)),
             ("max_runs_scope", json!(self.max_runs_scope)),
             ("delete_when_finished", json!(self.delete_when_finished)),

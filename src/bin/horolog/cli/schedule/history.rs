@@ -4,7 +4,7 @@ use anyhow::Result;
 use std::collections::BTreeMap;
 
 use crate::cli::client::{ApiClient, ApiRequest};
-use crate::cli::output::{cell, print_data, print_line, print_rows, stored_cell};
+use crate::cli::output::{cell, error_cell, print_data, print_line, print_rows, stored_cell};
 use horolog::api::response_types::{
     CreatedRuns, RunHistoryEntry, RunHistoryPage, ScheduleRun, ScheduleRuns,
 };
@@ -46,8 +46,11 @@ fn print_errors<'a>(fires: impl Iterator<Item = &'a RunHistoryEntry>, errors: &E
 
 fn errors_by_task(runs: &[ScheduleRun]) -> ErrorsByTask {
     let error = |run: &ScheduleRun| {
-        let error = run.went.as_ref()?.error.as_deref()?;
-        Some((task_of(&run.fire), stored_cell(Some(error))))
+        let details = run.went.as_ref()?;
+        let error = Some(details.error.as_deref()?);
+        let cause = (details.attempts.iter()).rfind(|attempt| attempt.error.as_deref() == error);
+        let message = cause.and_then(|attempt| attempt.message.as_deref());
+        Some((task_of(&run.fire), error_cell(error, message)))
     };
     runs.iter().filter_map(error).collect()
 }

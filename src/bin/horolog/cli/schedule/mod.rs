@@ -1,6 +1,7 @@
 //! `horolog schedule`: creates, inspects and updates schedules.
 
 pub(crate) mod audit;
+mod backfill;
 mod definition;
 mod dry_run;
 mod edit;
@@ -24,7 +25,6 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::client::{ApiClient, RemoteCommand, SCAN_TIMEOUT, api_path};
-use super::flags::time::TimeFlag;
 use super::output::print_warning;
 use edit::{CreateArgs, UpdateArgs};
 use history::{print_created_runs, show_run_history, show_runs};
@@ -34,7 +34,6 @@ use next::{NextArgs, print_next_occurrences};
 use selection::{ScheduleBulkArgs, ScheduleFilterArgs, bulk, list};
 use show::{print_forecast, print_schedule, print_versions};
 use tz_diff::tz_diff;
-use zone::fetch_zone;
 
 #[derive(Debug, Subcommand)]
 pub enum ScheduleCommand {
@@ -98,19 +97,7 @@ pub enum ScheduleCommand {
         params: Option<Box<RawValue>>,
     },
     /// Runs a schedule once for each of its occurrences in a past time range.
-    Backfill {
-        /// Id of the schedule.
-        id: String,
-        /// Start of the range. Like --to, it may be a local time in the schedule's zone.
-        #[arg(long, value_name = "TIME", value_parser = TimeFlag::parse)]
-        from: TimeFlag,
-        /// End of the range.
-        #[arg(long, value_name = "TIME", value_parser = TimeFlag::parse)]
-        to: TimeFlag,
-        /// Interval between the backfilled runs.
-        #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
-        pace: Option<Span>,
-    },
+    Backfill(backfill::BackfillArgs),
     /// Lists the versions of a schedule, with author, time and changes.
     History {
         /// Id of the schedule.
@@ -174,7 +161,7 @@ pub async fn run(args: RemoteCommand<ScheduleCommand>) -> Result<()> {
     let request = match args.verb {
         ScheduleCommand::Next(_) => return Ok(()),
         ScheduleCommand::Create(args) => return edit::create(&server, &args).await,
-        ScheduleCommand::Get { id } => server.get(schedule_path(&id)),
+        ScheduleCommand::Get { id } => return show::get(&server, &id).await,
         ScheduleCommand::Update(args) => return edit::update(&server, &args).await,
         ScheduleCommand::Export(args) => return files::export(&server, &args).await,
         ScheduleCommand::Apply(args) => return files::apply(&server, &args).await,
@@ -204,17 +191,7 @@ pub async fn run(args: RemoteCommand<ScheduleCommand>) -> Result<()> {
             }
             return request.await?.print(print_created_runs);
         }
-        ScheduleCommand::Backfill { id, from, to, pace } => {
-            let zone = fetch_zone(&server, &id, [from, to]).await?;
-            let from = from.resolve("--from", zone.as_deref())?;
-            let to = to.resolve("--to", zone.as_deref())?;
-            let mut body = json!({ "from": from, "to": to });
-            if let Some(pace) = pace {
-                body["pace"] = json!(pace);
-            }
-            let request = server.post(part(&id, "backfill")).json(&body);
-            return request.await?.print(print_created_runs);
-        }
+        ScheduleCommand::Backfill(args) => return backfill::backfill(&server, &args).await,
         ScheduleCommand::History { id } => {
             let response = server.get(part(&id, "history")).await?;
             return response.print(print_versions);

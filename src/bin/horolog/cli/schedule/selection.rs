@@ -26,9 +26,12 @@ pub struct ScheduleFilterArgs {
     /// Only schedules with this label. Repeat to require several labels.
     #[arg(long, value_name = "KEY=VALUE")]
     label: Vec<String>,
-    /// Only schedules in this state: active, paused, finished or deleted.
+    /// Only schedules in this state: active, failing, paused, finished or deleted.
     #[arg(long)]
     state: Option<String>,
+    /// Only schedules that were paused with exactly this reason.
+    #[arg(long, value_name = "TEXT")]
+    pause_reason: Option<String>,
     /// Only schedules whose id, description or label values contain this text.
     #[arg(long, value_name = "TEXT")]
     search: Option<String>,
@@ -42,9 +45,10 @@ pub struct ScheduleBulkArgs {
     #[command(flatten)]
     filter: ScheduleFilterArgs,
     /// Select all schedules.
-    #[arg(long, required_unless_present_any = ["group", "label", "state", "search"])]
+    #[arg(long, required_unless_present_any = ["group", "label", "state", "pause_reason", "search"])]
     all: bool,
-    /// With `pause`: the reason, shown by `horolog schedule get`.
+    /// With `pause`: the reason, by which `resume --pause-reason` undoes just this pause. Default: the
+    /// time of the pause.
     #[arg(long)]
     reason: Option<String>,
     /// With `change` or `update`: the fields to change in each definition.
@@ -70,6 +74,7 @@ pub async fn list(server: &ApiClient, filter: &ScheduleFilterArgs) -> Result<()>
             .query("limit", Some(PAGE_SIZE))
             .query("group", filter.group.as_ref())
             .query("state", filter.state.as_ref())
+            .query("pause_reason", filter.pause_reason.as_ref())
             .query("search", filter.search.as_ref())
             .query("cursor", cursor);
         let response = request.with_labels(&filter.label)?.await?;
@@ -84,17 +89,28 @@ fn print_page(page: &SchedulePage) {
     if page.schedules.is_empty() && page.next.is_some() {
         return;
     }
+    let rows = page.schedules.iter().map(|listed| {
+        let schedule = &listed.schedule;
+        (schedule, page.health.get(&*schedule.definition.id))
+    });
     print_rows(
-        &page.schedules,
+        &Vec::from_iter(rows),
         &[
-            ("id", |row| cell(&row.schedule.definition.id)),
-            ("version", |row| cell(&row.schedule.definition.version)),
-            ("state", |row| cell(&row.schedule.state)),
-            ("next", |row| cell(&row.schedule.next)),
-            ("overlap", |row| cell(&row.schedule.definition.overlap)),
-            ("running", |row| cell(&row.schedule.running)),
-            ("description", |row| {
-                cell(&row.schedule.definition.description())
+            ("id", |(schedule, _)| cell(&schedule.definition.id)),
+            ("version", |(schedule, _)| {
+                cell(&schedule.definition.version)
+            }),
+            ("state", |(schedule, _)| cell(&schedule.state)),
+            ("next", |(schedule, _)| cell(&schedule.next)),
+            ("health", |(_, health)| {
+                cell(&health.map(|health| &health.status))
+            }),
+            ("overlap", |(schedule, _)| {
+                cell(&schedule.definition.overlap)
+            }),
+            ("running", |(schedule, _)| cell(&schedule.running)),
+            ("description", |(schedule, _)| {
+                cell(&schedule.definition.description())
             }),
         ],
     );
@@ -111,7 +127,7 @@ pub async fn bulk(server: &ApiClient, args: &ScheduleBulkArgs) -> Result<()> {
     let is_confirmed = args.yes || args.dry_run || server.as_json || !is_interactive();
     if args.action == "delete" && !is_confirmed {
         let count;
-        (count, as_of) = send_all_pages(server, args, true, as_of).await?;
+        (count, as_of) = send_all_pages(server, args, args.reason.as_deref(), true, as_of).await?;
         if count == 0 {
             return Ok(());
         }
@@ -119,7 +135,16 @@ pub async fn bulk(server: &ApiClient, args: &ScheduleBulkArgs) -> Result<()> {
             bail!("nothing was deleted");
         }
     }
-    let (_, as_of) = send_all_pages(server, args, args.dry_run, as_of).await?;
+    let is_pause = args.action == "pause";
+    let generated = is_pause.then(|| format!("bulk pause of {:.3}", jiff::Timestamp::now()));
+    let reason = args.reason.as_deref().or(generated.as_deref());
+    let (changed, as_of) = send_all_pages(server, args, reason, args.dry_run, as_of).await?;
+    if let Some(reason) = reason.filter(|_| is_pause && changed > 0 && !args.dry_run) {
+        let reason = cell(&reason).replace('\'', r"'\''");
+        print_note(&format!(
+            "to undo: horolog schedule bulk resume --pause-reason '{reason}'"
+        ));
+    }
     if let Some(as_of) = as_of.filter(|_| args.dry_run) {
         print_note(&format!(
             "to apply to these schedules only, replace --dry-run with --as-of {as_of}"
@@ -133,6 +158,7 @@ pub async fn bulk(server: &ApiClient, args: &ScheduleBulkArgs) -> Result<()> {
 async fn send_all_pages(
     server: &ApiClient,
     args: &ScheduleBulkArgs,
+    reason: Option<&str>,
     dry_run: bool,
     mut as_of: Option<String>,
 ) -> Result<(usize, Option<String>)> {
@@ -141,6 +167,7 @@ async fn send_all_pages(
     for (name, value) in [
         ("group", &args.filter.group),
         ("state", &args.filter.state),
+        ("pause_reason", &args.filter.pause_reason),
         ("search", &args.filter.search),
     ] {
         if let Some(value) = value {
@@ -149,7 +176,7 @@ async fn send_all_pages(
     }
     let action = api_action(&args.action);
     let mut body = json!({ "filter": filter, "action": action, "dry_run": dry_run });
-    if let Some(reason) = &args.reason {
+    if let Some(reason) = reason {
         body["reason"] = json!(reason);
     }
     let usage_error = |e| UsageError(format!("--set: {e}"));

@@ -1,11 +1,43 @@
 //! Prints a schedule, its versions, and the forecast of all schedules.
 
-use crate::cli::output::{cell, plural, print_fields, print_note, print_rows};
+use anyhow::Result;
+
+use super::id::schedule_path;
+use crate::cli::client::ApiClient;
+use crate::cli::output::{cell, error_cell, plural, print_fields, print_note, print_rows};
 use crate::cli::unitless::{crons_with_units, interval_with_units, with_units};
-use horolog::api::response_types::{OccurrencePeaks, ScheduleView, VersionList, VersionView};
+use horolog::api::response_types::{
+    OccurrencePeaks, RunHistoryPage, ScheduleHealth, ScheduleView, VersionList, VersionView,
+};
+
+/// Prints a schedule with its health.
+pub async fn get(server: &ApiClient, id: &str) -> Result<()> {
+    let path = schedule_path(id);
+    let response = server.get(&path).await?;
+    let mut health = None;
+    if !server.as_json {
+        let history = server.get(format!("{path}/fires")).query("limit", Some(1));
+        health = history.await?.parse::<RunHistoryPage>()?.health;
+    }
+    response.print(|schedule| print_with_health(schedule, health.as_ref()))
+}
+
+fn health_cell(health: &ScheduleHealth) -> String {
+    let status = cell(&health.status);
+    let failures = plural(health.failures, "dead run");
+    match error_cell(health.error.as_deref(), health.message.as_deref()) {
+        _ if health.failures == 0 => status,
+        error if error.is_empty() => format!("{status}, {failures} in a row"),
+        error => format!("{status}, {failures} in a row: {error}"),
+    }
+}
 
 /// Prints a schedule, one field per line.
 pub fn print_schedule(schedule: &ScheduleView) {
+    print_with_health(schedule, None);
+}
+
+fn print_with_health(schedule: &ScheduleView, health: Option<&ScheduleHealth>) {
     let definition = &schedule.definition;
     let plan = definition.plan_spec();
     let mut fields = vec![
@@ -13,7 +45,9 @@ pub fn print_schedule(schedule: &ScheduleView) {
         ("description", cell(&definition.description())),
         ("version", cell(&definition.version)),
         ("state", cell(&schedule.state)),
+        ("health", health.map(health_cell).unwrap_or_default()),
         ("paused", cell(&schedule.paused)),
+        ("when", cell(&definition.timing_in_words())),
         ("crons", cell(&crons_with_units(&plan.crons))),
         (
             "every",

@@ -1,6 +1,6 @@
 //! Prints the events and attempts of a task, and of earlier tasks with the same id.
 
-use crate::cli::output::{cell, print_line, print_rows, stored_cell};
+use crate::cli::output::{cell, error_cell, print_line, print_rows, stored_cell};
 use horolog::api::response_types::{PurgeInfo, TaskAttempts, TaskEvents};
 
 /// Prints the output of `task events`.
@@ -14,7 +14,9 @@ pub fn print_events(history: &TaskEvents) {
             ("kind", |event| cell(&event.kind)),
             ("attempt", |event| cell(&event.attempt)),
             ("node", |event| cell(&event.node)),
-            ("error", |event| stored_cell(event.error.as_deref())),
+            ("error", |event| {
+                error_cell(event.error.as_deref(), event.message.as_deref())
+            }),
             ("status", |event| cell(&event.status)),
             ("by", |event| cell(&event.by)),
         ],

@@ -5,12 +5,13 @@ use clap::Args;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
 use super::show::describe_target;
 use crate::cli::client::{ApiClient, ApiRequest};
 use crate::cli::flags::time::normalize_time;
 use crate::cli::input::parse_label_filter;
-use crate::cli::output::{cell, plural, print_data, print_note, print_rows, stored_cell};
+use crate::cli::output::{cell, error_cell, plural, print_data, print_note, print_rows};
 use horolog::api::response_types::TaskView;
 
 /// Filter that selects tasks.
@@ -38,6 +39,12 @@ pub struct TaskFilterArgs {
     /// Only tasks that this endpoint of the application covers.
     #[arg(long, value_name = "NAME", requires = "app")]
     pub endpoint: Option<String>,
+    /// Only runs of this schedule.
+    #[arg(long, value_name = "ID")]
+    pub schedule: Option<String>,
+    /// Only tasks whose id, label values, error or receiver's message contain this text.
+    #[arg(long, value_name = "TEXT")]
+    pub search: Option<String>,
 }
 
 #[derive(Debug, Default, Args)]
@@ -60,6 +67,8 @@ pub struct ListArgs {
 pub struct RawTaskPage {
     pub tasks: Vec<Box<RawValue>>,
     pub next: Option<String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    messages: BTreeMap<String, String>,
 }
 
 impl RawTaskPage {
@@ -85,6 +94,8 @@ impl TaskFilterArgs {
             ("due_to", &self.due_to),
             ("queue", &self.queue),
             ("endpoint", &self.endpoint),
+            ("schedule", &self.schedule),
+            ("search", &self.search),
         ]
         .into_iter()
         .filter_map(|(name, value)| Some((name, value.as_deref()?)))
@@ -132,25 +143,34 @@ pub async fn list(server: &ApiClient, args: ListArgs) -> Result<()> {
     {
         let more = fetch_page(server, &args, Some(&cursor)).await?;
         list.tasks.extend(more.tasks);
+        list.messages.extend(more.messages);
         list.next = more.next;
     }
     if server.as_json {
         print_data(&serde_json::to_string(&list)?);
         return Ok(());
     }
+    let rows = list.parse_tasks()?.into_iter().map(|task| {
+        let message = list.messages.get(&format!("{}/{}", task.app, task.id));
+        let error = error_cell(task.error.as_deref(), message.map(String::as_str));
+        (task, error)
+    });
     print_rows(
-        &list.parse_tasks()?,
+        &Vec::from_iter(rows),
         &[
-            ("app", |task| cell(&task.app)),
-            ("id", |task| cell(&task.id)),
-            ("stage", |task| cell(&task.stage)),
-            ("due_at", |task| cell(&task.due_at)),
-            ("error", |task| stored_cell(task.error.as_deref())),
-            ("attempt", |task| cell(&task.attempt)),
-            ("target", |task| cell(&describe_target(&task.target))),
+            ("app", |(task, _)| cell(&task.app)),
+            ("id", |(task, _)| cell(&task.id)),
+            ("stage", |(task, _)| cell(&task.stage)),
+            ("due_at", |(task, _)| cell(&task.due_at)),
+            ("error", |(_, error)| error.clone()),
+            ("attempt", |(task, _)| cell(&task.attempt)),
+            ("target", |(task, _)| cell(&describe_target(&task.target))),
         ],
     );
     match list.next {
+        Some(cursor) if args.filter.search.is_some() => print_note(&format!(
+            "not all tasks have been searched: use --cursor {cursor} or --all"
+        )),
         Some(cursor) => print_note(&format!("more tasks match: use --cursor {cursor} or --all")),
         None => print_note(&plural(list.tasks.len(), "task")),
     }

@@ -127,7 +127,7 @@ pub async fn run(args: RemoteCommand<TaskCommand>) -> Result<()> {
     let server = ApiClient::new(&args.remote)?;
     let request = match args.verb {
         TaskCommand::Submit(args) => return print_task(&args.submit(&server).await?),
-        TaskCommand::Get(name) => server.get(name.path()),
+        TaskCommand::Get(name) => return show::get(&server, &name).await,
         TaskCommand::Cancel(name) => server.request(Method::DELETE, name.path()),
         TaskCommand::Done(args) => server.post(args.name.sub_path("done")).json(&args.body()),
         TaskCommand::Update(args) => {
@@ -142,7 +142,9 @@ pub async fn run(args: RemoteCommand<TaskCommand>) -> Result<()> {
             return run_and_wait(request, args.wait).await;
         }
         TaskCommand::Retry(args) => {
+            let current = args.current_definition.then_some(true);
             let request = server.post(args.name.sub_path("retry"));
+            let request = request.query("current_definition", current);
             let body = args.what.body(&server, &args.name).await?;
             return run_and_wait(request.raw_json(body), args.wait).await;
         }

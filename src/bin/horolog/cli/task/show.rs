@@ -4,10 +4,11 @@ use anyhow::Result;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 
-use crate::cli::client::ApiResponse;
-use crate::cli::output::{cell, escape_inline, print_fields, stored_cell};
+use super::TaskNameArgs;
+use crate::cli::client::{ApiClient, ApiResponse};
+use crate::cli::output::{cell, error_cell, escape_inline, print_fields};
 use horolog::api::display_outcome;
-use horolog::api::response_types::{TargetDto, TaskView};
+use horolog::api::response_types::{TargetDto, TaskEvents, TaskView};
 
 const NAME_WIDTH: usize = 12;
 
@@ -26,11 +27,26 @@ pub fn print_task(response: &ApiResponse) -> Result<()> {
     if is_purged(response) {
         response.print(|_: &IgnoredAny| print_fields(NAME_WIDTH, &[("target", " ".into())]))
     } else {
-        response.print(print_task_fields)
+        response.print(|task| print_task_fields(task, None))
     }
 }
 
-fn print_task_fields(task: &TaskView) {
+/// Prints a task, with the receiver's message if it has an error.
+pub async fn get(server: &ApiClient, name: &TaskNameArgs) -> Result<()> {
+    let response = server.get(name.path()).await?;
+    let mut message = None;
+    if !server.as_json
+        && let Some(error) = response.parse::<TaskView>()?.error
+    {
+        let history: TaskEvents = server.get(name.sub_path("events")).await?.parse()?;
+        let mut events = history.events.into_iter();
+        let cause = events.rfind(|event| event.error.as_deref() == Some(&*error));
+        message = cause.and_then(|event| event.message);
+    }
+    response.print(|task| print_task_fields(task, message.as_deref()))
+}
+
+fn print_task_fields(task: &TaskView, message: Option<&str>) {
     let label = |(key, value)| format!("{}={}", cell(key), cell(value));
     let labels: Vec<_> = task.labels.iter().map(label).collect();
     let json =
@@ -47,7 +63,7 @@ fn print_task_fields(task: &TaskView) {
             "outcome",
             cell(&task.outcome.as_deref().map(display_outcome)),
         ),
-        ("error", stored_cell(task.error.as_deref())),
+        ("error", error_cell(task.error.as_deref(), message)),
         ("owner", cell(&task.owner)),
         ("index", cell(&task.index)),
         ("target", escape_inline(&describe_target(&task.target))),

@@ -62,6 +62,9 @@ pub struct RetryArgs {
     pub name: TaskNameArgs,
     #[command(flatten)]
     pub what: TaskPatchArgs,
+    /// For a run of a schedule: use the target and settings that the schedule has now.
+    #[arg(long)]
+    pub current_definition: bool,
     /// Wait up to this long for the outcome.
     ///
     /// The exit status is 1 if the task is then dead or cancelled.
