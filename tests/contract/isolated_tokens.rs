@@ -40,7 +40,10 @@ fn populate(admin: &Caller, app: &str, mark: &str) {
     };
     let queue = if app == OTHER { mark } else { app };
     let labels = json!({ "labels": { "kind": "any", "mark": mark } });
-    let url = receiver().on(&format!("/isolated/{mark}"), |_| Reply::Status(500));
+    let message = mark.as_bytes().to_vec();
+    let url = receiver().on(&format!("/isolated/{mark}"), move |_| {
+        Reply::Body(500, message.clone())
+    });
     send(
         &format!("PUT /v1/apps/{app}/endpoints/x"),
         json!({ "url": url }),
@@ -287,7 +290,8 @@ fn no_console_page_reveals_another_application() {
     let (_node, admin) = cluster_with_three_apps();
     let shop = isolated(&admin, "shop", "manage", &["shop"]).create_session();
     // Follow every link from the overview, which must also work.
-    let mut pending = vec!["/ui".to_owned()];
+    let starts = ["/ui", "/ui/schedules?state=failing", "/ui/tasks?find=s3c"];
+    let mut pending = Vec::from_iter(starts.map(str::to_owned));
     let mut seen = Vec::new();
     while let Some(path) = pending.pop() {
         let page = path.split('?').next().unwrap().to_owned();
@@ -314,7 +318,10 @@ fn no_console_page_reveals_another_application() {
     assert!(seen.len() >= 10, "{seen:?}");
     let task = format!("tasks/{OTHER}/x");
     let plan = format!("schedules/{OTHER}.x");
-    for page in ["cluster", "targets", "bridges", "tokens", &task, &plan] {
+    let app = format!("applications/{OTHER}");
+    for page in [
+        "cluster", "targets", "bridges", "tokens", &task, &plan, &app,
+    ] {
         let response = shop.call(&format!("GET /ui/{page}")).expect(403);
         assert!(!response.text().contains(SECRET), "{page}");
     }

@@ -50,6 +50,41 @@ fn bulk_action_affects_only_what_was_confirmed() {
 }
 
 #[test]
+fn bulk_resume_undoes_one_bulk_pause() {
+    let node = shared();
+    for name in ["a", "b", "retired"] {
+        let schedule = json!({ "id": format!("ui-undo.{name}"), "crons": ["@yearly"], "target": { "queue": "ui-undo" } });
+        node.post("/v1/schedules", &schedule).expect(201);
+    }
+    node.post("/v1/schedules/ui-undo.retired/pause", &json!({}))
+        .expect(200);
+    let (question, confirm) = ask(node, "/ui/schedules?group=ui-undo", "Pause all…");
+    assert!(
+        question.contains("<dt>Application</dt><dd>ui-undo<"),
+        "{question}"
+    );
+    let paused = confirm.submit(node).expect(303);
+    let paused = format!(
+        "/{}",
+        paused
+            .header("location")
+            .unwrap()
+            .trim_start_matches(['.', '/'])
+    );
+    assert!(
+        ask(node, &paused, "Resume all…")
+            .1
+            .follow(node)
+            .contains("2 changed.")
+    );
+    let state = |name| node.get(&format!("/v1/schedules/ui-undo.{name}")).json()["state"].clone();
+    assert_eq!(
+        ["a", "b", "retired"].map(state),
+        ["active", "active", "paused"]
+    );
+}
+
+#[test]
 fn label_with_empty_value_filters_list_and_bulk_action() {
     let node = shared();
     submit_later(node, "ui-label", "marked", json!({ "urgent": "" }));

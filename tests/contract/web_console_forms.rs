@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use super::web_console::get_page;
 use super::web_console_helpers::{HtmlForm, invalid_fields, page};
 use crate::support::http_client::send;
 use crate::support::node_process::{Node, shared};
@@ -43,9 +44,10 @@ fn errors_point_at_the_field_and_keep_the_input() {
     let schedule = [
         ("id", "ui-bad.a"),
         ("description", "订单 <b>"),
-        ("every", "1h"),
+        ("crons", "@daily"),
         url,
     ];
+    let interval = [schedule[0], ("timing", "every"), url];
     let task = [("app", "ui-bad"), url];
     let endpoint = [("app", "ui-bad"), ("name", "a"), ("url", closed_url())];
     let queue = [("queue", "ui-bad")];
@@ -53,7 +55,11 @@ fn errors_point_at_the_field_and_keep_the_input() {
     for (form, valid, field, text) in [
         ("new-schedule", &schedule[..], "id", "a b"),
         ("new-schedule", &schedule, "crons", "61 * * * *"),
-        ("new-schedule", &schedule, "every", "often"),
+        ("new-schedule", &interval, "every", "often"),
+        ("new-schedule", &interval, "every", "3600"),
+        ("new-schedule", &schedule, "crons", "@every 3600"),
+        ("new-schedule", &schedule, "target.http.timeout", "60"),
+        ("new-schedule", &schedule, "pause_after_failures", "0"),
         ("new-schedule", &schedule, "zone", "Mars"),
         ("new-schedule", &schedule, "start", "soon"),
         ("new-schedule", &schedule, "max_runs", "ten"),
@@ -65,6 +71,7 @@ fn errors_point_at_the_field_and_keep_the_input() {
         ("new-schedule", &schedule, "retry.attempts", "0"),
         ("new-task", &task, "app", "a b"),
         ("new-task", &task, "delay", "later"),
+        ("new-task", &task, "delay", "1800"),
         ("new-task", &task, "target.http.body", "{\"a\":"),
         ("new-queue", &queue, "queue", "a b"),
         ("new-queue", &queue, "lease", "1s"),
@@ -346,7 +353,7 @@ fn previews_runs_before_the_form_is_complete() {
     form.fields.insert("preview".into(), "true".into());
     let preview = form.submit(node).expect(200).text();
     assert!(
-        preview.starts_with("<ol><li>Fri 2099-01-02 09:00:00+08:00"),
+        preview.contains("<ol><li>Fri 2099-01-02 09:00:00+08:00"),
         "{preview}"
     );
 }
@@ -369,10 +376,66 @@ fn runs_with_parameters_backfills_and_pauses() {
     );
 
     let range = [("from", "2020-01-01T00:00Z"), ("to", "2022-01-01T00:00Z")];
-    let history = open(&node, "backfill?id=a.s", "Backfill")
-        .with(&range)
-        .follow(&node);
+    let backfill = open(&node, "backfill?id=a.s", "Preview").with(&range);
+    let question = backfill.submit(&node).expect(200).text();
+    assert!(question.contains("<strong>2 runs<"), "{question}");
+    assert_eq!(node.get("/v1/tasks?app=a").json(), tasks);
+    let history = HtmlForm::find(&question, "Confirm").follow(&node);
     assert!(history.contains("2021-01-01 00:00:00"), "{history}");
+}
+
+#[test]
+fn choosing_a_kind_of_timing_replaces_the_other() {
+    let node = shared();
+    let schedule = json!({ "id": "ui-kind.a", "every": "10m", "target": { "queue": "ui-kind" } });
+    node.post("/v1/schedules", &schedule).expect(201);
+    let form = open(node, "edit-schedule?id=ui-kind.a", "Save");
+    assert_eq!(form.fields["timing"], "every");
+    let page = (form.with(&[("timing", "crons"), ("crons", "0 3 * * *")])).follow(node);
+    assert!(page.contains("03:00"), "the timing in words: {page}");
+    let saved = node.get("/v1/schedules/ui-kind.a").json();
+    assert_eq!(
+        [&saved["every"], &saved["crons"]],
+        [&Value::Null, &json!(["0 3 * * *"])]
+    );
+}
+
+#[test]
+fn duplicate_copies_the_settings_and_asks_for_secrets() {
+    let node = shared();
+    let http = json!({ "url": closed_url(), "headers": { "authorization": "secret" } });
+    let schedule = json!({ "id": "ui-copy.a", "crons": ["@yearly"], "target": { "http": http },
+        "labels": { "team": "pay" }, "dst": { "gap": "after" } });
+    let original = node.post("/v1/schedules", &schedule).expect(201).json();
+    let form = || {
+        open(node, "duplicate-schedule?original=ui-copy.a", "Create").with(&[("id", "ui-copy.b")])
+    };
+    assert_rejected(node, form(), "Create", "target.http.headers");
+    (form().with(&[("target.http.headers", "authorization: again")])).follow(node);
+    let copy = node.get("/v1/schedules/ui-copy.b").json();
+    for field in ["crons", "labels", "dst", "target"] {
+        assert_eq!(copy[field], original[field], "{field}");
+    }
+}
+
+#[test]
+fn local_times_are_read_in_the_zone_that_the_form_names() {
+    let node = shared();
+    let html = get_page(node, "/ui/forms/new-task", "horolog-zone=Asia/Shanghai").text();
+    assert!(html.contains("In Asia/Shanghai."), "{html}");
+    let task = [
+        ("app", "ui-zone"),
+        ("id", "a"),
+        ("target.http.url", closed_url()),
+        ("due_at", "2077-01-31 09:00:00"),
+    ];
+    HtmlForm::find(&html, "Create").with(&task).follow(node);
+    assert_eq!(
+        node.task("ui-zone", "a")["due_at"],
+        "2077-01-31T01:00:00.000Z"
+    );
+    let list = page(node, "/ui/tasks?app=ui-zone&due_from=2077-01-31+01:00:00");
+    assert!(list.contains("ui-zone/a"), "{list}");
 }
 
 #[test]

@@ -54,6 +54,8 @@ pub enum Reply {
     WithHeader(u16, &'static str, String),
     /// A status with a body.
     Body(u16, Vec<u8>),
+    /// A status with a content type and a body.
+    Typed(u16, &'static str, Vec<u8>),
     /// Writes these bytes and closes the connection.
     Raw(&'static str),
     /// Never responds; keeps the connection open until the client closes it.
@@ -309,6 +311,9 @@ async fn serve(mut stream: BufReader<TcpStream>, shared: Arc<Shared>) -> Option<
                     break encode(status, &format!("{name}: {value}\r\n"), b"");
                 }
                 Reply::Body(status, body) => break encode(status, "", &body),
+                Reply::Typed(status, media, body) => {
+                    break encode(status, &format!("content-type: {media}\r\n"), &body);
+                }
                 Reply::Raw(text) => return stream.write_all(text.as_bytes()).await.ok(),
                 Reply::Hang => return stream.read_u8().await.ok().map(drop),
                 Reply::Endless => {

@@ -41,6 +41,7 @@ fn request(action: &str, id: &str, body: Option<Value>) -> ScheduleRequest {
         "delete" => ("DELETE", path("")),
         "pause-and-cancel" => ("POST", path("/pause?cancel_runs=true")),
         "delete-and-cancel" => ("DELETE", path("?cancel_runs=true")),
+        "retry-runs" => ("POST", "/v1/tasks/bulk".to_owned()),
         "calendar" => ("PUT", format!("/v1/calendars/{id}")),
         act => ("POST", path(&format!("/{act}"))),
     };
@@ -86,7 +87,7 @@ pub fn random_request(
     now_ms: u64,
 ) -> ScheduleRequest {
     let id = format!("{GROUP}.s-{}", below(COUNT));
-    match below(15) {
+    match below(17) {
         0..3 => request("change", &id, Some(definition(below, &id, url, now_ms))),
         3..5 => request("pause", &id, None),
         5..8 => request("resume", &id, None),
@@ -102,6 +103,12 @@ pub fn random_request(
             &id,
             None,
         ),
+        13 | 14 => {
+            let filter = json!({ "app": GROUP, "stage": "dead" });
+            let change = json!({ "target": { "http": { "url": url("ok") } } });
+            let body = json!({ "filter": filter, "action": "retry", "change": change });
+            request("retry-runs", &id, Some(body))
+        }
         _ => create(below, &id, url, now_ms),
     }
 }
@@ -153,6 +160,9 @@ fn definition(
     body["delete_when_finished"] = pick(&[false, false, true].map(Value::from));
     if below(3) == 0 {
         body["calendars"] = json!({ "except": [CALENDAR] });
+    }
+    if below(2) == 0 {
+        body["pause_after_failures"] = json!(1 + below(3));
     }
     body["id"] = json!(id);
     body["target"] = json!({

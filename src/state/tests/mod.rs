@@ -27,6 +27,7 @@ mod resubmit;
 mod retention;
 mod retry;
 mod run;
+mod schedule_health;
 mod schedule_policies;
 pub(crate) mod schedules;
 mod shard_ownership;

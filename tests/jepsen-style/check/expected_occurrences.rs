@@ -23,7 +23,7 @@ enum Recurrence {
 pub fn occurrences_between(plan: &Value, from: u64, until: u64) -> Option<BTreeSet<u64>> {
     // The schedule fields that this function supports. Calendars can be ignored, because a time
     // that a calendar excludes still counts as an occurrence and gets a run history entry.
-    const SUPPORTED_FIELDS: [&str; 11] = [
+    const SUPPORTED_FIELDS: [&str; 12] = [
         "crons",
         "every",
         "at",
@@ -35,6 +35,7 @@ pub fn occurrences_between(plan: &Value, from: u64, until: u64) -> Option<BTreeS
         "max_runs_scope",
         "delete_when_finished",
         "jitter",
+        "pause_after_failures",
     ];
     let fields = plan.as_object()?;
     let mut excludes = plan["exclude"].as_object().into_iter().flatten();

@@ -330,6 +330,8 @@ pub struct Model {
     /// Maps the sequence number of each unfinished task that a schedule created to that schedule's
     /// id.
     runs: BTreeMap<u64, String>,
+    /// The schedule and the position in its history of every run, by sequence number.
+    run_entries: BTreeMap<u64, (String, usize)>,
     /// Every task that a schedule created.
     pub schedule_runs: BTreeSet<TaskKey>,
     /// The schedule events in the log: index, schedule id and event kind.

@@ -376,6 +376,7 @@ fn check_acknowledged(run: &RecordedRun, replayed: &ReplayedLog, findings: &mut 
             "delete" => "deleteschedule",
             "pause-and-cancel" | "delete-and-cancel" => "stopschedule",
             "calendar" => "keepmemo",
+            "retry-runs" => continue,
             _ => "runschedule",
         };
         let id = op.request["id"].as_str().unwrap_or_default();

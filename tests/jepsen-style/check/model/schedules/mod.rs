@@ -4,6 +4,7 @@
 
 mod calendars;
 mod cancel_unstarted_runs;
+mod results;
 
 use serde_json::Value;
 use std::collections::{BTreeMap, VecDeque};
@@ -37,7 +38,7 @@ pub struct RunHistoryEntry {
     /// it was missed in an outage and caught up later.
     pub waited: bool,
     pub key: TaskKey,
-    /// The time and stage at which the run's task first finished.
+    /// When the run's task first finished, and its latest result.
     pub ended: Option<(u64, &'static str)>,
 }
 
@@ -80,6 +81,8 @@ struct Occurrence {
 pub struct Schedule {
     id: String,
     created_index: u64,
+    /// Index of the latest edit, pause or resume.
+    changed_index: u64,
     pub versions: Vec<ScheduleVersion>,
     /// All of the schedule's occurrences up to this time have been processed.
     pub planned_until: u64,
@@ -266,6 +269,7 @@ impl Model {
             last.until.get_or_insert(from);
         }
         schedule.deleted = false;
+        schedule.changed_index = at.index;
         if event["paused"] == true {
             pause(at, schedule, true);
         }
@@ -493,6 +497,7 @@ impl Model {
         let seq = self.insert_task(at, key, occurrence.at, &spec);
         schedule.running.push((seq, line));
         self.runs.insert(seq, schedule.id.clone());
+        self.run_entries.insert(seq, (schedule.id.clone(), line));
     }
 
     /// Inserts a new task, as a submit would, and returns its sequence number.
@@ -573,19 +578,6 @@ impl Model {
             );
         }
     }
-
-    /// Records that a task finished. If a schedule created the task, that schedule's next queued
-    /// occurrence may now start.
-    pub(super) fn run_ended(&mut self, entry_info: EntryInfo, seq: u64, stage: &'static str) {
-        let schedule_id = self.runs.remove(&seq);
-        let Some(schedule) = schedule_id.and_then(|id| self.schedules.get_mut(&id)) else {
-            return;
-        };
-        if let Some(at) = schedule.running.iter().position(|(run, _)| *run == seq) {
-            let (_, line) = schedule.running.remove(at);
-            schedule.history[line].ended = Some((entry_info.now, stage));
-        }
-    }
 }
 
 /// Builds a planned occurrence that was missed during an outage.
@@ -638,8 +630,9 @@ fn pause(at: EntryInfo, schedule: &mut Schedule, paused: bool) {
             schedule.paused = None;
             schedule.pauses.push((since, at.now));
         }
-        _ => {}
+        _ => return,
     }
+    schedule.changed_index = at.index;
 }
 
 /// Deletes a schedule. Active runs continue, and there are no further occurrences.
