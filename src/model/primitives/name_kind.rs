@@ -40,7 +40,8 @@ impl NameKind {
             NameKind::Queue => ("the queue name", APP_BYTES_MAX),
             NameKind::Endpoint => ("the endpoint name", APP_BYTES_MAX),
             NameKind::NotificationRule => ("the rule name", APP_BYTES_MAX),
-            NameKind::Token | NameKind::Calendar => ("`id`", ID_BYTES_MAX),
+            NameKind::Token => ("`id`", ID_BYTES_MAX),
+            NameKind::Calendar => ("the calendar name", ID_BYTES_MAX),
         };
         check_name(name, max).map_err(|flaw| InvalidName { subject, flaw })
     }
