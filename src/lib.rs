@@ -1,10 +1,11 @@
 //! horolog: an event-sourced scheduler for delayed tasks and cron.
 //!
 //! The modules are layered, and each depends only on lower layers: `model` → `wheel`, `calendar`,
-//! `log` → `state` → `feed`, `rpc` → `raft` → `scheduler` → `executor`, `queue` → `api` → `bridge`,
-//! `console` → `node`. The command line is in the binary. Below all of them are `bugs`, the seeded
-//! bugs that only test builds contain, `capacity`, the sizes that tests shrink, `rng`, a seedable
-//! random number generator, and `supervisor`, which fails the node when an essential task dies.
+//! `log` → `state`, `holidays` → `feed`, `rpc` → `raft` → `scheduler` → `executor`, `queue` → `api`
+//! → `bridge`, `console` → `node`. The command line is in the binary. Below all of them are `bugs`,
+//! the seeded bugs that only test builds contain, `capacity`, the sizes that tests shrink, `rng`, a
+//! seedable random number generator, and `supervisor`, which fails the node when an essential task
+//! dies.
 //!
 //! The public API consists of `node`, `model`, `calendar` and `wheel`. The other modules are
 //! internal to the server, may change in any version, and are hidden from the documentation.
@@ -27,6 +28,8 @@ pub mod executor;
 pub mod feed;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz;
+#[doc(hidden)]
+pub mod holidays;
 #[doc(hidden)]
 pub mod log;
 pub mod model;

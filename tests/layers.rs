@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Each top-level module and its layer number.
-const LAYERS: [(&str, u8); 22] = [
+const LAYERS: [(&str, u8); 23] = [
     ("bugs", 0),
     ("capacity", 0),
     ("rng", 0),
@@ -24,6 +24,7 @@ const LAYERS: [(&str, u8); 22] = [
     ("calendar", 2),
     ("log", 2),
     ("state", 3),
+    ("holidays", 3),
     ("feed", 4),
     ("rpc", 4),
     ("raft", 5),

@@ -39,6 +39,21 @@ impl DayRange {
         self.first == self.last
     }
 
+    /// Returns the number of days. A yearly range is measured in a leap year.
+    pub fn length(self) -> i32 {
+        let days = |part: DayRange| (part.last - part.first).get_days() + 1;
+        self.parts().into_iter().map(days).sum()
+    }
+
+    pub fn contains(self, date: Date) -> bool {
+        let date = if self.is_yearly {
+            in_leap_year(date)
+        } else {
+            date
+        };
+        (self.parts().iter()).any(|part| (part.first..=part.last).contains(&date))
+    }
+
     /// Splits a yearly range at New Year, so that no part ends before it starts.
     fn parts(self) -> Vec<DayRange> {
         let start = DayRange {
@@ -177,6 +192,37 @@ impl DaySet {
         has(false, date) || has(true, in_leap_year(date))
     }
 
+    /// Returns the days that are not in `other`. Yearly and dated entries do not affect each other.
+    pub fn without(&self, other: &DaySet) -> DaySet {
+        self.0
+            .iter()
+            .flat_map(|days| other.cut_from(*days))
+            .collect()
+    }
+
+    /// Returns what remains of `days` without the days of this set.
+    pub fn cut_from(&self, days: DayRange) -> Vec<DayRange> {
+        let mut rest = Vec::new();
+        for part in days.parts() {
+            let is_earlier =
+                |cut: &DayRange| (cut.is_yearly, cut.last) < (part.is_yearly, part.first);
+            let cuts = self.0[self.0.partition_point(is_earlier)..].iter();
+            rest.push(part);
+            // The cuts are in order, so each can only affect the last piece.
+            for cut in
+                cuts.take_while(|cut| cut.is_yearly == part.is_yearly && cut.first <= part.last)
+            {
+                let last = rest.pop();
+                rest.extend(last.into_iter().flat_map(|last| last.without(*cut)));
+            }
+        }
+        if rest == days.parts() {
+            vec![days]
+        } else {
+            rest
+        }
+    }
+
     /// Returns the first day at or after `date` that a dated entry contains.
     pub fn next_dated(&self, date: Date) -> Option<Date> {
         Some(self.next_range(false, date)?.first.max(date))
@@ -254,7 +300,13 @@ mod tests {
             ("2027-10-01", "2027-01-01..2027-12-31", ""),
         ] {
             assert_eq!(joined(&range(all).without(range(cut))), rest);
+            let cuts = DaySet::from_iter([range(cut)]);
+            assert_eq!(joined(&cuts.cut_from(range(all))), rest);
         }
+        let cuts =
+            DaySet::from_iter(["2027-09-01", "2027-10-01", "2027-10-03", "10-02"].map(range));
+        let rest = cuts.cut_from(range("2027-10-01..2027-10-04"));
+        assert_eq!(joined(&rest), "2027-10-02 2027-10-04");
     }
 
     #[test]

@@ -245,6 +245,11 @@ pub const CALENDAR_BYTES_MAX: usize = MEMO_BYTES_MAX / 2;
 /// periods (one-off intervals in which nothing runs). Limited because each is checked for every
 /// occurrence.
 pub const CALENDAR_SPANS_MAX: usize = 100;
+/// Maximum number of names of days in one calendar. About as many short ones fit
+/// [`CALENDAR_BYTES_MAX`].
+pub const DAY_NAMES_MAX: usize = 1_000;
+/// Maximum length of the name of a day. Fits 66 characters of any script.
+pub const DAY_NAME_BYTES_MAX: usize = 200;
 /// How long before a calendar's last date responses start to warn that it runs out.
 pub const CALENDAR_WARNING_LEAD: Span = Span::days(30);
 /// For how many years ahead an imported event that repeats without end is listed, unless it falls
