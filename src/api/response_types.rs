@@ -41,9 +41,11 @@ pub use super::request::auth::permissions::Role;
 pub use super::schedules::audit::AuditView;
 pub use super::schedules::audit::{AuditFinding, AuditReport};
 pub use super::schedules::bulk::ScheduleBulkProgress;
+pub use super::schedules::calendars::change::CalendarChange;
 pub use super::schedules::calendars::dto::{
     CalendarDto, CalendarList, CalendarVersionView, CalendarVersions, CalendarView, FreezeDto,
 };
+pub use super::schedules::calendars::edit::NamesLeftOut;
 pub use super::schedules::dry_run::{DryRunDifference, ScheduleDryRun};
 pub use super::schedules::forecast::{ForecastBucket, ForecastView, NextRunView};
 pub use super::schedules::health::ScheduleHealth;

@@ -42,6 +42,7 @@
 
 mod bits;
 mod cron;
+mod day_names;
 mod day_range;
 mod difference;
 mod dst;
@@ -70,6 +71,8 @@ mod words;
 pub use cron::Dialect;
 pub use cron::dialect::{DayRule, Reading, SixFields};
 pub use cron::field::{YEAR_FIRST, YEAR_LAST};
+#[doc(hidden)]
+pub use day_names::{DayNames, name_on};
 #[doc(hidden)]
 pub use day_range::DayRange;
 #[doc(hidden)]

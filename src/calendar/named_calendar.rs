@@ -9,6 +9,7 @@ use jiff::civil::Date;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
+use super::day_names::{self, DayNames};
 use super::day_range::{DayRange, DaySet};
 use super::error::PlanError;
 use super::exclusions::{ExclusionSpec, Exclusions};
@@ -62,6 +63,9 @@ pub struct CalendarExtras {
     /// The date up to which the calendar is complete, if that is after its last dated entry.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub valid_until: Option<String>,
+    /// The names of days, which do not affect when schedules run.
+    #[serde(skip_serializing_if = "DayNames::is_empty")]
+    pub names: DayNames,
 }
 
 /// A one-off period, `from..to`, during which nothing runs.
@@ -101,6 +105,7 @@ impl Calendar {
         extras: &CalendarExtras,
     ) -> Result<Calendar, PlanError> {
         let dates = DaySet::from_iter(parse_days("dates", &spec.dates)?);
+        day_names::validate(&extras.names)?;
         let weekdays = ExclusionSpec {
             dates: Vec::new(),
             weekdays: spec.weekdays.clone(),

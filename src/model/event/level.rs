@@ -53,7 +53,8 @@ impl Level {
     /// Adds notification rules.
     pub const NOTIFICATIONS: Level = Level(14);
     /// Gives each piece of work its own `webhook-id`, back-off, follow-up and place in an ordered
-    /// key. Adds conditional submits and alerts per target, and removes the cap on flows.
+    /// key. Adds conditional submits, alerts per target and the names of a calendar's days, and
+    /// removes the cap on flows.
     pub const WORK_ITEMS: Level = Level(15);
     /// The highest level that this version supports.
     pub const NEWEST: Level = Level::WORK_ITEMS;

@@ -1,6 +1,7 @@
 //! The JSON representation of named calendars in requests and responses.
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use utoipa::openapi::{RefOr, Schema};
 use utoipa::{PartialSchema, ToSchema};
@@ -38,6 +39,9 @@ pub struct CalendarDto {
     /// The date up to which the calendar is complete, if that is after its last dated entry. Defers
     /// the warning that it runs out.
     pub valid_until: Option<String>,
+    /// The names of days, by date or range, such as `{"12-25": "Christmas Day"}`. Omitted if empty.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub names: BTreeMap<String, String>,
     /// If set, the update only succeeds if this is the calendar's current version. An alternative
     /// to the `If-Match` header.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -134,13 +138,31 @@ impl CalendarDto {
     /// Invalid dates are kept, so that validation reports them as they were written.
     pub fn normalised(self) -> CalendarDto {
         let normalise = |text: String| text.parse::<DayRange>().map_or(text, |day| day.to_string());
+        let mut names = BTreeMap::new();
+        for (key, name) in &self.names {
+            // A second spelling of the same days is kept too, so that validation reports it.
+            let standard = normalise(key.clone());
+            let is_taken = self.names.contains_key(&standard) || names.contains_key(&standard);
+            names.insert(if is_taken { key.clone() } else { standard }, name.clone());
+        }
         CalendarDto {
+            names,
             dates: self.dates.into_iter().map(normalise).collect(),
             working_days: self.working_days.into_iter().map(normalise).collect(),
             valid_until: self.valid_until.map(normalise),
             version: None,
             ..self
         }
+    }
+
+    /// Returns the size that `CALENDAR_BYTES_MAX` limits.
+    pub(super) fn stored_bytes(&self) -> usize {
+        let (spec, extras) = self.clone().normalised().into_parts();
+        let mut bytes = serde_json::to_string(&spec).map_or(0, |text| text.len());
+        if extras != CalendarExtras::default() {
+            bytes += serde_json::to_string(&extras).map_or(0, |text| text.len());
+        }
+        bytes
     }
 
     pub fn into_parts(self) -> (CalendarSpec, CalendarExtras) {
@@ -156,6 +178,7 @@ impl CalendarDto {
         let extras = CalendarExtras {
             working_days: self.working_days,
             valid_until: self.valid_until,
+            names: self.names,
         };
         (spec, extras)
     }
@@ -176,6 +199,7 @@ impl From<StoredCalendar> for CalendarVersionView {
                 freezes: spec.freezes.into_iter().map(freeze).collect(),
                 note: spec.note,
                 valid_until: extras.valid_until,
+                names: extras.names,
                 version: None,
             },
             at: base.at,

@@ -1,6 +1,8 @@
 //! Routes for named calendars: holidays and change freezes that several schedules can share.
 
+pub(crate) mod change;
 pub(crate) mod dto;
+pub(crate) mod edit;
 pub(crate) mod set;
 
 use axum::extract::State;
@@ -89,20 +91,21 @@ pub async fn put(
 ) -> ApiResult {
     NameKind::Calendar.check(&name)?;
     let expected = expected_versions(&headers)?.or(dto.version.map(|version| vec![version]));
-    let (spec, extras) = dto.normalised().into_parts();
-    Calendar::with_extras(&spec, &extras).map_err(|e| Problem::invalid(e.to_string()))?;
-    let mut bytes = serde_json::to_string(&spec).map_or(0, |text| text.len());
-    if extras != CalendarExtras::default() {
-        bytes += serde_json::to_string(&extras).map_or(0, |text| text.len());
-    }
+    let precondition = match expected {
+        Some(_) => Precondition::versions(expected),
+        None => Precondition::parse(&headers)?,
+    };
+    dto.validate()
+        .map_err(|e| Problem::invalid(e.to_string()))?;
+    let bytes = dto.stored_bytes();
     if bytes > CALENDAR_BYTES_MAX {
         let detail =
             format!("the calendar is {bytes} bytes long; the limit is {CALENDAR_BYTES_MAX}");
         return Err(Problem::new(Kind::TooLarge, detail));
     }
+    let (spec, extras) = dto.normalised().into_parts();
     let next = |_: &[StoredCalendar]| Ok(((spec.clone(), extras.clone()), None));
-    api.update_calendar(&name, &by, Precondition::versions(expected), next)
-        .await
+    api.update_calendar(&name, &by, precondition, next).await
 }
 
 /// Deletes a calendar that no schedule uses.
@@ -252,7 +255,9 @@ fn required_level(spec: &CalendarSpec, extras: &CalendarExtras) -> Level {
         text.parse()
             .is_ok_and(|days: DayRange| !days.is_single_day())
     };
-    if spec.dates.iter().any(is_range) || *extras != CalendarExtras::default() {
+    if !extras.names.is_empty() {
+        Level::WORK_ITEMS
+    } else if spec.dates.iter().any(is_range) || *extras != CalendarExtras::default() {
         Level::OPERATIONS
     } else {
         Level::CALENDARS
