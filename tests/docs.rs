@@ -276,6 +276,7 @@ fn only_upgrade_pages_mention_feature_levels() {
 
 #[test]
 fn documented_limits_match_the_code() {
+    use horolog::holidays::limits::{CELLS_MAX, COLUMNS_MAX, ENTRIES_MAX, FILE_BYTES_MAX};
     use horolog::model::limits::*;
 
     let size = |bytes: usize| match bytes {
@@ -411,6 +412,17 @@ fn documented_limits_match_the_code() {
             CALENDAR_IMPORT_YEARS.to_string(),
         ),
         ("calendar size", size(CALENDAR_BYTES_MAX)),
+        (
+            "`names` per calendar",
+            format!("{DAY_NAMES_MAX} of {}", size(DAY_NAME_BYTES_MAX)),
+        ),
+        (
+            "holiday file",
+            format!(
+                "{}; {ENTRIES_MAX} entries; {COLUMNS_MAX} columns; {CELLS_MAX} cells",
+                size(FILE_BYTES_MAX)
+            ),
+        ),
         ("calendars per schedule", CALENDARS_OBSERVED_MAX.to_string()),
         ("paused applications", PAUSED_APPS_MAX.to_string()),
         ("handlers per node", HANDLERS_MAX.to_string()),

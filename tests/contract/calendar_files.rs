@@ -1,6 +1,10 @@
-//! Calendars from holiday files: ranges, make-up working days, partial edits and running out.
+//! Calendars from holiday files: ranges, make-up working days, names, partial edits and
+//! running out.
 
-use serde_json::{Value, json};
+use horolog::model::limits::{DAY_NAME_BYTES_MAX, DAY_NAMES_MAX};
+use jiff::ToSpan as _;
+use jiff::civil::{Date, date};
+use serde_json::{Map, Value, json};
 
 use super::schedule_files::{fails, file, run};
 use crate::support::node_process::{Node, shared};
@@ -140,4 +144,213 @@ fn new_fields_wait_for_feature_level_13() {
     }
     let stored = put(json!({ "dates": ["2077/1/1", "2077-05-01..2077-05-01"] }));
     assert_eq!(stored["dates"], json!(["2077-01-01", "2077-05-01"]));
+}
+
+fn days_of_2077() -> impl Iterator<Item = Date> {
+    date(2077, 1, 1).series(1.day()).take(365)
+}
+
+#[test]
+fn flag_columns_are_understood_or_refused() {
+    let table = |heading: &str| {
+        let rows = days_of_2077().map(|day| format!("{day},{}\n", day == date(2077, 5, 6)));
+        file(format!("date,{heading}\n{}", String::from_iter(rows)))
+    };
+    run(&format!("calendar import cf-flag {}", table("Feiertag")));
+    assert_eq!(calendar("cf-flag")["dates"], json!(["2077-05-06"]));
+
+    let unknown = format!("calendar import cf-mapped {}", table("shut"));
+    fails(&unknown, "--kind-column \"shut\"");
+    let ignored = format!("{unknown} --ignore-column shut");
+    fails(&ignored, "--allow-implausible");
+    let forced = run(&format!("{ignored} --allow-implausible --dry-run"));
+    assert!(
+        forced.contains("+ dates 2077-01-01..2077-12-31"),
+        "{forced}"
+    );
+    run(&format!("{unknown} --kind-column shut --off-value true"));
+    assert_eq!(calendar("cf-mapped")["dates"], json!(["2077-05-06"]));
+}
+
+#[test]
+fn saturday_that_is_no_holiday_is_not_a_working_day() {
+    let table = file("date,is_holiday\n2077-10-01,true\n2077-10-09,false\n");
+    run(&format!("calendar import cf-saturday {table}"));
+    assert_eq!(calendar("cf-saturday")["working_days"], json!([]));
+}
+
+#[test]
+fn titles_are_printed_and_select_the_days() {
+    let table = file(
+        "2077-01-01,Новый год\n2077-02-22,Сокращённый день\n2077-02-14,Valentine's Day\n\
+         2077-10-09,Рабочая суббота\n2077-10-16,Stocktaking\n",
+    );
+    let import = format!("calendar import cf-titles {table}");
+    let printed = run(&import);
+    assert_eq!(
+        calendar("cf-titles")["dates"],
+        json!(["2077-01-01", "2077-10-16"])
+    );
+    assert_eq!(calendar("cf-titles")["working_days"], json!(["2077-10-09"]));
+    for text in ["Новый год", "left out (observance)", "Valentine's Day"] {
+        assert!(printed.contains(text), "{printed}");
+    }
+    run(&format!(
+        "{import} --replace --include год --include суб --exclude суб \
+         --working-title stock*ing --off-title valentine"
+    ));
+    assert_eq!(
+        calendar("cf-titles")["dates"],
+        json!(["2077-01-01", "2077-02-14"])
+    );
+    assert_eq!(calendar("cf-titles")["working_days"], json!(["2077-10-16"]));
+}
+
+#[test]
+fn one_region_of_a_file_must_be_chosen() {
+    let table = file("date,name,state\n2077-01-01,A,\n2077-01-02,B,north\n2077-01-06,C,south\n");
+    fails(
+        &format!("calendar import cf-region {table}"),
+        "\"north\", \"south\"",
+    );
+    let feed = json!({
+        "north": { "events": [{ "title": "B", "date": "2077-01-02", "bunting": true }] },
+        "south": { "events": [{ "title": "C", "date": "2077-01-07", "bunting": false }] },
+    });
+    let feed = file(feed.to_string());
+    run(&format!(
+        "calendar import cf-region {table} {feed} --region south"
+    ));
+    assert_eq!(
+        calendar("cf-region")["dates"],
+        json!(["2077-01-01", "2077-01-06..2077-01-07"])
+    );
+}
+
+#[test]
+fn event_in_utc_recurs_in_utc() {
+    let ics = file(
+        "BEGIN:VCALENDAR\nBEGIN:VEVENT\nDTSTART:20200930T160000Z\nDTEND:20201001T160000Z\n\
+         RRULE:FREQ=YEARLY;BYMONTH=9;BYMONTHDAY=30\nEND:VEVENT\nEND:VCALENDAR\n",
+    );
+    run(&format!(
+        "calendar import cf-utc {ics} --zone Asia/Shanghai"
+    ));
+    assert_eq!(calendar("cf-utc")["dates"], json!(["10-01"]));
+}
+
+#[test]
+fn names_follow_their_days() {
+    let table = file("2077-05-01..2077-05-05,May\n2077-12-25,Christmas\n");
+    run(&format!("calendar import cf-names {table}"));
+    let imported = calendar("cf-names");
+    assert!(run("calendar show cf-names").contains("2077-12-25 Christmas"));
+
+    run("calendar add cf-names --date 2077-06-01 --working-day 2077-05-02");
+    run("calendar remove-dates cf-names 2077-05-05");
+    let addition = file(json!({ "names": { "2077/6/1": "June" } }).to_string());
+    run(&format!("calendar add cf-names --file {addition}"));
+    let names = json!({ "2077-05-01": "May", "2077-05-03..2077-05-04": "May",
+        "2077-06-01": "June", "2077-12-25": "Christmas" });
+    assert_eq!(calendar("cf-names")["names"], names);
+
+    let exported = file(run("calendar get cf-names --json"));
+    run("calendar update cf-names --date 2077-12-25");
+    assert_eq!(
+        calendar("cf-names")["names"],
+        json!({ "2077-12-25": "Christmas" })
+    );
+    let unnamed = file(json!({ "dates": ["2077-12-25"], "names": {} }).to_string());
+    run(&format!("calendar update cf-names --file {unnamed}"));
+    assert_eq!(calendar("cf-names").get("names"), None);
+    run(&format!("calendar update cf-names --file {exported}"));
+    assert_eq!(calendar("cf-names")["names"], names);
+    run("calendar revert cf-names 1");
+    assert_eq!(calendar("cf-names")["names"], imported["names"]);
+}
+
+#[test]
+fn names_are_validated_up_to_their_limits() {
+    let put = |names: Value| {
+        shared().send(
+            "PUT",
+            "/v1/calendars/cf-limits",
+            &[],
+            &json!({ "names": names }),
+        )
+    };
+    let many = |count| {
+        let days = date(2077, 1, 1).series(1.day()).take(count);
+        Value::Object(Map::from_iter(
+            days.map(|day| (day.to_string(), json!("a"))),
+        ))
+    };
+    let long = |bytes| json!({ "12-25": "a".repeat(bytes) });
+    put(many(DAY_NAMES_MAX)).expect(201);
+    put(long(DAY_NAME_BYTES_MAX)).expect(200);
+    let stored = put(json!({ "2077/1/1": "a" })).expect(200).json();
+    assert_eq!(stored["names"], json!({ "2077-01-01": "a" }));
+    for names in [
+        many(DAY_NAMES_MAX + 1),
+        long(DAY_NAME_BYTES_MAX + 1),
+        long(0),
+        json!({ "12-32": "a" }),
+        json!({ "2077/1/1": "a", "2077-01-01": "b" }),
+    ] {
+        put(names).problem(422);
+    }
+}
+
+#[test]
+fn import_leaves_out_names_that_do_not_fit() {
+    run(&format!(
+        "calendar import cf-large {}",
+        file("2076-12-25,Christmas")
+    ));
+    let title = "a".repeat(DAY_NAME_BYTES_MAX);
+    let days = date(2077, 1, 1).series(2.weeks()).take(200);
+    let table = file(String::from_iter(
+        days.map(|day| format!("{day},{title}\n")),
+    ));
+    let output = shared().cli(&["calendar", "import", "cf-large", &table]);
+    assert!(
+        output.stderr.contains("names of the days were left out"),
+        "{output:?}"
+    );
+    let stored = calendar("cf-large");
+    assert_eq!(stored["dates"].as_array().unwrap().len(), 201);
+    assert_eq!(stored["names"], json!({ "2076-12-25": "Christmas" }));
+}
+
+#[test]
+fn names_wait_for_feature_level_15() {
+    let node = Node::single(&[("HOROLOG_CLUSTER_FEATURE_LEVEL", "14")]);
+    let named = json!({ "names": { "12-25": "Christmas" } });
+    let refused = node.send("PUT", "/v1/calendars/a", &[], &named).json();
+    assert_eq!(refused["type"], "/problems/feature-level");
+    let output = node.cli(&["calendar", "import", "a", &file(CHINA)]);
+    assert!(
+        output.stderr.contains("names of the days were left out"),
+        "{output:?}"
+    );
+    let stored = node.get("/v1/calendars/a").expect(200).json();
+    assert_eq!(stored["working_days"], json!(["2077-10-09"]));
+    assert_eq!(stored.get("names"), None);
+}
+
+#[test]
+fn if_match_any_needs_an_existing_calendar() {
+    let body = json!({ "dates": ["12-25"] });
+    let put = || shared().send("PUT", "/v1/calendars/cf-any", &[("if-match", "*")], &body);
+    put().problem(412);
+    run("calendar create cf-any --date 01-01");
+    put().expect(200);
+}
+
+#[test]
+fn invalid_name_is_called_a_name() {
+    fails(
+        "calendar create cf@bad --date 12-25",
+        "the calendar name contains",
+    );
 }

@@ -1,7 +1,7 @@
 //! `horolog calendar`: manages holidays and freeze periods shared by schedules.
 
 mod edit;
-mod holidays;
+mod import;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
@@ -12,7 +12,7 @@ use std::path::PathBuf;
 
 use super::client::{ApiClient, ApiRequest, ApiResponse, RemoteCommand, api_path, is_rejected};
 use super::json_file::{JsonFile, with_line};
-use super::output::{cell, print_fields, print_note, print_rows};
+use super::output::{cell, print_fields, print_line, print_note, print_rows};
 use super::{UsageError, read_back};
 use horolog::api::response_types::{
     CalendarDto, CalendarList, CalendarVersions, CalendarView, FreezeDto,
@@ -43,6 +43,8 @@ pub enum CalendarCommand {
         days: CalendarArgs,
     },
     /// Replaces the whole contents of an existing calendar, which creates a new version.
+    ///
+    /// Days that stay in the calendar keep their names, unless --file has `names`.
     Update(ReplaceArgs),
     /// Adds dates, weekdays, hours or freezes to a calendar, and keeps what it has.
     Add {
@@ -53,8 +55,9 @@ pub enum CalendarCommand {
     },
     /// Adds the holidays and make-up working days of .ics, CSV or JSON files to a calendar.
     ///
-    /// Creates the calendar if it does not exist.
-    Import(edit::CalendarImportArgs),
+    /// Creates the calendar if it does not exist. Prints the titles that it imports and those that
+    /// it leaves out, and refuses a file that it could read in two ways.
+    Import(import::CalendarImportArgs),
     /// Removes days from a calendar's excluded dates and working days.
     RemoveDates {
         /// Calendar name.
@@ -201,8 +204,9 @@ pub async fn run(args: RemoteCommand<CalendarCommand>) -> Result<()> {
             return days.send(create).await?.print(print_calendar);
         }
         CalendarCommand::Update(args) => {
-            let update = async |body: Value| {
+            let update = async |mut body: Value| {
                 let current: CalendarView = server.get(calendar_path(&args.name)).await?.parse()?;
+                edit::keep_names(&mut body, &current.version.calendar);
                 // Without an expected version, a calendar deleted in the meantime would be recreated.
                 let current = body["version"].is_null().then_some(current.version.version);
                 put(&server, &args.name, body, args.if_version.or(current)).await
@@ -218,7 +222,7 @@ pub async fn run(args: RemoteCommand<CalendarCommand>) -> Result<()> {
                 .send(async |body| edit::add(&server, &name, &body).await)
                 .await;
         }
-        CalendarCommand::Import(args) => return edit::import(&server, args).await,
+        CalendarCommand::Import(args) => return import::import(&server, args).await,
         CalendarCommand::RemoveDates { name, dates } => {
             return edit::remove_dates(&server, &name, &dates).await;
         }
@@ -338,5 +342,9 @@ fn print_calendar(view: &CalendarView) {
         ("by", cell(&version.by)),
     ];
     print_fields(12, &fields);
+    for (index, (days, name)) in calendar.names.iter().enumerate() {
+        let label = if index == 0 { "names" } else { "" };
+        print_line(&format!("{label:<12} {days} {name}"));
+    }
     print_warning(view);
 }
