@@ -48,9 +48,9 @@ pub use super::schedules::calendars::dto::{
 pub use super::schedules::calendars::edit::NamesLeftOut;
 pub use super::schedules::dry_run::{DryRunDifference, ScheduleDryRun};
 pub use super::schedules::forecast::{ForecastBucket, ForecastView, NextRunView};
-pub use super::schedules::health::ScheduleHealth;
+pub use super::schedules::health::{RunKey, ScheduleHealth};
 pub use super::schedules::history::{
-    RunDetails, RunHistoryEntry, RunHistoryPage, RunKey, ScheduleRun, ScheduleRuns,
+    RunDetails, RunHistoryEntry, RunHistoryPage, ScheduleRun, ScheduleRuns,
 };
 pub use super::schedules::limits::{ScheduleHeadroom, ScheduleLimitsView};
 pub use super::schedules::list::{ListedSchedule, SchedulePage};

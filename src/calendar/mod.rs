@@ -27,6 +27,15 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
+//! Expressions are tested against two other libraries, which differ as follows:
+//!
+//! * **croniter 7.0.0** keeps the seconds at the end of a gap, reads `1,2-0` as `*` and `5-5` as
+//!   every value, requires both day fields to match with `15W`, `L`, `5#2` or `5L`, and lacks `L-3`,
+//!   `LW` and `H`.
+//! * **croner 4.0.3** has fixed DST rules, and includes Sunday in the weekday `1/2`. horolog does not
+//!   use it because it also lacks `L-3W`, wrapping ranges, `H` and `@every`, its errors do not name
+//!   the field, and it is slow to detect an expression that never fires.
+//!
 //! The main submodules, from the bottom up:
 //!
 //! * `cron::field` parses one field.
@@ -88,6 +97,7 @@ pub use error::PlanError;
 pub use exclusions::ExclusionSpec;
 pub(crate) use forecast::ForecastCounter;
 pub use forecast::{Forecast, forecast};
+pub(crate) use named_calendar::CalendarDay;
 #[doc(hidden)]
 pub use named_calendar::CalendarExtras;
 pub use named_calendar::{Calendar, CalendarSpec, CalendarsSpec, Freeze, Ruling, Then};
@@ -104,4 +114,3 @@ pub(crate) use stored_plan::{plan_text, with_extensions, with_options};
 #[doc(hidden)]
 pub use time_zone::time_zone;
 pub use time_zone::{tz_version, zone_names};
-pub(crate) use words::MONTH_NAMES;

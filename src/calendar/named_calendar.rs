@@ -90,6 +90,16 @@ pub struct Calendar {
     freezes: Vec<Freeze>,
 }
 
+/// What a calendar says about a whole day.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CalendarDay {
+    Regular,
+    Holiday,
+    WeekdayOff,
+    /// A make-up working day.
+    MadeUp,
+}
+
 impl Calendar {
     /// Parses and validates a calendar.
     ///
@@ -156,6 +166,18 @@ impl Calendar {
     pub(crate) fn runs_out_on(&self) -> Option<Date> {
         let last = self.dates.last_dated().max(self.working_days.last_dated());
         last.max(self.valid_until)
+    }
+
+    pub(crate) fn day(&self, date: Date) -> CalendarDay {
+        if self.dates.contains(date) {
+            CalendarDay::Holiday
+        } else if self.working_days.contains(date) {
+            CalendarDay::MadeUp
+        } else if self.weekdays.allows(date.into()) {
+            CalendarDay::Regular
+        } else {
+            CalendarDay::WeekdayOff
+        }
     }
 
     pub(super) fn next_working_day(&self, from: Date) -> Option<Date> {

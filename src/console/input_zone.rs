@@ -1,7 +1,7 @@
 //! The time zone in which a form shows and reads its times.
 
 use jiff::Timestamp;
-use jiff::civil::DateTime;
+use jiff::civil::{Date, DateTime};
 use jiff::tz::{AmbiguousOffset, TimeZone};
 
 use crate::calendar::time_zone;
@@ -52,10 +52,18 @@ impl InputZone {
         }
     }
 
+    fn zoned(&self, at: Time) -> jiff::Zoned {
+        let timestamp = Timestamp::from_millisecond(at.0 as i64).unwrap_or(Timestamp::MAX);
+        timestamp.to_zoned(self.zone.clone())
+    }
+
+    pub fn date(&self, at: Time) -> Date {
+        self.zoned(at).date()
+    }
+
     /// Formats a time as pages do. A local time that occurs twice gets its offset.
     pub fn show(&self, at: Time) -> String {
-        let timestamp = Timestamp::from_millisecond(at.0 as i64).unwrap_or(Timestamp::MAX);
-        let zoned = timestamp.to_zoned(self.zone.clone());
+        let zoned = self.zoned(at);
         let is_repeated = (self.zone.to_ambiguous_timestamp(zoned.datetime())).is_ambiguous();
         let format = if is_repeated {
             "%F %T%.f%:z"

@@ -88,6 +88,11 @@ pub fn with_console(api: Router, clock: Arc<dyn Clock>, names: Vec<String>, http
         .route("/ui/schedules/preview", get(cron_preview::show))
         .route("/ui/schedules/{id}", get(schedule_detail::show))
         .route("/ui/calendars", get(calendars::show))
+        .route("/ui/calendars/{name}", get(calendars::show_one))
+        .route(
+            calendars::import::PATH,
+            get(calendars::import::show).post(calendars::import::submit),
+        )
         .route("/ui/applications", get(applications::show))
         .route("/ui/applications/{app}", get(applications::show_one))
         .route("/ui/endpoints", get(endpoints::show))

@@ -1,9 +1,12 @@
 //! Accepts a posted form: checks where it came from, and who sent it.
 
-use axum::extract::{Form, FromRequest, Request};
+use axum::extract::multipart::MultipartError;
+use axum::extract::{Form, FromRequest, Multipart, Request};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::Response;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use std::sync::Arc;
 
 use super::error::ApiFailure;
@@ -25,14 +28,41 @@ impl FromRequest<Arc<ConsoleState>> for PostedForm {
     async fn from_request(request: Request, site: &Arc<ConsoleState>) -> Result<Self, Response> {
         let (parts, body) = request.into_parts();
         check_origin(site, &parts).map_err(|failure| error_page(&failure))?;
-        let form = Form::from_request(Request::from_parts(parts.clone(), body), site).await;
-        let Form(fields): Form<FormFields> = form.map_err(|rejection| {
-            error_page(&ApiFailure::new(rejection.status(), rejection.body_text()))
-        })?;
+        let fields = read_fields(Request::from_parts(parts.clone(), body)).await;
+        let fields = fields.map_err(|failure| error_page(&failure))?;
         // A request cannot be repeated after sign-in, so return to the page that had the form.
         let visitor = Visitor::authenticate(site, &parts, Some(return_path(&fields))).await?;
         Ok(PostedForm { visitor, fields })
     }
+}
+
+/// Reads a form in either encoding. An uploaded file becomes a text for [`decode_upload`].
+async fn read_fields(request: Request) -> Result<FormFields, ApiFailure> {
+    let media = request.headers().get(header::CONTENT_TYPE);
+    if !media.is_some_and(|media| media.as_bytes().starts_with(b"multipart/form-data")) {
+        let form = Form::from_request(request, &()).await;
+        return Ok(form
+            .map_err(|e| ApiFailure::new(e.status(), e.body_text()))?
+            .0);
+    }
+    let form = Multipart::from_request(request, &()).await;
+    let mut form = form.map_err(|e| ApiFailure::new(e.status(), e.body_text()))?;
+    let failed = |e: MultipartError| ApiFailure::new(e.status(), e.body_text());
+    let mut fields = FormFields::new();
+    while let Some(field) = form.next_field().await.map_err(failed)? {
+        let name = field.name().unwrap_or_default().to_owned();
+        let value = match field.file_name() {
+            Some(_) => STANDARD.encode(field.bytes().await.map_err(failed)?),
+            None => field.text().await.map_err(failed)?,
+        };
+        fields.insert(name, value);
+    }
+    Ok(fields)
+}
+
+/// Returns the contents of an uploaded file, or nothing if `field` is no upload.
+pub fn decode_upload(field: &str) -> Vec<u8> {
+    STANDARD.decode(field).unwrap_or_default()
 }
 
 /// Returns the page to redirect to after a form. Only console pages are allowed, which prevents

@@ -5,9 +5,17 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-use super::history::RunKey;
 use crate::model::{Schedule, Time};
 use crate::raft::{Busy, Cluster};
+
+/// Identifies a task.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct RunKey {
+    #[schema(value_type = String)]
+    pub app: Arc<str>,
+    #[schema(value_type = String)]
+    pub id: Arc<str>,
+}
 
 /// The results of a schedule's latest runs.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]

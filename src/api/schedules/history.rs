@@ -9,7 +9,7 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 
 use super::audit::{AuditReport, AuditView, GRACE, audit};
-use super::health::ScheduleHealth;
+use super::health::{RunKey, ScheduleHealth};
 use super::id::ScheduleId;
 use super::scans::{first_ids, for_each_schedule};
 use super::view::totals;
@@ -53,15 +53,6 @@ pub struct RunHistoryEntry {
     pub ended: Option<Time>,
     /// The final stage of the task. If a dead run is retried and succeeds, this becomes `done`.
     pub stage: Option<Cow<'static, str>>,
-}
-
-/// Identifies a task.
-#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-pub struct RunKey {
-    #[schema(value_type = String)]
-    pub app: Arc<str>,
-    #[schema(value_type = String)]
-    pub id: Arc<str>,
 }
 
 /// A run history entry with the details of its task, if they are still retained.

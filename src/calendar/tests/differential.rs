@@ -1,5 +1,5 @@
 //! Differential tests against other cron libraries: croniter (Python, through a recorded fixture)
-//! and croner (Rust, called directly). docs/reference/schedules.md explains the known differences.
+//! and croner (Rust, called directly). The parent module lists the known differences.
 
 use super::*;
 use crate::test_config::cases;

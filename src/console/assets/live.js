@@ -63,7 +63,9 @@ function showTimes(root) {
     if (time.dataset.form === "minute") shown = shown.slice(11, 16);
     if ("millis" in time.dataset) shown += `.${String(at.getMilliseconds()).padStart(3, "0")}`;
     time.title = `${time.dateTime} (UTC)`;
-    if (time.dataset.near === "too") time.dataset.away = formatRelative(at);
+    // A page's summary names the zone, because a schedule's timing beside it may be in another.
+    const zone = time.closest(".facts") ? `${zoneOf(time) ?? "local"} · ` : "";
+    if (time.dataset.near === "too") time.dataset.away = zone + formatRelative(at);
     if (time.dataset.near === "only") [time.title, shown] = [shown, formatRelative(at)];
     if (time.textContent !== shown) time.textContent = shown;
   }

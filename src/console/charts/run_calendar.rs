@@ -71,8 +71,9 @@ impl CellOutcome {
             ("missed", _) => CellOutcome::Missed,
             (_, "dead") => CellOutcome::Failed,
             ("fired" | "late", "cancelled") | ("cancelled", _) => CellOutcome::Cancelled,
-            ("late", _) => CellOutcome::Late,
-            ("fired", "done") => CellOutcome::Done,
+            // A backfill is late by design.
+            ("late", _) if occurrence.cause == "planned" => CellOutcome::Late,
+            ("fired" | "late", "done") => CellOutcome::Done,
             ("skipped", _) => CellOutcome::Skipped,
             ("coalesced", _) => CellOutcome::Coalesced,
             _ => CellOutcome::Running,

@@ -82,7 +82,7 @@ pub fn status_badge(name: &str) -> Markup {
     let (class, symbol) = match name {
         "" => return html! {},
         // Green is only for what has been seen to work.
-        "done" | "healthy" | "closed" | "ready" => ("good", "check"),
+        "done" | "healthy" | "ready" => ("good", "check"),
         "dead" | "missed" | "failed" | "failing" | "open" | "unreachable" | "stalled"
         | "firing" | "alert firing" => ("bad", "cross"),
         "retrying" | "half_open" | "queued" | "paused" | "blocked" | "not ready" => {
@@ -100,6 +100,10 @@ pub fn badge(class: &str, symbol: &str, text: &str) -> Markup {
 
 pub fn app_url(app: &str) -> String {
     format!("/ui/applications/{}", url_encode(app))
+}
+
+pub fn calendar_url(name: &str) -> String {
+    format!("/ui/calendars/{}", url_encode(name))
 }
 
 pub fn schedule_url(id: &str) -> String {
@@ -164,6 +168,11 @@ pub struct ActionButton<'a> {
 impl ActionButton<'_> {
     /// Renders the button, or nothing if the visitor lacks permission.
     pub fn render(&self, visitor: &Visitor) -> Markup {
+        self.render_returning_to(visitor, &visitor.url)
+    }
+
+    /// Like `render`, for an action after which the current page no longer exists.
+    pub fn render_returning_to(&self, visitor: &Visitor, back: &str) -> Markup {
         if !visitor.is_allowed(self.needs, self.app) {
             return html! {};
         }
@@ -174,7 +183,7 @@ impl ActionButton<'_> {
         html! {
             form.action method="post" action=(action) {
                 input type="hidden" name="call" value=(self.call);
-                input type="hidden" name="back" value=(visitor.url);
+                input type="hidden" name="back" value=(back);
                 @if let Some(confirm) = &self.confirm { input type="hidden" name="what" value=(confirm); }
                 @for (name, value) in self.body {
                     input type="hidden" name={ "json." (name) } value=(value);

@@ -4,14 +4,13 @@ use axum::extract::Query;
 use axum::response::Response;
 use maud::{Markup, html};
 
-use super::attention::item::alert_summary;
+use super::attention::{firing_alerts, item};
 use crate::api::response_types::{RuleList, RuleView};
 use crate::console::durations::exact_duration;
 use crate::console::form_fields::FormFields;
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
-    ActionButton, error_message, error_text, page_actions, primary, relative_time, status_badge,
-    table, task_link,
+    ActionButton, error_message, page_actions, primary, relative_time, status_badge, table,
 };
 use crate::console::layout::page;
 use crate::console::url::{build_url, url_encode};
@@ -26,7 +25,9 @@ pub async fn show(visitor: Visitor, Query(params): Query<FormFields>) -> Respons
     let list = visitor.client.get_local::<RuleList>(&url).await;
     let rows = list.map(|mut list| {
         list.rules.sort_by_key(|rule| rule.firing.is_empty());
-        list.rules.iter().map(|rule| row(&visitor, rule)).collect()
+        let alerts = firing_alerts(&list).map(|(rule, alert, app)| item::alert(rule, alert, app));
+        let rows = list.rules.iter().map(|rule| row(&visitor, rule));
+        (Vec::from_iter(alerts), rows.collect())
     });
     let headers = ["Rule", "State", "Notifies after", "~Last success", ""];
     let body = html! {
@@ -37,7 +38,7 @@ pub async fn show(visitor: Visitor, Query(params): Query<FormFields>) -> Respons
             @if !app.is_empty() { a.button href=(PATH) { "Clear" } }
         }
         @match rows {
-            Ok(rows) => (table(&headers, rows, "No notification rules.")),
+            Ok((alerts, rows)) => { (item::list("Firing", &alerts)) (table(&headers, rows, "No notification rules.")) },
             Err(failure) => (error_message(&failure.detail)),
         }
         p.hint { "A rule calls a webhook once when an application's tasks fail or fall behind, and once when they recover." }
@@ -81,13 +82,6 @@ fn row(visitor: &Visitor, rule: &RuleView) -> Vec<Markup> {
         },
         html! {
             (status_badge(if rule.firing.is_empty() { "quiet" } else { "firing" }))
-            @for alert in &rule.firing {
-                div { (alert_summary(rule, alert, alert.app.as_deref().unwrap_or(app))) ", " (relative_time(alert.since)) }
-                @if let Some(target) = &alert.target { div.soft { (target) } }
-                @if let Some((task, error)) = alert.task.as_ref().zip(alert.error.as_ref()) {
-                    div.soft { (task_link(alert.app.as_deref().unwrap_or(app), task)) " " (error_text(error, alert.message.as_deref())) }
-                }
-            }
             @if let Some(until) = settings.muted_until { div.soft { "Muted until " (relative_time(until)) } }
             @if let Some(error) = &rule.delivery_error { div.bad { "Not delivered: " (error) } }
             @if let Some(warning) = &rule.warning { div.bad { (warning) } }

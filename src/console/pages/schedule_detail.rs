@@ -5,7 +5,7 @@ use axum::response::Response;
 use maud::{Markup, html};
 use serde_json::value::RawValue;
 
-use super::attention::{fetch_rules, firing_alerts, item};
+use super::attention::{alerts_with_schedules, fetch_rules, firing_alerts, item};
 use super::schedule_list::health_badges;
 use super::task_actions::retry_runs_button;
 use super::{schedule_runs, schedule_settings};
@@ -77,10 +77,10 @@ async fn body(visitor: &Visitor, id: &str, params: &FormFields) -> PageResult<Ma
     let health = history.health.as_ref();
     let alerts =
         firing_alerts(&rules).filter(|(_, alert, _)| alert.schedule.as_deref() == Some(id));
-    let mut problems =
-        Vec::from_iter(alerts.map(|(rule, alert, app)| item::alert(rule, alert, app)));
     let failing = health.filter(|health| health.is_failing() && schedule.state != "deleted");
-    problems.extend(failing.map(|health| item::failing_schedule(visitor, &schedule, health)));
+    let failing = failing.map(|health| (&schedule, health));
+    let (mut problems, failing) = alerts_with_schedules(visitor, alerts, failing.as_slice());
+    problems.extend(failing);
 
     let from = Time::parse(param("from")).unwrap_or(Time(0));
     let to = Time::parse(param("to")).unwrap_or(Time::MAX);

@@ -15,8 +15,8 @@ use crate::console::error::PageResult;
 use crate::console::form_fields::FormFields;
 use crate::console::forms::form_link;
 use crate::console::layout::components::{
-    ActionButton, error_message, error_text, page_actions, primary, relative_time, schedule_link,
-    status_badge, table,
+    ActionButton, error_message, error_text, menu, page_actions, primary, relative_time,
+    schedule_link, status_badge, table,
 };
 use crate::console::layout::page;
 use crate::console::layout::row_selection::{RowAction, selectable, selection_bar};
@@ -79,9 +79,9 @@ async fn body(visitor: &Visitor, params: &FormFields) -> PageResult<Markup> {
     };
     Ok(html! {
         (page_actions(&html! {
-            a.button href="/ui/schedules/preview" { "Try a cron expression" }
             (bulk_button(visitor, params))
             (primary(&form_link(visitor, ("New schedule", "new-schedule"), visitor.app_or_own(""), &[])))
+            (menu(&html! { a.button href="/ui/schedules/preview" { "Try a cron expression" } }))
         }))
         (filter_form(params))
         @match &response {

@@ -86,9 +86,9 @@ fn row(group: &[RunHistoryEntry], attempts: &[AttemptView]) -> Vec<Markup> {
         html! { @if let Some(took) = took { span.nowrap { (format_duration(took)) } } },
         html! {
             @if let Some((attempt, error)) = last_ended.and_then(|attempt| Some((attempt, attempt.error.as_ref()?))) {
-                span.cut { (error_text(error, attempt.message.as_deref())) }
+                (error_text(error, attempt.message.as_deref())) " "
             }
-            @if !notes.is_empty() { div.soft { (notes.join(", ")) } }
+            @if !notes.is_empty() { span.soft { (notes.join(", ")) } }
         },
     ]
 }

@@ -7,8 +7,8 @@ use crate::api::response_types::{CatchUpDto, DefinitionView, ScheduleTargetView}
 use crate::calendar::ExcludedRuns;
 use crate::console::durations::exact_duration;
 use crate::console::layout::components::absolute_time;
+use crate::console::layout::components::calendar_url;
 use crate::console::layout::json_text::text_or_json;
-use crate::console::url::url_encode;
 use crate::model::OverlapPolicy;
 
 /// The stored fields that need no more than a label.
@@ -89,7 +89,7 @@ fn timing(definition: &DefinitionView) -> Markup {
         @if let Some(rules) = definition.calendars() {
             dt { "Calendars" }
             dd {
-                div.chips { @for name in &rules.except { a.chip href={ "/ui/calendars/" (url_encode(name)) } { (name) } } }
+                div.chips { @for name in &rules.except { a.chip href=(calendar_url(name)) { (name) } } }
                 "An excluded run "
                 @match rules.then {
                     ExcludedRuns::Skip => "is skipped",

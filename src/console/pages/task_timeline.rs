@@ -20,7 +20,17 @@ pub fn render(explanation: &Explanation, attempts: &[AttemptView]) -> Markup {
         let (sentences, later) = rest.split_at(step.sentences.min(rest.len()));
         rest = later;
         let attempt = attempts.iter().find(|attempt| attempt.fence == step.fence);
-        entries.push(entry(step, sentences, attempt));
+        // The headline has the time, and the next attempt shows that a retry has happened.
+        let time = format!(" at {}", step.at);
+        let is_retried = |attempt: &AttemptView| {
+            attempts
+                .iter()
+                .any(|later| later.fence > attempt.fence && later.started.is_some())
+        };
+        let is_past = step.kind == "retry" && attempt.is_some_and(is_retried);
+        let sentences = sentences.iter().take(if is_past { 2 } else { usize::MAX });
+        let sentences = Vec::from_iter(sentences.map(|text| text.replacen(&time, "", 1)));
+        entries.push(entry(step, &sentences, attempt));
     }
     html! { ol.timeline { @for entry in entries { (entry) } } }
 }

@@ -17,6 +17,8 @@ pub const BATCH_BODY_BYTES_MAX: usize = 64 << 20;
 pub const SUBMITS_PER_REQUEST_MAX: usize = 256;
 /// Maximum size of a form posted to the console. Percent-encoding can triple the size of a task.
 pub const CONSOLE_FORM_BYTES_MAX: usize = 4 * TASK_BYTES_MAX;
+/// Maximum size of a file uploaded to the console. A form can hold a new file and the previous one.
+pub const CONSOLE_UPLOAD_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of bytes to read and discard from an oversized request body, so that the client
 /// still receives the error response.
 pub const DRAIN_BYTES_MAX: usize = 16 << 20;

@@ -157,6 +157,28 @@ test("creates queue tasks, selects rows, and survives a lost session and a concu
   });
 });
 
+test("uploads a table of business days, is asked what its column means, and imports it after a preview", async () => {
+  const rows = ["2077-05-06,zu,Himmelfahrt", "2077-05-07,auf,", "2077-05-10,auf,", "2077-05-11,auf,", "2077-05-17,zu,Pfingsten <b>"];
+  await behindProxy(async (page) => {
+    await navigate(page, "Calendars");
+    await follow(page, "Import holidays");
+    await field(page, "Calendar").fill("bank");
+    await field(page, "File").setInputFiles({ name: "days.csv", mimeType: "text/csv", buffer: Buffer.from(["date,laden,name", ...rows].join("\n")) });
+    await press(page, "Preview");
+    await page.getByRole("alert").getByText("--kind-column").waitFor();
+    await field(page, "Column with the kind of day").fill("laden");
+    await field(page, "Kinds that are days off").fill("zu");
+    await press(page, "Preview");
+    await page.getByRole("row").filter({ hasText: "Pfingsten <b>" }).getByText("day off").waitFor();
+    await assert.rejects(cluster.request("GET", "/v1/calendars/bank"), /404/);
+    await press(page, "Import");
+    await page.getByRole("heading", { name: "bank" }).waitFor();
+    await page.goto(`${page.url()}?month=2077-05`);
+    await page.getByRole("cell", { name: "17 Pfingsten <b>" }).waitFor();
+    assert.deepEqual((await cluster.request("GET", "/v1/calendars/bank"))["dates"], ["2077-05-06", "2077-05-17"]);
+  });
+});
+
 test("signs in over the node's own HTTP/2", async () => {
   const certificate = new Certificate();
   const node = await Cluster.startWithTls(certificate);

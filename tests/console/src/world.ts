@@ -34,7 +34,13 @@ export async function populate(cluster: Cluster, receiver: Receiver, tasks = 400
     await cluster.request("POST", "/v1/schedules", { id, ...plan, target, ...once });
   }
   await cluster.request("PATCH", "/v1/schedules/billing.nightly-statement", { description: "每晚生成对账单", params: { full: true } });
-  await cluster.request("PUT", "/v1/calendars/holidays", { dates: ["12-25", "01-01"], weekdays: ["SUN"], note: "public holidays" });
+  await cluster.request("PUT", "/v1/calendars/holidays", {
+    dates: ["12-25", "01-01", "2027-10-01..2027-10-07"],
+    working_days: ["2027-10-10"],
+    names: { "12-25": "Christmas Day", "01-01": "元旦", "2027-10-01..2027-10-07": "国庆节 National Day" },
+    weekdays: ["SUN"],
+    note: "public holidays",
+  });
   await cluster.request("PUT", "/v1/queues/mail", { concurrency: 20, per_key: { rate: "5/s" } });
   const credentials = { headers: { "x-api-key": "a secret" } };
   await cluster.request("PUT", "/v1/apps/warehouse/endpoints/scanners", { url: receiver.at("/200"), rate: "50/s", credentials });
@@ -84,6 +90,8 @@ export const PAGES: Record<string, string> = {
   preview: "/ui/schedules/preview?cron=0+30+9+%3F+*+MON-FRI&zone=Europe%2FBerlin",
   queues: "/ui/queues",
   calendars: "/ui/calendars",
+  calendar: "/ui/calendars/holidays?month=2027-10",
+  "calendar-import": "/ui/calendars-import",
   targets: "/ui/targets",
   bridges: "/ui/bridges",
   events: "/ui/events",

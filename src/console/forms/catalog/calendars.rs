@@ -31,6 +31,15 @@ const EXCLUSIONS: FormSection = section(
     ],
 );
 
+const NAMES: FormSection = section(
+    "Names of days",
+    Style::Folded,
+    &[field("names", "Names", FieldKind::Pairs(": "))
+        .hint("One date or range per line.")
+        .example("12-25: Christmas Day")
+        .wide(8)],
+);
+
 pub const NEW: Form = Form {
     name: "new-calendar",
     title: "New calendar",
@@ -44,17 +53,18 @@ pub const NEW: Form = Form {
             &[
                 field("name", "Name", FieldKind::Text)
                     .example("holidays")
-                    .errors(&["`id`"])
+                    .errors(&["the calendar name"])
                     .required(),
                 ZONE,
                 NOTE,
             ],
         ),
         EXCLUSIONS,
+        NAMES,
     ],
     needs: VisitorRole::Manage,
     parent: "/ui/calendars",
-    done: "/ui/calendars",
+    done: "/ui/calendars/{name}",
     question: "",
 };
 
@@ -74,6 +84,6 @@ pub const EDIT: Form = Form {
             }
         },
     }),
-    sections: &[section("", Style::Open, &[ZONE, NOTE]), EXCLUSIONS],
+    sections: &[section("", Style::Open, &[ZONE, NOTE]), EXCLUSIONS, NAMES],
     ..NEW
 };

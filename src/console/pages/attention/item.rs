@@ -123,7 +123,7 @@ pub fn cluster_problems(cluster: &ClusterDto) -> Vec<AttentionItem> {
 }
 
 /// Says what an alert is about.
-pub fn alert_summary(rule: &RuleView, alert: &AlertView, app: &str) -> String {
+fn alert_summary(rule: &RuleView, alert: &AlertView, app: &str) -> String {
     let app = if app == RuleId::ALL_APPS {
         "all applications"
     } else {
@@ -149,7 +149,11 @@ pub fn alert_summary(rule: &RuleView, alert: &AlertView, app: &str) -> String {
 
 pub fn alert(rule: &RuleView, alert: &AlertView, app: &str) -> AttentionItem {
     let title = format!("Alert: {}", alert_summary(rule, alert, app));
-    let url = build_url("/ui/notifications", [("app", &*rule.app)]);
+    let url = match &alert.schedule {
+        Some(id) => schedule_url(id),
+        None if app == RuleId::ALL_APPS => "/ui/applications".to_owned(),
+        None => app_url(app),
+    };
     AttentionItem {
         cause: html! { @if let Some(error) = &alert.error { (error_text(error, alert.message.as_deref())) } },
         context: html! {
@@ -178,6 +182,7 @@ pub fn failing_schedule(
     visitor: &Visitor,
     schedule: &ScheduleView,
     health: &ScheduleHealth,
+    alert: Option<(&RuleView, &AlertView)>,
 ) -> AttentionItem {
     let id = &*schedule.definition.id;
     let title = match &schedule.paused {
@@ -196,6 +201,7 @@ pub fn failing_schedule(
     AttentionItem {
         cause: html! { @if let Some(error) = &health.error { (error_text(error, health.message.as_deref())) } },
         context: html! {
+            @if let Some((rule, alert)) = alert { span.bad { "alert " (rule.name) " fired " (relative_time(alert.since)) } }
             @if health.at.is_some() { span { "latest result " (relative_time(health.at)) } }
             @if let Some(description) = schedule.definition.description() { span { (description) } }
         },

@@ -11,7 +11,7 @@ use self::item::{AttentionItem, Severity};
 use super::task_list::stage_count;
 use crate::api::response_types::{
     AlertView, Apps, Bridges, ClusterDto, ErrorGroupList, ErrorGroupView, OverdueTasks, RuleList,
-    RuleView, SchedulePage, TaskStats,
+    RuleView, ScheduleHealth, SchedulePage, ScheduleView, TaskStats,
 };
 use crate::console::counts::{format_count, plural};
 use crate::console::error::PageResult;
@@ -48,6 +48,34 @@ pub fn firing_alerts(rules: &RuleList) -> impl Iterator<Item = (&RuleView, &Aler
     })
 }
 
+/// Returns the items for the `failing` schedules, and for those firing `alerts` that say more than
+/// that.
+pub fn alerts_with_schedules<'a>(
+    visitor: &Visitor,
+    alerts: impl Iterator<Item = (&'a RuleView, &'a AlertView, &'a str)>,
+    failing: &[(&ScheduleView, &ScheduleHealth)],
+) -> (Vec<AttentionItem>, Vec<AttentionItem>) {
+    let mut alerts = Vec::from_iter(alerts);
+    let schedules = failing.iter().map(|(schedule, health)| {
+        let position = alerts.iter().position(|(_, alert, _)| {
+            alert.condition == "failures"
+                && alert.schedule.as_deref() == Some(&schedule.definition.id)
+        });
+        let alert = position.map(|n| alerts.remove(n));
+        item::failing_schedule(
+            visitor,
+            schedule,
+            health,
+            alert.map(|(rule, alert, _)| (rule, alert)),
+        )
+    });
+    let schedules = schedules.collect();
+    let alerts = alerts
+        .iter()
+        .map(|(rule, alert, app)| item::alert(rule, alert, app));
+    (alerts.collect(), schedules)
+}
+
 /// Reads every rule that the visitor may see, because a rule for all applications concerns each.
 pub async fn fetch_rules(visitor: &Visitor) -> PageResult<RuleList> {
     visitor.client.get_local("/v1/notification-rules").await
@@ -81,20 +109,16 @@ impl Attention {
         }
 
         let alerts = firing_alerts(&rules).filter(|(.., of)| is_in_scope(of));
-        let alerts = alerts.map(|(rule, alert, of)| item::alert(rule, alert, of));
-        add_limited(
-            &mut items,
-            alerts.collect(),
-            "more alert",
-            "/ui/notifications",
-        );
-
-        for listed in &failing.schedules {
-            let health = failing.health.get(&*listed.schedule.definition.id);
-            items.extend(
-                health.map(|health| item::failing_schedule(visitor, &listed.schedule, health)),
-            );
-        }
+        let schedules = failing.schedules.iter().filter_map(|listed| {
+            Some((
+                &listed.schedule,
+                failing.health.get(&*listed.schedule.definition.id)?,
+            ))
+        });
+        let (alerts, schedules) =
+            alerts_with_schedules(visitor, alerts, &Vec::from_iter(schedules));
+        add_limited(&mut items, alerts, "more alert", "/ui/notifications");
+        items.extend(schedules);
         if failing.next.is_some() {
             let url = build_url("/ui/schedules", [("group", app), ("state", "failing")]);
             items.push(AttentionItem::link(
