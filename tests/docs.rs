@@ -291,6 +291,19 @@ fn documented_limits_match_the_code() {
         ("task size", size(TASK_BYTES_MAX)),
         ("batch request size", size(BATCH_BODY_BYTES_MAX)),
         ("form posted to the console", size(CONSOLE_FORM_BYTES_MAX)),
+        (
+            "file uploaded to the console",
+            size(CONSOLE_UPLOAD_BYTES_MAX),
+        ),
+        (
+            "receiver's message shown",
+            format!("{MESSAGE_CHARS_MAX} characters"),
+        ),
+        ("tasks examined per page", PAGE_EXAMINED_MAX.to_string()),
+        (
+            "`pause_after_failures`",
+            PAUSE_AFTER_FAILURES_MAX.to_string(),
+        ),
         ("labels per task", LABELS_MAX.to_string()),
         ("label key or value", size(LABEL_BYTES_MAX)),
         ("URL", size(URL_BYTES_MAX)),
