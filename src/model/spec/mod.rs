@@ -15,6 +15,7 @@ pub(crate) mod redaction;
 pub(crate) mod retry;
 pub(crate) mod routing;
 pub(crate) mod run_of;
+mod run_target;
 pub(crate) mod target;
 pub(crate) mod timeout;
 pub(crate) mod trace;

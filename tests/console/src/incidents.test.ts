@@ -35,8 +35,8 @@ test("finds why orders are not closing, repairs only those tasks, and sees the a
         await target.click();
       };
       await signIn(page, proxy.url);
-      const alert = page.getByRole("listitem").filter({ hasText: "Alert: tasks of shop are failing" });
-      await alert.getByText("no route for POST").waitFor();
+      const alerts = page.getByRole("listitem").filter({ hasText: "Alert: tasks of shop are failing" });
+      await alerts.getByText("no route for POST").first().waitFor();
       await page.getByRole("listitem").filter({ hasText: "40 dead tasks" }).getByText("card declined by issuer").waitFor();
 
       await click(page.getByRole("listitem").filter({ hasText: "500 dead tasks" }).getByRole("link", { name: "Correct and retry" }));
@@ -51,7 +51,7 @@ test("finds why orders are not closing, repairs only those tasks, and sees the a
 
       await page.getByText("500 changed.").waitFor();
       await page.getByRole("heading", { name: "Overview" }).waitFor();
-      await alert.waitFor({ state: "detached" });
+      await alerts.first().waitFor({ state: "detached" });
       await page.getByText("40 dead tasks in shop").waitFor();
       assert.ok(clicks <= CLICKS_MAX, `${clicks} clicks`);
     });

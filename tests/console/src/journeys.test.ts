@@ -123,7 +123,7 @@ test("drains, undrains and adds nodes", async () => {
   await withSignedInPage(async (page) => {
     await navigate(page, "Cluster");
     const node = page.getByRole("row").filter({ hasText: "Make leader" }).first();
-    const id = Number(await node.getByRole("cell").first().innerText());
+    const id = parseInt(await node.getByRole("cell").first().innerText());
     await until("the node to own shards", async () => (await owned(id)) > 0);
     await node.getByRole("button", { name: "Drain" }).click();
     await confirm(page, /will move its shards to the other nodes/);

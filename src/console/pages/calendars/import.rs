@@ -226,7 +226,7 @@ fn form(fields: &FormFields, preview: Option<&Preview>, needs_option: bool) -> M
         html! { div.field { label for=(name) { (label) } (control) div.notes { p.hint { (hint) } } } }
     };
     let input = |name| html! { input id=(name) name=(name) value=(value(name)); };
-    let lines = |name| html! { textarea id=(name) name=(name) rows="2" { (value(name)) } };
+    let lines = |name| html! { textarea id=(name) name=(name) rows="2" { "\n" (value(name)) } };
     let checkbox = |name| html! { input type="checkbox" id=(name) name=(name) value="true" checked[!value(name).is_empty()]; };
     let file_hint = match value("contents") {
         "" => "iCalendar, CSV or JSON.",
