@@ -42,8 +42,15 @@ pub async fn render(visitor: &Visitor, fields: &FormFields) -> PageResult<Markup
     let (count, scope) = if let Some(route) = BulkRoute::of(&request.method, &request.path) {
         let count = route.count(visitor, request.body.clone()).await?;
         let scope = bulk_scope(visitor, &request.body["filter"], &count).await;
+        let corrects =
+            request.body["rewrite_url"].is_object() || request.body["current_definition"] == true;
+        let keeps_url = (count.example.as_ref())
+            .is_some_and(|task| task.url.is_some() && task.new_url.is_none());
         as_of = count.as_of;
-        (count.items, scope)
+        (
+            count.items,
+            html! { (scope) @if corrects && keeps_url { p.notice { "Its URL does not change." } } },
+        )
     } else if request.path.contains(ROW_PLACEHOLDER) {
         let rows = Vec::from_iter(selected_rows(fields));
         let scope = html! {

@@ -122,6 +122,19 @@ fn search_finds_fragments_of_ids_labels_errors_and_messages() {
             "{fragment}"
         );
     }
+    let mut page = json!({ "next": "" });
+    let mut found = Vec::new();
+    while let Some(cursor) = page["next"].as_str() {
+        let cursor = Some(cursor).filter(|cursor| !cursor.is_empty());
+        let cursor = cursor.map_or(String::new(), |cursor| format!("&cursor={cursor}"));
+        page = shared()
+            .get(&format!(
+                "/v1/tasks?app={app}&search=88123&examine=1{cursor}"
+            ))
+            .json();
+        found.push(page["tasks"].as_array().unwrap().len());
+    }
+    assert_eq!(found[..3], [0, 0, 1], "each page looks at one task");
     let listed = succeeds("task list --app rc-find --search 88123").stdout;
     assert_eq!(listed.lines().count(), 2, "{listed}");
 }

@@ -14,7 +14,9 @@ use crate::support::wait_for;
 const UNKNOWN: &str = "added_later";
 /// Names of the JSON fields that hold maps, whose keys are arbitrary data rather than struct field
 /// names.
-const MAPS: [&str; 12] = [
+const MAPS: [&str; 14] = [
+    "health",
+    "messages",
     "histogram",
     "labels",
     "headers",
@@ -179,7 +181,7 @@ fn schedule_responses_round_trip() {
     check::<ScheduleView>(node.post(&route("/pause"), &json!({})));
     check::<VersionList>(node.get(&route("/history")));
     check::<RunHistoryPage>(node.get(&route("/fires")));
-    check::<SchedulePage>(node.get("/v1/schedules"));
+    check::<SchedulePage>(node.get("/v1/schedules?fires=1"));
     check::<ScheduleRuns>(node.get("/v1/runs"));
     check::<AuditView>(node.get("/v1/audit"));
     check::<ForecastView>(node.get("/v1/forecast"));

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::cli_helpers::{refuses, schedule, succeeds, warns};
 use super::recovery::failure;
+use super::web_console_helpers::page;
 use crate::support::http_client::send;
 use crate::support::mock_webhook_receiver::{Reply, receiver};
 use crate::support::node_process::{Node, shared};
@@ -55,7 +56,7 @@ fn list_filters_by_health_and_names_the_error() {
             .get(&format!("/v1/schedules?group=sh-list{query}"))
             .json()
     };
-    let health = list("")["health"].clone();
+    let health = list("&fires=1")["health"].clone();
     let statuses =
         ["flaky", "good", "new"].map(|name| health[format!("sh-list.{name}")]["status"].clone());
     assert_eq!(statuses, ["failing", "healthy", "unknown"]);
@@ -72,6 +73,48 @@ fn list_filters_by_health_and_names_the_error() {
 
     run_to_end(shared(), "sh-list.flaky");
     assert_eq!(list("&state=failing")["schedules"], json!([]));
+}
+
+#[test]
+fn schedule_is_not_healthy_while_a_run_is_retried() {
+    let url = receiver().on("/sh-retry", |n| {
+        if n == 0 {
+            Reply::Status(200)
+        } else {
+            failure("db is down")
+        }
+    });
+    succeeds(&format!(
+        "schedule create sh-retry.a --cron @yearly --url {url} --backoff 1h"
+    ));
+    run_to_end(shared(), "sh-retry.a");
+    succeeds("schedule run sh-retry.a");
+    wait_for("the failed attempt", || {
+        let shown = succeeds("schedule get sh-retry.a").stdout;
+        shown
+            .contains(r#"retrying: HTTP 500 ("db is down")"#)
+            .then_some(())
+    });
+    for path in ["/ui/schedules?group=sh-retry", "/ui/schedules/sh-retry.a"] {
+        let html = page(shared(), path);
+        assert!(
+            html.contains("db is down") && !html.contains("healthy<"),
+            "{path}: {html}"
+        );
+    }
+}
+
+#[test]
+fn dry_run_names_a_run_that_the_clocks_skip() {
+    let notes = |cron: &str| {
+        let definition = json!({ "id": "sh-gap.a", "crons": [cron], "zone": "Europe/Berlin", "target": { "queue": "q" } });
+        shared()
+            .post("/v1/schedules?dry_run=true", &definition)
+            .json()["notes"]
+            .to_string()
+    };
+    assert!(notes("30 2 * * *").contains("T02:30:00 does not run"));
+    assert_eq!(notes("30 * * * *"), "[]");
 }
 
 #[test]
@@ -122,6 +165,10 @@ fn excluded_run_moves_to_the_previous_business_day() {
     let next = shared().get("/v1/schedules/sh-early.a/next?count=3").json();
     let days = [0, 1, 2].map(|n| next["fires"][n]["fires_at"].as_str().unwrap()[..10].to_owned());
     assert_eq!(days, ["2077-06-30", "2077-07-29", "2077-08-31"]);
+    warns(
+        "schedule next sh-early.a",
+        "2077-07-29T09:00:00+00:00[UTC] runs early",
+    );
     refuses(
         "schedule update sh-early.a --cron '* * * * *'",
         1,

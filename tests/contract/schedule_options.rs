@@ -308,7 +308,7 @@ fn responses_to_writes_count_the_fixed_delay_from_the_last_run() {
 fn switching_to_a_fixed_delay_is_explained() {
     create("options.switch", json!({ "every": "1h" }));
     let output = shared().cli(&["schedule", "update", "options.switch", "--fixed-delay=1h"]);
-    assert!(output.stderr.contains("update --file"), "{output:?}");
+    assert!(output.stderr.contains("--clear every"), "{output:?}");
     let patch = json!({ "every": null, "fixed_delay": "1h" });
     shared()
         .patch("/v1/schedules/options.switch", &patch)

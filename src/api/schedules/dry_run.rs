@@ -12,7 +12,7 @@ use crate::api::request::propose::{json, unexpected_outcome};
 use crate::api::types::params::Params;
 use crate::api::types::problem::{ApiResult, Problem};
 use crate::api::types::secret_headers::unmask;
-use crate::calendar::{Difference, Plan, compare};
+use crate::calendar::{Difference, Effect, Plan, compare, preview};
 use crate::model::limits::CATCH_UP_FROM_MAX;
 use crate::model::{Definition, Schedule, Span, Spec, Time, Version};
 
@@ -22,6 +22,9 @@ const DRY_RUN_RANGE: Span = Span::days(30);
 
 /// The number of upcoming runs that a dry run lists.
 const NEXT_RUNS: usize = 10;
+
+/// A dry run names the occurrences that daylight saving time skips within this time.
+const DST_HORIZON: Span = Span::days(366);
 
 /// Why a definition whose occurrences are all in the past is rejected.
 pub const NO_FUTURE_OCCURRENCES: &str = "it has no future occurrences";
@@ -68,6 +71,19 @@ impl From<Difference> for DryRunDifference {
             until: value.until,
         }
     }
+}
+
+/// Returns the notes on a plan, and one for the next occurrence at a specific hour that a gap skips.
+fn notes(plan: &Plan, now: Time) -> Vec<String> {
+    let jumps = preview(plan, now, DST_HORIZON).into_iter();
+    let mut skipped = jumps.filter(|jump| jump.effect == Effect::Skipped);
+    let skipped = skipped.find_map(|jump| jump.times.into_iter().next());
+    let note = skipped.map(|time| {
+        format!(
+            "{time} does not run, because the clocks skip it; `dst.gap`: after would run it late"
+        )
+    });
+    plan.notes_at(now).into_iter().chain(note).collect()
 }
 
 impl ApiState {
@@ -122,7 +138,7 @@ impl ApiState {
         let plan = self.plan_with_calendars(id, definition)?;
         let plan = plan.resuming_after(self.clock.wall());
         let next = next_runs(&plan, self.clock.wall());
-        let notes = Vec::from_iter(note.into_iter().chain(plan.notes_at(self.clock.wall())));
+        let notes = Vec::from_iter(note.into_iter().chain(notes(&plan, self.clock.wall())));
         let local: Vec<String> = next.iter().map(|at| plan.shown_with_weekday(*at)).collect();
         Ok(json(&serde_json::json!({
             "exists": exists, "next": next, "next_local": local, "notes": notes, "timing": plan.in_words(),
@@ -194,7 +210,7 @@ impl ApiState {
             future: compare(&old, plan, now.max(from), future).into(),
             next_local: local.collect(),
             next,
-            notes: plan.notes_at(now),
+            notes: notes(plan, now),
             timing: Some(plan.in_words()),
             differs,
             changed,

@@ -8,6 +8,9 @@ use utoipa::ToSchema;
 use crate::model::{Schedule, Time};
 use crate::raft::{Busy, Cluster};
 
+/// Number of a schedule's unfinished runs, oldest first, that are checked for failed attempts.
+const UNFINISHED_CHECKED: usize = 3;
+
 /// Identifies a task.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct RunKey {
@@ -21,7 +24,8 @@ pub struct RunKey {
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct ScheduleHealth {
     /// `failing` if the latest run with a result is dead, or if failures have paused the schedule;
-    /// `healthy` if that run is done; `unknown` if the run history has no result.
+    /// otherwise `retrying` if an attempt of one of the oldest unfinished runs has failed; `healthy` if
+    /// the latest result is a success; `unknown` if the run history has no result.
     pub status: Cow<'static, str>,
     /// The number of dead runs since the last one that is done, as far as the run history reaches.
     pub failures: usize,
@@ -29,7 +33,7 @@ pub struct ScheduleHealth {
     pub at: Option<Time>,
     /// The latest dead run, if the schedule is failing.
     pub task: Option<RunKey>,
-    /// Its error, while the task is retained.
+    /// Its error, while the task is retained, or that of the run that is being retried.
     #[schema(value_type = Option<String>)]
     pub error: Option<Arc<str>>,
     /// The receiver's message with that error.
@@ -38,20 +42,37 @@ pub struct ScheduleHealth {
 
 impl ScheduleHealth {
     pub const FAILING: &str = "failing";
+    pub const RETRYING: &str = "retrying";
     pub const HEALTHY: &str = "healthy";
 
     pub(super) fn of(cluster: &Cluster, schedule: &Schedule) -> Result<ScheduleHealth, Busy> {
         let latest = schedule.results().next();
         let failed = schedule.failures().next();
-        let (error, message) = match failed.and_then(|fire| fire.seq) {
-            Some(seq) => cluster.read(|state| match state.task_by_seq(seq)? {
-                Some(task) => Ok((task.error.clone(), state.message_of(&task)?)),
-                None => Ok((None, None)),
-            })?,
-            None => (None, None),
+        let suspects = match failed {
+            Some(fire) => Vec::from_iter(fire.seq),
+            None => Vec::from_iter(
+                schedule
+                    .running
+                    .iter()
+                    .take(UNFINISHED_CHECKED)
+                    .map(|run| run.seq),
+            ),
         };
+        let (mut error, mut message) = (None, None);
+        if !suspects.is_empty() {
+            (error, message) = cluster.read(|state| {
+                for seq in &suspects {
+                    if let Some(task) = state.task_by_seq(*seq)?.filter(|task| task.error.is_some())
+                    {
+                        return Ok((task.error.clone(), state.message_of(&task)?));
+                    }
+                }
+                Ok((None, None))
+            })?;
+        }
         let status = match latest {
             _ if schedule.is_failing() || failed.is_some() => ScheduleHealth::FAILING,
+            _ if error.is_some() => ScheduleHealth::RETRYING,
             Some(_) => ScheduleHealth::HEALTHY,
             None => "unknown",
         };

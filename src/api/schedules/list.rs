@@ -42,8 +42,8 @@ deserialize_fields!(ListedSchedule {
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct SchedulePage {
     pub schedules: Vec<ListedSchedule>,
-    /// The health of each of them, by ID.
-    #[serde(default)]
+    /// With `fires`: the health of each of them, by ID.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub health: BTreeMap<String, ScheduleHealth>,
     /// Pass as `cursor` to get the next page; null on the last page. With more than 10,000 schedules,
     /// a filtered page can be short or empty without being the last.
@@ -59,7 +59,7 @@ pub struct SchedulePage {
     ("group" = Option<String>, Query, description = "Only schedules of this group (application)"),
     ("id" = Option<String>, Query, description = "Only schedules whose ID contains this string"),
     ("search" = Option<String>, Query, description = "Only schedules whose ID, description or label values contain this string, in either case"),
-    ("fires" = Option<u32>, Query, description = "Include this many of each schedule's most recent run history entries; at most 50"),
+    ("fires" = Option<u32>, Query, description = "Include this many of each schedule's most recent run history entries, and its health; at most 50"),
     ("headroom" = Option<bool>, Query, description = "Also return how many more schedules may be created; requires `group`"),
     ("label.KEY" = Option<String>, Query),
     ("state" = Option<String>, Query, description = "`active`, `paused`, `finished`, `deleted` or `failing`; by default, all but deleted schedules"),
@@ -101,12 +101,15 @@ pub async fn list(State(api): State<Arc<ApiState>>, scope: Scope, params: Params
                 .collect(),
         })
     });
-    let health = (found.schedules.iter()).map(|schedule| {
-        Ok((
-            schedule.id.to_string(),
-            ScheduleHealth::of(cluster, schedule)?,
-        ))
-    });
+    // Released versions of `schedule apply` read a plain listing, and reject fields they do not know.
+    let health = (found.schedules.iter())
+        .filter(|_| fires > 0)
+        .map(|schedule| {
+            Ok((
+                schedule.id.to_string(),
+                ScheduleHealth::of(cluster, schedule)?,
+            ))
+        });
     Ok(json(&SchedulePage {
         health: health.collect::<Result<_, Problem>>()?,
         schedules: schedules.collect::<Result<_, _>>()?,

@@ -20,6 +20,8 @@ use crate::state::{TaskFilter, message_group};
 
 /// Maximum number of tasks examined per request.
 const MAX_EXAMINED: usize = 10_000;
+/// With a `limit`, this many times as many tasks may be read to find those of one application.
+const READ_PER_MATCH_MAX: usize = 4;
 
 /// An error group: failed tasks with the same application, target, error and receiver's message.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
@@ -80,11 +82,12 @@ pub async fn list(State(api): State<Arc<ApiState>>, scope: Scope, params: Params
     if !matches!(stage, Stage::Dead | Stage::Retrying) {
         return Err(Problem::invalid("`stage` must be dead or retrying"));
     }
+    let limit = params.number("limit", 1, MAX_EXAMINED)?;
     let filter = TaskFilter {
         stage: Some(stage),
+        examined_max: limit.map(|limit| limit * READ_PER_MATCH_MAX),
         ..filter
     };
-    let limit = params.number("limit", 1, MAX_EXAMINED)?;
     let cluster = api.read_barrier(params.local_read()?).await?;
     let mut groups: BTreeMap<(Mistake, u64), ErrorGroupView> = BTreeMap::new();
     let mut examined = 0;

@@ -13,7 +13,7 @@ use crate::api::types::params::Params;
 use crate::api::types::problem::{ApiResult, INDEX_HEADER, Problem};
 use crate::api::types::task_view::{TaskPage, TaskView};
 use crate::model::Key;
-use crate::model::limits::SEARCHED_APPS_MAX;
+use crate::model::limits::{PAGE_EXAMINED_MAX, SEARCHED_APPS_MAX};
 
 /// Lists tasks, sorted by application and ID, or by time.
 #[utoipa::path(get, path = "/v1/tasks", operation_id = "list_tasks", tag = "tasks", params(
@@ -27,7 +27,9 @@ use crate::model::limits::SEARCHED_APPS_MAX;
     ("endpoint" = Option<String>, Query, description = "Only tasks that this endpoint covers; requires `app`"),
     ("id" = Option<String>, Query, description = "Only tasks whose ID starts with this prefix; returns at most one page"),
     ("search" = Option<String>, Query, description = "Only tasks with this text, in either case, in their ID, a label's value, their \
-         error or their receiver's message. A page looks at up to 20,000 tasks, so it can be empty without being the last"),
+         error or their receiver's message."),
+    ("examine" = Option<u32>, Query, description = "Look at about this many tasks for the page, which can therefore be empty without being \
+         the last. The default and upper limit is 20,000"),
     ("schedule" = Option<String>, Query, description = "Only the runs of the schedule with this ID"),
     ("order" = Option<String>, Query, description = "`name` (the default) or `time`. `time` requires `stage`, and lists waiting tasks by \
          earliest due time and finished tasks by latest finish time"),
@@ -48,6 +50,7 @@ pub async fn list(State(api): State<Arc<ApiState>>, scope: Scope, params: Params
         .get("cursor")
         .map(|text| ListCursor::decode(order, text));
     let after = after.transpose()?;
+    filter.examined_max = params.number("examine", 1, PAGE_EXAMINED_MAX)?;
     let cluster = api.read_barrier(params.local_read()?).await?;
     select_endpoint(cluster, &mut filter, params.get("endpoint"))?;
     // Read the applied log index before listing the tasks, so that a client that then follows the

@@ -40,6 +40,12 @@ function formatInZone(at, zone) {
   return formatters.get(zone).format(at);
 }
 
+/** Returns the UTC offset, as `+01:00`, at which `at` is the local time `shown`. */
+function formatOffset(at, shown) {
+  const minutes = Math.round((Date.parse(`${shown.replace(" ", "T")}Z`) - at) / 60000);
+  return minutes === 0 ? "Z" : (minutes < 0 ? "-" : "+") + new Date(Math.abs(minutes) * 60000).toISOString().slice(11, 16);
+}
+
 /** Returns the time zone for an element's timestamps; `undefined` means the browser's. */
 function zoneOf(element) {
   const chosen = localStorage.getItem("zone") ?? "utc";
@@ -56,6 +62,9 @@ function showTimes(root) {
     let shown;
     try {
       shown = formatInZone(at, zoneOf(time));
+      // A schedule's forms read times in its own zone, so a time in another needs its offset.
+      const own = time.closest("[data-zone]")?.dataset.zone;
+      if (own && formatInZone(at, own) !== shown) shown += formatOffset(at, shown);
     } catch {
       // The browser does not support this time zone.
       shown = formatInZone(at, "UTC");
@@ -63,9 +72,7 @@ function showTimes(root) {
     if (time.dataset.form === "minute") shown = shown.slice(11, 16);
     if ("millis" in time.dataset) shown += `.${String(at.getMilliseconds()).padStart(3, "0")}`;
     time.title = `${time.dateTime} (UTC)`;
-    // A page's summary names the zone, because a schedule's timing beside it may be in another.
-    const zone = time.closest(".facts") ? `${zoneOf(time) ?? "local"} · ` : "";
-    if (time.dataset.near === "too") time.dataset.away = zone + formatRelative(at);
+    if (time.dataset.near === "too") time.dataset.away = formatRelative(at);
     if (time.dataset.near === "only") [time.title, shown] = [shown, formatRelative(at)];
     if (time.textContent !== shown) time.textContent = shown;
   }

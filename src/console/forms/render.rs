@@ -132,7 +132,7 @@ fn labelled(draft: &Draft, field: &Field, error: Option<&String>, has_focus: boo
                     p.warn { "Changed meanwhile to: " @if stored.is_empty() { "nothing" } @else { code { (stored) } } }
                 }
                 @if field.kind == FieldKind::Time {
-                    p.hint { "In " @if draft.zone_field().is_some() { "the schedule's time zone" } @else { (draft.zone.name) } "." }
+                    p.hint { "In " @if draft.zone_field().is_some() { "the schedule's time zone, unless it has an offset" } @else { (draft.zone.name) } "." }
                 }
                 @if !field.hint.is_empty() { p.hint { (field.hint) } }
             }

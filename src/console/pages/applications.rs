@@ -66,7 +66,7 @@ pub async fn fetch(client: &ConsoleClient) -> PageResult<BTreeMap<String, Applic
 }
 
 async fn list(visitor: &Visitor) -> PageResult<Markup> {
-    let failing = format!("/v1/schedules?state=failing&limit={FAILING_COUNTED}");
+    let failing = format!("/v1/schedules?state=failing&fires=1&limit={FAILING_COUNTED}");
     let (mut apps, rules, failing) = tokio::try_join!(
         fetch(&visitor.client),
         fetch_rules(visitor),
@@ -82,7 +82,7 @@ async fn list(visitor: &Visitor) -> PageResult<Markup> {
     }
     let mut apps = Vec::from_iter(apps);
     apps.sort_by_key(|(_, app)| {
-        app.alerts + app.failing_schedules + app.count(&[Stage::Dead]) == 0
+        app.alerts + app.failing_schedules + app.count(&[Stage::Dead, Stage::Retrying]) == 0
     });
     let rows = apps.iter().map(|(name, app)| row(name, app));
     let headers = [
@@ -112,12 +112,14 @@ impl Application {
 
 fn row(name: &str, app: &Application) -> Vec<Markup> {
     let dead = app.count(&[Stage::Dead]);
+    let retrying = app.count(&[Stage::Retrying]);
     vec![
         html! { a.name href=(app_url(name)) { (name) } },
         html! {
             @for (count, noun) in [(app.alerts, "alert"), (app.failing_schedules, "failing schedule"), (dead, "dead task")] {
                 @if count > 0 { (badge("bad", "cross", &plural(count, noun))) " " }
             }
+            @if retrying > 0 { (badge("warn", "alert", &plural(retrying, "retrying task"))) " " }
             @if let Some(pause) = &app.pause {
                 (status_badge("paused"))
                 @if let Some(reason) = &pause.reason { div.soft { (reason) } }

@@ -10,7 +10,9 @@ use super::schedule_list::health_badges;
 use super::task_actions::retry_runs_button;
 use super::{schedule_runs, schedule_settings};
 use crate::api::display_principal;
-use crate::api::response_types::{NextOccurrences, RunHistoryPage, ScheduleView, VersionList};
+use crate::api::response_types::{
+    NextOccurrences, RunHistoryPage, ScheduleHealth, ScheduleView, VersionList,
+};
 use crate::console::charts::run_calendar::{
     CalendarData, CalendarScale, ZoneClock, render_calendar,
 };
@@ -77,7 +79,8 @@ async fn body(visitor: &Visitor, id: &str, params: &FormFields) -> PageResult<Ma
     let health = history.health.as_ref();
     let alerts =
         firing_alerts(&rules).filter(|(_, alert, _)| alert.schedule.as_deref() == Some(id));
-    let failing = health.filter(|health| health.is_failing() && schedule.state != "deleted");
+    let has_failures = |health: &&ScheduleHealth| health.is_failing() || health.error.is_some();
+    let failing = health.filter(|health| has_failures(health) && schedule.state != "deleted");
     let failing = failing.map(|health| (&schedule, health));
     let (mut problems, failing) = alerts_with_schedules(visitor, alerts, failing.as_slice());
     problems.extend(failing);

@@ -109,6 +109,7 @@ pub fn health_badges(
         _ if schedule.problem.is_some() => ScheduleHealth::FAILING,
         Some(ScheduleHealth::FAILING) => ScheduleHealth::FAILING,
         _ if has_alert => "alert firing",
+        Some(ScheduleHealth::RETRYING) => ScheduleHealth::RETRYING,
         _ if schedule.state != "active" => "",
         Some(ScheduleHealth::HEALTHY) => ScheduleHealth::HEALTHY,
         _ => "no results yet",

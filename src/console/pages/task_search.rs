@@ -20,7 +20,9 @@ pub const LATE: &str = "late";
 const LATE_AFTER: Span = Span::seconds(2);
 /// A search sends no further request after this long, so that its first page appears at once.
 const FIRST_SEARCH_TIME: Duration = Duration::from_millis(80);
-/// The same when the visitor has asked to search further.
+/// Keeps each of those requests short, even if every task is read from disk.
+const EXAMINED_PER_FIRST_REQUEST: &str = "500";
+/// The time limit when the visitor has asked to search further.
 const FURTHER_SEARCH_TIME: Duration = Duration::from_secs(5);
 
 /// The parsed contents of the search box.
@@ -121,10 +123,16 @@ impl TaskSearch<'_> {
         let is_by_name =
             matches!(self.term, SearchTerm::Label(..)) || matches!(self.stage, ANY | "accepted");
         let order = if is_by_name { "" } else { "time" };
+        let examine = if cursor.is_empty() {
+            EXAMINED_PER_FIRST_REQUEST
+        } else {
+            ""
+        };
         let request = async |cursor: &str, limit: usize| {
             let more = [
                 ("limit", &*limit.to_string()),
                 ("order", order),
+                ("examine", examine),
                 ("cursor", cursor),
             ];
             client

@@ -6,6 +6,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
 use encoding_rs::{Encoding, UTF_8};
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http_body_util::BodyExt as _;
@@ -70,7 +71,7 @@ pub(super) async fn read_response(
 }
 
 /// Decodes a body by the charset in its `Content-Type`. Valid UTF-8 is read as such, because servlet
-/// containers declare ISO-8859-1 for any body.
+/// containers declare ISO-8859-1 for any body. The charset of other text without one is guessed.
 fn decode<'a>(body: &'a [u8], content_type: Option<&str>) -> Cow<'a, str> {
     let mut parameters = content_type.unwrap_or_default().split(';');
     let declared = parameters.find_map(|parameter| {
@@ -85,7 +86,14 @@ fn decode<'a>(body: &'a [u8], content_type: Option<&str>) -> Cow<'a, str> {
         Err(error) => error.error_len().is_none() && body.len() > ANSWER_KEPT_BYTES,
     };
     let encoding = declared.filter(|encoding| !encoding.is_ascii_compatible() || !is_utf8());
-    encoding.unwrap_or(UTF_8).decode(body).0
+    let guess = || {
+        let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
+        detector.feed(body, false);
+        detector.guess(None, Utf8Detection::Deny)
+    };
+    let is_text = !body.iter().any(|byte| *byte < b'\t');
+    let guessed = || (declared.is_none() && is_text && !is_utf8()).then(guess);
+    encoding.or_else(guessed).unwrap_or(UTF_8).decode(body).0
 }
 
 /// Returns the text to store for a body that begins with `start`.
@@ -127,7 +135,12 @@ mod tests {
             (b"caf\xe9", "text/html; charset=ISO-8859-1", "café"),
             ("café".as_bytes(), "text/html; charset=ISO-8859-1", "café"),
             (b"o\0k\0", "text/plain; charset=utf-16le", "ok"),
-            (b"caf\xe9", "text/plain; charset=unknown", "caf\u{fffd}"),
+            (
+                b"\xb6\xa9\xb5\xa5\xb2\xbb\xb4\xe6\xd4\xda",
+                "text/plain",
+                "订单不存在",
+            ),
+            (b"\0\xe9", "application/octet-stream", "\0\u{fffd}"),
         ] {
             assert_eq!(decode(body, Some(content_type)), expected);
         }

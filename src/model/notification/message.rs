@@ -51,6 +51,8 @@ pub struct FailedTask {
     pub labels: BTreeMap<String, String>,
     /// The start of the response to its last failed attempt.
     pub response: Option<String>,
+    /// The receiver's message in that response.
+    pub message: Option<String>,
 }
 
 /// Returns up to `bytes` of the start of `text` on one line. As JSON, it takes at most twice that.
@@ -147,6 +149,7 @@ impl NotificationMessage {
             url,
             labels,
             response,
+            message,
         } = &self.failed_task;
         let listed_labels = labels.iter().map(|(name, value)| format!("{name}={value}"));
         // Ids consist of characters that a URL may contain.
@@ -166,8 +169,7 @@ impl NotificationMessage {
             )),
             self.description.clone(),
             failure.map(|failure| format!("Last error: {}", failure.error)),
-            response
-                .as_ref()
+            (message.as_ref().or(response.as_ref()))
                 .map(|response| format!("Response: {response}")),
             url.as_ref().map(|url| format!("URL: {url}")),
             (!labels.is_empty())

@@ -22,7 +22,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use crate::bugs::{self, Bug};
-use crate::model::limits::{PAGE_EXAMINED_MAX, TRIGGER_LEAD};
+use crate::model::limits::TRIGGER_LEAD;
 use crate::model::{Fence, Key, Level, NodeId, RequestId, Row, RowKind, Seq, Stage, Task, Time};
 use crate::state::apply::shards::OpenAttempt;
 use crate::state::apply::{MARKED_DONE, MARKED_DONE_EARLY, State};
@@ -282,7 +282,7 @@ impl State {
 
     /// Runs one bounded step of a list query, and returns whether the page is complete.
     ///
-    /// A page examines at most [`PAGE_EXAMINED_MAX`] records, so it may be short or empty although
+    /// A page examines a limited number of records, so it may be short or empty although
     /// more tasks follow. With a label filter, only the tasks in one label's index are examined.
     pub fn list_step(&self, listing: &mut ListScan<'_>) -> StoreResult<bool> {
         let filter = listing.filter;
@@ -294,7 +294,7 @@ impl State {
             }
         };
         let page = &mut listing.page;
-        let max = LIST_BATCH_SIZE.min(PAGE_EXAMINED_MAX - page.examined);
+        let max = LIST_BATCH_SIZE.min(filter.page_budget() - page.examined);
         let batch = self.table.keys_after(label, listing.from.as_ref(), max)?;
         let last_examined = batch.keys.last().map(|(key, _)| key.clone());
         for (key, seq) in batch.keys {
@@ -327,7 +327,7 @@ impl State {
         } else {
             (filter.next_app_after(&next), last_examined)
         };
-        if from.is_some() && page.examined == PAGE_EXAMINED_MAX {
+        if from.is_some() && page.examined == filter.page_budget() {
             page.next = cursor;
             return Ok(true);
         }

@@ -62,6 +62,8 @@ impl State {
                 .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
                 .collect(),
             response: response.map(|text| shorten(text, ALERT_ERROR_BYTES_MAX)),
+            message: (failed.and_then(|end| end.message()))
+                .map(|text| shorten(&text, ALERT_ERROR_BYTES_MAX)),
         })
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::flows::EndpointFilter;
+use crate::model::limits::PAGE_EXAMINED_MAX;
 use crate::model::{
     Key, Mistake, RoutingFields, Shard, Spec, Stage, Task, Ticket, Time, mask_message,
 };
@@ -43,6 +44,8 @@ pub struct TaskFilter {
     pub endpoint: Option<EndpointFilter>,
     /// Only tasks that have not changed after this log index.
     pub unchanged_since: Option<u64>,
+    /// Ends a page after about this many records, if that is below the usual limit.
+    pub examined_max: Option<usize>,
 }
 
 /// Identifies the receivers' messages that differ only in their ids. `error` is that of the task.
@@ -77,6 +80,12 @@ impl State {
 }
 
 impl TaskFilter {
+    pub(super) fn page_budget(&self) -> usize {
+        self.examined_max
+            .unwrap_or(usize::MAX)
+            .clamp(1, PAGE_EXAMINED_MAX)
+    }
+
     /// Decides the conditions that need no history.
     pub(crate) fn matches_record(&self, task: &Task) -> bool {
         let labelled = || {

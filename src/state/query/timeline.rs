@@ -12,7 +12,6 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use super::TaskFilter;
-use crate::model::limits::PAGE_EXAMINED_MAX;
 use crate::model::limits::SEARCHED_APPS_MAX;
 use crate::model::{Key, Seq, Stage, Task, Time};
 use crate::state::apply::State;
@@ -159,7 +158,7 @@ impl<'a> TimelineScan<'a> {
     /// the scan can stop.
     fn record_batch(&mut self, count: usize, last: Option<TimelinePosition>) -> bool {
         self.examined += count;
-        if self.examined >= PAGE_EXAMINED_MAX {
+        if self.examined >= self.filter.page_budget() {
             let earlier = self
                 .truncated_at
                 .filter(|at| last.is_none_or(|last| self.rank(*at) < self.rank(last)));

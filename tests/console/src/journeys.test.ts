@@ -189,5 +189,15 @@ test("streams events live and shows times in the chosen zone", async () => {
     await page.getByRole("button", { name: "Save" }).click();
     await page.getByText("2030-07-01 09:00:00").first().waitFor();
     assert.equal((await cluster.request("GET", "/v1/tasks/live/now"))["due_at"], "2030-07-01T07:00:00.000Z");
+
+    const at = "2030-01-05T01:00:00.000Z";
+    await cluster.request("POST", "/v1/schedules", { id: "live.once", at, zone: "Asia/Shanghai", target: http(receiver.at("/x")) });
+    await page.goto("/ui/schedules/live.once");
+    const shown = await page.locator(".facts time").innerText();
+    await page.getByRole("link", { name: "Edit" }).click();
+    await page.getByLabel("Once at", { exact: true }).fill(shown);
+    await page.getByRole("button", { name: "Save" }).click();
+    await page.getByRole("heading", { name: "Runs", exact: true }).waitFor();
+    assert.equal((await cluster.request("GET", "/v1/schedules/live.once"))["next"], at, `${shown} is read as it was meant`);
   });
 });

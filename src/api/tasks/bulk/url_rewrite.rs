@@ -28,8 +28,8 @@ pub struct UrlRewrite {
 impl UrlRewrite {
     pub(super) fn validate(&self) -> Result<(), Problem> {
         let [from, to] = [&self.from, &self.to].map(|text| text.matches(WILDCARD).count());
-        let detail = if self.from.is_empty() {
-            "`rewrite_url.from`: is empty".to_owned()
+        let detail = if !self.from.contains("://") {
+            "`rewrite_url.from`: must start with the scheme, such as https://".to_owned()
         } else if from > WILDCARDS_MAX {
             format!("`rewrite_url.from`: has more than {WILDCARDS_MAX} wildcards")
         } else if from != to {
@@ -106,8 +106,12 @@ mod tests {
     #[test]
     fn rejects_a_rewrite_that_would_drop_an_id() {
         assert!(rewrite("http://a/*", "http://b/*").validate().is_ok());
-        let many = "*/".repeat(WILDCARDS_MAX + 1);
-        for (from, to) in [("a/*", "b"), ("", "b"), (&many, &format!("{many}b"))] {
+        let many = format!("http://{}", "*/".repeat(WILDCARDS_MAX + 1));
+        for (from, to) in [
+            ("http://a/*", "http://b"),
+            ("a:80", "b:80"),
+            (&many, &format!("{many}b")),
+        ] {
             assert!(rewrite(from, to).validate().is_err(), "{from} to {to}");
         }
     }

@@ -9,6 +9,7 @@ use crate::api::response_types::{
 };
 use crate::console::counts::{format_count, plural};
 use crate::console::durations::exact_duration;
+use crate::console::forms::form_link;
 use crate::console::layout::components::{
     ActionButton, app_url, error_text, icon, relative_time, schedule_url, task_link,
 };
@@ -16,7 +17,7 @@ use crate::console::layout::sentences::explain_sentence;
 use crate::console::pages::task_actions::{group_actions, group_url, retry_runs_button};
 use crate::console::url::{build_url, url_encode};
 use crate::console::visitor::{Visitor, VisitorRole};
-use crate::model::{RuleId, Schedule, Span, Stage};
+use crate::model::{RuleId, Schedule, Span, Stage, split_schedule_id};
 
 #[derive(Clone, Copy)]
 pub enum Severity {
@@ -185,6 +186,11 @@ pub fn failing_schedule(
     alert: Option<(&RuleView, &AlertView)>,
 ) -> AttentionItem {
     let id = &*schedule.definition.id;
+    let severity = if health.is_failing() {
+        Severity::Bad
+    } else {
+        Severity::Warning
+    };
     let title = match &schedule.paused {
         Some(pause) if &*pause.by == Schedule::ACTOR => {
             format!(
@@ -192,6 +198,7 @@ pub fn failing_schedule(
                 pause.reason.as_deref().unwrap_or_default()
             )
         }
+        _ if !health.is_failing() => format!("A run of {id} is being retried"),
         _ if health.failures > 1 => format!(
             "The last {} runs of {id} failed",
             format_count(health.failures as u64)
@@ -205,8 +212,11 @@ pub fn failing_schedule(
             @if health.at.is_some() { span { "latest result " (relative_time(health.at)) } }
             @if let Some(description) = schedule.definition.description() { span { (description) } }
         },
-        actions: html! { @if health.error.is_some() { (retry_runs_button(visitor, id)) } },
-        ..AttentionItem::link(Severity::Bad, &title, schedule_url(id))
+        actions: html! {
+            (form_link(visitor, ("Edit…", "edit-schedule"), Some(split_schedule_id(id).0), &[("id", id)]))
+            @if health.task.is_some() && health.error.is_some() { (retry_runs_button(visitor, id)) }
+        },
+        ..AttentionItem::link(severity, &title, schedule_url(id))
     }
 }
 

@@ -56,6 +56,14 @@ pub fn alerts_with_schedules<'a>(
     failing: &[(&ScheduleView, &ScheduleHealth)],
 ) -> (Vec<AttentionItem>, Vec<AttentionItem>) {
     let mut alerts = Vec::from_iter(alerts);
+    // The count of all tasks together adds nothing while one of the same rule's targets fails.
+    let of_targets = alerts.iter().filter(|(_, alert, _)| alert.target.is_some());
+    let of_targets = Vec::from_iter(of_targets.map(|&(rule, _, app)| (&rule.app, &rule.name, app)));
+    alerts.retain(|&(rule, alert, app)| {
+        let is_total =
+            alert.condition == "failures" && alert.target.is_none() && alert.schedule.is_none();
+        !(is_total && of_targets.contains(&(&rule.app, &rule.name, app)))
+    });
     let schedules = failing.iter().map(|(schedule, health)| {
         let position = alerts.iter().position(|(_, alert, _)| {
             alert.condition == "failures"
@@ -91,7 +99,12 @@ impl Attention {
             "/v1/late",
             [("app", app), ("limit", "1"), ("groups", &limit)],
         );
-        let failing = [("group", app), ("state", "failing"), ("limit", &limit)];
+        let failing = [
+            ("group", app),
+            ("state", "failing"),
+            ("fires", "1"),
+            ("limit", &limit),
+        ];
         let failing = build_url("/v1/schedules", failing);
         let (stats, late, failing, rules, paused) = tokio::try_join!(
             client.get_local::<TaskStats>(&stats),
@@ -225,7 +238,7 @@ async fn failed_tasks(
     let mut items =
         Vec::from_iter(shown.map(|group| item::error_group(visitor, group, stage, list.complete)));
     if groups.len() > ITEMS_MAX || !list.complete {
-        let title = format!("{} tasks are {} in all", format_count(total), stage.name());
+        let title = format!("All {} {} tasks", format_count(total), stage.name());
         let url = build_url("/ui/dead", [("app", app), ("stage", stage.name())]);
         items.push(AttentionItem::link(Severity::of(stage), &title, url));
     }

@@ -76,6 +76,8 @@ pub async fn list(server: &ApiClient, filter: &ScheduleFilterArgs) -> Result<()>
             .query("state", filter.state.as_ref())
             .query("pause_reason", filter.pause_reason.as_ref())
             .query("search", filter.search.as_ref())
+            // The run history comes with each schedule's health.
+            .query("fires", (!server.as_json).then_some(1))
             .query("cursor", cursor);
         let response = request.with_labels(&filter.label)?.await?;
         cursor = response.print_and_parse(print_page)?.next;

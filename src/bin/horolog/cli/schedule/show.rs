@@ -26,7 +26,8 @@ fn health_cell(health: &ScheduleHealth) -> String {
     let status = cell(&health.status);
     let failures = plural(health.failures, "dead run");
     match error_cell(health.error.as_deref(), health.message.as_deref()) {
-        _ if health.failures == 0 => status,
+        error if health.failures == 0 && error.is_empty() => status,
+        error if health.failures == 0 => format!("{status}: {error}"),
         error if error.is_empty() => format!("{status}, {failures} in a row"),
         error => format!("{status}, {failures} in a row: {error}"),
     }

@@ -10,7 +10,7 @@ use crate::cli::flags::time::{TimeFlag, resolve_optional, to_local};
 use crate::cli::json_path;
 use crate::cli::output::{cell, print_data, print_note, print_table};
 use horolog::api::response_types::{NextOccurrence, NextOccurrences, ScheduleView};
-use horolog::model::json_line;
+use horolog::model::{Span, json_line};
 
 /// Prints the next `count` runs of `schedule`, and returns them.
 pub async fn print_upcoming_runs(
@@ -46,6 +46,9 @@ pub async fn print_upcoming_runs(
     Ok(next)
 }
 
+/// A run that is postponed to the next day starts at least this long after its planned time.
+const MOVE_MIN: Span = Span::hours(22);
+
 fn print_runs(next: &NextOccurrences) {
     // A run starts later than planned if it has jitter, or if a calendar postpones it.
     let row = |run: &NextOccurrence| {
@@ -61,12 +64,17 @@ fn print_runs(next: &NextOccurrences) {
         print_table(&["time", "day", "local time"], next.fires.iter().map(row));
     }
     for run in &next.fires {
-        if let Some(calendar) = &run.calendar {
-            print_note(&format!(
-                "calendar {calendar} moves {} to {}",
-                run.local, run.fires_at
-            ));
-        }
+        let Some(calendar) = &run.calendar else {
+            continue;
+        };
+        let local = to_local(run.fires_at, &next.zone);
+        let local = local.map_or(run.fires_at.to_string(), |local| local.to_string());
+        // A run on the previous free day is an occurrence of its own.
+        print_note(&if run.fires_at.since(run.planned) < MOVE_MIN {
+            format!("{local} runs early, for a later day that calendar {calendar} excludes")
+        } else {
+            format!("calendar {calendar} moves {} to {local}", run.local)
+        });
     }
     for skipped in &next.excluded {
         print_note(&format!(
