@@ -8,7 +8,11 @@ use super::web_console_helpers::page;
 use crate::support::http_client::send;
 use crate::support::mock_webhook_receiver::{Reply, receiver};
 use crate::support::node_process::{Node, shared};
-use crate::support::wait_for;
+use crate::support::{now_ms, wait_for};
+
+fn now() -> jiff::Timestamp {
+    jiff::Timestamp::from_millisecond(now_ms() as i64).unwrap()
+}
 
 /// Runs a schedule now and waits for the result.
 pub fn run_to_end(node: &Node, id: &str) {
@@ -179,7 +183,7 @@ fn excluded_run_moves_to_the_previous_business_day() {
 #[test]
 fn early_run_is_delivered() {
     let node = shared();
-    let soon = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(4);
+    let soon = now() + jiff::SignedDuration::from_secs(4);
     let soon = soon.round(jiff::Unit::Second).unwrap();
     let planned = soon + jiff::SignedDuration::from_hours(24);
     put_calendar(
@@ -200,7 +204,7 @@ fn early_run_is_delivered() {
 fn all_views_agree_on_the_next_run() {
     let node = Node::single(&[]);
     let day = |days: i64| {
-        (jiff::Timestamp::now() + jiff::SignedDuration::from_hours(24 * days))
+        (now() + jiff::SignedDuration::from_hours(24 * days))
             .strftime("%F")
             .to_string()
     };

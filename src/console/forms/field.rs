@@ -2,6 +2,9 @@
 
 use super::field_error::FieldError;
 
+/// Validates what was typed into a field.
+type TextCheck = fn(&str) -> Result<(), FieldError>;
+
 /// See [`FieldKind::OneOf`].
 pub const SEVERAL: &str = "several";
 
@@ -62,7 +65,7 @@ pub struct Field {
     /// Returns what applies if the field is left empty.
     pub default: Option<fn() -> String>,
     /// Checks changed text that the API would accept, but probably misread.
-    pub check: Option<fn(&str) -> Result<(), FieldError>>,
+    pub check: Option<TextCheck>,
     /// The height of a text area, or 1 for a single line.
     pub rows: u8,
     pub is_wide: bool,
@@ -116,7 +119,7 @@ impl Field {
         self
     }
 
-    pub const fn check(mut self, check: fn(&str) -> Result<(), FieldError>) -> Field {
+    pub const fn check(mut self, check: TextCheck) -> Field {
         self.check = Some(check);
         self
     }

@@ -31,7 +31,7 @@ pub struct TaskFilter {
     /// Only dead or retrying tasks whose error belongs to this group of similar errors; see
     /// [`Mistake::id`].
     pub error_group: Option<u64>,
-    /// Only tasks whose receiver's message has this [`message_group`].
+    /// Only tasks whose receiver's message has this `message_group`.
     pub message_group: Option<u64>,
     /// Only tasks that have this text, given in lower case, in their id, a label's value, their error
     /// or their receiver's message.

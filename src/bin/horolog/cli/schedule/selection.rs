@@ -13,6 +13,8 @@ use crate::cli::output::bulk::{api_action, confirm, is_interactive, print_counts
 use crate::cli::output::{cell, plural, print_note, print_rows};
 use horolog::api::RawObject;
 use horolog::api::response_types::{ScheduleBulkProgress, SchedulePage};
+use horolog::model::Clock as _;
+use horolog::node::SystemClock;
 
 /// Schedules per page; the server's maximum.
 pub const PAGE_SIZE: u16 = 1_000;
@@ -138,7 +140,7 @@ pub async fn bulk(server: &ApiClient, args: &ScheduleBulkArgs) -> Result<()> {
         }
     }
     let is_pause = args.action == "pause";
-    let generated = is_pause.then(|| format!("bulk pause of {:.3}", jiff::Timestamp::now()));
+    let generated = is_pause.then(|| format!("bulk pause of {}", SystemClock::default().wall()));
     let reason = args.reason.as_deref().or(generated.as_deref());
     let (changed, as_of) = send_all_pages(server, args, reason, args.dry_run, as_of).await?;
     if let Some(reason) = reason.filter(|_| is_pause && changed > 0 && !args.dry_run) {
