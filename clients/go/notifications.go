@@ -42,6 +42,8 @@ type Alert struct {
 	// Task and Error describe the last failure.
 	Task  string `json:"task"`
 	Error string `json:"error"`
+	// Message is what the receiver said with that error.
+	Message string `json:"message"`
 }
 
 // RuleSettings configures a notification rule. It needs one of Failures, NoSuccessFor and BacklogAge. Secrets are read

@@ -52,6 +52,8 @@ type Schedule struct {
 	MaxRunsScope string `json:"max_runs_scope"`
 	// DeleteWhenFinished deletes the schedule after its last run.
 	DeleteWhenFinished bool `json:"delete_when_finished"`
+	// PauseAfterFailures pauses the schedule when this many runs in a row are dead.
+	PauseAfterFailures int `json:"pause_after_failures"`
 }
 
 // DST is the policy for daylight saving transitions: Gap is "skip" or "after", Overlap "once", "last" or "twice".
@@ -66,8 +68,8 @@ type Exclude struct {
 	Weekdays []string `json:"weekdays"`
 }
 
-// Calendars lists the calendars that a schedule observes. Then is "skip" to drop excluded occurrences, or "next_day" to
-// move them.
+// Calendars lists the calendars that a schedule observes. Then is "skip" to drop excluded occurrences, or "next_day" or
+// "previous_day" to move them.
 type Calendars struct {
 	Except []string `json:"except"`
 	Then   string   `json:"then"`

@@ -134,6 +134,8 @@ class Alert:
     target: str | None
     task: str | None
     error: str | None
+    #: What the receiver said with that error.
+    message: str | None
 
 
 @dataclass(frozen=True)

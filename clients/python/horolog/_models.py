@@ -148,6 +148,8 @@ class ScheduleDefinition(TaskOptions, total=False):
     #: Runs at once, and then this long after each run has ended.
     fixed_delay: Duration
     delete_when_finished: bool
+    #: Pauses the schedule when this many runs in a row are dead.
+    pause_after_failures: int
     jitter: Duration
     overlap: Literal["allow", "skip", "queue_one", "queue_all", "cancel_running"]
     queue_max: int

@@ -173,7 +173,7 @@ export interface ScheduleDefinition extends TaskOptions {
   dst?: { gap?: "skip" | "after"; overlap?: "once" | "last" | "twice" };
   exclude?: { dates?: string[]; weekdays?: string[] };
   /** Calendars whose days and hours are excluded. */
-  calendars?: { except: string[]; then?: "skip" | "next_day" };
+  calendars?: { except: string[]; then?: "skip" | "next_day" | "previous_day" };
   start?: Instant;
   end?: Instant;
   max_runs?: number;
@@ -182,6 +182,8 @@ export interface ScheduleDefinition extends TaskOptions {
   /** Runs at once, and then this long after each run has ended. */
   fixed_delay?: Duration;
   delete_when_finished?: boolean;
+  /** Pauses the schedule when this many runs in a row are dead. */
+  pause_after_failures?: number;
   jitter?: Duration;
   overlap?: "allow" | "skip" | "queue_one" | "queue_all" | "cancel_running";
   queue_max?: number;

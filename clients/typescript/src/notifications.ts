@@ -38,6 +38,8 @@ export interface Alert {
   /** The task that failed last. */
   task?: string | null;
   error?: string | null;
+  /** What the receiver said with that error. */
+  message?: string | null;
 }
 
 export interface NotificationRule extends Resource<NotificationRuleSettings> {

@@ -60,6 +60,8 @@ pub struct Alert {
     pub task: Option<String>,
     /// That task's error.
     pub error: Option<String>,
+    /// What the receiver said with that error.
+    pub message: Option<String>,
 }
 
 settings! {

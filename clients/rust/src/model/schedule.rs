@@ -75,6 +75,8 @@ settings! {
             description: Option<String>,
             /// Whether the schedule is deleted after its last run.
             delete_when_finished: bool,
+            /// The schedule pauses when this many runs in a row are dead.
+            pause_after_failures: Option<u32>,
             /// Whether a new schedule starts paused.
             paused: bool,
             /// For a new schedule, the occurrences since this time count as missed.
@@ -165,7 +167,7 @@ settings! {
         optional {
             /// The names of the calendars.
             except: Vec<String>,
-            /// What happens to an excluded occurrence: `skip` or `next_day`.
+            /// What happens to an excluded occurrence: `skip`, `next_day` or `previous_day`.
             then: Option<String>,
         }
     }

@@ -28,9 +28,17 @@ public record NotificationRule(
      * An alert that fires. Fields that do not apply are null.
      *
      * @param condition {@code failures}, {@code many_failures}, {@code no_success_for} or {@code backlog_age}
+     * @param message what the receiver said with the error
      */
     public record Alert(
-            String condition, Instant since, String app, String schedule, String target, String task, String error) {}
+            String condition,
+            Instant since,
+            String app,
+            String schedule,
+            String target,
+            String task,
+            String error,
+            String message) {}
 
     /** Identifies this version, for conditional changes. */
     public String etag() {

@@ -29,6 +29,7 @@ public final class Schedule {
     String maxRunsScope;
     Duration fixedDelay;
     Boolean deleteWhenFinished;
+    Integer pauseAfterFailures;
     Duration jitter;
     String dialect;
     String dayRule;
@@ -185,6 +186,12 @@ public final class Schedule {
         return this;
     }
 
+    /** Pauses the schedule when this many runs in a row are dead. */
+    public Schedule pauseAfterFailures(int failures) {
+        pauseAfterFailures = failures;
+        return this;
+    }
+
     /** Delays each occurrence by up to this much. */
     public Schedule jitter(Duration jitter) {
         this.jitter = jitter;
@@ -220,7 +227,7 @@ public final class Schedule {
     /**
      * Excludes the days and hours of shared calendars.
      *
-     * @param then {@code skip} drops excluded occurrences, {@code next_day} moves them
+     * @param then {@code skip} drops excluded occurrences, {@code next_day} and {@code previous_day} move them
      */
     public Schedule except(String then, String... calendars) {
         this.calendars = Map.of("except", List.of(calendars), "then", then);
