@@ -1,7 +1,7 @@
 /**
  * Takes the README's screenshot: `npm run readme-shot [-- MINUTES]`.
  *
- * The charts have one bar per minute, so the workload runs for `MINUTES` first.
+ * The charts show the past hour, so the workload runs for `MINUTES` first.
  */
 
 import { setTimeout as sleep } from "node:timers/promises";
