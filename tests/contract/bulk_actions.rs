@@ -37,6 +37,8 @@ fn dry_run_predicts_real_run() {
     });
     let mut counted = bulk(&body);
     assert!(counted.as_object_mut().unwrap().remove("as_of").is_some());
+    let example = counted.as_object_mut().unwrap().remove("example").unwrap();
+    assert_eq!(example["id"], "in-1");
     assert_eq!(counted, expected);
     assert_eq!(stage("k-cancel", "in-1"), "scheduled");
     body["dry_run"] = json!(false);

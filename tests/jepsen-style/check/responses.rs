@@ -282,17 +282,21 @@ fn may_be_bulk(run: &RecordedRun, key: &TaskKey, kind: &str) -> bool {
         let mut task_ops = run.ops.iter().filter(|op| op.key.as_ref() == Some(key));
         task_ops.any(|op| op.request["labels"][name] == *value)
     };
-    let mut bulk = run.ops.iter().filter(|op| op.f == "bulk");
-    bulk.any(|op| {
-        let filter = &op.request["filter"];
-        let action = match op.request["action"].as_str() {
+    let mut bulk = run.ops.iter().filter_map(|op| match &*op.f {
+        "bulk" => Some(&op.request),
+        "schedule" if op.request["do"] == "retry-runs" => Some(&op.request["body"]),
+        _ => None,
+    });
+    bulk.any(|request| {
+        let filter = &request["filter"];
+        let action = match request["action"].as_str() {
             Some("done") => "complete",
             other => other.unwrap_or_default(),
         };
         let matches_app = filter["app"].as_str().is_none_or(|app| app == key.0);
         let labels = filter["labels"].as_object().into_iter().flatten();
         kind == action
-            && op.request["dry_run"] != true
+            && request["dry_run"] != true
             && matches_app
             && labels.into_iter().all(|(name, value)| has(name, value))
     })

@@ -78,7 +78,14 @@ pub fn differences(before: &ApiSnapshot, now: &ApiSnapshot) -> Vec<String> {
 fn compare(location: &str, before: &Value, now: &Value, found: &mut Vec<String>) {
     match (before, now) {
         (Value::Object(before), Value::Object(now)) => {
+            let is_paused = before.get("state").is_some_and(|state| state == "paused");
             for (name, before) in before {
+                // Released versions reported a next run for a paused schedule, which has none.
+                let before = if is_paused && name == "next" {
+                    &Value::Null
+                } else {
+                    before
+                };
                 let now = now.get(name).unwrap_or(&Value::Null);
                 compare(&format!("{location} {name}"), before, now, found);
             }

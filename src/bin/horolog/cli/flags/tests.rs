@@ -122,6 +122,7 @@ fn every_time_flag_accepts_every_printed_form() {
 fn every_flag_of_an_update_is_clearable_or_required() {
     let not_settings = [
         "clear",
+        "current-definition",
         "dry-run",
         "file",
         "if-version",
