@@ -32,7 +32,7 @@ fn shows_json_as_it_was_sent() {
         );
     }
     assert!(page(node, "/ui/tasks?app=ui-json").contains("ui-json/http"));
-    let queued = page(node, "/ui/tasks?app=ui-json&queue=ui-json");
+    let queued = page(node, "/ui/tasks?queue=ui-json");
     assert!(queued.contains("queue ui-json, key acme") && !queued.contains("ui-json/http"));
 }
 

@@ -20,7 +20,8 @@ pub const LATE: &str = "late";
 const LATE_AFTER: Span = Span::seconds(2);
 /// A search sends no further request after this long, so that its first page appears at once.
 const FIRST_SEARCH_TIME: Duration = Duration::from_millis(80);
-/// Keeps each of those requests short, even if every task is read from disk.
+/// Keeps each of those requests short when they look for a fragment, which reads whole tasks and
+/// their histories. Other filters examine as many tasks as the API allows.
 const EXAMINED_PER_FIRST_REQUEST: &str = "500";
 /// The time limit when the visitor has asked to search further.
 const FURTHER_SEARCH_TIME: Duration = Duration::from_secs(5);
@@ -123,7 +124,8 @@ impl TaskSearch<'_> {
         let is_by_name =
             matches!(self.term, SearchTerm::Label(..)) || matches!(self.stage, ANY | "accepted");
         let order = if is_by_name { "" } else { "time" };
-        let examine = if cursor.is_empty() {
+        let is_first_search = cursor.is_empty() && matches!(self.term, SearchTerm::Fragment(_));
+        let examine = if is_first_search {
             EXAMINED_PER_FIRST_REQUEST
         } else {
             ""
