@@ -83,7 +83,7 @@ func TestGoGetFromGit(t *testing.T) {
 	for _, module := range []string{"git.invalid/horolog/clients/go", "git.invalid/horolog"} {
 		repositories := gitHost(t)
 		runIn(t, repositories, "git", "init", "--bare", "horolog")
-		runIn(t, ".", "./publish", "git", module, "v0.1.0", "https://git.invalid/horolog")
+		runIn(t, ".", "./publish", "git", module, "v0.2.0", "https://git.invalid/horolog")
 		installThroughLibrary(t, repositories, module)
 		equal(t, runIn(t, filepath.Join(repositories, "horolog"), "git", "branch"), "")
 	}
@@ -92,12 +92,12 @@ func TestGoGetFromGit(t *testing.T) {
 func TestGoGetFromPackage(t *testing.T) {
 	const module = "packages.invalid/Team/horolog"
 	repositories, packages := gitHost(t), t.TempDir()
-	runIn(t, ".", "./publish", "proxy", module, "v0.1.0", packages)
+	runIn(t, ".", "./publish", "proxy", module, "v0.2.0", packages)
 	t.Setenv("GOPROXY", "file://"+packages)
 	t.Setenv("GONOSUMDB", "*.invalid")
 	installThroughLibrary(t, repositories, module)
 
-	refusesToPublish(t, "exists", "proxy", module, "v0.1.0", packages)
-	refusesToPublish(t, "host name", "proxy", "horolog", "v0.1.0", packages)
+	refusesToPublish(t, "exists", "proxy", module, "v0.2.0", packages)
+	refusesToPublish(t, "host name", "proxy", "horolog", "v0.2.0", packages)
 	refusesToPublish(t, "version must be", "proxy", module, "1.0", packages)
 }
