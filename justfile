@@ -65,6 +65,11 @@ demo:
 jepsen *args:
     JEPSEN="{{args}}" cargo test --test jepsen-style long -- --ignored --nocapture
 
+# Ages a secured cluster under load and faults, and checks that nothing grows: `just age 15`. Needs root and Redis.
+age minutes="90":
+    cargo build --release --features redis
+    TEST_BINARY=$PWD/target/release/horolog JEPSEN="--age --minutes {{minutes}}" cargo test --test jepsen-style long -- --exact --ignored --nocapture
+
 # `just simulate --seed 7 --words` replays one seed and prints what happens.
 # Simulates a cluster deterministically on one thread: `just simulate --seeds 500 --seconds 60 --jobs 2`.
 simulate *args:

@@ -6,6 +6,7 @@
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
+use crate::age::{self, Pace};
 use crate::fault::{self, FAULTS, FaultKind};
 use crate::options::{Options, RANDOM};
 use crate::rng::Rng;
@@ -63,6 +64,22 @@ impl Plan {
     pub fn new(options: Options) -> Plan {
         let mut rng = Rng::new(options.seed);
         let seeds = [rng.next_u64(), rng.next_u64(), rng.next_u64()];
+        // A binary built without seeded bugs refuses to start when this variable is set.
+        let bug = options.bug.clone();
+        let bug = bug.map(|bug| (horolog::bugs::VARIABLE.to_owned(), bug));
+        let is_long = options.seconds >= LONG_RUN_MIN_SECONDS;
+        if options.age {
+            let rest_ms = Pace::new(options.seconds).rest_ms;
+            let kinds = age::faults(is_long);
+            let time_ms = options.seconds * 1_000;
+            return Plan {
+                options,
+                settings: bug.into_iter().collect(),
+                purges: true,
+                steps: steps(&mut rng, &kinds, (rest_ms, rest_ms), time_ms, is_long),
+                seeds,
+            };
+        }
         let nemeses = if options.nemeses[..] == [RANDOM] {
             random_families(&mut rng)
         } else {
@@ -70,12 +87,8 @@ impl Plan {
         };
         let has = |family: &str| nemeses.iter().any(|name| name == family);
         let purges = has("snapshot");
-        let mut settings = settings(&mut rng, purges, options.seconds >= LONG_RUN_MIN_SECONDS);
-        // Set the environment variable for a seeded bug only if one was requested, because a binary
-        // built without seeded bugs refuses to start when it is set.
-        let bug = options.bug.clone();
-        settings.extend(bug.map(|bug| (horolog::bugs::VARIABLE.to_owned(), bug)));
-        let is_long = options.seconds >= LONG_RUN_MIN_SECONDS;
+        let mut settings = settings(&mut rng, purges, is_long);
+        settings.extend(bug);
         let fits = |kind: &&FaultKind| has(kind.family) && (is_long || !kind.slow);
         let mut kinds: Vec<&FaultKind> = FAULTS.iter().filter(fits).collect();
         if options.seconds == 0 {
@@ -83,7 +96,7 @@ impl Plan {
             kinds.sort_by_key(|kind| kind.family);
             kinds.dedup_by_key(|kind| kind.family);
         }
-        let steps = steps(&mut rng, &kinds, options.seconds * 1_000, is_long);
+        let steps = steps(&mut rng, &kinds, REST_MS, options.seconds * 1_000, is_long);
         Plan {
             options,
             settings,
@@ -148,6 +161,7 @@ fn settings(rng: &mut Rng, purges: bool, is_long: bool) -> Vec<(String, String)>
 fn steps(
     rng: &mut Rng,
     kinds: &[&'static FaultKind],
+    rest_ms: (u64, u64),
     time_ms: u64,
     is_long: bool,
 ) -> Vec<FaultStep> {
@@ -175,7 +189,7 @@ fn steps(
             let step = FaultStep {
                 kind,
                 secondary,
-                rest_ms: random_duration(rng, REST_MS, is_long),
+                rest_ms: random_duration(rng, rest_ms, is_long),
                 hold_ms: random_duration(rng, kind.hold_ms, is_long),
                 seed: rng.next_u64(),
             };

@@ -13,8 +13,9 @@
 //! tested too little: a fault could not be injected, or a fault or a kind of operation never
 //! occurred.
 //!
-//! * `cargo test --test jepsen-style`: three short runs with fixed seeds.
+//! * `cargo test --test jepsen-style`: short runs with fixed seeds.
 //! * `just jepsen --minutes 60 --seed 7 --nemesis kill,pause`: a long run.
+//! * `just age`: a long run in which everything that a cluster stores turns over; see `age/`.
 //! * `just seeded-bugs`: checks that the tests catch deliberately injected bugs.
 
 #![allow(clippy::disallowed_methods)] // The harness has no injected clock, so it reads the system clock.
@@ -22,9 +23,14 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod access;
+mod age;
 mod check;
 mod checker_tests;
 mod clients;
+#[allow(dead_code)] // Only Redis is used.
+#[path = "../bridges/external_servers.rs"]
+mod external_servers;
 mod fault;
 mod fault_plan;
 mod history_recorder;
@@ -38,6 +44,7 @@ mod report;
 mod rng;
 mod runner;
 mod seeded_bug_trials;
+mod signatures;
 mod stateful_client_driver;
 mod tcp_proxy;
 mod test_cluster;
@@ -148,6 +155,14 @@ fn survives_network_load_and_membership_faults() {
 #[test]
 fn survives_snapshots_and_packet_loss() {
     run_fixed("--seconds 0 --seed 2 --nemesis snapshot,netns,kill");
+}
+
+/// An ageing run that is too short to compare figures, but in which retention purges tasks.
+#[test]
+fn survives_short_retention() {
+    if age::can_run() {
+        run_fixed("--age --seconds 0 --seed 4");
+    }
 }
 
 /// Prints the totals of all recorded runs.

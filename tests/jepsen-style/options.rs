@@ -18,6 +18,8 @@ pub struct Options {
     pub runs: u64,
     /// Whether to keep the data directories of a run that passed.
     pub keep: bool,
+    /// Whether this is an [ageing run](crate::age), which has faults of its own.
+    pub age: bool,
     /// Seeded bug to enable in the nodes; needs a build with the `seeded-bugs` feature.
     pub bug: Option<String>,
 }
@@ -37,12 +39,17 @@ impl Options {
                 .collect(),
             runs: 1,
             keep: false,
+            age: false,
             bug: None,
         };
         let mut words = text.split_whitespace();
         while let Some(word) = words.next() {
             if word == "--keep" {
                 options.keep = true;
+                continue;
+            }
+            if word == "--age" {
+                options.age = true;
                 continue;
             }
             let value = words
@@ -59,10 +66,13 @@ impl Options {
                 _ => {
                     return Err(format!(
                         "unknown option {word}; expected --minutes, --seconds, --seed, --runs, \
-                         --nemesis, --bug or --keep"
+                         --nemesis, --age, --bug or --keep"
                     ));
                 }
             }
+        }
+        if options.age && text.contains("--nemesis") {
+            return Err("--age has faults of its own; leave out --nemesis".into());
         }
         let known: Vec<&str> = fault::families().collect();
         let is_random = options.nemeses[..] == [RANDOM];
@@ -91,11 +101,15 @@ impl Options {
     /// Returns the arguments that reproduce this run.
     pub fn to_args(&self) -> String {
         let bug = self.bug.as_ref();
+        let faults = if self.age {
+            "--age".to_owned()
+        } else {
+            format!("--nemesis {}", self.nemeses.join(","))
+        };
         format!(
-            "--seconds {} --seed {} --nemesis {}{}",
+            "--seconds {} --seed {} {faults}{}",
             self.seconds,
             self.seed,
-            self.nemeses.join(","),
             bug.map_or(String::new(), |bug| format!(" --bug {bug}"))
         )
     }
@@ -111,6 +125,7 @@ fn parses_and_formats_options() {
         ("--nemesis flood", "partition"),
         ("--nemesis random,kill", "alone"),
         ("--nemesis netns,kill,wire", "choose one"),
+        ("--age --nemesis kill", "leave out"),
         ("--minutes", "value"),
         ("--minutes x", "--minutes"),
         ("--hours 2", "--minutes"),

@@ -5,7 +5,6 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 
 use crate::fault::reported_hashes;
-use crate::support::http_client::Client;
 use crate::support::{deadline, now_ms};
 use crate::test_cluster::TestCluster;
 use crate::verdict_builder::Verdict;
@@ -74,7 +73,7 @@ pub fn check_serves(cluster: &mut TestCluster, ids: &[String]) -> Verdict {
     let served = cluster.wait(|cluster| {
         let leader = cluster.leader()?;
         let node = cluster.nodes.iter().find(|node| node.id == leader)?;
-        let mut client = Client::with_timeout(node.http, deadline());
+        let mut client = cluster.access.client(node.http, deadline());
         let done = ids.iter().all(|id| {
             let response = client.send("GET", &format!("/v1/tasks/{APP}/{id}"), "", b"");
             response.is_ok_and(|response| response.json()["stage"] == "done")

@@ -10,8 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::age::{self, Ageing};
 use crate::check;
-use crate::clients::Phase;
+use crate::clients::{Phase, ROLES};
 use crate::fault::{ActiveFault, FaultError, FaultKind, NETNS};
 use crate::fault_plan::Plan;
 use crate::history_recorder::{self, FaultLog, History};
@@ -40,6 +41,8 @@ const OPERATIONS: [&str; 12] = [
 ];
 /// Jepsen process id of the client that runs after the workload has stopped.
 const FINAL_PROCESS: u64 = 900;
+/// The longest delay of a task, unless the run is an ageing run.
+const HORIZON_MS: u64 = 3_600_000;
 
 /// The result of a run.
 pub struct RunOutcome {
@@ -78,9 +81,14 @@ pub fn run(plan: &Plan) -> RunOutcome {
     let host = net
         .as_ref()
         .map_or(Ipv4Addr::LOCALHOST.into(), NetnsNetwork::host);
-    let sink = Arc::new(Sink::start(&dir, host, Rng::new(sink_seed)));
+    let mut ageing = plan.options.age.then(|| Ageing::new(&dir, plan, &net));
+    let tls = ageing.as_ref().map(Ageing::receiver_tls);
+    let sink = Arc::new(Sink::start(&dir, host, tls, Rng::new(sink_seed)));
     let proxies = Proxies::new(Rng::new(proxy_seed));
     let mut cluster = TestCluster::new(&dir, plan, proxies, sink.clone(), net);
+    if let Some(ageing) = &ageing {
+        ageing.configure(&mut cluster);
+    }
     let started = now_ms();
     cluster.nodes.iter_mut().for_each(|node| node.start());
     let formed = cluster.wait(|cluster| cluster.is_ready().then_some(()));
@@ -92,20 +100,22 @@ pub fn run(plan: &Plan) -> RunOutcome {
     println!("    formed after {} ms", now_ms() - started);
 
     let history = History::create(&dir);
-    let shared = workload::WorkloadState::new(
-        history,
-        cluster.endpoints.clone(),
-        sink.clone(),
-        cluster.load.clone(),
-    );
-    let shared = Arc::new(shared);
+    let horizon_ms = ageing.as_ref().map_or(HORIZON_MS, Ageing::horizon_ms);
+    let shared = Arc::new(workload::WorkloadState::new(history, &cluster, horizon_ms));
     cluster.workload = Arc::downgrade(&shared);
     let mut rng = Rng::new(work_seed);
-    let clients = ClientDriver::start(&cluster, shared.clone(), rng.fork());
+    let roles = match &mut ageing {
+        Some(ageing) => {
+            ageing.start(&cluster, &shared, rng.fork());
+            age::roles()
+        }
+        None => ROLES.to_vec(),
+    };
+    let clients = ClientDriver::start(&cluster, &roles, shared.clone(), rng.fork());
     let workload = Workload::start(shared.clone(), rng);
     let faults = Arc::new(FaultLog::create(&dir));
     let stall_monitor = StallMonitor::start(faults.clone());
-    let mut results = inject_faults(&mut cluster, plan, &faults);
+    let mut results = inject_faults(&mut cluster, plan, &faults, ageing.as_mut());
     let _ = cluster.wait(|_| {
         shared.history.flush();
         let history = history_recorder::read(&dir.join("history.ndjson"));
@@ -115,6 +125,9 @@ pub fn run(plan: &Plan) -> RunOutcome {
     clients.set_phase(Phase::Drain);
     if let Err(reason) = workload.stop() {
         results.failed.push(reason);
+    }
+    if let Some(ageing) = &mut ageing {
+        ageing.drain(&mut cluster);
     }
     let mut final_client = WorkloadClient::new(
         shared.clone(),
@@ -135,6 +148,9 @@ pub fn run(plan: &Plan) -> RunOutcome {
         &history_recorder::read(&dir.join("history.ndjson")),
     ));
     verdicts.push(check_no_crashes(&cluster));
+    if let Some(ageing) = &mut ageing {
+        verdicts.extend(ageing.stop(&mut cluster));
+    }
     verdicts.push(stop_and_export(&mut cluster, &dir));
     drop(shared);
     // Stop the processes first, so that nothing writes to the files that the checkers read.
@@ -147,6 +163,7 @@ pub fn run(plan: &Plan) -> RunOutcome {
     let sink = Arc::into_inner(sink).expect("no other reference to the sink is left");
     verdicts.push(check_sink_requests(&sink));
     sink.close();
+    verdicts.extend(ageing.into_iter().flat_map(Ageing::verdicts));
     verdicts.extend(check::check(&dir, check::Clock::Real));
     drop(disks);
     let outcome = RunOutcome {
@@ -185,10 +202,18 @@ fn create_run_dir(options: &Options) -> PathBuf {
 }
 
 /// Injects the planned faults in order.
-fn inject_faults(cluster: &mut TestCluster, plan: &Plan, faults: &FaultLog) -> FaultResults {
+fn inject_faults(
+    cluster: &mut TestCluster,
+    plan: &Plan,
+    faults: &FaultLog,
+    mut ageing: Option<&mut Ageing>,
+) -> FaultResults {
     let mut results = FaultResults::default();
     for step in &plan.steps {
-        cluster.sleep(Duration::from_millis(step.rest_ms), &[]);
+        match &mut ageing {
+            Some(ageing) => ageing.rest(cluster),
+            None => cluster.sleep(Duration::from_millis(step.rest_ms), &[]),
+        }
         // Start each fault on a healthy cluster.
         if cluster
             .wait(|cluster| cluster.is_ready().then_some(()))

@@ -10,10 +10,9 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::clients::backup::{self, Backup};
-use crate::clients::{Env, Phase, ROLES, Request, Response};
+use crate::clients::{Env, Phase, Request, Response, Role};
 use crate::history_recorder::NdjsonWriter;
 use crate::rng::Rng;
-use crate::support::http_client::Client;
 use crate::support::node_process::{Node, binary};
 use crate::support::{deadline, now_us};
 use crate::test_cluster::TestCluster;
@@ -36,7 +35,12 @@ pub struct ClientDriver {
 }
 
 impl ClientDriver {
-    pub fn start(cluster: &TestCluster, shared: Arc<WorkloadState>, mut rng: Rng) -> ClientDriver {
+    pub fn start(
+        cluster: &TestCluster,
+        roles: &[Role],
+        shared: Arc<WorkloadState>,
+        mut rng: Rng,
+    ) -> ClientDriver {
         let control = Arc::new(Control {
             phase: Mutex::default(),
             changed: Condvar::new(),
@@ -47,7 +51,7 @@ impl ClientDriver {
             control,
             threads: Vec::new(),
         };
-        for (process, role) in (FIRST_PROCESS..).zip(ROLES) {
+        for (process, role) in (FIRST_PROCESS..).zip(roles.iter().copied()) {
             let env = driver.env(process, rng.fork(), None);
             driver
                 .threads
@@ -119,6 +123,8 @@ impl ClientDriver {
         let index = index.ok_or_else(|| String::from_utf8_lossy(&output.stderr))?;
         node.start();
         let mut env = self.env(FIRST_PROCESS, Rng::new(id), Some((id, node.http)));
+        // The backup may be older than the workload's token.
+        env.caller.access = cluster.access.clone();
         let found = run_to_completion(backup::inspect(&mut env, deadline().as_millis() as u64))?;
         Ok((index, found))
     }
@@ -148,6 +154,10 @@ impl Env for RealEnv {
         *self.control.phase.lock().unwrap()
     }
 
+    fn generation(&self) -> u64 {
+        self.caller.shared.load.generation.load(Ordering::Relaxed)
+    }
+
     fn now_us(&self) -> u64 {
         now_us()
     }
@@ -175,7 +185,7 @@ impl Env for RealEnv {
             Some(body) => ("application/json", body.to_string()),
             None => ("", String::new()),
         };
-        let mut client = Client::with_timeout(address, timeout);
+        let mut client = self.caller.access.client(address, timeout);
         client.idempotency_key = request.idempotency_key;
         let response = client.send(request.method, &request.path, media_type, body.as_bytes());
         response.ok().map(|response| Response {

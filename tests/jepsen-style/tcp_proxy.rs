@@ -8,7 +8,7 @@
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -20,7 +20,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use crate::rng::Rng;
-use crate::support::ports::free_address;
+use crate::support::ports::{free_address, free_port};
 
 /// Pseudo node id for all clients.
 pub const CLIENTS: u64 = 0;
@@ -108,16 +108,27 @@ impl Proxies {
 
     /// Starts a proxy for a node's peer port and returns its address.
     pub fn proxy_peer_port(&self, node: u64, target: SocketAddr) -> SocketAddr {
-        self.listen(node, target, true)
+        self.listen(free_address(), node, target, true)
     }
 
     /// Starts a proxy for a node's HTTP port and returns its address.
     pub fn proxy_http_port(&self, node: u64, target: SocketAddr) -> SocketAddr {
-        self.listen(node, target, false)
+        self.listen(free_address(), node, target, false)
     }
 
-    fn listen(&self, node: u64, target: SocketAddr, from_peers: bool) -> SocketAddr {
-        let address = free_address();
+    /// Makes a server on loopback reachable at `host`, and returns its address there. No fault
+    /// affects the connections.
+    pub fn expose(&self, host: IpAddr, target: SocketAddr) -> SocketAddr {
+        self.listen(SocketAddr::new(host, free_port()), CLIENTS, target, false)
+    }
+
+    fn listen(
+        &self,
+        address: SocketAddr,
+        node: u64,
+        target: SocketAddr,
+        from_peers: bool,
+    ) -> SocketAddr {
         let listener = self.runtime.block_on(TcpListener::bind(address)).unwrap();
         let shared = self.shared.clone();
         self.runtime.spawn(async move {

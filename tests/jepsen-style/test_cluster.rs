@@ -8,12 +8,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, RwLock, Weak};
 use std::time::{Duration, Instant};
 
+use crate::access::Access;
 use crate::fault::{DISK_FAMILIES, FaultError};
 use crate::fault_plan::Plan;
 use crate::loop_device_disk::LoopDisk;
 use crate::network_namespaces::NetnsNetwork;
 use crate::rng::Rng;
-use crate::support::http_client::{Client, HttpResponse, TOKEN};
+use crate::support::http_client::HttpResponse;
 use crate::support::node_process::Node;
 use crate::support::{deadline, now_ms, seconds, sleep_for};
 use crate::tcp_proxy::{LinkMode, Proxies};
@@ -35,6 +36,7 @@ const FAULT_PROCESS: u64 = 901;
 /// If the harness has waited this long for the cluster, it slows the workload down, so that the
 /// cluster can recover on an overloaded machine.
 const THROTTLE_AFTER: Duration = seconds(5);
+const API_TOKEN: &str = "what-clients-of-the-harness-say";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The id and proxied HTTP address of each node, for clients. Updated when the membership changes.
@@ -46,6 +48,8 @@ pub struct TestCluster {
     pub proxies: Proxies,
     pub sink: Arc<Sink>,
     pub endpoints: Endpoints,
+    /// The operator's access to the nodes.
+    pub access: Access,
     pub root: PathBuf,
     /// Loop-device disks by node, if the plan needs them.
     pub disks: BTreeMap<u64, LoopDisk>,
@@ -73,9 +77,8 @@ pub struct TestCluster {
 /// Returns the settings needed on a non-loopback network: a node requires credentials there, and
 /// delivers to a private address only if it is allowed.
 fn non_loopback_settings(net: &NetnsNetwork) -> [(String, String); 3] {
-    let token = TOKEN.get_or_init(|| "what-clients-of-the-harness-say".into());
     [
-        ("HOROLOG_API_TOKEN".into(), token.clone()),
+        ("HOROLOG_API_TOKEN".into(), API_TOKEN.into()),
         (
             "HOROLOG_CLUSTER_SECRET".into(),
             "what-nodes-of-the-harness-say".into(),
@@ -98,6 +101,7 @@ impl TestCluster {
             proxies,
             sink,
             endpoints: Endpoints::default(),
+            access: Access::default(),
             root: root.to_owned(),
             disks: BTreeMap::new(),
             disk_error: FaultError::Skipped("not needed by the plan".into()),
@@ -117,6 +121,7 @@ impl TestCluster {
         }
         if let Ok(net) = &cluster.net {
             cluster.settings.extend(non_loopback_settings(net));
+            cluster.access.set_token(API_TOKEN);
         }
         if DISK_FAMILIES.iter().any(|family| plan.has_family(family)) {
             let (first, per_minute) = DISK_MIB;
@@ -250,7 +255,8 @@ impl TestCluster {
     pub fn get(&self, id: u64, path: &str) -> Option<HttpResponse> {
         let node = self.nodes.iter().find(|node| node.id == id)?;
         node.is_started().then_some(())?;
-        Client::with_timeout(node.http, REQUEST_TIMEOUT)
+        self.access
+            .client(node.http, REQUEST_TIMEOUT)
             .send("GET", path, "", b"")
             .ok()
     }

@@ -12,12 +12,14 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
+use tokio_rustls::TlsAcceptor;
 
 use crate::history_recorder::DeliveryLog;
 use crate::rng::Rng;
+use crate::signatures::Verifier;
 use crate::support::now_us;
 
 /// A way in which the receiver misbehaves.
@@ -60,7 +62,13 @@ const MAX_HANG: Duration = Duration::from_secs(30);
 /// times out or breaks off.
 const HUGE_CHUNKS: u32 = 500;
 
-const BODY_BYTES_KEPT: u64 = 16;
+const BODY_BYTES_KEPT: usize = 16;
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+type Connection = BufReader<Box<dyn Stream>>;
 
 struct SinkState {
     log: DeliveryLog,
@@ -73,6 +81,8 @@ struct SinkState {
     /// Number of requests that were not deliveries.
     foreign_requests: AtomicU64,
     address: SocketAddr,
+    tls: Option<TlsAcceptor>,
+    verifier: Verifier,
 }
 
 /// The HTTP server that receives and records deliveries.
@@ -82,7 +92,7 @@ pub struct Sink {
 }
 
 impl Sink {
-    pub fn start(dir: &Path, host: IpAddr, rng: Rng) -> Sink {
+    pub fn start(dir: &Path, host: IpAddr, tls: Option<TlsAcceptor>, rng: Rng) -> Sink {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .thread_name("sink")
@@ -99,6 +109,8 @@ impl Sink {
             followed_redirects: AtomicU64::new(0),
             foreign_requests: AtomicU64::new(0),
             address: listener.local_addr().unwrap(),
+            tls,
+            verifier: Verifier::default(),
         });
         let accepting = shared.clone();
         runtime.spawn(async move {
@@ -117,7 +129,12 @@ impl Sink {
     /// Returns a webhook URL on this receiver. `script` is the path that selects the response:
     /// `fail/2`, for example, fails the first two attempts.
     pub fn url(&self, script: &str) -> String {
-        format!("http://{}/{script}", self.shared.address)
+        let scheme = self.shared.tls.as_ref().map_or("http", |_| "https");
+        format!("{scheme}://{}/{script}", self.shared.address)
+    }
+
+    pub fn verifier(&self) -> &Verifier {
+        &self.shared.verifier
     }
 
     /// Applies one of `faults` to half of all requests from now on; an empty list restores normal
@@ -194,7 +211,7 @@ impl RequestHead {
     }
 }
 
-async fn read_head(stream: &mut BufReader<TcpStream>) -> io::Result<Option<RequestHead>> {
+async fn read_head(stream: &mut Connection) -> io::Result<Option<RequestHead>> {
     let mut line = String::new();
     if stream.read_line(&mut line).await? == 0 {
         return Ok(None);
@@ -214,7 +231,10 @@ async fn read_head(stream: &mut BufReader<TcpStream>) -> io::Result<Option<Reque
 }
 
 async fn serve_connection(shared: Arc<SinkState>, stream: TcpStream) -> io::Result<()> {
-    let mut stream = BufReader::new(stream);
+    let mut stream: Connection = BufReader::new(match &shared.tls {
+        Some(tls) => Box::new(tls.accept(stream).await?),
+        None => Box::new(stream),
+    });
     while let Some(head) = read_head(&mut stream).await? {
         let arrived_us = now_us();
         shared.arrived.fetch_add(1, Ordering::Relaxed);
@@ -225,7 +245,7 @@ async fn serve_connection(shared: Arc<SinkState>, stream: TcpStream) -> io::Resu
             shared.foreign_requests.fetch_add(1, Ordering::Relaxed);
             return Ok(());
         }
-        let length = head.header("content-length").parse().unwrap_or(0u64);
+        let length = head.header("content-length").parse().unwrap_or(0);
         let fault = shared.choose_fault();
         let mut delivery = Delivery {
             shared: shared.clone(),
@@ -234,15 +254,17 @@ async fn serve_connection(shared: Arc<SinkState>, stream: TcpStream) -> io::Resu
             body: Vec::new(),
             status: 0,
         };
-        // Drain the body, so that the connection can be reused.
-        let mut body = (&mut stream).take(length);
-        let mut start = (&mut body).take(BODY_BYTES_KEPT);
-        start.read_to_end(&mut delivery.body).await?;
-        tokio::io::copy(&mut body, &mut tokio::io::sink()).await?;
+        let mut body = vec![0; length];
+        stream.read_exact(&mut body).await?;
+        delivery.body = body[..length.min(BODY_BYTES_KEPT)].to_vec();
+        shared
+            .verifier
+            .verify(|name| delivery.head.header(name), &body);
         let keep_alive = match fault {
             Some(fault) => respond_with_fault(&mut stream, fault, &mut delivery).await?,
             None => respond(&mut stream, &mut delivery).await?,
         };
+        stream.flush().await?;
         if !keep_alive {
             return Ok(());
         }
@@ -262,20 +284,13 @@ impl SinkState {
     }
 }
 
-async fn write_status(
-    stream: &mut BufReader<TcpStream>,
-    status: u16,
-    header: &str,
-) -> io::Result<()> {
+async fn write_status(stream: &mut Connection, status: u16, header: &str) -> io::Result<()> {
     let text = format!("HTTP/1.1 {status} as told\r\n{header}content-length: 0\r\n\r\n");
     stream.write_all(text.as_bytes()).await
 }
 
 /// Sleeps for `time`, or fails early if the client disconnects.
-async fn sleep_while_connected(
-    stream: &mut BufReader<TcpStream>,
-    time: Duration,
-) -> io::Result<()> {
+async fn sleep_while_connected(stream: &mut Connection, time: Duration) -> io::Result<()> {
     match tokio::time::timeout(time, stream.fill_buf()).await {
         Ok(Ok([])) => Err(io::ErrorKind::ConnectionAborted.into()),
         Ok(Err(error)) => Err(error),
@@ -284,7 +299,7 @@ async fn sleep_while_connected(
 }
 
 /// Responds as the request path specifies. Returns whether to keep the connection open.
-async fn respond(stream: &mut BufReader<TcpStream>, delivery: &mut Delivery) -> io::Result<bool> {
+async fn respond(stream: &mut Connection, delivery: &mut Delivery) -> io::Result<bool> {
     let path = delivery.head.path.clone();
     let mut parts = path.trim_start_matches('/').split('/');
     let script = parts.next().unwrap_or("");
@@ -306,7 +321,7 @@ async fn respond(stream: &mut BufReader<TcpStream>, delivery: &mut Delivery) -> 
 }
 
 async fn respond_with_fault(
-    stream: &mut BufReader<TcpStream>,
+    stream: &mut Connection,
     fault: ReceiverFault,
     delivery: &mut Delivery,
 ) -> io::Result<bool> {

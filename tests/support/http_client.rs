@@ -1,27 +1,36 @@
 //! A minimal blocking HTTP/1.1 client. It is written from the specification so that it cannot share
 //! a bug with the server's HTTP library.
 
+use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::sync::OnceLock;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::{deadline, wait_for};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The bearer token that every `Client` in this process sends, once set.
-pub static TOKEN: OnceLock<String> = OnceLock::new();
+/// The host name that a `Client` expects in a node's certificate.
+pub const TLS_NAME: &str = "horolog.test";
+
+trait Stream: Read + Write + Send + Sync {}
+
+impl<T: Read + Write + Send + Sync> Stream for T {}
 
 /// A keep-alive connection to one node.
 pub struct Client {
     address: SocketAddr,
-    connection: Option<BufReader<TcpStream>>,
+    connection: Option<BufReader<Box<dyn Stream>>>,
     timeout: Duration,
     /// Sent with every request, if set.
     pub idempotency_key: Option<String>,
+    /// The bearer token of every request.
+    pub token: Option<String>,
+    /// If set, new connections use TLS.
+    pub tls: Option<Arc<ClientConfig>>,
 }
 
 /// An HTTP response. Header names are lower case.
@@ -117,6 +126,8 @@ impl Client {
             connection: None,
             timeout,
             idempotency_key: None,
+            token: None,
+            tls: None,
         }
     }
 
@@ -157,9 +168,9 @@ impl Client {
     ) -> io::Result<HttpResponse> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
-            None => BufReader::new(open(self.address, self.timeout)?),
+            None => BufReader::new(self.connect()?),
         };
-        let bearer = TOKEN.get().map(|token| format!("Bearer {token}"));
+        let bearer = self.token.as_ref().map(|token| format!("Bearer {token}"));
         let mut headers = Vec::new();
         headers.extend(bearer.as_deref().map(|bearer| ("authorization", bearer)));
         headers.extend(
@@ -172,6 +183,7 @@ impl Client {
         }
         let request = encode(self.address, method, path, &headers, body);
         connection.get_mut().write_all(&request)?;
+        connection.get_mut().flush()?;
         let response = decode(&mut connection)?;
         let closes = response
             .headers
@@ -179,6 +191,15 @@ impl Client {
             .is_some_and(|c| c == "close");
         self.connection = (!closes).then_some(connection);
         Ok(response)
+    }
+
+    fn connect(&self) -> io::Result<Box<dyn Stream>> {
+        let stream = open(self.address, self.timeout)?;
+        let Some(config) = self.tls.clone() else {
+            return Ok(Box::new(stream));
+        };
+        let session = ClientConnection::new(config, TLS_NAME.try_into().unwrap()).unwrap();
+        Ok(Box::new(StreamOwned::new(session, stream)))
     }
 }
 

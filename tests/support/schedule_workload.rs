@@ -33,7 +33,8 @@ pub fn ids() -> impl Iterator<Item = String> {
     (0..COUNT).map(|n| format!("{GROUP}.s-{n}"))
 }
 
-fn request(action: &str, id: &str, body: Option<Value>) -> ScheduleRequest {
+/// Builds the request for an `action` such as `create` or `delete`.
+pub fn request(action: &str, id: &str, body: Option<Value>) -> ScheduleRequest {
     let path = |rest: &str| format!("/v1/schedules/{id}{rest}");
     let (method, path) = match action {
         "create" => ("POST", "/v1/schedules".to_owned()),

@@ -19,6 +19,7 @@ pub fn applies_to(replayed: &ReplayedLog) -> bool {
 pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
     let mut findings = Findings::default();
     let mut delayed = 0;
+    let resumes: Vec<&Op> = run.ops.iter().filter(|op| op.f == "resume").collect();
     for delivery in &run.sink {
         let attempt = replayed.model.attempt(&delivery.key, delivery.fence);
         let Some(attempt) = attempt else { continue };
@@ -35,7 +36,7 @@ pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
         delayed += 1;
         let mut later = app_pauses.range(attempt.index..);
         let resumed = later.find(|(_, paused)| !**paused).map(|(at, _)| *at);
-        let was_resumed = resumed.is_some_and(|at| resume_requested(run, delivery, at));
+        let was_resumed = resumed.is_some_and(|at| resume_requested(&resumes, delivery, at));
         findings.check(was_resumed, || {
             format!(
                 "{}/{}, attempt {} was triggered at index {}, after its application was paused, \
@@ -66,16 +67,15 @@ pub fn may_have_delayed(replayed: &ReplayedLog, app: &str, attempt: &Attempt) ->
 
 /// Returns whether, before `delivery` arrived, a client sent a request to resume the application
 /// that may have been committed at or after log index `index`.
-fn resume_requested(run: &RecordedRun, delivery: &Delivery, index: u64) -> bool {
-    let is_candidate = |op: &Op| {
+fn resume_requested(resumes: &[&Op], delivery: &Delivery, index: u64) -> bool {
+    let is_candidate = |op: &&Op| {
         let decided = op.response["decided"].as_u64();
-        op.f == "resume"
-            && op.app.as_ref() == Some(&delivery.key.0)
+        op.app.as_ref() == Some(&delivery.key.0)
             && op.invoked_us <= delivery.t_us
             && !op.definitely_failed()
             && decided.is_none_or(|at| at >= index)
     };
-    run.ops.iter().any(is_candidate)
+    resumes.iter().any(is_candidate)
 }
 
 #[cfg(test)]

@@ -51,7 +51,7 @@ fn check_acknowledged_writes(
         .filter(|op| op.is_ok() && op.completed_us < sent_us)
     {
         if let Some((key, version)) = op.key.as_ref().zip(TaskVersion::from_json(&op.response)) {
-            let is_explained = tasks.contains_key(key) || replayed.model.purged.contains(key);
+            let is_explained = tasks.contains_key(key) || replayed.model.is_purged_at(key, index);
             findings.check(version.index <= index && is_explained, || {
                 format!(
                     "I-41: the backup at index {index} lacks {} of index {}",
@@ -96,7 +96,7 @@ fn compare_with_log(
                     && ["scheduled", "triggered"].contains(&restored.stage.as_str())
                     && pause_of_run(restore, key).is_some_and(|pause| !pause.covers_run)
             }
-            (Some(_), None) => replayed.model.purged.contains(key),
+            (Some(_), None) => replayed.model.is_purged_at(key, index),
             // A task that is due but held by the pause is reported as triggered.
             (Some(logged), Some(restored))
                 if ["scheduled", "retrying"].contains(&&*logged.stage) =>

@@ -35,10 +35,8 @@ pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
     let mut unacknowledged = 0;
     for (key, ops) in &submits {
         let task = final_state.tasks.get(*key);
-        let retired = replayed.model.purged.contains(*key);
-        if !retired {
-            check_created_once(key, ops, &mut findings);
-        }
+        let retired = replayed.model.purged.contains_key(*key);
+        check_created_once(key, ops, replayed, &mut findings);
         match ops
             .iter()
             .find(|op| op.is_ok() && op.completed_us < final_state.cutoff_us)
@@ -91,10 +89,12 @@ fn submits(run: &RecordedRun) -> BTreeMap<&TaskKey, Vec<&Op>> {
     submits
 }
 
-/// Checks that at most one of a task's submits was reported as having created it (invariants I-1,
-/// I-2 and I-3 in docs/internals/testing.md).
-fn check_created_once((app, id): &TaskKey, ops: &[&Op], findings: &mut Findings) {
+/// Checks that, until a task was purged, at most one submit was reported as having created it
+/// (invariants I-1, I-2 and I-3 in docs/internals/testing.md).
+fn check_created_once(key: &TaskKey, ops: &[&Op], replayed: &ReplayedLog, findings: &mut Findings) {
+    let (app, id) = key;
     let created = ops.iter().filter(|op| op.is_ok() && op.status() == 201);
+    let created = created.filter(|op| !replayed.model.may_be_purged_by(key, op.completed_us));
     let created: Vec<u64> = created.map(|op| op.n).collect();
     findings.check(created.len() <= 1, || {
         format!("I-3: {app}/{id} was created by each of the ops {created:?}")

@@ -175,7 +175,7 @@ pub fn check(dir: &Path, clock: Clock) -> Vec<Verdict> {
     let mut verdicts = vec![
         findings.verdict("well-formed"),
         responses::check(&run, &replayed),
-        linearizability::check(&run),
+        linearizability::check(&run, &replayed),
         task_listings::check(&run, &replayed),
         lost_tasks::check(&run, &replayed),
         deliveries::check(&run, &replayed, clock),

@@ -43,7 +43,7 @@ pub fn replay(run: &RecordedRun) -> ReplayedLog {
         replayed
             .model
             .purged
-            .extend(purges.filter_map(|op| op.key.clone()));
+            .extend(purges.filter_map(|op| Some((op.key.clone()?, Default::default()))));
         return replayed;
     }
     let wanted: Vec<u64> = run.status.values().filter_map(stats_index).collect();
@@ -69,6 +69,12 @@ pub fn replay(run: &RecordedRun) -> ReplayedLog {
         replayed.last_index = index;
         for at in wanted.iter().filter(|at| **at == index) {
             replayed.counts.insert(*at, replayed.model.counts(None));
+        }
+    }
+    if run.faults.iter().any(|f| f.family.contains("clock")) {
+        // The leader's clock does not tell when a task was purged.
+        for purge in replayed.model.purged.values_mut() {
+            purge.after_us = 0;
         }
     }
     replayed

@@ -214,14 +214,18 @@ fn check_at_most_once(run: &RecordedRun, replayed: &ReplayedLog, findings: &mut 
             *requests.entry((key, &op.f)).or_default() += 1;
         }
     }
-    for ((key, kind), indexes) in effects {
-        // A purge frees the id, so a submit that was delayed on its way can create the task again.
-        let may_repeat = kind == "submit" && replayed.model.purged.contains(key);
-        if may_be_bulk(run, key, kind) || may_repeat || is_submit_unrecorded(key) {
+    let bulk = bulk_requests(run);
+    let by_key = run.by_key();
+    for ((key, kind), mut indexes) in effects {
+        if is_submit_unrecorded(key) {
             continue;
         }
+        // A purge frees the id, so a submit that was delayed on its way can create the task again.
+        indexes.retain(|index| kind != "submit" || !replayed.model.is_purged_at(key, *index));
         let times = requests.get(&(key, kind)).copied().unwrap_or(0);
-        findings.check(indexes.len() as u64 <= times, || {
+        let ops = by_key.get(key).map(Vec::as_slice).unwrap_or_default();
+        let is_explained = indexes.len() as u64 <= times || may_be_bulk(&bulk, key, ops, kind);
+        findings.check(is_explained, || {
             let (app, id) = key;
             format!(
                 "I-2: {kind} of {app}/{id} was requested {times} ×, but took effect at {indexes:?}"
@@ -255,7 +259,7 @@ fn check_no_stale_reads(run: &RecordedRun, replayed: &ReplayedLog, findings: &mu
                 .next_back()
                 .map_or(0, |(_, index)| *index);
             let missing = op.end == Completion::Fail && op.status() == 404;
-            let retired = replayed.model.purged.contains(key);
+            let retired = replayed.model.may_be_purged_by(key, op.completed_us);
             match returned_index(op).filter(|_| op.is_ok()) {
                 Some(index) => findings.check(index >= before, || {
                     format!(
@@ -275,19 +279,21 @@ fn check_no_stale_reads(run: &RecordedRun, replayed: &ReplayedLog, findings: &mu
     }
 }
 
-/// Returns whether a bulk operation of this kind could have matched the task, judging by its
-/// application and by all labels that were ever submitted for it.
-fn may_be_bulk(run: &RecordedRun, key: &TaskKey, kind: &str) -> bool {
-    let has = |name: &str, value: &Value| {
-        let mut task_ops = run.ops.iter().filter(|op| op.key.as_ref() == Some(key));
-        task_ops.any(|op| op.request["labels"][name] == *value)
-    };
-    let mut bulk = run.ops.iter().filter_map(|op| match &*op.f {
+/// Returns the body of every bulk request.
+fn bulk_requests(run: &RecordedRun) -> Vec<&Value> {
+    let bodies = run.ops.iter().filter_map(|op| match &*op.f {
         "bulk" => Some(&op.request),
         "schedule" if op.request["do"] == "retry-runs" => Some(&op.request["body"]),
         _ => None,
     });
-    bulk.any(|request| {
+    bodies.collect()
+}
+
+/// Returns whether a bulk operation of this kind could have matched the task, judging by its
+/// application and by all labels that its operations `ops` ever submitted.
+fn may_be_bulk(bulk: &[&Value], key: &TaskKey, ops: &[&Op], kind: &str) -> bool {
+    let has = |name: &str, value: &Value| ops.iter().any(|op| op.request["labels"][name] == *value);
+    bulk.iter().any(|request| {
         let filter = &request["filter"];
         let action = match request["action"].as_str() {
             Some("done") => "complete",

@@ -22,23 +22,18 @@ const NON_FILTER_PARAMS: [&str; 4] = ["app", "limit", "cursor", "read"];
 const LABEL_PREFIX: &str = "label.";
 
 /// When a task's submits were first sent and first acknowledged.
-struct Submitted {
+struct Submitted<'a> {
     sent_us: u64,
     acknowledged_us: u64,
     op: u64,
-    /// The distinct label sets of the task's submits, as JSON.
-    labels: BTreeSet<String>,
+    /// The task's labels; `None` if it was submitted several times with different ones.
+    labels: Option<&'a Value>,
 }
 
-impl Submitted {
-    /// Returns whether the task has all of `labels`. Returns `None` if that is unknown, because the
-    /// task was submitted several times with different labels.
+impl Submitted<'_> {
+    /// Returns whether the task has all of `labels`, or `None` if that is unknown.
     fn has_labels(&self, labels: &[(&str, &Value)]) -> Option<bool> {
-        let mut all = self.labels.iter();
-        let (Some(task_labels), None) = (all.next(), all.next()) else {
-            return None;
-        };
-        let task_labels: Value = serde_json::from_str(task_labels).unwrap_or_default();
+        let task_labels = self.labels?;
         Some(
             labels
                 .iter()
@@ -52,9 +47,10 @@ pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
     let submitted = submitted(run);
     let listings = run.ops.iter().filter(|op| op.f == "list" && op.is_ok());
     let mut count = 0;
+    let names = schedules::ScheduleNames::from_run(run);
     for listing in listings {
         count += 1;
-        check_listing(run, listing, &submitted, replayed, &mut findings);
+        check_listing(run, listing, &submitted, &names, replayed, &mut findings);
     }
     findings.note(format!(
         "{count} listings, {} tasks submitted",
@@ -63,8 +59,8 @@ pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
     findings.verdict(NAME)
 }
 
-fn submitted(run: &RecordedRun) -> BTreeMap<&TaskKey, Submitted> {
-    let mut submitted: BTreeMap<&TaskKey, Submitted> = BTreeMap::new();
+fn submitted(run: &RecordedRun) -> BTreeMap<&TaskKey, Submitted<'_>> {
+    let mut submitted = BTreeMap::new();
     for op in run.ops.iter().filter(|op| op.f == "submit") {
         let (Some(key), false) = (&op.key, op.definitely_failed()) else {
             continue;
@@ -73,9 +69,9 @@ fn submitted(run: &RecordedRun) -> BTreeMap<&TaskKey, Submitted> {
             sent_us: u64::MAX,
             acknowledged_us: u64::MAX,
             op: op.n,
-            labels: BTreeSet::new(),
+            labels: Some(&op.request["labels"]),
         });
-        task.labels.insert(op.request["labels"].to_string());
+        task.labels = task.labels.filter(|known| **known == op.request["labels"]);
         task.sent_us = task.sent_us.min(op.invoked_us);
         if op.end == Completion::Ok && op.completed_us < task.acknowledged_us {
             task.acknowledged_us = op.completed_us;
@@ -88,7 +84,8 @@ fn submitted(run: &RecordedRun) -> BTreeMap<&TaskKey, Submitted> {
 fn check_listing(
     run: &RecordedRun,
     listing: &Op,
-    submitted: &BTreeMap<&TaskKey, Submitted>,
+    submitted: &BTreeMap<&TaskKey, Submitted<'_>>,
+    names: &schedules::ScheduleNames,
     replayed: &ReplayedLog,
     findings: &mut Findings,
 ) {
@@ -111,7 +108,6 @@ fn check_listing(
         });
     }
     let listed: BTreeSet<&TaskKey> = listed.iter().collect();
-    let names = schedules::ScheduleNames::from_run(run);
     let is_schedule_run = |key: &TaskKey| match replayed.last_index {
         0 => names.owns_task(key),
         _ => replayed.model.schedule_runs.contains(key),
@@ -162,10 +158,13 @@ fn check_listing(
     if filtered || listing.is_local() {
         return;
     }
-    for (key, task) in submitted.iter().filter(|(key, _)| in_scope(key)) {
-        let matches_labels = labels.is_empty() || task.has_labels(&labels) == Some(true);
-        let was_acknowledged = task.acknowledged_us < listing.invoked_us;
-        if matches_labels && was_acknowledged && !replayed.model.purged.contains(*key) {
+    let first_key = (app.unwrap_or_default().to_owned(), String::new());
+    let tasks = submitted.range::<TaskKey, _>(&first_key..);
+    for (key, task) in tasks.take_while(|(key, _)| in_scope(key)) {
+        let is_required = task.acknowledged_us < listing.invoked_us
+            && (labels.is_empty() || task.has_labels(&labels) == Some(true))
+            && !replayed.model.may_be_purged_by(key, listing.completed_us);
+        if is_required {
             findings.check(listed.contains(key), || {
                 format!(
                     "I-1: {}: lacks {}/{}, which op {} acknowledged before the listing began",
@@ -181,7 +180,7 @@ fn check_listing(
 
 #[cfg(test)]
 mod tests {
-    use super::super::sample_run_builder::{RunBuilder, item, ms, task};
+    use super::super::sample_run_builder::{RunBuilder, at, item, ms, task};
     use super::NAME;
     use serde_json::json;
 
@@ -210,6 +209,37 @@ mod tests {
             NAME,
             "I-1: op 14 list: lacks app/b, which op 1 acknowledged",
         );
+    }
+
+    #[test]
+    fn purge_explains_only_later_absence() {
+        let absent_at = |time: u64| {
+            RunBuilder::valid_with(|b| {
+                b.log(
+                    "retire",
+                    9_000,
+                    json!({ "finished_up_to": at(5_000), "max": 100 }),
+                );
+                let tasks = json!([item("d", 21, "scheduled", 8_000, 0)]);
+                b.op("list", "", json!({}), time, "ok", json!({ "tasks": tasks }));
+                b.op(
+                    "read",
+                    "a",
+                    json!({}),
+                    time,
+                    "fail",
+                    json!({ "status": 404 }),
+                );
+            })
+        };
+        for (checker, expected) in [
+            (NAME, "lacks app/a"),
+            ("replay", "read app/a: not found"),
+            ("linearizability", "app/a: no order explains"),
+        ] {
+            absent_at(9_100).passes(checker);
+            absent_at(6_000).fails(checker, expected);
+        }
     }
 
     #[test]

@@ -19,7 +19,7 @@ pub async fn run(env: &mut impl Env) {
     let mut count = 0;
     while env.phase() == Phase::Load {
         count += 1;
-        let id = format!("u-{}", env.below(IDS));
+        let id = format!("u-{}", env.choose_key(IDS));
         // Some attempts time out, so that the next request finds the task retrying.
         let timeout = if env.below(5) == 0 { "300ms" } else { "1500ms" };
         let url = env.url(APP, "slow/400");

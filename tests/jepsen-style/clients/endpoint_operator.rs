@@ -41,7 +41,7 @@ pub async fn produce(env: &mut impl Env) {
             _ => ("changing", "ok", 4),
         };
         let due_ms = env.now_us() / 1_000 + env.below(1_500);
-        let account = env.below(ACCOUNTS);
+        let account = env.choose_key(ACCOUNTS);
         for _ in 0..tasks {
             count += 1;
             let mut task = json!({

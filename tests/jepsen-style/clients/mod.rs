@@ -20,9 +20,13 @@ const TIMEOUT_MS: u64 = 3_000;
 /// Delay before a failed request is retried.
 const RETRY_MS: u64 = 50;
 
+/// The application of the tasks that a bridge submits.
+pub const BRIDGED_APP: &str = "bridged";
+
 /// Returns whether a task is created without an operation in the history.
 pub fn is_submit_unrecorded(key: &(String, String)) -> bool {
-    [debouncer::APP, gatherer::APP].contains(&key.0.as_str()) || alerter::is_notification(key)
+    [debouncer::APP, gatherer::APP, BRIDGED_APP].contains(&key.0.as_str())
+        || alerter::is_notification(key)
 }
 
 /// The phases of a test run, in order.
@@ -81,6 +85,11 @@ impl Response {
 /// A client's clock, randomness and network: real in the harness, simulated in the simulator.
 pub trait Env {
     fn phase(&self) -> Phase;
+    /// Clients choose their ordering keys and replaced ids from a small set that belongs to this
+    /// number. It rises in runs that need ever new ones.
+    fn generation(&self) -> u64 {
+        0
+    }
     /// Microseconds since 1970, on the clock that timestamps the recorded history.
     fn now_us(&self) -> u64;
     /// The URL of an application's receiver that responds as `script` says.
@@ -98,6 +107,11 @@ pub trait Env {
     /// Appends an observation to `clients.ndjson` for the checkers, adding the current time as the
     /// field `t`.
     fn record(&mut self, record: Value);
+
+    /// Returns one of the `count` numbers of the current generation.
+    fn choose_key(&mut self, count: u64) -> u64 {
+        self.generation() * count + self.below(count)
+    }
 
     async fn sleep_between(&mut self, min_ms: u64, max_ms: u64) {
         let ms = min_ms + self.below(max_ms - min_ms);

@@ -43,7 +43,7 @@ pub async fn produce(env: &mut impl Env) {
     let mut count = 0;
     while env.phase() == Phase::Load {
         let queue = QUEUES[[0, 0, 1, 1, 2][env.below(5) as usize]];
-        let key = format!("k-{}", env.below(KEYS));
+        let key = format!("k-{}", env.choose_key(KEYS));
         let due_ms = env.now_us() / 1_000 + env.below(2) * env.below(1_000);
         for _ in 0..2 + env.below(3) {
             count += 1;

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use super::{ActiveFault, FaultError};
 use crate::rng::Rng;
-use crate::support::http_client::Client;
 use crate::support::{deadline, now_ms, sleep_for};
 use crate::test_cluster::TestCluster;
 
@@ -32,13 +31,23 @@ fn request_via_other(
         .nodes
         .iter()
         .filter(|node| node.id != id && node.is_started());
-    let mut client = Client::with_timeout(others.next()?.http, deadline());
+    let mut client = cluster.access.client(others.next()?.http, deadline());
     let text = body.to_string();
     let text = if body.is_null() { "" } else { &text };
     let response = client.send(method, path, "application/json", text.as_bytes());
     response
         .ok()
         .map(|response| (response.status, response.json()))
+}
+
+/// Asks the cluster to make node `to` its leader, and describes the response.
+pub fn request_leader(cluster: &TestCluster, to: u64) -> Value {
+    let body = json!({ "node": to });
+    match request_via_other(cluster, 0, "POST", "/v1/cluster/lead", &body) {
+        Some((200, _)) => json!(200),
+        Some((status, body)) => json!([status, body["detail"]]),
+        None => Value::Null,
+    }
 }
 
 fn start_new_node(cluster: &mut TestCluster) -> (u64, String) {
@@ -144,17 +153,7 @@ pub fn transfer_leadership(
     let mut others = cluster.running();
     others.retain(|id| Some(*id) != old_leader);
     let to = *rng.pick(&others);
-    let response = request_via_other(
-        cluster,
-        0,
-        "POST",
-        "/v1/cluster/lead",
-        &json!({ "node": to }),
-    );
-    let result = response.map_or(Value::Null, |(status, body)| match status {
-        200 => json!(status),
-        _ => json!([status, body["detail"]]),
-    });
+    let result = request_leader(cluster, to);
     let detail = json!({ "from": old_leader, "to": to, "answered": result });
     Ok(ActiveFault::new(vec![to], detail, move |cluster| {
         // If the target does not take over in time, a normal election follows, so accept any

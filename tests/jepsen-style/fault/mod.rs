@@ -12,9 +12,10 @@ mod full_disk;
 mod links;
 mod lost_files;
 mod membership;
+pub use membership::request_leader;
 mod network_partition;
-mod overload;
-mod process;
+pub mod overload;
+pub mod process;
 mod traffic;
 mod webhook_receiver;
 
@@ -118,14 +119,14 @@ impl FaultKind {
 const BRIEF: (u64, u64) = (100, 500);
 const SHORT: (u64, u64) = (1_000, 3_000);
 /// A fault duration range (ms) that outlasts a leader election with the `fast` Raft timing.
-const MEDIUM: (u64, u64) = (1_500, 4_000);
+pub const MEDIUM: (u64, u64) = (1_500, 4_000);
 /// A fault duration range (ms) long enough for a node to accept a clock jump as permanent.
 const LONG: (u64, u64) = (4_500, 6_000);
 
 /// A fault duration range (ms) that outlasts all leases and timeouts.
 const VERY_LONG: (u64, u64) = (8_000, 25_000);
 
-const fn kind(
+pub const fn kind(
     family: &'static str,
     variant: &'static str,
     hold_ms: (u64, u64),

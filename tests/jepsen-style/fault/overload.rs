@@ -62,13 +62,17 @@ pub fn lagging(cluster: &mut TestCluster, rng: &mut Rng) -> Result<ActiveFault, 
     let leader = cluster.leader();
     let mut nodes = cluster.running();
     nodes.retain(|id| Some(*id) != leader);
-    let victim = *rng.pick(&nodes);
+    Ok(fall_behind(cluster, *rng.pick(&nodes)))
+}
+
+/// Stops `victim`, and raises the load until the fault ends.
+pub fn fall_behind(cluster: &mut TestCluster, victim: u64) -> ActiveFault {
+    let detail = json!({ "leader": cluster.leader() });
     cluster.node(victim).kill();
     cluster.load.set_multiplier(LAGGING_FACTOR);
-    let detail = json!({ "leader": leader });
-    Ok(ActiveFault::new(vec![victim], detail, move |cluster| {
+    ActiveFault::new(vec![victim], detail, move |cluster| {
         cluster.load.set_multiplier(1);
         cluster.node(victim).start();
         Ok(json!("restarted"))
-    }))
+    })
 }

@@ -11,7 +11,7 @@ use crate::support::deadline;
 use crate::test_cluster::TestCluster;
 
 /// Kills `nodes` with SIGKILL, and restarts them when the fault ends.
-fn kill(cluster: &mut TestCluster, nodes: Vec<u64>) -> ActiveFault {
+pub fn kill(cluster: &mut TestCluster, nodes: Vec<u64>) -> ActiveFault {
     let leader = cluster.leader();
     for id in &nodes {
         cluster.node(*id).kill();

@@ -23,10 +23,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use crate::access::Access;
 use crate::history_recorder::History;
 use crate::rng::Rng;
 use crate::support::{now_ms, sleep_for};
-use crate::test_cluster::Endpoints;
+use crate::test_cluster::{Endpoints, TestCluster};
 use crate::webhook_sink::Sink;
 
 pub use app_pauses::pause_or_resume;
@@ -56,6 +57,8 @@ pub struct LoadControl {
     pub accepted: AtomicU64,
     /// Number of the flooding application's tasks that were rejected.
     pub rejected: AtomicU64,
+    /// See [`crate::clients::Env::generation`].
+    pub generation: AtomicU64,
 }
 
 impl LoadControl {
@@ -84,6 +87,10 @@ impl LoadControl {
 pub struct WorkloadState {
     pub history: History,
     pub endpoints: Endpoints,
+    /// Starts as the operator's access.
+    pub access: Access,
+    /// The longest delay of a task that the workload does not cancel.
+    pub horizon_ms: u64,
     pub sink: Arc<Sink>,
     pub load: Arc<LoadControl>,
     /// Number of leases that workers have received.
@@ -97,17 +104,14 @@ pub struct WorkloadState {
 }
 
 impl WorkloadState {
-    pub fn new(
-        history: History,
-        endpoints: Endpoints,
-        sink: Arc<Sink>,
-        load: Arc<LoadControl>,
-    ) -> WorkloadState {
+    pub fn new(history: History, cluster: &TestCluster, horizon_ms: u64) -> WorkloadState {
         WorkloadState {
             history,
-            endpoints,
-            sink,
-            load,
+            endpoints: cluster.endpoints.clone(),
+            access: cluster.access.fork(),
+            horizon_ms,
+            sink: cluster.sink.clone(),
+            load: cluster.load.clone(),
             grants: AtomicU64::new(0),
             stop: AtomicBool::new(false),
             recent_tasks: Mutex::default(),

@@ -9,10 +9,12 @@ use std::time::Duration;
 
 use super::WorkloadState;
 use super::contended_tasks::HotTasks;
+use crate::access::Access;
 use crate::history_recorder::{Completion, OpInfo};
 use crate::rng::Rng;
 use crate::support::classify_api_responses::classify_response;
 use crate::support::http_client::{Client, HttpResponse};
+use crate::support::wait_for;
 
 pub use crate::support::classify_api_responses::checked_fields;
 
@@ -26,6 +28,7 @@ const PROCESS_INCREMENT: u64 = 1_000;
 /// to each node.
 pub struct WorkloadClient {
     pub shared: Arc<WorkloadState>,
+    pub access: Access,
     pub rng: Rng,
     pub hot_tasks: Arc<HotTasks>,
     pub process: u64,
@@ -87,6 +90,7 @@ impl WorkloadClient {
         hot_tasks: Arc<HotTasks>,
     ) -> WorkloadClient {
         WorkloadClient {
+            access: shared.access.clone(),
             shared,
             rng,
             hot_tasks,
@@ -110,13 +114,28 @@ impl WorkloadClient {
         let client = self
             .connections
             .entry(endpoint)
-            .or_insert_with(|| Client::with_timeout(endpoint, REQUEST_TIMEOUT));
+            .or_insert_with(|| self.access.client(endpoint, REQUEST_TIMEOUT));
+        client.token = self.access.token();
         client.send(
             request.method,
             &request.path,
             request.media_type,
             &request.body,
         )
+    }
+
+    /// Sends a request to a random node without recording it.
+    pub fn call(&mut self, request: &Request) -> Option<HttpResponse> {
+        let (_, endpoint) = self.random_endpoint();
+        self.exchange(endpoint, request).ok()
+    }
+
+    /// Repeats a DELETE, without recording it, until the resource is gone.
+    pub fn delete(&mut self, path: &str) {
+        wait_for(&format!("{path} to be deleted"), || {
+            let response = self.call(&Request::new("DELETE", path));
+            response.filter(|response| response.is_ok() || response.status == 404)
+        });
     }
 
     /// Continues under a new process number. As in Jepsen, a process whose operation has an unknown

@@ -1,4 +1,4 @@
-//! Workload: plain submits that are due soon, overdue or due after the run, and repeated submits
+//! Workload: plain submits that are due soon, overdue or far ahead, and repeated submits
 //! that test idempotency.
 
 use serde_json::json;
@@ -11,8 +11,7 @@ const APP: &str = "plain";
 pub fn run(client: &mut WorkloadClient) {
     let id = client.shared.unique_id("p");
     let due = match client.rng.below(20) {
-        // Due in an hour, after the test has ended.
-        0 => now_ms() + 3_600_000,
+        0 => now_ms() + client.shared.horizon_ms,
         // Already overdue.
         1 | 2 => now_ms() - client.rng.below(2_000),
         _ => now_ms() + client.rng.below(4_000),

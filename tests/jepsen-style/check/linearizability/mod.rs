@@ -15,6 +15,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, HashSet};
 
 use super::recorded_run::{Completion, Op, RecordedRun, TaskKey};
+use super::replay::ReplayedLog;
 use super::{Findings, Verdict, schedules};
 use crate::clients::is_submit_unrecorded;
 use sequential_spec::{PossibleStates, Step, stage_names};
@@ -128,7 +129,7 @@ fn describe(step: &Step<'_>) -> String {
 }
 
 /// Checks the operations on each task independently.
-pub fn check(run: &RecordedRun) -> Verdict {
+pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
     let mut findings = Findings::default();
     let mut by_key: BTreeMap<TaskKey, Vec<Step<'_>>> = BTreeMap::new();
     let mut contents: BTreeMap<&TaskKey, Vec<&Value>> = BTreeMap::new();
@@ -184,7 +185,16 @@ pub fn check(run: &RecordedRun) -> Verdict {
         add_bulk_steps(op, &mut by_key);
     }
     let tasks = by_key.len();
-    for ((app, id), mut steps) in by_key {
+    for (key, mut steps) in by_key {
+        // The specification ends when retention purges the task, so ignore later responses.
+        for step in &mut steps {
+            if replayed.model.may_be_purged_by(&key, step.ended_us) {
+                step.response = &Value::Null;
+                step.end = Completion::Unknown;
+                step.ended_us = u64::MAX;
+            }
+        }
+        let (app, id) = key;
         // Drop rejected operations unless their status is 4xx, because other errors reveal nothing
         // about the task's state.
         steps.retain(|step| {
@@ -279,8 +289,9 @@ fn add_bulk_steps<'a>(op: &'a Op, by_key: &mut BTreeMap<TaskKey, Vec<Step<'a>>>)
         let mut wanted = wanted.into_iter().flatten();
         wanted.all(|(name, value)| step.request["labels"][name] == *value)
     };
-    for ((task_app, _), steps) in by_key {
-        if app.is_none_or(|app| app == task_app) && steps.iter().any(has) {
+    let tasks = by_key.range_mut((app.unwrap_or_default().to_owned(), String::new())..);
+    for (_, steps) in tasks.take_while(|(key, _)| app.is_none_or(|app| app == key.0)) {
+        if steps.iter().any(has) {
             steps.push(Step {
                 op,
                 request: &op.request["change"],

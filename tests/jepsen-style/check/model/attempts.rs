@@ -348,7 +348,7 @@ impl Model {
             reported: None,
         };
         // Below feature level 15, a task that reuses the id of a purged one starts afresh.
-        let must_rise = self.has_work_items() || !self.purged.contains(&key);
+        let must_rise = self.has_work_items() || !self.purged.contains_key(&key);
         let all = self.attempts.entry(key).or_default();
         if must_rise && all.last_key_value().is_some_and(|(last, _)| *last >= fence) {
             self.violations.push(format!(

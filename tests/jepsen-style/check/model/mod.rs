@@ -281,7 +281,7 @@ pub struct Model {
     pub ids: BTreeMap<TaskKey, u64>,
     next_seq: u64,
     /// Tasks that were purged, on request or after their retention period.
-    pub purged: BTreeSet<TaskKey>,
+    pub purged: BTreeMap<TaskKey, purged_ids::Purge>,
     /// The marks of ids without a task, with their times.
     marks: BTreeMap<TaskKey, (u64, purged_ids::Mark)>,
     floor: purged_ids::PurgeFloor,

@@ -3,6 +3,9 @@
 use super::super::recorded_run::TaskKey;
 use super::{EntryInfo, Model};
 
+/// How far the leader's clock may be ahead of the harness's, unless a fault has changed it.
+const CLOCK_SKEW_MS: u64 = 1_000;
+
 /// What is stored for an id that has no task.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mark {
@@ -18,6 +21,14 @@ pub enum PurgeCause {
     Retention,
 }
 
+/// The first purge of an id. The default stands for a purge at an unknown time.
+#[derive(Clone, Copy, Default)]
+pub struct Purge {
+    pub index: u64,
+    /// The task still existed at this time, by the harness's clock.
+    pub after_us: u64,
+}
+
 /// Bounds on the purged tasks.
 #[derive(Default)]
 pub struct PurgeFloor {
@@ -28,10 +39,27 @@ pub struct PurgeFloor {
 }
 
 impl Model {
+    /// Returns whether a task with this id was purged at or before the log index.
+    pub fn is_purged_at(&self, key: &TaskKey, index: u64) -> bool {
+        self.purged.get(key).is_some_and(|p| p.index <= index)
+    }
+
+    /// Returns whether a task with this id may have been purged by the time `at_us`.
+    pub fn may_be_purged_by(&self, key: &TaskKey, at_us: u64) -> bool {
+        self.purged.get(key).is_some_and(|p| p.after_us <= at_us)
+    }
+
     pub(super) fn purge(&mut self, at: EntryInfo, seq: u64, cause: PurgeCause) {
         let group = self.group_of(seq);
         let Some(task) = self.remove(seq) else { return };
-        self.purged.insert(task.key.clone());
+        let purge = Purge {
+            index: at.index,
+            after_us: match cause {
+                PurgeCause::Request => 0,
+                PurgeCause::Retention => at.now.saturating_sub(CLOCK_SKEW_MS) * 1_000,
+            },
+        };
+        self.purged.entry(task.key.clone()).or_insert(purge);
         if !self.has_work_items() {
             return;
         }
