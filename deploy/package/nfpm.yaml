@@ -1,4 +1,4 @@
-# Defines the deb and rpm packages that `just release` builds.
+# Defines the deb and rpm packages that deploy/release builds.
 name: horolog
 arch: ${GOARCH}
 platform: linux
@@ -18,8 +18,12 @@ contents:
   - { src: "${PACKAGE_DIR}/man", dst: /usr/share/man/man1, type: tree, expand: true }
   - { src: deploy/package/node.env, dst: /etc/horolog/node.env, type: config|noreplace, file_info: { mode: 0644 } }
   - { src: deploy/package/horolog.toml, dst: /etc/horolog/horolog.toml, type: config|noreplace, file_info: { mode: 0644 } }
-  - { src: LICENSE-MIT, dst: /usr/share/doc/horolog/LICENSE-MIT }
-  - { src: LICENSE-APACHE, dst: /usr/share/doc/horolog/LICENSE-APACHE }
+  - { src: "${PACKAGE_DIR}/root/usr/share/doc/horolog/LICENSE-*", dst: /usr/share/doc/horolog/, expand: true }
+  - { src: "${PACKAGE_DIR}/changelog.gz", dst: /usr/share/doc/horolog/changelog.gz, expand: true }
+  # Minimal Debian systems drop every file in this directory except `copyright`.
+  - { src: "${PACKAGE_DIR}/root/usr/share/doc/horolog/THIRD-PARTY-NOTICES", dst: /usr/share/doc/horolog/copyright, packager: deb, expand: true }
+  - { src: copyright, dst: /usr/share/doc/horolog/THIRD-PARTY-NOTICES, type: symlink, packager: deb, file_info: { mode: 0777 } }
+  - { src: "${PACKAGE_DIR}/root/usr/share/doc/horolog/THIRD-PARTY-NOTICES", dst: /usr/share/doc/horolog/THIRD-PARTY-NOTICES, type: license, packager: rpm, expand: true }
 # The unit's reload command needs /bin/kill. Bridges verify TLS servers with the system's CA certificates.
 overrides:
   deb:

@@ -1,9 +1,12 @@
-//! Runs the post-install script of the deb and rpm packages on a temporary settings directory.
+//! Runs the scripts in `deploy/package`: the post-install script on a temporary settings directory,
+//! and the one that writes the licence notices.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Output};
+
+use crate::support::skip;
 
 const SCRIPT: &str = include_str!("../../deploy/package/installed.sh");
 /// Replaces the commands that need root. `chown` prints its arguments.
@@ -93,4 +96,76 @@ fn upgrade_changes_no_permissions() {
         assert_eq!(mode(dir), dir_mode);
         assert!(files.iter().all(|file| mode(file) == 0o400));
     }
+}
+
+/// Writes the licence notices to `dir`, with `system` as those of the system's libraries. Returns
+/// `None` if the test is skipped.
+fn write_notices(dir: &Path, system: &Path) -> Option<Output> {
+    let succeeds = |script: &str| {
+        let mut shell = Command::new("sh");
+        shell
+            .args(["-c", script])
+            .current_dir(env!("CARGO_MANIFEST_DIR"));
+        shell.output().unwrap().status.success()
+    };
+    if !succeeds("python3 --version") {
+        skip("Python is not installed", "install python3");
+        return None;
+    }
+    if !succeeds("cargo fetch --locked --offline --target $(rustc --print host-tuple)") {
+        skip("some crates are not downloaded", "run `cargo fetch`");
+        return None;
+    }
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/package/notices");
+    let output = Command::new(script)
+        .arg(dir)
+        .env("CARGO_NET_OFFLINE", "true")
+        .env("SYSTEM_NOTICES", system)
+        .output();
+    Some(output.unwrap())
+}
+
+/// An updated dependency must not leave the notices, and with them the next release, broken.
+#[test]
+fn notices_cover_linked_crates_and_what_they_bundle() {
+    let dir = tempfile::tempdir().unwrap();
+    let system = dir.path().join("system");
+    fs::write(&system, "terms of the system").unwrap();
+    let Some(output) = write_notices(dir.path(), &system) else {
+        return;
+    };
+    assert!(output.status.success(), "{output:?}");
+    assert!(dir.path().join("LICENSE-APACHE").exists() && dir.path().join("LICENSE-MIT").exists());
+    let notices = fs::read_to_string(dir.path().join("THIRD-PARTY-NOTICES")).unwrap();
+    for expected in [
+        "\nopenraft ",
+        "openssl/LICENSE.txt",
+        "The OpenSSL Project Authors",
+        "librdkafka/LICENSE.snappy",
+        "zstd/LICENSE",
+        "src/zlib/LICENSE",
+        "third_party/fiat/LICENSE",
+        "Daan Leijen",
+        "The author disclaims copyright to this source code",
+        "The Rust Project Developers",
+        "miniz_oxide",
+        "Unicode CLDR",
+        "terms of the system",
+    ] {
+        assert!(notices.contains(expected), "{expected}");
+    }
+    assert!(!notices.contains("\nproptest "), "only tests use it");
+}
+
+#[test]
+fn component_without_licence_text_fails_the_notices() {
+    let dir = tempfile::tempdir().unwrap();
+    let system = dir.path().join("system");
+    fs::write(&system, "\n").unwrap();
+    let Some(output) = write_notices(dir.path(), &system) else {
+        return;
+    };
+    assert!(!output.status.success(), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("has no licence text"));
+    assert!(!dir.path().join("THIRD-PARTY-NOTICES").exists());
 }
