@@ -174,6 +174,48 @@ fn package_contains_only_build_inputs() {
     );
 }
 
+/// Returns the version number that follows the first `marker` in a file.
+fn version_after(path: &str, marker: &str) -> String {
+    let text = read(path);
+    let (_, rest) = text.split_once(marker).expect(path);
+    let rest = rest.trim_start_matches('"');
+    let version = rest.split(['"', '<', ' ', '\n']).next();
+    version.unwrap().to_owned()
+}
+
+/// The Go client has no manifest with a version: `deploy/release` gives it the server's, and its
+/// README names that.
+#[test]
+fn server_clients_and_chart_have_one_version() {
+    let server = version_after("Cargo.toml", "\nversion = ");
+    for (path, marker) in [
+        ("clients/go/README.md", "HOST/horolog/clients/go v"),
+        ("clients/java/client/pom.xml", "<version>"),
+        ("clients/java/pom.xml", "<version>"),
+        ("clients/java/README.md", "<version>"),
+        ("clients/java/spring-boot-starter/pom.xml", "<version>"),
+        ("clients/python/pyproject.toml", "\nversion = "),
+        ("clients/rust/Cargo.toml", "\nversion = "),
+        ("clients/typescript/package-lock.json", "\"version\": "),
+        ("clients/typescript/package.json", "\"version\": "),
+        ("deploy/helm/Chart.yaml", "\nappVersion: "),
+        ("deploy/helm/Chart.yaml", "\nversion: "),
+        ("package.json", "\"version\": "),
+    ] {
+        assert_eq!(version_after(path, marker), server, "{path}: {marker:?}");
+    }
+    for (client, package) in [
+        ("go", format!("horolog-go-{server}.tar.gz")),
+        ("java", format!("horolog-java-{server}.pom")),
+        ("python", format!("horolog-{server}-py3-none-any.whl")),
+        ("rust", format!("horolog-client-{server}.crate")),
+        ("typescript", format!("horolog-typescript-{server}.tgz")),
+    ] {
+        let path = format!("clients/{client}/README.md");
+        assert!(read(&path).contains(&package), "{path} lacks {package}");
+    }
+}
+
 #[test]
 fn paths_in_the_contributor_guides_exist() {
     let page = read("ARCHITECTURE.md") + &read("CONTRIBUTING.md");
@@ -368,10 +410,6 @@ fn documented_limits_match_the_code() {
         ("tasks per poll", FETCH_MAX.to_string()),
         ("`progress`", size(PROGRESS_BYTES_MAX)),
         (
-            "schedules below feature level 13",
-            SCHEDULES_MAX.to_string(),
-        ),
-        (
             "schedules searched per listing request",
             SCHEDULES_SEARCHED_MAX.to_string(),
         ),
@@ -389,10 +427,6 @@ fn documented_limits_match_the_code() {
         ),
         ("schedule name", size(SCHEDULE_NAME_BYTES_MAX)),
         ("schedule definition", size(SCHEDULE_BYTES_MAX)),
-        (
-            "all definitions, with history, below feature level 13",
-            size(SCHEDULES_BYTES_MAX),
-        ),
         ("versions kept per schedule", VERSIONS_KEPT.to_string()),
         ("`crons` per schedule", EXPRESSIONS_MAX.to_string()),
         ("cron expression", size(EXPRESSION_BYTES_MAX)),
@@ -443,7 +477,14 @@ fn documented_limits_match_the_code() {
         ("shards per set", SHARD_SET_TOTAL_MAX.to_string()),
     ];
     // The limits of older feature levels are on the upgrade page.
-    let page = read("docs/reference/limits.md") + &read("docs/guides/upgrading.md");
+    let older = format!(
+        "{SCHEDULES_MAX} schedules with {} of definitions",
+        size(SCHEDULES_BYTES_MAX)
+    );
+    let page = read("docs/guides/upgrading.md").replace(',', "");
+    assert!(page.contains(&older), "{older}");
+
+    let page = read("docs/reference/limits.md");
     for (item, value) in expected {
         let prefix = format!("| {item} |");
         let row = page.lines().find(|line| line.starts_with(&prefix));
