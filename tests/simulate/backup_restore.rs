@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::clients::backup::{self, Backup};
 use crate::disk::Disks;
-use crate::machine::{EPOCH_US, Machine, SimContext};
+use crate::machine::{EPOCH_US, Machine, SimContext, uniform_retention};
 use crate::network::SimNetwork;
 use crate::simulation::TICK_US;
 use crate::stateful_client_driver::ClientDriver;
@@ -24,7 +24,7 @@ const INSPECT_TIMEOUT_MS: u64 = 15_000;
 /// original.
 pub fn restore_and_inspect(original: &SimContext, backup: &Backup, rng: &mut SplitMix64) -> Value {
     let context = SimContext {
-        retention: Span::hours(1),
+        retention: uniform_retention(Span::hours(1)),
         nodes: 1,
         timing: TimingProfile::Fast,
         network: SimNetwork::new(rng.next_u64()),

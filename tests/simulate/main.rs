@@ -4,6 +4,7 @@
 //! | file | purpose |
 //! |---|---|
 //! | `simulation/` | one run: ticks, clients and faults, then recovery, then the checkers of the fault harness |
+//! | `simulation/year/` | a year in the life of a cluster, with the idle time skipped |
 //! | `machine/` | a simulated machine: clocks, disks, and a node's process with its own runtime |
 //! | `network.rs`, `disk.rs`, `webhook_sink.rs` | the simulated network, storage and receivers |
 //! | `workload.rs`, `faults.rs` | generators of client operations and of faults |

@@ -132,6 +132,13 @@ impl SimNetwork {
         )
     }
 
+    /// Returns whether no data is on its way to a reader.
+    pub fn is_quiet(&self) -> bool {
+        let state = self.state();
+        let mut open = state.pipes.values().filter(|pipe| pipe.dropped == 0);
+        open.all(|pipe| pipe.queue.is_empty())
+    }
+
     /// Advances the time and wakes the readers whose data has arrived.
     pub fn tick(&self, now_us: u64) {
         let mut state = self.state();

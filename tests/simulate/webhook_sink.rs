@@ -31,6 +31,8 @@ pub struct ReceivedDelivery {
     pub webhook_id: String,
     pub body: String,
     pub status: u16,
+    /// Whether the connection breaks before the node has read the response.
+    pub is_response_lost: bool,
     pub end_us: Option<u64>,
 }
 
@@ -105,6 +107,13 @@ impl Sink {
         self.state().deliveries.clone()
     }
 
+    /// Returns the delivery with this number, once it has ended.
+    pub fn ended(&self, number: usize) -> Option<ReceivedDelivery> {
+        let state = self.state();
+        let delivery = state.deliveries.get(number)?;
+        delivery.end_us.map(|_| delivery.clone())
+    }
+
     pub fn count(&self) -> usize {
         self.state().deliveries.len()
     }
@@ -175,6 +184,8 @@ impl Delivery for SinkClient {
             }
             let (at, latency_us, lost, recovered) = {
                 let mut state = sink.state();
+                let latency_us = 500 + state.rng.below(4_000);
+                let lost = state.rng.below(100) == 0;
                 let delivery = ReceivedDelivery {
                     node,
                     t_us: sink.true_time.us(),
@@ -186,12 +197,12 @@ impl Delivery for SinkClient {
                     webhook_id: format!("{}_{}", call.seq.0, call.work),
                     body: format!("{:.40}", json!(call.http.body).to_string()),
                     status: 0,
+                    is_response_lost: lost,
                     end_us: None,
                 };
                 state.deliveries.push(delivery);
                 let at = state.deliveries.len() - 1;
-                let latency_us = 500 + state.rng.below(4_000);
-                (at, latency_us, state.rng.below(100) == 0, state.recovered)
+                (at, latency_us, lost, state.recovered)
             };
             let (status, delay) = match scripted_response(&call.http.url, call.fence.attempt) {
                 (0 | 202, _) if recovered => (200, Some(Duration::ZERO)),

@@ -5,6 +5,7 @@
 //! current await points.
 
 mod api_client;
+mod clock;
 mod log_writer;
 mod missing_files;
 
@@ -19,7 +20,7 @@ use horolog::executor::{BreakerSettings, Guard, Settings, TimerMode};
 use horolog::feed::{Feed, Keep};
 use horolog::log::Identity;
 use horolog::model::{Clock, Level, Span};
-use horolog::node::{Part, SystemClock};
+use horolog::node::Part;
 use horolog::raft::{
     BlockingRunner, Cadence, Cluster, Origin, RaftOptions, Retention, ScrubPace, TimingProfile,
     Watch, Watermark, WeakCluster,
@@ -33,25 +34,12 @@ use crate::network::SimNetwork;
 use crate::webhook_sink::{RouteFault, Sink};
 
 pub use api_client::{ApiResponse, exchange, exchange_bytes};
+use clock::MachineClock;
+pub use clock::TrueTime;
 pub use missing_files::LostFiles;
 
 /// The wall-clock time at which every simulation starts, in microseconds since the Unix epoch.
 pub const EPOCH_US: u64 = 1_800_000_000_000_000;
-
-/// The true simulated time, independent of any machine's clock skew.
-#[derive(Clone, Default)]
-pub struct TrueTime(Arc<AtomicU64>);
-
-impl TrueTime {
-    /// Returns the microseconds since the start of the run.
-    pub fn us(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
-    }
-
-    pub fn set(&self, us: u64) {
-        self.0.store(us, Ordering::Relaxed);
-    }
-}
 
 /// The settings and simulated environment that all machines of a run share.
 #[derive(Clone)]
@@ -60,14 +48,26 @@ pub struct SimContext {
     pub timing: TimingProfile,
     pub cadence: Cadence,
     pub scrub: ScrubPace,
-    /// How long finished tasks and the marks of ids are kept.
-    pub retention: Span,
+    pub retention: Retention,
     pub true_time: TrueTime,
     pub network: SimNetwork,
     pub sink: Sink,
     pub dir: PathBuf,
     /// Whether fsync on the log does nothing.
     pub ignore_fsync: bool,
+}
+
+/// Returns a retention that keeps finished tasks and the marks of ids for `span`.
+pub fn uniform_retention(span: Span) -> Retention {
+    Retention {
+        finished: span,
+        dead: span,
+        marks: span,
+        failures_only: false,
+        period: Span::seconds(5),
+        history: Span::hours(1),
+        history_bytes: 1 << 30,
+    }
 }
 
 /// Where to simulate a power failure: after `operations` disk operations within a write of kind
@@ -204,7 +204,7 @@ pub struct Process {
     runtime: Runtime,
     origin: Instant,
     /// The simulated time that corresponds to zero on the process's tokio clock: when the runtime
-    /// started, plus any time that the machine has since spent suspended.
+    /// started, plus any time that was since skipped or spent suspended.
     origin_us: u64,
     pub handles: Arc<ProcessHandles>,
     pub disks: Arc<Disks>,
@@ -348,6 +348,13 @@ impl Machine {
         }
     }
 
+    /// Leaves `us` of the true time out of the process's timers. See [`TrueTime::skip`].
+    pub fn skip(&mut self, us: u64) {
+        if let Some(process) = &mut self.process {
+            process.origin_us += us;
+        }
+    }
+
     pub fn is_up(&self) -> bool {
         self.router().is_some()
     }
@@ -424,17 +431,6 @@ impl Machine {
     }
 }
 
-/// Returns the product's clock, backed by the machine's simulated time and offset.
-fn clock(shared: &Arc<MachineState>) -> Arc<dyn Clock> {
-    let shared = shared.clone();
-    Arc::new(SystemClock::of(move || {
-        let now_us = shared.context.true_time.us();
-        let offset_us = shared.offset_us.load(Ordering::Relaxed);
-        let wall_us = (EPOCH_US + now_us).saturating_add_signed(offset_us);
-        (wall_us, Duration::from_micros(now_us))
-    }))
-}
-
 /// Starts a node on a simulated machine, in the same way as `Node::start`.
 async fn run_node(
     shared: Arc<MachineState>,
@@ -460,7 +456,7 @@ async fn run_node(
         },
     };
     identity.store(&dir)?;
-    let clock = clock(&shared);
+    let clock: Arc<dyn Clock> = Arc::new(MachineClock::new(&shared));
     let log = log_writer::open_log(&shared, &archive, &disks)?;
     let keep = Keep {
         age: Span::hours(24),
@@ -487,15 +483,7 @@ async fn run_node(
         timing: Some(context.timing),
         labels: Default::default(),
         handlers: Default::default(),
-        retention: Retention {
-            finished: context.retention,
-            dead: context.retention,
-            marks: context.retention,
-            failures_only: false,
-            period: Span::seconds(5),
-            history: Span::hours(1),
-            history_bytes: 1 << 30,
-        },
+        retention: context.retention,
         cadence: context.cadence,
         scrub: context.scrub,
         watchdog: Watch {

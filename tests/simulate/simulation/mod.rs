@@ -10,6 +10,7 @@ mod health_tests;
 mod pacing;
 mod progress;
 mod timing_switch_tests;
+mod year;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -30,7 +31,9 @@ use crate::classify_api_responses::{checked_fields, classify_response};
 use crate::clients::Phase;
 use crate::disk::{LogArchive, Termination};
 use crate::faults::Fault;
-use crate::machine::{ApiResponse, EPOCH_US, Machine, SimContext, TrueTime, exchange};
+use crate::machine::{
+    ApiResponse, EPOCH_US, Machine, SimContext, TrueTime, exchange, uniform_retention,
+};
 use crate::network::SimNetwork;
 use crate::schedule_workload;
 use crate::seed_plan::{Plan, RunOutcome, RunStats};
@@ -87,6 +90,8 @@ enum OpResponse {
 struct World {
     context: SimContext,
     machines: Vec<Machine>,
+    /// [`TICK_US`], unless a scenario trades precision for speed.
+    tick_us: u64,
     rng: SplitMix64,
     workload: Workload,
     clients: ClientDriver,
@@ -118,13 +123,7 @@ struct World {
 pub fn run(plan: &Plan) -> RunOutcome {
     seed_rng(plan.seed);
     let _sizing = plan.sizing.enter();
-    let parent = ["/dev/shm", "/tmp"]
-        .into_iter()
-        .find(|dir| PathBuf::from(dir).is_dir());
-    let dir = tempfile::Builder::new()
-        .prefix("horolog-simulate-")
-        .tempdir_in(parent.unwrap_or("."))
-        .expect("failed to create a temporary directory");
+    let dir = temporary_dir();
     let mut world = World::new(plan, dir.path().to_owned());
     world.run_main_loop(plan);
     let mut outcome = world.check_run(plan);
@@ -138,8 +137,24 @@ pub fn run(plan: &Plan) -> RunOutcome {
     outcome
 }
 
+/// Creates a directory for the files that are not simulated, in memory if possible.
+fn temporary_dir() -> tempfile::TempDir {
+    let parent = ["/dev/shm", "/tmp"]
+        .into_iter()
+        .find(|dir| PathBuf::from(dir).is_dir());
+    tempfile::Builder::new()
+        .prefix("horolog-simulate-")
+        .tempdir_in(parent.unwrap_or("."))
+        .expect("failed to create a temporary directory")
+}
+
 impl World {
     fn new(plan: &Plan, dir: PathBuf) -> World {
+        World::configured(plan, dir, |_| {})
+    }
+
+    /// Lets `configure` change the settings that the seed has chosen.
+    fn configured(plan: &Plan, dir: PathBuf, configure: impl FnOnce(&mut SimContext)) -> World {
         let mut rng = SplitMix64::new(plan.seed);
         let true_time = TrueTime::default();
         let timing = match rng.below(3) {
@@ -159,14 +174,14 @@ impl World {
             window: Span::seconds(8),
             ..Cadence::default()
         };
-        let context = SimContext {
+        let mut context = SimContext {
             nodes: 3,
             timing: plan.timing.unwrap_or(timing),
             cadence,
             retention: if plan.faults.is_none() && plan.seed % 4 == 3 {
-                Span::seconds(8)
+                uniform_retention(Span::seconds(8))
             } else {
-                Span::hours(1)
+                uniform_retention(Span::hours(1))
             },
             scrub: ScrubPace {
                 every: Span::seconds(15),
@@ -178,11 +193,13 @@ impl World {
             dir,
             ignore_fsync: plan.ignore_fsync,
         };
+        configure(&mut context);
         let machines = (1..=context.nodes)
             .map(|id| Machine::new(&context, id, SplitMix64::new(rng.next_u64())));
         let machines = machines.collect();
         World {
             machines,
+            tick_us: TICK_US,
             workload: Workload::new(SplitMix64::new(rng.next_u64()), plan.light),
             clients: ClientDriver::new(context.true_time.clone()),
             rng,
@@ -217,7 +234,7 @@ impl World {
     }
 
     fn tick(&mut self) {
-        let now_us = self.now_us() + TICK_US;
+        let now_us = self.now_us() + self.tick_us;
         self.context.true_time.set(now_us);
         let expired: Vec<_> = self
             .active
@@ -238,7 +255,7 @@ impl World {
         if now_us.is_multiple_of(COMPARE_INTERVAL_US) {
             self.compare_state_hashes();
         }
-        if now_us.is_multiple_of(50 * TICK_US) {
+        if self.trace.0.is_some() && now_us.is_multiple_of(50 * TICK_US) {
             let (writes, bytes, pipes, corrupted) = self.context.network.counts();
             let disks = self.machines.iter().map(|machine| {
                 let process = machine
