@@ -41,9 +41,9 @@ thorough times="100":
 power-cuts each="6000":
     POWER_CUTS={{each}} nice cargo test --release --lib -- --nocapture after_power_cuts
 
-# Benchmarks other products on the same workload: `just peers --quick`, `just peers --only redis,horolog`.
+# Compares horolog with other products: `just peers --quick`, `just peers --only go,river`.
 peers *args:
-    cargo bench --bench peers -- {{args}}
+    benches/peers/run {{args}}
 
 # Builds the rustdoc, including private items.
 doc:

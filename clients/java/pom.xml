@@ -51,7 +51,7 @@
     <profile>
       <id>bench</id>
       <modules>
-        <module>../bench/java</module>
+        <module>../../benches/peers/java</module>
       </modules>
     </profile>
   </profiles>

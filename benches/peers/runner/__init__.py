@@ -1,0 +1,1 @@
+"""Compares horolog with other products, each through its own client."""
