@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Scenario;
 use super::customers::VISITS;
-use super::dates::{DAY, Date, HOUR, MINUTE, weekday};
+use super::dates::{DAY, Date, HOUR, MINUTE};
 use super::incidents::Incident;
 use super::recurrence::SLOT;
 use super::skipping::WAKE_LEAD;
@@ -51,7 +51,7 @@ impl Agenda {
             if Date::of(day).day == 20 {
                 agenda.add(day + IDLE_TIME, Event::Audit);
             }
-            if weekday(day) == 0 {
+            if Date::of(day).day == 28 {
                 agenda.add(day + IDLE_TIME + MINUTE, Event::Suspension);
             }
         }

@@ -41,7 +41,8 @@ pub struct Life {
     pub(super) is_down: bool,
     /// No time is skipped before this.
     pub(super) awake_until: u64,
-    pub(super) disturbed_until: u64,
+    /// From this ticked time on, the roles must not change.
+    pub(super) stable_from: u64,
     pub(super) roles: Option<Roles>,
 }
 
@@ -76,7 +77,7 @@ pub fn run(scenario: &Scenario) -> Vec<String> {
         deliveries: 0,
         is_down: false,
         awake_until: 0,
-        disturbed_until: 0,
+        stable_from: 0,
         roles: None,
     };
     life.set_up(scenario.period.start);
@@ -95,7 +96,7 @@ impl Life {
     fn set_up(&mut self, start: u64) {
         self.skip(start - self.now());
         self.disturb(SETTLED_US / 1_000 + 4 * SECOND);
-        self.pass_until(self.disturbed_until);
+        self.pass_until(self.awake_until);
         self.call(
             "PUT",
             "/v1/calendars/business",
@@ -172,8 +173,7 @@ impl Life {
     }
 
     fn print_summary(&self) {
-        let time = &self.world.context.true_time;
-        let ticked_seconds = (time.us() - time.skipped_us()) / 1_000_000;
+        let ticked_seconds = self.ticked() / SECOND;
         let entries = self.world.states()[0].0;
         println!(
             "{ticked_seconds} s in ticks, {entries} log entries, faults {:?}",

@@ -19,7 +19,7 @@
 //! scenario expects something. It never asks the cluster for those. In between, it advances all wall
 //! clocks at once, without the monotonic clocks and the timers, and past the filter for clock jumps.
 //! Leases therefore stay valid, and the run fails if a skip costs an election or moves a shard. Once a
-//! week the monotonic clocks catch up, which the nodes take for a suspension, so that they age too.
+//! month the monotonic clocks catch up, which the nodes take for a suspension, so that they age too.
 //!
 //! The method has these limits:
 //!

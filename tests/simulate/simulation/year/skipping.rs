@@ -1,9 +1,9 @@
 //! Lets time pass: tick by tick while the cluster has work, and in one step while it has none. The
 //! parent module describes the method.
 
-use horolog::model::Epoch;
+use horolog::state::State;
 
-use super::dates::SECOND;
+use super::dates::{MINUTE, SECOND};
 use super::life::Life;
 use crate::machine::EPOCH_US;
 
@@ -16,13 +16,21 @@ pub const WAKE_LEAD: u64 = 800;
 pub const LINGER: u64 = 300;
 /// The time that the nodes may take to renew their leases after a suspension.
 const RESUMPTION: u64 = 5 * SECOND;
+/// For this much ticked time after a disturbance, shards may still move back to a node.
+const REBALANCING: u64 = MINUTE;
 
-/// The leader, and the number of the latest assignment of shards.
-pub type Roles = (Option<u64>, Epoch);
+/// The leader, and the owner of each shard.
+pub type Roles = (Option<u64>, Vec<u64>);
 
 impl Life {
     pub(super) fn now(&self) -> u64 {
         (EPOCH_US + self.world.now_us()) / 1_000
+    }
+
+    /// Returns the time that was not skipped.
+    pub(super) fn ticked(&self) -> u64 {
+        let time = &self.world.context.true_time;
+        (time.us() - time.skipped_us()) / 1_000
     }
 
     pub(super) fn pass_until(&mut self, until: u64) {
@@ -45,9 +53,10 @@ impl Life {
 
     /// Allows elections, and late and repeated deliveries, for this long.
     pub(super) fn disturb(&mut self, duration: u64) {
-        self.disturbed_until = self.now() + duration;
-        self.stay_awake_until(self.disturbed_until);
-        self.ledger.excuse_until(self.disturbed_until);
+        let until = self.now() + duration;
+        self.stay_awake_until(until);
+        self.ledger.excuse_until(until);
+        self.stable_from = self.ticked() + duration + REBALANCING;
     }
 
     /// Lets the monotonic clocks catch up with the skipped time.
@@ -81,14 +90,15 @@ impl Life {
             .iter()
             .filter_map(|machine| machine.cluster());
         let roles = clusters.next().map(|cluster| {
-            let epoch = cluster.state().read(|state| state.epoch());
-            (cluster.leader(), epoch)
+            let owners = |state: &State| state.shards().map(|(_, owner)| owner.node).collect();
+            (cluster.leader(), cluster.state().read(owners))
         });
-        let before = std::mem::replace(&mut self.roles, roles);
-        if before != roles && self.now() > self.disturbed_until {
+        if roles != self.roles && self.ticked() > self.stable_from {
             self.report(format!(
-                "without a fault, leader and epoch went from {before:?} to {roles:?}"
+                "without a fault, {:?} became {roles:?}",
+                self.roles
             ));
         }
+        self.roles = roles;
     }
 }
