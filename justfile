@@ -65,7 +65,7 @@ demo:
 jepsen *args:
     JEPSEN="{{args}}" cargo test --test jepsen-style long -- --ignored --nocapture
 
-# Ages a secured cluster under load and faults, and checks that nothing grows: `just age 15`. Needs root and Redis.
+# Ages a secured cluster under load and faults, and checks that nothing grows: `just age 30`. Needs root and Redis.
 age minutes="90":
     cargo build --release --features redis
     TEST_BINARY=$PWD/target/release/horolog JEPSEN="--age --minutes {{minutes}}" cargo test --test jepsen-style long -- --exact --ignored --nocapture

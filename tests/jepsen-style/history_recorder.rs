@@ -2,8 +2,8 @@
 //! clock.
 
 use serde_json::{Value, json};
-use std::fs::{self, File};
-use std::io::{BufWriter, Write};
+use std::fs::File;
+use std::io::{BufRead, BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -175,15 +175,28 @@ impl DeliveryLog {
     }
 }
 
+/// Parses the complete lines of an NDJSON file, one at a time.
+pub fn lines(path: &Path) -> impl Iterator<Item = Value> {
+    let file = File::open(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
+    let mut reader = BufReader::new(file);
+    std::iter::from_fn(move || {
+        let mut line = Vec::new();
+        reader.read_until(b'\n', &mut line).unwrap();
+        // The last line may be only partly written.
+        let line = line.strip_suffix(b"\n")?;
+        Some(serde_json::from_slice(line).unwrap_or_else(|e| panic!("{}: {e}", path.display())))
+    })
+}
+
 /// Parses all complete lines of an NDJSON file.
 pub fn read(path: &Path) -> Vec<Value> {
-    let text = fs::read_to_string(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
-    // The last line may be only partly written.
-    let complete = text
-        .split_inclusive('\n')
-        .filter(|line| line.ends_with('\n'));
-    let parsed = complete.map(|line| {
-        serde_json::from_str(line).unwrap_or_else(|e| panic!("{}: {e}: {line}", path.display()))
-    });
-    parsed.collect()
+    lines(path).collect()
+}
+
+/// Returns the completions in a run's history, without their responses.
+pub fn completions(dir: &Path) -> Vec<Value> {
+    let path = dir.join("history.ndjson");
+    let completions = lines(&path).filter(|line| line["type"] != "invoke");
+    let outline = |line: Value| json!({ "t": line["t"], "f": line["f"], "type": line["type"] });
+    completions.map(outline).collect()
 }

@@ -32,7 +32,7 @@ pub fn write(outcome: &RunOutcome, plan: &Plan, skipped: &BTreeMap<String, Strin
             })
         })
         .collect();
-    let history = history_recorder::read(&dir.join("history.ndjson"));
+    let history = history_recorder::completions(dir);
     let sink = history_recorder::read(&dir.join("sink.ndjson"));
     let faults = history_recorder::read(&dir.join("faults.ndjson"));
     let all = json!({
@@ -137,7 +137,7 @@ fn escape(text: &str) -> String {
 /// Counts completed operations by name and then by result (such as `ok` or `fail`).
 fn count_operations(history: &[Value]) -> BTreeMap<String, BTreeMap<String, u64>> {
     let mut counts: BTreeMap<String, BTreeMap<String, u64>> = BTreeMap::new();
-    for op in history.iter().filter(|op| op["type"] != "invoke") {
+    for op in history {
         let word = |name: &str| op[name].as_str().unwrap_or("?").to_owned();
         *counts
             .entry(word("f"))

@@ -118,7 +118,7 @@ pub fn run(plan: &Plan) -> RunOutcome {
     let mut results = inject_faults(&mut cluster, plan, &faults, ageing.as_mut());
     let _ = cluster.wait(|_| {
         shared.history.flush();
-        let history = history_recorder::read(&dir.join("history.ndjson"));
+        let history = history_recorder::completions(&dir);
         let leased = shared.grants.load(Ordering::Relaxed) >= MIN_SUCCESSES;
         (leased && rare_operations(&history).next().is_none()).then_some(())
     });
@@ -145,7 +145,7 @@ pub fn run(plan: &Plan) -> RunOutcome {
     verdicts.push(check_coverage(
         &cluster,
         &results,
-        &history_recorder::read(&dir.join("history.ndjson")),
+        &history_recorder::completions(&dir),
     ));
     verdicts.push(check_no_crashes(&cluster));
     if let Some(ageing) = &mut ageing {
@@ -443,9 +443,9 @@ fn check_coverage(cluster: &TestCluster, results: &FaultResults, history: &[Valu
     violations.extend(rare_operations(history).map(|(f, count)| {
         format!("only {count} successful {f} operations: too few to be conclusive")
     }));
-    let records = history_recorder::read(&cluster.root.join("clients.ndjson"));
+    let records = cluster.root.join("clients.ndjson");
     for kind in ["grant", "feed", "restore"] {
-        if !records.iter().any(|record| record["type"] == kind) {
+        if !history_recorder::lines(&records).any(|record| record["type"] == kind) {
             violations.push(format!("no {kind} was recorded"));
         }
     }

@@ -8,7 +8,7 @@ use crate::workload::{WorkloadClient, task};
 
 pub const APP: &str = "shop";
 const PAID_PERCENT: u64 = 85;
-const INTERVAL_MS: (u64, u64) = (20, 60);
+const INTERVAL_MS: (u64, u64) = (40, 100);
 
 /// One client's orders.
 #[derive(Default)]

@@ -9,8 +9,8 @@ const MIN_PERIOD_MS: u64 = 5_000;
 /// The approximate number of faults in a run.
 const FAULTS: u64 = 150;
 const MIN_REST_MS: u64 = 1_500;
-/// A shorter run has too few quiet periods to compare its thirds.
-const MIN_COMPARED_SECONDS: u64 = 900;
+/// In a shorter run, the files of the log and the feed are still filling in the middle third.
+const MIN_COMPARED_SECONDS: u64 = 1_800;
 /// Log entries between snapshots, for each second of the period.
 const SNAPSHOT_ENTRIES_PER_SECOND: u64 = 100;
 const MIN_KEPT_ENTRIES: u64 = 4_000;

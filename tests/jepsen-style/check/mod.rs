@@ -198,7 +198,7 @@ pub fn check(dir: &Path, clock: Clock) -> Vec<Verdict> {
         verdicts.push(endpoint_limits::check(&run, &replayed, clock));
     }
     if has("upsert") {
-        verdicts.push(upserts::check(&run));
+        verdicts.push(upserts::check(&run, &replayed));
     }
     if has("feed") || has("feed-stuck") {
         verdicts.push(change_feed::check(&run, &replayed));

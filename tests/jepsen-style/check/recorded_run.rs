@@ -174,7 +174,7 @@ impl RecordedRun {
         let mut findings = Findings::default();
         let mut run = RecordedRun {
             ops: parse_ops(
-                &read_ndjson(&dir.join("history.ndjson"), &mut findings),
+                &read_file(&dir.join("history.ndjson"), &mut findings),
                 &mut findings,
             ),
             sink: parse_deliveries(
@@ -286,7 +286,7 @@ fn task_key_of(line: &Value) -> Option<TaskKey> {
 }
 
 /// Pairs each invocation with its completion.
-fn parse_ops(lines: &[Value], findings: &mut Findings) -> Vec<Op> {
+fn parse_ops(text: &str, findings: &mut Findings) -> Vec<Op> {
     const KINDS: [&str; 14] = [
         "submit", "cancel", "change", "run", "complete", "read", "list", "bulk", "pause", "resume",
         "schedule", "shards", "retry", "purge",
@@ -295,7 +295,9 @@ fn parse_ops(lines: &[Value], findings: &mut Findings) -> Vec<Op> {
     const NON_TASK_KINDS: [&str; 6] = ["list", "bulk", "pause", "resume", "schedule", "shards"];
     let mut ops: Vec<Op> = Vec::new();
     let mut positions: BTreeMap<u64, usize> = BTreeMap::new();
-    for line in lines {
+    // A long history fits in memory only once, so parse it line by line.
+    for line in text.lines().filter(|line| !line.trim().is_empty()) {
+        let mut line = serde_json::from_str::<Value>(line).unwrap_or_else(|_| line.into());
         let (Some(n), Some(t), Some(kind)) = (
             line["op"].as_u64(),
             line["t"].as_u64(),
@@ -306,7 +308,7 @@ fn parse_ops(lines: &[Value], findings: &mut Findings) -> Vec<Op> {
         };
         if kind == "invoke" {
             let f = line["f"].as_str().unwrap_or_default().to_owned();
-            let key = task_key_of(line);
+            let key = task_key_of(&line);
             let single = !NON_TASK_KINDS.contains(&f.as_str());
             findings.check(
                 KINDS.contains(&f.as_str())
@@ -325,7 +327,7 @@ fn parse_ops(lines: &[Value], findings: &mut Findings) -> Vec<Op> {
                 f,
                 key: key.filter(|_| single),
                 app: line["app"].as_str().map(str::to_owned),
-                request: line["value"].clone(),
+                request: line["value"].take(),
                 invoked_us: t,
                 end: Completion::Unknown,
                 completed_us: u64::MAX,
@@ -352,9 +354,9 @@ fn parse_ops(lines: &[Value], findings: &mut Findings) -> Vec<Op> {
                 if end != Completion::Unknown {
                     op.completed_us = t;
                 }
-                op.response = match &line["value"] {
+                op.response = match line["value"].take() {
                     Value::Null => Value::Object(serde_json::Map::new()),
-                    value => value.clone(),
+                    value => value,
                 };
             }
             None => findings.violation(format!(

@@ -8,10 +8,14 @@ use std::collections::BTreeMap;
 
 use super::json_helpers::{number, text};
 use super::recorded_run::RecordedRun;
+use super::replay::ReplayedLog;
 use super::{Findings, Verdict};
 use crate::clients::debouncer::{APP, PURGED_ID};
 
-pub fn check(run: &RecordedRun) -> Verdict {
+/// Ends the id of the task that follows a success.
+const FOLLOW_UP_SUFFIX: &str = ":done";
+
+pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
     let mut findings = Findings::default();
     let deliveries: Vec<_> = run.sink.iter().filter(|d| d.key.0 == APP).collect();
     for upsert in run.records("upsert") {
@@ -35,7 +39,14 @@ pub fn check(run: &RecordedRun) -> Verdict {
             format!("I-48: {APP}/{id} sent {first_body} and {body} as {webhook_id}")
         });
         let first_id = *ids.entry((id, body)).or_insert(webhook_id);
-        findings.check(first_id == webhook_id || id.starts_with(PURGED_ID), || {
+        // A purge erases the idempotency keys, so a repeated request then takes effect again.
+        let task = (
+            APP.to_owned(),
+            id.trim_end_matches(FOLLOW_UP_SUFFIX).to_owned(),
+        );
+        let may_repeat =
+            task.1 == PURGED_ID || replayed.model.may_be_purged_by(&task, delivery.t_us);
+        findings.check(first_id == webhook_id || may_repeat, || {
             format!("I-48: {APP}/{id} sent {body} as {first_id} and as {webhook_id}")
         });
     }

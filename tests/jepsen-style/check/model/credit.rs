@@ -31,6 +31,9 @@ impl Usage {
         if stage == "triggered" {
             let count = self.triggered.entry(flow.app.clone()).or_default();
             *count = if joins { *count + 1 } else { *count - 1 };
+            if *count == 0 {
+                self.triggered.remove(&flow.app);
+            }
         }
     }
 }
