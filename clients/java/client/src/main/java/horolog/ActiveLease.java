@@ -46,7 +46,7 @@ final class ActiveLease {
 
     /** Converts the server's expiry time to local expiry and renewal times. */
     void updateExpiry(JsonNode lease, Instant serverTime) {
-        Instant expiry = Instant.parse(lease.path("until").asText());
+        Instant expiry = Times.parse(lease.path("until").asText());
         long remaining = Duration.between(serverTime, expiry).toNanos();
         until = System.nanoTime() + remaining;
         // The expiry stops advancing 30 s after the timeout, so renewals need a minimum interval.

@@ -5,8 +5,6 @@ import com.fasterxml.jackson.databind.node.MissingNode;
 import java.net.http.HttpResponse;
 import java.time.DateTimeException;
 import java.time.Instant;
-import java.time.ZonedDateTime;
-import java.time.format.DateTimeFormatter;
 import java.util.Locale;
 
 /**
@@ -45,11 +43,7 @@ record ApiResponse(int status, String mediaType, String etag, String date, byte[
     /** The server's time at the response, rounded up because the Date header has whole seconds. */
     Instant serverTime() {
         try {
-            return date == null
-                    ? Instant.now()
-                    : ZonedDateTime.parse(date, DateTimeFormatter.RFC_1123_DATE_TIME)
-                            .toInstant()
-                            .plusSeconds(1);
+            return date == null ? Instant.now() : Times.parseHttpDate(date).plusSeconds(1);
         } catch (DateTimeException e) {
             return Instant.now();
         }

@@ -64,13 +64,20 @@ public final class Client {
         if (addresses.length == 0) {
             throw new IllegalArgumentException("at least one node address is required");
         }
+        Transport transport = new Transport(List.of(addresses), null, DEFAULT_TIMEOUT, newHttpClient(addresses));
+        return new Client(transport, PayloadCodec.standard(), () -> null);
+    }
+
+    private static HttpClient newHttpClient(String[] addresses) {
         // Otherwise the first request would try to upgrade to HTTP/2.
-        HttpClient http = HttpClient.newBuilder()
-                .version(HttpClient.Version.HTTP_1_1)
-                .connectTimeout(Duration.ofSeconds(5))
-                .build();
-        return new Client(
-                new Transport(List.of(addresses), null, DEFAULT_TIMEOUT, http), PayloadCodec.standard(), () -> null);
+        HttpClient.Builder http =
+                HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).connectTimeout(Duration.ofSeconds(5));
+        if (Arrays.stream(addresses).allMatch(address -> address.startsWith("http://"))) {
+            // Without TLS, a response is only copied, which costs the selector thread less than waking another thread.
+            // No caller's code runs there, because every request is sent with the blocking `send`.
+            http.executor(Runnable::run);
+        }
+        return http.build();
     }
 
     public Client withToken(String token) {

@@ -201,7 +201,7 @@ final class Json {
 
         @Override
         public Instant deserialize(JsonParser json, DeserializationContext context) throws IOException {
-            return Instant.parse(json.getText());
+            return Times.parse(json.getText());
         }
     }
 }
