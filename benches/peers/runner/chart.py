@@ -57,11 +57,11 @@ def draw_peers(results: Json) -> Figure:
     rows = compared_rows(results)
     if not rows:
         raise ValueError("the results have no other product")
-    figure, panels = plt.subplots(1, 3, sharey=True, figsize=(10, 1.3 + 0.32 * len(rows)))
+    figure, panels = plt.subplots(1, 3, sharey=True, figsize=(10, 1.5 + 0.32 * len(rows)))
     titles = {
         SUBMITS: "Submits per second",
         DRAIN: "Tasks drained per second",
-        P99: "Lateness p99, ms (less is better)",
+        P99: "Lateness p99, ms",
     }
     for panel, (measure, title) in zip(panels, titles.items(), strict=True):
         values = sorted(row.median(measure) for row in rows.values() if row.median(measure) != NEVER) or [1]
@@ -74,11 +74,12 @@ def draw_peers(results: Json) -> Figure:
             text = "\N{BLACK RIGHT-POINTING SMALL TRIANGLE} " * (0 < length < value) + row.text(measure)
             panel.annotate(text, (length, position), xytext=(4, 0), textcoords="offset points", va="center")
         panel.set(title=title, xlim=(0, longest * LABEL_ROOM), xticks=[])
+        panel.set_xlabel("less is better" if measure is P99 else "more is better", loc="left", fontsize=9)
         panel.spines["bottom"].set_visible(False)
         panel.tick_params(left=False)
     panels[0].set_yticks(list(rows), [row.label for row in rows.values()])
     panels[0].invert_yaxis()
-    shown = dict.fromkeys(KINDS[row.kind] for row in rows.values())
+    shown = [KINDS[kind] for kind in KINDS if any(row.kind == kind for row in rows.values())]
     legend = [Patch(label=label, color=colour) for label, colour in shown]
     figure.legend(handles=legend, loc="outside upper center", ncols=len(legend))
     method = f"{results['size']['tasks']:,} tasks, each synced; lateness at 500 tasks/s"

@@ -18,7 +18,14 @@ CLEAN_ENV = {name: value for name, value in os.environ.items() if not name.start
 #: Bounds a server's start and stop, and a query, in seconds.
 DEADLINE = 60
 
-REDIS_SETTINGS = {"appendonly": "yes", "appendfsync": "always", "save": "", "auto-aof-rewrite-percentage": "0"}
+REDIS_SETTINGS = {
+    "appendonly": "yes",
+    "appendfsync": "always",
+    "save": "",
+    "auto-aof-rewrite-percentage": "0",
+    # An idle server ends a worker's wait for a delayed job only at a tick, by default every 100 ms.
+    "hz": "500",
+}
 #: The tables fit in the buffers, and no checkpoint starts during a trial.
 POSTGRESQL_SETTINGS = {
     "fsync": "on",

@@ -5,15 +5,16 @@ import { Queue, Worker } from "bullmq";
 const WORKERS = 4;
 const CONCURRENCY = 100;
 
+/** `enableAutoPipelining` saves no CPU time here, and makes the client and Redis take turns. */
 const connection = { host: "127.0.0.1", port: Number(process.env.REDIS_PORT) };
-const queue = new Queue("bench", { connection: { ...connection, enableAutoPipelining: true } });
+const queue = new Queue("bench", { connection });
 const versionOf = (name) => createRequire(import.meta.url)(`./node_modules/${name}/package.json`).version;
 
 /** @type {import("./main.mjs").Product} */
 export const product = {
   description:
     `BullMQ ${versionOf("bullmq")}, ioredis ${versionOf("ioredis")}: ` +
-    `${WORKERS} workers with concurrency ${CONCURRENCY}, enableAutoPipelining for submits, removeOnComplete`,
+    `${WORKERS} workers with concurrency ${CONCURRENCY}, removeOnComplete`,
   submit(payload, dueMs) {
     const timestamp = Date.now();
     return queue.add("task", payload, { timestamp, delay: Math.max(0, dueMs - timestamp), removeOnComplete: true });
