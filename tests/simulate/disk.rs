@@ -113,7 +113,7 @@ impl SimFolder {
         lock(&self.0).armed = Some(operations);
     }
 
-    fn stores(&self) -> Vec<SimDisk> {
+    pub fn stores(&self) -> Vec<SimDisk> {
         let names = lock(&self.0);
         let named = names.visible.values().map(|(_, disk)| disk.clone());
         named.chain(names.creating.clone()).collect()

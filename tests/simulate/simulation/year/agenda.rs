@@ -23,7 +23,8 @@ pub enum Event {
     Incident(Incident),
     Repair,
     Suspension,
-    Measurement,
+    /// Of the first or the second of the compared periods.
+    Measurement(usize),
     Audit,
 }
 
@@ -45,8 +46,8 @@ impl Agenda {
             for hour in VISITS.map(|time| day + time) {
                 agenda.add(hour + VISIT_DELAY, Event::Visit(hour));
             }
-            if scenario.compared.iter().any(|days| days.contains(&day)) {
-                agenda.add(day + IDLE_TIME, Event::Measurement);
+            if let Some(period) = scenario.compared_period(day) {
+                agenda.add(day + IDLE_TIME, Event::Measurement(period));
             }
             if Date::of(day).day == 20 {
                 agenda.add(day + IDLE_TIME, Event::Audit);

@@ -7,11 +7,17 @@ use horolog::model::encode;
 use horolog::raft::Cluster;
 use horolog::state::{SnapshotEncoder, State, StoreFault};
 
+use crate::machine::Machine;
+
 /// By how much a size may exceed its earlier peak.
 const GROWTH_MAX_PERCENT: u64 = 10;
-/// A run history keeps 5,000 entries, which a daily schedule takes 14 years to fill. Histories are
-/// therefore measured apart, and `inspection.rs` checks their limit with an hourly schedule.
+/// A daily schedule takes more than a year to fill its run history. Histories are therefore measured
+/// apart, and `inspection.rs` checks their limit with the more frequent schedules.
 const RUN_HISTORIES: &str = "run history bytes";
+/// An estimate by the store. It includes run histories, with old versions that await a merge.
+const STORE_ROWS: &str = "store live bytes";
+/// redb enlarges a small file by doubling it.
+const STORE_FILE: &str = "store file bytes";
 /// More rows than any table has.
 const ALL: usize = 1 << 20;
 
@@ -21,12 +27,23 @@ pub struct Footprint(BTreeMap<String, u64>);
 
 impl Footprint {
     /// Measures a node, which must have written a checkpoint just now.
-    pub fn measure(&mut self, cluster: &Cluster) {
+    pub fn measure(&mut self, machine: &Machine) {
+        let process = machine.process.as_ref().expect("the node is running");
+        let stores = process.disks.folder.stores();
+        self.count(
+            STORE_FILE,
+            stores.iter().map(|disk| disk.bytes().len()).sum(),
+        );
+        let cluster = machine.cluster().expect("the node is running");
+        let measured = cluster.state().read(|state| self.measure_state(state));
+        measured.expect("the store is readable");
+    }
+
+    /// The log grows and is purged every few days, so only frequent samples find its peak.
+    pub fn measure_log(&mut self, cluster: &Cluster) {
         let log = cluster.log_status();
         self.record("log entries", log.entries);
         self.record("log file bytes", log.bytes);
-        let measured = cluster.state().read(|state| self.measure_state(state));
-        measured.expect("the store is readable");
     }
 
     fn measure_state(&mut self, state: &State) -> Result<(), StoreFault> {
@@ -64,12 +81,7 @@ impl Footprint {
             encode(&schedules).len() - history_bytes,
         );
         self.count(RUN_HISTORIES, history_bytes);
-        self.record(
-            "store live bytes",
-            state.store_live_bytes().unwrap_or_default(),
-        );
-        self.record("store used bytes", state.disk_usage() - image.bytes_free()?);
-        self.record("store file bytes", state.disk_usage());
+        self.record(STORE_ROWS, state.store_live_bytes().unwrap_or_default());
         let snapshot = SnapshotEncoder::new(image).next_chunk(usize::MAX);
         let snapshot_bytes = snapshot.expect("the store is readable").len();
         self.count(
@@ -101,10 +113,13 @@ impl Footprint {
         for (name, &size) in &self.0 {
             let before = earlier.peak(name);
             println!("{name:>40} {before:>10} {size:>10}");
-            let mut limit = before + before * GROWTH_MAX_PERCENT / 100;
-            if name == RUN_HISTORIES || name.starts_with("store") {
-                limit += new_history;
-            }
+            let usual_limit = before + before * GROWTH_MAX_PERCENT / 100;
+            let limit = match name.as_str() {
+                RUN_HISTORIES => continue,
+                STORE_ROWS => usual_limit + 2 * new_history,
+                STORE_FILE => 2 * usual_limit,
+                _ => usual_limit,
+            };
             if size > limit {
                 violations.push(format!("I-33: {name} grew from {before} to {size}"));
             }
@@ -116,7 +131,7 @@ impl Footprint {
 #[test]
 fn only_run_histories_may_keep_growing() {
     let footprint = |sizes: [u64; 3]| {
-        let names = ["tasks", "store live bytes", RUN_HISTORIES].map(String::from);
+        let names = ["tasks", STORE_ROWS, RUN_HISTORIES].map(String::from);
         Footprint(names.into_iter().zip(sizes).collect())
     };
     let violations = |sizes| {
@@ -124,7 +139,7 @@ fn only_run_histories_may_keep_growing() {
             .compare(&footprint([100, 1_000, 200]))
             .len()
     };
-    assert_eq!(violations([110, 1_400, 500]), 0);
-    assert_eq!(violations([111, 1_400, 500]), 1);
-    assert_eq!(violations([110, 1_401, 500]), 1);
+    assert_eq!(violations([110, 1_700, 500]), 0);
+    assert_eq!(violations([111, 1_700, 500]), 1);
+    assert_eq!(violations([110, 1_701, 500]), 1);
 }

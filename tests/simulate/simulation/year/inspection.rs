@@ -8,8 +8,10 @@ use super::ledger::key_of;
 use super::life::Life;
 use crate::schedule_workload;
 
-/// The most entries that a run history keeps (docs/reference/limits.md).
-const HISTORY_MAX: usize = 5_000;
+/// The entries that all run histories share (docs/reference/limits.md).
+const HISTORIES_MAX: usize = 500_000;
+/// How much a history's share varies as schedules come and go.
+const SHARE_TOLERANCE: usize = 10;
 
 impl Life {
     /// Runs `horolog audit` and `horolog cluster check` on every node, and compares the replicas.
@@ -38,8 +40,7 @@ impl Life {
     pub(super) fn measure(&mut self, period: usize) {
         for node in self.running_nodes() {
             self.call_node(node, "POST", "/v1/lifecycle/checkpoint", None);
-            let cluster = self.world.machines[node as usize - 1].cluster();
-            self.footprints[period].measure(&cluster.expect("the node is running"));
+            self.footprints[period].measure(&self.world.machines[node as usize - 1]);
         }
     }
 
@@ -52,9 +53,14 @@ impl Life {
             .filter(|runs| !runs.schedule.has_calendar());
         let all =
             Vec::from_iter(all.map(|runs| (runs.schedule.id.clone(), runs.occurrences.clone())));
+        let schedules = self.last_audit["schedules"].as_u64().unwrap_or(1);
+        let share = HISTORIES_MAX / schedules as usize;
         for (id, occurrences) in all {
-            let expected = &occurrences[occurrences.len().saturating_sub(HISTORY_MAX)..];
             let listed = self.run_history(&id);
+            let is_full =
+                occurrences.len() > share && listed.len().abs_diff(share) <= SHARE_TOLERANCE;
+            let kept = if is_full { listed.len() } else { share };
+            let expected = &occurrences[occurrences.len().saturating_sub(kept)..];
             if listed != expected {
                 let first = listed
                     .iter()

@@ -17,8 +17,9 @@ use super::runs::Runs;
 use super::skipping::{LINGER, Roles, TICK_US};
 use super::timetable;
 use super::worker::Backlog;
+use crate::machine::Machine;
 use crate::seed_plan::{Plan, SETTLED_US};
-use crate::simulation::{World, temporary_dir};
+use crate::simulation::{World, lock, temporary_dir};
 
 /// A run ends early after this many violations, since the later ones tend to follow from them.
 const VIOLATIONS_MAX: usize = 10;
@@ -59,7 +60,7 @@ pub fn run(scenario: &Scenario) -> Vec<String> {
             // Skipped time does not count, so this gives a few checkpoints a day.
             age: Span::seconds(20),
             // The log turns over every few days, as the default does under more load.
-            kept: 500,
+            kept: 1_000,
             ..Cadence::default()
         };
     });
@@ -113,16 +114,21 @@ impl Life {
 
     fn handle(&mut self, event: Event, scenario: &Scenario) {
         match event {
-            Event::Slot(slot) => self.reach(slot),
+            Event::Slot(slot) => {
+                self.reach(slot);
+                if let Some(period) = scenario.compared_period(slot) {
+                    for cluster in self.world.machines.iter().filter_map(Machine::cluster) {
+                        self.footprints[period].measure_log(&cluster);
+                    }
+                }
+            }
             Event::Repair => self.end_incident(),
             _ if self.is_down => {}
             Event::Visit(hour) => self.visit(hour),
             Event::Incident(incident) => self.begin_incident(incident),
             Event::Suspension => self.suspend(),
             Event::Audit => self.audit(),
-            Event::Measurement => {
-                self.measure(usize::from(self.now() >= scenario.compared[1].start))
-            }
+            Event::Measurement(period) => self.measure(period),
         }
     }
 
@@ -186,6 +192,9 @@ impl Life {
             self.alerts.count(),
             self.ledger.late_max
         );
+        for machine in &self.world.machines {
+            println!("node {}: {:?}", machine.id, lock(&machine.shared.steps));
+        }
         println!("audit: {}", self.last_audit);
     }
 

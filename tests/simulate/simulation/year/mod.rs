@@ -8,10 +8,10 @@
 //! | occurrences match an independent enumeration | `dates.rs`, `recurrence.rs`, `runs.rs` |
 //! | no delivery is early, late, lost or unexplained | `ledger.rs`, `alerts.rs` |
 //! | the product's audit is clean each month, and the replicas are equal | `inspection.rs` |
-//! | the state is at most a tenth larger at the end than at mid-year, apart from run histories | `footprint.rs` |
+//! | apart from run histories, no table grows by over a tenth after mid-year | `footprint.rs` |
 //!
-//! The checkers of the fault harness are not used, because their model knows neither time zones nor
-//! business days.
+//! The checkers of the fault harness are not used, because they know no time zones, no `on_failure`,
+//! and only the notification rule of their own clients.
 //!
 //! # Skipping idle time
 //!
@@ -63,6 +63,12 @@ struct Scenario {
     retention: Retention,
     /// The state may be hardly larger on the days of the second range than on those of the first.
     compared: [Range<u64>; 2],
+}
+
+impl Scenario {
+    fn compared_period(&self, at: u64) -> Option<usize> {
+        self.compared.iter().position(|days| days.contains(&at))
+    }
 }
 
 /// The defaults in docs/reference/settings.md.
