@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::{Instant, sleep_until};
 
 const CALLERS: usize = 64;
 const SLOTS: usize = 1000;
@@ -29,8 +30,13 @@ struct Driver {
     client: Client,
     task: Definition<Payload>,
     runs: Arc<Mutex<Vec<(u64, u64)>>>,
-    /// Dropping the sender stops the worker.
-    worker: Option<(oneshot::Sender<()>, JoinHandle<Result<(), Error>>)>,
+    worker: Option<RunningWorker>,
+}
+
+struct RunningWorker {
+    /// Dropping this stops the worker.
+    stop: oneshot::Sender<()>,
+    task: JoinHandle<Result<(), Error>>,
 }
 
 #[tokio::main]
@@ -58,9 +64,9 @@ impl Driver {
             }
             ["start"] => self.start_worker().map(|()| Value::Null),
             ["stop"] => {
-                let (stop, running) = self.worker.take().ok_or("no worker is running")?;
-                drop(stop);
-                running.await??;
+                let worker = self.worker.take().ok_or("no worker is running")?;
+                drop(worker.stop);
+                worker.task.await??;
                 Ok(Value::Null)
             }
             ["count"] => Ok(self.runs.lock().unwrap().len().into()),
@@ -87,7 +93,7 @@ impl Driver {
                     if interval_ms > 0 {
                         send_ms = start_ms + index * interval_ms;
                         let early = Duration::from_millis(send_ms.saturating_sub(now_ms()));
-                        tokio::time::sleep(early).await;
+                        sleep_until(Instant::now() + early).await;
                     }
                     let mut enqueue = task.enqueue(&client, &Payload::new(first + index));
                     if delay_ms > 0 {
@@ -114,7 +120,8 @@ impl Driver {
             async { Ok(()) }
         });
         let (stop, stopped) = oneshot::channel();
-        self.worker = Some((stop, tokio::spawn(builder.build()?.run(stopped))));
+        let task = tokio::spawn(builder.build()?.run(stopped));
+        self.worker = Some(RunningWorker { stop, task });
         Ok(())
     }
 }
