@@ -267,3 +267,29 @@ fn works_with_redis_cluster() {
         (all && events == 2 * EACH).then_some(())
     });
 }
+
+/// With one round trip per message, a distant server limits a source to a few hundred a second.
+#[test]
+fn list_source_moves_many_messages_per_round_trip() {
+    const MESSAGES: u64 = 2_000;
+    let Some(server) = external_servers::redis() else {
+        return;
+    };
+    let mut redis = connect(&server);
+    let tomorrow = now_ms() + 86_400_000;
+    let message = |n| task(&format!("m-{n}"), tomorrow, "http://127.0.0.1:1/").to_string();
+    let messages: Vec<String> = (0..MESSAGES).map(message).collect();
+    let _: () = redis.lpush("orders", messages).unwrap();
+    let url = format!("redis://127.0.0.1:{}", server.port);
+    let source = format!("type = 'redis-list', redis.servers = ['{url}'], list = 'orders'");
+    let cluster = Cluster::new(1)
+        .set("HOROLOG_SOURCES", format!("list = {{ {source} }}"))
+        .start();
+    let mut client = cluster.client(1);
+    wait_for("all messages to become tasks", || {
+        (count(&mut client, "scheduled")? == MESSAGES).then_some(())
+    });
+    let stats: redis::InfoDict = redis::cmd("INFO").query(&mut redis).unwrap();
+    let reads: u64 = stats.get("total_reads_processed").unwrap();
+    assert!(reads < MESSAGES, "the server read {reads} times");
+}

@@ -13,6 +13,7 @@
 //! Below feature level 15, a run request is identified by its distance from the marker instead.
 //! No message waits there, so a batch is removed as a whole, starting with the most distant.
 
+use futures::future::try_join_all;
 use redis::cmd;
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::time::Duration;
@@ -30,6 +31,9 @@ use crate::model::Level;
 
 /// Maximum number of messages per batch.
 const BATCH_MAX: usize = 500;
+/// Messages that are moved per round trip. Their sizes are unknown until then, so a batch may exceed
+/// `BATCH_BYTES` by this many.
+const MOVES_IN_FLIGHT: usize = 32;
 const MARKER_PREFIX: &[u8] = b"\0horolog-batch:";
 /// Ends the marker of a batch whose messages may finish in any order.
 const UNORDERED_SUFFIX: &[u8] = b"*";
@@ -155,26 +159,35 @@ impl ListSource {
             command.arg("RIGHT").arg("LEFT");
             command
         };
-        let mut count = 0;
-        let mut bytes = 0;
-        while count < BATCH_MAX && bytes < BATCH_BYTES {
-            let mut message: Option<Vec<u8>> = self.connection.query(&command("LMOVE")).await?;
-            if message.is_none() && count == 0 {
-                let mut wait = command("BLMOVE");
-                match (self
-                    .connection
-                    .query_as_is(wait.arg(BLOCK_TIMEOUT.as_secs())))
-                .await
-                {
-                    Err(error) if error.is_out_of_memory() => poll_delay(FULL_POLL_INTERVAL).await,
-                    moved => message = moved?,
-                }
+        let mut first: Option<Vec<u8>> = self.connection.query(&command("LMOVE")).await?;
+        if first.is_none() {
+            let mut wait = command("BLMOVE");
+            wait.arg(BLOCK_TIMEOUT.as_secs());
+            match self.connection.query_as_is(&wait).await {
+                Err(error) if error.is_out_of_memory() => poll_delay(FULL_POLL_INTERVAL).await,
+                moved => first = moved?,
             }
-            let Some(message) = message else { break };
-            count += 1;
-            bytes += message.len();
         }
-        Ok(count > 0)
+        let Some(first) = first else {
+            return Ok(false);
+        };
+        // Take only what is there now, so that a steady producer does not hold the batch open.
+        let waiting: usize = self.connection.query(cmd("LLEN").arg(&self.list)).await?;
+        let mut remaining = waiting.min(BATCH_MAX - 1);
+        let mut bytes = first.len();
+        let mut largest = first.len().max(1);
+        let next = command("LMOVE");
+        while remaining > 0 && bytes < BATCH_BYTES {
+            let fitting = (BATCH_BYTES - bytes).div_ceil(largest);
+            let count = remaining.min(fitting).min(MOVES_IN_FLIGHT);
+            let moves = (0..count).map(|_| self.connection.query::<Option<Vec<u8>>>(&next));
+            for message in try_join_all(moves).await?.into_iter().flatten() {
+                bytes += message.len();
+                largest = largest.max(message.len());
+            }
+            remaining -= count;
+        }
+        Ok(true)
     }
 
     /// Fills `unread` with what the processing list has gained: from an earlier owner, or else from
@@ -215,7 +228,7 @@ impl ListSource {
         let entries: Vec<Vec<u8>> = redis.query(&range).await?;
         // A new master must have the same batches, or their messages would change identity.
         redis.confirm_writes().await?;
-        // A former owner may have moved a message after the marker. It belongs to the next batch.
+        // A former owner may have moved messages after the marker. They belong to the next batch.
         let closed = (entries.into_iter()).skip_while(|entry| has_markers && !is_marker(entry));
         self.unread = Vec::from_iter(closed).into_iter().rev().collect();
         self.known += self.unread.len();
