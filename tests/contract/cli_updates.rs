@@ -329,3 +329,15 @@ fn warnings_of_the_server_are_printed() {
         }
     }
 }
+
+#[test]
+fn queue_update_changes_the_first_lease_only_on_request() {
+    let first_lease = |flags: &str| {
+        is_quiet(&format!("queue update cu-lease {flags}"));
+        shared().get("/v1/queues/cu-lease").json()["first_lease"].clone()
+    };
+    assert_eq!(first_lease("--concurrency 5"), "10s");
+    assert_eq!(first_lease("--lease 30s"), "30s");
+    assert_eq!(first_lease("--concurrency 6"), "30s");
+    assert_eq!(first_lease("--clear lease"), "10s");
+}

@@ -370,6 +370,7 @@ fn queue_view(
         keys: contents.fairness_groups().count(),
         waiting_workers: stats.map_or(0, |stats| stats.waiting),
         held_by: held_by.flatten().map(OpenEnum::Known),
+        first_lease: Some(settings.first_lease()),
         settings: settings.with_defaults(),
     })
 }

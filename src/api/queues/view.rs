@@ -134,6 +134,17 @@ pub struct QueueView {
     pub held_by: Option<OpenEnum<BlockedBy>>,
     #[serde(deserialize_with = "lenient")]
     pub settings: QueueSettings,
+    /// How long a lease lasts before its first extension.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_lease: Option<Span>,
+}
+
+impl QueueView {
+    /// Returns whether `settings.lease` only shows the default. Writing it back would lengthen the
+    /// first lease.
+    pub fn has_default_lease(&self) -> bool {
+        (self.first_lease).is_some_and(|first| first < self.settings.lease())
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]

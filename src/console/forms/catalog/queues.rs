@@ -77,8 +77,12 @@ pub const EDIT: Form = Form {
         path: "/v1/queues/{queue}",
         is_template: false,
         extract: |body| {
+            let queue = parse_response::<QueueView>(body)?;
+            let mut settings = queue.settings.clone();
+            if queue.has_default_lease() {
+                settings.lease = None;
+            }
             // `PUT` keeps the pauses, and rejects a request that has them.
-            let mut settings = parse_response::<QueueView>(body)?.settings;
             settings.paused = None;
             settings.paused_keys.clear();
             to_json(&settings)

@@ -85,7 +85,11 @@ pub async fn run(args: RemoteCommand<QueueCommand>) -> Result<()> {
         QueueCommand::Get { queue } => server.get(api_path(["queues", &queue])).await?,
         QueueCommand::Update { queue, flags } => {
             let queue_path = api_path(["queues", &queue]);
-            let EditableQueue { mut settings } = server.get(queue_path.clone()).await?.parse()?;
+            let current = server.get(queue_path.clone()).await?;
+            let EditableQueue { mut settings } = current.parse()?;
+            if current.parse::<QueueView>()?.has_default_lease() {
+                settings.as_object_mut().map(|all| all.remove("lease"));
+            }
             flags.apply(&mut settings)?;
             for pause in ["paused", "paused_keys"] {
                 settings.as_object_mut().map(|fields| fields.remove(pause));
