@@ -71,7 +71,7 @@ pub fn inspect_survivor(
         }
     }
     let last = bounds.last.or(bounds.purged);
-    let last = last.ok_or("this node has no log: it never joined a cluster")?;
+    let last = last.ok_or("this node has no log: it has not run in a cluster yet")?;
     let known: BTreeMap<NodeId, Member> = members
         .nodes()
         .map(|(id, member)| (*id, member.clone()))

@@ -112,7 +112,7 @@ enum Command {
     ///
     /// If the signature is invalid, prints the reason and exits with status 1.
     Verify(signature::VerifyArgs),
-    /// Submits the tasks in a file.
+    /// Imports tasks from a file or a database, or schedules from Quartz.
     ///
     /// The import is idempotent: tasks that were already submitted are not created again.
     Import(Box<import::ImportArgs>),

@@ -132,8 +132,8 @@ pub const KEYS: &[Key] = &[
         "CA certificates (PEM) trusted for HTTPS callbacks besides the public and system ones; \
          reloaded on change"),
     key("callbacks.master_key", Text, "",
-        "encrypts the [signing keys](../guides/securing.md#webhook-signatures) and endpoint credentials in \
-         log, store and backups: 32 or more characters, identical on all nodes; of several \
+        "encrypts the [signing keys](../guides/securing.md#webhook-signatures) and the secrets of endpoints \
+         and notification rules in log, store and backups: 32 or more characters, identical on all nodes; of several \
          whitespace-separated values, the first encrypts and all decrypt"),
     key("callbacks.master_key_file", Text, "",
         "file containing `callbacks.master_key`; reloaded on change"),
