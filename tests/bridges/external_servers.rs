@@ -227,11 +227,6 @@ fn chown(dir: &Path, user: &str) {
 
 /// Starts PostgreSQL. Returns `None` if it is not installed.
 pub fn postgres() -> Option<Server> {
-    postgres_with(&[])
-}
-
-/// Starts PostgreSQL with extra arguments.
-pub fn postgres_with(extra_args: &'static [&str]) -> Option<Server> {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten();
     let bin = versions
         .filter_map(|entry| Some(entry.ok()?.path().join("bin")))
@@ -263,8 +258,7 @@ pub fn postgres_with(extra_args: &'static [&str]) -> Option<Server> {
         let mut command = as_user("postgres", &bin.join("postgres"));
         command
             .args(["-p", &port.to_string(), "-h", "127.0.0.1", "-k", "", "-D"])
-            .arg(&data)
-            .args(extra_args);
+            .arg(&data);
         command
     });
     // Stop PostgreSQL with SIGQUIT, because SIGKILL would leak its shared memory.

@@ -1,4 +1,4 @@
-//! The content of generated tasks: id, label, payload and due time. Also used by `benches/peers`.
+//! The content of generated tasks: id, label, payload and due time.
 //!
 //! Every field is a function of the task's number, so a benchmark can look up any stored task
 //! without remembering it. An id also encodes the number and the due time, so a receiver can count
