@@ -75,6 +75,10 @@ age minutes="90":
 simulate *args:
     SIMULATE="{{args}}" cargo test --test simulate long -- --ignored --nocapture
 
+# Simulates a year in the life of a cluster, in about ten minutes: `just year --seed 7`.
+year *args:
+    SIMULATE="{{args}}" cargo test --test simulate a_year -- --ignored --nocapture
+
 # Tests a rolling upgrade under load, from an earlier version (a revision or a binary) to the working tree.
 upgrade from="e84fe9e":
     UPGRADE_FROM={{from}} cargo test --features sled --test nodes upgrade:: -- --ignored --nocapture
