@@ -8,7 +8,7 @@ use super::status_helpers::{bridge, count, wait_healthy};
 use crate::support::cluster::Cluster;
 use crate::support::mock_webhook_receiver::Receiver;
 use crate::support::task_helpers::{APP, task};
-use crate::support::{now_ms, wait_for};
+use crate::support::{deadline, now_ms, wait_for};
 
 pub fn connect(server: &Server) -> Connection {
     let client = redis::Client::open(format!("redis://127.0.0.1:{}", server.port)).unwrap();
@@ -268,18 +268,9 @@ fn works_with_redis_cluster() {
     });
 }
 
-/// With one round trip per message, a distant server limits a source to a few hundred a second.
-#[test]
-fn list_source_moves_many_messages_per_round_trip() {
-    const MESSAGES: u64 = 2_000;
-    let Some(server) = external_servers::redis() else {
-        return;
-    };
-    let mut redis = connect(&server);
-    let tomorrow = now_ms() + 86_400_000;
-    let message = |n| task(&format!("m-{n}"), tomorrow, "http://127.0.0.1:1/").to_string();
-    let messages: Vec<String> = (0..MESSAGES).map(message).collect();
-    let _: () = redis.lpush("orders", messages).unwrap();
+/// Pushes the messages, starts a node that consumes them, and waits until all are tasks.
+fn consume_list(server: &Server, messages: &[String]) {
+    let _: () = connect(server).lpush("orders", messages).unwrap();
     let url = format!("redis://127.0.0.1:{}", server.port);
     let source = format!("type = 'redis-list', redis.servers = ['{url}'], list = 'orders'");
     let cluster = Cluster::new(1)
@@ -287,8 +278,54 @@ fn list_source_moves_many_messages_per_round_trip() {
         .start();
     let mut client = cluster.client(1);
     wait_for("all messages to become tasks", || {
-        (count(&mut client, "scheduled")? == MESSAGES).then_some(())
+        (count(&mut client, "scheduled")? == messages.len() as u64).then_some(())
     });
+}
+
+/// Returns a task for tomorrow whose body has this many bytes.
+fn list_message(number: u64, body_bytes: usize) -> String {
+    let tomorrow = now_ms() + 86_400_000;
+    let mut task = task(&format!("m-{number}"), tomorrow, "http://127.0.0.1:1/");
+    task["target"]["http"]["body"] = json!("x".repeat(body_bytes));
+    task.to_string()
+}
+
+/// The source learns the size of a message only by moving it, so a small first one misleads it.
+#[test]
+fn list_batch_ends_within_32_messages_of_its_size_limit() {
+    let Some(server) = external_servers::redis() else {
+        return;
+    };
+    let mut monitor = connect(&server);
+    monitor.set_read_timeout(Some(deadline())).unwrap();
+    redis::cmd("MONITOR").exec(&mut monitor).unwrap();
+    let large = (1..=60).map(|number| list_message(number, 400 << 10));
+    let messages: Vec<String> = [list_message(0, 1)].into_iter().chain(large).collect();
+    consume_list(&server, &messages);
+
+    // The source reads each batch back once it has moved it.
+    let next = || redis::from_redis_value::<String>(monitor.recv_response().unwrap()).unwrap();
+    let is_move = |line: &String| line.contains(r#""LMOVE" "orders""#);
+    let mut commands = std::iter::repeat_with(next);
+    let mut next_batch = || {
+        let batch = commands.by_ref().skip_while(|line| !is_move(line));
+        let batch = batch.take_while(|line| !line.contains(r#""LRANGE""#));
+        batch.filter(is_move).count()
+    };
+    assert_eq!(next_batch(), 1 + 32);
+    assert_eq!(next_batch(), 21, "21 large messages reach 8 MiB");
+}
+
+/// With one round trip per message, a distant server limits a source to a few hundred a second.
+#[test]
+fn list_source_moves_many_messages_per_round_trip() {
+    const MESSAGES: u64 = 2_000;
+    let Some(server) = external_servers::redis() else {
+        return;
+    };
+    let messages: Vec<String> = (0..MESSAGES).map(|n| list_message(n, 1)).collect();
+    consume_list(&server, &messages);
+    let mut redis = connect(&server);
     let stats: redis::InfoDict = redis::cmd("INFO").query(&mut redis).unwrap();
     let reads: u64 = stats.get("total_reads_processed").unwrap();
     assert!(reads < MESSAGES, "the server read {reads} times");
