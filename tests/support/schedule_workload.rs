@@ -12,9 +12,6 @@ pub const GROUP: &str = "cron";
 pub const COUNT: u64 = 6;
 /// Name of the calendar (a set of excluded times) that some of the test schedules use.
 const CALENDAR: &str = "freeze";
-/// A schedule's run history keeps at least this many entries when there are as few schedules as in
-/// this workload. If a history is shorter, no entry has been evicted from it.
-const RETAINED_ENTRIES: usize = 5_000;
 
 /// An API request that acts on a schedule or calendar.
 #[derive(Clone, Debug)]
@@ -186,7 +183,7 @@ pub fn merge_run_history(id: &str, pages: &[Value]) -> Value {
     let lines: Vec<&Value> = lines.flatten().collect();
     let last = pages.last();
     json!({
-        "id": id, "whole": lines.len() < RETAINED_ENTRIES, "fires": lines,
+        "id": id, "fires": lines,
         "watermark": pages.first().map(|page| &page["watermark"]),
         "kept_from": last.map(|page| &page["kept_from"]),
     })

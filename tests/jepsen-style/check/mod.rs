@@ -38,7 +38,7 @@
 //! | `faults.ndjson` | `{"t":…,"what":"kill","nodes":[…],"phase":"begin"\|"end","detail":…}` |
 //! | `log-<node>.ndjson` | the output of `horolog log export --with-payloads` |
 //! | `status-<node>.json` | `{"cluster": /v1/cluster, "stats": /v1/stats}`, read when the cluster was idle |
-//! | `schedules-<node>.json` | `{"t":…,"audit": /v1/audit,"schedules":{id:{"id":…,"fires":[all pages],"watermark":…,"kept_from":…,"whole":no entry was evicted}}}`, also read when idle |
+//! | `schedules-<node>.json` | `{"t":…,"audit": /v1/audit,"schedules":{id:{"id":…,"fires":[all pages],"watermark":…,"kept_from":…}}}`, also read when idle |
 //!
 //! `f` is one of submit, cancel, change, run, complete, read, list, bulk, pause and resume (of an
 //! application), shards (`{"do": make, fill or pop, "set"}`) and schedule (`{"do": create, change,

@@ -6,6 +6,7 @@
 //! nodes reported at the end, the jitter in the log, and the deliveries that the webhook sink
 //! recorded.
 
+use horolog::model::limits::{FIRES_KEPT, FIRES_KEPT_LEAST, FIRES_KEPT_MOST};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,6 +60,9 @@ pub fn check(run: &RecordedRun, replayed: &ReplayedLog, clock: Clock) -> Verdict
             .violation("the run used schedules, but no node reported their run histories".into());
     }
     let mut outcomes: BTreeMap<&str, u64> = BTreeMap::new();
+    // Deleted schedules keep their histories, and so share the limit.
+    let share = FIRES_KEPT / replayed.model.schedules.len().max(1);
+    let kept = share.clamp(FIRES_KEPT_LEAST, FIRES_KEPT_MOST);
     for (node, report) in &run.schedules {
         let audit = &report["audit"];
         findings.check(audit["differences"] == 0, || {
@@ -75,7 +79,7 @@ pub fn check(run: &RecordedRun, replayed: &ReplayedLog, clock: Clock) -> Verdict
             check_no_duplicates(*node, id, report, &mut findings);
             match replayed.model.schedules.get(*id) {
                 Some(schedule) => {
-                    check_run_history(*node, schedule, report, t_ms, clock, &mut findings)
+                    check_run_history(*node, schedule, report, kept, t_ms, clock, &mut findings)
                 }
                 None if replayed.last_index == 0 => {
                     findings.undecided(|| format!("{id}: the start of the log was purged"));
@@ -135,18 +139,20 @@ fn check_no_duplicates(node: u64, id: &str, report: &Value, findings: &mut Findi
 }
 
 /// Checks that the run history that a node reports for a schedule has exactly the expected
-/// occurrences, each with the expected outcome (invariant I-25 in docs/internals/testing.md).
+/// occurrences, each with the expected outcome (invariant I-25 in docs/internals/testing.md). Only
+/// a history of at least `kept` entries may lack its oldest ones.
 fn check_run_history(
     node: u64,
     schedule: &Schedule,
     report: &Value,
+    kept: usize,
     t_ms: u64,
     clock: Clock,
     findings: &mut Findings,
 ) {
     let lines: BTreeMap<(u64, u64), &Value> = planned_entries(report).collect();
     let watermark = timestamp_ms(&report["watermark"]).unwrap_or(0);
-    let kept_from = if report["whole"] == true {
+    let kept_from = if report["fires"].as_array().map_or(0, Vec::len) < kept {
         0
     } else {
         timestamp_ms(&report["kept_from"]).unwrap_or(0) + 1

@@ -43,7 +43,7 @@ fn history_entry(planned: u64, index: u64, (outcome, reason): (&str, Value), ran
 fn node_report(lines: Vec<Value>, watermark: u64) -> Value {
     json!({ "t": us(watermark + 100), "audit": { "differences": 0 }, "schedules": {
             "app.tick": { "id": "app.tick", "fires": lines, "watermark": at(watermark),
-                "kept_from": at(6_000), "whole": true }
+                "kept_from": at(6_000) }
         } })
 }
 
@@ -131,6 +131,46 @@ fn detects_missing_duplicate_and_unplanned_occurrences() {
         b.op("schedule", "", request, 4_995, "ok", response);
     });
     elsewhere.fails(NAME, "I-1: op 20 schedule of app.tick");
+}
+
+/// Builds a run with 60 occurrences during a pause, of which the node reports the newest
+/// `reported`, beside `others` more schedules that were deleted.
+fn run_with_evictions(reported: u64, others: u64) -> RunBuilder {
+    let mut b = RunBuilder::valid();
+    b.log("putschedule", 5_000, put(json!({})));
+    let pause = json!({ "id": "app.tick", "paused": true });
+    b.log("pauseschedule", 5_000, pause);
+    for n in 0..others {
+        let id = format!("app.other-{n}");
+        let mut other = put(json!({}));
+        other["id"] = json!(id);
+        b.log("putschedule", 5_000, other);
+        b.log("deleteschedule", 5_000, json!({ "id": id }));
+    }
+    let mut lines = Vec::new();
+    for n in 0..60 {
+        let planned = 6_000 + n * 1_000;
+        let event = fire(planned, planned - 1_000, planned, &[planned]);
+        b.log("fire", planned, event);
+        let index = PUT_INDEX + 2 + 2 * others + n;
+        let skipped = ("skipped", json!("paused"));
+        lines.insert(0, history_entry(planned, index, skipped, false));
+    }
+    lines.truncate(reported as usize);
+    let oldest = lines.last().unwrap()["planned"].clone();
+    let mut report = node_report(lines, 65_000);
+    report["schedules"]["app.tick"]["kept_from"] = oldest;
+    b.schedule_report = Some(report);
+    b
+}
+
+#[test]
+fn a_history_may_lose_only_entries_beyond_its_share() {
+    const LOST: &str = "I-25: node 1: app.tick: 1800000006000 (version 1) has no outcome";
+    // With 9,000 schedules, each keeps 55 entries.
+    run_with_evictions(55, 8_999).passes(NAME);
+    run_with_evictions(54, 8_999).fails(NAME, LOST);
+    run_with_evictions(55, 0).fails(NAME, LOST);
 }
 
 #[test]
