@@ -71,12 +71,16 @@ impl Plan {
         if options.age {
             let rest_ms = Pace::new(options.seconds).rest_ms;
             let kinds = age::faults(is_long);
-            let time_ms = options.seconds * 1_000;
+            // The thirds of a long run get the same faults, so that only their age differs. A fault
+            // affects the figures for a while: the store's file keeps the size of the last backlog.
+            let repeats = if is_long { 3 } else { 1 };
+            let time_ms = options.seconds * 1_000 / repeats as u64;
+            let part = steps(&mut rng, &kinds, (rest_ms, rest_ms), time_ms, is_long);
             return Plan {
                 options,
                 settings: bug.into_iter().collect(),
                 purges: true,
-                steps: steps(&mut rng, &kinds, (rest_ms, rest_ms), time_ms, is_long),
+                steps: vec![part; repeats].concat(),
                 seeds,
             };
         }
