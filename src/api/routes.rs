@@ -47,7 +47,7 @@ async fn middleware(
 ) -> Response {
     let log_entry = access_log::begin(&api, &request);
     let is_legacy = legacy::envelope::is_legacy_route(request.uri().path());
-    let mut response = match auth::authenticate(&api, &mut request) {
+    let mut response = match auth::authenticate(&api, &mut request).await {
         Ok((principal, grant)) => {
             let barrier = RevocationBarrier::for_route(request.method(), request.uri().path());
             let handler = pin!(query_validation::validate(&queries, &mut request, next));

@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 
 use crate::api::request::ApiState;
 use crate::api::request::auth::Principal;
-use crate::api::request::auth::permissions::{Role, Token, token_memo_name};
+use crate::api::request::auth::permissions::{Role, TOKEN_PREFIX, Token, token_memo_name};
 use crate::api::request::memo_write::MemoWrite;
 use crate::api::request::propose::json;
 use crate::api::types::body::Json;
@@ -21,8 +21,6 @@ use crate::api::types::problem::{ApiResult, Kind, Problem};
 use crate::model::{Level, NameKind, Time, check_queue};
 use crate::raft::Busy;
 
-/// Prefix of every token, so that secret scanners can detect a leaked one.
-const TOKEN_PREFIX: &str = "horolog_";
 /// Number of random bytes in a token.
 const SECRET_BYTES: usize = 24;
 

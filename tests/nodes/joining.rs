@@ -12,7 +12,7 @@ use crate::support::task_helpers::{
 };
 use crate::support::{now_ms, wait_for};
 use horolog::model::Level;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// Asserts that a task submitted through node `through` is delivered.
 #[track_caller]
@@ -362,4 +362,38 @@ fn feature_level_rises_after_last_node_upgrades() {
     cluster.wait_ready();
     assert_works(&cluster, 3, "back", &receiver);
     assert_same_state(&cluster);
+}
+
+#[test]
+fn node_that_is_behind_rejects_no_valid_token() {
+    let mut cluster = Cluster::new(3).start();
+    cluster.node(3).kill();
+    let mut client = cluster.client(cluster.wait_ready());
+    let request = json!({ "name": "shop", "role": "manage" });
+    let created = client.post("/v1/tokens", &request).unwrap().expect(201);
+    let token = created.json()["token"].as_str().unwrap().to_owned();
+    client.token = Some(token.clone());
+    let session = client.post("/v1/sessions", &json!({})).unwrap().json();
+    let credentials = [&token, session["session"].as_str().unwrap()];
+    cluster.node(1).kill();
+    cluster.node(2).kill();
+
+    let mut cluster = cluster.set("HOROLOG_API_TOKEN", "operator");
+    cluster.node(3).start();
+    let mut client = cluster.client(3);
+    let mut status = |credential: &str| {
+        client.token = Some(credential.into());
+        wait_for("a response", || client.get("/v1/tasks").ok()).status
+    };
+    assert_eq!(credentials.map(&mut status), [503, 503]);
+    assert_eq!(status("not-a-created-token"), 401);
+
+    cluster.node(1).start();
+    let mut verdict = |credential: &str| {
+        wait_for("a leader", || {
+            Some(status(credential)).filter(|s| *s != 503)
+        })
+    };
+    assert_eq!(credentials.map(&mut verdict), [200, 200]);
+    assert_eq!(verdict("horolog_unknown"), 401);
 }

@@ -23,7 +23,7 @@ use super::credential::Credential;
 use super::settings::ApiSettings;
 use crate::api::types::problem::{Kind, Problem};
 use crate::model::{By, Time};
-use permissions::{Token, token_memo_name};
+use permissions::{TOKEN_PREFIX, Token, token_memo_name};
 use revocation::{Grant, GrantSource};
 
 /// The authenticated caller, such as `token`, `cluster`, `metrics` or `loopback`. Recorded in
@@ -53,6 +53,12 @@ enum RouteAccess {
     Internal,
 }
 
+impl RouteAccess {
+    fn accepts_stored_tokens(self) -> bool {
+        matches!(self, RouteAccess::Client | RouteAccess::Metrics)
+    }
+}
+
 fn route_access(path: &str) -> RouteAccess {
     match path {
         "/livez" | "/readyz" => RouteAccess::Open,
@@ -67,7 +73,36 @@ fn route_access(path: &str) -> RouteAccess {
 ///
 /// Also returns a [`Grant`], which detects if the credential becomes invalid during the request, or
 /// `None` if there is no credential. Both results are added to the request's extensions.
-pub fn authenticate(
+///
+/// A worker stops for good at a 401. A node that is starting or lagging may not have applied a
+/// token yet, so it catches up before it rejects one, and returns 503 if it cannot.
+pub async fn authenticate(
+    api: &Arc<ApiState>,
+    request: &mut Request,
+) -> Result<(Principal, Option<Arc<Grant>>), Problem> {
+    let offered = request.headers().get(header::AUTHORIZATION).cloned();
+    match (authenticate_locally(api, request), offered) {
+        (Err(problem), Some(offered))
+            if problem.kind == Kind::Unauthorized && may_be_unapplied(api, request) =>
+        {
+            // Boxed to keep the futures of all other requests small.
+            Box::pin(api.read_barrier(false)).await?;
+            // The first try has replaced a session with its token, which would not expire.
+            request.headers_mut().insert(header::AUTHORIZATION, offered);
+            authenticate_locally(api, request)
+        }
+        (result, _) => result,
+    }
+}
+
+/// Returns whether later log entries could make a rejected credential valid.
+fn may_be_unapplied(api: &ApiState, request: &Request) -> bool {
+    let offered = bearer(request.headers()).unwrap_or_default();
+    route_access(request.uri().path()).accepts_stored_tokens()
+        && (offered.starts_with(TOKEN_PREFIX) || api.lacks_key_of_session(offered))
+}
+
+fn authenticate_locally(
     api: &Arc<ApiState>,
     request: &mut Request,
 ) -> Result<(Principal, Option<Arc<Grant>>), Problem> {
@@ -140,8 +175,7 @@ fn cluster_token(
     access: RouteAccess,
     headers: &HeaderMap,
 ) -> Option<(Arc<Token>, String)> {
-    let is_allowed = matches!(access, RouteAccess::Client | RouteAccess::Metrics);
-    let memo = token_memo_name(bearer(headers).filter(|_| is_allowed)?);
+    let memo = token_memo_name(bearer(headers).filter(|_| access.accepts_stored_tokens())?);
     Some((api.token(&memo)?, memo))
 }
 

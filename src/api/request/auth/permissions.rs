@@ -16,6 +16,8 @@ use crate::api::types::problem::{Kind, Problem};
 use crate::model::{Access, By, LogEvent, MemoKind, Spec, Time, is_fetched};
 use crate::state::Memo;
 
+/// Prefix of every stored token, so that secret scanners can detect a leaked one.
+pub const TOKEN_PREFIX: &str = "horolog_";
 /// API tokens are stored in the replicated state under names that start with this prefix.
 pub const TOKEN_MEMO_PREFIX: &str = MemoKind::Token.prefix();
 /// A request that uses an API token stored in the cluster is attributed to this prefix followed by

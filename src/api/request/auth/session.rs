@@ -41,6 +41,11 @@ impl ApiState {
         URL_SAFE_NO_PAD.decode(&*memo.text).ok()?.try_into().ok()
     }
 
+    /// Returns whether `offered` is a session, but this node has no key to decrypt it with.
+    pub(super) fn lacks_key_of_session(&self, offered: &str) -> bool {
+        offered.starts_with(SESSION_PREFIX) && self.session_key().is_none()
+    }
+
     /// Encrypts an API token into a browser session that is valid until `expires`, or for
     /// [`SESSION_TTL`] by default. Creates the cluster's session encryption key if there is none
     /// yet.
