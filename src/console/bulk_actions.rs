@@ -3,7 +3,7 @@
 
 use axum::http::Method;
 use serde_json::{Map, Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::bulk_report::BulkReport;
@@ -37,6 +37,7 @@ pub struct BulkCount {
     pub skipped: BTreeMap<String, u64>,
     /// Why the first of the invalid ones is.
     pub invalid: Option<String>,
+    pub warnings: BTreeSet<String>,
     pub example: Option<BulkExample>,
 }
 
@@ -87,6 +88,7 @@ impl BulkRoute {
             add_skipped(&mut count.skipped, &page);
             count.items += page.changed as u64;
             count.invalid = count.invalid.or(page.invalid);
+            count.warnings.extend(page.warnings);
             count.example = count.example.or(page.example);
             if page.next.is_none() || visitor.elapsed() >= COUNT_TIMEOUT {
                 let prefix = page.next.map_or("", |_| "at least ");

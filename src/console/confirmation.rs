@@ -101,6 +101,7 @@ async fn bulk_scope(visitor: &Visitor, filter: &Value, count: &BulkCount) -> Mar
                 @if let Some(url) = &example.new_url { dt { "Its new URL" } dd { code { ins { (url) } } } }
             }
         }
+        @for warning in &count.warnings { p.notice { (warning) } }
         @if !count.skipped.is_empty() {
             p.notice { span { (skipped_sentences(&count.skipped)) @if let Some(reason) = &count.invalid { " " (reason) } } }
         }

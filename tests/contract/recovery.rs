@@ -6,7 +6,7 @@ use super::cli_helpers::{refuses, succeeds, warns};
 use super::task_helpers::{task, with};
 use crate::support::mock_webhook_receiver::{Reply, receiver};
 use crate::support::node_process::shared;
-use crate::support::wait_for;
+use crate::support::{now_ms, wait_for};
 
 /// Submits a task that dies with this reply from `/APP/PATH`.
 pub fn die(app: &str, id: &str, path: &str, reply: Reply) {
@@ -187,6 +187,93 @@ fn bulk_correction_sends_no_secret_to_another_host() {
     body["change"] =
         json!({ "target": { "http": { "headers": { "authorization": "Bearer y" } } } });
     assert_eq!(node.post("/v1/tasks/bulk", &body).json()["changed"], 1);
+}
+
+#[test]
+fn bulk_correction_covers_follow_ups() {
+    let app = "rc-chain";
+    let [from, to, other] =
+        ["old", "new", "other"].map(|part| receiver().url(&format!("/{app}/{part}")));
+    let call = json!({ "target": { "http": { "url": from } } });
+    let chain =
+        json!({ "delay": "1h", "on_success": with(call.clone(), json!({ "on_success": call })) });
+    for (id, url) in [("a", &from), ("b", &other)] {
+        shared().submit(&with(task(app, id, url), chain.clone()));
+    }
+    let line = format!("task bulk update --app {app} --rewrite-url {from} {to}");
+    let patched = warns(
+        &format!(r#"{line} --set '{{"delay":"2h"}}'"#),
+        "nothing was changed",
+    );
+    assert!(
+        patched.stdout.contains("1 skipped: the URL does not match"),
+        "{patched:?}"
+    );
+
+    succeeds(&format!("{line} --yes"));
+    for id in ["a", "b"] {
+        succeeds(&format!("task run {app} {id}"));
+    }
+    wait_for("both chains", || {
+        (ids("app=rc-chain&stage=done").len() == 6).then_some(())
+    });
+    let calls =
+        ["old", "new", "other"].map(|part| receiver().seen(&format!("/{app}/{part}")).len());
+    assert_eq!(calls, [0, 5, 1]);
+}
+
+#[test]
+fn repeated_bulk_correction_extends_a_url_once() {
+    let from = receiver().url("/rc-twice/");
+    let later = task("rc-twice", "a", &format!("{from}close"));
+    shared().submit(&with(later, json!({ "delay": "1h" })));
+    for _ in 0..2 {
+        succeeds(&format!(
+            "task bulk update --app rc-twice --rewrite-url {from} {from}v2/ --yes"
+        ));
+    }
+    let task = shared().get("/v1/tasks/rc-twice/a").json();
+    assert_eq!(task["target"]["http"]["url"], format!("{from}v2/close"));
+}
+
+#[test]
+fn bulk_correction_warns_of_what_it_leaves_behind() {
+    let app = "rc-warn";
+    let from = receiver().url("/rc-warn");
+    let to = "http://localhost:9/rc-warn";
+    succeeds(&format!("endpoint set {app} crm --url {from} --rate 5/s"));
+    let http = json!({ "url": from, "headers": { "authorization": "Bearer x" } });
+    let chain = json!({ "delay": "1h", "on_failure": { "target": { "http": http } } });
+    shared().submit(&with(task(app, "a", &from), chain));
+    let line = format!("task bulk update --app {app} --rewrite-url {from} {to}");
+    warns(&line, "lose the limits and credentials of rc-warn/crm");
+
+    succeeds(&format!("endpoint set {app} moved --url {to} --rate 5/s"));
+    let output = warns(&format!("{line} --yes"), "A follow-up keeps the old URL");
+    assert!(!output.stderr.contains("endpoint"), "{output:?}");
+    let task = shared().get("/v1/tasks/rc-warn/a").json();
+    assert_eq!(task["target"]["http"]["url"], to);
+    assert_eq!(task["on_failure"]["target"]["http"]["url"], from);
+}
+
+#[test]
+fn explain_doubts_the_target_of_attempts_before_a_correction() {
+    die("rc-doubt", "a", "old", Reply::Status(404));
+    let path = format!("/v1/explain?app=rc-doubt&within=10m&at={}", now_ms());
+    let doubts = || {
+        shared()
+            .get(&path)
+            .expect(200)
+            .text()
+            .contains("may have had another target")
+    };
+    assert!(!doubts());
+    succeeds(&format!(
+        "task retry rc-doubt a --url {}",
+        receiver().url("/rc-doubt/new")
+    ));
+    shared().wait_stage("rc-doubt", "a", "done");
+    assert!(doubts());
 }
 
 #[test]

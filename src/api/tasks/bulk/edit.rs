@@ -19,6 +19,7 @@ use crate::model::{
 use crate::raft::ProposalClass;
 
 const SPREAD_NEEDS_TIME: &str = "`spread` requires `due_at` or `delay` in `change`";
+const FOLLOW_UP_KEPT: &str = "A follow-up keeps the old URL, because it has a secret header. Repeat the rewrite once it has started.";
 
 /// An action with its arguments.
 pub(super) struct BulkEdit {
@@ -143,24 +144,64 @@ impl BulkEdit {
         Ok((patch, when))
     }
 
-    /// Like `patch_at`, with the corrected URL of `task`.
-    fn patch_for(&self, task: &Task, position: usize) -> Result<(TaskPatch, Option<When>), Skip> {
-        let (patch, when) = self.patch_at(position)?;
+    /// Applies `rewrite_url`. Returns the task with its follow-ups corrected, and the patch with the
+    /// task's own new URL.
+    fn rewrite(
+        &self,
+        api: &ApiState,
+        task: &Task,
+        patch: TaskPatch,
+        warnings: &mut Vec<String>,
+    ) -> Result<(Task, TaskPatch), Skip> {
+        let mut task = task.clone();
         let Some(rewrite) = &self.rewrite_url else {
-            return Ok((patch, when));
+            return Ok((task, patch));
         };
-        let target = decode_spec(task)?.target;
-        let http = target.http().ok_or(Skip::Unmatched)?;
-        let url = rewrite.apply(&http.url).ok_or(Skip::Unmatched)?;
+        let mut spec = decode_spec(&task)?;
+        let follow_ups = rewrite.apply_to_follow_ups(&mut spec);
+        if follow_ups.corrected > 0 {
+            task.spec = spec.encode();
+        }
+        if follow_ups.kept > 0 {
+            warnings.push(FOLLOW_UP_KEPT.into());
+        }
+        let http = spec.target.http();
+        let Some((http, url)) = http.zip(http.and_then(|http| rewrite.apply(&http.url))) else {
+            // A retry or a patch is meant for the tasks that call the old URL themselves.
+            let only_rewrites = self.action == TaskAction::Change && self.patch.is_none();
+            return if only_rewrites && follow_ups.corrected > 0 {
+                Ok((task, patch))
+            } else {
+                Err(Skip::Unmatched)
+            };
+        };
         let is_dropped = |name: &String| is_secret(name) && !patch.names_header(name);
         if !same_origin(&http.url, &url) && http.headers.keys().any(is_dropped) {
             return Err(Skip::Secrets);
         }
-        Ok((patch.with_url(&url)?, when))
+        let app = &task.key.app;
+        let endpoints = api
+            .cluster()?
+            .state()
+            .read(|state| [&http.url, &url].map(|url| state.endpoint_for_url(app, url).cloned()));
+        if let [Some(old), None] = endpoints {
+            warnings.push(format!(
+                "No endpoint covers the new URL, so tasks lose the limits and credentials of {app}/{}.",
+                old.name
+            ));
+        }
+        Ok((task, patch.with_url(&url)?))
     }
 
-    /// Builds the event that applies the action to this version of the task.
-    pub fn event(&self, api: &ApiState, task: &Task, position: usize) -> Result<LogEvent, Skip> {
+    /// Builds the event that applies the action to this version of the task, and adds to `warnings`
+    /// what the caller may not expect of it.
+    pub fn event(
+        &self,
+        api: &ApiState,
+        task: &Task,
+        position: usize,
+        warnings: &mut Vec<String>,
+    ) -> Result<LogEvent, Skip> {
         let key = task.key.clone();
         let by = self.by.clone();
         let if_match: IfMatch = Some((task.seq, task.version));
@@ -178,17 +219,18 @@ impl BulkEdit {
                 by,
             }),
             TaskAction::Change => {
-                let (patch, when) = self.patch_for(task, position)?;
+                let (patch, when) = self.patch_at(position)?;
+                let (task, patch) = self.rewrite(api, task, patch, warnings)?;
                 if let Some(when) = when.filter(|_| !patch.touches_spec()) {
-                    check_expiry(decode_spec(task)?.expires_at, when)?;
+                    check_expiry(decode_spec(&task)?.expires_at, when)?;
                 }
                 LogEvent::from(ChangeTask {
                     key,
                     if_match,
                     withdrawn: None,
                     when,
-                    spec: if patch.touches_spec() {
-                        Some(api.patched_spec(task, patch)?)
+                    spec: if patch.touches_spec() || self.rewrite_url.is_some() {
+                        Some(api.patched_spec(&task, patch)?)
                     } else {
                         None
                     },
@@ -196,8 +238,9 @@ impl BulkEdit {
                 })
             }
             TaskAction::Retry => {
-                let (patch, when) = self.patch_for(task, position)?;
-                (api.retry_event(task, self.current_definition, patch, when, by)?).into()
+                let (patch, when) = self.patch_at(position)?;
+                let (task, patch) = self.rewrite(api, task, patch, warnings)?;
+                (api.retry_event(&task, self.current_definition, patch, when, by)?).into()
             }
             TaskAction::Purge => PurgeTask { key, if_match, by }.into(),
             TaskAction::Done => LogEvent::from(Complete {

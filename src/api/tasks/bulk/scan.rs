@@ -227,20 +227,21 @@ impl BulkScan<'_> {
                     continue;
                 }
             }
-            let reason = match (
-                self.edit.action.blocking_stage(task.stage),
-                self.edit.event(self.api, task, position + n),
-            ) {
-                (Some(stage), _) => Some(stage),
-                (None, Err(Skip::Unmatched)) => Some("unmatched"),
-                (None, Err(Skip::Secrets)) => Some("secrets"),
-                (None, Err(Skip::Invalid(problem))) => {
+            if let Some(stage) = self.edit.action.blocking_stage(task.stage) {
+                results.push(Ok(ActionOutcome::Skipped(stage)));
+                continue;
+            }
+            let mut warnings = Vec::new();
+            let reason = match self.edit.event(self.api, task, position + n, &mut warnings) {
+                Err(Skip::Unmatched) => Some("unmatched"),
+                Err(Skip::Secrets) => Some("secrets"),
+                Err(Skip::Invalid(problem)) => {
                     let reason = || format!("{}: {}", task.key, problem.detail);
                     self.progress.invalid.get_or_insert_with(reason);
                     Some("invalid")
                 }
-                (None, Ok(event)) if self.api.authorize(&event).is_err() => Some("forbidden"),
-                (None, Ok(event)) => {
+                Ok(event) if self.api.authorize(&event).is_err() => Some("forbidden"),
+                Ok(event) => {
                     if self.progress.dry_run {
                         (self.progress.example)
                             .get_or_insert_with(|| BulkExample::new(task, &event));
@@ -251,6 +252,7 @@ impl BulkScan<'_> {
                     None
                 }
             };
+            self.progress.warnings.extend(warnings);
             // Use 0 as a placeholder for the Raft log index, because nothing has been written for
             // this task. In a dry run it stays 0.
             results.push(Ok(

@@ -4,6 +4,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::api::types::problem::Problem;
+use crate::api::types::secret_headers::same_origin;
+use crate::model::{Spec, Target, is_secret};
 
 const WILDCARD: char = '*';
 /// A wildcard stays within one segment of the path.
@@ -13,7 +15,8 @@ const WILDCARDS_MAX: usize = 8;
 /// The same for one URL: the number of positions that a wildcard may try.
 const STEPS_MAX: usize = 10_000;
 
-/// Replaces the start of each task's URL. The rest, such as the query, is kept.
+/// Replaces the start of each task's URL, and of those of its follow-ups. The rest, such as the query,
+/// is kept. A URL that is correct already does not match, so the request can be repeated.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UrlRewrite {
@@ -25,7 +28,44 @@ pub struct UrlRewrite {
     pub to: String,
 }
 
+/// What a rewrite has done to a task's follow-ups.
+#[derive(Default)]
+pub(super) struct FollowUpCounts {
+    pub corrected: usize,
+    /// Those that match, but have a secret header that must not go to another origin.
+    pub kept: usize,
+}
+
 impl UrlRewrite {
+    /// Corrects the follow-ups of `spec`, at any depth.
+    pub(super) fn apply_to_follow_ups(&self, spec: &mut Spec) -> FollowUpCounts {
+        let mut counts = FollowUpCounts::default();
+        let templates = [&mut spec.next.on_success, &mut spec.next.on_failure];
+        for template in templates.into_iter().flatten() {
+            let Ok(mut spec) = Spec::decode(&template.spec) else {
+                continue;
+            };
+            let mut own = self.apply_to_follow_ups(&mut spec);
+            if let Target::Http(http) = &mut spec.target
+                && let Some(url) = self.apply(&http.url)
+            {
+                if same_origin(&http.url, &url) || !http.headers.keys().any(|name| is_secret(name))
+                {
+                    http.url = url;
+                    own.corrected += 1;
+                } else {
+                    own.kept += 1;
+                }
+            }
+            if own.corrected > 0 {
+                template.spec = spec.encode();
+            }
+            counts.corrected += own.corrected;
+            counts.kept += own.kept;
+        }
+        counts
+    }
+
     pub(super) fn validate(&self) -> Result<(), Problem> {
         let [from, to] = [&self.from, &self.to].map(|text| text.matches(WILDCARD).count());
         let detail = if !self.from.contains("://") {
@@ -43,15 +83,27 @@ impl UrlRewrite {
         Err(Problem::invalid(detail))
     }
 
-    /// Returns the corrected URL, or `None` if `url` does not start with `from`.
+    /// Returns the corrected URL, or `None` if `url` does not start with `from` or is correct already.
     pub(crate) fn apply(&self, url: &str) -> Option<String> {
-        let literals = Vec::from_iter(self.from.split(WILDCARD));
-        let mut kept = Vec::new();
-        let mut steps = STEPS_MAX;
-        let rest = match_start(&literals, url, &mut kept, &mut steps)?;
-        let parts = self.to.split(WILDCARD).zip(kept.into_iter().chain([rest]));
+        let kept = kept_parts(&self.from, url)?;
+        // If `to` extends `from`, a repeated request would otherwise extend the URL again.
+        let extends = self.to != self.from && kept_parts(&self.from, &self.to).is_some();
+        if extends && kept_parts(&self.to, url).is_some() {
+            return None;
+        }
+        let parts = self.to.split(WILDCARD).zip(kept);
         Some(parts.flat_map(|(literal, kept)| [literal, kept]).collect())
     }
+}
+
+/// If `url` starts with `pattern`, returns what each wildcard matches, and then the rest.
+fn kept_parts<'a>(pattern: &str, url: &'a str) -> Option<Vec<&'a str>> {
+    let literals = Vec::from_iter(pattern.split(WILDCARD));
+    let mut kept = Vec::new();
+    let mut steps = STEPS_MAX;
+    let rest = match_start(&literals, url, &mut kept, &mut steps)?;
+    kept.push(rest);
+    Some(kept)
 }
 
 /// Matches `literals` with a wildcard between each two, which takes as much as it can. Returns the

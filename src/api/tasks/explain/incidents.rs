@@ -40,6 +40,8 @@ enum Incident {
 #[derive(Debug, Default)]
 struct IncidentGroup {
     attempts: usize,
+    /// The number of failures whose task was changed afterwards. Only its current target is stored.
+    before_change: usize,
     first: Time,
     last: Time,
     /// The longest delay among the late attempts.
@@ -134,6 +136,8 @@ impl IncidentCollector {
         if is_waiting && task.at >= self.from {
             found.push((Incident::Waiting, task.at, Span::ZERO));
         }
+        let may_edit = |row: &&Row| matches!(row.kind, RowKind::Changed | RowKind::Run);
+        let changed = rows.iter().rfind(may_edit).map_or(Time(0), |row| row.at);
         let mut seen: Vec<Incident> = Vec::new();
         for (incident, at, late) in found {
             let has_capacity = self.groups.len() < GROUPS_MAX;
@@ -148,6 +152,8 @@ impl IncidentCollector {
                 ..IncidentGroup::default()
             });
             group.attempts += 1;
+            group.before_change +=
+                usize::from(at <= changed && matches!(incident, Incident::Failed(_)));
             (group.first, group.last) = (group.first.min(at), group.last.max(at));
             group.worst = group.worst.max(late);
             if seen.contains(&incident) {
@@ -296,8 +302,15 @@ impl IncidentGroup {
         ];
         let statuses = statuses.into_iter().filter(|(count, _)| *count > 0);
         let statuses: Vec<String> = statuses.map(|(n, label)| format!("{n} {label}")).collect();
+        let doubt = match self.before_change {
+            0 => String::new(),
+            n => format!(
+                " {} came before a change or a manual retry, and may have had another target.",
+                pluralise(n, "attempt")
+            ),
+        };
         format!(
-            "{target}: {summary} Affected tasks now: {}. For example {}.",
+            "{target}: {summary}{doubt} Affected tasks now: {}. For example {}.",
             statuses.join(", "),
             self.examples.join(", ")
         )

@@ -144,6 +144,22 @@ mod tests {
     }
 
     #[test]
+    fn wait_before_a_change_is_not_blamed_on_the_cluster() {
+        let rows = [
+            row(1, 9_000, RowKind::Submitted, 0, 10_000),
+            row(2, 10_000, RowKind::Triggered, 1, 10_000),
+            row(3, 11_500, RowKind::Changed, 1, 10_000),
+            row(3, 11_500, RowKind::Triggered, 2, 10_000),
+            ended(row(4, 11_900, RowKind::Done, 2, 0), 11_500, 0, 200),
+        ];
+        let text = explanation(&task(Stage::Done, 11_900), &rows);
+        assert!(
+            text.contains("late: 1s500ms waiting for its target until it was changed."),
+            "{text}"
+        );
+    }
+
+    #[test]
     fn lateness_is_split_by_cause() {
         let rows = [
             row(1, 11_000, RowKind::Submitted, 0, 10_000),

@@ -31,6 +31,8 @@ pub(super) struct Narrator<'a> {
     /// Why the attempt was most recently taken from its node or worker and dispatched again.
     redispatch_cause: RedispatchCause,
     trigger_delay: DelayCause,
+    /// When the task was last changed.
+    changed: Time,
     pub attempts: Vec<(&'a Row, LatenessBreakdown)>,
     pub sentences: Vec<String>,
     /// The number of sentences for each row.
@@ -58,6 +60,7 @@ impl<'a> Narrator<'a> {
             first_dispatched: None,
             redispatch_cause: RedispatchCause::ShardMoved,
             trigger_delay: DelayCause::Uncommitted,
+            changed: Time(0),
             attempts: Vec::new(),
             sentences: Vec::new(),
             counts: Vec::new(),
@@ -153,6 +156,7 @@ impl<'a> Narrator<'a> {
         if row.until.0 != 0 {
             self.due = row.until;
         }
+        self.changed = row.at;
         self.submitted = self.submitted.max(row.at.min(self.due));
         let due = self.due;
         self.push(format!(
@@ -204,6 +208,7 @@ impl<'a> Narrator<'a> {
         self.trigger_delay = match row.by.as_deref() {
             Some(FlowAction::BACKLOG_CAUSE) => DelayCause::Backlog,
             Some(FlowAction::PAUSE_CAUSE) => DelayCause::Queued(Wait::Paused),
+            _ if self.changed > self.due.max(self.submitted) => DelayCause::Changed,
             _ => DelayCause::Uncommitted,
         };
         self.triggered = Some(row.at);
@@ -275,7 +280,10 @@ impl<'a> Narrator<'a> {
                 trigger_delay: self.trigger_delay,
                 started: end.started,
                 queued: end.queued,
-                waited_for: end.waited_for,
+                queue_delay: match (self.executor, end.waited_for) {
+                    (ExecutorKind::Worker, Wait::Turn) => DelayCause::Unleased,
+                    (_, wait) => DelayCause::Queued(wait),
+                },
             };
             self.push(lateness.sentence(row.fence.attempt));
             self.attempts.push((row, lateness));

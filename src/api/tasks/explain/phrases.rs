@@ -26,7 +26,7 @@ pub struct LatenessBreakdown {
     pub started: Time,
     pub queued: Span,
     /// Why the attempt was queued.
-    pub waited_for: Wait,
+    pub queue_delay: DelayCause,
 }
 
 /// Why an attempt was redispatched.
@@ -54,6 +54,10 @@ pub enum DelayCause {
     Uncommitted,
     /// Earlier tasks for the same destination had not started yet.
     Backlog,
+    /// The task was due and waiting when it was changed. The history does not show what it waited for.
+    Changed,
+    /// No worker leased the task.
+    Unleased,
     Redispatched(RedispatchCause),
     Queued(Wait),
     Node,
@@ -66,6 +70,8 @@ impl DelayCause {
         match self {
             DelayCause::Submitted => "because it was submitted late",
             DelayCause::Uncommitted => "until its trigger was committed",
+            DelayCause::Changed => "waiting for its target until it was changed",
+            DelayCause::Unleased => "until a worker leased it",
             DelayCause::Backlog => "in the backlog of its target",
             DelayCause::Redispatched(RedispatchCause::PolicyChanged) => {
                 "until it was dispatched under a new policy"
@@ -115,6 +121,8 @@ impl DelayCause {
                 "the delivery policy changed"
             }
             DelayCause::Redispatched(RedispatchCause::Deferred) => "the key or target was blocked",
+            DelayCause::Changed => "the task waited for its target until it was changed",
+            DelayCause::Unleased => "no worker was free, or the queue was paused or at a limit",
             DelayCause::Backlog => "the target had a backlog of earlier tasks",
             DelayCause::Queued(Wait::Turn) => {
                 "the target had reached a concurrency or rate limit, or lacked credentials"
@@ -181,7 +189,7 @@ impl LatenessBreakdown {
                 triggered.since(first_dispatched),
                 DelayCause::Redispatched(self.redispatch_cause),
             ),
-            (queued, DelayCause::Queued(self.waited_for)),
+            (queued, self.queue_delay),
             (Span(rest.0 - queued.0), DelayCause::Node),
         ]
     }

@@ -5,7 +5,7 @@ use clap::{ArgAction, Args};
 use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::list::TaskFilterArgs;
 use super::update::parse_set_flag;
@@ -69,6 +69,7 @@ struct BulkTotals {
     as_of: Option<String>,
     example: Option<BulkExample>,
     invalid: Option<String>,
+    warnings: BTreeSet<String>,
 }
 
 /// Applies the action to the matching tasks or, without `--yes`, only counts them.
@@ -86,6 +87,9 @@ pub async fn bulk(server: &ApiClient, args: &TaskBulkArgs) -> Result<()> {
         }
         if let Some(reason) = &totals.invalid {
             print_note(&cell(reason));
+        }
+        for warning in &totals.warnings {
+            print_note(&format!("warning: {}", cell(warning)));
         }
         if let Some(task) = totals.example.filter(|task| task.new_url.is_some()) {
             let [app, id] = [&task.app, &task.id].map(cell);
@@ -136,6 +140,7 @@ async fn send_all_pages(
         }
         counts.example = counts.example.or(page.example);
         counts.invalid = counts.invalid.or(page.invalid);
+        counts.warnings.extend(page.warnings);
         cursor = page.next;
         counts.as_of = page.as_of;
         if cursor.is_none() {
