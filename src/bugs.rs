@@ -154,6 +154,8 @@ bugs! {
     AlertRepeated = "alert-repeated",
     /// Seeded bug: a success does not reset a notification rule's count of failures.
     StreakNotReset = "streak-not-reset",
+    /// Seeded bug: a notification rule does not count a failed task that is replaced before its retry.
+    ReplacedFailureIgnored = "replaced-failure-ignored",
 
     // Flows, endpoints and upserts.
     /// Seeded bug: resuming an application does not wake the flows that its pause has blocked.

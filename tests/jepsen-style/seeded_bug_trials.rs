@@ -108,6 +108,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::RepeatUnchecked
         | Bug::KeyNotHeld
         | Bug::DeadLetterLosesPlace
+        | Bug::ReplacedFailureIgnored
         | Bug::HandlerEndsStreak => &[WORK_MODEL],
         Bug::OccurrenceLost => &[SIMULATED, KILLS],
         Bug::PlannedTwice

@@ -24,10 +24,49 @@ struct Streaks {
     target: Option<String>,
 }
 
+/// How an attempt or a task has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ending {
+    Done,
+    Dead,
+    Retrying,
+    /// The task was replaced while it waited for a retry.
+    Replaced,
+}
+
+impl Ending {
+    fn is_counted(self, count_retries: bool) -> bool {
+        match self {
+            Ending::Done | Ending::Dead => true,
+            Ending::Retrying => count_retries,
+            // Otherwise the rule has counted the failed attempt already.
+            Ending::Replaced => !count_retries,
+        }
+    }
+}
+
 impl State {
     /// Counts a task that has just finished, or failed an attempt. For a run, call it before its
     /// schedule records the end.
     pub(super) fn count_outcome(&mut self, entry: EntryContext, seq: Seq) {
+        match self.stage(seq) {
+            Some(Stage::Done) => self.count_ending(entry, seq, Ending::Done),
+            Some(Stage::Dead) => self.count_ending(entry, seq, Ending::Dead),
+            Some(Stage::Retrying) => self.count_ending(entry, seq, Ending::Retrying),
+            _ => {}
+        }
+    }
+
+    /// From feature level 15, counts a task that is about to be replaced after a failed attempt. A
+    /// debounced task may never use up its attempts, although all of them fail.
+    pub(super) fn count_replaced(&mut self, entry: EntryContext, seq: Seq) {
+        let has_failed = self.table.task(seq).is_some_and(|task| task.tries > 0);
+        if has_failed && self.table.has_work_items && !bugs::on(Bug::ReplacedFailureIgnored) {
+            self.count_ending(entry, seq, Ending::Replaced);
+        }
+    }
+
+    fn count_ending(&mut self, entry: EntryContext, seq: Seq, ending: Ending) {
         let rules = self.memos.rules();
         let task = rules.apps().next().and_then(|_| self.table.task(seq));
         let Some(task) = task.filter(|task| rules.watching(&task.key.app).next().is_some()) else {
@@ -37,19 +76,15 @@ impl State {
             return;
         };
         let key = task.key.clone();
-        let failure = match task.stage {
-            Stage::Done => None,
-            Stage::Dead | Stage::Retrying => Some(Failure {
-                at: entry.now,
-                app: None,
-                task: key.id.to_string(),
-                error: shorten(
-                    task.error.as_deref().unwrap_or_default(),
-                    ALERT_ERROR_BYTES_MAX,
-                ),
-            }),
-            _ => return,
-        };
+        let failure = (ending != Ending::Done).then(|| Failure {
+            at: entry.now,
+            app: None,
+            task: key.id.to_string(),
+            error: shorten(
+                task.error.as_deref().unwrap_or_default(),
+                ALERT_ERROR_BYTES_MAX,
+            ),
+        });
         if let Some(marker) = fields.notification.map(|m| m.trim_end_matches(TEST_SUFFIX)) {
             let sender = rules
                 .watching(&key.app)
@@ -63,7 +98,7 @@ impl State {
         let is_handler = work.handles_failure() && !bugs::on(Bug::HandlerEndsStreak);
         let schedule = fields.schedule.map(|id| split_schedule_id(id).1);
         let counting = rules.watching(&key.app).filter(|(_, active)| {
-            (task.stage.is_final() || active.rule.count_retries) && active.rule.covers(&fields)
+            ending.is_counted(active.rule.count_retries) && active.rule.covers(&fields)
         });
         let counting = counting.map(|(rule, active)| {
             let app = rule.covers_all_apps().then_some(&*key.app);

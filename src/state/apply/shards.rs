@@ -85,6 +85,11 @@ impl State {
         let listed = event.attempts.iter().take(ASSIGN_MAX);
         for (seq, fence) in listed.clone() {
             self.end_revoked_lease(*seq, *fence);
+            // A restore has ended the attempt. If the task ran again first, cancelling it as
+            // overdue would also cancel a successor that is not.
+            if *event.cause == *State::RESTORE_ACTOR {
+                self.replace_with_successor(entry, *seq);
+            }
         }
         let open = listed.filter(|(seq, fence)| self.is_current_attempt(*seq, *fence));
         let mut lost: Vec<Seq> = open.map(|(seq, _)| *seq).collect();

@@ -178,6 +178,7 @@ impl State {
         mut state: UpsertState,
         origin: Option<WorkItemOrigin>,
     ) {
+        self.count_replaced(entry, seq);
         let row = upsert_row(&next, UpsertEffect::Replaced);
         let due = next.due();
         let Successor {
@@ -233,11 +234,19 @@ impl State {
     /// Replaces a task that has begun to wait for a retry with its successor, if it has one. Below
     /// feature level 15, the successor waits until the task has finished.
     pub(super) fn replace_retrying(&mut self, entry: EntryContext, seq: Seq) {
+        if self.table.has_work_items {
+            self.replace_with_successor(entry, seq);
+        }
+    }
+
+    /// Replaces a task with its successor, if it has one. No attempt of the task may be running.
+    pub(super) fn replace_with_successor(&mut self, entry: EntryContext, seq: Seq) {
         let state = self.table.upsert_state(seq);
-        let state = state.filter(|state| state.successor.is_some() && self.table.has_work_items);
+        let state = state.filter(|state| state.successor.is_some());
         if let Some(mut state) = state.cloned()
             && let Some(next) = state.successor.take()
         {
+            self.close_attempt(seq);
             let origin = self.table.work(seq).successor_origin;
             self.replace_in_place(entry, seq, next, state, origin);
         }

@@ -17,6 +17,7 @@ use crate::state::apply::State;
 use crate::state::apply::restore_hold::RESTORE_MEMO;
 use crate::state::query::{ListScan, TaskFilter};
 use crate::state::record::layer::has_deadline;
+use crate::state::record::upsert::Successor;
 use crate::state::record::{Memo, Ownership};
 use crate::state::store::StoreFault;
 use crate::state::table::deadlines::Suspended;
@@ -63,7 +64,7 @@ struct Inventory {
     /// suspends.
     apps: Suspended,
     /// The attempts that need a new fencing token: those that wait for a worker or were dispatched
-    /// to a node of the old cluster.
+    /// to a node of the old cluster. Also the tasks that a restore replaces with their successors.
     redispatch: Vec<(Seq, Fence)>,
     report: HeldWork,
 }
@@ -191,6 +192,15 @@ impl State {
         Ok(())
     }
 
+    /// Reads a task's record again only if it is due, which few tasks in a large store are.
+    fn successor_of_due(&self, task: &Task, now: Time) -> Result<Option<Successor>, StoreFault> {
+        if !task.stage.is_open() && !TaskFilter::awaits_attempt_before(task, now) {
+            return Ok(None);
+        }
+        let found = self.task_with_successor(&task.key)?;
+        Ok(found.and_then(|(_, successor)| successor))
+    }
+
     fn inventory(&self, node: NodeId, now: Time) -> Result<Inventory, StoreFault> {
         let mut inventory = Inventory::default();
         for app in self.memos.rules().apps() {
@@ -211,7 +221,9 @@ impl State {
             while !self.list_step(&mut listing)? {}
             let page = listing.into_page();
             for task in &page.tasks {
-                inventory.add_task(task, self.table.has_attempt(task), node, now);
+                let successor = self.successor_of_due(task, now)?;
+                let has_attempt = self.table.has_attempt(task);
+                inventory.add_task(task, successor, has_attempt, node, now);
             }
             after = page.next;
             if after.is_none() {
@@ -258,7 +270,14 @@ impl Inventory {
         }
     }
 
-    fn add_task(&mut self, task: &Task, has_attempt: bool, node: NodeId, now: Time) {
+    fn add_task(
+        &mut self,
+        task: &Task,
+        successor: Option<Successor>,
+        has_attempt: bool,
+        node: NodeId,
+        now: Time,
+    ) {
         self.add_chain(&task.key, &task.spec);
         let app = &task.key.app;
         if has_deadline(task.stage) {
@@ -266,6 +285,18 @@ impl Inventory {
             deadlines.insert((task.at, task.seq));
         }
         let queued = is_fetched(&task.spec);
+        let is_in_flight =
+            task.stage == Stage::Accepted || (task.stage == Stage::Running && queued);
+        if let Some(successor) = successor {
+            self.add_chain(&task.key, &successor.submit.spec);
+            if !is_in_flight {
+                self.redispatch.push((task.seq, task.fence));
+                if successor.due() < now {
+                    self.add_overdue(app, successor.due());
+                }
+                return;
+            }
+        }
         let redispatch = match (task.stage, queued) {
             (Stage::Triggered, true) => true,
             (Stage::Triggered | Stage::Running, false) => task.owner != node,
@@ -274,14 +305,12 @@ impl Inventory {
         if redispatch && has_attempt {
             self.redispatch.push((task.seq, task.fence));
         }
-        match (task.stage, queued) {
-            (Stage::Accepted, _) | (Stage::Running, true) => {
-                *self.report.in_flight.entry(app.clone()).or_default() += 1;
-            }
-            // A delivery that was in flight at the time of the backup is due again as soon as its
+        if is_in_flight {
+            *self.report.in_flight.entry(app.clone()).or_default() += 1;
+        } else if task.stage == Stage::Running {
+            // A delivery that was running at the time of the backup is due again as soon as its
             // shard has an owner.
-            (Stage::Running, false) => self.add_overdue(app, task.due),
-            _ => {}
+            self.add_overdue(app, task.due);
         }
         if TaskFilter::awaits_attempt_before(task, now) {
             self.add_overdue(app, task.at);

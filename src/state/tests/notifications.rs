@@ -1,6 +1,7 @@
 //! Tests for the state of notification rules, and for the event that reports an alert.
 
 use super::schedules::{every, put, run_now, stop};
+use super::upsert::{always, version};
 use super::*;
 use crate::model::format_tests::assert_frozen;
 use crate::model::limits::{
@@ -155,6 +156,28 @@ fn retries_count_only_on_request_and_labels_filter() {
         fx.apply(failed(&task));
         expect_task(fx.apply(cancel("a")));
         assert_eq!(fx.streak(""), streak, "{rule}");
+    }
+}
+
+#[test]
+fn task_that_is_replaced_before_its_retry_counts_once() {
+    for (level, rule, streak) in [
+        (Level::NOTIFICATIONS, r#"{"failures":5}"#, None),
+        (Level::NEWEST, r#"{"failures":5}"#, Some((1, 0))),
+        (
+            Level::NEWEST,
+            r#"{"failures":5,"count_retries":true}"#,
+            Some((1, 0)),
+        ),
+    ] {
+        let mut fx = watching(rule);
+        fx.apply(Raise { level });
+        let task = fx.submit_at("a", 0);
+        fx.apply(failed(&task));
+        for n in [2, 3] {
+            expect_task(fx.apply(always(&version(n), 5_000)));
+        }
+        assert_eq!(fx.streak(""), streak, "{level:?} {rule}");
     }
 }
 

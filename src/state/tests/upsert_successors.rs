@@ -263,3 +263,26 @@ fn successor_is_hashed_and_survives_a_snapshot() {
     fx.apply(done(&first));
     assert_successor_started(&fx, &first, Stage::Done);
 }
+
+#[test]
+fn restore_replaces_a_task_unless_its_receiver_has_accepted_it() {
+    for stage in [Stage::Triggered, Stage::Running, Stage::Accepted] {
+        let (mut fx, first) = with_successor();
+        match stage {
+            Stage::Running => drop(fx.apply(started(&first))),
+            Stage::Accepted => drop(fx.apply(accepted(&first))),
+            _ => {}
+        }
+        assert!(fx.restore_after(100).apps.is_empty(), "nothing is overdue");
+        fx.reinstall();
+        let task = fx.task("a");
+        let expected = match stage {
+            Stage::Accepted => (stage, 1, Some((2, 6_000))),
+            _ => (Stage::Scheduled, 2, None),
+        };
+        assert_eq!(
+            (task.stage, version_of(&task.spec), successor(&fx.state)),
+            expected
+        );
+    }
+}

@@ -80,7 +80,7 @@ fn compare_with_log(
                 // starts with deliveries paused, but it still triggers and redispatches due tasks.
                 let skipped = (&*logged.stage, &*restored.stage) == ("scheduled", "cancelled")
                     && is_run_in_operator_pause(restore, key);
-                // An upsert replaces an attempt that the pause has kept from starting.
+                // A successor replaces a task whose attempt the restore has ended.
                 let replacement = replayed.model.replacement_at(key, logged.index);
                 let was_replaced = replacement.is_some() && restored.due_ms == replacement;
                 let cancelled = skipped || is_superseded_run(restore, tasks, key, restored);

@@ -162,6 +162,9 @@ impl Model {
         match self.status(id) {
             Some(Status::Running) => self.task(id).successor = Some(work),
             Some(Status::Waiting(_)) => {
+                if self.task(id).attempts_left < ATTEMPTS {
+                    self.count_outcome(id, Status::Dead);
+                }
                 let created = self.task(id).created;
                 self.create(id, work);
                 self.task(id).created = created;

@@ -107,17 +107,17 @@ impl Model {
         }
     }
 
-    /// Notes whether the task's current version is replaced if its attempt is recalled.
+    /// Notes whether the task's current version has a successor, which replaces it in a restore.
     pub(super) fn record_replacement(&mut self, at: EntryInfo, seq: u64) {
         let ModelTask { key, upsert, .. } = &self.tasks[&seq];
-        let next = upsert.pending_since.and(upsert.successor.as_ref());
+        let next = upsert.successor.as_ref();
         if next.is_some() || self.replacements.contains_key(key) {
             let versions = self.replacements.entry(key.clone()).or_default();
             versions.insert(at.index, next.map(|next| next.due));
         }
     }
 
-    /// Returns the due time that the task's version from `index` gets if its attempt is recalled.
+    /// Returns the due time that the task's version from `index` gets from its successor.
     pub fn replacement_at(&self, key: &TaskKey, index: u64) -> Option<u64> {
         *self.replacements.get(key)?.get(&index)?
     }
