@@ -72,7 +72,9 @@ fn keeps_a_certificate_until_the_new_pair_is_complete() {
             "--api",
             "127.0.0.1",
         ];
-        assert_eq!(cli(&[&args, extra].concat(), &[]).code, Some(0));
+        // The first time, the CA that clients are to trust does not exist yet.
+        let output = cli(&[&args, extra].concat(), &[("HOROLOG_CA", &path("ca.pem"))]);
+        assert_eq!(output.code, Some(0), "{output:?}");
     };
     let install = |from, to| fs::copy(path(from), path(to)).unwrap();
     issue(&["--days", "30"]);

@@ -7,6 +7,7 @@ use crate::support::background_load::{FULL, Load, LoadSize, SMALL, StopOnDrop};
 use crate::support::cluster::Cluster;
 use crate::support::http_client::Client;
 use crate::support::mock_webhook_receiver::Receiver;
+use crate::support::node_process::{Node, cli};
 use crate::support::redelivery_checks::assert_redeliveries_explained;
 use crate::support::replica_consistency::assert_same_state;
 use crate::support::task_helpers::{self, repeated, submit_until_acked, task, wait_all_done};
@@ -262,4 +263,16 @@ fn soak_idle_nodes_use_little_cpu() {
         let share = (node.cpu_time() - before).div_duration_f64(seconds(60));
         assert!(share < IDLE_SHARE_MAX, "node {}: {share}", node.id);
     }
+}
+
+#[test]
+fn cli_skips_a_frozen_node() {
+    let [frozen, healthy] = [Node::single(&[]), Node::single(&[])];
+    frozen.freeze();
+    let servers = format!("{},{}", frozen.url(), healthy.url());
+    let output = cli(&["app", "pause", "shop"], &[("HOROLOG_SERVER", &servers)]);
+    frozen.resume();
+    assert_eq!(output.code, Some(0), "{output:?}");
+    let is_paused = |node: Node| node.get("/v1/apps").text().contains("shop");
+    assert_eq!([frozen, healthy].map(is_paused), [false, true]);
 }

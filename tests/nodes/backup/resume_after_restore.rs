@@ -247,3 +247,51 @@ fn restore_warns_that_it_revives_tokens() {
     assert_success(&output);
     assert!(String::from_utf8_lossy(&output.stderr).contains("valid again"));
 }
+
+#[test]
+fn skip_keeps_a_successor_that_is_not_overdue() {
+    let old = Node::single(&[]);
+    let receiver = Receiver::start();
+    receiver.script("a", vec![Reply::Hang]);
+    let upsert = |due_ms| {
+        let mut body = with(
+            task("a", due_ms, &receiver.url),
+            json!({ "replace": "always" }),
+        );
+        body["target"]["http"]["timeout"] = json!("10m");
+        submit_until_acked(&mut old.client(), &body).json()
+    };
+    let key = format!("{APP}/a");
+    upsert(now_ms());
+    wait_stage(&old, &key, "running");
+    let later = upsert(now_ms() + 3_600_000)["successor"]["due_at"].clone();
+
+    let root = tempdir().unwrap();
+    let (node, report) = start_restored(root.path(), &save(&old, root.path()));
+    succeed(&node, &["backup", "resume", "--overdue=skip"]);
+    let restored = node.get(&format!("/v1/tasks/{key}")).json();
+    assert_eq!(restored["stage"], "scheduled");
+    assert_eq!(restored["due_at"], later);
+    assert_eq!(report["overdue"], json!([]));
+}
+
+#[test]
+fn commands_point_to_work_that_the_restore_still_pauses() {
+    let old = Node::single(&[]);
+    let receiver = Receiver::start();
+    create(
+        &mut old.client(),
+        &definition("shop.a", "1d", &receiver.url, json!({})),
+    );
+    let root = tempdir().unwrap();
+    let (node, _) = start_restored(root.path(), &save(&old, root.path()));
+    let warns = |args: &[&str]| {
+        let output = node.cli(args);
+        assert_eq!(output.code, Some(0), "{output:?}");
+        output.stderr.contains("`horolog backup resume")
+    };
+    let commands = [&["cluster", "status"][..], &["app", "resume", "shop"]];
+    assert_eq!(commands.map(warns), [true, true]);
+    succeed(&node, &["backup", "resume"]);
+    assert_eq!(commands.map(warns), [false, false]);
+}

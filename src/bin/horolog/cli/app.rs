@@ -5,8 +5,8 @@ use clap::Subcommand;
 use serde_json::json;
 
 use super::client::{ApiClient, RemoteCommand, api_path};
-use super::key;
 use super::output::{cell, print_line, print_rows};
+use super::{key, restore_pauses};
 use horolog::api::response_types::{AppView, Apps};
 
 #[derive(Debug, Subcommand)]
@@ -42,7 +42,14 @@ pub async fn run(args: RemoteCommand<AppCommand>) -> Result<()> {
             let body = reason.map_or(json!({}), |reason| json!({ "reason": reason }));
             server.post(api_path(["apps", &app, "pause"])).json(&body)
         }
-        AppCommand::Resume { app } => server.post(api_path(["apps", &app, "resume"])),
+        AppCommand::Resume { app } => {
+            server
+                .post(api_path(["apps", &app, "resume"]))
+                .await?
+                .print(print_app)?;
+            restore_pauses::warn_of_schedules(&server, &app).await;
+            return Ok(());
+        }
         AppCommand::Key(verb) => return key::run(&server, verb).await,
         AppCommand::List => return server.get("/v1/apps").await?.print(print_apps),
     };

@@ -27,6 +27,7 @@ mod output;
 mod queue;
 mod read_back;
 mod receiver;
+mod restore_pauses;
 mod schedule;
 mod serve;
 mod shards;

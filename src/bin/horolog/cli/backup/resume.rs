@@ -10,9 +10,10 @@ use super::ordered_backlogs;
 use super::restore::RESTORE_ACTOR;
 use crate::cli::client::{ApiClient, api_path};
 use crate::cli::output::{plural, print_line, print_note};
-use horolog::api::response_types::{Apps, BulkProgress, ListedSchedule, SchedulePage};
+use crate::cli::restore_pauses;
+use horolog::api::response_types::{Apps, BulkProgress};
 use horolog::model::limits::PAGE_MAX;
-use horolog::model::{Clock as _, Span, Time, split_schedule_id};
+use horolog::model::{Clock as _, Span, Time};
 use horolog::node::SystemClock;
 use horolog::queue::Rate;
 
@@ -52,7 +53,7 @@ pub async fn run(server: &ApiClient, args: &ResumeArgs) -> Result<()> {
         print_note("warning: --pace has no effect with --overdue skip");
     }
     let paused_by = paused_apps(server).await?;
-    let schedules = restored_schedules(server).await?;
+    let schedules = restore_pauses::schedules(server, None).await?;
     let restored = paused_by
         .iter()
         .filter(|(_, by)| *by == RESTORE_ACTOR)
@@ -177,7 +178,7 @@ impl OverdueBacklog<'_> {
         let paced = format!("{} will run at the given pace", overdue_tasks(changed));
         Ok(match skipped {
             0 => paced,
-            _ => format!("{paced}; {skipped} could not be rescheduled and will run now"),
+            _ => format!("{paced}; {skipped} could not be rescheduled, and will run or expire now"),
         })
     }
 
@@ -226,30 +227,6 @@ async fn paused_apps(server: &ApiClient) -> Result<BTreeMap<String, String>> {
         .into_iter()
         .map(|app| (app.app, app.by.unwrap_or_default()));
     Ok(paused.collect())
-}
-
-/// The ids of the schedules that a restore has paused, by application.
-async fn restored_schedules(server: &ApiClient) -> Result<BTreeMap<String, Vec<String>>> {
-    let mut found = BTreeMap::<_, Vec<_>>::new();
-    let mut cursor = None;
-    loop {
-        let list = server.get("/v1/schedules").query("state", Some("paused"));
-        let page: SchedulePage = list.query("cursor", cursor).await?.parse()?;
-        for ListedSchedule { schedule, .. } in page.schedules {
-            if schedule
-                .paused
-                .is_some_and(|pause| &*pause.by == RESTORE_ACTOR)
-            {
-                let id = schedule.definition.id.to_string();
-                let app = split_schedule_id(&id).0.to_owned();
-                found.entry(app).or_default().push(id);
-            }
-        }
-        cursor = page.next;
-        if cursor.is_none() {
-            return Ok(found);
-        }
-    }
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use hyper::body::Incoming;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use super::output::table::enable_wide;
 use horolog::executor::{Connector, Guard, TrustStore};
@@ -24,6 +25,8 @@ pub use response::{ApiResponse, BodyStream, LineStream, RequestRejected, is_reje
 
 /// The additional timeout of a request that reads every schedule.
 pub const SCAN_TIMEOUT: Span = Span::minutes(10);
+/// How long a node may take to show that it is alive, if there is another to try.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// No node could be reached.
 #[derive(Debug, thiserror::Error)]
@@ -93,7 +96,7 @@ impl ApiClient {
     }
 
     /// Sends a request whose URI is a path, and returns as soon as the response headers arrive. Tries
-    /// the next node only if no connection was made, so no request is sent twice.
+    /// the next node only if the request was not sent, so it never takes effect twice.
     async fn send_streaming(
         &self,
         request: http::Request<Full<Bytes>>,
@@ -103,6 +106,11 @@ impl ApiClient {
         for index in (first..self.bases.len()).chain(0..first) {
             self.current.store(index, Ordering::Relaxed);
             let base = &self.bases[index];
+            let is_last = failures.len() + 1 == self.bases.len();
+            if !is_last && self.is_hung(base).await? {
+                failures.push(format!("{base} did not respond within {PROBE_TIMEOUT:?}"));
+                continue;
+            }
             let mut attempt = request.clone();
             *attempt.uri_mut() = format!("{base}{}", request.uri()).parse()?;
             let error = match self.client.request(attempt).await {
@@ -124,6 +132,14 @@ impl ApiClient {
             "is the server running?"
         };
         Err(Unreachable(format!("{}; {hint}", failures.join("; "))).into())
+    }
+
+    /// The kernel accepts connections for a frozen process, so only a request can tell.
+    async fn is_hung(&self, base: &str) -> Result<bool> {
+        let response = self.client.get(format!("{base}/livez").parse()?);
+        // Reading the body frees the connection for the real request, which reports any error.
+        let probe = async { read_body(response.await?).await };
+        Ok(tokio::time::timeout(PROBE_TIMEOUT, probe).await.is_err())
     }
 
     async fn send_buffered(

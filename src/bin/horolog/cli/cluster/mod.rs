@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use super::client::{ApiClient, RemoteCommand, SCAN_TIMEOUT, api_path};
 use super::output::{cell, plural, print_line, print_note, print_rows, print_table};
+use super::restore_pauses;
 use super::schedule::limits::{self, ScheduleLimitsArgs};
 use certs::CertsArgs;
 use horolog::api::response_types::{CheckView, ClusterDto, MaintenanceRunView, NodeDto, Targets};
@@ -132,6 +133,10 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs a `cluster` subcommand.
 pub async fn run(args: RemoteCommand<ClusterCommand>) -> Result<()> {
+    // `certs` needs no server, and may be about to create the file that `--ca` names.
+    if let ClusterCommand::Certs(certs) = &args.verb {
+        return certs::run(certs);
+    }
     let server = ApiClient::new(&args.remote)?;
     let change = |path: &str, body: Value| {
         server
@@ -140,9 +145,12 @@ pub async fn run(args: RemoteCommand<ClusterCommand>) -> Result<()> {
             .extend_timeout(MEMBERSHIP_TIMEOUT)
     };
     let response = match args.verb {
-        // `certs` only writes local files and needs no server.
-        ClusterCommand::Certs(certs) => return certs::run(&certs),
-        ClusterCommand::Status => server.get("/v1/cluster").await?,
+        ClusterCommand::Certs(_) => unreachable!("handled above"),
+        ClusterCommand::Status => {
+            server.get("/v1/cluster").await?.print(print_status)?;
+            restore_pauses::warn_of_apps(&server).await;
+            return Ok(());
+        }
         ClusterCommand::Targets => return server.get("/v1/targets").await?.print(print_targets),
         ClusterCommand::Add { id, peer, learner } => {
             let body = json!({ "id": id, "peer": peer, "promote": !learner });

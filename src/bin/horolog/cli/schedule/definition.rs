@@ -165,6 +165,11 @@ impl DefinitionArgs {
     fn plain_fields(&self) -> Vec<(&'static str, Value)> {
         let list = |items: &[String]| json!(Some(items).filter(|items| !items.is_empty()));
         let json_or_text = |text: &String| serde_json::from_str(text).unwrap_or(json!(text));
+        // The server then names the missing `window`.
+        let catch_up = self.catch_up.as_ref().map(|text| match text.as_str() {
+            "all" => json!({ "all": {} }),
+            _ => json_or_text(text),
+        });
         vec![
             ("description", json!(self.description)),
             ("crons", list(&self.cron)),
@@ -174,7 +179,7 @@ impl DefinitionArgs {
             ("dialect", json!(self.dialect)),
             ("dst", json!(self.dst)),
             ("overlap", json!(self.overlap)),
-            ("catch_up", json!(self.catch_up.as_ref().map(json_or_text))),
+            ("catch_up", json!(catch_up)),
             ("misfire", json!(self.misfire)),
             ("calendars.except", list(&self.except)),
             ("calendars.then", json!(self.then)),
