@@ -35,7 +35,7 @@ pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
     // matched to a client's response.
     let mut popped = replayed.model.sets.popped.clone();
     for (op, (index, returned)) in run.ops.iter().filter_map(|op| Some((op, pop_result(op)?))) {
-        for task in op.response["tasks"].as_array().into_iter().flatten() {
+        for task in op.tasks() {
             let name = |field: &str| task[field].as_str().unwrap_or_default().to_owned();
             let key = (name("app"), name("id"));
             let shard = shard_of(&key, returned.total.max(1));

@@ -97,7 +97,7 @@ fn from_listing(run: &RecordedRun, listing: &Op) -> FinalState {
         .filter_map(|op| op.app.as_deref())
         .collect();
     let mut tasks = BTreeMap::new();
-    for task in listing.response["tasks"].as_array().into_iter().flatten() {
+    for task in listing.tasks() {
         let text = |name: &str| task[name].as_str().unwrap_or_default().to_owned();
         let key = (text("app"), text("id"));
         let Some(version) = TaskVersion::from_json(task) else {

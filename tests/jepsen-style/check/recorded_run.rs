@@ -1,9 +1,10 @@
 //! Loads a run directory: the history, deliveries, faults, exported logs and node status reports.
 
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::fs;
 use std::path::Path;
+use std::rc::Rc;
 
 use super::Findings;
 use super::json_helpers::timestamp_ms;
@@ -33,10 +34,18 @@ pub struct Op {
     pub end: Completion,
     /// When the operation completed; `u64::MAX` if its outcome is unknown.
     pub completed_us: u64,
+    /// The response, without its [`tasks`](Op::tasks).
     pub response: Value,
+    /// Successive listings show mostly the same tasks, so equal ones share their memory.
+    tasks: Vec<Rc<Value>>,
 }
 
 impl Op {
+    /// Returns the tasks that the response lists.
+    pub fn tasks(&self) -> impl Iterator<Item = &Value> {
+        self.tasks.iter().map(Rc::as_ref)
+    }
+
     pub fn is_ok(&self) -> bool {
         self.end == Completion::Ok
     }
@@ -295,6 +304,7 @@ fn parse_ops(text: &str, findings: &mut Findings) -> Vec<Op> {
     const NON_TASK_KINDS: [&str; 6] = ["list", "bulk", "pause", "resume", "schedule", "shards"];
     let mut ops: Vec<Op> = Vec::new();
     let mut positions: BTreeMap<u64, usize> = BTreeMap::new();
+    let mut listed = HashSet::new();
     // A long history fits in memory only once, so parse it line by line.
     for line in text.lines().filter(|line| !line.trim().is_empty()) {
         let mut line = serde_json::from_str::<Value>(line).unwrap_or_else(|_| line.into());
@@ -332,6 +342,7 @@ fn parse_ops(text: &str, findings: &mut Findings) -> Vec<Op> {
                 end: Completion::Unknown,
                 completed_us: u64::MAX,
                 response: Value::Null,
+                tasks: Vec::new(),
             });
             continue;
         }
@@ -358,6 +369,10 @@ fn parse_ops(text: &str, findings: &mut Findings) -> Vec<Op> {
                     Value::Null => Value::Object(serde_json::Map::new()),
                     value => value,
                 };
+                if let Some(Value::Array(tasks)) = op.response.get_mut("tasks").map(Value::take) {
+                    let tasks = tasks.iter().map(|task| intern(&mut listed, task));
+                    op.tasks = tasks.collect();
+                }
             }
             None => findings.violation(format!(
                 "history: op {n} completes twice, or without an earlier invocation"
@@ -366,6 +381,14 @@ fn parse_ops(text: &str, findings: &mut Findings) -> Vec<Op> {
     }
     ops.sort_by_key(|op| (op.invoked_us, op.n));
     ops
+}
+
+fn intern(known: &mut HashSet<Rc<Value>>, value: &Value) -> Rc<Value> {
+    known.get(value).cloned().unwrap_or_else(|| {
+        let value = Rc::new(value.clone());
+        known.insert(value.clone());
+        value
+    })
 }
 
 fn parse_deliveries(lines: &[Value], findings: &mut Findings) -> Vec<Delivery> {

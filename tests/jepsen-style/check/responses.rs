@@ -112,7 +112,7 @@ fn check_read(op: &Op, replayed: &ReplayedLog, findings: &mut Findings) {
 }
 
 fn check_listed_tasks(op: &Op, replayed: &ReplayedLog, findings: &mut Findings) {
-    for task in op.response["tasks"].as_array().into_iter().flatten() {
+    for task in op.tasks() {
         let text = |name: &str| task[name].as_str().unwrap_or_default().to_owned();
         check_returned_task(op, &(text("app"), text("id")), task, replayed, findings);
     }

@@ -25,6 +25,8 @@ const LABEL_PREFIX: &str = "label.";
 struct Submitted<'a> {
     sent_us: u64,
     acknowledged_us: u64,
+    /// From this time, the task may have been purged.
+    kept_until_us: u64,
     op: u64,
     /// The task's labels; `None` if it was submitted several times with different ones.
     labels: Option<&'a Value>,
@@ -44,13 +46,32 @@ impl Submitted<'_> {
 
 pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
     let mut findings = Findings::default();
-    let submitted = submitted(run);
+    let submitted = submitted(run, replayed);
     let listings = run.ops.iter().filter(|op| op.f == "list" && op.is_ok());
     let mut count = 0;
     let names = schedules::ScheduleNames::from_run(run);
+    let mut by_acknowledgement: Vec<_> = submitted.iter().map(|(key, task)| (*key, task)).collect();
+    by_acknowledgement.sort_by_key(|(_, task)| task.acknowledged_us);
+    let mut later = by_acknowledgement.into_iter().peekable();
+    // The tasks that were certainly stored when the current listing began. In a long run, they are
+    // a small part of all tasks.
+    let mut stored = Vec::new();
     for listing in listings {
         count += 1;
-        check_listing(run, listing, &submitted, &names, replayed, &mut findings);
+        let began_us = listing.invoked_us;
+        while let Some(task) = later.next_if(|(_, task)| task.acknowledged_us < began_us) {
+            stored.push(task);
+        }
+        stored.retain(|(_, task)| began_us < task.kept_until_us);
+        check_listing(
+            run,
+            listing,
+            &submitted,
+            &stored,
+            &names,
+            replayed,
+            &mut findings,
+        );
     }
     findings.note(format!(
         "{count} listings, {} tasks submitted",
@@ -59,15 +80,20 @@ pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
     findings.verdict(NAME)
 }
 
-fn submitted(run: &RecordedRun) -> BTreeMap<&TaskKey, Submitted<'_>> {
+fn submitted<'a>(
+    run: &'a RecordedRun,
+    replayed: &ReplayedLog,
+) -> BTreeMap<&'a TaskKey, Submitted<'a>> {
     let mut submitted = BTreeMap::new();
     for op in run.ops.iter().filter(|op| op.f == "submit") {
         let (Some(key), false) = (&op.key, op.definitely_failed()) else {
             continue;
         };
+        let purge = replayed.model.purged.get(key);
         let task = submitted.entry(key).or_insert(Submitted {
             sent_us: u64::MAX,
             acknowledged_us: u64::MAX,
+            kept_until_us: purge.map_or(u64::MAX, |purge| purge.after_us),
             op: op.n,
             labels: Some(&op.request["labels"]),
         });
@@ -85,12 +111,13 @@ fn check_listing(
     run: &RecordedRun,
     listing: &Op,
     submitted: &BTreeMap<&TaskKey, Submitted<'_>>,
+    stored: &[(&TaskKey, &Submitted<'_>)],
     names: &schedules::ScheduleNames,
     replayed: &ReplayedLog,
     findings: &mut Findings,
 ) {
     let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
-    let tasks = listing.response["tasks"].as_array().into_iter().flatten();
+    let tasks = listing.tasks();
     let listed: Vec<TaskKey> = tasks
         .map(|task| (text(&task["app"]), text(&task["id"])))
         .collect();
@@ -158,12 +185,10 @@ fn check_listing(
     if filtered || listing.is_local() {
         return;
     }
-    let first_key = (app.unwrap_or_default().to_owned(), String::new());
-    let tasks = submitted.range::<TaskKey, _>(&first_key..);
-    for (key, task) in tasks.take_while(|(key, _)| in_scope(key)) {
-        let is_required = task.acknowledged_us < listing.invoked_us
-            && (labels.is_empty() || task.has_labels(&labels) == Some(true))
-            && !replayed.model.may_be_purged_by(key, listing.completed_us);
+    for (key, task) in stored {
+        let is_required = in_scope(key)
+            && listing.completed_us < task.kept_until_us
+            && (labels.is_empty() || task.has_labels(&labels) == Some(true));
         if is_required {
             findings.check(listed.contains(key), || {
                 format!(

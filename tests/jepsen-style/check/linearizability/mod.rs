@@ -238,7 +238,7 @@ fn add_listing_reads<'a>(run: &'a RecordedRun, by_key: &mut BTreeMap<TaskKey, Ve
     let mut sightings: BTreeMap<(TaskKey, u64, &str), [Step<'a>; 2]> = BTreeMap::new();
     let listings = run.ops.iter().filter(|op| op.f == "list" && op.is_ok());
     for op in listings.filter(|op| !op.is_local()) {
-        for task in op.response["tasks"].as_array().into_iter().flatten() {
+        for task in op.tasks() {
             let text = |name: &str| task[name].as_str().unwrap_or_default().to_owned();
             let key = (text("app"), text("id"));
             let shown = (task["index"].as_u64(), task["stage"].as_str());
