@@ -59,7 +59,7 @@ instructions:
 
 # Starts a demo cluster with a receiver and sample tasks.
 demo:
-    cargo run -- dev --demo
+    cargo run --profile demo -- dev --demo
 
 # Injects faults into a cluster and checks it: `just jepsen --minutes 60 --seed 7 --nemesis kill,pause --keep`.
 jepsen *args:
