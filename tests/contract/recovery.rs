@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use super::cli_helpers::{refuses, succeeds, warns};
 use super::task_helpers::{task, with};
-use crate::support::mock_webhook_receiver::{Reply, receiver};
-use crate::support::node_process::shared;
+use crate::support::mock_webhook_receiver::{Receiver, Reply, receiver};
+use crate::support::node_process::{Node, shared};
 use crate::support::{now_ms, wait_for};
 
 /// Submits a task that dies with this reply from `/APP/PATH`.
@@ -254,6 +254,49 @@ fn bulk_correction_warns_of_what_it_leaves_behind() {
     let task = shared().get("/v1/tasks/rc-warn/a").json();
     assert_eq!(task["target"]["http"]["url"], to);
     assert_eq!(task["on_failure"]["target"]["http"]["url"], from);
+}
+
+#[test]
+fn debounced_task_follows_its_receiver_to_another_host() {
+    let node = Node::single(&[("HOROLOG_CALLBACKS_PER_TARGET", "1")]);
+    let old = Receiver::start();
+    let from = old.on("/busy", |_| Reply::Hang);
+    let to = receiver().url("/rc-moved");
+    let mut blocker = task("shop", "blocker", &from);
+    blocker["target"]["http"]["timeout"] = json!("10m");
+    node.submit(&blocker);
+    old.wait("/busy", 1);
+    // Each submit comes too late to postpone the attempt that waits behind the blocker.
+    let upsert = |url: &str| {
+        let fields = json!({ "replace": "always", "delay": "1s", "max_delay": "1s" });
+        node.post("/v1/tasks", &with(task("shop", "a", url), fields))
+            .json()
+    };
+    upsert(&from);
+    node.wait_stage("shop", "a", "triggered");
+    assert!(upsert(&from)["successor"].is_object());
+    let dry_run = node.cli(&[
+        "task",
+        "bulk",
+        "update",
+        "--app",
+        "shop",
+        "--rewrite-url",
+        &from,
+        &to,
+    ]);
+
+    upsert(&to);
+    receiver().wait("/rc-moved", 1);
+    assert!(
+        dry_run.stderr.contains("A successor keeps the old URL"),
+        "{dry_run:?}"
+    );
+    let explained = node.cli(&["task", "explain", "shop", "a"]).stdout;
+    assert!(
+        explained.contains("Its successor replaced it"),
+        "{explained}"
+    );
 }
 
 #[test]

@@ -19,8 +19,8 @@
 use crate::bugs::{self, Bug};
 use crate::model::limits::REPLACE_REPEATED_WITHIN;
 use crate::model::{
-    Level, Outcome, Refusal, RequestId, RowKind, Seq, Span, Spec, Stage, Submit, Task, Time,
-    Upsert, UpsertEffect, UpsertMode, When, is_fetched,
+    Level, NormalizedUrl, Outcome, Refusal, RequestId, RoutingDestination, RoutingFields, RowKind,
+    Seq, Span, Spec, Stage, Submit, Task, Time, Upsert, UpsertEffect, UpsertMode, When, is_fetched,
 };
 use crate::state::apply::State;
 use crate::state::record::EntryContext;
@@ -159,8 +159,14 @@ impl State {
             };
             // Taking the attempt back must not postpone the task beyond `max_delay`.
             let is_in_time = |since: &Time| max_delay.is_none_or(|max| due <= since.plus(max));
-            state.pending_since =
-                since.filter(|since| task.stage == Stage::Triggered && is_in_time(since));
+            // A receiver that has moved may never get the attempt, so the successor cannot wait for it.
+            let has_moved = || {
+                self.table.has_work_items && origin_of(&task.spec) != origin_of(&next.submit.spec)
+            };
+            state.pending_since = since
+                .filter(is_in_time)
+                .or_else(|| has_moved().then_some(pending_since))
+                .filter(|_| task.stage == Stage::Triggered);
             let row = upsert_row(&next, UpsertEffect::Successor);
             state.successor = Some(next);
             self.table
@@ -305,6 +311,14 @@ fn upsert_row(next: &Successor, effect: UpsertEffect) -> NewRow {
 fn bounded_due(when: When, now: Time, pending_since: Time, max_delay: Option<Span>) -> Time {
     let due = when.resolve(now);
     max_delay.map_or(due, |delay| due.min(pending_since.plus(delay)))
+}
+
+/// Returns the origin that a task with this spec calls, if it is a webhook.
+fn origin_of(spec: &[u8]) -> Option<String> {
+    match RoutingFields::of(spec)?.destination {
+        RoutingDestination::Url(url) => Some(NormalizedUrl::parse(url).origin().to_owned()),
+        _ => None,
+    }
 }
 
 /// Returns whether a task with this spec is a group or a member of one.

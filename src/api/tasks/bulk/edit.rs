@@ -19,6 +19,8 @@ use crate::model::{
 use crate::raft::ProposalClass;
 
 const SPREAD_NEEDS_TIME: &str = "`spread` requires `due_at` or `delay` in `change`";
+const SUCCESSOR_KEPT: &str =
+    "A successor keeps the old URL. Repeat the rewrite once it has replaced its task.";
 const FOLLOW_UP_KEPT: &str = "A follow-up keeps the old URL, because it has a secret header. Repeat the rewrite once it has started.";
 
 /// An action with its arguments.
@@ -165,6 +167,13 @@ impl BulkEdit {
         if follow_ups.kept > 0 {
             warnings.push(FOLLOW_UP_KEPT.into());
         }
+        let stored = api
+            .cluster()?
+            .read(|state| state.task_with_successor(&task.key))?;
+        let successor_url = stored.and_then(|(_, successor)| url_in(&successor?.submit.spec));
+        if successor_url.is_some_and(|url| rewrite.apply(&url).is_some()) {
+            warnings.push(SUCCESSOR_KEPT.into());
+        }
         let http = spec.target.http();
         let Some((http, url)) = http.zip(http.and_then(|http| rewrite.apply(&http.url))) else {
             // A retry or a patch is meant for the tasks that call the old URL themselves.
@@ -259,7 +268,6 @@ impl BulkEdit {
 
 impl BulkExample {
     pub(super) fn new(task: &Task, event: &LogEvent) -> BulkExample {
-        let url_in = |spec: &[u8]| Some(Spec::decode(spec).ok()?.target.http()?.url.clone());
         let new_spec = match event {
             LogEvent::Change(change) => change.spec.as_deref(),
             LogEvent::RetryDead(retry) => retry.spec.as_deref(),
@@ -273,6 +281,10 @@ impl BulkExample {
             url,
         }
     }
+}
+
+fn url_in(spec: &[u8]) -> Option<String> {
+    Some(Spec::decode(spec).ok()?.target.http()?.url.clone())
 }
 
 fn parse_patch(raw: &RawValue) -> Result<TaskPatch, Problem> {

@@ -6,7 +6,7 @@ use super::phrases::{
     DelayCause, ExecutorKind, LatenessBreakdown, RedispatchCause, by_suffix, describe_attempt_end,
     relative_to, shard_move_reason,
 };
-use super::upserts::describe_upsert;
+use super::upserts::{describe_succession, describe_upsert};
 use crate::api::types::wording::{display_text, with_message};
 use crate::executor::UNSENT_CAUSE;
 use crate::model::{
@@ -31,8 +31,10 @@ pub(super) struct Narrator<'a> {
     /// Why the attempt was most recently taken from its node or worker and dispatched again.
     redispatch_cause: RedispatchCause,
     trigger_delay: DelayCause,
-    /// When the task was last changed.
-    changed: Time,
+    /// When the task last became ready for a new trigger, and the cause of any delay before that.
+    released: (Time, DelayCause),
+    /// The event that added the pending successor.
+    successor: Option<&'a Row>,
     pub attempts: Vec<(&'a Row, LatenessBreakdown)>,
     pub sentences: Vec<String>,
     /// The number of sentences for each row.
@@ -60,7 +62,8 @@ impl<'a> Narrator<'a> {
             first_dispatched: None,
             redispatch_cause: RedispatchCause::ShardMoved,
             trigger_delay: DelayCause::Uncommitted,
-            changed: Time(0),
+            released: (Time(0), DelayCause::Changed),
+            successor: None,
             attempts: Vec::new(),
             sentences: Vec::new(),
             counts: Vec::new(),
@@ -144,19 +147,30 @@ impl<'a> Narrator<'a> {
         ));
     }
 
-    fn changed(&mut self, row: &Row) {
+    fn changed(&mut self, row: &'a Row) {
         if let Some(effect) = UpsertEffect::of(row) {
             if effect == UpsertEffect::Replaced {
                 self.due = row.until;
                 self.submitted = row.at;
                 self.first_dispatched = None;
+                if let Some(submit) = self
+                    .successor
+                    .take()
+                    .filter(|submit| submit.until == row.until)
+                {
+                    self.submitted = submit.at;
+                    self.released = (row.at, DelayCause::Predecessor);
+                    return self.push(describe_succession(row));
+                }
+            } else {
+                self.successor = Some(row);
             }
             return self.push(describe_upsert(row, effect));
         }
         if row.until.0 != 0 {
             self.due = row.until;
         }
-        self.changed = row.at;
+        self.released = (row.at, DelayCause::Changed);
         self.submitted = self.submitted.max(row.at.min(self.due));
         let due = self.due;
         self.push(format!(
@@ -205,10 +219,11 @@ impl<'a> Narrator<'a> {
     }
 
     fn triggered(&mut self, row: &Row) {
+        let (released, cause) = self.released;
         self.trigger_delay = match row.by.as_deref() {
             Some(FlowAction::BACKLOG_CAUSE) => DelayCause::Backlog,
             Some(FlowAction::PAUSE_CAUSE) => DelayCause::Queued(Wait::Paused),
-            _ if self.changed > self.due.max(self.submitted) => DelayCause::Changed,
+            _ if released > self.due.max(self.submitted) => cause,
             _ => DelayCause::Uncommitted,
         };
         self.triggered = Some(row.at);

@@ -56,6 +56,8 @@ pub enum DelayCause {
     Backlog,
     /// The task was due and waiting when it was changed. The history does not show what it waited for.
     Changed,
+    /// The task was a successor, and waited for the attempt before it.
+    Predecessor,
     /// No worker leased the task.
     Unleased,
     Redispatched(RedispatchCause),
@@ -71,6 +73,7 @@ impl DelayCause {
             DelayCause::Submitted => "because it was submitted late",
             DelayCause::Uncommitted => "until its trigger was committed",
             DelayCause::Changed => "waiting for its target until it was changed",
+            DelayCause::Predecessor => "until the previous attempt had ended",
             DelayCause::Unleased => "until a worker leased it",
             DelayCause::Backlog => "in the backlog of its target",
             DelayCause::Redispatched(RedispatchCause::PolicyChanged) => {
@@ -122,6 +125,7 @@ impl DelayCause {
             }
             DelayCause::Redispatched(RedispatchCause::Deferred) => "the key or target was blocked",
             DelayCause::Changed => "the task waited for its target until it was changed",
+            DelayCause::Predecessor => "an attempt for an earlier submit had not ended",
             DelayCause::Unleased => "no worker was free, or the queue was paused or at a limit",
             DelayCause::Backlog => "the target had a backlog of earlier tasks",
             DelayCause::Queued(Wait::Turn) => {

@@ -16,6 +16,14 @@ pub(super) fn describe_upsert(row: &Row, effect: UpsertEffect) -> String {
     format!("It was submitted again at {at}{by} (log index {index}), {consequence}; due at {due}.")
 }
 
+/// Describes the history event in which a successor replaced its task.
+pub(super) fn describe_succession(row: &Row) -> String {
+    format!(
+        "Its successor replaced it at {} (log index {}); due at {}.",
+        row.at, row.index, row.until
+    )
+}
+
 /// Describes the successor that waits for an unfinished task, if there is one.
 pub(super) fn describe_pending_successor(task: &Task, rows: &[Row]) -> Option<String> {
     let is_decisive =
@@ -24,7 +32,7 @@ pub(super) fn describe_pending_successor(task: &Task, rows: &[Row]) -> Option<St
     let is_pending = UpsertEffect::of(row)? == UpsertEffect::Successor && !task.stage.is_final();
     is_pending.then(|| {
         format!(
-            "A successor is pending: it replaces this task when that is done or dead, and runs at \
+            "A successor is pending: it replaces this task once the current work has ended, and runs at \
              {} at the earliest.",
             row.until
         )
