@@ -46,6 +46,7 @@ mod outcome_proposer;
 mod part;
 mod peer_address;
 mod peer_network;
+mod runtime_waker;
 mod secret_files;
 pub mod settings;
 mod system_clock;
@@ -63,6 +64,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use self::advertised_address::reachable_address;
 use self::credentials::NodeCredentials;
+use self::runtime_waker::RuntimeWaker;
 use crate::api::{self, AccessLog, AccessRotation, ApiState, ServerTls};
 use crate::bridge::{self, Bridges};
 use crate::console;
@@ -100,6 +102,7 @@ pub struct Node {
     http: SocketAddr,
     /// The API for [`LocalClient`]s, which hold it weakly.
     embedded_api: Arc<axum::Router>,
+    _waker: RuntimeWaker,
     // This field must stay last, so that the data directory is unlocked only after everything that
     // uses it has been dropped.
     _lock: DirLock,
@@ -155,6 +158,8 @@ impl Node {
     ) -> anyhow::Result<Node> {
         let running = supervisor.running();
         let fault = supervisor.fault_handler();
+        let waker = RuntimeWaker::start(tokio::runtime::Handle::current())
+            .context("cannot start a thread")?;
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
         let handlers = std::mem::take(&mut config.handlers);
         let handlers = bridge::add_targets(&config.targets, handlers);
@@ -279,6 +284,7 @@ impl Node {
             stop_server,
             http,
             embedded_api: Arc::new(embedded_api),
+            _waker: waker,
             _lock: lock,
         })
     }

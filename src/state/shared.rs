@@ -33,6 +33,10 @@ type LongWait = fn(&mut dyn FnMut());
 /// A wait for the lock that lasts longer than this continues inside the [`LongWait`] function.
 const SHORT_WAIT: Duration = Duration::from_millis(20);
 
+/// A scan that needs more steps than this continues inside the [`LongWait`] function. Otherwise a
+/// few scans at once would occupy all threads of the async runtime.
+const SHORT_SCAN_STEPS: usize = 8;
+
 /// Maximum time that a long scan yields the lock to other threads between two of its steps.
 const MAX_YIELD: Duration = Duration::from_millis(5);
 
@@ -41,8 +45,8 @@ impl SharedState {
         SharedState::with_long_wait(state, |wait| wait())
     }
 
-    /// Like [`SharedState::new`], but passes long waits for the lock to `long_wait`, which can first
-    /// move the thread's other work elsewhere.
+    /// Like [`SharedState::new`], but passes long scans and long waits for the lock to `long_wait`,
+    /// which can first move the thread's other work elsewhere.
     pub(crate) fn with_long_wait(state: State, long_wait: LongWait) -> SharedState {
         SharedState(Arc::new(Inner {
             state: Mutex::new(state),
@@ -120,14 +124,32 @@ impl SharedState {
         &self,
         mut step: impl FnMut(&mut State) -> Result<bool, E>,
     ) -> Result<(), E> {
+        let mut is_done = self.run_steps(SHORT_SCAN_STEPS, &mut step);
+        if matches!(is_done, Ok(false)) {
+            (self.0.long_wait)(&mut || is_done = self.run_steps(usize::MAX, &mut step));
+        }
+        is_done.map(drop)
+    }
+
+    /// Calls `step` up to `max` times, and returns whether it has returned `true`.
+    fn run_steps<E>(
+        &self,
+        max: usize,
+        mut step: impl FnMut(&mut State) -> Result<bool, E>,
+    ) -> Result<bool, E> {
         let mut state = self.lock();
-        while !step(&mut state)? {
+        let mut is_done = false;
+        for _ in 0..max {
+            is_done = step(&mut state)?;
+            if is_done {
+                break;
+            }
             let has_waiters = |_: &mut State| self.0.waiting.load(Ordering::Relaxed) > 0;
             (self.0.released).wait_while_for(&mut state, has_waiters, MAX_YIELD);
         }
         drop(state);
         self.0.released.notify_one();
-        Ok(())
+        Ok(is_done)
     }
 
     fn with<T>(&self, f: impl FnOnce(&mut State) -> T) -> T {
@@ -149,5 +171,47 @@ impl SharedState {
         let state = state.unwrap_or_else(|| self.0.state.lock());
         self.0.waiting.fetch_sub(1, Ordering::Relaxed);
         state
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::MemoryStore;
+    use std::cell::Cell;
+
+    thread_local! {
+        static IS_IN_LONG_WAIT: Cell<bool> = const { Cell::new(false) };
+    }
+
+    #[test]
+    fn only_a_long_scan_continues_in_the_long_wait() {
+        let state = State::new(Box::new(MemoryStore::default()));
+        let state = SharedState::with_long_wait(state, |wait| {
+            IS_IN_LONG_WAIT.set(true);
+            wait();
+            IS_IN_LONG_WAIT.set(false);
+        });
+        // Returns for each step whether it ran in the long wait.
+        let scan = |steps: usize| {
+            let mut ran = Vec::new();
+            let result = state.run_in_steps(|_| {
+                ran.push(IS_IN_LONG_WAIT.get());
+                Ok::<bool, StoreFault>(ran.len() == steps)
+            });
+            result.unwrap();
+            ran
+        };
+        assert_eq!(scan(SHORT_SCAN_STEPS), [false; SHORT_SCAN_STEPS]);
+        assert_eq!(scan(SHORT_SCAN_STEPS + 2)[SHORT_SCAN_STEPS..], [true; 2]);
+
+        let fail_late = |_: &mut State| {
+            if IS_IN_LONG_WAIT.get() {
+                Err(())
+            } else {
+                Ok(false)
+            }
+        };
+        assert_eq!(state.run_in_steps(fail_late), Err(()));
     }
 }
