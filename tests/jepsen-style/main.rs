@@ -104,11 +104,17 @@ fn run_seed(options: Options) -> Result<(), String> {
     if outcome.is_ok() {
         Ok(())
     } else {
+        // A CI log may keep only the start of a panic message, and never keeps the report.
+        let failed = outcome.verdicts.iter().filter(|verdict| !verdict.ok);
+        let failed: Vec<String> = failed
+            .map(|verdict| format!("{}: {}", verdict.name, verdict.text))
+            .collect();
         Err(format!(
-            "seed {} failed; see {}; to reproduce: {}",
+            "seed {} failed; see {}; to reproduce: {}\n{}",
             plan.options.seed,
             page.display(),
-            outcome.repro_command
+            outcome.repro_command,
+            failed.join("\n")
         ))
     }
 }

@@ -1,7 +1,6 @@
 //! Checks recovery after the last fault (invariant I-32 in docs/internals/testing.md): there is one
 //! leader, state hashes are equal, new writes are served, and all due tasks finish.
 
-use serde_json::Value;
 use std::collections::BTreeMap;
 
 use crate::fault::reported_hashes;
@@ -41,10 +40,21 @@ pub fn heal(
     verdicts.push(wait_verdict("schedules and pauses end", quiesced, || {
         format!("after {} ms", now_ms() - started)
     }));
-    let drained = cluster.wait(|cluster| is_drained(cluster).then_some(()));
-    verdicts.push(wait_verdict("I-32 due work ends", drained, || {
-        format!("after {} ms", now_ms() - started)
-    }));
+    let mut undrained = Vec::new();
+    cluster.wait(|cluster| {
+        let ids = cluster.ids().into_iter();
+        undrained = ids
+            .filter_map(|id| check_drained(cluster, id).err())
+            .collect();
+        undrained.is_empty().then_some(())
+    });
+    let summary = format!("after {} ms", now_ms() - started);
+    verdicts.push(Verdict::from_violations(
+        "I-32 due work ends",
+        1,
+        undrained,
+        summary,
+    ));
     let equal = cluster.wait(|cluster| compare_state_hashes(cluster).transpose());
     verdicts.push(match equal {
         Some(Ok(count)) => Verdict::from_violations(
@@ -100,22 +110,28 @@ fn wait_verdict(
     }
 }
 
-/// Returns whether every node reports no unfinished tasks, other than those due in the future.
-fn is_drained(cluster: &TestCluster) -> bool {
+/// Checks that the node reports no unfinished tasks, other than those due in the future.
+fn check_drained(cluster: &TestCluster, id: u64) -> Result<(), String> {
+    let get = |path: &str| {
+        let response = cluster.get(id, path).filter(|r| r.status == 200);
+        let json = response.map(|response| response.json());
+        json.ok_or_else(|| format!("node {id} did not serve {path}"))
+    };
+    let counts = &get("/v1/stats")?["tasks"];
     let open = ["triggered", "running", "accepted", "retrying"];
-    cluster.ids().into_iter().all(|id| {
-        let stats = cluster.get(id, "/v1/stats").map(|response| response.json());
-        let Some(counts) = stats.as_ref().and_then(|stats| stats["tasks"].as_object()) else {
-            return false;
-        };
-        let is_zero = |stage: &&str| counts.get(*stage).and_then(Value::as_u64).unwrap_or(0) == 0;
-        let path = format!("/v1/tasks?stage=scheduled&due_to={}&limit=1000", now_ms());
-        let due = cluster.get(id, &path).map(|response| response.json());
-        let none_due = due.is_some_and(|page| {
-            page["tasks"].as_array().is_some_and(Vec::is_empty) && page["next"].is_null()
-        });
-        open.iter().all(is_zero) && none_due
-    })
+    if open.iter().any(|stage| counts[stage] != 0) {
+        return Err(format!("node {id} has unfinished tasks: {counts}"));
+    }
+    // Listing by name would read every task, which can outlast the request's timeout.
+    let page = get("/v1/tasks?stage=scheduled&order=time&limit=1")?;
+    let is_drained = match page["tasks"][0]["due_at"].as_str() {
+        Some(due) => due.parse::<jiff::Timestamp>().unwrap().as_millisecond() as u64 > now_ms(),
+        None => page["next"].is_null(),
+    };
+    if !is_drained {
+        return Err(format!("node {id} may have a due task: {page}"));
+    }
+    Ok(())
 }
 
 /// Compares the state machine hashes that the nodes report for each log index. Returns the number
