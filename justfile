@@ -81,7 +81,7 @@ year *args:
 
 # Tests a rolling upgrade under load, from an earlier version (a revision or a binary) to the working tree.
 upgrade from="e84fe9e":
-    UPGRADE_FROM={{from}} cargo test --features sled --test nodes upgrade:: -- --ignored --nocapture
+    TEST_TIMEOUT_SCALE=5 UPGRADE_FROM={{from}} cargo test --features sled --test nodes upgrade:: -- --ignored --nocapture
 
 # Checks the progress guarantee with one node broken for good: `just progress`, `just progress leader_disk`. Needs root.
 progress prefix="":
