@@ -214,7 +214,11 @@ fn logs_peer_loss_and_return_once() {
     let lost = leader % 3 + 1;
     let before = wait_for("the last log lines of startup", || {
         let logs = cluster.node(leader).logs();
-        let lines = ["the scrub found no corruption", "the cluster's timing is"];
+        let lines = [
+            "the scrub found no corruption",
+            "the cluster's timing is",
+            "node started",
+        ];
         lines.iter().all(|line| logs.contains(line)).then_some(logs)
     });
     cluster.node(lost).kill();
