@@ -93,7 +93,8 @@ fn compare_with_log(
             }
             (None, Some(restored)) => {
                 restored.index > index
-                    && ["scheduled", "triggered"].contains(&restored.stage.as_str())
+                    && (["scheduled", "triggered"].contains(&restored.stage.as_str())
+                        || is_superseded_run(restore, tasks, key, restored))
                     && pause_of_run(restore, key).is_some_and(|pause| !pause.covers_run)
             }
             (Some(_), None) => replayed.model.is_purged_at(key, index),
@@ -254,6 +255,21 @@ mod tests {
         assert!(!is_superseded("cancel_running", 6_000));
         assert!(!is_superseded("cancel_running", 500));
         assert!(!is_superseded("skip", 4_000));
+    }
+
+    #[test]
+    fn run_created_after_the_restore_may_be_superseded() {
+        let with_overlap = |overlap: &str| {
+            run(|r| {
+                let paused = json!({ "since": "1970-01-01T00:00:05Z", "by": "restore" });
+                r["schedules"][0] = json!({ "id": "app.s", "overlap": overlap, "paused": paused });
+                let tasks = r["tasks"].as_array_mut().unwrap();
+                tasks.push(item("s:1000", 99, "cancelled", 1_000, 0));
+                tasks.push(item("s:2000", 99, "triggered", 2_000, 0));
+            })
+        };
+        with_overlap("cancel_running").passes(NAME);
+        with_overlap("skip").fails(NAME, "was None");
     }
 
     #[test]
