@@ -30,8 +30,18 @@ export async function until<T>(what: string, probe: () => Promise<T | undefined 
   throw new Error(`timed out waiting for ${what}`, { cause: last });
 }
 
-/** Stays below the ephemeral range, in which another socket could take a port before the node binds it. */
-let nextPort = 10_000 + Math.floor(Math.random() * 9_000);
+/** Kills `child` when this process exits, in case a test fails before it can stop it. */
+export function killOnExit(child: ChildProcess): ChildProcess {
+  const kill = () => child.kill("SIGKILL");
+  process.once("exit", kill);
+  return child.once("exit", () => process.off("exit", kill));
+}
+
+/**
+ * Stays above 10080, the highest port that `fetch` and browsers refuse, and below the ephemeral range, in which
+ * another socket could take a port before the node binds it.
+ */
+let nextPort = 10_081 + Math.floor(Math.random() * 9_000);
 
 export async function freePort(): Promise<number> {
   return until("a free port", async () => {
@@ -110,7 +120,7 @@ export class Cluster {
       HOROLOG_CALLBACKS_BREAKER_PERCENT: "0",
       ...this.settings,
     };
-    node.process = spawn(BINARY, args, { stdio: ["ignore", log, log], env: { ...process.env, ...env } });
+    node.process = killOnExit(spawn(BINARY, args, { stdio: ["ignore", log, log], env: { ...process.env, ...env } }));
   }
 
   async ready(): Promise<void> {

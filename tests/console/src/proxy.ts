@@ -5,7 +5,7 @@ import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { delimiter, join } from "node:path";
-import { freePort, listening, until } from "./cluster.js";
+import { freePort, killOnExit, listening, until } from "./cluster.js";
 
 /** A self-signed certificate for 127.0.0.1, in a temporary directory. */
 export class Certificate {
@@ -56,7 +56,7 @@ export class Proxy {
       }`;
     writeFileSync(join(dir, "nginx.conf"), config);
     const env = { PATH: [process.env["PATH"], "/usr/sbin"].join(delimiter) };
-    const nginx = spawn("nginx", ["-p", dir, "-c", "nginx.conf", "-e", "error.log"], { stdio: "ignore", env });
+    const nginx = killOnExit(spawn("nginx", ["-p", dir, "-c", "nginx.conf", "-e", "error.log"], { stdio: "ignore", env }));
     await once(nginx, "spawn");
     await until("nginx", () => {
       if (nginx.exitCode !== null) throw new Error(readFileSync(join(dir, "error.log"), "utf8"));
