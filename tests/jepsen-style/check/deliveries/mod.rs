@@ -43,7 +43,7 @@ pub fn check(run: &RecordedRun, replayed: &ReplayedLog, clock: Clock) -> Verdict
     }
     let mut stale = 0;
     for deliveries in by_key.values() {
-        stale += check_fences(run, deliveries, &mut findings);
+        stale += check_fences(run, replayed, deliveries, &mut findings);
     }
     check_cancels(run, &by_key, replayed, &mut findings);
     match replayed.last_index {
@@ -128,6 +128,22 @@ fn find_attempt<'a>(replayed: &'a ReplayedLog, delivery: &Delivery) -> Option<&'
         .get(&delivery.fence)
 }
 
+/// Returns whether the attempt ended without waiting for its request, which can therefore arrive
+/// at any later time: it timed out, or a client or a later run of its schedule ended it.
+fn was_abandoned(run: &RecordedRun, replayed: &ReplayedLog, delivery: &Delivery) -> bool {
+    use AttemptEnding::{Completed, Failed, Replaced};
+    match find_attempt(replayed, delivery) {
+        Some(attempt) if attempt.ending == Failed => !attempt.was_answered(),
+        Some(attempt) => matches!(attempt.ending, Completed | Replaced),
+        // The log was purged, so only the clients' requests are known.
+        None => run.ops.iter().any(|op| {
+            op.f == "complete"
+                && op.key.as_ref() == Some(&delivery.key)
+                && op.invoked_us < delivery.t_us
+        }),
+    }
+}
+
 /// Returns how early a task may appear to start at `at_us` because of a clock fault.
 pub fn clock_slack_us(run: &RecordedRun, at_us: u64) -> u64 {
     let mut clocks = run.faults.iter().filter(|f| f.family.contains("clock"));
@@ -205,9 +221,14 @@ fn check_reported_outcome(
 /// in order of arrival.
 ///
 /// Returns the number of deliveries that arrived after one with a higher token. Those are allowed
-/// during an injected fault, because a node can stall between checking its shard ownership lease
-/// and sending the first byte.
-fn check_fences(run: &RecordedRun, deliveries: &[&Delivery], findings: &mut Findings) -> u64 {
+/// if their attempt was abandoned. They are also allowed during an injected fault, because a node
+/// can stall between checking its shard ownership lease and sending the first byte.
+fn check_fences(
+    run: &RecordedRun,
+    replayed: &ReplayedLog,
+    deliveries: &[&Delivery],
+    findings: &mut Findings,
+) -> u64 {
     let mut seen: BTreeSet<u64> = BTreeSet::new();
     let mut highest: Option<&Delivery> = None;
     let mut stale = 0;
@@ -221,7 +242,9 @@ fn check_fences(run: &RecordedRun, deliveries: &[&Delivery], findings: &mut Find
         if let Some(before) = highest.filter(|before| before.fence > delivery.fence) {
             stale += 1;
             let from = before.t_us.saturating_sub(FAULT_RECOVERY_US);
-            findings.check(run.has_fault_between(from, delivery.t_us), || {
+            let is_explained = run.has_fault_between(from, delivery.t_us)
+                || was_abandoned(run, replayed, delivery);
+            findings.check(is_explained, || {
                 format!(
                     "I-14: {}: arrived after fence {} without any fault",
                     describe(delivery),
@@ -259,7 +282,7 @@ fn check_no_overlap(replayed: &ReplayedLog, deliveries: &[&Delivery], findings: 
 }
 
 /// Checks that once a cancel is acknowledged, no attempt that started before the cancel reaches the
-/// webhook receiver (invariant I-18 in docs/internals/testing.md).
+/// webhook receiver (invariant I-18 in docs/internals/testing.md), unless it had been abandoned.
 fn check_cancels(
     run: &RecordedRun,
     by_key: &BTreeMap<&TaskKey, Vec<&Delivery>>,
@@ -304,7 +327,9 @@ fn check_cancels(
                     delivery.t_us,
                 )
         };
-        let first = after.iter().find(|delivery| !lost(delivery));
+        let first = after
+            .iter()
+            .find(|delivery| !lost(delivery) && !was_abandoned(run, replayed, delivery));
         findings.check(first.is_none(), || {
             let text = first.map(|delivery| describe(delivery)).unwrap_or_default();
             format!(

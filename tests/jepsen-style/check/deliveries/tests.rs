@@ -97,6 +97,46 @@ fn detects_duplicate_stale_and_overlapping_deliveries() {
     both.fails(NAME, "I-15: delivery of app/c, attempt 3");
 }
 
+/// An attempt ends while its request is still on the way. The request then arrives after that of
+/// the next attempt, or after a cancel.
+#[test]
+fn allows_late_arrival_of_abandoned_attempt() {
+    let completed: fn(&mut RunBuilder) = |b| {
+        let mut event = task_event("h");
+        event["ok"] = json!(false);
+        event["asked"] = json!(fence(2, 1));
+        b.log("complete", 4_100, event);
+    };
+    let timed_out: fn(&mut RunBuilder) = |b| {
+        b.log("failed", 4_100, outcome(6, fence(2, 1), 4_000, 0));
+    };
+    let answered: fn(&mut RunBuilder) = |b| {
+        b.log("failed", 4_100, outcome(6, fence(2, 1), 4_000, 500));
+    };
+    let overtaken: fn(&mut RunBuilder) = |b| {
+        b.log("run", 4_150, task_event("h"));
+        b.deliver("h", 2, fence(2, 2), 4_000, 4_160, 200);
+    };
+    let cancelled: fn(&mut RunBuilder) = |b| {
+        let index = b.log("cancel", 4_150, task_event("h"));
+        let response = task(200, index, "cancelled", 4_000, 1);
+        b.op("cancel", "h", json!({}), 4_145, "ok", response);
+    };
+    for (then, invariant) in [(overtaken, "I-14"), (cancelled, "I-18")] {
+        let run = |end: fn(&mut RunBuilder)| {
+            RunBuilder::valid_with(|b| {
+                b.log("submit", 4_000, submit("h", &at(4_000), Value::Null));
+                end(b);
+                then(b);
+                b.deliver("h", 1, fence(2, 1), 4_000, 4_200, 500);
+            })
+        };
+        run(completed).passes(NAME);
+        run(timed_out).passes(NAME);
+        run(answered).fails(NAME, invariant);
+    }
+}
+
 #[test]
 fn detects_outcome_that_contradicts_sink() {
     let other = RunBuilder::valid_with(|b| b.delivery("a", 1)["answer"] = json!(500));
