@@ -94,7 +94,9 @@ impl Archiver {
         let mut client = self.access.client(address, REQUEST_TIMEOUT);
         let stats = client.get("/v1/stats?read=local").ok()?.json();
         let applied = stats["index"].as_u64();
-        let applied = applied.filter(|applied| *applied >= self.next + self.batch)?;
+        // The first batches are smaller, because a short run may never fill a whole one.
+        let batch = self.batch.min(self.next);
+        let applied = applied.filter(|applied| *applied >= self.next + batch)?;
         let _ = fs::remove_dir_all(&self.copy); // It does not exist the first time.
         fs::create_dir(&self.copy).unwrap();
         for name in COPIED_FILES {
