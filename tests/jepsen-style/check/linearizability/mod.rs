@@ -12,7 +12,7 @@
 mod sequential_spec;
 
 use serde_json::Value;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use super::recorded_run::{Completion, Op, RecordedRun, TaskKey};
 use super::replay::ReplayedLog;
@@ -181,8 +181,9 @@ pub fn check(run: &RecordedRun, replayed: &ReplayedLog) -> Verdict {
     }
     let takes_effect = |op: &&Op| op.request["dry_run"] != true && op.end != Completion::Fail;
     let bulk = run.ops.iter().filter(|op| op.f == "bulk");
+    let labelled = tasks_by_label(&by_key);
     for op in bulk.filter(takes_effect) {
-        add_bulk_steps(op, &mut by_key);
+        add_bulk_steps(op, &labelled, &mut by_key);
     }
     let tasks = by_key.len();
     for (key, mut steps) in by_key {
@@ -273,10 +274,33 @@ fn add_listing_reads<'a>(run: &'a RecordedRun, by_key: &mut BTreeMap<TaskKey, Ve
     }
 }
 
+/// The tasks that ever had a label, by its name and value.
+type TasksByLabel<'a> = BTreeMap<(&'a str, Option<&'a str>), BTreeSet<TaskKey>>;
+
+fn tasks_by_label<'a>(by_key: &BTreeMap<TaskKey, Vec<Step<'a>>>) -> TasksByLabel<'a> {
+    let mut labelled = TasksByLabel::new();
+    for (key, steps) in by_key {
+        let labels = steps
+            .iter()
+            .filter_map(|step| step.request["labels"].as_object());
+        for (name, value) in labels.flatten() {
+            labelled
+                .entry((name, value.as_str()))
+                .or_default()
+                .insert(key.clone());
+        }
+    }
+    labelled
+}
+
 /// Adds a bulk operation to the history of every task that it could have matched: each task of its
 /// application that ever had the filter's labels. Whether it affected the task is treated as
 /// unknown.
-fn add_bulk_steps<'a>(op: &'a Op, by_key: &mut BTreeMap<TaskKey, Vec<Step<'a>>>) {
+fn add_bulk_steps<'a>(
+    op: &'a Op,
+    labelled: &TasksByLabel<'a>,
+    by_key: &mut BTreeMap<TaskKey, Vec<Step<'a>>>,
+) {
     let filter = &op.request["filter"];
     let app = filter["app"].as_str().or(op.app.as_deref());
     let f = match op.request["action"].as_str() {
@@ -289,8 +313,18 @@ fn add_bulk_steps<'a>(op: &'a Op, by_key: &mut BTreeMap<TaskKey, Vec<Step<'a>>>)
         let mut wanted = wanted.into_iter().flatten();
         wanted.all(|(name, value)| step.request["labels"][name] == *value)
     };
-    let tasks = by_key.range_mut((app.unwrap_or_default().to_owned(), String::new())..);
-    for (_, steps) in tasks.take_while(|(key, _)| app.is_none_or(|app| app == key.0)) {
+    let candidates: BTreeSet<TaskKey> = match wanted.into_iter().flatten().next() {
+        Some((name, value)) => labelled
+            .get(&(name, value.as_str()))
+            .cloned()
+            .unwrap_or_default(),
+        None => by_key.keys().cloned().collect(),
+    };
+    for key in candidates
+        .iter()
+        .filter(|key| app.is_none_or(|app| app == key.0))
+    {
+        let steps = by_key.get_mut(key).expect("a candidate has a history");
         if steps.iter().any(has) {
             steps.push(Step {
                 op,
