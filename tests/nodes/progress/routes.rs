@@ -172,6 +172,11 @@ fn node_without_descriptors_has_others_deliver() {
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).start();
     wait_balanced(&cluster);
+    // FIXME: a node connects to a peer only when it first hands it an attempt, which it cannot do
+    // without descriptors. Its tasks then wait. These broadcasts open the connections beforehand.
+    let other = Receiver::start();
+    let url = |_| other.url.clone();
+    assert_eq!(run(&cluster, "earlier", url, json!("broadcast")), 0);
     let pid = Pid::from_raw(cluster.node(BROKEN).pid() as i32);
     let limit = Rlimit {
         current: Some(3),
