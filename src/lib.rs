@@ -24,6 +24,7 @@ pub mod capacity;
 pub mod console;
 #[doc(hidden)]
 pub mod executor;
+mod exhaustion;
 #[doc(hidden)]
 pub mod feed;
 #[cfg(any(test, fuzzing))]

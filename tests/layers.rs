@@ -13,9 +13,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Each top-level module and its layer number.
-const LAYERS: [(&str, u8); 23] = [
+const LAYERS: [(&str, u8); 24] = [
     ("bugs", 0),
     ("capacity", 0),
+    ("exhaustion", 0),
     ("rng", 0),
     ("stderr", 0),
     ("supervisor", 0),

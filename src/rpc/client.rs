@@ -82,6 +82,10 @@ impl PeerClient {
         *self.me.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(crate) fn has_free_descriptors(&self) -> bool {
+        self.network.has_free_descriptors()
+    }
+
     /// Records a member's address from the membership.
     pub(crate) fn set_recorded_address(&self, node: NodeId, address: &str) {
         let mut addresses = self

@@ -26,6 +26,11 @@ pub type Connecting = Pin<Box<dyn Future<Output = io::Result<PeerConnection>> + 
 pub trait Network: Send + Sync + 'static {
     /// Connects to a peer address.
     fn dial(&self, address: String) -> Connecting;
+
+    /// Returns whether this process has a file descriptor left for another connection.
+    fn has_free_descriptors(&self) -> bool {
+        crate::exhaustion::has_free_descriptors()
+    }
 }
 
 /// Performs the server side of the transport setup, such as TLS, on an accepted socket.

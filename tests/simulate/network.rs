@@ -311,6 +311,10 @@ impl NetworkState {
 struct SimDialer(SimNetwork, u64);
 
 impl Network for SimDialer {
+    fn has_free_descriptors(&self) -> bool {
+        true
+    }
+
     fn dial(&self, address: String) -> Connecting {
         let network = self.0.clone();
         let from = self.1;

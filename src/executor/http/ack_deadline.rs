@@ -14,8 +14,8 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 use super::cause::socket_error;
-use super::exhaustion::is_exhaustion;
 use super::send_queue::SendQueue;
+use crate::exhaustion::is_exhaustion;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A connection fails once this many checks in a row have found it retransmitting.

@@ -26,11 +26,11 @@ use tokio_rustls::client::TlsStream;
 
 use super::ack_deadline::AckDeadline;
 use super::dns::{ResolveError, Resolver};
-use super::exhaustion::is_connect_exhaustion;
 use super::guard::{Guard, parse_ip_literal};
 use super::proxy::{Proxy, is_local_address};
 use super::trust_store::TrustStore;
 use crate::executor::delivery::FailureKind;
+use crate::exhaustion::is_connect_exhaustion;
 
 /// Connect timeout per address, while more addresses remain to be tried.
 const PER_ADDRESS_TIMEOUT: Duration = Duration::from_secs(3);

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::Instant;
 
-use super::exhaustion::{has_free_descriptors, is_exhaustion};
+use crate::exhaustion::{has_free_descriptors, is_exhaustion};
 
 /// Cache lifetime. Short, because operators move services by changing DNS records.
 const CACHE_TTL: Duration = Duration::from_secs(2);
@@ -148,6 +148,7 @@ impl Shared {
         };
         match found {
             Ok(Ok(found)) => Ok(found),
+            // The system resolver does not report a lack of file descriptors as such.
             Ok(Err(error)) if is_exhaustion(&error) || !has_free_descriptors() => {
                 Err(ResolveError::ResourceExhausted(Arc::new(error)))
             }

@@ -12,7 +12,6 @@ mod cause;
 mod connector;
 mod credential_cache;
 mod dns;
-mod exhaustion;
 mod guard;
 mod notifications;
 mod oauth2;

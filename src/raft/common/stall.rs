@@ -23,6 +23,10 @@ pub(crate) enum Stall {
          directions and in time; check firewalls, the MTU and congestion"
     )]
     Network { is_log_stuck: bool },
+    /// The connections that are open keep working, but the node cannot open one to a receiver, or
+    /// to a peer that could deliver in its place.
+    #[error("it is out of file descriptors; raise its limit on open files")]
+    Descriptors { is_log_stuck: bool },
     #[error("{} makes no progress", .0.name())]
     Hung(ControlLoop),
 }
@@ -32,7 +36,10 @@ impl Stall {
     pub(super) fn blocks(self) -> bool {
         matches!(
             self,
-            Stall::Append | Stall::Apply | Stall::Network { is_log_stuck: true }
+            Stall::Append
+                | Stall::Apply
+                | Stall::Network { is_log_stuck: true }
+                | Stall::Descriptors { is_log_stuck: true }
         )
     }
 
@@ -46,6 +53,7 @@ impl Stall {
             Stall::Commit => "commit",
             Stall::SlowDisk => "slow_disk",
             Stall::Network { .. } => "network",
+            Stall::Descriptors { .. } => "descriptors",
             Stall::Hung(_) => "hung_loop",
         }
     }

@@ -111,6 +111,7 @@ impl HealthMonitor {
                     || (self.replica.applied() >= logged && !self.proposer.is_open())),
             is_leader_responsive: leader_health.is_some_and(|health| !health.pace.delays_proposals),
             is_cut_off: peers.is_cut_off(),
+            lacks_descriptors: !self.replica.client.has_free_descriptors(),
             cluster_write_time: self.cluster_write_time(),
             rounds: std::array::from_fn(|n| self.replica.ctx.loops.rounds(ControlLoop::ALL[n])),
             free: self.disk.measured_free(),

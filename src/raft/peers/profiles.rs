@@ -47,6 +47,7 @@ impl From<Stall> for ProfileStall {
             | Stall::Lagging
             | Stall::Commit
             | Stall::Network { .. }
+            | Stall::Descriptors { .. }
             | Stall::Hung(_) => ProfileStall::Apply,
         }
     }

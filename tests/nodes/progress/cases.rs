@@ -1,6 +1,8 @@
 //! The faults under which the progress guarantee is tested. `just progress` runs the full cases.
 
-use super::fault::Fault::{self, BlockedLog, Drain, Hung, Packets, SlowDisk, StaleAllowList};
+use super::fault::Fault::{
+    self, BlockedLog, Drain, Hung, NoDescriptors, Packets, SlowDisk, StaleAllowList,
+};
 use super::fault::Loss::{
     Congestion, Inbound, LargeFromPeers, LargeToPeers, LargeToReceiver, Outbound, ReceiverDropped,
     ReceiverRejected,
@@ -42,6 +44,7 @@ full_cases! {
     soak_leader_receiver_rejected: Leader, [Packets(ReceiverRejected)];
     soak_leader_receiver_dropped: Leader, [Packets(ReceiverDropped)];
     soak_leader_stale_allow_list: Leader, [StaleAllowList];
+    soak_leader_no_descriptors: Leader, [NoDescriptors];
     soak_leader_log_and_disk: Leader, [BlockedLog, HUNG_DISK];
     soak_leader_inbound_and_disk: Leader, [Packets(Inbound), SlowDisk(1_500)];
     soak_leader_hung_trigger: Leader, [Hung("the trigger loop")];
@@ -62,6 +65,7 @@ full_cases! {
     soak_follower_receiver_rejected: Follower, [Packets(ReceiverRejected)];
     soak_follower_receiver_dropped: Follower, [Packets(ReceiverDropped)];
     soak_follower_stale_allow_list: Follower, [StaleAllowList];
+    soak_follower_no_descriptors: Follower, [NoDescriptors];
     soak_follower_log_and_disk: Follower, [BlockedLog, HUNG_DISK];
     soak_follower_outbound_and_disk: Follower, [Packets(Outbound), SlowDisk(1_500)];
 }

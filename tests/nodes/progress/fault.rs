@@ -1,7 +1,7 @@
 //! The ways to break one node for good. None of them filters the node's API port, so Prometheus
 //! can still scrape it and an alert must come from what the nodes report.
 
-use rustix::process::Signal;
+use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, prlimit};
 use serde_json::json;
 
 use super::disk::Disk;
@@ -12,6 +12,7 @@ use super::workload::incompressible;
 use super::{BROKEN, HEALTHY};
 use crate::support::cluster::Cluster;
 use crate::support::http_client::Client;
+use crate::support::node_process::Node;
 use crate::support::seconds;
 
 const LARGE: &str = "meta length > 1400";
@@ -27,6 +28,8 @@ pub enum Fault {
     Hung(&'static str),
     /// `callbacks.allow` has lacked the receiver since the node started.
     StaleAllowList,
+    /// The node can open no file or connection, but keeps those that are open.
+    NoDescriptors,
     /// An operator drains a healthy follower, which gives the leader work to do and to log.
     Drain,
 }
@@ -102,7 +105,7 @@ impl Injector {
                 Fault::Packets(_) if injector.network.is_none() => {
                     injector.network.insert(Network::enter()?).mark(node);
                 }
-                Fault::Packets(_) | Fault::Drain => {}
+                Fault::Packets(_) | Fault::NoDescriptors | Fault::Drain => {}
                 Fault::SlowDisk(_) => injector.disk = Some(Disk::attach(cluster, &[BROKEN])),
                 Fault::BlockedLog => injector.log = Some(LogPipe::attach(node)),
                 Fault::Hung(_) => injector.hung_loop = Some(HungLoop::attach(node)),
@@ -125,6 +128,7 @@ impl Injector {
                 Fault::BlockedLog => self.log.as_ref().unwrap().block(),
                 Fault::Hung(name) => self.hung_loop.as_ref().unwrap().hang(name),
                 Fault::StaleAllowList => {}
+                Fault::NoDescriptors => limit_descriptors(cluster.node(BROKEN), Some(3)),
                 Fault::Drain => drain(cluster, HEALTHY[1]),
             }
         }
@@ -146,6 +150,14 @@ impl Injector {
             && self.disk.as_ref().is_none_or(Disk::has_delayed)
             && self.hung_loop.as_ref().is_none_or(HungLoop::has_hung)
     }
+}
+
+/// Sets a running node's limit on open files. `None` restores the hard limit.
+pub fn limit_descriptors(node: &Node, limit: Option<u64>) {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    let current = limit.or(maximum);
+    let pid = Pid::from_raw(node.pid() as i32);
+    prlimit(pid, Resource::Nofile, Rlimit { current, maximum }).unwrap();
 }
 
 /// Makes a node send large packets, which a follower does only when it forwards a large request.

@@ -1,10 +1,10 @@
 //! A request that one node cannot send is sent by another, and spends no retry.
 
-use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use serde_json::{Value, json};
 
-use super::fault::{Fault, Injector};
+use super::fault::{Fault, Injector, limit_descriptors};
 use super::network::{DIALLED, Network};
+use super::trial::Role;
 use super::workload::incompressible;
 use super::{BROKEN, HEALTHY, wait_balanced};
 use crate::support::cluster::Cluster;
@@ -167,38 +167,50 @@ fn node_that_waits_for_an_access_token_has_others_deliver() {
     });
 }
 
-#[test]
-fn node_without_descriptors_has_others_deliver() {
-    let receiver = Receiver::start();
+/// Takes a node's descriptors before it has ever handed an attempt to a peer, so that it lacks the
+/// connection for that.
+fn assert_others_deliver_without_descriptors(role: Role) {
+    let (before, receiver) = (Receiver::start(), Receiver::start());
     let mut cluster = Cluster::new(3).start();
-    wait_balanced(&cluster);
-    // FIXME: a node connects to a peer only when it first hands it an attempt, which it cannot do
-    // without descriptors. Its tasks then wait. These broadcasts open the connections beforehand.
-    let other = Receiver::start();
-    let url = |_| other.url.clone();
-    assert_eq!(run(&cluster, "earlier", url, json!("broadcast")), 0);
-    let pid = Pid::from_raw(cluster.node(BROKEN).pid() as i32);
-    let limit = Rlimit {
-        current: Some(3),
-        maximum: Some(3),
-    };
-    let mut scraper = cluster.client(BROKEN);
-    assert!(metric(&mut scraper, "process_open_fds") > 3);
-    prlimit(pid, Resource::Nofile, limit).unwrap();
-    assert!(metric(&mut scraper, "process_open_fds") >= metric(&mut scraper, "process_max_fds"));
+    role.assign(&cluster);
     assert_eq!(
-        run(
-            &cluster,
-            "starved",
-            |_| receiver.url.clone(),
-            json!("owner")
-        ),
+        run(&cluster, "before", |_| before.url.clone(), json!("owner")),
         0
     );
+    let mut scraper = cluster.client(BROKEN);
+    assert!(metric(&mut scraper, "process_open_fds") > 3);
+
+    limit_descriptors(cluster.node(BROKEN), Some(3));
+    assert!(metric(&mut scraper, "process_open_fds") >= metric(&mut scraper, "process_max_fds"));
+    for placement in ["owner", "leader", "round_robin"] {
+        let url = |_| receiver.url.clone();
+        assert_eq!(
+            run(&cluster, placement, url, json!(placement)),
+            0,
+            "{placement}"
+        );
+    }
     assert!(
         receiver
             .arrivals()
             .iter()
             .all(|arrival| arrival.node != BROKEN)
     );
+    wait_for("a peer to report the cause", || {
+        let view = cluster.view(HEALTHY[0]).to_string();
+        view.contains("out of file descriptors").then_some(())
+    });
+
+    limit_descriptors(cluster.node(BROKEN), None);
+    wait_balanced(&cluster);
+}
+
+#[test]
+fn leader_without_descriptors_has_others_deliver() {
+    assert_others_deliver_without_descriptors(Role::Leader);
+}
+
+#[test]
+fn follower_without_descriptors_has_others_deliver() {
+    assert_others_deliver_without_descriptors(Role::Follower);
 }

@@ -29,6 +29,24 @@ pub enum Role {
     Follower,
 }
 
+impl Role {
+    /// Moves the leadership until the broken node has this role and its share of the shards.
+    pub fn assign(self, cluster: &Cluster) {
+        let leader = match self {
+            Role::Leader => BROKEN,
+            Role::Follower => HEALTHY[0],
+        };
+        wait_for(&format!("node {leader} to lead"), || {
+            wait_balanced(cluster);
+            if cluster.wait_ready() == leader {
+                return Some(());
+            }
+            cluster.operate(leader, &["lead", &leader.to_string()]);
+            None
+        });
+    }
+}
+
 /// Asserts that every task starts while the faults last, however late.
 pub fn assert_delivers(role: Role, faults: &[Fault]) {
     let Some(mut trial) = Trial::start(role, faults) else {
@@ -100,26 +118,11 @@ impl Trial {
             receiver: Receiver::start(),
             injector,
         };
-        trial.assign_role();
+        role.assign(&trial.cluster);
         if !faults.contains(&Fault::StaleAllowList) {
             trial.warm_up();
         }
         Some(trial)
-    }
-
-    fn assign_role(&self) {
-        let leader = match self.role {
-            Role::Leader => BROKEN,
-            Role::Follower => HEALTHY[0],
-        };
-        wait_for(&format!("node {leader} to lead"), || {
-            wait_balanced(&self.cluster);
-            if self.cluster.wait_ready() == leader {
-                return Some(());
-            }
-            self.cluster.operate(leader, &["lead", &leader.to_string()]);
-            None
-        });
     }
 
     /// Delivers some tasks, so that the fault also hits pooled connections to the receiver.
@@ -132,7 +135,7 @@ impl Trial {
 
     fn run(&mut self, period: Duration, patience: Duration, mut observe: impl FnMut()) -> Tally {
         // A busy machine may have caused an election since the start.
-        self.assign_role();
+        self.role.assign(&self.cluster);
         let workload = Workload::prepare(&self.cluster, &self.receiver, period);
         sleep_until(workload.period.start);
         self.injector

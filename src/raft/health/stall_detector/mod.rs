@@ -24,8 +24,8 @@ const LAG_MAX: Duration = Duration::from_secs(6);
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A control loop counts as hung after this long without a round.
 const LOOP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Every deadline grows by the time of this many of the cluster's log writes, so that a cluster of
-/// equally slow nodes keeps working. The longest step, a new leader's first commit, takes four.
+/// The deadlines above grow by the time of this many of the cluster's log writes, so that a cluster
+/// of equally slow nodes keeps working. The longest step, a new leader's first commit, takes four.
 const ALLOWANCE_WRITES: u32 = 4;
 const ALLOWANCE_MAX: Duration = Duration::from_secs(30);
 /// A disk is slow if its writes take this much longer than the allowance for the cluster's.
@@ -40,6 +40,8 @@ const FULL_BELOW: u64 = 128 << 10;
 /// Once a disk counts as full, it keeps counting as full until this many bytes are free, so that
 /// the state does not flap.
 const FULL_UNTIL: u64 = 512 << 10;
+/// The node counts as stalled if no sample has found a free file descriptor for this long.
+const DESCRIPTORS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A node's progress counters at one moment.
 #[derive(Clone, Copy, Default)]
@@ -61,6 +63,7 @@ pub(super) struct StallSample {
     pub is_leader_responsive: bool,
     /// Whether broken links keep this node from working with a majority.
     pub is_cut_off: bool,
+    pub lacks_descriptors: bool,
     /// How long a log write takes on most voters.
     pub cluster_write_time: Duration,
     /// The rounds of each running [`ControlLoop`].
@@ -102,6 +105,7 @@ pub(super) struct StallDetector {
     write_times: [Duration; 3],
     idle_disk: StuckTimer,
     slow_disk: StuckTimer,
+    descriptors: StuckTimer,
     /// The commit index in each sample since the oldest one that is not applied yet.
     unapplied: VecDeque<u64>,
     is_full: bool,
@@ -124,10 +128,13 @@ impl StallDetector {
         let log = self.observe_log(&sample);
         let lag = self.observe_lag(&sample);
         let commit = self.observe_commits(&sample);
-        let network = sample.is_cut_off.then_some(Stall::Network {
-            is_log_stuck: log.is_some(),
-        });
-        network.or(log).or(disk).or(hung).or(commit).or(lag)
+        let is_log_stuck = log.is_some();
+        let network = sample.is_cut_off.then_some(Stall::Network { is_log_stuck });
+        let is_starved =
+            self.descriptors.observe(0, sample.lacks_descriptors) >= DESCRIPTORS_TIMEOUT;
+        let descriptors = is_starved.then_some(Stall::Descriptors { is_log_stuck });
+        let stalls = [descriptors, network, log, disk, hung, commit, lag];
+        stalls.into_iter().flatten().next()
     }
 
     /// Returns the median duration of the latest log writes.

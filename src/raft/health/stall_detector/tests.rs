@@ -73,6 +73,39 @@ fn full_disk_has_hysteresis() {
 }
 
 #[test]
+fn only_a_lasting_lack_of_descriptors_is_a_stall() {
+    let mut detector = StallDetector::default();
+    let lacking = StallSample {
+        lacks_descriptors: true,
+        ..StallSample::default()
+    };
+    let almost = DESCRIPTORS_TIMEOUT - SAMPLE_INTERVAL;
+    assert_eq!(hold(&mut detector, lacking, almost), None);
+    assert_eq!(detector.observe(StallSample::default()), None);
+    assert_eq!(hold(&mut detector, lacking, almost), None);
+    let stall = Stall::Descriptors {
+        is_log_stuck: false,
+    };
+    assert_eq!(detector.observe(lacking), Some(stall));
+    assert_eq!(detector.observe(StallSample::default()), None);
+}
+
+#[test]
+fn lack_of_descriptors_is_reported_as_the_cause_of_other_stalls() {
+    let sample = StallSample {
+        lacks_descriptors: true,
+        is_cut_off: true,
+        committed: 1,
+        ..StallSample::default()
+    };
+    let stall = Stall::Descriptors { is_log_stuck: true };
+    assert_eq!(
+        hold(&mut StallDetector::default(), sample, MINUTE),
+        Some(stall)
+    );
+}
+
+#[test]
 fn follower_that_falls_behind_is_stalled_although_it_applies() {
     let mut detector = StallDetector::default();
     let stalled_at = (1..100).find(|step| {

@@ -1,8 +1,7 @@
-//! Detects local resource exhaustion (file descriptors, ports, memory), which must not use up a
-//! task's retries.
+//! Detects that this process is out of file descriptors, ports or memory.
 //!
-//! An affected attempt waits briefly and is then queued and started again like any other, as often
-//! as needed. Nothing was sent, so the failure is not held against the receiver's health.
+//! Such a failure is the node's own, so it costs a task no retry and is not held against the
+//! receiver's health.
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -10,14 +9,14 @@ use std::net::{SocketAddr, UdpSocket};
 use rustix::io::Errno;
 
 /// Returns whether the error means that this node is out of file descriptors, buffers or memory.
-pub(super) fn is_exhaustion(error: &io::Error) -> bool {
+pub(crate) fn is_exhaustion(error: &io::Error) -> bool {
     let exhaustion_errors = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM];
     let errno = error.raw_os_error().map(Errno::from_raw_os_error);
     errno.is_some_and(|errno| exhaustion_errors.contains(&errno))
 }
 
 /// Like `is_exhaustion`, for a connect error, which can also mean that no ephemeral port is free.
-pub(super) fn is_connect_exhaustion(error: &io::Error, address: SocketAddr) -> bool {
+pub(crate) fn is_connect_exhaustion(error: &io::Error, address: SocketAddr) -> bool {
     is_exhaustion(error)
         || error.kind() == io::ErrorKind::AddrNotAvailable && has_route(address).unwrap_or(true)
 }
@@ -37,8 +36,7 @@ fn has_route(address: SocketAddr) -> Option<bool> {
     }
 }
 
-/// Returns whether this process can open another file right now. Used to tell whether a DNS lookup
-/// failed for lack of file descriptors, which the system resolver does not report.
-pub(super) fn has_free_descriptors() -> bool {
+/// Returns whether this process can open another file right now.
+pub(crate) fn has_free_descriptors() -> bool {
     !std::fs::File::open("/dev/null").is_err_and(|error| is_exhaustion(&error))
 }
