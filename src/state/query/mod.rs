@@ -98,7 +98,7 @@ impl State {
     /// Returns whether any task is due by `until` or has timed out at `now`, in which case a
     /// `Trigger` event would have work to do.
     pub fn has_due(&mut self, until: Time, now: Time) -> StoreResult<bool> {
-        if self.table.take_deadlines(now, 0).1 {
+        if self.table.has_expired_deadline(now) {
             return Ok(true);
         }
         while !self.table.take_due(until, 0).1 {

@@ -4,13 +4,18 @@
 //! attempt. While its application is paused by a restore from backup, it is in that application's
 //! suspended set instead. Suspension does not change the task's record.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::Table;
 use crate::model::{Seq, Task, Time};
 use crate::state::record::layer::has_deadline_at;
-use crate::state::table::timer_queue::TimerQueue;
+use crate::state::record::task::TaskRecord;
+use crate::state::table::timer_queue::{TimerLiveness, TimerQueue};
+
+/// Bounds the time that [`Table::has_expired_deadline`] holds the state lock.
+const STORE_READS_MAX: usize = 64;
 
 /// For each application that is paused by a restore from backup, the deadlines of its tasks, which
 /// are not enforced until it is resumed. An application without such tasks maps to an empty set.
@@ -39,6 +44,30 @@ impl Table {
         });
         self.deadlines = queue;
         taken
+    }
+
+    /// Returns whether a deadline may have passed, so that the leader must propose an event.
+    ///
+    /// A finished attempt leaves its entry in the timer queue, and its task has usually left memory
+    /// when that entry is due. Reading the task from the store saves an event that would do nothing.
+    pub(crate) fn has_expired_deadline(&mut self, now: Time) -> bool {
+        let reads = Cell::new(0);
+        let mut queue = std::mem::replace(&mut self.deadlines, TimerQueue::new());
+        let (_, may_have) = queue.take(now, 0, |at, seq| {
+            let is_valid = |record: &TaskRecord| has_deadline_at(record, at);
+            let liveness = self.liveness(seq, is_valid);
+            if liveness != TimerLiveness::Unknown || reads.get() == STORE_READS_MAX {
+                return liveness;
+            }
+            reads.set(reads.get() + 1);
+            match self.store.record(seq) {
+                Ok(record) if !record.as_ref().is_some_and(is_valid) => TimerLiveness::Stale,
+                // Applying the event loads the task, and reports an error in doing so.
+                _ => TimerLiveness::Unknown,
+            }
+        });
+        self.deadlines = queue;
+        may_have
     }
 
     /// Moves the task deadlines of `app`, which a restore from backup had suspended, back into the

@@ -143,7 +143,7 @@ impl State {
         } else {
             limits.now.plus(THROTTLED_DELAY)
         };
-        let has_timeouts = self.table.take_deadlines(limits.now, 0).1;
+        let has_timeouts = self.table.has_expired_deadline(limits.now);
         let max_timeouts = if may_count || has_timeouts {
             limits.max
         } else {

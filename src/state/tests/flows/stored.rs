@@ -39,6 +39,46 @@ pub(super) fn keyed(n: usize) -> Spec {
 }
 
 #[test]
+fn deadlines_of_finished_attempts_cause_no_event() {
+    // More than the planner reads from the store at a time.
+    const MANY: usize = 100;
+    let mut fx = Fixture::with_catalog();
+    let mut accept = |id: &str, timeout_seconds: u64, finishes: bool| {
+        let accept_timeout = Some(Span::seconds(timeout_seconds));
+        fx.apply(submit(
+            id,
+            When::Now,
+            &Spec {
+                accept_timeout,
+                ..spec()
+            },
+        ));
+        fx.lead(1_000);
+        fx.apply(accepted(&fx.task(id)));
+        let deadline = fx.task(id).at.0;
+        if finishes {
+            fx.apply(complete(id));
+        }
+        deadline
+    };
+    let finished = accept("finished", 10, true);
+    let running = accept("running", 20, false);
+    let behind_many = (0..=MANY).map(|n| accept(&format!("t{n}"), 30, n < MANY));
+    let behind_many = behind_many.max().unwrap();
+    fx.evict();
+
+    assert!(
+        fx.state.table.take_deadlines(Time(finished), 0).1,
+        "only the store knows the task"
+    );
+    assert!(next_leader_event(&mut fx.state, finished, 1_024).is_none());
+    fx.lead(running);
+    assert_eq!(fx.stage("running"), Stage::Retrying);
+    fx.lead(behind_many);
+    assert_eq!(fx.stage(&format!("t{MANY}")), Stage::Retrying);
+}
+
+#[test]
 fn memory_holds_only_the_cached_flows() {
     let mut fx = Fixture::with_catalog();
     let count = FLOWS_CACHED + 500;
