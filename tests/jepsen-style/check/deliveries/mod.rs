@@ -140,6 +140,7 @@ fn was_abandoned(run: &RecordedRun, replayed: &ReplayedLog, delivery: &Delivery)
             op.f == "complete"
                 && op.key.as_ref() == Some(&delivery.key)
                 && op.invoked_us < delivery.t_us
+                && !op.definitely_failed()
         }),
     }
 }

@@ -52,6 +52,19 @@ fn checks_deliveries_when_log_is_purged() {
 }
 
 #[test]
+fn only_a_completion_that_may_have_applied_excuses_a_late_arrival_when_log_is_purged() {
+    let run = |completion: &str| {
+        RunBuilder::valid_with(|b| {
+            b.log.drain(..5);
+            b.op("complete", "b", json!({}), 5_100, completion, json!({}));
+            b.deliver("b", 1, fence(1, 1), 5_200, 5_200, 200);
+        })
+    };
+    assert!(run("info").verdict(NAME).ok);
+    run("fail").fails(NAME, "I-18: op 2 cancel app/b");
+}
+
+#[test]
 fn detects_delivery_after_cancel() {
     let after = RunBuilder::valid_with(|b| b.deliver("b", 1, fence(1, 1), 5_200, 5_200, 200));
     after.fails(NAME, "I-4: delivery of app/b");

@@ -1,6 +1,8 @@
 //! Unit tests of the schedule checker, using constructed histories that it must accept or reject.
 
-use super::super::sample_run_builder::{RunBuilder, assign, at, fence, ms, outcome, spec, us};
+use super::super::sample_run_builder::{
+    RunBuilder, assign, at, fence, ms, outcome, spec, task_event, us,
+};
 use super::NAME;
 use serde_json::{Value, json};
 
@@ -92,6 +94,27 @@ fn accepts_valid_run() {
     valid_run().passes("replay");
     valid_run().passes("total queue");
     valid_run().passes("sink's ledger");
+}
+
+/// A run is ended while its request is still on the way, and is then run again.
+#[test]
+fn allows_late_arrival_of_replaced_run() {
+    let id = format!("tick:1:{}", ms(6_000));
+    let run = |overlap: &str| {
+        let mut b = RunBuilder::valid();
+        b.log("putschedule", 5_000, put(json!({ "overlap": overlap })));
+        b.log("fire", 6_000, fire(6_000, 5_000, 6_000, &[6_000]));
+        b.log("fire", 7_000, fire(7_000, 6_000, 7_000, &[7_000]));
+        if overlap == "allow" {
+            b.log("done", 7_050, outcome(6, fence(2, 1), 6_010, 200));
+        }
+        b.log("run", 7_100, task_event(&id));
+        b.deliver(&id, 2, fence(2, 2), 7_100, 7_110, 200);
+        b.deliver(&id, 1, fence(2, 1), 6_000, 7_200, 200);
+        b
+    };
+    run("cancel_running").passes("sink's ledger");
+    run("allow").fails("sink's ledger", "I-14");
 }
 
 #[test]
