@@ -482,7 +482,19 @@ fn run_harness(seconds: u64, nemeses: &str, seed: u64, bug: Option<Bug>) -> Dete
 /// Builds a test binary with the `seeded-bugs` feature and returns its path.
 fn build_test_binary(target_args: &str, name: &str) -> PathBuf {
     let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".into());
-    let output = Command::new(cargo)
+    let mut command = Command::new(cargo);
+    // Cargo sets these variables for this test. The build script of `ring` depends on them, so
+    // passing them on would rebuild it, and horolog with it.
+    let prefixes = ["CARGO_MANIFEST_", "CARGO_PKG_", "OUT_DIR"];
+    for (name, _) in std::env::vars_os() {
+        if prefixes
+            .iter()
+            .any(|prefix| name.to_string_lossy().starts_with(prefix))
+        {
+            command.env_remove(name);
+        }
+    }
+    let output = command
         .args(["test", "--features", "seeded-bugs", "--no-run"])
         .args(target_args.split_whitespace())
         .arg("--message-format=json")
