@@ -123,6 +123,25 @@ fn attempt_starts_only_once() {
     );
 }
 
+/// A shard release drops held attempts, and the next owner does not start one that the log shows as
+/// running. It would wait for its deadline.
+#[test]
+fn unsent_attempt_is_held_again_only_if_its_start_was_not_reported() {
+    for is_reported in [false, true] {
+        let (mut core, key, reference, _) = about_to_start();
+        assert_eq!(
+            core.try_start(&key, reference, Time(5), NOW),
+            StartDecision::Started
+        );
+        if is_reported {
+            let reported = core.attempts.take_long_running(NOW, Duration::ZERO, 9);
+            assert_eq!(reported.len(), 1);
+        }
+        let is_held = core.revert_start(&key, reference, Some(Time(6)));
+        assert_eq!(is_held, !is_reported);
+    }
+}
+
 #[test]
 fn start_rechecks_withdrawal_close_and_release() {
     for which in 0..3 {
