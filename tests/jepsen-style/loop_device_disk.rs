@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::fault::FaultError;
+use crate::support::wait_for;
 
 /// The opcode of the `EXT4_IOC_SHUTDOWN` ioctl.
 const SHUTDOWN: rustix::ioctl::Opcode = 0x8004_587d;
@@ -90,14 +91,28 @@ impl LoopDisk {
         }
     }
 
-    /// Unmounts the disk.
+    /// Unmounts the disk, and waits until the kernel has released the file system.
     ///
-    /// # Errors
-    /// If the disk is still in use.
-    pub fn unmount(&mut self) -> Result<(), String> {
-        run("umount", &[&self.dir.display().to_string()])?;
+    /// Tests that run at the same time hold it briefly: a new process has a copy of every open file
+    /// until it starts its program, and `ip -n` copies all mounts into a new namespace. Mounting the
+    /// image before then would return the same file system, still without power.
+    ///
+    /// # Panics
+    /// If the disk stays in use.
+    pub fn unmount(&mut self) {
+        let dir = self.dir.display().to_string();
+        wait_for(&format!("{dir} to be unmounted"), || {
+            run("umount", &[&dir]).ok()
+        });
         self.mounted = false;
-        Ok(())
+        let image = self.image.display().to_string();
+        wait_for(
+            &format!("the loop device of {image} to be released"),
+            || {
+                let devices = command_output("losetup", &["--associated", &image]).unwrap();
+                devices.is_empty().then_some(())
+            },
+        );
     }
 
     /// Freezes or thaws the file system. While it is frozen, every write and sync blocks.
@@ -144,7 +159,8 @@ fn command_output(program: &str, args: &[&str]) -> Result<String, String> {
 /// Verifies that the fault is real: synced data survives a power cut, and unsynced data does not.
 #[test]
 fn power_cut_loses_only_unsynced_data() {
-    use std::io::Write;
+    use std::io::{Read, Write};
+    use std::process::Stdio;
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("disk");
     let mut disk = match LoopDisk::create(&dir, 32) {
@@ -163,8 +179,17 @@ fn power_cut_loses_only_unsynced_data() {
     disk.cut_power().unwrap();
     assert!(synced.sync_all().is_err());
     drop(synced);
-    disk.unmount().unwrap();
+
+    // The power must come back even if another mount namespace has a copy of the mount.
+    let mut holder = Command::new("unshare")
+        .args(["--mount", "sh", "-c", "echo; sleep 0.5"])
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    holder.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+    disk.unmount();
     disk.mount().unwrap();
+    holder.wait().unwrap();
     assert_eq!(fs::read(dir.join("synced")).unwrap(), [1; 10_000]);
     assert!(!dir.join("other").exists());
 }

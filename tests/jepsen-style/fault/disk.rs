@@ -137,7 +137,7 @@ fn cut_power(cluster: &mut TestCluster, nodes: Vec<u64>) -> Result<ActiveFault, 
 /// Remounts the node's disk and restarts the node.
 fn remount_and_start(cluster: &mut TestCluster, node: u64) -> Result<(), String> {
     let disk = existing_disk(cluster, node)?;
-    disk.unmount()?;
+    disk.unmount();
     disk.mount()?;
     cluster.node(node).start();
     Ok(())
