@@ -14,6 +14,8 @@ pub(in crate::executor) enum BroadcastPart {
     /// The node reported no outcome. Either it could not start the attempt in time, or it did not
     /// respond. In the latter case it may have started the attempt.
     Failed(String),
+    /// The node rejected the attempt for this reason, and is no longer live.
+    Left(String),
 }
 
 /// One node's result of a broadcast attempt, converted into a common form so that all nodes'
@@ -36,7 +38,9 @@ fn node_outcome(node: NodeId, part: BroadcastPart) -> NodeOutcome {
         BroadcastPart::Ended(LogEvent::Accepted(e)) => (e.end, None, true),
         BroadcastPart::Ended(LogEvent::Failed(e)) => (e.end, Some(e.verdict), false),
         BroadcastPart::Ended(_) => (failed("it answered something else"), Some(RETRY), false),
-        BroadcastPart::Failed(reason) => (failed(&reason), Some(RETRY), false),
+        BroadcastPart::Failed(reason) | BroadcastPart::Left(reason) => {
+            (failed(&reason), Some(RETRY), false)
+        }
     };
     NodeOutcome {
         node,
@@ -52,6 +56,8 @@ const RETRY: Verdict = Verdict::Retry {
 
 /// Merges the per-node results into one outcome event.
 ///
+/// * A node that has left is ignored, because a retry would not include it either. If all have
+///   left, nothing was delivered and the attempt fails.
 /// * If any node failed, the attempt fails: permanently if every failure is permanent, otherwise
 ///   with the longest requested retry delay.
 /// * Otherwise it is accepted (to be completed later) if any node's delivery was.
@@ -59,9 +65,13 @@ const RETRY: Verdict = Verdict::Retry {
 pub(in crate::executor) fn merge_outcomes(
     (seq, fence): AttemptId,
     node: NodeId,
-    parts: Vec<(NodeId, BroadcastPart)>,
+    mut parts: Vec<(NodeId, BroadcastPart)>,
     (started, now): (Time, Time),
 ) -> LogEvent {
+    let has_left = |part: &BroadcastPart| matches!(part, BroadcastPart::Left(_));
+    if !parts.iter().all(|(_, part)| has_left(part)) {
+        parts.retain(|(_, part)| !has_left(part));
+    }
     let parts: Vec<NodeOutcome> = parts
         .into_iter()
         .map(|(node, part)| node_outcome(node, part))
@@ -207,6 +217,21 @@ mod tests {
         assert_eq!((e.verdict, e.end.status), (later, 500));
         let error = e.end.error.unwrap();
         assert_eq!(&*error, "node 2: HTTP 500; node 3: it has fallen silent");
+    }
+
+    #[test]
+    fn ignores_nodes_that_left_unless_all_did() {
+        let left = |node| (node, BroadcastPart::Left("it is draining".into()));
+        let LogEvent::Done(e) = merge(vec![left(1), done(2)]) else {
+            panic!("the remaining node was done")
+        };
+        assert_eq!(e.end.answer.as_deref(), Some("node 2: HTTP 200"));
+
+        let LogEvent::Failed(e) = merge(vec![left(1)]) else {
+            panic!("no node has delivered")
+        };
+        assert_eq!(e.verdict, RETRY);
+        assert_eq!(e.end.error.as_deref(), Some("node 1: it is draining"));
     }
 
     #[test]

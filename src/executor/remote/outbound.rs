@@ -205,7 +205,7 @@ impl ExecutorContext {
     }
 
     /// Executes on `node` an attempt that runs on several nodes (a broadcast). If the node rejects
-    /// it, retries for a limited time.
+    /// it, retries for a limited time, or until the node is no longer live.
     async fn execute_broadcast_part(
         self: &Arc<Self>,
         node: NodeId,
@@ -229,6 +229,9 @@ impl ExecutorContext {
                     return (BroadcastPart::Ended(outcome.event), outcome.health);
                 }
                 RemoteResult::Lost(reason) => return failed(reason),
+                RemoteResult::Rejected(reason) if self.has_left(node) => {
+                    return (BroadcastPart::Left(reason), TargetHealth::default());
+                }
                 RemoteResult::Rejected(reason) if self.clock.steady() >= deadline => {
                     return failed(reason);
                 }
@@ -238,6 +241,17 @@ impl ExecutorContext {
             tokio::time::sleep(PLACEMENT_RETRY_DELAY.0).await;
             attempt.lease_end = self.lock().lease_expiry();
         }
+    }
+
+    /// Returns whether a broadcast that started now would leave out `node`. Without a lease, this
+    /// node may be the one that is cut off, and cannot tell.
+    fn has_left(&self, node: NodeId) -> bool {
+        let lease_end = self.lock().lease_expiry();
+        self.clock.steady() < lease_end
+            && self.remote_nodes.get().is_some_and(|nodes| {
+                let live = nodes.cluster_view().live;
+                live.iter().all(|peer| peer.node != node)
+            })
     }
 
     /// Adds to an outcome event from another node how long the attempt was queued and why, which

@@ -219,6 +219,30 @@ fn each_placement_selects_expected_nodes() {
 }
 
 #[test]
+fn broadcast_spends_no_retry_on_a_node_that_has_just_died() {
+    let receiver = Receiver::start();
+    let mut cluster = Cluster::new(3).start();
+    let leader = cluster.wait_ready();
+    wait_balanced(&cluster, leader, &[1, 2, 3]);
+    let victim = leader % 3 + 1;
+    let mut client = cluster.client(leader);
+    let ids: Vec<String> = (0..24).map(|n| format!("all-{n}")).collect();
+    let broadcast = |id: &String| placed_task(id, now_ms(), &receiver.url, &json!("broadcast"));
+
+    // The others take the node for live until it has missed their heartbeats for a while.
+    cluster.node(victim).kill();
+    submit_all(&mut client, &Vec::from_iter(ids.iter().map(broadcast)));
+    for id in &ids {
+        wait_for(&format!("{id} to finish"), || {
+            (stage(&mut client, id) == "done").then_some(())
+        });
+        let events = get(&mut client, id, "/events").to_string();
+        assert!(!events.contains(&format!("node {victim}:")), "{events}");
+        assert!(receiver.delivery_counts().contains_key(id.as_str()));
+    }
+}
+
+#[test]
 fn overloaded_node_offloads_and_lost_executor_costs_one_redispatch() {
     const COUNT: u64 = 36;
     let receiver = Receiver::start();
