@@ -72,6 +72,7 @@ pub use tasks::list::to_cursor;
 pub(crate) use tasks::record_batch;
 pub use types::lenient::RawFields;
 pub use types::merge_patch::{MergeScope, RawObject, merge};
+pub use types::pause::bulk_pause_reason;
 pub use types::problem::{Kind, Problem};
 pub use types::secret_headers::same_origin;
 pub use types::submission::Submission;

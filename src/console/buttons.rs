@@ -17,6 +17,7 @@ use super::layout::row_selection::{ROW_PLACEHOLDER, selected_rows};
 use super::posted_form::{PostedForm, return_path};
 use super::url::url_encode;
 use super::visitor::Visitor;
+use crate::api::bulk_pause_reason;
 use crate::api::response_types::{CreatedToken, TaskView};
 
 impl FormRequest {
@@ -54,8 +55,7 @@ pub async fn execute(PostedForm { visitor, fields }: PostedForm) -> Response {
     let mut next_page = back.to_owned();
     let failures = if let Some(route) = BulkRoute::of(&call.method, &call.path) {
         if call.body["action"] == "pause" {
-            // The reason tells these schedules from those that were paused before.
-            let reason = format!("bulk pause of {}", visitor.client.now());
+            let reason = bulk_pause_reason(visitor.client.now());
             next_page = paused_together_url(&reason);
             call.body["reason"] = reason.into();
         }

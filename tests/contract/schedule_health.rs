@@ -6,8 +6,9 @@ use super::cli_helpers::{refuses, schedule, succeeds, warns};
 use super::recovery::failure;
 use super::web_console_helpers::page;
 use crate::support::http_client::send;
+use crate::support::libfaketime::{faketime, stopped_clock};
 use crate::support::mock_webhook_receiver::{Reply, receiver};
-use crate::support::node_process::{Node, shared};
+use crate::support::node_process::{Node, cli, shared};
 use crate::support::{now_ms, wait_for};
 
 fn now() -> jiff::Timestamp {
@@ -257,6 +258,21 @@ fn bulk_pause_prints_the_command_that_undoes_it() {
     let note = warns("schedule bulk pause --group sh-undo", "to undo: horolog ").stderr;
     succeeds(note.split("horolog ").last().unwrap());
     let states = ["sh-undo.a", "sh-undo.retired"].map(|id| schedule(id)["state"].clone());
+    assert_eq!(states, ["active", "paused"]);
+}
+
+#[test]
+fn simultaneous_bulk_pauses_are_undone_separately() {
+    let Some(library) = faketime() else { return };
+    let server = shared().url();
+    let [note, _] = ["sh-first", "sh-second"].map(|app| {
+        succeeds(&format!("schedule create {app}.a --cron @yearly --url URL"));
+        let command = format!("schedule bulk pause --group {app} --server {server}");
+        let args: Vec<&str> = command.split(' ').collect();
+        cli(&args, &stopped_clock(&library)).stderr
+    });
+    succeeds(note.split("horolog ").last().unwrap());
+    let states = ["sh-first.a", "sh-second.a"].map(|id| schedule(id)["state"].clone());
     assert_eq!(states, ["active", "paused"]);
 }
 

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::task_helpers::{task, with};
 use super::web_console::post_form;
 use super::web_console_helpers::{HtmlForm, page};
+use crate::support::libfaketime::{faketime, stopped_clock};
 use crate::support::node_process::{Node, shared};
 use crate::support::ports::closed_url;
 
@@ -37,51 +38,61 @@ fn bulk_action_affects_only_what_was_confirmed() {
     let stats = node.get("/v1/stats?app=ui-bound").json();
     assert_eq!(stats["tasks"]["cancelled"], 2, "{stats}");
 
-    let create = |id: &str| {
-        let schedule = json!({ "id": id, "crons": ["@yearly"], "target": { "queue": app } });
-        node.post("/v1/schedules", &schedule).expect(201);
-    };
-    create("ui-bound.early");
+    create_schedule(node, "ui-bound.early");
     let (_, confirm) = ask(node, "/ui/schedules?group=ui-bound", "Pause all…");
-    create("ui-bound.late");
+    create_schedule(node, "ui-bound.late");
     assert!(confirm.follow(node).contains("1 changed."));
-    let late = node.get("/v1/schedules/ui-bound.late").json();
-    assert_eq!(late["state"], "active");
+    assert_eq!(schedule_state(node, "ui-bound.late"), "active");
+}
+
+fn create_schedule(node: &Node, id: &str) {
+    let schedule = json!({ "id": id, "crons": ["@yearly"], "target": { "queue": "ui-yearly" } });
+    node.post("/v1/schedules", &schedule).expect(201);
+}
+
+fn schedule_state(node: &Node, id: &str) -> Value {
+    node.get(&format!("/v1/schedules/{id}")).json()["state"].take()
+}
+
+/// Pauses an application's schedules, and returns the path of the page that can resume them.
+fn pause_all(node: &Node, app: &str) -> String {
+    let (question, confirm) = ask(node, &format!("/ui/schedules?group={app}"), "Pause all…");
+    let scope = format!("<dt>Application</dt><dd>{app}<");
+    assert!(question.contains(&scope), "{question}");
+    let response = confirm.submit(node).expect(303);
+    let location = response.header("location").unwrap();
+    format!("/{}", location.trim_start_matches(['.', '/']))
 }
 
 #[test]
 fn bulk_resume_undoes_one_bulk_pause() {
     let node = shared();
-    for name in ["a", "b", "retired"] {
-        let schedule = json!({ "id": format!("ui-undo.{name}"), "crons": ["@yearly"], "target": { "queue": "ui-undo" } });
-        node.post("/v1/schedules", &schedule).expect(201);
+    let ids = ["ui-undo.a", "ui-undo.b", "ui-undo.retired"];
+    for id in ids {
+        create_schedule(node, id);
     }
     node.post("/v1/schedules/ui-undo.retired/pause", &json!({}))
         .expect(200);
-    let (question, confirm) = ask(node, "/ui/schedules?group=ui-undo", "Pause all…");
-    assert!(
-        question.contains("<dt>Application</dt><dd>ui-undo<"),
-        "{question}"
-    );
-    let paused = confirm.submit(node).expect(303);
-    let paused = format!(
-        "/{}",
-        paused
-            .header("location")
-            .unwrap()
-            .trim_start_matches(['.', '/'])
-    );
-    assert!(
-        ask(node, &paused, "Resume all…")
-            .1
-            .follow(node)
-            .contains("2 changed.")
-    );
-    let state = |name| node.get(&format!("/v1/schedules/ui-undo.{name}")).json()["state"].clone();
-    assert_eq!(
-        ["a", "b", "retired"].map(state),
-        ["active", "active", "paused"]
-    );
+    let paused = pause_all(node, "ui-undo");
+    let result = ask(node, &paused, "Resume all…").1.follow(node);
+    assert!(result.contains("2 changed."), "{result}");
+    let states = ids.map(|id| schedule_state(node, id));
+    assert_eq!(states, ["active", "active", "paused"]);
+}
+
+#[test]
+fn simultaneous_bulk_pauses_are_undone_separately() {
+    let Some(library) = faketime() else { return };
+    let node = Node::single(&stopped_clock(&library));
+    let ids = ["shop.a", "billing.a"];
+    for id in ids {
+        create_schedule(&node, id);
+    }
+    let paused = pause_all(&node, "shop");
+    pause_all(&node, "billing");
+    ask(&node, &paused, "Resume all…").1.follow(&node);
+    let states = ids.map(|id| schedule_state(&node, id));
+    assert_eq!(states, ["active", "paused"]);
 }
 
 #[test]

@@ -18,6 +18,15 @@ pub fn faketime() -> Option<PathBuf> {
     found
 }
 
+/// Returns the environment of a process whose wall clock stands still.
+pub fn stopped_clock(library: &Path) -> [(&str, &str); 3] {
+    [
+        ("LD_PRELOAD", library.to_str().unwrap()),
+        ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
+        ("FAKETIME", "2030-06-01 12:00:00"),
+    ]
+}
+
 /// Replaces the node's libfaketime settings. Takes effect at the node's next start.
 pub fn set_fake_clock(node: &mut Node, library: &Path, settings: &[(&str, &str)]) {
     let preload = ("LD_PRELOAD", library.to_str().unwrap());

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use utoipa::ToSchema;
 
 use super::problem::Problem;
+use crate::model::Time;
 use crate::model::limits::REASON_BYTES_MAX;
 
 /// Options for pausing a resource such as an application or schedule.
@@ -25,4 +26,10 @@ impl PauseRequest {
             reason => Ok(reason.map(Into::into)),
         }
     }
+}
+
+/// Generates the reason of a bulk pause that was given none. The pause is undone by its reason, so
+/// a random tag tells it from others in the same millisecond.
+pub fn bulk_pause_reason(now: Time) -> String {
+    format!("bulk pause {:08x} of {now}", rand::random::<u32>())
 }

@@ -11,8 +11,8 @@ use crate::cli::client::ApiClient;
 use crate::cli::input::parse_label_filter;
 use crate::cli::output::bulk::{api_action, confirm, is_interactive, print_counts, print_skipped};
 use crate::cli::output::{cell, plural, print_note, print_rows};
-use horolog::api::RawObject;
 use horolog::api::response_types::{ScheduleBulkProgress, SchedulePage};
+use horolog::api::{RawObject, bulk_pause_reason};
 use horolog::model::Clock as _;
 use horolog::node::SystemClock;
 
@@ -49,8 +49,8 @@ pub struct ScheduleBulkArgs {
     /// Select all schedules.
     #[arg(long, required_unless_present_any = ["group", "label", "state", "pause_reason", "search"])]
     all: bool,
-    /// With `pause`: the reason, by which `resume --pause-reason` undoes just this pause. Default: the
-    /// time of the pause.
+    /// With `pause`: the reason, by which `resume --pause-reason` undoes just this pause. Default: a
+    /// random tag and the time of the pause.
     #[arg(long)]
     reason: Option<String>,
     /// With `change` or `update`: the fields to change in each definition.
@@ -140,7 +140,7 @@ pub async fn bulk(server: &ApiClient, args: &ScheduleBulkArgs) -> Result<()> {
         }
     }
     let is_pause = args.action == "pause";
-    let generated = is_pause.then(|| format!("bulk pause of {}", SystemClock::default().wall()));
+    let generated = is_pause.then(|| bulk_pause_reason(SystemClock::default().wall()));
     let reason = args.reason.as_deref().or(generated.as_deref());
     let (changed, as_of) = send_all_pages(server, args, reason, args.dry_run, as_of).await?;
     if let Some(reason) = reason.filter(|_| is_pause && changed > 0 && !args.dry_run) {
