@@ -4,6 +4,7 @@ use crate::raft::AttemptRejection;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -24,6 +25,7 @@ struct FakePeer {
     requests: Mutex<Vec<RemoteAttempt>>,
     gate: tokio::sync::Semaphore,
     respond: RespondFn,
+    is_live: AtomicBool,
 }
 
 impl FakePeer {
@@ -34,6 +36,7 @@ impl FakePeer {
             requests: Mutex::default(),
             gate: tokio::sync::Semaphore::new(1 << 20),
             respond: Box::new(respond),
+            is_live: AtomicBool::new(true),
         })
     }
     fn requests(&self) -> Vec<RemoteAttempt> {
@@ -58,9 +61,13 @@ impl RemoteNodes for FakeCluster {
                 _ => Arc::default(),
             },
         };
+        let mut live = vec![live_node(NODE)];
+        if self.0.is_live.load(Ordering::SeqCst) {
+            live.push(live_node(OTHER));
+        }
         LiveNodes {
             leader: Some(OTHER),
-            live: vec![live_node(NODE), live_node(OTHER)],
+            live,
         }
     }
     fn execute_remote(
@@ -425,6 +432,69 @@ async fn broadcast_yields_one_merged_outcome() {
         &*summary,
         &format!("node {NODE}: HTTP 200; node {OTHER}: no answer")
     );
+}
+
+/// Starts a broadcast that this node delivers and its peer keeps rejecting.
+async fn rejected_broadcast(timeout: Span) -> (ExecutorFixture, Arc<FakePeer>) {
+    let (fixture, fake) =
+        fixture_with_peer("broadcast", |_, _| RemoteResult::Rejected("busy".into()));
+    let mut spec = spec("http://a/");
+    if let Target::Http(http) = &mut spec.target {
+        http.timeout = Some(timeout);
+    }
+    let change = fixture.state.trigger(1, fence(1, 1), START, &spec);
+    fixture.executor.on_changes(&[change]);
+    until(|| fixture.delivery.started() == [1] && fixture.executor.in_flight() == 0).await;
+    until_asked_again(&fake).await;
+    (fixture, fake)
+}
+
+/// Waits until the executor has handled a new rejection by repeating its request.
+async fn until_asked_again(fake: &FakePeer) {
+    let before = fake.requests().len();
+    until(|| fake.requests().len() >= before + 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn broadcast_waits_for_busy_node_until_its_limit() {
+    const TICK: Duration = Duration::from_millis(1);
+    for (timeout, limit) in [(60, 15), (5, 5)] {
+        let (mut fixture, fake) = rejected_broadcast(Span::seconds(timeout)).await;
+        fixture.clock.advance(Duration::from_secs(limit) - TICK);
+        fixture.renew();
+        until_asked_again(&fake).await;
+        fixture.clock.advance(TICK);
+        let LogEvent::Failed(event) = final_outcome(&mut fixture).await else {
+            panic!("expected Failed")
+        };
+        assert!(matches!(event.verdict, Verdict::Retry { .. }));
+        assert_eq!(*event.end.error.unwrap(), format!("node {OTHER}: busy"));
+    }
+}
+
+/// To an owner that is cut off, its healthy peers seem to have left.
+#[tokio::test(flavor = "multi_thread")]
+async fn broadcast_leaves_out_a_node_only_under_a_lease() {
+    let (mut fixture, fake) = rejected_broadcast(Span::minutes(1)).await;
+    fixture.clock.advance(LEASE);
+    until_asked_again(&fake).await;
+    fake.is_live.store(false, Ordering::SeqCst);
+    until_asked_again(&fake).await;
+    fixture.renew();
+    let LogEvent::Done(event) = final_outcome(&mut fixture).await else {
+        panic!("expected Done")
+    };
+    assert_eq!(*event.end.answer.unwrap(), format!("node {NODE}: HTTP 200"));
+}
+
+/// Returns the next event that is not the report of a long attempt's start.
+async fn final_outcome(fixture: &mut ExecutorFixture) -> LogEvent {
+    loop {
+        match fixture.outcome().await {
+            LogEvent::Started(_) => {}
+            event => return event,
+        }
+    }
 }
 
 fn remote_attempt(fixture: &ExecutorFixture, seq: u64) -> RemoteAttempt {
