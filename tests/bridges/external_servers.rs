@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use crate::support::child_process::{Process, SpawnGuarded};
 use crate::support::ports::free_port;
-use crate::support::{skip, wait_for};
+use crate::support::{has_program, skip, wait_for};
 
 /// A server process, which is stopped on drop.
 pub struct Server {
@@ -142,12 +142,7 @@ pub fn kafka() -> Option<Server> {
 
 /// Starts a Redis server. Returns `None` if Redis is not installed.
 pub fn redis() -> Option<Server> {
-    if Command::new("redis-server")
-        .arg("--version")
-        .output()
-        .is_err()
-    {
-        skip("Redis", "apt-get install redis-server");
+    if !has_program("redis-server") {
         return None;
     }
     Some(start_redis(Vec::new()))

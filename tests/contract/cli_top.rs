@@ -1,5 +1,6 @@
 //! `horolog top`: a single page when piped, and a full-screen view in a terminal.
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use std::io::{Read as _, Write as _};
 use std::path::Path;
@@ -52,7 +53,8 @@ impl Terminal {
     fn open(node: &Node) -> Option<Terminal> {
         let dir = tempfile::tempdir().unwrap();
         let run = format!(
-            "tty > tty; stty cols 80 rows 24; stty -g > before; '{}' top --every 200ms --server {}; \
+            "tty > tty; stty cols 80 rows 24; stty -g > before; \
+             sh -c 'echo $$ > pid; exec \"$@\"' sh '{}' top --every 200ms --server {}; \
              echo ended $?; stty -g > after",
             env!("CARGO_BIN_EXE_horolog"),
             node.url()
@@ -154,24 +156,8 @@ fn restores_terminal_on_ctrl_c_and_sigterm() {
         };
         terminal.wait("q quit");
         if signal {
-            let tty = terminal.file("tty");
-            let name = tty.trim().trim_start_matches("/dev/").to_owned();
-            let listed = Command::new("ps")
-                .args(["-t", &name, "-o", "pid=,comm="])
-                .output();
-            let listed = String::from_utf8(listed.unwrap().stdout).unwrap();
-            let own = listed
-                .lines()
-                .find(|line| line.ends_with("horolog"))
-                .unwrap();
-            let pid = own.split_whitespace().next().unwrap();
-            assert!(
-                Command::new("kill")
-                    .args(["-TERM", pid])
-                    .status()
-                    .unwrap()
-                    .success()
-            );
+            let pid = terminal.file("pid").trim().parse().unwrap();
+            kill_process(Pid::from_raw(pid).unwrap(), Signal::TERM).unwrap();
         } else {
             terminal.press(&[3])
         }

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use super::dev_cluster::DevCluster;
 use crate::support::http_client::{HttpResponse, send};
 use crate::support::node_process::program;
-use crate::support::{deadline, skip, wait_for};
+use crate::support::{deadline, has_program, wait_for};
 
 /// A Markdown code block is not run if it follows an HTML comment with this prefix. The rest of
 /// that comment gives the reason.
@@ -86,8 +86,7 @@ fn run_pending_tasks(post: &dyn Fn(&str, &Value) -> HttpResponse, tasks: &Value)
 
 #[test]
 fn documented_examples_work() {
-    if Command::new("curl").arg("--version").output().is_err() {
-        skip("curl", "apt-get install curl");
+    if !has_program("curl") {
         return;
     }
     let port = super::dev_cluster::port();

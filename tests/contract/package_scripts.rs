@@ -6,7 +6,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 use std::process::{Command, Output};
 
-use crate::support::skip;
+use crate::support::{has_program, skip};
 
 const SCRIPT: &str = include_str!("../../deploy/package/installed.sh");
 /// Replaces the commands that need root. `chown` prints its arguments.
@@ -108,8 +108,7 @@ fn write_notices(dir: &Path, system: &Path) -> Option<Output> {
             .current_dir(env!("CARGO_MANIFEST_DIR"));
         shell.output().unwrap().status.success()
     };
-    if !succeeds("python3 --version") {
-        skip("Python is not installed", "install python3");
+    if !has_program("python3") {
         return None;
     }
     if !succeeds("cargo fetch --locked --offline --target $(rustc --print host-tuple)") {

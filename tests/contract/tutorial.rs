@@ -13,7 +13,7 @@ use super::dev_cluster::{DevCluster, port};
 use super::doc_examples::{blocks, with_ports};
 use crate::support::child_process::{Process, SpawnGuarded};
 use crate::support::node_process::{program, without_settings};
-use crate::support::{deadline, skip, wait_for};
+use crate::support::{deadline, has_program, wait_for};
 
 const PAGE: &str = include_str!("../../docs/tutorial.md");
 
@@ -190,11 +190,8 @@ fn stop_cluster(terminal: &mut Terminal) {
 
 #[test]
 fn tutorial_works() {
-    for tool in ["curl", "jq", "openssl"] {
-        if Command::new(tool).arg("--help").output().is_err() {
-            skip(tool, &format!("apt-get install {tool}"));
-            return;
-        }
+    if !["curl", "jq", "openssl"].into_iter().all(has_program) {
+        return;
     }
     let port = port();
     // The page uses port 7400 for `horolog dev`, and 7410 for the secured cluster.

@@ -11,7 +11,7 @@ use crate::support::cluster::Cluster;
 use crate::support::http_client::send;
 use crate::support::node_process::{Node, cli};
 use crate::support::task_helpers::metric;
-use crate::support::{now_ms, wait_for};
+use crate::support::{has_program, now_ms, wait_for};
 
 fn metric_over_tls(node: &Node, ca: &str, name: &str) -> u64 {
     let mut curl = Command::new("curl");
@@ -58,6 +58,9 @@ fn follows_the_symlink_swap_of_a_kubernetes_secret() {
 
 #[test]
 fn keeps_a_certificate_until_the_new_pair_is_complete() {
+    if !has_program("curl") {
+        return;
+    }
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().to_str().unwrap();
     let path = |name: &str| format!("{dir}/{name}");
@@ -172,6 +175,9 @@ fn pem(label: &str, der: &[u8]) -> String {
 #[test]
 fn observes_the_dates_of_the_whole_chain() {
     const YEAR_2100: u64 = 4_102_444_800;
+    if !has_program("curl") {
+        return;
+    }
     let root = tempfile::tempdir().unwrap();
     let path = |name| root.path().join(name).display().to_string();
     let mut ca = CertificateParams::default();

@@ -25,6 +25,7 @@ mod shared_test_deadline;
 pub mod task_helpers;
 
 use std::io::Write as _;
+use std::process::Command;
 use std::time::{Duration, Instant, SystemTime};
 
 pub use shared_test_deadline::deadline;
@@ -79,6 +80,17 @@ pub fn skip(missing: &str, how_to_install: &str) {
     }
     // Unlike `eprint!`, this is not captured by the test harness.
     let _ = write!(std::io::stderr(), "skipped {line}");
+}
+
+/// Returns whether a program is installed. If not, reports the calling test as skipped, with the
+/// Debian package of the same name as the remedy.
+#[track_caller]
+pub fn has_program(name: &str) -> bool {
+    let found = Command::new(name).arg("--version").output().is_ok();
+    if !found {
+        skip(name, &format!("apt-get install {name}"));
+    }
+    found
 }
 
 /// Returns the positive number in an environment variable, or `default` if it is unset.
