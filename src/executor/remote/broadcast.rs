@@ -14,7 +14,7 @@ pub(in crate::executor) enum BroadcastPart {
     /// The node reported no outcome. Either it could not start the attempt in time, or it did not
     /// respond. In the latter case it may have started the attempt.
     Failed(String),
-    /// The node rejected the attempt for this reason, and is no longer live.
+    /// The node reported no outcome for this reason, and is no longer live.
     Left(String),
 }
 
@@ -82,6 +82,11 @@ pub(in crate::executor) fn merge_outcomes(
         .reduce(merge_verdicts);
     let first_failure = parts.iter().find(|part| part.verdict.is_some());
     let representative = first_failure.or(parts.first());
+    // The error already names the nodes, and a failed task is searched by the receiver's message.
+    let failure_body = parts
+        .iter()
+        .filter(|part| part.verdict.is_some())
+        .find_map(|part| part.end.answer.clone().filter(|body| !body.is_empty()));
     let end = AttemptEnd {
         started,
         ended: now.max(started),
@@ -95,7 +100,7 @@ pub(in crate::executor) fn merge_outcomes(
         waited_for: representative
             .map(|part| part.end.waited_for)
             .unwrap_or_default(),
-        answer: Some(join_statuses(&parts)),
+        answer: Some(failure_body.unwrap_or_else(|| join_statuses(&parts))),
     };
     match verdict {
         Some(verdict) => Failed {

@@ -34,9 +34,9 @@ const AVOID_AFTER_REJECTION: Duration = Duration::from_millis(200);
 /// then it has either sent a heartbeat or is known to be down. Without this pause, the retried
 /// attempt could be lost on the same node again.
 const AVOID_AFTER_LOSS: Duration = Duration::from_secs(3);
-/// How long an attempt that must run on several nodes (a broadcast) waits for a busy node. The wait
-/// is also capped by the attempt's timeout, because the cluster expects the outcome soon after
-/// that.
+/// How long an attempt that must run on several nodes (a broadcast) waits for a busy node to start
+/// it, or for a lost node to leave. The wait is also capped by the attempt's timeout, because the
+/// cluster expects the outcome soon after that.
 const MAX_BROADCAST_WAIT: Duration = Duration::from_secs(15);
 /// Error text for when this node shuts down while executing its own part of an attempt that runs on
 /// several nodes.
@@ -205,7 +205,8 @@ impl ExecutorContext {
     }
 
     /// Executes on `node` an attempt that runs on several nodes (a broadcast). If the node rejects
-    /// it, retries for a limited time, or until the node is no longer live.
+    /// it, retries for a limited time, or until the node is no longer live. A node that does not
+    /// respond is not asked again, because it may have started.
     async fn execute_broadcast_part(
         self: &Arc<Self>,
         node: NodeId,
@@ -214,6 +215,7 @@ impl ExecutorContext {
         let max_wait = attempt.timeout.std().min(MAX_BROADCAST_WAIT);
         let deadline = self.clock.steady() + max_wait;
         let failed = |reason| (BroadcastPart::Failed(reason), TargetHealth::default());
+        let left = |reason| (BroadcastPart::Left(reason), TargetHealth::default());
         loop {
             let result = match self.remote_nodes.get() {
                 _ if node == self.settings.node => match self.clone().attempt(attempt).await {
@@ -228,10 +230,13 @@ impl ExecutorContext {
                 RemoteResult::Finished(outcome) => {
                     return (BroadcastPart::Ended(outcome.event), outcome.health);
                 }
-                RemoteResult::Lost(reason) => return failed(reason),
-                RemoteResult::Rejected(reason) if self.has_left(node) => {
-                    return (BroadcastPart::Left(reason), TargetHealth::default());
+                RemoteResult::Lost(reason) => {
+                    if node != self.settings.node && self.leaves_within(node, max_wait).await {
+                        return left(reason);
+                    }
+                    return failed(reason);
                 }
+                RemoteResult::Rejected(reason) if self.has_left(node) => return left(reason),
                 RemoteResult::Rejected(reason) if self.clock.steady() >= deadline => {
                     return failed(reason);
                 }
@@ -241,6 +246,19 @@ impl ExecutorContext {
             tokio::time::sleep(PLACEMENT_RETRY_DELAY.0).await;
             attempt.lease_end = self.lock().lease_expiry();
         }
+    }
+
+    /// Waits for `node` to leave. A dead node's connections break before its heartbeats are missed.
+    async fn leaves_within(&self, node: NodeId, max_wait: Duration) -> bool {
+        let deadline = self.clock.steady() + max_wait;
+        while !self.has_left(node) {
+            if self.clock.steady() >= deadline {
+                return false;
+            }
+            #[allow(clippy::disallowed_methods)] // Missed heartbeats raise no notification.
+            tokio::time::sleep(PLACEMENT_RETRY_DELAY.0).await;
+        }
+        true
     }
 
     /// Returns whether a broadcast that started now would leave out `node`. Without a lease, this

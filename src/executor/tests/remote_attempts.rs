@@ -487,6 +487,28 @@ async fn broadcast_leaves_out_a_node_only_under_a_lease() {
     assert_eq!(*event.end.answer.unwrap(), format!("node {NODE}: HTTP 200"));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn broadcast_fails_if_a_lost_node_stays_live() {
+    let (mut fixture, fake) =
+        fixture_with_peer("broadcast", |_, _| RemoteResult::Lost("gone".into()));
+    fixture.trigger(1, START, "http://a/");
+    until(|| fixture.delivery.started() == [1] && fixture.executor.in_flight() == 0).await;
+    let clock = fixture.clock.clone();
+    let pass_time = until(|| {
+        clock.advance(Duration::from_millis(100));
+        false
+    });
+    let event = tokio::select! {
+        event = final_outcome(&mut fixture) => event,
+        () = pass_time => unreachable!(),
+    };
+    let LogEvent::Failed(event) = event else {
+        panic!("expected Failed")
+    };
+    assert_eq!(*event.end.error.unwrap(), format!("node {OTHER}: gone"));
+    assert_eq!(fake.requests().len(), 1);
+}
+
 /// Returns the next event that is not the report of a long attempt's start.
 async fn final_outcome(fixture: &mut ExecutorFixture) -> LogEvent {
     loop {

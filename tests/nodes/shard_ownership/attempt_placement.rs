@@ -4,6 +4,7 @@
 use super::*;
 use crate::support::http_client::Client;
 use crate::support::mock_webhook_receiver::{ANY_TASK, Arrival, Reply};
+use crate::support::node_process::Node;
 use crate::support::redelivery_checks::assert_redeliveries_explained;
 use crate::support::replica_consistency::assert_same_state;
 use crate::support::sleep_until;
@@ -218,20 +219,36 @@ fn each_placement_selects_expected_nodes() {
     assert_same_state(&cluster);
 }
 
-#[test]
-fn broadcast_spends_no_retry_on_a_node_that_has_just_died() {
+/// Runs broadcasts on three nodes, and asserts that losing a follower fails none of their attempts.
+/// The follower is lost once the receiver holds all requests, or else just before the submits.
+fn assert_broadcasts_survive(lose: fn(&mut Node), during_delivery: bool) {
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).start();
     let leader = cluster.wait_ready();
     wait_balanced(&cluster, leader, &[1, 2, 3]);
     let victim = leader % 3 + 1;
     let mut client = cluster.client(leader);
-    let ids: Vec<String> = (0..24).map(|n| format!("all-{n}")).collect();
-    let broadcast = |id: &String| placed_task(id, now_ms(), &receiver.url, &json!("broadcast"));
+    let ids: Vec<String> = (0..12).map(|n| format!("all-{n}")).collect();
+    let broadcast = |id: &String| {
+        let mut task = placed_task(id, now_ms(), &receiver.url, &json!("broadcast"));
+        task["target"]["http"]["timeout"] = json!("10m");
+        task
+    };
+    let tasks: Vec<Value> = ids.iter().map(broadcast).collect();
 
     // The others take the node for live until it has missed their heartbeats for a while.
-    cluster.node(victim).kill();
-    submit_all(&mut client, &Vec::from_iter(ids.iter().map(broadcast)));
+    if during_delivery {
+        receiver.script(ANY_TASK, vec![Reply::Gate]);
+        submit_all(&mut client, &tasks);
+        wait_for("every node's requests", || {
+            (receiver.arrivals().len() >= 3 * ids.len()).then_some(())
+        });
+        lose(cluster.node(victim));
+        receiver.open("/");
+    } else {
+        lose(cluster.node(victim));
+        submit_all(&mut client, &tasks);
+    }
     for id in &ids {
         wait_for(&format!("{id} to finish"), || {
             (stage(&mut client, id) == "done").then_some(())
@@ -240,6 +257,37 @@ fn broadcast_spends_no_retry_on_a_node_that_has_just_died() {
         assert!(!events.contains(&format!("node {victim}:")), "{events}");
         assert!(receiver.delivery_counts().contains_key(id.as_str()));
     }
+}
+
+#[test]
+fn broadcast_spends_no_retry_on_a_node_that_has_just_died() {
+    assert_broadcasts_survive(Node::kill, false);
+}
+
+#[test]
+fn broadcast_spends_no_retry_on_a_suspended_node() {
+    assert_broadcasts_survive(|node| node.freeze(), false);
+}
+
+#[test]
+fn broadcast_spends_no_retry_on_a_node_that_dies_while_delivering() {
+    assert_broadcasts_survive(Node::kill, true);
+}
+
+#[test]
+fn dead_broadcast_is_found_by_the_receivers_message() {
+    let receiver = Receiver::start();
+    let body = br#"{"error":"ledger closed"}"#.to_vec();
+    receiver.script("all", vec![Reply::Body(410, body)]);
+    let node = Node::single(&[]);
+    let mut client = node.client();
+    let task = placed_task("all", now_ms(), &receiver.url, &json!("broadcast"));
+    submit_all(&mut client, &[task]);
+    wait_for("the task to fail", || {
+        (stage(&mut client, "all") == "dead").then_some(())
+    });
+    let found = node.get("/v1/tasks?stage=dead&search=ledger").json();
+    assert_eq!(found["tasks"][0]["id"], "all", "{found}");
 }
 
 #[test]
