@@ -117,9 +117,13 @@ fn missed_occurrences(schedule: &Schedule, now: Time) -> u64 {
     let Some((version, after)) = schedule.due_version() else {
         return 0;
     };
+    let Ok(plan) = Plan::from_text(&schedule.id, &version.definition.plan) else {
+        return 0;
+    };
     if let Some(delay) = schedule.fixed_delay() {
-        return u64::from(schedule.is_idle() && schedule.delayed_until(version, delay) < now);
+        let earliest = schedule.delayed_until(version, delay);
+        let next = plan.first_allowed_after(Time(earliest.0 - 1));
+        return u64::from(schedule.is_idle() && next.is_some_and(|next| next < now));
     }
-    let plan = Plan::from_text(&schedule.id, &version.definition.plan);
-    plan.map_or(0, |plan| plan.count_between(Time(after.0 + 1), now).n)
+    plan.count_between(Time(after.0 + 1), now).n
 }

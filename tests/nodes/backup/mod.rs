@@ -280,3 +280,16 @@ fn backup_and_restore(filler_count: u64) {
     });
     assert_same_state(&new);
 }
+
+#[test]
+fn restore_reports_no_missed_run_before_a_schedule_starts() {
+    let root = tempdir().unwrap();
+    let node = Node::single(&[]);
+    let schedule = json!({
+        "id": "test.later", "fixed_delay": "1h", "start": "2090-01-01T00:00:00Z",
+        "target": { "queue": "jobs" }
+    });
+    node.post("/v1/schedules", &schedule).expect(201);
+    let (_node, report) = start_restored(root.path(), &save(&node, root.path()));
+    assert_eq!(report["missed"], json!([]), "{report}");
+}
