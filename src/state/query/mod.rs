@@ -229,7 +229,9 @@ impl State {
 
     /// Returns the message in the HTTP response that caused a task's current error.
     pub(crate) fn message_of(&self, task: &Task) -> StoreResult<Option<String>> {
-        let Some(error) = (task.error.as_deref()).filter(|error| error.starts_with("HTTP ")) else {
+        // The error of a broadcast has a status per node: `node 2: HTTP 500`.
+        let has_status = |error: &&str| error.starts_with("HTTP ") || error.contains(": HTTP ");
+        let Some(error) = task.error.as_deref().filter(has_status) else {
             return Ok(None);
         };
         let caused_error = |row: &Row| {
