@@ -12,7 +12,7 @@ use crate::support::child_process::{Process, SpawnGuarded};
 use crate::support::http_client::{HttpResponse, connect, read};
 use crate::support::node_process::{cli, program};
 use crate::support::ports::free_address;
-use crate::support::wait_for;
+use crate::support::{skip, wait_for};
 
 const UNIT: &str = include_str!("../../deploy/horolog.service");
 /// The uid and gid of `nobody`, used in place of the unit's user and group.
@@ -113,7 +113,9 @@ impl Installation {
     fn write(&self, name: &str, text: &str) {
         let path = format!("/etc/horolog/{name}");
         fs::write(self.local_path(&path), text).unwrap();
-        self.set_owner(&path, (0, NOBODY), 0o640);
+        // A node accepts a group-readable key only if root owns it.
+        let mode = if geteuid().is_root() { 0o640 } else { 0o600 };
+        self.set_owner(&path, (0, NOBODY), mode);
     }
 
     /// Splits a command line from the unit and maps its paths into the temporary root.
@@ -214,6 +216,9 @@ fn unit_starts_node_and_reloads_token() {
     install.write("token", "new\n");
     let reload = value("ExecReload").replace("$MAINPID", &pid.to_string());
     let args = install.command_line(&reload);
+    if !Path::new(&args[0]).exists() {
+        return skip(&args[0], "apt-get install procps");
+    }
     let status = Command::new(&args[0]).args(&args[1..]).status().unwrap();
     assert!(status.success(), "{args:?}");
     wait_ok("/v1/stats", "new");
