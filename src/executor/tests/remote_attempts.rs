@@ -192,7 +192,8 @@ async fn rejected_attempt_reports_wait_for_node() {
         }
     });
     fixture.trigger(1, START, "http://a/");
-    until(|| fake.requests().len() == 1).await;
+    // The next try is timed from when the executor handles the rejection.
+    until(|| fake.requests().len() == 1 && fixture.waiting() == 1).await;
     fixture.clock.advance(LATE.std());
     fixture.renew();
     fixture.set_wall(START.plus(LATE));
