@@ -1,7 +1,6 @@
 //! Fuzzing and misbehaving HTTP clients. No input may crash the node or exhaust its memory, and bad
 //! input gets a well-formed rejection.
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -455,7 +454,6 @@ fn times_out_slow_and_silent_clients() {
 
 #[test]
 fn idle_connections_do_not_block_requests() {
-    raise_open_files();
     // Use a one-hour timeout, so that idle connections stay open. A request that had to wait for
     // one of them to close would then hang and fail the test.
     let node = Node::single(&[("HOROLOG_LIMITS_HEAD_TIMEOUT", "1h")]);
@@ -477,17 +475,6 @@ fn idle_connections_do_not_block_requests() {
     ));
     drop((idle, keep_alive));
     node.get("/uuid").expect(200);
-}
-
-fn raise_open_files() {
-    let now = getrlimit(Resource::Nofile);
-    let wanted = Rlimit {
-        current: now.maximum.map_or(Some(8_192), |max| Some(max.min(8_192))),
-        maximum: now.maximum,
-    };
-    if now.current < wanted.current {
-        setrlimit(Resource::Nofile, wanted).unwrap();
-    }
 }
 
 #[test]

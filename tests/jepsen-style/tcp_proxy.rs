@@ -132,7 +132,8 @@ impl Proxies {
         let listener = self.runtime.block_on(TcpListener::bind(address)).unwrap();
         let shared = self.shared.clone();
         self.runtime.spawn(async move {
-            while let Ok((stream, _)) = listener.accept().await {
+            loop {
+                let (stream, _) = listener.accept().await.expect("cannot accept");
                 // An error ends only this connection, and is expected.
                 tokio::spawn(relay(shared.clone(), stream, node, target, from_peers));
             }

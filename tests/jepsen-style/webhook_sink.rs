@@ -114,7 +114,8 @@ impl Sink {
         });
         let accepting = shared.clone();
         runtime.spawn(async move {
-            while let Ok((stream, _)) = listener.accept().await {
+            loop {
+                let (stream, _) = listener.accept().await.expect("cannot accept");
                 let _ = stream.set_nodelay(true);
                 // Errors are expected: the node may be killed or may time out.
                 tokio::spawn(serve_connection(accepting.clone(), stream));

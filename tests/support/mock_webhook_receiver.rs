@@ -285,7 +285,8 @@ impl Receiver {
 }
 
 async fn accept(listener: TcpListener, shared: Arc<Shared>) {
-    while let Ok((stream, _)) = listener.accept().await {
+    loop {
+        let (stream, _) = listener.accept().await.expect("cannot accept");
         // Otherwise Nagle's algorithm can delay a response until an earlier packet is acknowledged.
         let _ = stream.set_nodelay(true);
         tokio::spawn(serve(BufReader::new(stream), shared.clone()));

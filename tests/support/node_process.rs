@@ -285,7 +285,10 @@ impl Node {
 
     /// Returns whether the process exists and is not a zombie.
     pub fn is_alive(&self) -> bool {
-        let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid())).unwrap_or_default();
+        let stat = match fs::read_to_string(format!("/proc/{}/stat", self.pid())) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return false,
+            result => result.expect("cannot read the process's state"),
+        };
         stat.rsplit_once(") ")
             .is_some_and(|(_, after)| !after.starts_with('Z'))
     }

@@ -4,6 +4,7 @@
 //! and uses each port of the block only once. Blocks lie below the ephemeral range, so the OS does
 //! not give a port to someone else while its node is down.
 
+use rustix::process::{Resource, getrlimit, setrlimit};
 use std::net::{SocketAddr, UdpSocket};
 use std::ops::Range;
 use std::sync::{LazyLock, Mutex};
@@ -44,7 +45,17 @@ pub fn free_ports(count: u16) -> u16 {
     }
 }
 
+/// Raises this process's limit on file descriptors. The connections of concurrent tests exceed the
+/// usual default of 1,024.
+fn raise_descriptor_limit() {
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    setrlimit(Resource::Nofile, limit).unwrap();
+}
+
 fn claim_block() -> Range<u16> {
+    // Every test that starts a node passes here first.
+    raise_descriptor_limit();
     let claim = |first| {
         std::mem::forget(UdpSocket::bind(loopback(first)).ok()?);
         Some(first..first + BLOCK)
