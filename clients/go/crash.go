@@ -3,6 +3,7 @@ package horolog
 import (
 	"fmt"
 	"log/slog"
+	"reflect"
 	"runtime/debug"
 )
 
@@ -20,7 +21,26 @@ func (e *crashError) Error() string {
 	case string:
 		return "panic: " + value
 	default:
+		if !isMessage(value) {
+			return fmt.Sprintf("panic: %T", value)
+		}
 		return fmt.Sprintf("panic: %T: %s", value, describe(value))
+	}
+}
+
+// isMessage reports whether a panic's value is meant to be printed. The fields of any other value, such as an HTTP
+// request, may hold credentials.
+func isMessage(value any) bool {
+	switch value.(type) {
+	case error, fmt.Stringer:
+		return true
+	}
+
+	switch reflect.TypeOf(value).Kind() {
+	case reflect.Array, reflect.Map, reflect.Pointer, reflect.Slice, reflect.Struct:
+		return false
+	default:
+		return true
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -39,6 +40,14 @@ func TestFailuresAreLoggedWithTheirStack(t *testing.T) {
 	equal(t, stored, "panic: boom")
 	equal(t, strings.Count(log, "app=shop id=17 attempt=2"), 1)
 	equal(t, strings.Contains(log, "log_test.go:"), true)
+
+	// A value that is not an error may hold credentials.
+	request := &http.Request{Header: http.Header{"Authorization": {"Bearer SECRET"}}}
+	log, stored = run(func() error { panic(request) })
+	equal(t, stored, "panic: *http.Request")
+	equal(t, strings.Contains(log, "SECRET"), false)
+	_, stored = run(func() error { panic(7) })
+	equal(t, stored, "panic: int: 7")
 
 	for _, err := range []error{nil, Snooze(time.Second), RetryAfter(tracedError{}, time.Second)} {
 		log, _ = run(func() error { return err })

@@ -4,8 +4,6 @@
  */
 
 import { randomUUID } from "node:crypto";
-import { inspect } from "node:util";
-
 import { warnIfLikelySeconds } from "./duration.js";
 
 /** Prefix of the placeholder strings that temporarily stand in for large integers. Random, so input cannot forge it. */
@@ -79,15 +77,6 @@ export function formatResult(result: unknown): string {
 function toText(value: unknown): string {
   try {
     return String(value);
-  } catch {
-    return `an unprintable ${typeof value}`;
-  }
-}
-
-/** Describes any value on one line, even one without a prototype or with getters that throw. */
-export function inspectSafely(value: unknown): string {
-  try {
-    return inspect(value, { breakLength: Number.POSITIVE_INFINITY });
   } catch {
     return `an unprintable ${typeof value}`;
   }

@@ -1,9 +1,8 @@
 /** Maps what a handler returned or threw to a settlement that the server accepts. */
 
-import { types } from "node:util";
-
 import { Final, Retry, Snooze } from "./errors.js";
-import { formatResult, inspectSafely } from "./json.js";
+import { formatResult } from "./json.js";
+import { isError, summarize } from "./thrown.js";
 
 /** The server stores this many bytes of a result or error. */
 export const TEXT_BYTES_MAX = 1024;
@@ -39,13 +38,13 @@ export function failure(lease: string, error: unknown): Settlement {
 export function describeError(error: unknown): string {
   try {
     if (typeof error === "string") return error;
-    if (!(error instanceof Error || types.isNativeError(error))) return inspectSafely(error);
+    if (!isError(error)) return summarize(error);
     const type = error.name === "Error" ? error.constructor.name || "Error" : error.name;
     if (!error.message) return String(type);
     const isPlain = type === "Error" || error instanceof Final || error instanceof Retry;
     return isPlain ? String(error.message) : `${type}: ${error.message}`;
   } catch {
-    return inspectSafely(error);
+    return summarize(error);
   }
 }
 

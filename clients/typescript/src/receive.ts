@@ -7,6 +7,7 @@ import { inheritedTraceparent } from "./context.js";
 import { Final, NotVerified, Retry, Snooze } from "./errors.js";
 import { formatResult, parse } from "./json.js";
 import { clampDelay, describeError } from "./outcome.js";
+import { withCauses } from "./thrown.js";
 
 /** The cluster never sends a larger body. */
 export const BODY_MAX = 2 << 20;
@@ -125,7 +126,7 @@ export function receiver(
         const snooze = error instanceof Snooze && { "horolog-snooze": `${delay}ms` };
         return reply(503, message, { "retry-after": String(Math.ceil(delay / 1000)), ...snooze });
       }
-      console.error(error);
+      console.error(`horolog: a webhook handler failed: ${withCauses(error)}`);
       return reply(500, message);
     }
   };

@@ -12,13 +12,14 @@ import { Invalid } from "./errors.js";
 import { Extender } from "./extension.js";
 import { Handlers, type Middleware } from "./handlers.js";
 import type { InvokeHandler, Job, JobHandler, LeasedTask } from "./job.js";
-import { logError, withCauses } from "./log.js";
+import { logError } from "./log.js";
 import type { Duration } from "./models.js";
 import { describeError } from "./outcome.js";
 import type { ApplyOptions } from "./reconcile.js";
 import type { Schedules } from "./schedules.js";
 import { Settlements } from "./settlements.js";
 import { stopOnSignals } from "./signals.js";
+import { withCauses } from "./thrown.js";
 import { backoff, pause } from "./transport.js";
 
 const DEFAULT_SLOTS = 10;
@@ -197,7 +198,7 @@ export class Worker {
     try {
       this.#options.onFailure?.(error);
     } catch (thrown) {
-      console.error("horolog: `onFailure` failed:", thrown);
+      console.error("horolog: `onFailure` failed:", withCauses(thrown));
     }
   }
 
@@ -294,7 +295,7 @@ export class Worker {
     try {
       (this.#options.onError ?? logError)(error, job);
     } catch (thrown) {
-      console.error("horolog: reporting an error failed:", thrown);
+      console.error("horolog: reporting an error failed:", withCauses(thrown));
     }
   }
 

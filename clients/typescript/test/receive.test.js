@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { connect } from "node:net";
 import { test } from "node:test";
+import { format } from "node:util";
 import { serve as serveHono } from "@hono/node-server";
 import expressServer from "express";
 import fastifyServer from "fastify";
@@ -187,4 +188,16 @@ test("warns at startup about an unusable secret", (t) => {
   const unusable = [undefined, "", "whsec_!!!", []];
   for (const secrets of [...unusable, SPEC, null]) express({ secrets }, handler);
   assert.equal(warn.mock.callCount(), unusable.length);
+});
+
+test("logs a failed handler's stack, but nothing that is attached to its error", async (t) => {
+  const log = t.mock.method(console, "error", () => {});
+  const failed = Object.assign(new Error("status 404"), { headers: { authorization: "Bearer SECRET" } });
+  const receive = express({ secrets: null }, () => Promise.reject(failed));
+
+  const response = await fetch(await serve(t, receive), { method: "POST", body: "{}" });
+
+  const entry = format(...log.mock.calls[0].arguments);
+  assert.match(entry, /status 404\n +at /);
+  assert.doesNotMatch(entry + (await response.text()), /SECRET/);
 });

@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { EventEmitter, once } from "node:events";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
+import { format } from "node:util";
 import { Client, Final, Retry, Worker } from "horolog";
 
 import { sendProblem, serve, textOf, until } from "./support.js";
@@ -222,4 +223,50 @@ test("logs a failure with all its causes, but no requested retry", async (t) => 
   await running;
   assert.equal(log.mock.callCount(), 1);
   assert.match(log.mock.calls[0].arguments[0], /attempt 1 of shop\/broken.*layer 5.*layer 2.*the root\n +at /s);
+});
+
+test("logs and stores nothing that is attached to an error", async (t) => {
+  const log = t.mock.method(console, "error", () => {});
+  const attached = { code: "E_HTTP", config: { headers: { authorization: "Bearer SECRET" } }, body: "card=SECRET" };
+  const failed = Object.assign(new Error("status 404"), attached);
+  const circular = new Error("status 404");
+  circular.cause = new Error("again", { cause: circular });
+  const thrown = [
+    failed,
+    new Error("wrapped", { cause: failed }),
+    new Error("status 404", { cause: attached }),
+    new AggregateError([new Error("first"), failed]),
+    { message: "status 404", ...attached },
+    circular,
+  ];
+  const tasks = thrown.map((_, n) => ({ id: String(n) }));
+  const { client, settled } = await queue(t, tasks);
+
+  const worker = new Worker(client, { signals: [] }).on("mail", ({ id }) => Promise.reject(thrown[Number(id)]));
+  const running = worker.run();
+  await until(() => settled().length === thrown.length);
+  worker.stop();
+  await running;
+
+  const entries = log.mock.calls.map((call) => format(...call.arguments));
+  assert.doesNotMatch(entries.join() + JSON.stringify(settled()), /SECRET/);
+  assert.equal(entries.length, thrown.length);
+  for (const entry of entries) assert.match(entry, /status 404/);
+  assert.match(entries[0], /worker\.test\.js.*E_HTTP/s);
+});
+
+test("logs at most 100 errors of one failure", async (t) => {
+  const log = t.mock.method(console, "error", () => {});
+  const { client, settled } = await queue(t, [{ id: "many" }]);
+  const errors = Array.from({ length: 200 }, (_, n) => new Error(`part ${n + 1}`));
+
+  const worker = new Worker(client, { signals: [] }).on("mail", () => Promise.reject(new AggregateError(errors)));
+  const running = worker.run();
+  await until(() => settled().length === 1);
+  worker.stop();
+  await running;
+
+  const [entry] = log.mock.calls[0].arguments;
+  assert.match(entry, /part 99\n.*further errors/s);
+  assert.doesNotMatch(entry, /part 100/);
 });
