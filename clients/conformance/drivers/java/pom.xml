@@ -4,7 +4,7 @@
   <parent>
     <groupId>horolog</groupId>
     <artifactId>horolog-java</artifactId>
-    <version>0.2.0</version>
+    <version>0.3.0</version>
     <relativePath>../../../java</relativePath>
   </parent>
   <artifactId>conformance-driver</artifactId>
