@@ -12,8 +12,8 @@ use crate::api::request::auth::scope::Scope;
 use crate::api::request::propose::{json, unexpected_outcome, with_index_header};
 use crate::api::types::body::JsonOrDefault;
 use crate::api::types::params::{Params, Path};
-use crate::api::types::problem::ApiResult;
-use crate::model::{LogEvent, NameKind, Outcome, PauseApp, Paused, ResumeApp, Time};
+use crate::api::types::problem::{ApiResult, Problem};
+use crate::model::{LogEvent, NameKind, Outcome, PauseApp, Paused, ResumeApp, RuleId, Time};
 use crate::raft::ProposalClass;
 
 /// An application and whether its deliveries are paused.
@@ -86,12 +86,15 @@ pub async fn resume(
     Principal(by): Principal,
     Path(app): Path<String>,
 ) -> ApiResult {
-    let app = NameKind::App.parse(&app)?;
+    let app = api.parse_app_to_resume(&app).await?;
     let event = ResumeApp {
         app: app.clone(),
         by,
     };
-    api.propose_app_event(&app, event.into()).await
+    let response = api.propose_app_event(&app, event.into()).await?;
+
+    api.resume_rules_for_all_apps().await?;
+    Ok(response)
 }
 
 /// Lists the paused applications by name.
@@ -109,6 +112,49 @@ pub async fn list(State(api): State<Arc<ApiState>>, scope: Scope, params: Params
 }
 
 impl ApiState {
+    /// Also accepts `*` while it is paused. A restore by 0.2.0 took the `*` of a notification rule
+    /// for an application.
+    async fn parse_app_to_resume(&self, app: &str) -> Result<Arc<str>, Problem> {
+        if app == RuleId::ALL_APPS {
+            let cluster = self.read_barrier(false).await?;
+            if cluster.state().read(|state| state.paused(app).is_some()) {
+                return Ok(app.into());
+            }
+        }
+        Ok(NameKind::App.parse(app)?)
+    }
+
+    /// Once a restore pauses no real application any more, lifts its pauses of the names that rules
+    /// for all applications use. An operator who resumes applications by name does not know them.
+    async fn resume_rules_for_all_apps(&self) -> Result<(), Problem> {
+        let is_internal =
+            |app: &Arc<str>| [RuleId::ALL_APPS, RuleId::ALL_APPS_SENDER].contains(&&**app);
+        let is_pending = self
+            .cluster()?
+            .state()
+            .read(|state| state.restore_pauses().any(is_internal));
+        if !is_pending {
+            return Ok(());
+        }
+
+        let cluster = self.read_barrier(false).await?;
+        let remaining: Vec<Arc<str>> = cluster.state().read(|state| {
+            if state.restore_pauses().all(is_internal) {
+                state.restore_pauses().cloned().collect()
+            } else {
+                Vec::new()
+            }
+        });
+
+        for app in remaining {
+            // The caller's token may be limited to its own application.
+            let by = crate::state::State::RESTORE_ACTOR.into();
+            self.propose(ProposalClass::Cancel, LogEvent::from(ResumeApp { app, by }))
+                .await?;
+        }
+        Ok(())
+    }
+
     async fn propose_app_event(&self, app: &str, event: LogEvent) -> ApiResult {
         let (index, outcome) = self.propose(ProposalClass::Cancel, event).await?;
         let Outcome::App(paused) = outcome else {

@@ -124,12 +124,9 @@ pub async fn send_test(
     if api
         .cluster()?
         .state()
-        .read(|state| state.is_held_by_restore(&id.app))
+        .read(|state| state.are_rules_held(&id.app))
     {
-        let detail = format!(
-            "{} is paused by a restore; see `horolog backup resume`",
-            id.app
-        );
+        let detail = format!("the rule {id} is paused by a restore; see `horolog backup resume`");
         return Err(Problem::invalid(detail));
     }
     let spec = NotificationMessage::test(&id, api.clock.wall()).to_spec(&id, &active.rule);

@@ -19,10 +19,10 @@ impl RuleId {
     pub(crate) const STATE_PREFIX: &str = "alert.";
 
     /// The `app` of a rule that watches every application.
-    pub(crate) const ALL_APPS: &str = "*";
+    pub const ALL_APPS: &str = "*";
     /// The application to which the notifications of such a rule belong. They describe other
     /// applications' tasks, so no token should have this name by chance.
-    const ALL_APPS_SENDER: &str = "horolog:all-apps";
+    pub(crate) const ALL_APPS_SENDER: &str = "horolog:all-apps";
 
     pub(crate) fn covers_all_apps(&self) -> bool {
         &*self.app == RuleId::ALL_APPS

@@ -9,7 +9,6 @@ use crate::model::{
     is_notification, shorten,
 };
 use crate::state::apply::State;
-use crate::state::apply::restore_hold::RESTORE_MEMO;
 use crate::state::record::rule_table::ActiveRule;
 use crate::state::store::StoreResult;
 use crate::state::table::flows::{ResidentBacklog, app_scopes};
@@ -32,8 +31,23 @@ impl State {
 
     /// Returns whether the rules of `app` wait because a restore has paused what they watch.
     pub(crate) fn are_rules_held(&self, app: &str) -> bool {
-        self.is_held_by_restore(app)
-            || (app == RuleId::ALL_APPS && self.memo(RESTORE_MEMO).is_some())
+        if app != RuleId::ALL_APPS {
+            return self.is_held_by_restore(app);
+        }
+
+        // Rules for all applications wait only for the pauses that `backup resume` lifts. An
+        // operator's own pause must not silence the alerts of the other applications. Nor must the
+        // pause of `*` that a restore by 0.2.0 has left behind.
+        self.restore_pauses().any(|app| &**app != RuleId::ALL_APPS)
+    }
+
+    /// Returns the applications whose pause a restore has made, and no operator has renewed.
+    pub(crate) fn restore_pauses(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.paused_apps()
+            .filter(|(app, pause)| {
+                &*pause.by == State::RESTORE_ACTOR && self.is_held_by_restore(app)
+            })
+            .map(|(app, _)| app)
     }
 
     /// Describes the latest task with `key` whose attempt has failed.

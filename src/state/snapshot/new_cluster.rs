@@ -11,7 +11,7 @@ use crate::bugs::{self, Bug};
 use crate::model::limits::ASSIGN_MAX;
 use crate::model::{
     Again, Boot, By, Epoch, Fence, Key, Level, LogBatch, LogEvent, NodeId, PauseSchedule, Paused,
-    Schedule, Seq, Span, Stage, Task, Time, all_that_follow, is_fetched, split_schedule_id,
+    RuleId, Schedule, Seq, Span, Stage, Task, Time, all_that_follow, is_fetched, split_schedule_id,
 };
 use crate::state::apply::State;
 use crate::state::apply::restore_hold::RESTORE_MEMO;
@@ -158,6 +158,9 @@ impl State {
     /// Pauses `apps` and suspends their task timeouts. Edits the state directly instead of applying
     /// pause events, because those enforce a limit on the number of paused applications.
     fn hold_apps(&mut self, mut apps: Suspended, by: &By, reason: &Arc<str>) {
+        // The backup may come from a cluster that 0.2.0 restored, which paused this name.
+        self.core.paused.remove(RuleId::ALL_APPS);
+
         let index = self.core.applied;
         for app in apps.keys() {
             self.core.paused.entry(app.clone()).or_insert(Paused {
@@ -204,8 +207,11 @@ impl State {
     fn inventory(&self, node: NodeId, now: Time) -> Result<Inventory, StoreFault> {
         let mut inventory = Inventory::default();
         for app in self.memos.rules().apps() {
-            inventory.apps.entry(app.clone()).or_default();
+            if &**app != RuleId::ALL_APPS {
+                inventory.apps.entry(app.clone()).or_default();
+            }
         }
+
         let mut page = self.schedules_after(None, PAGE_SIZE)?;
         loop {
             for schedule in page.items.iter().filter(|s| s.deleted.is_none()) {

@@ -1,7 +1,7 @@
 //! `horolog backup resume`: resumes a restored cluster's applications, and runs or cancels their
 //! overdue tasks.
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,7 @@ use crate::cli::output::{plural, print_line, print_note};
 use crate::cli::restore_pauses;
 use horolog::api::response_types::{Apps, BulkProgress};
 use horolog::model::limits::PAGE_MAX;
-use horolog::model::{Clock as _, Span, Time};
+use horolog::model::{Clock as _, RuleId, Span, Time};
 use horolog::node::SystemClock;
 use horolog::queue::Rate;
 
@@ -85,6 +85,12 @@ pub async fn run(server: &ApiClient, args: &ResumeArgs) -> Result<()> {
     if chosen.is_empty() {
         print_line("nothing is paused by a restore");
     }
+
+    // A restore by 0.2.0 also paused the `*` of notification rules, which has no tasks. It is resumed
+    // last, because a server of that version rejects the name.
+    let has_wildcard = chosen.contains(&RuleId::ALL_APPS);
+    chosen.retain(|app| *app != RuleId::ALL_APPS);
+
     // Use one cutoff for all applications, so that a task that one resumed application submits to
     // another does not count as overdue.
     let cutoff = SystemClock::default().wall();
@@ -123,6 +129,15 @@ pub async fn run(server: &ApiClient, args: &ResumeArgs) -> Result<()> {
             None => format!("was already running; {schedules} resumed"),
         };
         print_line(&format!("{app} {status}; {outcome}"));
+    }
+
+    // The server lifts that pause by itself if this command has resumed the last application.
+    if has_wildcard && paused_apps(server).await?.contains_key(RuleId::ALL_APPS) {
+        server
+            .post(api_path(["apps", RuleId::ALL_APPS, "resume"]))
+            .await
+            .context("cannot resume the notification rules for all applications, which needs a server of version 0.3.0 or later")?;
+        print_line("* is no longer paused; its rules run once the restore pauses no application");
     }
     Ok(())
 }
