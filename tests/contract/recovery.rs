@@ -172,6 +172,34 @@ fn bulk_retry_corrects_each_url_and_keeps_its_id() {
 }
 
 #[test]
+fn bulk_correction_leaves_similar_urls_alone() {
+    let app = "rc-similar";
+    for customer in ["acme", "acme-labs", "acmecorp"] {
+        die(app, customer, customer, Reply::Status(404));
+    }
+    let from = receiver().url("/rc-similar/acme");
+    let follow_up = json!({ "target": { "http": { "url": format!("{from}-labs") } } });
+    let chain = json!({ "delay": "1h", "on_success": follow_up });
+    shared().submit(&with(task(app, "chain", &format!("{from}/17")), chain));
+
+    let new_host = Receiver::start();
+    let to = new_host.url("/in");
+    for action in ["retry", "update --stage scheduled"] {
+        succeeds(&format!(
+            "task bulk {action} --app {app} --rewrite-url {from} {to} --yes"
+        ));
+    }
+
+    assert_eq!(new_host.wait("/in", 1)[0].id, "acme");
+    let read = |id: &str| shared().get(&format!("/v1/tasks/{app}/{id}")).json();
+    let url_of = |task: &Value| task["target"]["http"]["url"].clone();
+    assert_eq!(url_of(&read("acme-labs")), format!("{from}-labs"));
+    assert_eq!(url_of(&read("acmecorp")), format!("{from}corp"));
+    assert_eq!(url_of(&read("chain")), format!("{to}/17"));
+    assert_eq!(url_of(&read("chain")["on_success"]), format!("{from}-labs"));
+}
+
+#[test]
 fn bulk_correction_sends_no_secret_to_another_host() {
     let (node, from) = (shared(), receiver().url("/rc-secret"));
     let mut later = with(task("rc-secret", "a", &from), json!({ "delay": "1h" }));

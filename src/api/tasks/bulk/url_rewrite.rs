@@ -20,7 +20,8 @@ const STEPS_MAX: usize = 10_000;
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UrlRewrite {
-    /// The start of the URL. Each `*` matches any text within a path segment.
+    /// The start of the URL, up to the end of its host and port, of a path segment or of a query
+    /// parameter. Each `*` matches any text within a path segment.
     #[schema(example = "https://shop.example/order/*/close")]
     pub from: String,
     /// What replaces it. Each `*` stands for the text that the same `*` in `from` has matched.
@@ -86,24 +87,95 @@ impl UrlRewrite {
     /// Returns the corrected URL, or `None` if `url` does not start with `from` or is correct already.
     pub(crate) fn apply(&self, url: &str) -> Option<String> {
         let kept = kept_parts(&self.from, url)?;
-        // If `to` extends `from`, a repeated request would otherwise extend the URL again.
-        let extends = self.to != self.from && kept_parts(&self.from, &self.to).is_some();
-        if extends && kept_parts(&self.to, url).is_some() {
+        if !ends_at_boundary(&self.from, kept.rest) || self.is_rewritten(url) {
             return None;
         }
-        let parts = self.to.split(WILDCARD).zip(kept);
-        Some(parts.flat_map(|(literal, kept)| [literal, kept]).collect())
+
+        let mut start = String::new();
+        let mut wildcards = kept.wildcards.into_iter();
+        for literal in self.to.split(WILDCARD) {
+            start.push_str(literal);
+            start.extend(wildcards.next());
+        }
+        Some(self.join(&start, kept.rest))
+    }
+
+    /// If `to` extends `from`, a corrected URL still matches, and a repeated request must not extend
+    /// it again.
+    fn is_rewritten(&self, url: &str) -> bool {
+        if self.to == self.from || kept_parts(&self.from, &self.to).is_none() {
+            return false;
+        }
+        let Some(kept) = kept_parts(&self.to, url) else {
+            return false;
+        };
+
+        let rest_follows_directly = ends_with_separator(&self.from) && !self.lacks_slash();
+        rest_follows_directly || ends_at_boundary(&self.to, kept.rest)
+    }
+
+    /// Appends the rest of a URL to its new start, with the separator that belongs between them.
+    fn join(&self, start: &str, rest: &str) -> String {
+        let has_query = start.contains('?');
+        match rest.chars().next() {
+            Some('/') if start.ends_with('/') && !self.from.ends_with('/') => {
+                format!("{start}{}", &rest[1..])
+            }
+            Some('?') if has_query => format!("{start}&{}", &rest[1..]),
+            Some('&') if !has_query && self.from.contains('?') => format!("{start}?{}", &rest[1..]),
+            Some(first) if !SEGMENT_ENDS.contains(&first) && self.lacks_slash() => {
+                format!("{start}/{rest}")
+            }
+            _ => format!("{start}{rest}"),
+        }
+    }
+
+    /// Returns whether text that follows `to` would become part of its host or last path segment by
+    /// mistake. After punctuation, as in `/order-` or `?id=`, it is meant to follow directly.
+    fn lacks_slash(&self) -> bool {
+        let ends_with_name = self
+            .to
+            .ends_with(|c: char| c.is_alphanumeric() || c == WILDCARD);
+        (self.from.ends_with('/') && ends_with_name)
+            || (ends_in_host(&self.to) && !ends_in_host(&self.from))
     }
 }
 
-/// If `url` starts with `pattern`, returns what each wildcard matches, and then the rest.
-fn kept_parts<'a>(pattern: &str, url: &'a str) -> Option<Vec<&'a str>> {
+/// The parts of a URL that a rewrite copies to the new one.
+struct KeptParts<'a> {
+    /// The text that each wildcard has matched.
+    wildcards: Vec<&'a str>,
+    rest: &'a str,
+}
+
+/// Returns `None` unless `url` starts with `pattern`.
+fn kept_parts<'a>(pattern: &str, url: &'a str) -> Option<KeptParts<'a>> {
     let literals = Vec::from_iter(pattern.split(WILDCARD));
-    let mut kept = Vec::new();
+    let mut wildcards = Vec::new();
     let mut steps = STEPS_MAX;
-    let rest = match_start(&literals, url, &mut kept, &mut steps)?;
-    kept.push(rest);
-    Some(kept)
+    let rest = match_start(&literals, url, &mut wildcards, &mut steps)?;
+    Some(KeptParts { wildcards, rest })
+}
+
+/// Returns whether a match of `pattern` that leaves `rest` covers whole parts of the URL. Otherwise
+/// `/hooks/acme` would match `/hooks/acme-labs`, which may belong to somebody else.
+fn ends_at_boundary(pattern: &str, rest: &str) -> bool {
+    if rest.is_empty() || ends_with_separator(pattern) || pattern.ends_with(WILDCARD) {
+        true
+    } else if pattern.contains('?') {
+        rest.starts_with(['&', '#'])
+    } else {
+        rest.starts_with(SEGMENT_ENDS)
+    }
+}
+
+fn ends_with_separator(pattern: &str) -> bool {
+    pattern.ends_with('/') || (pattern.contains('?') && pattern.ends_with(['?', '&', '=']))
+}
+
+fn ends_in_host(pattern: &str) -> bool {
+    let parts = pattern.split_once("://");
+    parts.is_some_and(|(_, after_scheme)| !after_scheme.contains(SEGMENT_ENDS))
 }
 
 /// Matches `literals` with a wildcard between each two, which takes as much as it can. Returns the
@@ -152,6 +224,79 @@ mod tests {
         assert_eq!(corrected.unwrap(), "https://b/orders/17/1.2.json?q=/*");
         for other in ["http://a/o-17/1/2.x", "http://a/o-/1.x", "http://b/o-1/2.x"] {
             assert_eq!(orders.apply(other), None, "{other}");
+        }
+    }
+
+    #[test]
+    fn matches_whole_hosts_segments_and_parameters() {
+        for (from, matching, others) in [
+            ("http://a", ["", "/x", "?q"], [".example/", ":81/", "b"]),
+            ("http://a:80", ["", "/", "#f"], ["80", "0/x", "1?q"]),
+            (
+                "http://a/acme",
+                ["", "/1", "?q"],
+                ["-labs", "corp/1", ".json"],
+            ),
+            ("http://a/*/acme", ["", "/1", "?q"], ["-labs", "&co", "%2F"]),
+            (
+                "http://a/?c=acme",
+                ["", "&d=1", "#f"],
+                ["-labs", "corp&d=1", "/eu"],
+            ),
+        ] {
+            let to = from.replace("//a", "//new");
+            let url = |pattern: &str, rest| format!("{}{rest}", pattern.replace(WILDCARD, "17"));
+            let moved = rewrite(from, &to);
+            for rest in matching {
+                assert_eq!(moved.apply(&url(from, rest)), Some(url(&to, rest)));
+            }
+            for rest in others {
+                assert_eq!(moved.apply(&url(from, rest)), None, "{from}{rest}");
+            }
+        }
+    }
+
+    #[test]
+    fn keeps_one_slash_before_the_rest() {
+        for (from, to, expected) in [
+            ("http://a/in/", "http://b", "http://b/17"),
+            ("http://a/in/", "http://b.", "http://b./17"),
+            ("http://a/in/", "http://b:80", "http://b:80/17"),
+            ("http://a/in/", "http://b/out", "http://b/out/17"),
+            ("http://a/*/", "http://b/*", "http://b/in/17"),
+            ("http://a/in", "http://b/", "http://b/17"),
+            ("http://a/in/", "http://b/?id=", "http://b/?id=17"),
+            ("http://", "https://", "https://a/in/17"),
+        ] {
+            assert_eq!(rewrite(from, to).apply("http://a/in/17").unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn keeps_one_query() {
+        for (from, to, expected) in [
+            ("http://a/in", "http://b/?v=2", "http://b/?v=2&c=acme&d=1"),
+            ("http://a/in?c=acme", "http://b/acme", "http://b/acme?d=1"),
+        ] {
+            let corrected = rewrite(from, to).apply("http://a/in?c=acme&d=1");
+            assert_eq!(corrected.unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn extends_a_url_only_once() {
+        for (from, extension, expected) in [
+            ("http://", "api.", "http://api.a/in/v17?id=1"),
+            ("http://a", ":81", "http://a:81/in/v17?id=1"),
+            ("http://a/in", "/v1", "http://a/in/v1/v17?id=1"),
+            ("http://a/in/", "v1", "http://a/in/v1/v17?id=1"),
+            ("http://a/in/", "order-", "http://a/in/order-v17?id=1"),
+            ("http://a/in/*", ".json", "http://a/in/v17.json?id=1"),
+            ("http://a/in/*?id=", "x", "http://a/in/v17?id=x1"),
+        ] {
+            let extended = rewrite(from, &format!("{from}{extension}"));
+            assert_eq!(extended.apply("http://a/in/v17?id=1").unwrap(), expected);
+            assert_eq!(extended.apply(expected), None, "{expected}");
         }
     }
 

@@ -129,7 +129,7 @@ pub const EDIT_MANY: Form = Form {
                 field("filter", "Filter", FieldKind::Hidden),
                 field("action", "Action", FieldKind::Hidden),
                 field("rewrite_url.from", "Old URL", FieldKind::Text)
-                    .hint("The start of the URL. A * stands for a part that differs between tasks, such as an id.")
+                    .hint("The start of the URL, in whole path segments. A * stands for a part that differs between tasks, such as an id.")
                     .example("https://shop.example/order/*/close")
                     .wide(1),
                 field("rewrite_url.to", "New URL", FieldKind::Text)

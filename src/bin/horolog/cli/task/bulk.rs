@@ -28,8 +28,9 @@ pub struct TaskBulkArgs {
     /// With `change`, `update` or `retry`: the fields to change in each task.
     #[arg(long, value_name = "JSON")]
     set: Option<String>,
-    /// With `change`, `update` or `retry`: replace the start of each URL. A `*` keeps a part that
-    /// differs between tasks: 'https://a/order/*/close' 'https://a/orders/*/close'.
+    /// With `change`, `update` or `retry`: replace the start of each URL, in whole path segments. A
+    /// `*` keeps a part that differs between tasks:
+    /// 'https://a/order/*/close' 'https://a/orders/*/close'.
     #[arg(long, num_args = 2, value_names = ["FROM", "TO"], action = ArgAction::Set)]
     rewrite_url: Option<Vec<String>>,
     /// With `retry`: use the target and settings that each run's schedule has now.
