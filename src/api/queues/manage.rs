@@ -124,8 +124,13 @@ pub async fn put(
             ..request.clone()
         };
     };
-    api.update_queue(&queue, Precondition::single_tag(&headers), change)
-        .await
+
+    // Every queue exists: one without stored settings has the defaults, as version 0.
+    let precondition = match Precondition::parse(&headers)? {
+        Precondition::Exists => Precondition::Any,
+        other => other,
+    };
+    api.update_queue(&queue, precondition, change).await
 }
 
 /// Pauses a queue, or only its tasks with one fairness key (such as a tenant). Waiting tasks keep

@@ -5,6 +5,7 @@
 //! current one is used.
 
 use axum::http::{HeaderMap, HeaderName, header};
+use std::str::FromStr;
 
 use super::ApiState;
 use crate::api::types::problem::{Kind, Problem};
@@ -47,11 +48,12 @@ pub fn submit_condition(headers: &HeaderMap) -> Result<SubmitCondition, Problem>
 
 /// Returns the `ETag` header of a resource with a version number.
 pub fn etag_header(version: impl Into<u64>) -> [(HeaderName, String); 1] {
-    [(header::ETAG, version_tag(version.into()))]
+    [(header::ETAG, format!("\"{}\"", version.into()))]
 }
 
-fn version_tag(version: u64) -> String {
-    format!("\"{version}\"")
+/// Parses a version's entity tag, with or without quotes. A weak tag names no version.
+fn parse_version<T: FromStr>(tag: &str) -> Option<T> {
+    tag.trim_matches('"').parse().ok()
 }
 
 /// The versions that a write to a resource accepts. A missing resource has version 0.
@@ -59,41 +61,36 @@ fn version_tag(version: u64) -> String {
 pub enum Precondition {
     Any,
     Exists,
-    /// The resource has one of these entity tags.
-    Tags(Vec<String>),
+    /// The resource has one of these versions.
+    Versions(Vec<u64>),
 }
 
 impl Precondition {
-    /// Parses `If-Match` as RFC 9110 defines it.
+    /// Parses `If-Match`. An entity tag that names no version matches nothing.
     pub fn parse(headers: &HeaderMap) -> Result<Precondition, Problem> {
-        Ok(match entity_tags(headers)? {
-            Some(tags) => Precondition::Tags(tags.into_iter().map(str::to_owned).collect()),
-            None if headers.contains_key(header::IF_MATCH) => Precondition::Exists,
-            None => Precondition::Any,
-        })
-    }
-
-    /// Takes the whole first `If-Match` header as one tag, and `*` as no condition.
-    pub fn single_tag(headers: &HeaderMap) -> Precondition {
-        match headers
-            .get(header::IF_MATCH)
-            .map(|tag| tag.to_str().unwrap_or_default())
-        {
-            None | Some("*") => Precondition::Any,
-            Some(tag) => Precondition::Tags(vec![tag.to_owned()]),
+        if !headers.contains_key(header::IF_MATCH) {
+            return Ok(Precondition::Any);
         }
+        if headers
+            .get_all(header::IF_MATCH)
+            .iter()
+            .any(|value| value == "*")
+        {
+            return Ok(Precondition::Exists);
+        }
+
+        Ok(match entity_tags(headers)? {
+            Some(tags) => {
+                Precondition::Versions(tags.into_iter().filter_map(parse_version).collect())
+            }
+            None => Precondition::Exists,
+        })
     }
 
     /// Accepts the result of [`expected_versions`].
     pub fn versions(versions: Option<Vec<u32>>) -> Precondition {
         versions.map_or(Precondition::Any, |versions| {
-            Precondition::Tags(
-                versions
-                    .into_iter()
-                    .map(u64::from)
-                    .map(version_tag)
-                    .collect(),
-            )
+            Precondition::Versions(versions.into_iter().map(u64::from).collect())
         })
     }
 
@@ -107,7 +104,7 @@ impl Precondition {
         let holds = match self {
             Precondition::Any => true,
             Precondition::Exists => version > 0,
-            Precondition::Tags(tags) => tags.contains(&version_tag(version)),
+            Precondition::Versions(versions) => versions.contains(&version),
         };
         if holds {
             Ok(())
@@ -117,21 +114,23 @@ impl Precondition {
     }
 }
 
-/// Parses `If-Match` as schedule or calendar version numbers, with or without quotes.
+/// Parses `If-Match` for a schedule or calendar, whose routes reject a tag that is not a number.
 pub fn expected_versions(headers: &HeaderMap) -> Result<Option<Vec<u32>>, Problem> {
-    let number = |tag: &str| {
-        if tag.starts_with("W/") {
-            Ok(NO_MATCH.1)
-        } else {
-            tag.trim_matches('"').parse()
-        }
+    let Some(tags) = entity_tags(headers)? else {
+        return Ok(None);
     };
-    let read = |tags: Vec<&str>| tags.into_iter().map(number).collect::<Result<_, _>>();
-    let to_problem = |_| Problem::malformed("If-Match: expected a version from an ETag, or *");
-    entity_tags(headers)?
-        .map(read)
-        .transpose()
-        .map_err(to_problem)
+
+    let parse = |tag: &str| match parse_version(tag) {
+        Some(version) => Ok(version),
+        None if tag.starts_with("W/") => Ok(NO_MATCH.1),
+        None => Err(Problem::malformed(
+            "If-Match: expected a version from an ETag, or *",
+        )),
+    };
+    tags.into_iter()
+        .map(parse)
+        .collect::<Result<_, _>>()
+        .map(Some)
 }
 
 impl ApiState {
