@@ -53,6 +53,7 @@ mod system_clock;
 pub mod telemetry;
 
 use anyhow::Context as _;
+use futures::future::BoxFuture;
 use prometheus_client::registry::Registry;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -147,8 +148,18 @@ impl Node {
     ) -> anyhow::Result<Node> {
         let supervisor = Supervisor::new(fault);
         supervisor
-            .scope(Box::pin(Node::assemble(config, options, &supervisor)))
+            .scope(Node::assemble_boxed(config, options, &supervisor))
             .await
+    }
+
+    /// An `async fn` is compiled in each crate that awaits it, with every task that it spawns. Behind
+    /// a trait object, the node is compiled once, in this library.
+    fn assemble_boxed(
+        config: Config,
+        options: Options,
+        supervisor: &Arc<Supervisor>,
+    ) -> BoxFuture<'_, anyhow::Result<Node>> {
+        Box::pin(Node::assemble(config, options, supervisor))
     }
 
     async fn assemble(

@@ -3,6 +3,7 @@
 //! adds the API on top, and the simulator runs the same code on simulated I/O.
 
 use anyhow::Context as _;
+use futures::future::BoxFuture;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::task::JoinHandle;
@@ -39,6 +40,25 @@ impl Part {
     /// Fails if the log, the store or the cluster membership prevents the start. The message says
     /// what to do.
     pub async fn start(
+        options: RaftOptions,
+        settings: Settings,
+        delivery: Arc<dyn Delivery>,
+        slot: &OnceLock<Executor>,
+    ) -> anyhow::Result<Part> {
+        Part::assemble_boxed(options, settings, delivery, slot).await
+    }
+
+    /// Without the trait object, the simulator would compile all these tasks a second time.
+    fn assemble_boxed(
+        options: RaftOptions,
+        settings: Settings,
+        delivery: Arc<dyn Delivery>,
+        slot: &OnceLock<Executor>,
+    ) -> BoxFuture<'_, anyhow::Result<Part>> {
+        Box::pin(Part::assemble(options, settings, delivery, slot))
+    }
+
+    async fn assemble(
         options: RaftOptions,
         settings: Settings,
         delivery: Arc<dyn Delivery>,
