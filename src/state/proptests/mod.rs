@@ -152,7 +152,7 @@ fn flow_steps() -> impl Strategy<Value = Vec<ScriptStep>> {
     prop::collection::vec(generators::flow_step(), 1..160)
 }
 
-/// Returns scripts that start at feature level 15.
+/// Returns scripts that start at the newest feature level.
 fn catalog_steps() -> impl Strategy<Value = Vec<ScriptStep>> {
     let raise = ScriptStep {
         action: generators::ScriptAction::Policy { kind: 12 },

@@ -24,7 +24,7 @@ enum ScheduleOp {
     Stop {
         delete: bool,
     },
-    /// Moves the schedules to disk.
+    /// Raises the feature level to the newest, which moves the schedules of an old one to disk.
     Raise,
     Run {
         tag: u8,
@@ -170,7 +170,7 @@ impl ScheduleLogBuilder {
             ScheduleOp::Stop { delete } => builders::stop(id, delete).into(),
             ScheduleOp::Raise if self.log.len() < 20 => return None,
             ScheduleOp::Raise => Raise {
-                level: Level::OPERATIONS,
+                level: Level::NEWEST,
             }
             .into(),
             ScheduleOp::Run { tag, backfill } => {
@@ -394,7 +394,7 @@ proptest! {
     #[test]
     fn each_occurrence_is_recorded_once_and_replicas_agree(
         overlap in [policy(), policy()],
-        level in prop::sample::select(vec![Level::GUARDED, Level::DEFAULTS, Level::CALENDARS, Level::OPERATIONS]),
+        level in prop_oneof![Just(Level::NEWEST), (Level::SCHEDULES.0..Level::NEWEST.0).prop_map(Level)],
         steps in prop::collection::vec(step(), 1..120),
         cut in any::<prop::sample::Index>(),
         seed: u64,

@@ -168,7 +168,7 @@ impl LogBuilder {
                 return Some(Demand { queues }.into());
             }
             _ => {
-                let level = Level::WORK_ITEMS;
+                let level = Level::NEWEST;
                 return Some(Raise { level }.into());
             }
         };

@@ -14,7 +14,7 @@ use crate::state::{BackupEncoder, BackupReader, MemoryStore, State, TaskRecord};
 /// Builds a small state with a task in every stage, a completion for a task that was not submitted
 /// yet, and two archived tasks.
 fn sample_state() -> Fixture {
-    let mut fx = Fixture::new();
+    let mut fx = Fixture::at_level(Level(0));
     for stage in [Stage::Cancelled, Stage::Dead] {
         fx.create_in_stage("former", stage);
         fx.apply(retire(99_000, 99_000, 10));

@@ -19,36 +19,38 @@ fn app() -> Arc<str> {
 
 #[test]
 fn pause_records_start_and_reason() {
-    let mut fx = Fixture::new();
-    let Outcome::App(Some(paused)) = fx.at(5_000).apply(pause("shop")) else {
-        panic!("expected a pause");
-    };
-    assert_eq!((paused.at, paused.index), (Time(5_000), fx.index));
-    assert_eq!(paused.reason.as_deref(), Some("maintenance"));
-    assert_eq!(reported_paused_apps(&fx), Some(["shop".into()].into()));
-    let again = PauseApp {
-        reason: None,
-        ..pause("shop")
-    };
-    fx.at(6_000).apply(again);
-    let stored = fx.state.paused("shop").unwrap();
-    assert_eq!((stored.at, stored.reason.clone()), (Time(5_000), None));
-    assert_eq!(fx.apply(resume("shop")), Outcome::App(None));
-    assert_eq!(reported_paused_apps(&fx), Some(BTreeSet::new()));
-    fx.apply(resume("shop"));
-    assert_eq!(reported_paused_apps(&fx), None, "nothing has changed");
+    for mut fx in Fixture::at_each_level() {
+        let Outcome::App(Some(paused)) = fx.at(5_000).apply(pause("shop")) else {
+            panic!("expected a pause");
+        };
+        assert_eq!((paused.at, paused.index), (Time(5_000), fx.index));
+        assert_eq!(paused.reason.as_deref(), Some("maintenance"));
+        assert_eq!(reported_paused_apps(&fx), Some(["shop".into()].into()));
+        let again = PauseApp {
+            reason: None,
+            ..pause("shop")
+        };
+        fx.at(6_000).apply(again);
+        let stored = fx.state.paused("shop").unwrap();
+        assert_eq!((stored.at, stored.reason.clone()), (Time(5_000), None));
+        assert_eq!(fx.apply(resume("shop")), Outcome::App(None));
+        assert_eq!(reported_paused_apps(&fx), Some(BTreeSet::new()));
+        fx.apply(resume("shop"));
+        assert_eq!(reported_paused_apps(&fx), None, "nothing has changed");
+    }
 }
 
 #[test]
 fn paused_app_still_submits_triggers_and_cancels() {
-    let mut fx = Fixture::new();
-    fx.apply(pause(&app()));
-    fx.submit_at("a", 2_000);
-    fx.submit_at("b", 90_000);
-    fx.trigger(2_000);
-    assert_eq!(fx.stage("a"), Stage::Triggered);
-    assert_eq!(fx.apply(cancel("b")), fx.apply(cancel("b")));
-    assert_eq!(fx.stage("b"), Stage::Cancelled);
+    for mut fx in Fixture::at_each_level() {
+        fx.apply(pause(&app()));
+        fx.submit_at("a", 2_000);
+        fx.submit_at("b", 90_000);
+        fx.trigger(2_000);
+        assert_eq!(fx.stage("a"), Stage::Triggered);
+        assert_eq!(fx.apply(cancel("b")), fx.apply(cancel("b")));
+        assert_eq!(fx.stage("b"), Stage::Cancelled);
+    }
 }
 
 #[test]

@@ -76,13 +76,21 @@ impl State {
     /// Writes a checkpoint and evicts the flows and the selected tasks from memory. Returns the
     /// number of tasks evicted.
     pub(crate) fn checkpoint_and_evict(&mut self, drop: impl Fn(&Task) -> bool) -> usize {
-        let checkpoint = self.begin_checkpoint(b"cooled".to_vec()).unwrap();
-        checkpoint.write().unwrap();
-        self.end_checkpoint().unwrap();
+        let evicted = self.checkpoint_and_evict_tasks(drop);
         if self.table.flows.has_rows() {
             self.audit_catalog();
             self.table.evict_all_flows();
         }
+        evicted
+    }
+
+    /// Like [`State::checkpoint_and_evict`], but keeps the flows, as a node does while they fit
+    /// its cache.
+    pub(crate) fn checkpoint_and_evict_tasks(&mut self, drop: impl Fn(&Task) -> bool) -> usize {
+        let checkpoint = self.begin_checkpoint(b"cooled".to_vec()).unwrap();
+        checkpoint.write().unwrap();
+        self.end_checkpoint().unwrap();
+
         let mut evicted = 0;
         let mut kept = BTreeMap::new();
         for (seq, delta) in &self.table.settled.take().unwrap_or_default().deltas {

@@ -60,74 +60,77 @@ fn assert_counted(fx: &Fixture, upto: u64) {
 
 #[test]
 fn each_occurrence_runs_once_after_rewind() {
-    let mut fx = Fixture::new();
-    fx.apply(put(ID, true, every(500)));
-    fx.at(1_600).plan(ID);
-    // The clock jumps ten seconds ahead: the missed occurrences are coalesced into one run, and two
-    // more run on time.
-    fx.at(11_600).plan(ID);
-    fx.at(12_600).plan(ID);
-    assert_eq!(runs(&fx, 11_500, 12_500), [1, 1, 1]);
-    assert_eq!(runs(&fx, 2_000, 11_000), [0; 19]);
-    let back = rewind(&fx, 2_100);
-    assert_eq!(fx.at(2_100).apply(back.clone()), counted(1, false));
-    assert_eq!(fx.schedule(ID).watermark, Time(2_100));
-    assert_counted(&fx, 2_100);
-    assert_eq!(
-        fx.apply(back),
-        counted(0, false),
-        "a duplicate proposal has no effect"
-    );
+    for mut fx in Fixture::at_each_level_from(Level::GUARDED) {
+        fx.apply(put(ID, true, every(500)));
+        fx.at(1_600).plan(ID);
+        // The clock jumps ten seconds ahead: the missed occurrences are coalesced into one run, and two
+        // more run on time.
+        fx.at(11_600).plan(ID);
+        fx.at(12_600).plan(ID);
+        assert_eq!(runs(&fx, 11_500, 12_500), [1, 1, 1]);
+        assert_eq!(runs(&fx, 2_000, 11_000), [0; 19]);
+        let back = rewind(&fx, 2_100);
+        assert_eq!(fx.at(2_100).apply(back.clone()), counted(1, false));
+        assert_eq!(fx.schedule(ID).watermark, Time(2_100));
+        assert_counted(&fx, 2_100);
+        assert_eq!(
+            fx.apply(back),
+            counted(0, false),
+            "a duplicate proposal has no effect"
+        );
 
-    for now in (2_600..=14_600).step_by(500) {
-        fx.at(now).plan(ID);
+        for now in (2_600..=14_600).step_by(500) {
+            fx.at(now).plan(ID);
+        }
+        assert_eq!(runs(&fx, 2_500, 14_500), [1; 25], "each once");
+        assert_counted(&fx, 14_600);
+        let totals = fx.schedule(ID).totals;
+        assert_eq!(
+            totals.iter().sum::<u64>(),
+            fx.schedule(ID).versions[0].taken
+        );
     }
-    assert_eq!(runs(&fx, 2_500, 14_500), [1; 25], "each once");
-    assert_counted(&fx, 14_600);
-    let totals = fx.schedule(ID).totals;
-    assert_eq!(
-        totals.iter().sum::<u64>(),
-        fx.schedule(ID).versions[0].taken
-    );
 }
 
 #[test]
 fn rewind_clamps_version_and_pause_start() {
-    let mut fx = Fixture::new();
-    fx.at(60_000).apply(put(ID, true, every(500)));
-    fx.at(60_600).plan(ID);
-    fx.apply(pause(ID, true));
-    fx.at(61_600).plan(ID);
-    let back = rewind(&fx, 1_000);
-    fx.at(1_000).apply(back);
-    assert_counted(&fx, 1_000);
-    fx.at(1_600).plan(ID);
-    assert_eq!(fx.run_history(ID).last().unwrap(), "1500 SkippedPaused");
-    fx.apply(pause(ID, false));
-    // After the clock was corrected and the schedule resumed, the occurrence at 2,000 ms runs on
-    // time.
-    fx.at(2_100).plan(ID);
-    assert_eq!(fx.run_history(ID).last().unwrap(), "2000 Fired");
+    for mut fx in Fixture::at_each_level_from(Level::GUARDED) {
+        fx.at(60_000).apply(put(ID, true, every(500)));
+        fx.at(60_600).plan(ID);
+        fx.apply(pause(ID, true));
+        fx.at(61_600).plan(ID);
+        let back = rewind(&fx, 1_000);
+        fx.at(1_000).apply(back);
+        assert_counted(&fx, 1_000);
+        fx.at(1_600).plan(ID);
+        assert_eq!(fx.run_history(ID).last().unwrap(), "1500 SkippedPaused");
+        fx.apply(pause(ID, false));
+        // After the clock was corrected and the schedule resumed, the occurrence at 2,000 ms runs on
+        // time.
+        fx.at(2_100).plan(ID);
+        assert_eq!(fx.run_history(ID).last().unwrap(), "2000 Fired");
+    }
 }
 
 #[test]
 fn rewind_dequeues_future_occurrences() {
-    let mut fx = Fixture::new();
-    let definition = Definition {
-        overlap: OverlapPolicy::QueueAll,
-        ..every(500)
-    };
-    fx.apply(put(ID, true, definition));
-    fx.at(1_600).plan(ID);
-    fx.at(4_600).plan(ID);
-    assert!(fx.schedule(ID).queue.len() > 3);
-    let back = rewind(&fx, 1_700);
-    fx.at(1_700).apply(back);
-    assert!(fx.schedule(ID).queue.is_empty());
-    assert_counted(&fx, 1_700);
-    fx.deliver(ID);
-    fx.at(2_100).plan(ID);
-    assert_eq!(fx.run_history(ID).last().unwrap(), "2000 Fired");
-    let input = fx.state.planner_input(ID).unwrap().unwrap();
-    assert_eq!(planned_range(&input, Time(2_600), 4).occurrences.len(), 1);
+    for mut fx in Fixture::at_each_level_from(Level::GUARDED) {
+        let definition = Definition {
+            overlap: OverlapPolicy::QueueAll,
+            ..every(500)
+        };
+        fx.apply(put(ID, true, definition));
+        fx.at(1_600).plan(ID);
+        fx.at(4_600).plan(ID);
+        assert!(fx.schedule(ID).queue.len() > 3);
+        let back = rewind(&fx, 1_700);
+        fx.at(1_700).apply(back);
+        assert!(fx.schedule(ID).queue.is_empty());
+        assert_counted(&fx, 1_700);
+        fx.deliver(ID);
+        fx.at(2_100).plan(ID);
+        assert_eq!(fx.run_history(ID).last().unwrap(), "2000 Fired");
+        let input = fx.state.planner_input(ID).unwrap().unwrap();
+        assert_eq!(planned_range(&input, Time(2_600), 4).occurrences.len(), 1);
+    }
 }

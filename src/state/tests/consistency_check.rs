@@ -124,7 +124,7 @@ fn repair_marks_lost_queued_occurrence_missed() {
 
 #[test]
 fn repair_triggers_task_with_lost_timer() {
-    let mut fx = Fixture::new();
+    let mut fx = Fixture::at_level(Level::QUEUES);
     fx.submit_at("asleep", 3_000);
     assert!(fx.state.has_due(Time(3_000), Time(1_000)).unwrap());
     fx.state.table.waiting = TimerQueue::new();

@@ -75,7 +75,7 @@ fn purge_erases_archived_tasks_in_every_store_format() {
         let mut fx = Fixture::new();
         fx.state = open();
         fx.index = 100;
-        let level = Level::WORK_ITEMS;
+        let level = Level::NEWEST;
         fx.apply(Raise { level });
         let key = key("order-300");
         assert_eq!(fx.state.histories(&key).unwrap().len(), 1);

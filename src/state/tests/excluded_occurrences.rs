@@ -42,8 +42,6 @@ impl Fixture {
 #[test]
 fn excluded_occurrence_records_calendar_name() {
     let mut fx = Fixture::new();
-    let level = Level::CALENDARS;
-    fx.apply(Raise { level });
     let version = fx.write_calendar("[]");
     fx.apply(put(ID, true, every(500)));
     fx.now = 3_000;
@@ -74,7 +72,7 @@ fn excluded_occurrence_records_calendar_name() {
     // recorded as skipped by the pause, with no mention of the calendar.
     fx.apply(pause(ID, true));
     fx.now = 9_000;
-    fx.apply(trigger(9_000, 10));
+    fx.trigger_at_most(9_000, 10);
     let line = &fx.schedule(ID).fires[2];
     assert_eq!((line.fate, &line.tag), (Fate::SkippedPaused, &None));
 }

@@ -28,8 +28,7 @@ fn truncated_history_survives_checkpoints_and_a_snapshot() {
             Box::new(store.with_first_format(format))
         };
         let mut in_memory = Fixture::new();
-        let mut on_disk = Fixture::new();
-        on_disk.state = State::new(disk());
+        let mut on_disk = Fixture::with_state(State::new(disk()), Level::NEWEST);
         in_memory.submit_at("a", 9_000);
         on_disk.submit_at("a", 9_000);
         for count in [510, 1, 1, 7, 600, 1] {
@@ -47,24 +46,40 @@ fn truncated_history_survives_checkpoints_and_a_snapshot() {
 }
 
 #[test]
-fn trigger_is_capped_at_trigger_max() {
+fn trigger_names_at_most_trigger_max_tasks() {
     let mut fx = Fixture::new();
+    let [last, beyond] = ["last", "beyond"].map(|id| fx.submit_at(id, 2_000).seq);
+    let mut tasks = vec![(last, FlowAction::Trigger); limits::TRIGGER_MAX as usize];
+    tasks.push((beyond, FlowAction::Trigger));
+
+    let event = TriggerFlows {
+        until: Time(2_000),
+        max_timeouts: 1,
+        tasks,
+    };
+    assert_eq!(fx.at(2_000).apply(event), counted(1, false));
+    assert_eq!(fx.row_kinds("beyond"), ["submitted"]);
+}
+
+#[test]
+fn trigger_is_capped_at_trigger_max() {
+    let mut fx = Fixture::at_level(Level::QUEUES);
     let count = limits::TRIGGER_MAX + 1;
     let events = (0..count).map(|n| submit(&format!("t{n}"), When::At(Time(2_000)), &spec()));
     fx.apply_batch(events.map(LogEvent::from).collect());
     fx.state.checkpoint_and_evict(|task| task.seq.0 % 2 == 0);
     assert_eq!(
-        fx.apply(trigger(2_000, u32::MAX)),
+        fx.trigger_at_most(2_000, u32::MAX),
         counted(limits::TRIGGER_MAX, true)
     );
-    assert_eq!(fx.apply(trigger(2_000, u32::MAX)), counted(1, false));
+    assert_eq!(fx.trigger_at_most(2_000, u32::MAX), counted(1, false));
 }
 
 #[test]
 fn exhausted_prefetch_budget_misses_no_task() {
     const MINUTE: u64 = 60_000;
     let new_fixture = || {
-        let mut fx = Fixture::new();
+        let mut fx = Fixture::at_level(Level::QUEUES);
         fx.submit_at("soon", 10 * MINUTE);
         fx.submit_at("later", 12 * MINUTE);
         fx.state.checkpoint_and_evict(|_| true);
@@ -97,7 +112,7 @@ fn burst_triggers_in_order_with_bounded_memory() {
     const BURST: u64 = 5_000;
     const PER_TRIGGER: u32 = 10;
     let due = |n: u64| 600_000 + if n.is_multiple_of(3) { n } else { 20_000 };
-    let mut fx = Fixture::new();
+    let mut fx = Fixture::at_level(Level::QUEUES);
     let submits = (0..BURST).map(|n| submit(&format!("t{n}"), When::At(Time(due(n))), &spec()));
     fx.apply_batch(submits.map(LogEvent::from).collect());
     fx.state.checkpoint_and_evict(|_| true);
@@ -182,7 +197,7 @@ fn extreme_times_and_numbers_do_not_panic() {
     let not_before = Span(max);
     let task = fx.task("triggered");
     fx.apply(failed_with(&task, Verdict::Retry { not_before }));
-    fx.apply(trigger(max, u32::MAX));
+    fx.trigger_at_most(max, u32::MAX);
     fx.submit_at("late", 5);
     fx.apply(complete("late"));
     fx.apply(retire(max, max, u32::MAX));

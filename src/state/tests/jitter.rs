@@ -8,8 +8,7 @@ const ID: &str = "shop.a";
 /// Creates a fixture at feature level `level` with a schedule that has occurrences at 1,500 and
 /// 2,000 ms. Jitter delays their tasks until 5,000 and 6,000 ms.
 fn jittered(level: Level, definition: Definition) -> Fixture {
-    let mut fx = Fixture::new();
-    fx.apply(Raise { level });
+    let mut fx = Fixture::at_level(level);
     fx.apply(put(ID, true, definition));
     fx.at(2_100);
     let input = fx.state.planner_input(ID).unwrap().unwrap();
@@ -36,7 +35,7 @@ fn delete() -> DeleteSchedule {
 
 #[test]
 fn skips_only_runs_due_during_pause() {
-    let mut fx = jittered(Level::DEFAULTS, every(500));
+    let mut fx = jittered(Level::NEWEST, every(500));
     fx.at(2_200).apply(pause(ID, true));
     assert_eq!(
         stages(&fx),
@@ -63,7 +62,7 @@ fn skips_only_runs_due_during_pause() {
 
 #[test]
 fn started_and_manual_runs_ignore_pause() {
-    let mut fx = jittered(Level::DEFAULTS, every(500));
+    let mut fx = jittered(Level::NEWEST, every(500));
     fx.trigger(5_000);
     fx.apply(failed(&fx.task("a:1:1500")));
     fx.apply(pause(ID, true));
@@ -78,7 +77,7 @@ fn started_and_manual_runs_ignore_pause() {
 fn delete_cancels_untriggered_runs() {
     let overlap = OverlapPolicy::Allow;
     let mut fx = jittered(
-        Level::DEFAULTS,
+        Level::NEWEST,
         Definition {
             overlap,
             ..every(500)
@@ -109,7 +108,7 @@ fn older_level_keeps_pending_runs() {
 
 #[test]
 fn restore_does_not_cancel_planned_runs() {
-    let mut fx = jittered(Level::DEFAULTS, every(500));
+    let mut fx = jittered(Level::NEWEST, every(500));
     fx.restore_after(10_000);
     fx.trigger(fx.now);
     assert_eq!(stages(&fx), [Stage::Triggered; 2]);

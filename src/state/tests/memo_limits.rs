@@ -1,6 +1,5 @@
 //! Tests for the separate limits, the incremental hash and the token index of memos.
 
-use super::upsert::fixture;
 use super::*;
 use crate::model::limits::MEMO_BYTES_MAX;
 use crate::state::record::memo_table::MemoTable;
@@ -25,7 +24,7 @@ fn fill(fx: &mut Fixture, kind: MemoKind, count: usize, text: &str) -> usize {
 
 #[test]
 fn each_kind_has_its_own_count_limit() {
-    let mut fx = fixture();
+    let mut fx = Fixture::new();
     for kind in MemoKind::ALL {
         let limit = kind.limit().count;
         assert_eq!(fill(&mut fx, kind, limit + 1, "{}"), limit, "{kind:?}");
@@ -37,14 +36,14 @@ fn each_kind_has_its_own_count_limit() {
 
 #[test]
 fn kinds_share_one_limit_below_level_10() {
-    let mut fx = Fixture::new();
+    let mut fx = Fixture::at_level(Level::QUEUES);
     assert_eq!(fill(&mut fx, MemoKind::Token, 600, "{}"), 600);
     assert_eq!(fill(&mut fx, MemoKind::Queue, 600, "{}"), 400);
 }
 
 #[test]
 fn each_kind_has_its_own_size_limit() {
-    let mut fx = fixture();
+    let mut fx = Fixture::new();
     let kind = MemoKind::Bridge;
     let large = "x".repeat(MEMO_BYTES_MAX);
     let fitting = kind.limit().bytes / MEMO_BYTES_MAX - 1;
@@ -56,7 +55,7 @@ fn each_kind_has_its_own_size_limit() {
 
 #[test]
 fn entries_over_the_limit_before_the_upgrade_can_change_but_not_grow() {
-    let mut fx = Fixture::new();
+    let mut fx = Fixture::at_level(Level::QUEUES);
     let kind = MemoKind::Bridge;
     let large = "x".repeat(MEMO_BYTES_MAX - 1);
     assert_eq!(fill(&mut fx, kind, 40, &large), 40);
@@ -68,7 +67,7 @@ fn entries_over_the_limit_before_the_upgrade_can_change_but_not_grow() {
 
 #[test]
 fn derived_data_matches_a_rebuild() {
-    let mut fx = fixture();
+    let mut fx = Fixture::new();
     let ci = Some(r#"{"name":"ci"}"#);
     let ops = Some(r#"{"name":"ops"}"#);
     for (number, text, named_ci) in [(0, ci, 1), (1, ci, 2), (0, ops, 1), (1, None, 0)] {
@@ -84,7 +83,7 @@ fn derived_data_matches_a_rebuild() {
 #[test]
 fn state_hash_covers_entries_and_survives_a_snapshot() {
     let states = ["1", "2"].map(|text| {
-        let mut fx = fixture();
+        let mut fx = Fixture::new();
         fx.apply(write(&fx, MemoKind::Queue, 0, Some(text)));
         fx.state
     });

@@ -19,22 +19,23 @@ fn memo(fx: &Fixture, name: &str) -> Option<(u64, String)> {
 
 #[test]
 fn memo_write_is_compare_and_swap() {
-    let mut fx = Fixture::new();
-    let changed = Outcome::Refused(Refusal::MemoChanged);
-    assert_eq!(fx.apply(write("a", 5, Some("x"))), changed);
-    assert_eq!(fx.apply(write("a", 0, Some("x"))), Outcome::Folded);
-    let first = fx.index;
-    assert_eq!(memo(&fx, "a"), Some((first, "x".into())));
-    assert_eq!(fx.apply(write("a", 0, Some("y"))), changed);
-    // Of two writes with the same expected version, the first wins.
-    let both = vec![
-        write("a", first, Some("y")).into(),
-        write("a", first, Some("z")).into(),
-    ];
-    assert_eq!(fx.apply_batch(both), [Outcome::Folded, changed]);
-    assert_eq!(memo(&fx, "a"), Some((fx.index, "y".into())));
-    assert_eq!(fx.apply(write("a", fx.index, None)), Outcome::Folded);
-    assert_eq!(memo(&fx, "a"), None);
+    for mut fx in Fixture::at_each_level_from(Level::MEMOS) {
+        let changed = Outcome::Refused(Refusal::MemoChanged);
+        assert_eq!(fx.apply(write("a", 5, Some("x"))), changed);
+        assert_eq!(fx.apply(write("a", 0, Some("x"))), Outcome::Folded);
+        let first = fx.index;
+        assert_eq!(memo(&fx, "a"), Some((first, "x".into())));
+        assert_eq!(fx.apply(write("a", 0, Some("y"))), changed);
+        // Of two writes with the same expected version, the first wins.
+        let both = vec![
+            write("a", first, Some("y")).into(),
+            write("a", first, Some("z")).into(),
+        ];
+        assert_eq!(fx.apply_batch(both), [Outcome::Folded, changed]);
+        assert_eq!(memo(&fx, "a"), Some((fx.index, "y".into())));
+        assert_eq!(fx.apply(write("a", fx.index, None)), Outcome::Folded);
+        assert_eq!(memo(&fx, "a"), None);
+    }
 }
 
 #[test]
@@ -61,15 +62,16 @@ fn memo_size_and_count_are_limited() {
 
 #[test]
 fn memos_are_hashed_and_survive_snapshot() {
-    let mut fx = Fixture::new();
-    let none = fx.state.hash();
-    fx.apply(write("a", 0, Some("x")));
-    let written = fx.state.hash();
-    assert_ne!(none, written);
-    let bytes = fx.state.snapshot_now(b"");
-    assert!(bytes.starts_with(b"HSNP\x06"));
-    let store = Box::new(MemoryStore::default());
-    let (restored, _) = State::restore(&mut &bytes[..], store).unwrap();
-    assert_eq!(restored.memo("a"), fx.state.memo("a"));
-    assert_eq!(restored.hash(), written);
+    for mut fx in Fixture::at_each_level_from(Level::MEMOS) {
+        let none = fx.state.hash();
+        fx.apply(write("a", 0, Some("x")));
+        let written = fx.state.hash();
+        assert_ne!(none, written);
+        let bytes = fx.state.snapshot_now(b"");
+        assert_eq!(bytes.starts_with(b"HSNP\x06"), !fx.state.has_flows());
+        let store = Box::new(MemoryStore::default());
+        let (restored, _) = State::restore(&mut &bytes[..], store).unwrap();
+        assert_eq!(restored.memo("a"), fx.state.memo("a"));
+        assert_eq!(restored.hash(), written);
+    }
 }

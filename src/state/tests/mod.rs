@@ -1,7 +1,8 @@
 //! Unit tests for the event handlers, and their shared fixture and event builders.
 //!
 //! [`Fixture`] holds one node's state and a manual clock. It checks all invariants after every
-//! entry, so a test asserts only the behaviour that it is about.
+//! entry, so a test asserts only the behaviour that it is about. It runs the newest feature level
+//! unless a test names another.
 
 mod app_pauses;
 mod archived_history;
@@ -46,11 +47,24 @@ mod worker_leases;
 
 use std::sync::Arc;
 
-use super::{MemoryStore, State};
+use super::{MemoryStore, State, TriggerLimits};
 use crate::model::*;
 
 /// The initial owner of every shard.
 pub(super) const OWNER: NodeId = 1;
+
+/// Returns the highest feature level of each release, and the newest level.
+pub(super) fn tested_levels() -> Vec<Level> {
+    let mut levels = vec![
+        Level::SCHEDULES,
+        Level::QUEUES,
+        Level::NOTIFICATIONS,
+        Level::WORK_ITEMS,
+        Level::NEWEST,
+    ];
+    levels.dedup();
+    levels
+}
 
 /// A state machine with a manual clock and a log index.
 pub(super) struct Fixture {
@@ -62,17 +76,50 @@ pub(super) struct Fixture {
 }
 
 impl Fixture {
-    /// Creates an empty state at time 1,000 in which [`OWNER`] owns all shards.
+    /// Creates an empty state with the rules of a new cluster.
     pub(super) fn new() -> Fixture {
+        Fixture::at_level(Level::NEWEST)
+    }
+
+    /// Creates an empty state at time 1,000 in which [`OWNER`] owns all shards.
+    pub(super) fn at_level(level: Level) -> Fixture {
         let state = State::new(Box::new(MemoryStore::default()));
+        Fixture::with_state(state, level)
+    }
+
+    /// Like [`Fixture::at_level`], but raises the level in a log entry of its own, as the golden
+    /// files record it.
+    pub(super) fn raised_to(level: Level) -> Fixture {
+        let mut fx = Fixture::at_level(Level(0));
+        fx.apply(Raise { level });
+        fx
+    }
+
+    /// Like [`Fixture::at_level`], for an empty state with a store of the test's choice.
+    pub(super) fn with_state(state: State, level: Level) -> Fixture {
         let mut fx = Fixture {
             state,
             now: 1_000,
             index: 0,
             changes: Vec::new(),
         };
-        fx.apply(assign_all(OWNER, 1));
+        fx.apply_batch(vec![assign_all(OWNER, 1).into(), Raise { level }.into()]);
         fx
+    }
+
+    /// Returns an empty state for the newest level and for that of each release, for a rule that
+    /// they all share. A failed test's output ends with the level at which it failed.
+    pub(super) fn at_each_level() -> impl Iterator<Item = Fixture> {
+        Fixture::at_each_level_from(Level::TASKS)
+    }
+
+    /// Like [`Fixture::at_each_level`], for a rule that the level `first` introduced.
+    pub(super) fn at_each_level_from(first: Level) -> impl Iterator<Item = Fixture> {
+        let levels = tested_levels().into_iter();
+        levels.filter(move |level| *level >= first).map(|level| {
+            println!("feature level {level}");
+            Fixture::at_level(level)
+        })
     }
 
     /// Sets the leader's clock.
@@ -116,7 +163,13 @@ impl Fixture {
     /// Advances the clock to `until` and triggers the tasks that are due by then.
     pub(super) fn trigger(&mut self, until: u64) -> Outcome {
         self.now = self.now.max(until);
-        self.apply(trigger(until, 100))
+        self.trigger_at_most(until, 100)
+    }
+
+    /// Triggers up to `max` tasks that are due by `until`, without advancing the clock.
+    pub(super) fn trigger_at_most(&mut self, until: u64, max: u32) -> Outcome {
+        let event = planned_trigger(&mut self.state, until, max);
+        self.apply(event)
     }
 
     pub(super) fn task(&self, id: &str) -> Task {
@@ -272,6 +325,32 @@ pub(super) fn complete_failed(id: &str) -> Complete {
     }
 }
 
+/// Builds the event with which a leader triggers the tasks that are due by `until`, at the state's
+/// feature level. Unlike a leader, it does not look ahead of that time.
+pub(super) fn planned_trigger(state: &mut State, until: u64, max: u32) -> LogEvent {
+    if !state.has_flows() {
+        return trigger(until, max).into();
+    }
+
+    let limits = TriggerLimits {
+        now: Time(until),
+        max: max.min(limits::TRIGGER_MAX) as usize,
+        throttled: false,
+    };
+    // A flow that is failing or has to wait in line only takes its place there in the first round.
+    let rounds = (0..2).filter_map(|_| state.plan_trigger(limits).unwrap());
+    let tasks = rounds
+        .map(|event| event.tasks)
+        .find(|tasks| !tasks.is_empty());
+
+    LogEvent::from(TriggerFlows {
+        until: Time(until),
+        max_timeouts: max,
+        tasks: tasks.unwrap_or_default(),
+    })
+}
+
+/// Builds the event that triggers tasks below [`Level::FLOWS`].
 pub(super) fn trigger(until: u64, max: u32) -> Trigger {
     Trigger {
         until: Time(until),

@@ -19,9 +19,6 @@ fn id() -> RuleId {
 
 fn watching(rule: &str) -> Fixture {
     let mut fx = Fixture::new();
-    fx.apply(Raise {
-        level: Level::NOTIFICATIONS,
-    });
     fx.set_rule(Some(rule));
     fx
 }
@@ -170,8 +167,8 @@ fn task_that_is_replaced_before_its_retry_counts_once() {
             Some((1, 0)),
         ),
     ] {
-        let mut fx = watching(rule);
-        fx.apply(Raise { level });
+        let mut fx = Fixture::at_level(level);
+        fx.set_rule(Some(rule));
         let task = fx.submit_at("a", 0);
         fx.apply(failed(&task));
         for n in [2, 3] {
@@ -222,7 +219,8 @@ fn streaks_beyond_the_limit_set_the_overflow_flag() {
 
 #[test]
 fn state_has_a_frozen_format_and_is_deleted_with_its_rule() {
-    let mut fx = watching(r#"{"failures":1}"#);
+    let mut fx = Fixture::raised_to(Level::NOTIFICATIONS);
+    fx.set_rule(Some(r#"{"failures":1}"#));
     fx.end_new_task(true);
     fx.end_new_run("nightly", false);
     fx.apply(fx.notification("alert", "nightly", true));
@@ -287,6 +285,33 @@ fn largest_state_fits_its_budget() {
     let total =
         RULES_MAX * (status + streak) + STREAKS_MAX * streak + limits::APP_RULES_MAX * backlogs;
     assert!(total <= RULE_STATES_BYTES_MAX, "{status} {streak} {total}");
+}
+
+#[test]
+fn rules_for_all_applications_wait_only_for_the_pauses_of_a_restore() {
+    let mut fx = Fixture::new();
+    let rule = RuleId {
+        app: RuleId::ALL_APPS.into(),
+        ..id()
+    };
+    fx.apply(flows::put_memo(
+        &fx.state,
+        &rule.rule_memo(),
+        Some(r#"{"failures":1}"#),
+    ));
+    fx.submit_at("a", 9_000);
+    fx.apply(pause("retired"));
+    // A backup has this pause if its cluster was restored by 0.2.0.
+    fx.apply(pause(RuleId::ALL_APPS));
+
+    fx.restore_after(0);
+    let paused = fx.state.paused_apps().map(|(app, _)| &**app);
+    assert_eq!(Vec::from_iter(paused), ["retired", "shop"]);
+    assert!(fx.state.are_rules_held(RuleId::ALL_APPS));
+
+    fx.apply(resume("shop"));
+    assert!(!fx.state.are_rules_held(RuleId::ALL_APPS));
+    assert!(fx.state.are_rules_held("retired"));
 }
 
 #[test]

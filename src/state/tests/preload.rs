@@ -1,6 +1,6 @@
 //! Tests of reading records without the lock: the races, and what is read ahead.
 
-use super::flows::{next_leader_event, raise};
+use super::flows::next_leader_event;
 use super::*;
 use crate::state::SharedState;
 use crate::state::preload::upcoming::{
@@ -12,7 +12,6 @@ use crate::state::table::preloaded::PRELOADED_BYTES_MAX;
 /// Returns a state with flows, whose tasks are only in the store.
 fn with_stored(submits: impl IntoIterator<Item = Submit>) -> Fixture {
     let mut fx = Fixture::new();
-    fx.apply(raise());
     store(&mut fx, submits.into_iter().map(Into::into).collect());
     fx
 }
@@ -20,7 +19,7 @@ fn with_stored(submits: impl IntoIterator<Item = Submit>) -> Fixture {
 /// Applies `events` without the audit, and evicts all tasks.
 fn store(fx: &mut Fixture, events: Vec<LogEvent>) {
     apply_noted(fx, &mut Upcoming::default(), events);
-    fx.state.checkpoint_and_evict(|_| true);
+    fx.state.checkpoint_and_evict_tasks(|_| true);
 }
 
 fn apply_noted(fx: &mut Fixture, upcoming: &mut Upcoming, events: Vec<LogEvent>) {

@@ -65,7 +65,8 @@ fn deadlines_wait_for_resume_on_every_replica() {
         }
         assert!(!fx.state.has_due(Time(now), Time(now)).unwrap());
         fx.trigger(now);
-        fx.apply_batch(vec![resume("shop").into(), trigger(now, 100).into()]);
+        let trigger = planned_trigger(&mut fx.state, now, 100);
+        fx.apply_batch(vec![resume("shop").into(), trigger]);
         assert_eq!(in_flight(&fx), [Stage::Accepted, Stage::Running]);
         fx.trigger(now);
         assert_eq!(in_flight(&fx), [Stage::Dead; 2]);
@@ -98,14 +99,12 @@ fn pause_after_resume_is_an_ordinary_pause() {
 
 #[test]
 fn held_applications_leave_room_for_a_pause_from_level_15() {
-    let mut fx = Fixture::new();
+    let mut fx = Fixture::at_level(Level::NOTIFICATIONS);
     let submits = (0..=PAUSED_APPS_MAX).map(|n| Submit {
         key: Key::new(&format!("a{n}"), "task").unwrap(),
         ..submit("task", When::At(Time(HOUR)), &spec())
     });
-    for submit in submits {
-        fx.apply(submit);
-    }
+    fx.apply_batch(submits.map(LogEvent::from).collect());
     fx.restore_after(0);
     fx.apply(resume("a0"));
     let rejected = Outcome::Refused(Refusal::TooManyPaused);

@@ -3,21 +3,6 @@
 use super::*;
 use crate::model::limits::{ATTEMPTS_DEFAULT, ATTEMPTS_NEW, REPLACE_REPEATED_WITHIN};
 
-impl Fixture {
-    /// Creates a fixture at the cluster feature level `Level::DEFAULTS`. At this level and above, a
-    /// submit stores its default attempt limit and can replace a finished task.
-    fn at_defaults_level() -> Fixture {
-        let mut fx = Fixture::new();
-        fx.raise_to_defaults_level();
-        fx
-    }
-
-    fn raise_to_defaults_level(&mut self) {
-        let level = Level::DEFAULTS;
-        self.apply(Raise { level });
-    }
-}
-
 /// Builds a submit event as a node does from feature level `Level::DEFAULTS`: with the default
 /// attempt limit written into the spec, and a digest that recognises equivalent submits.
 fn submit_with_defaults(id: &str, when: When, spec: &Spec) -> Submit {
@@ -59,28 +44,27 @@ fn deferred_digests_match_like_real_ones_before_and_after_a_change() {
     relabelled.labels.insert("changed".into(), "yes".into());
     let builders = [submit_deferred, submit_with_defaults];
     for (first, again) in builders.into_iter().flat_map(|a| builders.map(|b| (a, b))) {
-        let mut fx = Fixture::new();
-        let level = Level::SCALE;
-        fx.apply(Raise { level });
-        assert!(is_new(&fx.apply(first("a", when, &spec()))));
-        for (new_when, new_spec) in [
-            (None, None),
-            (Some(When::At(Time(900_000))), None),
-            (None, Some(relabelled.encode())),
-            (None, Some(other.encode())),
-            (None, Some(spec().with_attempts(4).encode())),
-        ] {
-            let changed = fx.apply(ChangeTask {
-                when: new_when,
-                spec: new_spec,
-                ..change("a")
-            });
-            assert!(!is_new(&changed));
-            for same in [&spec(), &explicit] {
-                assert!(!is_new(&fx.apply(again("a", when, same))));
-            }
-            for different in [again("a", when, &other), again("a", When::Now, &spec())] {
-                assert_eq!(fx.apply(different), Outcome::Refused(Refusal::Content));
+        for mut fx in Fixture::at_each_level_from(Level::SCALE) {
+            assert!(is_new(&fx.apply(first("a", when, &spec()))));
+            for (new_when, new_spec) in [
+                (None, None),
+                (Some(When::At(Time(900_000))), None),
+                (None, Some(relabelled.encode())),
+                (None, Some(other.encode())),
+                (None, Some(spec().with_attempts(4).encode())),
+            ] {
+                let changed = fx.apply(ChangeTask {
+                    when: new_when,
+                    spec: new_spec,
+                    ..change("a")
+                });
+                assert!(!is_new(&changed));
+                for same in [&spec(), &explicit] {
+                    assert!(!is_new(&fx.apply(again("a", when, same))));
+                }
+                for different in [again("a", when, &other), again("a", When::Now, &spec())] {
+                    assert_eq!(fx.apply(different), Outcome::Refused(Refusal::Content));
+                }
             }
         }
     }
@@ -88,7 +72,7 @@ fn deferred_digests_match_like_real_ones_before_and_after_a_change() {
 
 #[test]
 fn equivalent_submit_matches_task_from_older_level() {
-    let mut fx = Fixture::new();
+    let mut fx = Fixture::at_level(Level::SCHEDULES);
     let when = When::At(Time(5_000));
     for id in ["a", "changed"] {
         fx.submit_at(id, 5_000);
@@ -97,7 +81,9 @@ fn equivalent_submit_matches_task_from_older_level() {
         spec: Some(with_retry(Retry::default()).encode()),
         ..change("changed")
     });
-    fx.raise_to_defaults_level();
+    fx.apply(Raise {
+        level: Level::NEWEST,
+    });
     let explicit = spec().with_attempts(ATTEMPTS_DEFAULT);
     for content in [&spec(), &explicit] {
         assert!(!is_new(&fx.apply(submit_with_defaults("a", when, content))));
@@ -121,122 +107,125 @@ fn equivalent_submit_matches_task_from_older_level() {
 
 #[test]
 fn replaces_only_finished_tasks() {
-    let mut fx = Fixture::at_defaults_level();
-    let when = When::At(Time(9_000));
-    for stage in Stage::ALL {
-        let id = stage.name();
-        let previous = fx.create_in_stage(id, stage);
-        let plain = fx.apply(submit_with_defaults(id, when, &spec()));
-        let rejection = if stage.is_final() {
-            Refusal::Ended { stage }
-        } else {
-            Refusal::Content
-        };
-        assert_eq!(plain, Outcome::Refused(rejection.clone()), "{stage}");
-        let expires = Spec {
-            expires_at: Some(Time(10_000)),
-            ..spec()
-        };
-        let outcome = fx.apply(replace(submit_with_defaults(id, when, &expires)));
-        if !stage.is_final() {
-            assert_eq!(outcome, Outcome::Refused(rejection), "{stage}");
-            continue;
+    for mut fx in Fixture::at_each_level_from(Level::DEFAULTS) {
+        let when = When::At(Time(9_000));
+        for stage in Stage::ALL {
+            let id = stage.name();
+            let previous = fx.create_in_stage(id, stage);
+            let plain = fx.apply(submit_with_defaults(id, when, &spec()));
+            let rejection = if stage.is_final() {
+                Refusal::Ended { stage }
+            } else {
+                Refusal::Content
+            };
+            assert_eq!(plain, Outcome::Refused(rejection.clone()), "{stage}");
+            let expires = Spec {
+                expires_at: Some(Time(10_000)),
+                ..spec()
+            };
+            let outcome = fx.apply(replace(submit_with_defaults(id, when, &expires)));
+            if !stage.is_final() {
+                assert_eq!(outcome, Outcome::Refused(rejection), "{stage}");
+                continue;
+            }
+            let task = expect_task(outcome);
+            assert_eq!((task.stage, task.due), (Stage::Scheduled, Time(9_000)));
+            let histories = fx.state.histories(&key(id)).unwrap();
+            let seqs: Vec<_> = histories.iter().map(|h| (h.task.seq, h.purged)).collect();
+            assert_eq!(seqs, [(task.seq, false), (previous.seq, true)]);
+            assert_eq!(histories[1].rows.last().unwrap().kind.name(), stage.name());
         }
-        let task = expect_task(outcome);
-        assert_eq!((task.stage, task.due), (Stage::Scheduled, Time(9_000)));
-        let histories = fx.state.histories(&key(id)).unwrap();
-        let seqs: Vec<_> = histories.iter().map(|h| (h.task.seq, h.purged)).collect();
-        assert_eq!(seqs, [(task.seq, false), (previous.seq, true)]);
-        assert_eq!(histories[1].rows.last().unwrap().kind.name(), stage.name());
+        // A late result for the replaced task has no effect.
+        let mut late = fx.task("done");
+        late.seq = fx.state.histories(&key("done")).unwrap()[1].task.seq;
+        assert!(matches!(fx.apply(done(&late)), Outcome::Stale { .. }));
+        // A completion with the replaced task's fencing token has no effect either.
+        for ok in [true, false] {
+            let late = Complete {
+                fence: Some(late.fence.number()),
+                ok,
+                ..complete("done")
+            };
+            let rejection = fx.apply(late);
+            assert!(matches!(
+                rejection,
+                Outcome::Refused(Refusal::StaleFence { .. })
+            ));
+        }
+        fx.trigger(9_000);
+        let task = fx.task("done");
+        let fence = fx.fence("done");
+        assert!(fence.number() > late.fence.number() && fence.attempt == 2);
+        let dispatch = |fx: &Fixture| fx.state.dispatch(task.seq, fx.fence("done"));
+        assert!(dispatch(&fx).unwrap().unwrap().may_expire);
+        fx.apply(Again {
+            attempts: vec![(task.seq, fence)],
+            cause: "test".into(),
+        });
+        assert!(dispatch(&fx).unwrap().unwrap().may_expire);
     }
-    // A late result for the replaced task has no effect.
-    let mut late = fx.task("done");
-    late.seq = fx.state.histories(&key("done")).unwrap()[1].task.seq;
-    assert!(matches!(fx.apply(done(&late)), Outcome::Stale { .. }));
-    // A completion with the replaced task's fencing token has no effect either.
-    for ok in [true, false] {
-        let late = Complete {
-            fence: Some(late.fence.number()),
-            ok,
-            ..complete("done")
-        };
-        let rejection = fx.apply(late);
-        assert!(matches!(
-            rejection,
-            Outcome::Refused(Refusal::StaleFence { .. })
-        ));
-    }
-    fx.trigger(9_000);
-    let task = fx.task("done");
-    let fence = fx.fence("done");
-    assert!(fence.number() > late.fence.number() && fence.attempt == 2);
-    let dispatch = |fx: &Fixture| fx.state.dispatch(task.seq, fx.fence("done"));
-    assert!(dispatch(&fx).unwrap().unwrap().may_expire);
-    fx.apply(Again {
-        attempts: vec![(task.seq, fence)],
-        cause: "test".into(),
-    });
-    assert!(dispatch(&fx).unwrap().unwrap().may_expire);
 }
 
 #[test]
 fn retried_replace_is_idempotent() {
-    let mut fx = Fixture::at_defaults_level();
-    let request = || replace(submit_with_defaults("a", When::Now, &spec()));
-    assert!(is_new(&fx.apply(request())));
-    fx.apply(done(&fx.task("a")));
-    assert!(
-        !is_new(&fx.apply(request())),
-        "a retry after a lost response"
-    );
-    fx.now += REPLACE_REPEATED_WITHIN.0;
-    assert!(is_new(&fx.apply(request())));
-    let later = || replace(submit_with_defaults("b", When::After(Span(500)), &spec()));
-    for _ in 0..3 {
+    for mut fx in Fixture::at_each_level_from(Level::DEFAULTS) {
+        let request = || replace(submit_with_defaults("a", When::Now, &spec()));
+        assert!(is_new(&fx.apply(request())));
+        fx.apply(done(&fx.task("a")));
         assert!(
-            is_new(&fx.apply(later())),
-            "a cancelled task is always replaced"
+            !is_new(&fx.apply(request())),
+            "a retry after a lost response"
         );
-        fx.apply(cancel("b"));
+        fx.now += REPLACE_REPEATED_WITHIN.0;
+        assert!(is_new(&fx.apply(request())));
+        let later = || replace(submit_with_defaults("b", When::After(Span(500)), &spec()));
+        for _ in 0..3 {
+            assert!(
+                is_new(&fx.apply(later())),
+                "a cancelled task is always replaced"
+            );
+            fx.apply(cancel("b"));
+        }
     }
 }
 
 #[test]
 fn group_waits_for_replacement_member() {
-    let mut fx = Fixture::at_defaults_level();
-    let of = |part_of: Option<&str>, waits_for| Spec {
-        next: Next::default().grouped(part_of.map(Into::into), waits_for),
-        ..spec()
-    };
-    let hour = When::After(Span::hours(1));
-    let group = |id: &str| submit_with_defaults(id, hour, &of(None, Some(2)));
-    let member = |id: &str| submit_with_defaults(id, hour, &of(Some("g"), None));
-    let left = |fx: &Fixture| fx.task("g").group.unwrap().left();
-    fx.apply(group("g"));
-    for id in ["a", "b"] {
-        assert!(is_new(&fx.apply(member(id))));
+    for mut fx in Fixture::at_each_level_from(Level::DEFAULTS) {
+        let of = |part_of: Option<&str>, waits_for| Spec {
+            next: Next::default().grouped(part_of.map(Into::into), waits_for),
+            ..spec()
+        };
+        let hour = When::After(Span::hours(1));
+        let group = |id: &str| submit_with_defaults(id, hour, &of(None, Some(2)));
+        let member = |id: &str| submit_with_defaults(id, hour, &of(Some("g"), None));
+        let left = |fx: &Fixture| fx.task("g").group.unwrap().left();
+        fx.apply(group("g"));
+        for id in ["a", "b"] {
+            assert!(is_new(&fx.apply(member(id))));
+        }
+        fx.apply(cancel("a"));
+        assert_eq!(left(&fx), 1);
+        assert!(is_new(&fx.apply(replace(member("a")))));
+        assert_eq!(left(&fx), 2, "the group waits for the replacement");
+        fx.apply(complete("a"));
+        assert_eq!(left(&fx), 1);
+        // When a group task is replaced by a new one with the same id, the members of the old group
+        // must not count towards the new one.
+        fx.apply(cancel("g"));
+        assert!(is_new(&fx.apply(replace(group("g")))));
+        fx.apply(complete("b"));
+        assert_eq!(left(&fx), 2);
+        fx.now += REPLACE_REPEATED_WITHIN.0;
+        assert!(is_new(&fx.apply(replace(member("b")))));
+        fx.apply(complete("b"));
+        assert_eq!((left(&fx), fx.stage("g")), (1, Stage::Scheduled));
     }
-    fx.apply(cancel("a"));
-    assert_eq!(left(&fx), 1);
-    assert!(is_new(&fx.apply(replace(member("a")))));
-    assert_eq!(left(&fx), 2, "the group waits for the replacement");
-    fx.apply(complete("a"));
-    assert_eq!(left(&fx), 1);
-    // When a group task is replaced by a new one with the same id, the members of the old group
-    // must not count towards the new one.
-    fx.apply(cancel("g"));
-    assert!(is_new(&fx.apply(replace(group("g")))));
-    fx.apply(complete("b"));
-    assert_eq!(left(&fx), 2);
-    fx.now += REPLACE_REPEATED_WITHIN.0;
-    assert!(is_new(&fx.apply(replace(member("b")))));
-    fx.apply(complete("b"));
-    assert_eq!((left(&fx), fx.stage("g")), (1, Stage::Scheduled));
 }
 
 #[test]
-fn replacement_task_gets_new_successor() {
-    let mut fx = Fixture::at_defaults_level();
+fn only_a_replacement_gets_a_new_follow_up_below_level_15() {
+    let mut fx = Fixture::at_level(Level::NOTIFICATIONS);
     let then = |id: Option<&str>| Template {
         app: None,
         id: id.map(Into::into),

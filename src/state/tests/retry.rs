@@ -152,48 +152,51 @@ fn max_age_counts_from_due_time() {
 #[test]
 fn permanent_failure_is_not_retried() {
     for stage in [Stage::Triggered, Stage::Running] {
-        let mut fx = Fixture::new();
-        let task = fx.create_in_stage("a", stage);
-        assert_eq!(
-            fx.apply(failed_with(&task, Verdict::Final)),
-            Outcome::Folded
-        );
-        let after = fx.task("a");
-        assert_eq!((after.stage, after.tries), (Stage::Dead, 1));
-        assert_eq!(fx.row_kinds("a").last(), Some(&"dead"));
-        assert!(fx.changes.contains(&Change::Finished {
-            seq: task.seq,
-            stage: Stage::Dead
-        }));
+        for mut fx in Fixture::at_each_level() {
+            let task = fx.create_in_stage("a", stage);
+            assert_eq!(
+                fx.apply(failed_with(&task, Verdict::Final)),
+                Outcome::Folded
+            );
+            let after = fx.task("a");
+            assert_eq!((after.stage, after.tries), (Stage::Dead, 1));
+            assert_eq!(fx.row_kinds("a").last(), Some(&"dead"));
+            assert!(fx.changes.contains(&Change::Finished {
+                seq: task.seq,
+                stage: Stage::Dead
+            }));
+        }
     }
 }
 
 #[test]
 fn unstarted_task_expires_as_dead() {
-    let mut fx = Fixture::new();
-    let task = fx.create_in_stage("a", Stage::Triggered);
-    fx.apply(failed_with(&task, Verdict::Expired));
-    let after = fx.task("a");
-    assert_eq!(
-        (after.stage, after.tries),
-        (Stage::Dead, 0),
-        "nothing was tried"
-    );
-    assert_eq!(after.outcome.as_deref(), Some("expired"));
-    assert_eq!(
-        fx.row_kinds("a"),
-        ["submitted", "triggered", "expired"],
-        "in place of dead"
-    );
+    for mut fx in Fixture::at_each_level() {
+        let task = fx.create_in_stage("a", Stage::Triggered);
+        fx.apply(failed_with(&task, Verdict::Expired));
+        let after = fx.task("a");
+        assert_eq!(
+            (after.stage, after.tries),
+            (Stage::Dead, 0),
+            "nothing was tried"
+        );
+        assert_eq!(after.outcome.as_deref(), Some("expired"));
+        assert_eq!(
+            fx.row_kinds("a"),
+            ["submitted", "triggered", "expired"],
+            "in place of dead"
+        );
+    }
 }
 
 #[test]
 fn started_task_cannot_expire() {
-    let mut fx = Fixture::new();
-    let task = fx.create_in_stage("a", Stage::Running);
-    assert_wrong_stage(
-        fx.apply(failed_with(&task, Verdict::Expired)),
-        Stage::Running,
-    );
-    assert_eq!(fx.task("a"), task);
+    for mut fx in Fixture::at_each_level() {
+        let task = fx.create_in_stage("a", Stage::Running);
+        assert_wrong_stage(
+            fx.apply(failed_with(&task, Verdict::Expired)),
+            Stage::Running,
+        );
+        assert_eq!(fx.task("a"), task);
+    }
 }

@@ -7,15 +7,14 @@ const ID: &str = "shop.report";
 const PERIOD: u64 = 500;
 
 fn fixture(level: Level, definition: Definition) -> Fixture {
-    let mut fx = Fixture::new();
-    fx.apply(Raise { level });
+    let mut fx = Fixture::at_level(level);
     fx.apply(put(ID, true, definition));
     fx
 }
 
 fn pausing_after(failures: u32) -> Fixture {
     let option = format!(r#""pause_after_failures":{failures}"#);
-    fixture(Level::WORK_ITEMS, with_options(every(PERIOD), &option))
+    fixture(Level::NEWEST, with_options(every(PERIOD), &option))
 }
 
 impl Fixture {
@@ -101,7 +100,7 @@ fn keeps_the_reason_of_an_operators_pause() {
 
 #[test]
 fn history_shows_the_success_of_a_retried_run() {
-    let mut fx = fixture(Level::WORK_ITEMS, every(PERIOD));
+    let mut fx = fixture(Level::NEWEST, every(PERIOD));
     let dead = fx.fail_next_run();
     assert_eq!(fx.failing_schedules(), [ID]);
     let died_at = Time(fx.now);

@@ -7,14 +7,6 @@ use crate::state::IndexedAs;
 
 const ID: &str = "shop.report";
 
-fn on_disk() -> Fixture {
-    let mut fx = Fixture::new();
-    fx.apply(Raise {
-        level: Level::OPERATIONS,
-    });
-    fx
-}
-
 impl Fixture {
     fn evicted(&mut self) -> &mut Fixture {
         self.state.checkpoint_and_evict(|_| true);
@@ -48,7 +40,7 @@ impl Fixture {
 
 #[test]
 fn end_of_a_run_reaches_its_schedule() {
-    let mut fx = on_disk();
+    let mut fx = Fixture::new();
     fx.apply(put(ID, true, every(500)));
     assert_eq!(fx.indexed(), IndexedAs::Unplanned);
     fx.at(1_600).plan_once();
@@ -63,7 +55,7 @@ fn end_of_a_run_reaches_its_schedule() {
 
 #[test]
 fn raising_the_level_discards_a_stale_next_occurrence() {
-    let mut fx = Fixture::new();
+    let mut fx = Fixture::at_level(Level::QUEUES);
     fx.apply(put(ID, true, every(60_000)));
     fx.at(1_200).apply(put(ID, false, every(500)));
     fx.plan_once();
@@ -85,7 +77,7 @@ fn max_runs_can_span_versions() {
         };
         with_options(definition, r#""max_runs_scope":"schedule""#)
     };
-    let mut fx = on_disk();
+    let mut fx = Fixture::new();
     fx.apply(put(ID, true, every(500)));
     fx.at(1_600).plan(ID);
     // Two occurrences of the first version are still unprocessed. They use up the limit.
@@ -110,7 +102,7 @@ fn max_runs_can_span_versions() {
 #[test]
 fn stop_cancels_running_and_queued_runs() {
     for delete in [false, true] {
-        let mut fx = on_disk();
+        let mut fx = Fixture::new();
         let overlap = OverlapPolicy::QueueAll;
         fx.apply(put(
             ID,
@@ -135,7 +127,7 @@ fn stop_cancels_running_and_queued_runs() {
 
 #[test]
 fn fixed_delay_counts_from_the_end_of_any_run() {
-    let mut fx = on_disk();
+    let mut fx = Fixture::new();
     fx.apply(put(
         ID,
         true,
@@ -151,7 +143,7 @@ fn fixed_delay_counts_from_the_end_of_any_run() {
 
 #[test]
 fn limits_apply_per_application_and_in_total() {
-    let mut fx = on_disk();
+    let mut fx = Fixture::new();
     fx.apply(KeepMemo {
         name: ScheduleLimits::MEMO.into(),
         if_version: 0,
@@ -170,7 +162,7 @@ fn limits_apply_per_application_and_in_total() {
 
 #[test]
 fn only_the_latest_deleted_schedules_are_kept_across_a_restart() {
-    let mut fx = on_disk();
+    let mut fx = Fixture::new();
     let cycle = |id: &str| [put(id, true, every(500)).into(), stop(id, true).into()];
     fx.apply_batch(cycle("shop.z").into());
     let later = (1..SCHEDULES_DELETED_KEPT).flat_map(|n| cycle(&format!("shop.s{n}")));
@@ -188,7 +180,7 @@ fn only_the_latest_deleted_schedules_are_kept_across_a_restart() {
 
 #[test]
 fn snapshot_8_and_index_match_golden_file() {
-    let mut fx = on_disk();
+    let mut fx = Fixture::raised_to(Level::OPERATIONS);
     let options =
         r#""description":"日报","calendars":{"except":["holidays"]},"delete_when_finished":true"#;
     fx.apply(put(ID, true, with_options(every(500), options)));
@@ -210,7 +202,7 @@ fn snapshot_8_and_index_match_golden_file() {
 
 #[test]
 fn rewind_restarts_a_delay_that_began_under_a_fast_clock() {
-    let mut fx = on_disk();
+    let mut fx = Fixture::new();
     fx.apply(put(
         ID,
         true,

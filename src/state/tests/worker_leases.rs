@@ -4,12 +4,6 @@
 
 use super::*;
 
-fn at_level(level: Level) -> Fixture {
-    let mut fx = Fixture::new();
-    fx.apply(Raise { level });
-    fx
-}
-
 fn queued(id: &str) -> Submit {
     let work = Work {
         queue: "mail".into(),
@@ -58,56 +52,60 @@ fn revoked_lease_holds_its_slot_until_settled() {
     ];
     for revocation in revocations {
         for settlement in settlements {
-            let mut fx = at_level(Level::SAFETY);
-            let task = lease(&mut fx, "a");
-            let stage = expect_task(fx.apply(revocation.clone())).stage;
-            assert_eq!(key_slots(&fx), 1, "{revocation:?}");
-            fx.apply(settlement(&task));
-            assert_eq!((key_slots(&fx), fx.stage("a")), (0, stage));
-            assert_eq!(fx.state.memos().count(), 0);
+            for mut fx in Fixture::at_each_level_from(Level::SAFETY) {
+                let task = lease(&mut fx, "a");
+                let stage = expect_task(fx.apply(revocation.clone())).stage;
+                assert_eq!(key_slots(&fx), 1, "{revocation:?}");
+                fx.apply(settlement(&task));
+                assert_eq!((key_slots(&fx), fx.stage("a")), (0, stage));
+                assert_eq!(fx.state.memos().count(), 0);
+            }
         }
     }
 }
 
 #[test]
 fn revoked_lease_outlives_its_task() {
-    let mut fx = at_level(Level::SAFETY);
-    let task = lease(&mut fx, "a");
-    fx.apply(cancel("a"));
-    fx.apply(Replace {
-        submit: queued("a"),
-    });
-    assert_ne!(fx.task("a").seq, task.seq);
-    assert_eq!(key_slots(&fx), 1);
-    fx.apply(release(&task));
-    assert_eq!(key_slots(&fx), 0);
+    for mut fx in Fixture::at_each_level_from(Level::SAFETY) {
+        let task = lease(&mut fx, "a");
+        fx.apply(cancel("a"));
+        fx.apply(Replace {
+            submit: queued("a"),
+        });
+        assert_ne!(fx.task("a").seq, task.seq);
+        assert_eq!(key_slots(&fx), 1);
+        fx.apply(release(&task));
+        assert_eq!(key_slots(&fx), 0);
+    }
 }
 
 #[test]
 fn revoked_lease_format_is_stable() {
-    let mut fx = at_level(Level::SAFETY);
-    lease(&mut fx, "a");
-    fx.apply(cancel("a"));
-    assert_eq!(
-        &*fx.state.memo("revoked-lease.1.4294967297").unwrap().text,
-        r#"{"seq":1,"fence":4294967297,"queue":"mail","app":"shop","key":"customer"}"#
-    );
+    for mut fx in Fixture::at_each_level_from(Level::SAFETY) {
+        lease(&mut fx, "a");
+        fx.apply(cancel("a"));
+        assert_eq!(
+            &*fx.state.memo("revoked-lease.1.4294967297").unwrap().text,
+            r#"{"seq":1,"fence":4294967297,"queue":"mail","app":"shop","key":"customer"}"#
+        );
+    }
 }
 
 #[test]
 fn completion_with_the_fencing_token_frees_the_slot() {
-    let mut fx = at_level(Level::SAFETY);
-    let fence = Some(lease(&mut fx, "a").fence.number());
-    fx.apply(Complete {
-        fence,
-        ..complete("a")
-    });
-    assert_eq!(key_slots(&fx), 0);
+    for mut fx in Fixture::at_each_level_from(Level::SAFETY) {
+        let fence = Some(lease(&mut fx, "a").fence.number());
+        fx.apply(Complete {
+            fence,
+            ..complete("a")
+        });
+        assert_eq!(key_slots(&fx), 0);
+    }
 }
 
 #[test]
 fn level_7_records_no_revoked_lease() {
-    let mut fx = at_level(Level::QUEUES);
+    let mut fx = Fixture::at_level(Level::QUEUES);
     lease(&mut fx, "a");
     fx.apply(cancel("a"));
     assert_eq!((key_slots(&fx), fx.state.memos().count()), (0, 0));
@@ -123,27 +121,28 @@ fn expiry_applies_until_an_attempt_has_ended() {
             .unwrap()
             .may_expire
     };
-    let mut fx = at_level(Level::SAFETY);
-    let expires_at = Some(Time(5_000));
-    fx.apply(submit(
-        "a",
-        When::Now,
-        &Spec {
-            expires_at,
-            ..spec()
-        },
-    ));
-    fx.apply(assign_all(OWNER, 2));
-    assert!(may_expire(&fx), "after a restart");
-    let withdrawn = Some(fx.fence("a"));
-    fx.apply(ChangeTask {
-        withdrawn,
-        ..change("a")
-    });
-    assert!(may_expire(&fx), "after a change");
-    fx.apply(failed_with(&fx.task("a"), Verdict::Expired));
-    fx.apply(run("a"));
-    assert!(!may_expire(&fx), "an expired task can be run by hand");
+    for mut fx in Fixture::at_each_level_from(Level::SAFETY) {
+        let expires_at = Some(Time(5_000));
+        fx.apply(submit(
+            "a",
+            When::Now,
+            &Spec {
+                expires_at,
+                ..spec()
+            },
+        ));
+        fx.apply(assign_all(OWNER, 2));
+        assert!(may_expire(&fx), "after a restart");
+        let withdrawn = Some(fx.fence("a"));
+        fx.apply(ChangeTask {
+            withdrawn,
+            ..change("a")
+        });
+        assert!(may_expire(&fx), "after a change");
+        fx.apply(failed_with(&fx.task("a"), Verdict::Expired));
+        fx.apply(run("a"));
+        assert!(!may_expire(&fx), "an expired task can be run by hand");
+    }
 }
 
 fn snooze(task: &Task, delay: Span) -> crate::model::Snooze {
@@ -158,19 +157,20 @@ fn snooze(task: &Task, delay: Span) -> crate::model::Snooze {
 
 #[test]
 fn snooze_postpones_without_counting_an_attempt() {
-    let mut fx = at_level(Level::SNOOZE);
-    let task = lease(&mut fx, "a");
-    let delay = Span::days(2);
-    assert_eq!(fx.apply(snooze(&task, delay)), Outcome::Folded);
-    let snoozed = fx.task("a");
-    assert_eq!(
-        (snoozed.stage, snoozed.tries, &snoozed.error),
-        (Stage::Retrying, 0, &None)
-    );
-    assert!(snoozed.at >= task.due.plus(delay));
-    assert_eq!(key_slots(&fx), 0);
+    for mut fx in Fixture::at_each_level_from(Level::SAFETY) {
+        let task = lease(&mut fx, "a");
+        let delay = Span::days(2);
+        assert_eq!(fx.apply(snooze(&task, delay)), Outcome::Folded);
+        let snoozed = fx.task("a");
+        assert_eq!(
+            (snoozed.stage, snoozed.tries, &snoozed.error),
+            (Stage::Retrying, 0, &None)
+        );
+        assert!(snoozed.at >= task.due.plus(delay));
+        assert_eq!(key_slots(&fx), 0);
 
-    let repeated = fx.apply(snooze(&task, Span::ZERO));
-    assert!(matches!(repeated, Outcome::Stale { .. }));
-    assert_eq!(fx.task("a").at, snoozed.at);
+        let repeated = fx.apply(snooze(&task, Span::ZERO));
+        assert!(matches!(repeated, Outcome::Stale { .. }));
+        assert_eq!(fx.task("a").at, snoozed.at);
+    }
 }

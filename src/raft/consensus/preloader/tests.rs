@@ -61,7 +61,7 @@ fn submit(n: u64, when: When) -> Submit {
 /// Returns a state whose `count` tasks are due at 5,000 and only in the store.
 fn stored(count: u64, spec: Option<Arc<[u8]>>) -> SharedState {
     let mut state = State::new(Box::new(MemoryStore::default()));
-    let level = Level::FLOWS;
+    let level = Level::NEWEST;
     let mut events = vec![Raise { level }.into()];
     for n in 0..count {
         let submit = submit(n, When::At(Time(5_000)));
@@ -179,7 +179,7 @@ async fn node_cancels_purges_and_triggers_without_reading_records_under_the_lock
     let evict = async || {
         for _ in 0..2 {
             let event = Raise {
-                level: Level::FLOWS,
+                level: Level::NEWEST,
             }
             .into();
             node.commit(ProposalClass::Cancel, event).await;

@@ -156,8 +156,8 @@ impl FilterSeed {
     }
 }
 
-fn run(backend: StoreBackend, steps: &[Step]) -> BTreeMap<&'static str, u32> {
-    let mut checker = ModelChecker::new(backend);
+fn run(backend: StoreBackend, level: Level, steps: &[Step]) -> BTreeMap<&'static str, u32> {
+    let mut checker = ModelChecker::new(backend, level);
     for step in steps {
         checker.run_step(step);
     }
@@ -175,12 +175,19 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step(), 1..200)
 }
 
+fn levels() -> impl Strategy<Value = Level> {
+    prop_oneof![
+        Just(Level::NEWEST),
+        prop::sample::select(crate::state::tests::tested_levels())
+    ]
+}
+
 proptest! {
     #![proptest_config(crate::test_config::cases(150))]
 
     #[test]
-    fn queries_match_model_with_memory_store(steps in steps()) {
-        run(StoreBackend::Memory(MemoryStore::default()), &steps);
+    fn queries_match_model_with_memory_store(steps in steps(), level in levels()) {
+        run(StoreBackend::Memory(MemoryStore::default()), level, &steps);
     }
 }
 
@@ -188,9 +195,9 @@ proptest! {
     #![proptest_config(crate::test_config::cases(24))]
 
     #[test]
-    fn queries_match_model_with_disk_store(steps in steps()) {
+    fn queries_match_model_with_disk_store(steps in steps(), level in levels()) {
         for format in StoreFormat::ALL {
-            run(disk(format), &steps);
+            run(disk(format), level, &steps);
         }
     }
 }
@@ -205,7 +212,11 @@ fn steps_cover_all_cases() {
     let mut coverage: BTreeMap<&str, u32> = BTreeMap::new();
     for _ in 0..60 {
         let steps = steps().new_tree(&mut runner).unwrap().current();
-        for (case, n) in run(StoreBackend::Memory(MemoryStore::default()), &steps) {
+        for (case, n) in run(
+            StoreBackend::Memory(MemoryStore::default()),
+            Level::NEWEST,
+            &steps,
+        ) {
             *coverage.entry(case).or_default() += n;
         }
     }

@@ -81,7 +81,7 @@ pub(super) struct ModelChecker {
 }
 
 impl ModelChecker {
-    pub(super) fn new(backend: StoreBackend) -> ModelChecker {
+    pub(super) fn new(backend: StoreBackend, level: Level) -> ModelChecker {
         let mut checker = ModelChecker {
             state: Some(State::new(backend.store())),
             backend,
@@ -94,6 +94,7 @@ impl ModelChecker {
             coverage: BTreeMap::new(),
         };
         checker.apply(tests::assign_all(1, 1).into());
+        checker.apply(Raise { level }.into());
         checker
     }
 
@@ -195,7 +196,15 @@ impl ModelChecker {
                 assert!(matches!(outcome, Outcome::Task { new: false, .. }));
                 self.assert_outcome(&key, outcome);
             }
-            Some(_) => assert_eq!(outcome, Outcome::Refused(Refusal::Content)),
+            Some(known) => {
+                let stage = known.stage;
+                let refusal = if stage.is_final() && self.state().level() >= Level::DEFAULTS {
+                    Refusal::Ended { stage }
+                } else {
+                    Refusal::Content
+                };
+                assert_eq!(outcome, Outcome::Refused(refusal));
+            }
         }
     }
 
@@ -286,9 +295,13 @@ impl ModelChecker {
 
     fn advance_clock(&mut self, ms: u64) {
         self.now += ms;
-        while let Outcome::Counted { more: true, .. } =
-            self.apply(tests::trigger(self.now, 4).into())
-        {}
+        let now = self.now;
+        loop {
+            let trigger = tests::planned_trigger(self.state(), now, 4);
+            if self.apply(trigger) == tests::counted(0, false) {
+                break;
+            }
+        }
         self.trigger();
     }
 

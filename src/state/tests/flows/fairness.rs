@@ -5,47 +5,49 @@ use crate::model::limits::{FAILING_TRIGGERS_PER_SECOND, FLOW_WINDOW_MAX, TRIGGER
 
 #[test]
 fn backlog_gets_one_window_and_does_not_delay_other_applications() {
-    let mut fx = Fixture::with_flows();
-    fx.submit_many("herd", FLOW_WINDOW_MAX + 3_000, 5_000, |_| spec());
-    fx.submit_at("late", 5_001);
-    let first = next_leader_event(&mut fx.state, 4_800, 1_024).unwrap();
-    fx.at(4_800).apply(first);
-    assert!(fx.has_attempt("late"), "the first event covers both flows");
+    for mut fx in Fixture::at_each_level_from(Level::FLOWS) {
+        fx.submit_many("herd", FLOW_WINDOW_MAX + 3_000, 5_000, |_| spec());
+        fx.submit_at("late", 5_001);
+        let first = next_leader_event(&mut fx.state, 4_800, 1_024).unwrap();
+        fx.at(4_800).apply(first);
+        assert!(fx.has_attempt("late"), "the first event covers both flows");
 
-    fx.lead(4_800);
-    let open = fx.state.table.open().len();
-    assert!(
-        (FLOW_WINDOW_MAX - 1_024..=FLOW_WINDOW_MAX + 1).contains(&open),
-        "{open}"
-    );
-    let triggered = fx.state.stats(Some("herd")).unwrap()[Stage::Triggered as usize];
-    assert_eq!(triggered as usize, FLOW_WINDOW_MAX + 3_000);
-    assert_eq!(
-        fx.state.next_trigger_at(),
-        None,
-        "a blocked flow costs nothing"
-    );
-    assert_eq!(
-        fx.state.count_delayed(Time(5_001)).unwrap(),
-        (triggered as usize, false)
-    );
+        fx.lead(4_800);
+        let open = fx.state.table.open().len();
+        assert!(
+            (FLOW_WINDOW_MAX - 1_024..=FLOW_WINDOW_MAX + 1).contains(&open),
+            "{open}"
+        );
+        let triggered = fx.state.stats(Some("herd")).unwrap()[Stage::Triggered as usize];
+        assert_eq!(triggered as usize, FLOW_WINDOW_MAX + 3_000);
+        assert_eq!(
+            fx.state.next_trigger_at(),
+            None,
+            "a blocked flow costs nothing"
+        );
+        assert_eq!(
+            fx.state.count_delayed(Time(5_001)).unwrap(),
+            (triggered as usize, false)
+        );
 
-    let open: Vec<Seq> = fx.state.table.open().keys().map(|(_, seq)| *seq).collect();
-    let finish = |seq: &Seq| done(&fx.state.task_by_seq(*seq).unwrap().unwrap()).into();
-    fx.apply_unaudited(open.iter().map(finish).collect());
-    fx.lead(6_000);
-    assert_eq!(fx.state.backlog_and_flows(), (0, 1));
+        let open: Vec<Seq> = fx.state.table.open().keys().map(|(_, seq)| *seq).collect();
+        let finish = |seq: &Seq| done(&fx.state.task_by_seq(*seq).unwrap().unwrap()).into();
+        fx.apply_unaudited(open.iter().map(finish).collect());
+        fx.lead(6_000);
+        assert_eq!(fx.state.backlog_and_flows(), (0, 1));
+    }
 }
 
 #[test]
 fn many_blocked_flows_share_one_budget() {
-    let mut fx = Fixture::with_flows();
-    for app in 0..12 {
-        fx.submit_many(&format!("a{app}"), 3_500, 500, |_| spec());
+    for mut fx in Fixture::at_each_level_from(Level::FLOWS) {
+        for app in 0..12 {
+            fx.submit_many(&format!("a{app}"), 3_500, 500, |_| spec());
+        }
+        assert!(fx.state.table.open().len() < TRIGGERED_BUDGET + 12 * 16);
+        fx.apply_unaudited(vec![submit("new", When::Now, &spec()).into()]);
+        assert!(fx.has_attempt("new"));
     }
-    assert!(fx.state.table.open().len() < TRIGGERED_BUDGET + 12 * 16);
-    fx.apply_unaudited(vec![submit("new", When::Now, &spec()).into()]);
-    assert!(fx.has_attempt("new"));
 }
 
 #[test]
@@ -55,7 +57,7 @@ fn punctual_flow_goes_before_stalled_and_failing_ones() {
 }
 
 fn assert_punctual_flow_goes_first(others_fail: bool) {
-    let mut fx = Fixture::with_flows();
+    let mut fx = Fixture::new();
     let start = fx.now;
     // The first attempt of these applications fails or never starts. Each has another task, which is
     // due a little later than the punctual ones.
@@ -110,89 +112,92 @@ fn count_triggers(fx: &mut Fixture, millis: u64) -> u64 {
 
 #[test]
 fn failing_flows_share_a_rate_limit_until_they_succeed() {
-    let mut fx = Fixture::with_flows();
-    let start = fx.now;
-    let apps = (0..20).map(|n| format!("failing-{n}"));
-    let submit_to = |fx: &mut Fixture, app: &str, id: &str| {
-        let key = Key::new(app, id).unwrap();
-        let due = When::At(Time(start));
-        fx.apply_unaudited(vec![
-            Submit {
-                key,
-                ..submit(id, due, &spec())
-            }
-            .into(),
-        ]);
-    };
-    for app in apps.clone() {
-        submit_to(&mut fx, &app, "fails");
-        submit_to(&mut fx, &app, "succeeds");
-        fx.submit_many(&app, 200, start + 10_000, |_| spec());
+    for mut fx in Fixture::at_each_level_from(Level::FLOWS) {
+        let start = fx.now;
+        let apps = (0..20).map(|n| format!("failing-{n}"));
+        let submit_to = |fx: &mut Fixture, app: &str, id: &str| {
+            let key = Key::new(app, id).unwrap();
+            let due = When::At(Time(start));
+            fx.apply_unaudited(vec![
+                Submit {
+                    key,
+                    ..submit(id, due, &spec())
+                }
+                .into(),
+            ]);
+        };
+        for app in apps.clone() {
+            submit_to(&mut fx, &app, "fails");
+            submit_to(&mut fx, &app, "succeeds");
+            fx.submit_many(&app, 200, start + 10_000, |_| spec());
+        }
+        fx.submit_many("shop", 500, start + 10_000, |_| spec());
+        fx.lead(start);
+        apps.for_each(|app| fail_attempt(&mut fx, &app, "fails"));
+
+        fx.now = start + 9_800;
+        let first = count_triggers(&mut fx, 1);
+        assert!(fx.has_attempt("t499"), "the healthy flow is not limited");
+        assert!(first <= 500 + FAILING_TRIGGERS_PER_SECOND / 10, "{first}");
+        assert_eq!(
+            count_triggers(&mut fx, 501),
+            FAILING_TRIGGERS_PER_SECOND / 2
+        );
+
+        let key = |id| Key::new("failing-7", id).unwrap();
+        let task = fx.state.task(&key("succeeds")).unwrap().unwrap();
+        fx.apply_unaudited(vec![done(&task).into()]);
+        count_triggers(&mut fx, 60);
+        let last = fx.state.task(&key("t199")).unwrap().unwrap();
+        assert_eq!(last.fence.attempt, 1, "a success lifts the limit");
+        fx.state.audit();
     }
-    fx.submit_many("shop", 500, start + 10_000, |_| spec());
-    fx.lead(start);
-    apps.for_each(|app| fail_attempt(&mut fx, &app, "fails"));
-
-    fx.now = start + 9_800;
-    let first = count_triggers(&mut fx, 1);
-    assert!(fx.has_attempt("t499"), "the healthy flow is not limited");
-    assert!(first <= 500 + FAILING_TRIGGERS_PER_SECOND / 10, "{first}");
-    assert_eq!(
-        count_triggers(&mut fx, 501),
-        FAILING_TRIGGERS_PER_SECOND / 2
-    );
-
-    let key = |id| Key::new("failing-7", id).unwrap();
-    let task = fx.state.task(&key("succeeds")).unwrap().unwrap();
-    fx.apply_unaudited(vec![done(&task).into()]);
-    count_triggers(&mut fx, 60);
-    let last = fx.state.task(&key("t199")).unwrap().unwrap();
-    assert_eq!(last.fence.attempt, 1, "a success lifts the limit");
-    fx.state.audit();
 }
 
 #[test]
 fn flow_that_fails_while_in_line_is_limited() {
-    let mut fx = Fixture::with_flows();
-    let start = fx.now;
-    fx.submit_many("failing", 1_000, start + 10_000, |_| spec());
-    fx.now = start + 10_000;
-    let event = next_leader_event(&mut fx.state, fx.now, 1).unwrap();
-    fx.apply_unaudited(vec![event]);
-    fail_attempt(&mut fx, "failing", "t0");
-    let triggered = count_triggers(&mut fx, 1);
-    assert!(
-        (1..=FAILING_TRIGGERS_PER_SECOND / 10).contains(&triggered),
-        "{triggered}"
-    );
+    for mut fx in Fixture::at_each_level_from(Level::FLOWS) {
+        let start = fx.now;
+        fx.submit_many("failing", 1_000, start + 10_000, |_| spec());
+        fx.now = start + 10_000;
+        let event = next_leader_event(&mut fx.state, fx.now, 1).unwrap();
+        fx.apply_unaudited(vec![event]);
+        fail_attempt(&mut fx, "failing", "t0");
+        let triggered = count_triggers(&mut fx, 1);
+        assert!(
+            (1..=FAILING_TRIGGERS_PER_SECOND / 10).contains(&triggered),
+            "{triggered}"
+        );
+    }
 }
 
 /// Regression test: one application's failing keys took all turns of the failing flows.
 #[test]
 fn applications_with_failing_flows_take_turns() {
-    let mut fx = Fixture::with_flows();
-    let start = fx.now;
-    // Each port is a flow with one task that fails now, and more that are due later.
-    for (app, flows, due) in [("noisy", 600, start + 10_000), ("shop", 1, start + 10_100)] {
-        fx.submit_many(app, flows, start, on_port);
-        fx.lead(start);
-        for (n, k) in (0..flows).flat_map(|n| (0..2).map(move |k| (n, k))) {
-            let id = format!("later-{n}-{k}");
-            let key = Key::new(app, &id).unwrap();
-            let due = When::At(Time(due));
-            fx.apply_unaudited(vec![
-                Submit {
-                    key,
-                    ..submit(&id, due, &on_port(n))
-                }
-                .into(),
-            ]);
+    for mut fx in Fixture::at_each_level_from(Level::FLOWS) {
+        let start = fx.now;
+        // Each port is a flow with one task that fails now, and more that are due later.
+        for (app, flows, due) in [("noisy", 600, start + 10_000), ("shop", 1, start + 10_100)] {
+            fx.submit_many(app, flows, start, on_port);
+            fx.lead(start);
+            for (n, k) in (0..flows).flat_map(|n| (0..2).map(move |k| (n, k))) {
+                let id = format!("later-{n}-{k}");
+                let key = Key::new(app, &id).unwrap();
+                let due = When::At(Time(due));
+                fx.apply_unaudited(vec![
+                    Submit {
+                        key,
+                        ..submit(&id, due, &on_port(n))
+                    }
+                    .into(),
+                ]);
+            }
+            (0..flows).for_each(|n| fail_attempt(&mut fx, app, &format!("t{n}")));
         }
-        (0..flows).for_each(|n| fail_attempt(&mut fx, app, &format!("t{n}")));
+        fx.now = start + 9_800;
+        assert!(count_triggers(&mut fx, 160) < 600, "the limit holds");
+        assert!(fx.has_attempt("later-0-1"));
     }
-    fx.now = start + 9_800;
-    assert!(count_triggers(&mut fx, 160) < 600, "the limit holds");
-    assert!(fx.has_attempt("later-0-1"));
 }
 
 pub(super) fn on_port(n: usize) -> Spec {
@@ -209,15 +214,16 @@ pub(super) fn on_port(n: usize) -> Spec {
 #[test]
 fn queues_and_occasional_failures_are_not_limited() {
     for (spec, successes) in [(in_queue(None, 0), 0), (spec(), 1)] {
-        let mut fx = Fixture::with_flows();
-        let start = fx.now;
-        fx.submit_many("shop", 500, start + 10_000, |_| spec.clone());
-        fx.now = start + 10_000;
-        let event = next_leader_event(&mut fx.state, fx.now, 4).unwrap();
-        fx.apply_unaudited(vec![event]);
-        let flow = fx.state.table.flows.flows.values_mut().next().unwrap();
-        (0..successes).for_each(|_| flow.history.on_attempt_end(false));
-        (0..3).for_each(|_| flow.history.on_attempt_end(true));
-        assert_eq!(count_triggers(&mut fx, 1), 496);
+        for mut fx in Fixture::at_each_level_from(Level::FLOWS) {
+            let start = fx.now;
+            fx.submit_many("shop", 500, start + 10_000, |_| spec.clone());
+            fx.now = start + 10_000;
+            let event = next_leader_event(&mut fx.state, fx.now, 4).unwrap();
+            fx.apply_unaudited(vec![event]);
+            let flow = fx.state.table.flows.flows.values_mut().next().unwrap();
+            (0..successes).for_each(|_| flow.history.on_attempt_end(false));
+            (0..3).for_each(|_| flow.history.on_attempt_end(true));
+            assert_eq!(count_triggers(&mut fx, 1), 496);
+        }
     }
 }

@@ -26,8 +26,7 @@ struct Model {
 
 impl Model {
     fn new(seed: u64, level: Level) -> Model {
-        let mut fx = Fixture::new();
-        fx.apply(Raise { level });
+        let mut fx = Fixture::at_level(level);
         for queue in ["ordered-0", "ordered-1"] {
             let name = format!("queue.{queue}");
             fx.apply(put_memo(&fx.state, &name, Some(ORDERED_QUEUE)));
@@ -167,7 +166,7 @@ fn every_task_finishes_whatever_the_capacities() {
             Sizing::Random(seed)
         };
         let _sizing = sizing.enter();
-        let mut model = Model::new(seed, Level::WORK_ITEMS);
+        let mut model = Model::new(seed, Level::NEWEST);
         for _ in 0..2 {
             model.submit_random(80);
             assert!(model.run(), "seed {seed}: {:?} stopped", model.unfinished);

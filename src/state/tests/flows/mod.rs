@@ -49,12 +49,6 @@ pub(crate) fn next_leader_event(state: &mut State, now: u64, max: usize) -> Opti
 }
 
 impl Fixture {
-    fn with_flows() -> Fixture {
-        let mut fx = Fixture::new();
-        fx.apply(raise());
-        fx
-    }
-
     /// Applies an entry without the audit, which reads the whole state.
     fn apply_unaudited(&mut self, events: Vec<LogEvent>) {
         self.index += 1;
@@ -122,211 +116,218 @@ const ORDERED: &str = r#"{"url":"http://shop.example","per_key":{"label":"k","or
 
 #[test]
 fn backlogged_task_is_reported_as_triggered_and_accepts_commands() {
-    let mut fx = Fixture::with_flows();
-    fx.apply(pause("shop"));
-    for id in ["cancel", "change", "run", "fail"] {
-        fx.submit_with_attempts(id, 2_000, 3);
+    for mut fx in Fixture::at_each_level_from(Level::FLOWS) {
+        fx.apply(pause("shop"));
+        for id in ["cancel", "change", "run", "fail"] {
+            fx.submit_with_attempts(id, 2_000, 3);
+        }
+        assert_eq!(fx.submit_at("now", 900).stage, Stage::Triggered);
+        fx.lead(2_000);
+        fx.state.checkpoint_and_evict_tasks(|_| true);
+        assert!(fx.state.table.open().is_empty());
+
+        let filter = TaskFilter {
+            stage: Some(Stage::Triggered),
+            ..TaskFilter::default()
+        };
+        let mut scan = TimelineScan::new(&filter, None, Time::MAX, 9).unwrap();
+        while !fx.state.timeline_step(&mut scan).unwrap() {}
+        let listed = scan
+            .into_page()
+            .tasks
+            .into_iter()
+            .map(|task| task.key.id.to_string());
+        assert!(listed.eq(["now", "cancel", "change", "run", "fail"]));
+
+        assert_eq!(
+            expect_task(fx.apply(cancel("cancel"))).stage,
+            Stage::Cancelled
+        );
+        assert_eq!(
+            expect_task(fx.apply(change_due("change", 9_000))).stage,
+            Stage::Scheduled
+        );
+        assert_eq!(
+            expect_task(fx.apply(complete_failed("fail"))).stage,
+            Stage::Retrying
+        );
+        fx.apply(run("run"));
+        assert_eq!(fx.row_kinds("run"), ["submitted"]);
+
+        fx.apply(resume("shop"));
+        fx.lead(2_500);
+        let rows = fx.rows("run");
+        assert_eq!(rows[1].by.as_deref(), Some(FlowAction::PAUSE_CAUSE));
+        assert!(fx.has_attempt("run") && !fx.has_attempt("change"));
     }
-    assert_eq!(fx.submit_at("now", 900).stage, Stage::Triggered);
-    fx.lead(2_000);
-    fx.state.checkpoint_and_evict(|_| true);
-    assert!(fx.state.table.open().is_empty());
-
-    let filter = TaskFilter {
-        stage: Some(Stage::Triggered),
-        ..TaskFilter::default()
-    };
-    let mut scan = TimelineScan::new(&filter, None, Time::MAX, 9).unwrap();
-    while !fx.state.timeline_step(&mut scan).unwrap() {}
-    let listed = scan
-        .into_page()
-        .tasks
-        .into_iter()
-        .map(|task| task.key.id.to_string());
-    assert!(listed.eq(["now", "cancel", "change", "run", "fail"]));
-
-    assert_eq!(
-        expect_task(fx.apply(cancel("cancel"))).stage,
-        Stage::Cancelled
-    );
-    assert_eq!(
-        expect_task(fx.apply(change_due("change", 9_000))).stage,
-        Stage::Scheduled
-    );
-    assert_eq!(
-        expect_task(fx.apply(complete_failed("fail"))).stage,
-        Stage::Retrying
-    );
-    fx.apply(run("run"));
-    assert_eq!(fx.row_kinds("run"), ["submitted"]);
-
-    fx.apply(resume("shop"));
-    fx.lead(2_500);
-    let rows = fx.rows("run");
-    assert_eq!(rows[1].by.as_deref(), Some(FlowAction::PAUSE_CAUSE));
-    assert!(fx.has_attempt("run") && !fx.has_attempt("change"));
 }
 
 #[test]
 fn backlogged_task_expires_on_time() {
-    let mut fx = Fixture::with_flows();
-    fx.apply(pause("shop"));
-    let expiring = Spec {
-        expires_at: Some(Time(3_000)),
-        ..spec()
-    };
-    fx.apply(submit("http", When::Now, &expiring));
-    let retry = Some(Retry {
-        max_age: Some(Span(2_500)),
-        ..Retry::default()
-    });
-    fx.apply(submit(
-        "job",
-        When::Now,
-        &Spec {
-            retry,
-            ..in_queue(None, 5)
-        },
-    ));
-    fx.lead(2_999);
-    assert_eq!(fx.stage("http"), Stage::Triggered);
-    fx.lead(3_000);
-    assert_eq!(fx.task("http").outcome.as_deref(), Some("expired"));
-    assert_eq!(fx.stage("job"), Stage::Triggered);
-    fx.lead(3_500);
-    assert_eq!(fx.stage("job"), Stage::Dead);
-    assert_eq!(fx.state.backlog_and_flows(), (0, 0));
+    for mut fx in Fixture::at_each_level_from(Level::FLOWS) {
+        fx.apply(pause("shop"));
+        let expiring = Spec {
+            expires_at: Some(Time(3_000)),
+            ..spec()
+        };
+        fx.apply(submit("http", When::Now, &expiring));
+        let retry = Some(Retry {
+            max_age: Some(Span(2_500)),
+            ..Retry::default()
+        });
+        fx.apply(submit(
+            "job",
+            When::Now,
+            &Spec {
+                retry,
+                ..in_queue(None, 5)
+            },
+        ));
+        fx.lead(2_999);
+        assert_eq!(fx.stage("http"), Stage::Triggered);
+        fx.lead(3_000);
+        assert_eq!(fx.task("http").outcome.as_deref(), Some("expired"));
+        assert_eq!(fx.stage("job"), Stage::Triggered);
+        fx.lead(3_500);
+        assert_eq!(fx.stage("job"), Stage::Dead);
+        assert_eq!(fx.state.backlog_and_flows(), (0, 0));
+    }
 }
 
 #[test]
 fn new_endpoint_takes_over_stored_and_triggered_tasks() {
-    let mut fx = Fixture::with_flows();
-    let triggered = fx.submit_at("triggered", 900);
-    fx.submit_at("later", 900_000);
-    fx.put_endpoint("api", Some(r#"{"url":"HTTP://shop.example:80/hook/","paused":{"since":"2026-01-01T00:00:00Z","by":"me"}}"#));
-    let dispatch = fx.state.dispatch(triggered.seq, triggered.fence).unwrap();
-    assert!(
-        dispatch.unwrap().outdated,
-        "the policy holds before the recall"
-    );
+    for mut fx in Fixture::at_each_level_from(Level::FLOWS) {
+        let triggered = fx.submit_at("triggered", 900);
+        fx.submit_at("later", 900_000);
+        fx.put_endpoint("api", Some(r#"{"url":"HTTP://shop.example:80/hook/","paused":{"since":"2026-01-01T00:00:00Z","by":"me"}}"#));
+        let dispatch = fx.state.dispatch(triggered.seq, triggered.fence).unwrap();
+        assert!(
+            dispatch.unwrap().outdated,
+            "the policy holds before the recall"
+        );
 
-    fx.lead(1_000);
-    let backlog = fx
-        .state
-        .endpoint_backlog("shop", "api", Time(1_000))
-        .unwrap();
-    assert_eq!(
-        (backlog.tasks, backlog.oldest, backlog.reindexing),
-        (1, Some(Time(900)), 0)
-    );
-    assert!(!fx.has_attempt("triggered"));
-    assert_eq!(fx.row_kinds("later"), ["submitted"]);
+        fx.lead(1_000);
+        let backlog = fx
+            .state
+            .endpoint_backlog("shop", "api", Time(1_000))
+            .unwrap();
+        assert_eq!(
+            (backlog.tasks, backlog.oldest, backlog.reindexing),
+            (1, Some(Time(900)), 0)
+        );
+        assert!(!fx.has_attempt("triggered"));
+        assert_eq!(fx.row_kinds("later"), ["submitted"]);
 
-    fx.put_endpoint("api", None);
-    fx.lead(1_100);
-    assert!(fx.has_attempt("triggered") && fx.task("triggered").tries == 0);
+        fx.put_endpoint("api", None);
+        fx.lead(1_100);
+        assert!(fx.has_attempt("triggered") && fx.task("triggered").tries == 0);
+    }
 }
 
 #[test]
 fn longest_prefix_wins_on_segment_boundaries() {
-    let mut fx = Fixture::with_flows();
-    fx.put_endpoint("all", Some(r#"{"url":"https://api.example"}"#));
-    fx.put_endpoint("pay", Some(r#"{"url":"https://api.example/pay"}"#));
-    for (app, url, expected) in [
-        ("shop", "https://API.example:443/pay/7?x", Some("pay")),
-        ("shop", "https://api.example/%70ay", Some("pay")),
-        ("shop", "https://api.example/payouts", Some("all")),
-        ("shop", "https://api.example/pay/../admin", Some("all")),
-        ("shop", "https://api.example.org/pay", None),
-        ("shop", "http://api.example/pay", None),
-        ("bank", "https://api.example/pay", None),
-    ] {
-        let found = fx.state.endpoint_for_url(app, url);
-        assert_eq!(found.map(|endpoint| &*endpoint.name), expected, "{url}");
+    for mut fx in Fixture::at_each_level_from(Level::FLOWS) {
+        fx.put_endpoint("all", Some(r#"{"url":"https://api.example"}"#));
+        fx.put_endpoint("pay", Some(r#"{"url":"https://api.example/pay"}"#));
+        for (app, url, expected) in [
+            ("shop", "https://API.example:443/pay/7?x", Some("pay")),
+            ("shop", "https://api.example/%70ay", Some("pay")),
+            ("shop", "https://api.example/payouts", Some("all")),
+            ("shop", "https://api.example/pay/../admin", Some("all")),
+            ("shop", "https://api.example.org/pay", None),
+            ("shop", "http://api.example/pay", None),
+            ("bank", "https://api.example/pay", None),
+        ] {
+            let found = fx.state.endpoint_for_url(app, url);
+            assert_eq!(found.map(|endpoint| &*endpoint.name), expected, "{url}");
+        }
     }
 }
 
 #[test]
 fn ordered_key_waits_for_retries_and_completions() {
-    let mut fx = Fixture::with_flows();
-    fx.put_endpoint("api", Some(ORDERED));
-    for (id, key) in [("a1", "a"), ("a2", "a"), ("a3", "a"), ("b1", "b")] {
-        fx.apply(submit(id, When::Now, &labelled(key)));
+    for mut fx in Fixture::at_each_level_from(Level::FLOWS) {
+        fx.put_endpoint("api", Some(ORDERED));
+        for (id, key) in [("a1", "a"), ("a2", "a"), ("a3", "a"), ("b1", "b")] {
+            fx.apply(submit(id, When::Now, &labelled(key)));
+        }
+        let open = |fx: &Fixture| ["a1", "a2", "a3", "b1"].map(|id| fx.has_attempt(id));
+        fx.lead(1_000);
+        assert_eq!(open(&fx), [true, false, false, true]);
+        fx.apply(failed(&fx.task("a1")));
+        fx.lead(1_500);
+        assert_eq!(open(&fx), [false, false, false, true]);
+        fx.lead(3_000);
+        fx.apply(accepted(&fx.task("a1")));
+        fx.lead(3_000);
+        assert_eq!(open(&fx), [false, false, false, true]);
+        fx.apply(complete("a1"));
+        fx.lead(3_000);
+        assert_eq!(open(&fx), [false, true, false, true]);
+        fx.apply(failed(&fx.task("a2")));
+        fx.lead(3_000);
+        fx.apply(cancel("a2"));
+        fx.lead(3_000);
+        assert_eq!(open(&fx), [false, false, true, true]);
     }
-    let open = |fx: &Fixture| ["a1", "a2", "a3", "b1"].map(|id| fx.has_attempt(id));
-    fx.lead(1_000);
-    assert_eq!(open(&fx), [true, false, false, true]);
-    fx.apply(failed(&fx.task("a1")));
-    fx.lead(1_500);
-    assert_eq!(open(&fx), [false, false, false, true]);
-    fx.lead(3_000);
-    fx.apply(accepted(&fx.task("a1")));
-    fx.lead(3_000);
-    assert_eq!(open(&fx), [false, false, false, true]);
-    fx.apply(complete("a1"));
-    fx.lead(3_000);
-    assert_eq!(open(&fx), [false, true, false, true]);
-    fx.apply(failed(&fx.task("a2")));
-    fx.lead(3_000);
-    fx.apply(cancel("a2"));
-    fx.lead(3_000);
-    assert_eq!(open(&fx), [false, false, true, true]);
 }
 
 #[test]
 fn order_holds_while_a_backlog_is_reindexed() {
-    let mut fx = Fixture::with_flows();
-    fx.apply(submit("old", When::Now, &labelled("a")));
-    fx.at(1_001).put_endpoint("api", Some(ORDERED));
-    fx.apply(submit("new", When::Now, &labelled("a")));
-    let limits = TriggerLimits {
-        now: Time(1_001),
-        max: 9,
-        throttled: false,
-    };
-    assert!(
-        fx.state
-            .plan_trigger(limits)
-            .unwrap()
-            .is_none_or(|t| t.tasks.is_empty())
-    );
-    fx.lead(1_001);
-    fx.lead(2_100);
-    assert!(fx.has_attempt("old") && !fx.has_attempt("new"));
+    for mut fx in Fixture::at_each_level_from(Level::FLOWS) {
+        fx.apply(submit("old", When::Now, &labelled("a")));
+        fx.at(1_001).put_endpoint("api", Some(ORDERED));
+        fx.apply(submit("new", When::Now, &labelled("a")));
+        let limits = TriggerLimits {
+            now: Time(1_001),
+            max: 9,
+            throttled: false,
+        };
+        assert!(
+            fx.state
+                .plan_trigger(limits)
+                .unwrap()
+                .is_none_or(|t| t.tasks.is_empty())
+        );
+        fx.lead(1_001);
+        fx.lead(2_100);
+        assert!(fx.has_attempt("old") && !fx.has_attempt("new"));
+    }
 }
 
 #[test]
 fn limited_endpoint_has_one_owner_at_a_time() {
-    let mut fx = Fixture::with_flows();
-    let mut half = assign_all(2, 1);
-    half.shards.truncate(32);
-    fx.apply(half);
-    fx.put_endpoint(
-        "api",
-        Some(r#"{"url":"http://shop.example","concurrency":2}"#),
-    );
-    fx.submit_many("shop", 20, 900, |_| spec());
-    assert_eq!(fx.state.busy_nodes().len(), 1);
+    for mut fx in Fixture::at_each_level_from(Level::FLOWS) {
+        let mut half = assign_all(2, 1);
+        half.shards.truncate(32);
+        fx.apply(half);
+        fx.put_endpoint(
+            "api",
+            Some(r#"{"url":"http://shop.example","concurrency":2}"#),
+        );
+        fx.submit_many("shop", 20, 900, |_| spec());
+        assert_eq!(fx.state.busy_nodes().len(), 1);
 
-    let running = fx.task("t0");
-    fx.apply(Assign {
-        kept: vec![(running.seq, running.fence)],
-        ..assign_all(3, 1)
-    });
-    fx.lead(1_000);
-    assert_eq!(
-        fx.state.table.open().len(),
-        1,
-        "the new owner cannot count the kept attempt"
-    );
-    fx.apply(done(&running));
-    fx.lead(2_000);
-    assert_eq!((fx.state.table.open().len(), fx.task("t1").owner), (19, 3));
+        let running = fx.task("t0");
+        fx.apply(Assign {
+            kept: vec![(running.seq, running.fence)],
+            ..assign_all(3, 1)
+        });
+        fx.lead(1_000);
+        assert_eq!(
+            fx.state.table.open().len(),
+            1,
+            "the new owner cannot count the kept attempt"
+        );
+        fx.apply(done(&running));
+        fx.lead(2_000);
+        assert_eq!((fx.state.table.open().len(), fx.task("t1").owner), (19, 3));
+    }
 }
 
 #[test]
 fn keys_beyond_the_limit_share_a_flow_until_they_are_due() {
-    let mut fx = Fixture::with_flows();
+    let mut fx = Fixture::at_level(Level::NOTIFICATIONS);
     let count = GROUP_FLOWS_AHEAD_MAX + 500;
     fx.submit_many("shop", count, 5_000, |n| {
         in_queue(Some(format!("user-{n}")), 5)
@@ -338,74 +339,77 @@ fn keys_beyond_the_limit_share_a_flow_until_they_are_due() {
 
 #[test]
 fn urgent_job_is_offered_despite_a_backlog() {
-    let mut fx = Fixture::with_flows();
-    let count = FLOW_WINDOW_MAX + 100;
-    fx.submit_many("shop", count, 900, |_| in_queue(None, 5));
-    fx.apply(submit("urgent", When::Now, &in_queue(None, 9)));
-    assert!(fx.has_attempt("urgent") && !fx.has_attempt(&format!("t{}", count - 1)));
-    assert_eq!(fx.state.queue_ready("mail").unwrap() as usize, count + 1);
-    assert_eq!(
-        fx.state
-            .queue_key_ready("mail", &"shop".into(), None)
-            .unwrap() as usize,
-        count + 1
-    );
+    for mut fx in Fixture::at_each_level_from(Level::FLOWS) {
+        let count = FLOW_WINDOW_MAX + 100;
+        fx.submit_many("shop", count, 900, |_| in_queue(None, 5));
+        fx.apply(submit("urgent", When::Now, &in_queue(None, 9)));
+        assert!(fx.has_attempt("urgent") && !fx.has_attempt(&format!("t{}", count - 1)));
+        assert_eq!(fx.state.queue_ready("mail").unwrap() as usize, count + 1);
+        assert_eq!(
+            fx.state
+                .queue_key_ready("mail", &"shop".into(), None)
+                .unwrap() as usize,
+            count + 1
+        );
+    }
 }
 
 #[test]
 fn tasks_for_a_labelled_node_have_their_own_flow() {
-    let mut fx = Fixture::with_flows();
-    let placement = Some(Placement::Label {
-        name: "gpu".into(),
-        value: "yes".into(),
-    });
-    fx.apply(submit(
-        "gpu",
-        When::Now,
-        &Spec {
-            placement,
-            ..spec()
-        },
-    ));
-    fx.submit_at("any", 900);
-    assert_eq!(fx.state.backlog_and_flows(), (0, 2));
+    for mut fx in Fixture::at_each_level_from(Level::FLOWS) {
+        let placement = Some(Placement::Label {
+            name: "gpu".into(),
+            value: "yes".into(),
+        });
+        fx.apply(submit(
+            "gpu",
+            When::Now,
+            &Spec {
+                placement,
+                ..spec()
+            },
+        ));
+        fx.submit_at("any", 900);
+        assert_eq!(fx.state.backlog_and_flows(), (0, 2));
+    }
 }
 
 #[test]
 fn uncounted_retry_backs_off_and_ends_at_max_age() {
-    let mut fx = Fixture::with_flows();
-    let retry = Retry {
-        attempts: Some(1),
-        jitter_milli: Some(0),
-        max_age: Some(Span(5_000)),
-        backoff: None,
-    };
-    fx.apply(submit("a", When::Now, &with_retry(retry)));
-    for expected in [
-        (Stage::Retrying, 2_000),
-        (Stage::Retrying, 4_000),
-        (Stage::Dead, 4_000),
-    ] {
-        let task = fx.task("a");
-        assert_eq!(task.tries, 0);
-        let seq = task.seq;
-        let fence = task.fence;
-        let end = end(&task, 429);
-        fx.apply(RetryUncounted {
-            seq,
-            fence,
-            node: OWNER,
-            not_before: Span::ZERO,
-            end,
-        });
-        assert_eq!((fx.stage("a"), fx.task("a").at.0), expected);
-        fx.lead(expected.1);
+    for mut fx in Fixture::at_each_level_from(Level::FLOWS) {
+        let retry = Retry {
+            attempts: Some(1),
+            jitter_milli: Some(0),
+            max_age: Some(Span(5_000)),
+            backoff: None,
+        };
+        fx.apply(submit("a", When::Now, &with_retry(retry)));
+        for expected in [
+            (Stage::Retrying, 2_000),
+            (Stage::Retrying, 4_000),
+            (Stage::Dead, 4_000),
+        ] {
+            let task = fx.task("a");
+            assert_eq!(task.tries, 0);
+            let seq = task.seq;
+            let fence = task.fence;
+            let end = end(&task, 429);
+            fx.apply(RetryUncounted {
+                seq,
+                fence,
+                node: OWNER,
+                not_before: Span::ZERO,
+                end,
+            });
+            assert_eq!((fx.stage("a"), fx.task("a").at.0), expected);
+            fx.lead(expected.1);
+        }
     }
 }
 
 #[test]
 fn raising_the_level_moves_open_attempts_and_waiting_tasks_into_flows() {
-    let mut fx = Fixture::new();
+    let mut fx = Fixture::at_level(Level::QUEUES);
     fx.apply(pause("shop"));
     fx.submit_many("shop", 600, 900, |n| {
         if n % 2 == 0 {
@@ -440,18 +444,19 @@ fn raising_the_level_moves_open_attempts_and_waiting_tasks_into_flows() {
 
 #[test]
 fn clock_jump_does_not_fill_the_window() {
-    let mut fx = Fixture::with_flows();
-    fx.put_endpoint("api", Some(r#"{"url":"http://shop.example","rate":"1/s"}"#));
-    fx.submit_many("shop", 50, 900_000, |_| spec());
-    fx.lead(900_000);
-    fx.at(2_000).submit_at("real", 2_000);
-    fx.lead(2_000);
-    assert!(fx.has_attempt("real"));
+    for mut fx in Fixture::at_each_level_from(Level::FLOWS) {
+        fx.put_endpoint("api", Some(r#"{"url":"http://shop.example","rate":"1/s"}"#));
+        fx.submit_many("shop", 50, 900_000, |_| spec());
+        fx.lead(900_000);
+        fx.at(2_000).submit_at("real", 2_000);
+        fx.lead(2_000);
+        assert!(fx.has_attempt("real"));
+    }
 }
 
 #[test]
 fn snapshot_7_matches_golden_file() {
-    let mut fx = Fixture::with_flows();
+    let mut fx = Fixture::raised_to(Level::FLOWS);
     fx.put_endpoint("api", Some(ORDERED));
     fx.apply(submit("first", When::Now, &labelled("a")));
     let expiring = Spec {
@@ -475,9 +480,7 @@ fn snapshot_7_matches_golden_file() {
 
 #[test]
 fn snapshot_9_matches_golden_file() {
-    let mut fx = Fixture::new();
-    let level = Level::WORK_ITEMS;
-    fx.apply(Raise { level });
+    let mut fx = Fixture::raised_to(Level::WORK_ITEMS);
     let blocking = ORDERED.replace("true", r#"true,"block_on_dead":true"#);
     fx.put_endpoint("api", Some(&blocking));
     for (id, key) in [("holder", "a"), ("blocked", "a"), ("purged", "b")] {

@@ -43,7 +43,7 @@ impl Fixture {
 
 #[test]
 fn late_keys_leave_room_for_those_that_are_on_time() {
-    let mut fx = Fixture::with_catalog();
+    let mut fx = Fixture::new();
     fx.submit_many("shop", LATE_FLOWS_MAX + 100, 2_000, keyed);
     fx.lead_unaudited(10_000);
     assert_eq!(fx.active_queue_flows(), LATE_FLOWS_MAX);
@@ -54,7 +54,7 @@ fn late_keys_leave_room_for_those_that_are_on_time() {
 
 #[test]
 fn leased_keys_take_no_room() {
-    let mut fx = Fixture::with_catalog();
+    let mut fx = Fixture::new();
     let keys = LATE_FLOWS_MAX + 100;
     fx.submit_many("shop", 2 * keys, 2_000, |n| keyed(n % keys));
     for now in [10_000, 12_000] {
@@ -79,7 +79,7 @@ fn leased_keys_take_no_room() {
 
 #[test]
 fn polled_queue_gets_room_that_idle_queues_hold() {
-    let mut fx = Fixture::with_catalog();
+    let mut fx = Fixture::new();
     fx.submit_to_apps(ACTIVE_FLOWS_MAX / 2 + 10, 2_000, &keyed(0));
     fx.submit_many("shop", POLLED_FLOWS_MIN + 10, 2_050, keyed);
     fx.state.checkpoint_now(Vec::new()).unwrap();
@@ -106,7 +106,7 @@ fn polled_queue_gets_room_that_idle_queues_hold() {
 #[test]
 fn keys_in_line_are_not_overtaken_for_ever() {
     let _sizing = Sizing::Smallest.enter();
-    let mut fx = Fixture::with_catalog();
+    let mut fx = Fixture::new();
     fx.submit_many("shop", 10, 2_000, keyed);
     for step in 0..60 {
         fx.now += 1_100;
@@ -123,7 +123,7 @@ fn keys_in_line_are_not_overtaken_for_ever() {
 #[test]
 fn deferred_flow_gives_up_its_room_until_its_time() {
     let _sizing = Sizing::Smallest.enter();
-    let mut fx = Fixture::with_catalog();
+    let mut fx = Fixture::new();
     fx.submit_many("shop", 2, 2_000, keyed);
     fx.lead(10_000);
     assert!(fx.has_attempt("t0") && !fx.has_attempt("t1"));
@@ -163,7 +163,7 @@ fn deferred_flow_gives_up_its_room_until_its_time() {
 
 #[test]
 fn flow_tries_one_attempt_after_a_deferral() {
-    let mut fx = Fixture::with_catalog();
+    let mut fx = Fixture::new();
     fx.submit_many("shop", 20, 2_000, |_| keyed(0));
     fx.lead(10_000);
     let offered = fx.offered().into_iter();
@@ -182,7 +182,7 @@ fn flow_tries_one_attempt_after_a_deferral() {
 #[test]
 fn polled_queue_keeps_its_room_at_its_limit() {
     let _sizing = Sizing::Smallest.enter();
-    let mut fx = Fixture::with_catalog();
+    let mut fx = Fixture::new();
     fx.submit_to_apps(30, 2_000, &keyed(0));
     fx.now = 10_000;
     let queues = vec![("mail".into(), None)];
@@ -198,7 +198,7 @@ fn polled_queue_keeps_its_room_at_its_limit() {
 #[test]
 fn failing_flows_keep_their_rate_limit_in_line() {
     let _sizing = Sizing::Smallest.enter();
-    let mut fx = Fixture::with_catalog();
+    let mut fx = Fixture::new();
     fx.put_endpoint("api", Some(&ORDERED.replace("true", "false")));
     fx.submit_many("shop", 1_000, 2_000, |n| labelled(&(n % 10).to_string()));
     let not_before = Span::hours(1);
@@ -217,7 +217,7 @@ fn failing_flows_keep_their_rate_limit_in_line() {
 
 #[test]
 fn dead_hosts_of_one_application_get_limited_room_below_level_15() {
-    let mut fx = Fixture::with_flows();
+    let mut fx = Fixture::at_level(Level::NOTIFICATIONS);
     fx.submit_many("shop", GROUP_ACTIVE_FLOWS_MAX + 3_000, 5_000, on_port);
     fx.lead_unaudited(10_000);
     let active = fx.state.active_flows(FlowClass::Delivery);
@@ -226,7 +226,7 @@ fn dead_hosts_of_one_application_get_limited_room_below_level_15() {
 
 #[test]
 fn flood_of_new_keys_does_not_delay_another_application() {
-    let mut fx = Fixture::with_catalog();
+    let mut fx = Fixture::new();
     fx.submit_many("flood", LATE_FLOWS_MAX, 2_000, keyed);
     fx.lead_unaudited(10_000);
     fx.submit_at("punctual", 10_300);
@@ -249,7 +249,7 @@ fn flood_of_new_keys_does_not_delay_another_application() {
 
 #[test]
 fn keys_that_fall_due_together_do_not_delay_an_idle_application() {
-    let mut fx = Fixture::with_catalog();
+    let mut fx = Fixture::new();
     fx.submit_many("flood", 4_000, 60_000, keyed);
     fx.submit_at("punctual", 60_060);
     fx.now = 59_900;
@@ -260,7 +260,7 @@ fn keys_that_fall_due_together_do_not_delay_an_idle_application() {
 
 #[test]
 fn herd_of_applications_does_not_delay_a_busy_one() {
-    let mut fx = Fixture::with_catalog();
+    let mut fx = Fixture::new();
     fx.submit_to_apps(3_000, 60_000, &spec());
     for (id, due) in [("before", 59_900), ("with", 60_010), ("after", 60_100)] {
         fx.submit_at(id, due);
@@ -278,7 +278,7 @@ fn herd_of_applications_does_not_delay_a_busy_one() {
 
 /// The room is full of applications that fell due at 20 s, and more of them wait on disk.
 fn with_herd_in_line() -> Fixture {
-    let mut fx = Fixture::with_catalog();
+    let mut fx = Fixture::new();
     fx.submit_to_apps(ACTIVE_FLOWS_MAX / 2 + 1_000, 20_000, &spec());
     fx.submit_at("sparse", 60_000);
     fx.state.checkpoint_and_evict(|_| true);
@@ -307,7 +307,7 @@ fn application_that_a_stall_has_delayed_passes_a_herd() {
 #[test]
 fn punctual_trigger_changes_no_other_flows_under_backpressure() {
     let _sizing = Sizing::Smallest.enter();
-    let mut fx = Fixture::with_catalog();
+    let mut fx = Fixture::new();
     fx.submit_to_apps(10, 2_000, &keyed(0));
     fx.state.checkpoint_and_evict(|_| true);
     fx.submit_at("punctual", 60_000);

@@ -8,13 +8,6 @@ use crate::capacity::Sizing;
 use crate::model::limits::{BACKLOGGED_APPS_MAX, FLOWS_CACHED, SEARCHED_APPS_MAX};
 
 impl Fixture {
-    pub(super) fn with_catalog() -> Fixture {
-        let mut fx = Fixture::new();
-        let level = Level::WORK_ITEMS;
-        fx.apply(Raise { level });
-        fx
-    }
-
     /// Submits one task for each of `count` applications.
     pub(super) fn submit_to_apps(&mut self, count: usize, due: u64, spec: &Spec) {
         let one = |n| {
@@ -42,7 +35,7 @@ pub(super) fn keyed(n: usize) -> Spec {
 fn deadlines_of_finished_attempts_cause_no_event() {
     // More than the planner reads from the store at a time.
     const MANY: usize = 100;
-    let mut fx = Fixture::with_catalog();
+    let mut fx = Fixture::new();
     let mut accept = |id: &str, timeout_seconds: u64, finishes: bool| {
         let accept_timeout = Some(Span::seconds(timeout_seconds));
         fx.apply(submit(
@@ -80,7 +73,7 @@ fn deadlines_of_finished_attempts_cause_no_event() {
 
 #[test]
 fn memory_holds_only_the_cached_flows() {
-    let mut fx = Fixture::with_catalog();
+    let mut fx = Fixture::new();
     let count = FLOWS_CACHED + 500;
     fx.submit_many("shop", count, 900_000, keyed);
     fx.state.checkpoint_now(Vec::new()).unwrap();
@@ -100,7 +93,7 @@ fn memory_holds_only_the_cached_flows() {
 #[test]
 fn checkpoint_writes_only_what_has_changed() {
     let cost = |apps: usize| {
-        let mut fx = Fixture::with_catalog();
+        let mut fx = Fixture::new();
         fx.submit_to_apps(apps, 900_000, &keyed(0));
         for n in 0..apps / 10 {
             let memo = put_memo(&fx.state, &format!("queue.q{n}"), Some("{}"));
@@ -132,7 +125,7 @@ fn checkpoint_writes_only_what_has_changed() {
 
 #[test]
 fn blocked_keys_stay_on_disk_until_they_can_run() {
-    let mut fx = Fixture::with_catalog();
+    let mut fx = Fixture::new();
     let blocking = ORDERED.replace("true", r#"true,"block_on_dead":true"#);
     fx.put_endpoint("api", Some(&blocking));
     for (id, key) in [("a1", "a"), ("a2", "a"), ("b1", "b"), ("b2", "b")] {
@@ -168,7 +161,7 @@ fn blocked_keys_stay_on_disk_until_they_can_run() {
 #[test]
 fn order_holds_while_stored_flows_are_reindexed() {
     let _sizing = Sizing::Smallest.enter();
-    let mut fx = Fixture::with_catalog();
+    let mut fx = Fixture::new();
     fx.apply(pause("shop"));
     fx.submit_many("shop", 20, 900, keyed);
     fx.evict();
@@ -190,7 +183,7 @@ fn order_holds_while_stored_flows_are_reindexed() {
 
 #[test]
 fn queries_cover_stored_flows() {
-    let mut fx = Fixture::with_catalog();
+    let mut fx = Fixture::new();
     fx.apply(pause("shop"));
     fx.submit_many("shop", 30, 900, |n| keyed(n % 10));
     fx.apply(submit("oldest", When::At(Time(700)), &keyed(99)));
@@ -222,7 +215,7 @@ fn queries_cover_stored_flows() {
 
 #[test]
 fn searches_across_applications_are_bounded() {
-    let mut fx = Fixture::with_catalog();
+    let mut fx = Fixture::new();
     let all = TaskFilter::default();
     fx.submit_to_apps(SEARCHED_APPS_MAX, 900, &spec());
     assert_eq!(
@@ -264,7 +257,7 @@ fn successor_of_an_attempt_that_is_taken_back_joins_a_stored_flow() {
         LogEvent::from(Defer { attempts })
     };
     for take_back in [recall, defer] {
-        let mut fx = Fixture::with_catalog();
+        let mut fx = Fixture::new();
         fx.submit_many("shop", 1, 900_000, keyed);
         fx.apply(upsert::always(&spec(), 0));
         fx.apply(upsert::always(&keyed(0), 60_000));
@@ -276,7 +269,7 @@ fn successor_of_an_attempt_that_is_taken_back_joins_a_stored_flow() {
 
 #[test]
 fn flow_that_is_evicted_behind_the_cursor_of_its_line_gets_its_turn() {
-    let mut fx = Fixture::with_catalog();
+    let mut fx = Fixture::new();
     fx.apply(pause("shop"));
     fx.submit_many("shop", 2, 500, keyed);
     fx.state.checkpoint_now(Vec::new()).unwrap();

@@ -61,14 +61,13 @@ fn plain_spec(id: Id, payload: u64) -> Spec {
 impl Cluster {
     pub fn new(options: Options, level: Level) -> Cluster {
         let mut cluster = Cluster {
-            fx: Fixture::new(),
+            fx: Fixture::at_level(level),
             options,
             step: START - 1,
             is_limited: false,
             submits: BTreeMap::new(),
         };
         cluster.fx.now = cluster.step * STEP;
-        cluster.commit(Raise { level });
         cluster.put_endpoint();
         let rule = serde_json::json!({ "failures": THRESHOLD, "per_target": options.per_target });
         cluster.commit(put_memo(
