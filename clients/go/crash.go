@@ -28,8 +28,7 @@ func (e *crashError) Error() string {
 	}
 }
 
-// isMessage reports whether a panic's value is meant to be printed. The fields of any other value, such as an HTTP
-// request, may hold credentials.
+// isMessage reports whether a value is meant to be printed, as opposed to a container of data.
 func isMessage(value any) bool {
 	switch value.(type) {
 	case error, fmt.Stringer:

@@ -179,7 +179,7 @@ def test_serializes_timestamps_and_durations(serve: Serve) -> None:
     due = datetime(2030, 1, 1, tzinfo=timezone(timedelta(hours=1)))
     client.submit({**TASK, "id": "a", "due_at": due, "accept_timeout": timedelta(seconds=1.5)})
     assert '"due_at":"2030-01-01T00:00:00+01:00","accept_timeout":1500' in texts[0]
-    with pytest.raises(TypeError, match="cannot be written as JSON"):
+    with pytest.raises(TypeError, match=r"^\w+ cannot be written as JSON$"):
         client.submit({**TASK, "labels": {"a": object()}})  # type: ignore[dict-item]
 
 

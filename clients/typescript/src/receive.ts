@@ -126,7 +126,8 @@ export function receiver(
         const snooze = error instanceof Snooze && { "horolog-snooze": `${delay}ms` };
         return reply(503, message, { "retry-after": String(Math.ceil(delay / 1000)), ...snooze });
       }
-      console.error(`horolog: a webhook handler failed: ${withCauses(error)}`);
+      const { app, id, attempt } = new Call(lowercaseHeaders(headers), body);
+      console.error(`horolog: attempt ${attempt} of ${app}/${id} failed: ${withCauses(error)}`);
       return reply(500, message);
     }
   };

@@ -8,7 +8,7 @@ import { inspect, types } from "node:util";
 /** Fields that classify a failure. */
 const CODE_FIELDS = ["code", "status", "statusCode"];
 /** Fields in which an object that is not an `Error` usually has its message. */
-const MESSAGE_FIELDS = ["name", "message", "error", "reason", "statusText"];
+const MESSAGE_FIELDS = ["name", "message", "detail", "error", "reason", "statusText"];
 /** Bounds a log entry. A getter can produce causes without end. */
 const LOGGED_ERRORS_MAX = 100;
 
@@ -20,7 +20,8 @@ export function isError(value: unknown): value is Error {
 export function summarize(value: unknown): string {
   try {
     if (!isObject(value)) return onOneLine(value);
-    return formatFields(value, [...MESSAGE_FIELDS, ...CODE_FIELDS]) ?? Object.prototype.toString.call(value);
+    const fields = formatFields(value, [...MESSAGE_FIELDS, ...CODE_FIELDS]);
+    return fields ?? `an object with the fields ${onOneLine(Object.keys(value))}`;
   } catch {
     return `an unprintable ${typeof value}`;
   }
@@ -57,12 +58,15 @@ function traceOf(error: Error): string {
   return codes ? `${trace} ${codes}` : trace;
 }
 
-/** Returns the `cause`, and the parts of an `AggregateError`. */
-function causesOf(error: unknown): unknown[] {
-  if (!isObject(error)) return [];
-  const { cause, errors } = error as { cause?: unknown; errors?: unknown };
-  const parts = Array.isArray(errors) ? errors : [];
-  return cause === undefined ? parts : [cause, ...parts];
+/** Returns the `cause`, a wrapped `error`, and the errors in an array or an `AggregateError`. */
+function causesOf(value: unknown): unknown[] {
+  if (!isObject(value)) return [];
+  if (Array.isArray(value)) return value.filter(isError);
+
+  const { cause, error, errors } = value as Record<string, unknown>;
+  const causes: unknown[] = cause === undefined ? [] : [cause];
+  if (isError(error)) causes.push(error);
+  return Array.isArray(errors) ? causes.concat(errors) : causes;
 }
 
 /** Formats those of the named fields that are text or numbers. Returns `undefined` if there are none. */

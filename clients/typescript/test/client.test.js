@@ -1,7 +1,6 @@
 import assert from "node:assert/strict";
-import { test } from "node:test";
 import { Client, Conflict, Invalid, NotFound, Schedules, TooFast, Unavailable, Unknown } from "horolog";
-
+import { test } from "./deadline.js";
 import { sendProblem, serve, textOf } from "./support.js";
 
 const TASK = { app: "shop", target: { http: { url: "http://127.0.0.1:1/" } } };

@@ -1,10 +1,9 @@
 import assert from "node:assert/strict";
 import { EventEmitter, once } from "node:events";
 import { readFile } from "node:fs/promises";
-import { test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 import { Conflict, express, Final, Invalid, LATER, NotFound, Retry, Schedules, Worker } from "horolog";
-
+import { test } from "./deadline.js";
 import { horolog, serve } from "./support.js";
 
 /** The OpenAPI schema name of each model. */

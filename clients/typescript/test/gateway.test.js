@@ -1,7 +1,6 @@
 import assert from "node:assert/strict";
-import { test } from "node:test";
 import { Client, Schedules, Unreachable, Worker } from "horolog";
-
+import { test } from "./deadline.js";
 import { horolog, sendProblem, serve, textOf, until } from "./support.js";
 
 const TASK = { app: "shop", target: { queue: "mail" } };

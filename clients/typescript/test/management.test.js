@@ -1,7 +1,6 @@
 import assert from "node:assert/strict";
-import { test } from "node:test";
 import { Client, Conflict, Invalid } from "horolog";
-
+import { test } from "./deadline.js";
 import { horolog } from "./support.js";
 
 const { client, url: servers, receiver: url } = await horolog();

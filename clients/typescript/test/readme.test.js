@@ -4,10 +4,10 @@ import { once } from "node:events";
 import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { after, test } from "node:test";
+import { after } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
-
+import { test } from "./deadline.js";
 import { horolog, until } from "./support.js";
 
 const run = promisify(execFile);

@@ -1,7 +1,6 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { connect } from "node:net";
-import { test } from "node:test";
 import { format } from "node:util";
 import { serve as serveHono } from "@hono/node-server";
 import expressServer from "express";
@@ -9,7 +8,7 @@ import fastifyServer from "fastify";
 import { Hono } from "hono";
 import { Client, express, Final, fastify, hono, LATER, NotVerified, Retry, Snooze, verify } from "horolog";
 import { Webhook } from "standardwebhooks";
-
+import { test } from "./deadline.js";
 import { serve } from "./support.js";
 
 const SPEC = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";

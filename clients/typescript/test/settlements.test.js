@@ -1,7 +1,6 @@
 import assert from "node:assert/strict";
-import { test } from "node:test";
 import { Client, Invalid, Snooze, Worker } from "horolog";
-
+import { test } from "./deadline.js";
 import { horolog } from "./support.js";
 
 const { url } = await horolog();

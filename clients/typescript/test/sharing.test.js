@@ -1,9 +1,8 @@
 import assert from "node:assert/strict";
 import { AsyncLocalStorage } from "node:async_hooks";
 import { subscribe, unsubscribe } from "node:diagnostics_channel";
-import { test } from "node:test";
 import { Client, Unavailable, Unknown } from "horolog";
-
+import { test } from "./deadline.js";
 import { sendProblem, serve, textOf, until } from "./support.js";
 
 const SHARED = "/v1/tasks/submits";

@@ -1,9 +1,8 @@
 import assert from "node:assert/strict";
-import { test } from "node:test";
 import { setImmediate as tick } from "node:timers/promises";
 import { Client, Conflict, defineTask, Final, Outbox, Retry, Snooze, Worker } from "horolog";
 import { FakeClient, runHandler } from "horolog/testing";
-
+import { test } from "./deadline.js";
 import { serve, until } from "./support.js";
 
 const mail = defineTask({ app: "shop", queue: "mail", name: "mail.send", delay: "1m", priority: 2 });

@@ -1,10 +1,9 @@
 import assert from "node:assert/strict";
 import { EventEmitter, once } from "node:events";
-import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { format } from "node:util";
 import { Client, Final, Retry, Worker } from "horolog";
-
+import { test } from "./deadline.js";
 import { sendProblem, serve, textOf, until } from "./support.js";
 
 /** Lease duration. The client subtracts one second as a safety margin. */
@@ -237,6 +236,8 @@ test("logs and stores nothing that is attached to an error", async (t) => {
     new Error("status 404", { cause: attached }),
     new AggregateError([new Error("first"), failed]),
     { message: "status 404", ...attached },
+    { error: failed },
+    [failed],
     circular,
   ];
   const tasks = thrown.map((_, n) => ({ id: String(n) }));
