@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 /// The releases whose interfaces are recorded in `baseline/`, oldest first.
-pub const RELEASES: [&str; 2] = ["58f1d21", "e84fe9e"];
+pub const RELEASES: [&str; 3] = ["58f1d21", "e84fe9e", "e668cd3"];
 pub const REQUIRED: &str = "required";
 const JSON_TYPES: [&str; 7] = [
     "array", "boolean", "integer", "null", "number", "object", "string",

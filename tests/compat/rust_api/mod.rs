@@ -81,6 +81,7 @@ macro_rules! constants {
 }
 
 mod calendar;
+mod e668cd3;
 mod e84fe9e;
 mod model;
 mod node;

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use super::{earlier_binary, wait_own_level};
+use super::{level_14_binary, wait_own_level};
 use crate::support::cluster::Cluster;
 use crate::support::http_client::{Client, HttpResponse};
 use crate::support::replica_consistency::assert_same_state;
@@ -123,15 +123,13 @@ fn drain(client: &mut Client) -> BTreeMap<String, Vec<u64>> {
 #[test]
 #[ignore = "soak"]
 fn soak_upgrade_ends_the_deadlock_of_ordered_keys() {
-    let earlier = earlier_binary();
+    let earlier = level_14_binary();
     let mut cluster = Cluster::new(3);
     for node in &mut cluster.nodes {
         node.binary = Some(earlier.clone());
     }
     cluster = cluster.start();
-    if !CAPPED_LEVELS.contains(&wait_own_level(&cluster)) {
-        return println!("the earlier version has no cap on flows");
-    }
+    assert!(CAPPED_LEVELS.contains(&wait_own_level(&cluster)));
     cause_deadlock(&cluster);
 
     for id in 1..=3 {

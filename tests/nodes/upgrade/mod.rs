@@ -37,7 +37,7 @@ use std::time::Duration;
 /// build.
 const FROM_VAR: &str = "UPGRADE_FROM";
 /// Git commit of the latest release, from which the upgrade starts by default.
-const RELEASED: &str = "e84fe9e";
+const RELEASED: &str = "e668cd3";
 /// The feature level that added queues.
 const QUEUES_LEVEL: u64 = 7;
 /// From this feature level, a cancelled lease keeps its concurrency slot.
@@ -63,6 +63,11 @@ static BUILD: std::sync::Mutex<()> = std::sync::Mutex::new(());
 /// Returns the binary of the version to upgrade from.
 fn earlier_binary() -> PathBuf {
     binary_from_env(FROM_VAR, RELEASED)
+}
+
+/// Returns the binary of the last release before feature level 15, for tests of that level's changes.
+fn level_14_binary() -> PathBuf {
+    binary_from_env("UPGRADE_FROM_LEVEL_14", "e84fe9e")
 }
 
 /// Returns the binary that an environment variable names, by its path or as a revision to build.

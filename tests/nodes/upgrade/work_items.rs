@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{earlier_binary, wait_own_level};
+use super::{level_14_binary, wait_own_level};
 use crate::support::cluster::Cluster;
 use crate::support::mock_webhook_receiver::{Arrival, Receiver, Reply};
 use crate::support::replica_consistency::assert_same_state;
@@ -35,12 +35,10 @@ fn soak_upgrade_keeps_successors_order_and_alerts() {
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3);
     for node in &mut cluster.nodes {
-        node.binary = Some(earlier_binary());
+        node.binary = Some(level_14_binary());
     }
     cluster = cluster.start();
-    if wait_own_level(&cluster) < RULES_LEVEL {
-        return println!("the earlier version has no notification rules");
-    }
+    assert_eq!(wait_own_level(&cluster), RULES_LEVEL);
     let node = &cluster.nodes[0];
     let submit = |task: Value| assert!(node.post("/v1/tasks", &task).is_ok());
 
