@@ -6,11 +6,11 @@ default:
 
 # Type-checks all targets.
 check:
-    cargo check --all-targets
+    cargo check --workspace --all-targets
 
 # Formats the code.
 fmt:
-    cargo fmt
+    cargo fmt --all
 
 # Runs the same lints as CI.
 lint:
@@ -31,7 +31,7 @@ soak: && (simulate "--seeds 300 --seconds 20 --jobs 2") (simulate "--seeds 300 -
 
 # Tests the bridges against real servers, which `.ci/install` installs. `args`: `-- --ignored` for the long runs.
 bridges args="":
-    cargo test --features sled,bridges,s3 --test bridges {{args}}
+    tests/all --test bridges {{args}}
 
 # Runs the property tests with random seeds and `times` as many cases.
 thorough times="100":
@@ -63,25 +63,29 @@ demo:
 
 # Injects faults into a cluster and checks it: `just jepsen --minutes 60 --seed 7 --nemesis kill,pause --keep`.
 jepsen *args:
-    JEPSEN="{{args}}" cargo test --test jepsen-style long -- --ignored --nocapture
+    JEPSEN="{{args}}" tests/all --test jepsen-style long -- --ignored --nocapture
 
 # Ages a secured cluster under load and faults, and checks that nothing grows: `just age 30`. Needs root and Redis.
 age minutes="90":
     cargo build --release --features redis
-    TEST_BINARY=$PWD/target/release/horolog JEPSEN="--age --minutes {{minutes}}" cargo test --test jepsen-style long -- --exact --ignored --nocapture
+    TEST_BINARY=$PWD/target/release/horolog JEPSEN="--age --minutes {{minutes}}" tests/all --test jepsen-style long -- --exact --ignored --nocapture
 
-# `just simulate --seed 7 --words` replays one seed and prints what happens.
+# `just simulate --seed 7 --trace` replays one seed and prints what happens.
 # Simulates a cluster deterministically on one thread: `just simulate --seeds 500 --seconds 60 --jobs 2`.
 simulate *args:
-    SIMULATE="{{args}}" cargo test --test simulate long -- --ignored --nocapture
+    SIMULATE="{{args}}" tests/all --test simulate long -- --ignored --nocapture
 
 # Simulates a year in the life of a cluster, in about ten minutes: `just year --seed 7`.
 year *args:
-    SIMULATE="{{args}}" cargo test --test simulate a_year -- --ignored --nocapture
+    SIMULATE="{{args}}" tests/all --test simulate a_year -- --ignored --nocapture
 
 # Tests a rolling upgrade under load, from an earlier version (a revision or a binary) to the working tree.
-upgrade from="e84fe9e":
-    TEST_TIMEOUT_SCALE=5 UPGRADE_FROM={{from}} cargo test --features sled --test nodes upgrade:: -- --ignored --nocapture
+upgrade from="e668cd3":
+    TEST_TIMEOUT_SCALE=5 UPGRADE_FROM={{from}} tests/all --test nodes upgrade:: -- --ignored --nocapture
+
+# Tests a rolling upgrade from the first release, whose nodes do not sign their messages.
+upgrade-unsigned:
+    tests/all --test nodes peers::unsigned_peers -- --ignored --nocapture
 
 # Checks the progress guarantee with one node broken for good: `just progress`, `just progress leader_disk`. Needs root.
 progress prefix="":
@@ -98,7 +102,7 @@ stability minutes="30":
 # Backs up a million tasks under load and restores them into a new cluster. Uses a release build.
 backup:
     cargo build --release
-    TEST_BINARY=$PWD/target/release/horolog cargo test --test nodes million -- --ignored --nocapture
+    TEST_BINARY=$PWD/target/release/horolog tests/all --test nodes million -- --ignored --nocapture
 
 # Runs the full-scale schedule tests (20 minutes in total), or one of them: `just endurance many_schedules`.
 endurance which="endurance::":
@@ -106,11 +110,11 @@ endurance which="endurance::":
 
 # Simulates a power cut at every disk operation of every step.
 crash-points *args:
-    SIMULATE="{{args}}" cargo test --test simulate at_every_point -- --ignored --nocapture
+    SIMULATE="{{args}}" tests/all --test simulate at_every_point -- --ignored --nocapture
 
 # Checks determinism: runs each of twenty seeds twice and compares the bytes.
 same-bytes *args:
-    SIMULATE="{{args}}" cargo test --test simulate twenty_seeds -- --ignored --nocapture
+    SIMULATE="{{args}}" tests/all --test simulate twenty_seeds -- --ignored --nocapture
 
 # Add `tests` or `harness` to the names to run only that kind of check.
 # Reports which check catches each seeded bug, for all bugs or the named ones.
@@ -119,17 +123,25 @@ seeded-bugs *names:
 
 # Summarises all recorded runs of the fault harness.
 jepsen-ledger:
-    cargo test --test jepsen-style sums -- --ignored --exact --nocapture
+    tests/all --test jepsen-style sums -- --ignored --exact --nocapture
 
 # Checks compatibility with earlier releases. Needs cargo-semver-checks.
 compat:
     tests/all --test compat
     cargo semver-checks --baseline-rev 58f1d21 --release-type minor --default-features
     cargo semver-checks --baseline-rev e84fe9e --release-type minor --default-features
+    cargo semver-checks --baseline-rev e668cd3 --release-type minor --default-features
 
 # Checks the dependencies against the licence, advisory and ban rules.
 deny:
     cargo deny check
+    cargo deny --manifest-path clients/rust/Cargo.toml check --config deny.toml
+
+# Type-checks the server and the Rust client with the oldest Rust that they support. The SQL bridge needs a newer one.
+msrv version=`sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml`:
+    rustup toolchain install {{version}} --profile minimal
+    cargo +{{version}} check --locked --workspace --all-targets --features kafka-tls,otlp,redis,s3,sled
+    cargo +{{version}} check --locked --manifest-path clients/rust/Cargo.toml
 
 # Builds the binary, packages, image, chart and checksums in target/package.
 release:

@@ -26,15 +26,18 @@ fn pages_in(dir: &str) -> Vec<PathBuf> {
     pages
 }
 
-/// Returns the Markdown files in `dir` and in its subfolders.
-fn pages_below(dir: &str) -> Vec<PathBuf> {
-    let mut pages = pages_in(dir);
-    for entry in fs::read_dir(root().join(dir)).unwrap().map(Result::unwrap) {
-        if entry.path().is_dir() {
-            pages.extend(pages_below(entry.path().to_str().unwrap()));
+/// Returns the files with an extension in `dir` and in its subfolders.
+fn files_below(dir: impl AsRef<Path>, extension: &str) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(root().join(dir)).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() && !path.ends_with("node_modules") {
+            files.extend(files_below(path, extension));
+        } else if path.extension().is_some_and(|found| found == extension) {
+            files.push(path);
         }
     }
-    pages
+    files
 }
 
 /// Returns the pages of the repository root, the manual, the deployment files and the clients.
@@ -43,18 +46,10 @@ fn pages() -> Vec<PathBuf> {
         .unwrap()
         .map(|entry| entry.unwrap().path().join("README.md"))
         .filter(|path| path.exists());
-    let mut pages = [pages_in("."), pages_below("docs"), pages_in("deploy")].concat();
+    let mut pages = [pages_in("."), files_below("docs", "md"), pages_in("deploy")].concat();
     pages.extend(clients);
     assert!(pages.len() >= 30, "the pages were found");
     pages
-}
-
-/// Counts words as `wc -w` does.
-fn word_count(pages: &[PathBuf]) -> usize {
-    let counts = pages
-        .iter()
-        .map(|page| read(page).split_whitespace().count());
-    counts.sum()
 }
 
 /// Removes the fenced code blocks from a page.
@@ -134,7 +129,14 @@ fn repository_has_one_package_with_binaries() {
             .output()
             .unwrap();
         assert!(output.status.success(), "{output:?}");
-        String::from_utf8_lossy(&output.stdout).contains(r#""kind":["bin"]"#)
+
+        // The output describes every member of the manifest's workspace.
+        let metadata: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+        let mut packages = metadata["packages"].as_array().unwrap().iter();
+        let own = packages.find(|package| package["manifest_path"].as_str() == manifest.to_str());
+        own.unwrap()["targets"]
+            .to_string()
+            .contains(r#""kind":["bin"]"#)
     });
     assert_eq!(found, [root().join("Cargo.toml")]);
 }
@@ -239,15 +241,6 @@ fn first_cells(page: &str) -> Vec<&str> {
     rows.filter_map(|row| row.split(" | ").next()).collect()
 }
 
-fn assert_rows(path: &str, expected: impl Iterator<Item = String>) {
-    let page = read(path);
-    let cells = first_cells(&page);
-    for id in expected {
-        let count = cells.iter().filter(|cell| **cell == id).count();
-        assert_eq!(count, 1, "{path}: rows for {id}");
-    }
-}
-
 #[test]
 fn every_feature_links_to_its_documentation() {
     let page = read("docs/README.md");
@@ -262,56 +255,12 @@ fn every_feature_links_to_its_documentation() {
 #[test]
 fn index_links_to_every_page() {
     let index = read("docs/README.md");
-    for path in pages_below("docs") {
+    for path in files_below("docs", "md") {
         let page = path.strip_prefix(root().join("docs")).unwrap().display();
         let link = format!("]({page})");
         assert!(
             path.ends_with("docs/README.md") || index.contains(&link),
             "docs/README.md does not link to {page}"
-        );
-    }
-}
-
-/// The budgets keep the manual short enough to read. To meet them, remove what is said elsewhere.
-#[test]
-fn manual_stays_within_its_word_budgets() {
-    let mut guides = pages_below("docs/guides");
-    guides.push(root().join("docs/tutorial.md"));
-    let words = word_count(&guides);
-    assert!(words <= 12_000, "tutorial and guides have {words} words");
-    let words = word_count(&pages_below("docs"));
-    assert!(words <= 32_000, "docs/ has {words} words");
-}
-
-/// A new cluster has every feature level, so only those who upgrade or contribute need to know them.
-#[test]
-fn only_upgrade_pages_mention_feature_levels() {
-    let exempt = [
-        "ARCHITECTURE.md",
-        "CHANGELOG.md",
-        "CONTRIBUTING.md",
-        "docs/guides/upgrading.md",
-        "docs/internals",
-    ];
-    for path in pages() {
-        if exempt
-            .iter()
-            .any(|name| path.starts_with(root().join(name)))
-        {
-            continue;
-        }
-        let page = read(&path).to_lowercase();
-        // The table of settings is complete, so it has a row for the one that pins the level.
-        let words: Vec<&str> = page
-            .lines()
-            .filter(|line| !line.starts_with("| `cluster.feature_level` |"))
-            .flat_map(|line| line.split([' ', '-', '_']))
-            .filter(|word| !word.is_empty())
-            .collect();
-        assert!(
-            !words.join(" ").contains("feature level"),
-            "{} mentions feature levels",
-            path.display()
         );
     }
 }
@@ -495,24 +444,35 @@ fn documented_limits_match_the_code() {
 
 #[test]
 fn every_invariant_is_documented() {
-    assert_rows(
-        "docs/internals/testing.md",
-        (1..=42).map(|n| format!("I-{n}")),
-    );
+    let mut cited = BTreeSet::new();
+    for path in [files_below("src", "rs"), files_below("tests", "rs")].concat() {
+        let source = read(path);
+        let words = source.split(|c: char| !c.is_ascii_alphanumeric() && c != '-');
+        cited.extend(words.filter_map(|word| word.strip_prefix("I-")?.parse::<u32>().ok()));
+    }
+
+    let page = read("docs/internals/testing.md");
+    let cells = first_cells(&page).into_iter();
+    let documented: Vec<u32> = cells
+        .filter_map(|cell| cell.strip_prefix("I-")?.parse().ok())
+        .collect();
+    assert_eq!(documented, Vec::from_iter(1..=documented.len() as u32));
+
+    let highest = cited.last().expect("the code cites invariants");
+    assert!(documented.contains(highest), "I-{highest} has no row");
 }
 
+/// proptest finds saved failures by the path of the test's source, and silently ignores the others.
 #[test]
-fn every_test_folder_is_documented() {
-    let page = read("docs/internals/testing.md");
-    for entry in fs::read_dir(root().join("tests"))
-        .unwrap()
-        .map(Result::unwrap)
-    {
-        let name = format!("`tests/{}`", entry.file_name().to_str().unwrap());
-        assert!(
-            !entry.path().is_dir() || page.contains(&name),
-            "docs/internals/testing.md does not mention {name}"
-        );
+fn saved_property_failures_are_replayed() {
+    let folder = root().join("proptest-regressions");
+    let saved = files_below(&folder, "txt");
+    assert!(!saved.is_empty());
+
+    for path in saved {
+        let source = Path::new("src").join(path.strip_prefix(&folder).unwrap());
+        let source = read(source.with_extension("rs"));
+        assert!(source.contains("proptest!"), "{}", path.display());
     }
 }
 

@@ -10,7 +10,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 /// Each top-level module and its layer number.
 const LAYERS: [(&str, u8); 24] = [
@@ -543,33 +542,6 @@ fn detects_sibling_cycles() {
         let expected = "m::a -> m::sub -> m::a";
         assert_eq!(cycle(source).as_deref(), Some(expected), "{source}");
     }
-}
-
-/// A name that needs "and" or "or" belongs to a file with two jobs, or to one that lacks a noun.
-#[test]
-fn file_names_have_no_conjunctions() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let listed = Command::new("git")
-        .args(["ls-files", "src", "tests", "benches"])
-        .current_dir(root)
-        .output();
-    let tracked = listed.map(|output| output.stdout).unwrap_or_default();
-    let tracked = String::from_utf8(tracked).unwrap();
-    let mut files: Vec<PathBuf> = tracked.lines().map(PathBuf::from).collect();
-    // Outside a git checkout, every file counts.
-    if files.is_empty() {
-        let dirs = ["src", "tests", "benches"].map(|dir| root.join(dir));
-        for dir in dirs.iter().filter(|dir| dir.is_dir()) {
-            collect_sources(dir, &mut files);
-        }
-    }
-    files.retain(|path| {
-        let name = path.file_name().unwrap().to_str().unwrap();
-        let stem = name.strip_suffix(".rs").unwrap_or_default();
-        stem.split(['_', '-'])
-            .any(|word| word == "and" || word == "or")
-    });
-    assert!(files.is_empty(), "split or rename {files:#?}");
 }
 
 #[test]

@@ -7,7 +7,6 @@
 mod conformance;
 #[cfg(all(feature = "kafka", feature = "redis", feature = "sql"))]
 mod doc_examples;
-mod external_servers;
 #[cfg(all(feature = "kafka", feature = "redis", feature = "sql"))]
 mod feed_sink_outages;
 #[cfg(feature = "sql")]
@@ -34,5 +33,5 @@ mod sql;
 #[cfg(feature = "sql")]
 mod sql_faults;
 mod status_helpers;
-#[path = "../support/mod.rs"]
-mod support;
+
+use horolog_test_support::{self as support, external_servers};

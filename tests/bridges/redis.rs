@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::external_servers::{self, Server};
 use super::status_helpers::{bridge, count, wait_healthy};
 use crate::support::cluster::Cluster;
+use crate::support::future_year;
 use crate::support::mock_webhook_receiver::Receiver;
 use crate::support::task_helpers::{APP, task};
 use crate::support::{deadline, now_ms, wait_for};
@@ -147,7 +148,7 @@ fn exchanges_messages_with_legacy_cron_nodes() {
         .start();
     let mut client = cluster.client(1);
     let schedule = json!({
-        "id": "shop.report", "at": "2030-01-01T00:00:00Z",
+        "id": "shop.report", "at": format!("{}-01-01T00:00:00Z", future_year()),
         "target": { "http": { "url": receiver.url } },
     });
     assert_eq!(client.post("/v1/schedules", &schedule).unwrap().status, 201);

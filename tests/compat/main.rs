@@ -1,8 +1,7 @@
 //! Checks that this build is compatible with earlier releases. See "Compatibility" in
 //! `docs/internals/testing.md`.
 
-#[path = "../support/mod.rs"]
-mod support;
+use horolog_test_support as support;
 
 mod cli;
 mod interface_compatibility_rules;

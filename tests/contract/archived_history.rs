@@ -108,11 +108,18 @@ fn history_survives_purge_and_crash() {
 
 #[test]
 fn history_expires_after_retention() {
-    let node = Node::single(&[
+    let mut node = Node::single(&[
         ("HOROLOG_RETENTION_DONE", "1s"),
-        ("HOROLOG_HISTORY_RETENTION", "2s"),
+        ("HOROLOG_HISTORY_RETENTION", "1h"),
     ]);
     node.submit(&task("past-age", "a", &receiver().url("/past-age")));
+    wait_purged(&node, "past-age", "a");
+    assert_eq!(events(&node, "past-age", "a")["retired"], true);
+
+    // Shorten the retention only now, so that the check above does not race against it.
+    node.env
+        .push(("HOROLOG_HISTORY_RETENTION".into(), "2s".into()));
+    node.crash_and_restart();
     wait_for("the history to expire", || {
         let route = format!("{}/events", path("past-age", "a"));
         (node.get(&route).status == 404).then_some(())

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::task_helpers::{task, with};
+use crate::support::future_year;
 use crate::support::mock_webhook_receiver::{Reply, receiver};
 use crate::support::node_process::shared;
 use crate::support::ports::closed_url;
@@ -198,13 +199,14 @@ fn filters_by_queue() {
 fn merges_change_into_each_task() {
     add("k-change", "a", "a");
     add("k-change", "b", "b");
-    let change = json!({ "labels": { "seen": "yes" }, "due_at": "2030-01-01T00:00:00Z" });
+    let due_at = format!("{}-01-01T00:00:00.000Z", future_year());
+    let change = json!({ "labels": { "seen": "yes" }, "due_at": due_at });
     let body = json!({ "filter": { "app": "k-change" }, "action": "change", "change": change });
     assert_eq!(bulk(&body)["changed"], 2);
     for id in ["a", "b"] {
         let task = shared().task("k-change", id);
         assert_eq!(task["labels"], json!({ "group": id, "seen": "yes" }));
-        assert_eq!(task["due_at"], "2030-01-01T00:00:00.000Z");
+        assert_eq!(task["due_at"], due_at);
     }
     let body =
         json!({ "filter": { "app": "k-change", "labels": { "seen": "yes" } }, "action": "done" });

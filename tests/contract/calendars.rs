@@ -1,7 +1,9 @@
 //! Named calendars: schedules skip the excluded times and record which calendar excluded them.
 
+use jiff::civil::{Weekday, date};
 use serde_json::{Value, json};
 
+use crate::support::future_year;
 use crate::support::mock_webhook_receiver::receiver;
 use crate::support::node_process::shared;
 use crate::support::{now_ms, wait_for};
@@ -122,11 +124,16 @@ fn records_skipped_occurrence_with_calendar_name() {
 
 #[test]
 fn preview_shows_excluded_and_moved_occurrences() {
+    // A dry run compares only future runs. In this year 26 March is a Friday, so that Berlin changes
+    // its clocks on the weekend that follows.
+    let is_friday = |year: &i16| date(*year, 3, 26).weekday() == Weekday::Friday;
+    let year = (future_year()..).find(is_friday).unwrap();
+
     let node = shared();
     put("c-weekend", &json!({ "weekdays": ["SAT", "SUN"] })).expect(201);
     put(
         "c-easter",
-        &json!({ "dates": ["2027-03-26", "2027-03-29"] }),
+        &json!({ "dates": [format!("{year}-03-26"), format!("{year}-03-29")] }),
     )
     .expect(201);
     let on = |id: &str, cron: &str, then: &str| {
@@ -135,13 +142,14 @@ fn preview_shows_excluded_and_moved_occurrences() {
         node.post("/v1/schedules", &schedule(id, extra))
     };
     let next = |id: &str| {
-        let path = format!("/v1/schedules/{id}/next?count=1&from=2027-03-25T12:00:00Z");
+        let path = format!("/v1/schedules/{id}/next?count=1&from={year}-03-25T12:00:00Z");
         node.get(&path).expect(200).json()
     };
     on("c.daily", "0 9 * * *", "skip").expect(201);
     let preview = next("c.daily");
     assert_eq!(
-        preview["fires"][0]["planned"], "2027-03-30T07:00:00.000Z",
+        preview["fires"][0]["planned"],
+        format!("{year}-03-30T07:00:00.000Z"),
         "{preview:#}"
     );
     assert_eq!(preview["excluded"][0]["calendar"], "c-easter");
@@ -150,8 +158,8 @@ fn preview_shows_excluded_and_moved_occurrences() {
     assert_eq!(
         [&fire["planned"], &fire["fires_at"], &fire["calendar"]],
         [
-            "2027-03-26T08:00:00.000Z",
-            "2027-03-30T07:00:00.000Z",
+            &*format!("{year}-03-26T08:00:00.000Z"),
+            &*format!("{year}-03-30T07:00:00.000Z"),
             "c-easter"
         ]
     );
@@ -159,11 +167,12 @@ fn preview_shows_excluded_and_moved_occurrences() {
     assert!(rejected.contains("at most 24 times a day"), "{rejected}");
     // A dry run of a schedule update compares the old and new run times, leaving out those that
     // calendars exclude.
-    let path =
-        "/v1/schedules/c.daily?dry_run=true&from=2027-03-25T12:00:00Z&to=2027-04-01T00:00:00Z";
+    let path = format!(
+        "/v1/schedules/c.daily?dry_run=true&from={year}-03-25T12:00:00Z&to={year}-04-01T00:00:00Z"
+    );
     let plain = json!({ "crons": ["0 9 * * *"], "zone": "Europe/Berlin" });
     let dry = node
-        .send("PUT", path, &[], &schedule("c.daily", plain))
+        .send("PUT", &path, &[], &schedule("c.daily", plain))
         .expect(200)
         .json();
     assert_eq!(dry["future"]["only_new_count"], 4, "{dry:#}");

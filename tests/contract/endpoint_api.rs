@@ -3,8 +3,8 @@
 use horolog::api::response_types::{EndpointPage, EndpointView};
 use serde_json::{Value, json};
 
-use super::endpoint_helpers::endpoint_path;
 use super::task_helpers::{task, with};
+use crate::support::endpoint_helpers::endpoint_path;
 use crate::support::mock_webhook_receiver::receiver;
 use crate::support::node_process::{cli, shared};
 

@@ -3,9 +3,9 @@
 use serde_json::json;
 use std::time::{Duration, Instant};
 
-use super::endpoint_helpers::{endpoint_path, quick_retry};
 use super::task_helpers::{task, with};
 use crate::support::cluster::Cluster;
+use crate::support::endpoint_helpers::{endpoint_path, quick_retry};
 use crate::support::mock_webhook_receiver::{Receiver, Reply, receiver};
 use crate::support::node_process::{Node, shared};
 use crate::support::wait_for;

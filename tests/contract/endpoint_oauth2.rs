@@ -5,8 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-use super::endpoint_helpers::quick_retry;
 use super::task_helpers::{task, with};
+use crate::support::endpoint_helpers::quick_retry;
 use crate::support::mock_webhook_receiver::{Receiver, Reply};
 use crate::support::node_process::{Node, shared};
 use crate::support::task_helpers::metric;

@@ -11,9 +11,9 @@ use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::Arc;
 
-use super::endpoint_helpers::quick_retry;
 use super::task_helpers::{task, with};
 use super::webhook_signatures::is_in_files;
+use crate::support::endpoint_helpers::quick_retry;
 use crate::support::mock_webhook_receiver::{Arrival, Receiver, Reply};
 use crate::support::node_process::{Node, cli, shared};
 use crate::support::wait_for;

@@ -5,8 +5,7 @@
 //! receiver in this process acts as the webhook target.
 #![allow(clippy::disallowed_methods)] // reason: a black-box test lives in real time
 
-#[path = "../support/mod.rs"]
-mod support;
+use horolog_test_support as support;
 
 mod cli_helpers;
 mod task_helpers;
@@ -31,7 +30,6 @@ mod dev_cluster;
 mod doc_examples;
 mod endpoint_api;
 mod endpoint_delivery;
-mod endpoint_helpers;
 mod endpoint_oauth2;
 mod endpoint_secrets;
 mod follow_ups;
@@ -55,6 +53,7 @@ mod openapi_constraints;
 #[cfg(feature = "otlp")]
 mod otlp_spans;
 mod package_scripts;
+mod preconditions;
 mod queue_order;
 mod queues;
 mod recovery;
@@ -84,6 +83,7 @@ mod tokens;
 mod trace_context;
 mod tutorial;
 mod upsert;
+mod watchdog;
 mod web_console;
 mod web_console_actions;
 mod web_console_calendars;

@@ -13,24 +13,16 @@
 //! tested too little: a fault could not be injected, or a fault or a kind of operation never
 //! occurred.
 //!
-//! * `cargo test --test jepsen-style`: short runs with fixed seeds.
+//! * `tests/all --test jepsen-style`: short runs with fixed seeds.
 //! * `just jepsen --minutes 60 --seed 7 --nemesis kill,pause`: a long run.
 //! * `just age`: a long run in which everything that a cluster stores turns over; see `age/`.
 //! * `just seeded-bugs`: checks that the tests catch deliberately injected bugs.
 
 #![allow(clippy::disallowed_methods)] // The harness has no injected clock, so it reads the system clock.
 
-#[path = "../support/mod.rs"]
-mod support;
-
 mod access;
 mod age;
-mod check;
 mod checker_tests;
-mod clients;
-#[allow(dead_code)] // Only Redis is used.
-#[path = "../bridges/external_servers.rs"]
-mod external_servers;
 mod fault;
 mod fault_plan;
 mod history_recorder;
@@ -48,13 +40,14 @@ mod signatures;
 mod stateful_client_driver;
 mod tcp_proxy;
 mod test_cluster;
-mod verdict_builder;
 mod webhook_sink;
 mod workload;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use fault_plan::Plan;
+use horolog_checkers::{check, clients};
+use horolog_test_support as support;
 use options::Options;
 
 /// Environment variable that holds the options of a long run.

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use crate::check::Verdict;
 use crate::fault::reported_hashes;
 use crate::support::{deadline, now_ms};
 use crate::test_cluster::TestCluster;
-use crate::verdict_builder::Verdict;
 
 /// The application that owns the tasks submitted after the last fault, to show that the cluster
 /// accepts writes again.

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use crate::age::{self, Ageing};
 use crate::check;
+use crate::check::Verdict;
 use crate::clients::{Phase, ROLES};
 use crate::fault::{ActiveFault, FaultError, FaultKind, NETNS};
 use crate::fault_plan::Plan;
@@ -28,7 +29,6 @@ use crate::support::node_process::binary;
 use crate::support::{now_ms, now_us, schedule_workload, skip};
 use crate::tcp_proxy::Proxies;
 use crate::test_cluster::TestCluster;
-use crate::verdict_builder::Verdict;
 use crate::webhook_sink::Sink;
 use crate::workload::{self, Workload, WorkloadClient};
 

@@ -7,7 +7,7 @@ use ring::hmac;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use crate::verdict_builder::Verdict;
+use crate::check::Verdict;
 
 /// Knows the applications' signing secrets, and counts valid and invalid deliveries.
 #[derive(Default)]

@@ -1,7 +1,7 @@
 //! The procedures of `docs/guides/operating.md` on a cluster under load: replacing and removing
 //! nodes, transferring leadership, and recovering from quorum loss.
 //!
-//! Each test prints its measurements: `cargo test --test nodes admin_operations:: -- --nocapture`.
+//! Each test prints its measurements: `tests/all --test nodes admin_operations:: -- --nocapture`.
 
 use crate::support::background_load::{Load, SMALL};
 use crate::support::cluster::Cluster;

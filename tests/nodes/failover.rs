@@ -1,7 +1,7 @@
 //! Failover under load: one or all nodes of a cluster are killed, stopped or paused, and the
 //! deliveries are checked.
 //!
-//! Each test prints its measurements: `cargo test --test nodes failover:: -- --nocapture`.
+//! Each test prints its measurements: `tests/all --test nodes failover:: -- --nocapture`.
 
 use crate::support::background_load::{FULL, Load, LoadSize, SMALL, StopOnDrop};
 use crate::support::cluster::Cluster;

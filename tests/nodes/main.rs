@@ -1,10 +1,9 @@
 //! Black-box tests of real node processes, alone or in a cluster, through their public interfaces.
 //!
-//! They form one test binary, so that the support code is compiled once and tests that mostly wait
-//! run in parallel with others. `cargo test --test nodes failover::` runs one file.
+//! They form one test binary, so that tests that mostly wait run in parallel with others.
+//! `tests/all --test nodes failover::` runs one file.
 
-#[path = "../support/mod.rs"]
-mod support;
+use horolog_test_support as support;
 
 mod admin_operations;
 mod backup;

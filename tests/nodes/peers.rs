@@ -8,10 +8,13 @@ use crate::support::ports::free_address;
 use crate::support::replica_consistency::assert_same_state;
 use crate::support::task_helpers::{submit_spread, task, wait_all_done};
 use crate::support::{now_ms, wait_for};
+use crate::upgrade::binary_from_env;
 use horolog::model::Level;
 use serde_json::json;
 use std::net::{SocketAddr, TcpStream};
+use std::path::PathBuf;
 use std::process::Command;
+use std::sync::OnceLock;
 
 const SECRET: &str = "HOROLOG_CLUSTER_SECRET";
 
@@ -109,7 +112,8 @@ fn idle_connections_do_not_lock_out_peers() {
 const OLD_BINARY_VAR: &str = "OLD_BINARY";
 
 fn old_binary(node: &Node) -> Command {
-    let program = std::env::var_os(OLD_BINARY_VAR).expect("OLD_BINARY names a binary");
+    static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
+    let program = PROGRAM.get_or_init(|| binary_from_env(OLD_BINARY_VAR, "7edfc26"));
     let mut command = without_settings(Command::new(program));
     command
         .args(["serve", "--id", &node.id.to_string()])
@@ -122,7 +126,7 @@ fn old_binary(node: &Node) -> Command {
 }
 
 #[test]
-#[ignore = "needs a binary of feature level 2 in OLD_BINARY"]
+#[ignore = "builds the first release; see `just upgrade-unsigned`"]
 fn unsigned_peers_work_until_all_are_upgraded() {
     let receiver = Receiver::start();
     let mut cluster = Cluster::new(3).set(SECRET, "s");

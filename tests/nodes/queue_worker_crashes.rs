@@ -1,8 +1,9 @@
 //! Kills queue workers and nodes repeatedly. The workers' own records must show that no task
 //! completed twice and that no key exceeded its concurrency limit.
 //!
-//! Short run: `cargo test --test nodes workers::`. With 200,000 tasks and additional Python
-//! workers: `cargo test --release --test nodes workers:: -- --ignored --nocapture`.
+//! Short run: `tests/all --test nodes queue_worker_crashes::`. With 200,000 tasks and additional
+//! Python workers:
+//! `cargo test --release --test nodes queue_worker_crashes:: -- --ignored --nocapture`.
 
 use crate::support::child_process::{Process, SpawnGuarded};
 use crate::support::cluster::Cluster;

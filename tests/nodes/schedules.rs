@@ -1,7 +1,7 @@
 //! Schedules on real nodes: firing on time, run history, leader failover, and catch-up after a full
 //! outage.
 //!
-//! Each test prints its measurements: `cargo test --test nodes schedules:: -- --nocapture`.
+//! Each test prints its measurements: `tests/all --test nodes schedules:: -- --nocapture`.
 
 use crate::support::cluster::Cluster;
 use crate::support::http_client::Client;

@@ -13,7 +13,7 @@
 //! | `backup_restore.rs` | restores those backups |
 //! | `scripted_fault_tests.rs`, `delivery_delay_tests.rs` | tests with scripted faults |
 //!
-//! `just simulate --seeds 500 --seconds 60` starts a long run, and `just simulate --seed 7 --words`
+//! `just simulate --seeds 500 --seconds 60` starts a long run, and `just simulate --seed 7 --trace`
 //! replays one seed with a trace. docs/internals/testing.md says what is simulated and what is not.
 //!
 //! The simulator does not use turmoil. The product already abstracts its streams, directories and
@@ -23,13 +23,6 @@
 
 mod backup_restore;
 mod breakage;
-#[path = "../jepsen-style/check/mod.rs"]
-#[allow(dead_code)] // Some items are used only by the fault harness.
-mod check;
-#[path = "../support/classify_api_responses.rs"]
-mod classify_api_responses;
-#[path = "../jepsen-style/clients/mod.rs"]
-mod clients;
 mod delivery_delay_tests;
 mod disk;
 mod faults;
@@ -37,8 +30,6 @@ mod machine;
 mod network;
 mod options;
 mod progress_tests;
-#[path = "../support/schedule_workload.rs"]
-mod schedule_workload;
 mod scripted_fault_tests;
 mod seed_plan;
 mod simulation;
@@ -52,13 +43,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use breakage::Breakage;
 use faults::Fault;
+use horolog_checkers::{check, clients};
+use horolog_test_support::{classify_api_responses, schedule_workload};
 use machine::{CrashPoint, EPOCH_US, MAX_CLOCK_LAG_US, STEPS};
 use options::Options;
 use seed_plan::{Plan, RunOutcome, RunStats};
 use simulation::run;
 
-/// Seeds of the default test run, few enough for an unoptimised build.
-const DEFAULT_SEEDS: [u64; 2] = [1, 3];
+/// Seeds of the default test run. The scheduled CI job tries hundreds of new ones.
+const DEFAULT_SEEDS: [u64; 3] = [1, 2, 3];
 const DEFAULT_SECONDS: u64 = 8;
 /// The exhaustive crash test cuts the power after 0, 1, 2, … disk operations of each kind of write,
 /// such as a log append or a checkpoint. This is the upper limit of that count.
@@ -84,7 +77,7 @@ fn assert_no_violations(outcome: &RunOutcome) {
     let seed = outcome.seed;
     assert!(
         outcome.violations.is_empty(),
-        "{}\nseed {seed} (just simulate --seed {seed} --seconds {} --words)",
+        "{}\nseed {seed} (just simulate --seed {seed} --seconds {} --trace)",
         outcome.violations.join("\n"),
         outcome.seconds
     );

@@ -8,7 +8,7 @@ pub struct Options {
     pub seeds: u64,
     pub seconds: u64,
     pub jobs: usize,
-    /// Whether to print the full trace (`--words`).
+    /// Whether to print the full trace (`--trace`).
     pub trace: bool,
     /// Whether to break one node for good and check progress (`--progress`).
     pub progress: bool,
@@ -43,10 +43,10 @@ impl Options {
                 "--seconds" => options.seconds = number(),
                 "--jobs" => options.jobs = number().max(1) as usize,
                 "--progress" => options.progress = true,
-                "--words" => options.trace = true,
+                "--trace" | "--words" => options.trace = true,
                 _ => panic!(
                     "SIMULATE: unknown option {name:?}; expected --seed, --from, --seeds, \
-                     --seconds, --jobs, --progress or --words"
+                     --seconds, --jobs, --progress or --trace"
                 ),
             }
         }
@@ -56,7 +56,7 @@ impl Options {
 
 #[test]
 fn parses_options() {
-    let options = Options::parse("--seeds 5 --from 3 --seconds 60 --jobs 2 --words --progress");
+    let options = Options::parse("--seeds 5 --from 3 --seconds 60 --jobs 2 --trace --progress");
     let expected = Options {
         from: 3,
         seeds: 5,

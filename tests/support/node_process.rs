@@ -31,7 +31,15 @@ pub fn binary() -> Command {
 
 /// Returns the path of the binary under test.
 pub fn program() -> PathBuf {
-    std::env::var_os(BINARY_VAR).map_or_else(|| env!("CARGO_BIN_EXE_horolog").into(), PathBuf::from)
+    let variables = [BINARY_VAR, "CARGO_BIN_EXE_horolog"];
+    if let Some(path) = variables.into_iter().find_map(std::env::var_os) {
+        return path.into();
+    }
+
+    // Older versions of cargo do not set their variable at run time. The test is in `deps`, which
+    // is beside the binary.
+    let test = std::env::current_exe().unwrap();
+    test.parent().unwrap().with_file_name("horolog")
 }
 
 /// Removes inherited `HOROLOG_*` variables, so that the developer's environment does not configure

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant, SystemTime};
 use futures::future::BoxFuture;
 use tokio::sync::{Semaphore, mpsc};
 
-pub use super::shared_test_deadline::deadline;
 use crate::executor::*;
 use crate::model::*;
 pub use crate::raft::ExecutorHooks;
 use crate::state::{Dispatch, OpenAttempt};
+pub use horolog_test_support::deadline;
 
 pub const NODE: NodeId = 7;
 /// Initial time of the manual clock. Far from zero, so that the clock can go backwards.

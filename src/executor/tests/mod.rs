@@ -11,8 +11,6 @@ mod limits;
 mod outcomes;
 mod proxy;
 mod remote_attempts;
-#[path = "../../../tests/support/shared_test_deadline.rs"]
-mod shared_test_deadline;
 mod start;
 mod start_latency;
 mod tls;

@@ -1,11 +1,12 @@
 /** Creating and editing in the console, over HTTPS behind nginx under a path prefix. */
 
 import assert from "node:assert/strict";
-import { after, before, test } from "node:test";
+import { after, before } from "node:test";
 import type { Page } from "playwright-core";
 import { navigate, signIn, submitToken, withPage } from "./browser.js";
 import { Cluster, Receiver, TOKEN, until } from "./cluster.js";
 import { Certificate, Proxy } from "./proxy.js";
+import { test } from "./deadline.js";
 
 let cluster: Cluster;
 let receiver: Receiver;

@@ -1,11 +1,11 @@
 /** Incidents as someone on call sees them, behind nginx. */
 
 import assert from "node:assert/strict";
-import { test } from "node:test";
 import type { Locator } from "playwright-core";
 import { signIn, withPage } from "./browser.js";
 import { Cluster, type Json, Receiver, until } from "./cluster.js";
 import { Proxy } from "./proxy.js";
+import { test } from "./deadline.js";
 
 const CLICKS_MAX = 10;
 

@@ -1,10 +1,11 @@
 /** End-to-end tests of the main user journeys in the console. */
 
 import assert from "node:assert/strict";
-import { after, before, test } from "node:test";
+import { after, before } from "node:test";
 import type { Page } from "playwright-core";
 import { navigate, signIn, submitToken, withPage } from "./browser.js";
 import { Cluster, Receiver, until } from "./cluster.js";
+import { test } from "./deadline.js";
 
 let cluster: Cluster;
 let receiver: Receiver;
@@ -172,25 +173,26 @@ test("previews a cron expression as it is typed", async () => {
 });
 
 test("streams events live and shows times in the chosen zone", async () => {
+  const year = String(new Date().getFullYear() + 2);
   await withSignedInPage(async (page) => {
     await navigate(page, "Events");
     await page.getByText("Listening").waitFor();
-    await cluster.request("POST", "/v1/tasks", { app: "live", id: "now", due_at: "2030-01-31T23:30:00Z", target: http(receiver.at("/x")) });
+    await cluster.request("POST", "/v1/tasks", { app: "live", id: "now", due_at: `${year}-01-31T23:30:00Z`, target: http(receiver.at("/x")) });
     await page.getByRole("link", { name: "live/now" }).click();
-    await page.getByText("2030-01-31 23:30:00").first().waitFor();
+    await page.getByText(`${year}-01-31 23:30:00`).first().waitFor();
     await page.getByLabel("Display time zone").selectOption("mine");
-    await page.getByText("2030-02-01 00:30:00").first().waitFor();
+    await page.getByText(`${year}-02-01 00:30:00`).first().waitFor();
 
     await page.getByRole("link", { name: "Edit" }).click();
     const due = page.getByLabel("Due at", { exact: true });
-    assert.equal(await due.inputValue(), "2030-02-01 00:30:00", "the form uses the same zone");
-    await page.getByLabel("Pick: Due at").fill("2030-07-01T09:00");
-    assert.equal(await due.inputValue(), "2030-07-01 09:00");
+    assert.equal(await due.inputValue(), `${year}-02-01 00:30:00`, "the form uses the same zone");
+    await page.getByLabel("Pick: Due at").fill(`${year}-07-01T09:00`);
+    assert.equal(await due.inputValue(), `${year}-07-01 09:00`);
     await page.getByRole("button", { name: "Save" }).click();
-    await page.getByText("2030-07-01 09:00:00").first().waitFor();
-    assert.equal((await cluster.request("GET", "/v1/tasks/live/now"))["due_at"], "2030-07-01T07:00:00.000Z");
+    await page.getByText(`${year}-07-01 09:00:00`).first().waitFor();
+    assert.equal((await cluster.request("GET", "/v1/tasks/live/now"))["due_at"], `${year}-07-01T07:00:00.000Z`);
 
-    const at = "2030-01-05T01:00:00.000Z";
+    const at = `${year}-01-05T01:00:00.000Z`;
     await cluster.request("POST", "/v1/schedules", { id: "live.once", at, zone: "Asia/Shanghai", target: http(receiver.at("/x")) });
     await page.goto("/ui/schedules/live.once");
     const shown = await page.locator(".facts time").innerText();

@@ -3,11 +3,12 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
-import { after, before, test } from "node:test";
+import { after, before } from "node:test";
 import type { AxeResults } from "axe-core";
 import { navigate, signIn, withPage } from "./browser.js";
 import { Cluster, Receiver } from "./cluster.js";
 import { PAGES, populate, sampleResponse } from "./world.js";
+import { test } from "./deadline.js";
 
 const AXE = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 

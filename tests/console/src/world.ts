@@ -2,6 +2,8 @@
 
 import { type Cluster, type Json, type Receiver, until } from "./cluster.js";
 
+const NEXT_YEAR = String(new Date().getFullYear() + 1);
+
 const LONG_ID = "invoice-reminder-for-customers-who-have-not-answered-the-second-letter-2026-12";
 
 /** What the sample's receiver says when it fails. */
@@ -35,9 +37,9 @@ export async function populate(cluster: Cluster, receiver: Receiver, tasks = 400
   }
   await cluster.request("PATCH", "/v1/schedules/billing.nightly-statement", { description: "每晚生成对账单", params: { full: true } });
   await cluster.request("PUT", "/v1/calendars/holidays", {
-    dates: ["12-25", "01-01", "2027-10-01..2027-10-07"],
-    working_days: ["2027-10-10"],
-    names: { "12-25": "Christmas Day", "01-01": "元旦", "2027-10-01..2027-10-07": "国庆节 National Day" },
+    dates: ["12-25", "01-01", `${NEXT_YEAR}-10-01..${NEXT_YEAR}-10-07`],
+    working_days: [`${NEXT_YEAR}-10-10`],
+    names: { "12-25": "Christmas Day", "01-01": "元旦", [`${NEXT_YEAR}-10-01..${NEXT_YEAR}-10-07`]: "国庆节 National Day" },
     weekdays: ["SUN"],
     note: "public holidays",
   });
@@ -90,7 +92,7 @@ export const PAGES: Record<string, string> = {
   preview: "/ui/schedules/preview?cron=0+30+9+%3F+*+MON-FRI&zone=Europe%2FBerlin",
   queues: "/ui/queues",
   calendars: "/ui/calendars",
-  calendar: "/ui/calendars/holidays?month=2027-10",
+  calendar: `/ui/calendars/holidays?month=${NEXT_YEAR}-10`,
   "calendar-import": "/ui/calendars-import",
   targets: "/ui/targets",
   bridges: "/ui/bridges",

@@ -6,11 +6,11 @@ use std::net::SocketAddr;
 use std::process::Command;
 use std::sync::{Arc, Mutex};
 
+use crate::check::Verdict;
 use crate::clients::BRIDGED_APP;
-use crate::external_servers::{Server, start_redis};
+use crate::support::external_servers::{Server, start_redis};
 use crate::support::now_ms;
 use crate::test_cluster::TestCluster;
-use crate::verdict_builder::Verdict;
 use crate::workload::{WorkloadClient, task};
 
 const LIST: &str = "tasks";

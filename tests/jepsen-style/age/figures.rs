@@ -13,12 +13,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::{LEADER, orders};
+use crate::check::Verdict;
 use crate::clients::BRIDGED_APP;
 use crate::history_recorder::NdjsonWriter;
 use crate::support::node_process::Node;
 use crate::support::now_us;
 use crate::test_cluster::TestCluster;
-use crate::verdict_builder::Verdict;
 
 const MAX_GROWTH: f64 = 1.1;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);

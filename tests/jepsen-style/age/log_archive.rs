@@ -15,9 +15,9 @@ use std::time::Duration;
 
 use super::Pace;
 use crate::access::Access;
+use crate::check::Verdict;
 use crate::support::node_process::binary;
 use crate::test_cluster::TestCluster;
-use crate::verdict_builder::Verdict;
 
 /// The checkers take the archive for the log of a node 0.
 const FILE: &str = "log-0.ndjson";

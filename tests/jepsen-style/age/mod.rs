@@ -31,6 +31,7 @@ use std::time::Duration;
 use tokio_rustls::TlsAcceptor;
 
 use crate::access::Access;
+use crate::check::Verdict;
 use crate::clients::{ROLES, Role};
 use crate::fault::{FaultError, request_leader};
 use crate::fault_plan::Plan;
@@ -39,7 +40,6 @@ use crate::network_namespaces::NetnsNetwork;
 use crate::rng::Rng;
 use crate::support::skip;
 use crate::test_cluster::TestCluster;
-use crate::verdict_builder::Verdict;
 use crate::workload::{WorkloadClient, WorkloadState};
 use bridge::Bridge;
 use certificates::Certificates;
@@ -69,7 +69,7 @@ pub fn can_run() -> bool {
         skip(&reason, "apt-get install iproute2, and run as root");
         return false;
     }
-    crate::external_servers::redis().is_some()
+    crate::support::external_servers::redis().is_some()
 }
 
 /// Returns the stateful clients. The bridge is the second feed consumer, because the checkers hold

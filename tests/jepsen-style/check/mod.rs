@@ -78,6 +78,7 @@ mod schedules;
 mod single_lease_holder;
 mod task_listings;
 mod upserts;
+mod verdict_builder;
 
 #[cfg(test)]
 mod sample_run_builder;

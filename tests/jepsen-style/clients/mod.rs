@@ -83,6 +83,7 @@ impl Response {
 }
 
 /// A client's clock, randomness and network: real in the harness, simulated in the simulator.
+#[allow(async_fn_in_trait)] // Each client stays on one thread.
 pub trait Env {
     fn phase(&self) -> Phase;
     /// Clients choose their ordering keys and replaced ids from a small set that belongs to this

@@ -2,6 +2,7 @@
 
 mod file_handling;
 mod from_stopped_node;
+mod notification_rules;
 mod resume_after_restore;
 
 use crate::support::background_load::StopOnDrop;

@@ -1,7 +1,7 @@
 //! Shard ownership: each node runs its share of the shards, and a lost node's share moves to the
 //! others and later returns.
 //!
-//! Each test prints its measurements: `cargo test --test nodes shard_ownership:: -- --nocapture`.
+//! Each test prints its measurements: `tests/all --test nodes shard_ownership:: -- --nocapture`.
 
 mod attempt_placement;
 use crate::support::background_load::{FULL, Load, LoadSize, SMALL};

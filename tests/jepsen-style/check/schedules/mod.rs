@@ -6,7 +6,6 @@
 //! nodes reported at the end, the jitter in the log, and the deliveries that the webhook sink
 //! recorded.
 
-use horolog::model::limits::{FIRES_KEPT, FIRES_KEPT_LEAST, FIRES_KEPT_MOST};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +15,13 @@ use super::model::{AttemptEnding, RunHistoryEntry, Schedule, ScheduleVersion};
 use super::recorded_run::{Delivery, RecordedRun, TaskKey};
 use super::replay::ReplayedLog;
 use super::{Clock, Findings, Verdict};
+
+/// The documented number of occurrences that the histories of all schedules share.
+const FIRES_KEPT: usize = 500_000;
+/// The smallest share of one schedule.
+const FIRES_KEPT_LEAST: usize = 50;
+/// The largest share of one schedule.
+const FIRES_KEPT_MOST: usize = 5_000;
 
 const NAME: &str = "schedules";
 /// Without faults, an occurrence has its outcome within this time after it is due.

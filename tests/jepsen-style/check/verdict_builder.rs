@@ -1,6 +1,6 @@
 //! Builds verdicts for the harness's own checks, in the same form as the checkers' verdicts.
 
-pub use crate::check::Verdict;
+use super::Verdict;
 
 /// Maximum number of violations to print; the rest are only counted.
 const SHOWN_MAX: usize = 10;

@@ -3,13 +3,13 @@
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, File};
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use tempfile::TempDir;
 
-use crate::support::child_process::{Process, SpawnGuarded};
-use crate::support::ports::free_port;
-use crate::support::{has_program, skip, wait_for};
+use super::child_process::{Process, SpawnGuarded};
+use super::ports::free_port;
+use super::{has_program, repository, skip, wait_for};
 
 /// A server process, which is stopped on drop.
 pub struct Server {
@@ -99,9 +99,9 @@ impl Drop for Server {
 
 /// Starts a single Kafka broker without ZooKeeper. Returns `None` if Kafka is not installed.
 pub fn kafka() -> Option<Server> {
-    let libs = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("target/kafka");
+    let libs = repository().join("target/kafka");
     if !libs.join("kafka_2.13-4.4.0.jar").exists() {
-        skip("Kafka in target/kafka", "see .ci/run");
+        skip("Kafka in target/kafka", ".ci/install");
         return None;
     }
     let dir = TempDir::with_prefix("horolog-kafka-").unwrap();
@@ -321,12 +321,9 @@ pub fn mariadb() -> Option<Server> {
 
 /// Starts an in-memory S3 server (moto). Returns `None` if it is not installed.
 pub fn s3() -> Option<Server> {
-    let moto = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("target/moto/bin/moto_server");
+    let moto = repository().join("target/moto/bin/moto_server");
     if !moto.exists() {
-        skip(
-            "moto",
-            "python3 -m venv target/moto && target/moto/bin/pip install 'moto[server]'",
-        );
+        skip("moto in target/moto", ".ci/install");
         return None;
     }
     let dir = TempDir::with_prefix("horolog-s3-").unwrap();

@@ -4,13 +4,14 @@
 //! These helpers use only a node's external interfaces: the binary, its command line, HTTP and
 //! signals. A failing test keeps the nodes' directories and logs and prints their location.
 
-#![allow(dead_code)] // Each test binary uses only some of the helpers.
 #![allow(clippy::disallowed_methods)] // Black-box tests run on the system clock.
 
 pub mod background_load;
 pub mod child_process;
 pub mod classify_api_responses;
 pub mod cluster;
+pub mod endpoint_helpers;
+pub mod external_servers;
 pub mod feed_client;
 pub mod http_client;
 pub mod libfaketime;
@@ -23,8 +24,10 @@ pub mod schedule_helpers;
 pub mod schedule_workload;
 mod shared_test_deadline;
 pub mod task_helpers;
+pub mod task_routes;
 
 use std::io::Write as _;
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -91,6 +94,18 @@ pub fn has_program(name: &str) -> bool {
         skip(name, &format!("apt-get install {name}"));
     }
     found
+}
+
+/// Returns the root of the checkout.
+fn repository() -> &'static Path {
+    let package = Path::new(env!("CARGO_MANIFEST_DIR"));
+    package.ancestors().nth(2).unwrap()
+}
+
+/// Returns a year that is at least twelve months away, for dates that must lie in the future.
+pub fn future_year() -> i16 {
+    let now = jiff::Timestamp::now();
+    now.to_zoned(jiff::tz::TimeZone::UTC).year() + 2
 }
 
 /// Returns the positive number in an environment variable, or `default` if it is unset.

@@ -2,9 +2,9 @@
 
 use serde_json::{Value, json};
 
-use crate::support::http_client::HttpResponse;
-use crate::support::node_process::Node;
-use crate::support::wait_for;
+use super::http_client::HttpResponse;
+use super::node_process::Node;
+use super::wait_for;
 
 /// Returns the path of the endpoint `hooks`, which is the only one in most tests.
 pub fn endpoint_path(app: &str) -> String {
