@@ -1,6 +1,5 @@
 from __future__ import annotations
 
-import contextlib
 import signal
 import subprocess
 import sys
@@ -65,14 +64,15 @@ def test_runs_a_factorys_worker_until_sigterm(horolog: Server) -> None:
 
 def test_second_interrupt_ends_the_grace_period(horolog: Server) -> None:
     task = horolog.client.submit({"app": "shop", "target": {"queue": "slow"}})
-    with subprocess.Popen([*COMMAND, "jobs:slow", "--grace", "3600"], stdout=subprocess.PIPE, text=True) as process:
+    command = [*COMMAND, "jobs:slow", "--grace", "3600"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
         try:
             assert process.stdout and process.stdout.readline() == "started\n"
-            for _ in range(60):
-                process.send_signal(signal.SIGINT)
-                with contextlib.suppress(subprocess.TimeoutExpired):
-                    process.wait(1)
-            assert process.returncode == 0
+            process.send_signal(signal.SIGINT)
+            assert process.stderr and any("stopping; waiting" in line for line in process.stderr)
+
+            process.send_signal(signal.SIGINT)
+            assert process.wait(60) == 0
         finally:
             process.kill()
     assert horolog.client.get("shop", task.id).stage != "running"
