@@ -28,7 +28,8 @@ func (e *crashError) Error() string {
 	}
 }
 
-// isMessage reports whether a value is meant to be printed, as opposed to a container of data.
+// isMessage reports whether a value is meant to be printed, as opposed to a container of data. The fields of
+// an HTTP request, for example, hold credentials.
 func isMessage(value any) bool {
 	switch value.(type) {
 	case error, fmt.Stringer:

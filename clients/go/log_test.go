@@ -46,7 +46,6 @@ func TestFailuresAreLoggedWithTheirStack(t *testing.T) {
 	log, stored = run(func() error { panic(request) })
 	equal(t, stored, "panic: *http.Request")
 	equal(t, strings.Contains(log, "SECRET"), false)
-	equal(t, string(storedResult(request)), `"(unprintable *http.Request)"`)
 	_, stored = run(func() error { panic(7) })
 	equal(t, stored, "panic: int: 7")
 

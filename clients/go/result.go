@@ -4,14 +4,17 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"reflect"
 	"strings"
 	"unicode/utf8"
 )
 
 const (
 	// maxResultBytes is how much of a result the server stores.
-	maxResultBytes  = 1 << 10
-	replacementChar = "\uFFFD"
+	maxResultBytes = 1 << 10
+	// maxDescribedValues bounds the number of nested values that describe prints.
+	maxDescribedValues = 10_000
+	replacementChar    = "\uFFFD"
 )
 
 // storedResult encodes a result so that the server accepts it: as JSON if that fits, and otherwise as truncated text.
@@ -45,19 +48,44 @@ func tryMarshal(v any) (encoded []byte, ok bool) {
 	return bytes.ToValidUTF8(encoded, []byte(replacementChar)), true
 }
 
-// describe formats a scalar, or a value that describes itself. Of any other value it names only the type: the fields of
-// an HTTP request, for example, hold credentials.
+// describe formats any value as text. Package fmt alone would overflow the stack, which is fatal, on a map or slice
+// that contains itself.
 func describe(v any) string {
 	text := fmt.Sprintf("(unprintable %T)", v)
-	// The value's methods are user code.
 	_ = isolate(func() {
+		value, budget := reflect.ValueOf(v), maxDescribedValues
 		if err, ok := v.(error); ok {
 			text = err.Error()
-		} else if isMessage(v) {
-			text = fmt.Sprint(v)
+		} else if fitsBudget(reflect.Indirect(value), &budget) {
+			text = fmt.Sprintf("%+v", v)
 		}
 	})
 	return text
+}
+
+// fitsBudget counts the values that fmt would visit. Like fmt, it does not follow nested pointers.
+func fitsBudget(v reflect.Value, budget *int) bool {
+	if *budget--; *budget < 0 {
+		return false
+	}
+	fits := true
+	switch v.Kind() {
+	case reflect.Interface:
+		fits = fitsBudget(v.Elem(), budget)
+	case reflect.Struct:
+		for i := 0; fits && i < v.NumField(); i++ {
+			fits = fitsBudget(v.Field(i), budget)
+		}
+	case reflect.Slice, reflect.Array:
+		for i := 0; fits && i < v.Len(); i++ {
+			fits = fitsBudget(v.Index(i), budget)
+		}
+	case reflect.Map:
+		for entries := v.MapRange(); fits && entries.Next(); {
+			fits = fitsBudget(entries.Value(), budget)
+		}
+	}
+	return fits
 }
 
 // truncate returns valid UTF-8 of at most limit bytes.

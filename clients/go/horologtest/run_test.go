@@ -48,19 +48,19 @@ func TestFailuresAffectOnlyTheAttempt(t *testing.T) {
 	cycle["self"] = cycle
 	const brokenError = "the Error method of horologtest_test.crashing failed: "
 	for want, handle := range map[string]func() error{
-		"failed 0s no":                                                                    func() error { return errors.New("no") },
-		"failed 0s *errors.errorString":                                                   func() error { return errors.New("") },
-		"failed 0s panic: boom":                                                           func() error { panic("boom") },
-		"failed 0s panic: *errors.errorString: boom":                                      func() error { panic(errors.New("boom")) },
-		"failed 0s runtime.Goexit was called":                                             func() error { runtime.Goexit(); return nil },
-		"failed 0s " + brokenError + "panic: boom":                                        func() error { return crashing{func() { panic("boom") }} },
-		"failed 0s " + brokenError + "runtime.Goexit was called":                          func() error { return crashing{runtime.Goexit} },
-		"failed 0s panic: map[string]interface {}: (unprintable map[string]interface {})": func() error { panic(cycle) },
-		"final 0s failed permanently":                                                     func() error { return horolog.Final(nil) },
-		"retry 0s retry requested":                                                        func() error { return horolog.RetryAfter(nil, -time.Second) },
-		"retry 87600h0m0s retry requested":                                                func() error { return horolog.RetryAfter(nil, math.MaxInt64) },
-		"snoozed 1m0s ":                                                                   func() error { return fmt.Errorf("wrapped: %w", horolog.Snooze(time.Minute)) },
-		"snoozed 0s ":                                                                     func() error { return horolog.Snooze(math.MinInt64) },
+		"failed 0s no":                                           func() error { return errors.New("no") },
+		"failed 0s *errors.errorString":                          func() error { return errors.New("") },
+		"failed 0s panic: boom":                                  func() error { panic("boom") },
+		"failed 0s panic: *errors.errorString: boom":             func() error { panic(errors.New("boom")) },
+		"failed 0s runtime.Goexit was called":                    func() error { runtime.Goexit(); return nil },
+		"failed 0s " + brokenError + "panic: boom":               func() error { return crashing{func() { panic("boom") }} },
+		"failed 0s " + brokenError + "runtime.Goexit was called": func() error { return crashing{runtime.Goexit} },
+		"failed 0s panic: map[string]interface {}":               func() error { panic(cycle) },
+		"final 0s failed permanently":                            func() error { return horolog.Final(nil) },
+		"retry 0s retry requested":                               func() error { return horolog.RetryAfter(nil, -time.Second) },
+		"retry 87600h0m0s retry requested":                       func() error { return horolog.RetryAfter(nil, math.MaxInt64) },
+		"snoozed 1m0s ":                                          func() error { return fmt.Errorf("wrapped: %w", horolog.Snooze(time.Minute)) },
+		"snoozed 0s ":                                            func() error { return horolog.Snooze(math.MinInt64) },
 	} {
 		outcome := horologtest.Run(t, workerWith(func(context.Context, *horolog.Job) error { return handle() }), sendMail, mail{})
 		equal(t, fmt.Sprintf("%s %v %s", outcome.Status, outcome.Delay, outcome.Error), want)
