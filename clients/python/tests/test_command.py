@@ -3,9 +3,12 @@ from __future__ import annotations
 import signal
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
+
+from horolog._worker import REPEATED_INTERRUPT_DELAY
 
 from .conftest import Serve, Server, problem_response
 
@@ -71,6 +74,8 @@ def test_second_interrupt_ends_the_grace_period(horolog: Server) -> None:
             process.send_signal(signal.SIGINT)
             assert process.stderr and any("stopping; waiting" in line for line in process.stderr)
 
+            # A signal that follows sooner counts as the same interrupt.
+            time.sleep(REPEATED_INTERRUPT_DELAY)
             process.send_signal(signal.SIGINT)
             assert process.wait(60) == 0
         finally:
