@@ -7,7 +7,7 @@ use crate::support::cluster::Cluster;
 use crate::support::mock_webhook_receiver::Receiver;
 use crate::support::node_process::{Node, binary};
 use crate::support::ports::closed_url;
-use crate::support::{now_ms, wait_for};
+use crate::support::{future_year, now_ms, wait_for};
 
 /// SQL that creates sample tables of other schedulers for the import tests: Quartz with its job
 /// table, XXL-JOB, and a plain task table.
@@ -27,7 +27,7 @@ pub const LEGACY_TABLES: &[&str] = &[
      str_prop_3 VARCHAR(512), int_prop_1 INT, int_prop_2 INT, long_prop_1 BIGINT, bool_prop_1 BOOLEAN)",
     "INSERT INTO QRTZ_JOB_DETAILS VALUES ('main', 'report', 'shop', 'com.shop.Report', TRUE)",
     "INSERT INTO QRTZ_TRIGGERS VALUES ('main', 'nightly', 'shop', 'report', 'shop', 'PAUSED', 'CRON', \
-     1, 0, 1999999999000, 2, NULL)",
+     1, 0, $FUTURE_MS, 2, NULL)",
     "INSERT INTO QRTZ_TRIGGERS VALUES ('main', 'over', 'shop', 'report', 'shop', 'COMPLETE', 'SIMPLE', \
      1, 0, -1, 0, NULL)",
     "INSERT INTO QRTZ_CRON_TRIGGERS VALUES ('main', 'nightly', 'shop', '0 0 2 ? * 2-6', 'Europe/Berlin')",
@@ -42,11 +42,24 @@ pub const LEGACY_TABLES: &[&str] = &[
      executor_fail_retry_count INT, glue_type VARCHAR(50), trigger_status INT, trigger_next_time BIGINT)",
     "INSERT INTO xxl_job_group VALUES (1, 'shop-executor')",
     "INSERT INTO xxl_job_info VALUES (3, 1, 'daily', 'FIX_RATE', '86400', 'DO_NOTHING', 'daily', '', \
-     'DISCARD_LATER', 0, 1, 'BEAN', 1, 1999999999000)",
+     'DISCARD_LATER', 0, 1, 'BEAN', 1, $FUTURE_MS)",
     "CREATE TABLE old_tasks (id BIGINT, due_at VARCHAR(40), url VARCHAR(200), labels VARCHAR(200))",
-    "INSERT INTO old_tasks VALUES (1, '2030-01-01 09:00:00+01', '$URL/a', '{\"order\":\"1\"}')",
-    "INSERT INTO old_tasks VALUES (2, '2030-01-02 09:00:00+01', '$URL/b', NULL)",
+    "INSERT INTO old_tasks VALUES (1, '$YEAR-01-01 09:00:00+01', '$URL/a', '{\"order\":\"1\"}')",
+    "INSERT INTO old_tasks VALUES (2, '$YEAR-01-02 09:00:00+01', '$URL/b', NULL)",
 ];
+
+/// Returns the start of [`future_year`], in milliseconds since the epoch.
+pub fn future_new_year_ms() -> u64 {
+    let midnight = jiff::civil::date(future_year(), 1, 1).in_tz("UTC").unwrap();
+    midnight.timestamp().as_millisecond() as u64
+}
+
+/// Fills in the placeholders for values that are only known at run time.
+fn expand(text: &str) -> String {
+    text.replace("$URL", closed_url())
+        .replace("$YEAR", &future_year().to_string())
+        .replace("$FUTURE_MS", &future_new_year_ms().to_string())
+}
 
 fn check_imports(url: &str) {
     let mut database = Database::connect(url);
@@ -54,7 +67,7 @@ fn check_imports(url: &str) {
         database.query("ALTER DATABASE test CHARACTER SET utf8mb4".into());
     }
     for statement in LEGACY_TABLES {
-        database.query(statement.replace("$URL", closed_url()));
+        database.query(expand(statement));
     }
     let cluster = Cluster::new(1).start();
     let mut client = cluster.client(1);
@@ -116,7 +129,7 @@ fn check_imports(url: &str) {
     let (ok, printed) = import(&["--sql", url, "--query", query]);
     assert!(ok && printed.contains("2 created"), "{printed}");
     let task = client.get("/v1/tasks/shop/1").unwrap().json();
-    assert_eq!(task["due_at"], "2030-01-01T08:00:00.000Z");
+    assert_eq!(task["due_at"], expand("$YEAR-01-01T08:00:00.000Z"));
     assert_eq!(task["labels"]["order"], "1");
 }
 
@@ -349,10 +362,10 @@ fn mariadb_with_its_own_conventions() {
         ["active", "paused"]
     );
 
-    database.run(
+    database.run(&expand(
         "SET GLOBAL time_zone = '+08:00'; CREATE TABLE old (id INT, due DATETIME(3), body BLOB); \
-         INSERT INTO old VALUES (1, '2030-01-01 09:00:00', x'ff00'), (2, NULL, NULL), (3, '0000-00-00', NULL)",
-    );
+         INSERT INTO old VALUES (1, '$YEAR-01-01 09:00:00', x'ff00'), (2, NULL, NULL), (3, '0000-00-00', NULL)",
+    ));
     for (app, due, zone) in [
         ("epoch", "UNIX_TIMESTAMP(due) * 1000", "UTC"),
         ("local", "due", "Asia/Shanghai"),
@@ -381,7 +394,7 @@ fn mariadb_with_its_own_conventions() {
         let task = node.get(&format!("/v1/tasks/{app}/1")).json();
         assert_eq!(
             (&task["due_at"], &task["target"]["http"]["body_base64"]),
-            (&json!("2030-01-01T01:00:00.000Z"), &json!("/wA="))
+            (&json!(expand("$YEAR-01-01T01:00:00.000Z")), &json!("/wA="))
         );
     }
 }
@@ -397,8 +410,8 @@ fn unusual_triggers() {
         .filter(|statement| statement.starts_with("CREATE TABLE QRTZ_"))
         .for_each(|statement| database.run(statement));
     let overdue = now_ms() - 600_000;
-    // 2031-01-01T00:00:00Z in .NET ticks.
-    let ticks = 621_355_968_000_000_000_u64 + 1_924_992_000_000 * 10_000;
+    // Quartz.NET stores times in ticks of 100 ns since the year 1.
+    let ticks = 621_355_968_000_000_000_u64 + future_new_year_ms() * 10_000;
     database.run(&format!(
         "INSERT INTO QRTZ_JOB_DETAILS VALUES ('s', 'j', 'g', 'shop.Close', FALSE), ('s', 'net', 'g', 'Shop.Jobs+Close, Shop', FALSE); \
          INSERT INTO QRTZ_TRIGGERS VALUES ('s', 'a-overdue', 'g', 'j', 'g', 'ACQUIRED', 'SIMPLE', {overdue}, 0, {overdue}, 0, NULL), \
@@ -422,7 +435,7 @@ fn unusual_triggers() {
     assert_eq!(
         (&net["next"], &net["target"]["invoke"]),
         (
-            &json!("2031-01-01T00:00:00.000Z"),
+            &json!(expand("$YEAR-01-01T00:00:00.000Z")),
             &json!("Shop.Jobs$Close.execute")
         )
     );
@@ -438,12 +451,12 @@ fn xxl_jobs_keep_their_meaning_or_name_the_difference() {
     let test = TestDatabase::sqlite().unwrap();
     let node = Node::single(&[]);
     let mut database = test.connect();
-    database.run(
+    database.run(&expand(
         "CREATE TABLE xxl_job_group (id INT, app_name TEXT); INSERT INTO xxl_job_group VALUES (1, 'shop'); \
          CREATE TABLE xxl_job_info (id INT, job_group INT, name TEXT, schedule_type TEXT, schedule_conf TEXT, executor_handler TEXT, \
            executor_param TEXT, executor_route_strategy TEXT, executor_timeout INT, executor_fail_retry_count INT, glue_type TEXT, \
            child_jobid TEXT, trigger_status INT, trigger_next_time BIGINT); \
-         INSERT INTO xxl_job_info VALUES (1, 1, '关单', 'FIX_RATE', '86400', 'order-close', 'eu', 'FIRST', 3600, 2, 'BEAN', '2', 1, 1999999999000), \
+         INSERT INTO xxl_job_info VALUES (1, 1, '关单', 'FIX_RATE', '86400', 'order-close', 'eu', 'FIRST', 3600, 2, 'BEAN', '2', 1, $FUTURE_MS), \
            (2, 1, 'child', 'NONE', '', 'notify', '', 'FIRST', 0, 0, 'BEAN', '', 0, 0), \
            (3, 1, 'sharded', 'CRON', '0 0 1 * * ?', 'scan', '', 'SHARDING_BROADCAST', 0, 0, 'BEAN', '', 1, 0), \
            (4, 1, 'script', 'CRON', '0 0 1 * * ?', '', '', 'FIRST', 0, 0, 'GLUE_SHELL', '', 1, 0), \
@@ -451,7 +464,7 @@ fn xxl_jobs_keep_their_meaning_or_name_the_difference() {
            (6, 1, 'parent', 'CRON', '0 0 1 ? * MON/2', 'first', '', 'FIRST', 0, 0, 'BEAN', '3', 1, 0), \
            (7, 1, 'twin', 'CRON', '0 0 1 * * ?', 'a-b', '', 'FIRST', 0, 0, 'BEAN', '', 1, 0), \
            (8, 1, 'twin', 'CRON', '0 0 1 * * ?', 'a_b', '', 'FIRST', 0, 0, 'BEAN', '', 1, 0)",
-    );
+    ));
     let receiver = Receiver::start();
     let base = ["--xxl-job", &test.url, "--zone", "Asia/Shanghai", "--call"];
     let url = receiver.url("/jobs");

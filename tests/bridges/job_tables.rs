@@ -2,15 +2,13 @@
 
 use serde_json::{Value, json};
 
-use super::job_imports::{LEGACY_TABLES, differences, import, schedule};
+use super::job_imports::{LEGACY_TABLES, differences, future_new_year_ms, import, schedule};
 use super::sql::{Database, TestDatabase};
 use crate::support::mock_webhook_receiver::Receiver;
 use crate::support::node_process::{CliOutput, Node};
 use crate::support::{now_ms, wait_for};
 use horolog::model::Time;
 
-/// 2031-01-01T02:00:00Z.
-const TWO_AM_UTC: u64 = 1_924_999_200_000;
 const HOUR_MS: u64 = 3_600_000;
 const RUOYI_TABLE: &str = "CREATE TABLE sys_job (job_id BIGINT, job_name VARCHAR(64), job_group VARCHAR(64), \
     invoke_target VARCHAR(500), cron_expression VARCHAR(255), misfire_policy VARCHAR(20), concurrent CHAR(1), status CHAR(1), \
@@ -40,14 +38,20 @@ struct Trigger<'a> {
     misfire: i32,
 }
 
-const NIGHTLY: Trigger = Trigger {
-    name: "",
-    class: "app.Dispatcher",
-    state: "WAITING",
-    cron: "0 0 2 * * ?",
-    next_fire: TWO_AM_UTC,
-    misfire: 2,
-};
+fn two_am_utc() -> u64 {
+    future_new_year_ms() + 2 * HOUR_MS
+}
+
+fn nightly() -> Trigger<'static> {
+    Trigger {
+        name: "",
+        class: "app.Dispatcher",
+        state: "WAITING",
+        cron: "0 0 2 * * ?",
+        next_fire: two_am_utc(),
+        misfire: 2,
+    }
+}
 
 impl Trigger<'_> {
     fn insert(&self, database: &mut Database) {
@@ -122,7 +126,7 @@ fn two_ruoyi_databases_import_run_and_roll_back_separately() {
             name,
             cron,
             next_fire: first_fire,
-            ..NIGHTLY
+            ..nightly()
         }
         .insert(&mut database);
         test
@@ -222,7 +226,7 @@ fn jeecg_and_renren_jobs_keep_their_state_target_and_parameters() {
         name: "a1",
         class: "app.Mail",
         misfire: 0,
-        ..NIGHTLY
+        ..nightly()
     }
     .insert(&mut database);
     let args = job_table(&test, "sys_quartz_job");
@@ -268,13 +272,13 @@ fn jeecg_and_renren_jobs_keep_their_state_target_and_parameters() {
     );
     Trigger {
         name: "TASK_1",
-        ..NIGHTLY
+        ..nightly()
     }
     .insert(&mut database);
     Trigger {
         name: "TASK_2",
         state: "PAUSED",
-        ..NIGHTLY
+        ..nightly()
     }
     .insert(&mut database);
     let args = job_table(&test, "schedule_job");
@@ -313,7 +317,7 @@ fn check_mapping_and_deletion(test: &TestDatabase, marks: &[[&str; 3]]) {
     );
     Trigger {
         name: "mail",
-        ..NIGHTLY
+        ..nightly()
     }
     .insert(&mut database);
     let mut args = job_table(test, "tasks");
@@ -483,10 +487,11 @@ fn stored_fire_times_disprove_a_wrong_zone() {
     let test = TestDatabase::sqlite().unwrap();
     let mut database = test.connect();
     database.run(XXL_TABLES);
+    let two_am = two_am_utc();
     // The second job fits any whole hour, and the third was edited behind the scheduler's back.
     database.run(&format!(
         "INSERT INTO xxl_job_info (id, schedule_type, schedule_conf, trigger_next_time) VALUES \
-         (1, 'CRON', '0 0 2 * * ?', {TWO_AM_UTC}), (2, 'CRON', '0 0 * * * ?', {TWO_AM_UTC}), (3, 'CRON', '7 0 2 * * ?', {TWO_AM_UTC})"
+         (1, 'CRON', '0 0 2 * * ?', {two_am}), (2, 'CRON', '0 0 * * * ?', {two_am}), (3, 'CRON', '7 0 2 * * ?', {two_am})"
     ));
     let args = |zone| ["--xxl-job", &test.url, "--zone", zone];
     let wrong = args("Asia/Shanghai");
@@ -518,7 +523,7 @@ fn stored_fire_times_disprove_a_wrong_zone() {
 
     for (minutes, zone) in [(-330, "GMT+05:30"), (180, "GMT-03:00")] {
         database.run(&format!(
-            "UPDATE xxl_job_info SET trigger_next_time = {TWO_AM_UTC} + {minutes} * 60000"
+            "UPDATE xxl_job_info SET trigger_next_time = {two_am} + {minutes} * 60000"
         ));
         assert_says(
             &run(&node, &args("UTC"), &["--dry-run"]),
