@@ -74,7 +74,11 @@ pub async fn pause(
         reason: request.into_reason()?.filter(|reason| !reason.is_empty()),
         by,
     };
-    api.propose_app_event(&app, event.into()).await
+    let response = api.propose_app_event(&app, event.into()).await?;
+
+    // The operator's pause may have replaced the last one that a restore has made.
+    api.resume_rules_for_all_apps().await?;
+    Ok(response)
 }
 
 /// Resumes a paused application. Tasks that became due during the pause are delivered immediately,

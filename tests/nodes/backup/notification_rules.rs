@@ -69,14 +69,17 @@ fn rule_that_has_fired_resumes_with_the_last_named_application() {
     enqueue(&old, "crm", "waiting");
     assert_failure_is_reported(&old, &receiver, "before");
 
-    let root = tempdir().unwrap();
-    let (node, _) = start_restored(root.path(), &save(&old, root.path()));
-    succeed(&node, &["backup", "resume", "shop"]);
-    assert_eq!(paused_apps(&node), ["crm", "horolog:all-apps"]);
+    // An operator's own pause also ends the pause by the restore.
+    for (command, left_paused) in [("resume", vec![]), ("pause", vec!["crm"])] {
+        let root = tempdir().unwrap();
+        let (node, _) = start_restored(root.path(), &save(&old, root.path()));
+        succeed(&node, &["backup", "resume", "shop"]);
+        assert_eq!(paused_apps(&node), ["crm", "horolog:all-apps"]);
 
-    succeed(&node, &["app", "resume", "crm"]);
-    assert!(paused_apps(&node).is_empty());
-    assert_failure_is_reported(&node, &receiver, "after");
+        succeed(&node, &["app", command, "crm"]);
+        assert_eq!(paused_apps(&node), left_paused);
+        assert_failure_is_reported(&node, &receiver, command);
+    }
 }
 
 #[test]
