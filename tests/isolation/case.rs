@@ -1,0 +1,77 @@
+//! One seed's random choices and runs.
+
+use std::fmt::Write;
+
+use horolog::rng::SplitMix64;
+
+use crate::cluster::{self, TaskReport};
+use crate::workload::{SECOND, Workload};
+
+/// `Err` describes the rule that was broken.
+pub type Verdict = Result<(), String>;
+
+/// Returns `Err` with the message unless the condition holds.
+macro_rules! require {
+    ($condition:expr, $($message:tt)+) => {
+        let holds: bool = $condition;
+        if !holds {
+            return Err(format!($($message)+));
+        }
+    };
+}
+pub(crate) use require;
+
+pub struct Case {
+    seed: u64,
+    rng: SplitMix64,
+    /// Whether each run prints its requests per second.
+    is_verbose: bool,
+    pub last_workload: Option<Workload>,
+}
+
+impl Case {
+    pub fn new(seed: u64, is_verbose: bool) -> Case {
+        Case {
+            seed,
+            rng: SplitMix64::new(seed),
+            is_verbose,
+            last_workload: None,
+        }
+    }
+
+    pub fn below(&mut self, bound: u64) -> u64 {
+        self.rng.below(bound)
+    }
+
+    pub fn one_in(&mut self, count: u64) -> bool {
+        self.below(count) == 0
+    }
+
+    pub fn pick<T: Clone>(&mut self, options: &[T]) -> T {
+        options[self.below(options.len() as u64) as usize].clone()
+    }
+
+    pub fn run(&mut self, workload: &Workload) -> Vec<Vec<TaskReport>> {
+        self.last_workload = Some(workload.clone());
+        let reports = cluster::run(workload, self.seed);
+        if self.is_verbose {
+            for (index, tasks) in reports.iter().enumerate() {
+                println!("stream {index}, second:succeeded/sent {}", timeline(tasks));
+            }
+        }
+        reports
+    }
+}
+
+fn timeline(tasks: &[TaskReport]) -> String {
+    let mut requests = Vec::from_iter(tasks.iter().flat_map(|task| &task.requests));
+    requests.sort_by_key(|request| request.start);
+
+    let mut text = String::new();
+    for sent in requests.chunk_by(|a, b| a.start / SECOND == b.start / SECOND) {
+        let second = sent[0].start / SECOND;
+        let succeeded = sent.iter().filter(|request| request.succeeded).count();
+        write!(text, " {second}:{succeeded}/{}", sent.len()).unwrap();
+    }
+    text
+}

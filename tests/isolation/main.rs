@@ -1,0 +1,74 @@
+//! The isolation check: random workloads and receivers on simulated time.
+//!
+//! `ISOLATION_SEEDS=10000` sets the number of seeds for the isolation rule, and the other checks run
+//! a fixed share of that. `ISOLATION_SEED=17` replays one seed and prints its requests per second.
+
+// The models run on tokio's simulated clock, and the seeds come from the environment.
+#![allow(clippy::disallowed_methods)]
+
+mod case;
+mod cluster;
+mod neighbours;
+mod protection;
+mod receiver;
+mod workload;
+
+use case::{Case, Verdict};
+use horolog_test_support::number_from_env;
+
+const SEEDS_DEFAULT: u64 = 200;
+
+/// Runs `check` with `percent` of the seeds, and fails with all that break a rule.
+fn check_seeds(percent: u64, check: fn(&mut Case) -> Verdict) {
+    let is_replay = std::env::var_os("ISOLATION_SEED").is_some();
+    let first = number_from_env("ISOLATION_SEED", 1);
+    let count = if is_replay {
+        1
+    } else {
+        (number_from_env("ISOLATION_SEEDS", SEEDS_DEFAULT) * percent).div_ceil(100)
+    };
+
+    let mut failed = Vec::new();
+    for seed in first..first + count {
+        let mut case = Case::new(seed, is_replay);
+        if let Err(breach) = check(&mut case) {
+            println!("seed {seed}: {breach}\n  {:?}", case.last_workload.unwrap());
+            failed.push(seed);
+        }
+    }
+    assert!(
+        failed.is_empty(),
+        "{} of {count} seeds failed: {failed:?}",
+        failed.len()
+    );
+}
+
+#[test]
+fn neighbours_do_not_delay_healthy_tasks() {
+    check_seeds(80, neighbours::check_other_scopes);
+}
+
+#[test]
+fn failing_tasks_do_not_stop_their_path() {
+    check_seeds(20, neighbours::check_same_scope);
+}
+
+#[test]
+fn overloaded_receiver_works_at_its_capacity() {
+    check_seeds(10, protection::check_overload);
+}
+
+#[test]
+fn outage_spares_the_receiver_and_its_tasks() {
+    check_seeds(10, protection::check_outage);
+}
+
+#[test]
+fn tasks_end_if_their_receiver_is_gone() {
+    check_seeds(5, protection::check_gone);
+}
+
+#[test]
+fn refused_node_kills_no_task() {
+    check_seeds(5, protection::check_refused_node);
+}

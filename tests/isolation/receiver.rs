@@ -1,0 +1,183 @@
+//! Models of receivers, which record every request.
+//!
+//! A random choice depends only on the task and on the number of its request. A task is therefore
+//! treated alike in a run with neighbours and in one without.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use horolog::executor::{Delivery, DeliveryRequest, DeliveryResult, FailureKind};
+use horolog::model::NodeId;
+use horolog::rng::SplitMix64;
+use tokio::time::Instant;
+
+use crate::workload::{Affected, Capacity, Failure, Latency, SECOND, Stream};
+
+/// How long a receiver takes to turn a request away.
+const REJECTION_LATENCY: u64 = 3;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Request {
+    pub start: u64,
+    pub end: u64,
+    pub node: NodeId,
+    pub succeeded: bool,
+}
+
+/// The receivers of all streams.
+pub struct Receivers {
+    start: Instant,
+    by_stream: Vec<Mutex<Receiver>>,
+}
+
+struct Receiver {
+    stream: Stream,
+    seed: u64,
+    /// The requests of each task.
+    requests: Vec<Vec<Request>>,
+    /// How much of a rate or quota was in use at `used_at`.
+    used: f64,
+    used_at: u64,
+    /// When each busy worker will have finished the requests that wait for it.
+    workers: BinaryHeap<Reverse<u64>>,
+    /// When each request that waits for a worker will get one.
+    queue: Vec<u64>,
+}
+
+impl Receivers {
+    pub fn new(streams: &[Stream], seed: u64) -> Receivers {
+        let mut seeds = SplitMix64::new(seed);
+        let receiver = |stream: &Stream| Receiver {
+            stream: stream.clone(),
+            seed: seeds.next_u64(),
+            requests: vec![Vec::new(); stream.task_count() as usize],
+            used: 0.0,
+            used_at: 0,
+            workers: BinaryHeap::new(),
+            queue: Vec::new(),
+        };
+        Receivers {
+            start: Instant::now(),
+            by_stream: streams.iter().map(receiver).map(Mutex::new).collect(),
+        }
+    }
+
+    pub fn requests(&self, stream: usize, task: u64) -> Vec<Request> {
+        self.by_stream[stream].lock().unwrap().requests[task as usize].clone()
+    }
+}
+
+impl Delivery for Receivers {
+    fn deliver(&self, call: DeliveryRequest) -> BoxFuture<'static, DeliveryResult> {
+        let now = self.start.elapsed().as_millis() as u64;
+        let (stream, task) = call.key.id.split_once('-').unwrap();
+        let stream: usize = stream.parse().unwrap();
+        let task: usize = task.parse().unwrap();
+
+        let mut receiver = self.by_stream[stream].lock().unwrap();
+        let (mut took, mut result) = receiver.respond(task, call.node, now);
+        if took >= call.timeout.0 {
+            took = call.timeout.0;
+            result = DeliveryResult::failed(FailureKind::Timeout, "timed out");
+        }
+        receiver.requests[task].push(Request {
+            start: now,
+            end: now + took,
+            node: call.node,
+            succeeded: result.status == 200,
+        });
+
+        Box::pin(async move {
+            tokio::time::sleep(Duration::from_millis(took)).await;
+            result
+        })
+    }
+}
+
+impl Receiver {
+    /// Returns the time until the response, and the response.
+    fn respond(&mut self, task: usize, node: NodeId, now: u64) -> (u64, DeliveryResult) {
+        let mut of_task = SplitMix64::new(self.seed ^ task as u64);
+        let mut of_request = SplitMix64::new(of_task.next_u64() ^ self.requests[task].len() as u64);
+        let latency = match self.stream.latency {
+            Latency::Fixed(latency) => latency,
+            Latency::Uniform(longest) => 1 + of_request.below(longest),
+            Latency::HeavyTailed(longest) => longest.div_ceil(1 + of_request.below(100)),
+        };
+
+        let fault = self.stream.fault.as_ref().filter(|fault| {
+            let is_affected = match fault.affects {
+                Affected::All => true,
+                Affected::Requests(percent) => of_request.below(100) < percent,
+                Affected::Tasks(percent) => of_task.below(100) < percent,
+                Affected::Node(refused) => node == refused,
+            };
+            is_affected && fault.period.contains(&now)
+        });
+
+        let failed = |kind| DeliveryResult::failed(kind, "failed");
+        match fault.map(|fault| fault.failure) {
+            Some(Failure::Status(500)) => (latency, DeliveryResult::status(500)),
+            Some(Failure::Status(status)) => (REJECTION_LATENCY, DeliveryResult::status(status)),
+            Some(Failure::Reset) => (latency, failed(FailureKind::Broken)),
+            Some(Failure::Hang) => (u64::MAX, failed(FailureKind::Timeout)),
+            Some(Failure::Unreachable) => (REJECTION_LATENCY, failed(FailureKind::Connect)),
+            None => match self.admit(latency, now) {
+                Ok(wait) => (wait + latency, DeliveryResult::status(200)),
+                Err(status) => (REJECTION_LATENCY, DeliveryResult::status(status)),
+            },
+        }
+    }
+
+    /// Returns how long a request waits for a worker, or the status with which it is rejected.
+    fn admit(&mut self, latency: u64, now: u64) -> Result<u64, u16> {
+        let (limit, status) = match self.stream.capacity {
+            None => return Ok(0),
+            Some(Capacity::Pool { workers, queue }) => {
+                return self.wait_for_worker(workers, queue, latency, now);
+            }
+            Some(Capacity::Rate { per_second, status }) => {
+                let refill = ((now - self.used_at) * per_second) as f64 / SECOND as f64;
+                self.used = (self.used - refill).max(0.0);
+                (per_second, status)
+            }
+            Some(Capacity::Quota { per_second }) => {
+                if now / SECOND != self.used_at / SECOND {
+                    self.used = 0.0;
+                }
+                (per_second, 429)
+            }
+        };
+
+        self.used_at = now;
+        if self.used + 1.0 > limit as f64 {
+            return Err(status);
+        }
+        self.used += 1.0;
+        Ok(0)
+    }
+
+    fn wait_for_worker(
+        &mut self,
+        workers: u64,
+        queue: u64,
+        latency: u64,
+        now: u64,
+    ) -> Result<u64, u16> {
+        self.queue.retain(|start| *start > now);
+        if self.queue.len() as u64 >= queue {
+            return Err(503);
+        }
+
+        let mut start = now;
+        if self.workers.len() as u64 == workers {
+            start = now.max(self.workers.pop().unwrap().0);
+        }
+        self.workers.push(Reverse(start + latency));
+        self.queue.push(start);
+        Ok(start - now)
+    }
+}

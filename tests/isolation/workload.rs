@@ -1,0 +1,165 @@
+//! Describes the tasks of a run, and how their receivers behave. Times are in milliseconds since the
+//! start of the run.
+
+use std::ops::Range;
+
+use horolog::model::NodeId;
+
+pub const SECOND: u64 = 1_000;
+pub const MINUTE: u64 = 60 * SECOND;
+pub const FOREVER: Range<u64> = 0..u64::MAX;
+
+/// The default of `callbacks.per_target`.
+pub const PER_TARGET: u64 = 64;
+
+#[derive(Clone, Debug)]
+pub struct Workload {
+    pub nodes: NodeId,
+    pub streams: Vec<Stream>,
+    /// An endpoint that covers the first stream's application and host.
+    pub endpoint: Option<KeyPolicy>,
+    /// The run ends then, whatever its tasks are doing.
+    pub duration: u64,
+}
+
+/// What an endpoint does with the key of its tasks.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum KeyPolicy {
+    RatePerSecond(u64),
+    Ordered,
+}
+
+/// A series of similar tasks.
+#[derive(Clone, Debug)]
+pub struct Stream {
+    pub app: u64,
+    pub host: u64,
+    /// The tasks use these paths in turn.
+    pub paths: Range<u64>,
+    /// The tasks use these keys in turn.
+    pub keys: Range<u64>,
+    pub period: Range<u64>,
+    /// The time between two batches.
+    pub interval: u64,
+    /// The number of tasks that are due together.
+    pub batch: u64,
+    pub attempts: u32,
+    pub timeout: u64,
+    pub latency: Latency,
+    pub capacity: Option<Capacity>,
+    pub fault: Option<Fault>,
+}
+
+impl Stream {
+    /// Returns one healthy task a second, with the default retry policy and timeout.
+    pub fn healthy(period: Range<u64>) -> Stream {
+        Stream {
+            app: 0,
+            host: 0,
+            paths: 0..1,
+            keys: 0..1,
+            period,
+            interval: SECOND,
+            batch: 1,
+            attempts: 10,
+            timeout: 10 * SECOND,
+            latency: Latency::Fixed(20),
+            capacity: None,
+            fault: None,
+        }
+    }
+
+    pub fn task_count(&self) -> u64 {
+        (self.period.end - self.period.start).div_ceil(self.interval) * self.batch
+    }
+
+    pub fn due(&self, task: u64) -> u64 {
+        self.period.start + task / self.batch * self.interval
+    }
+
+    pub fn path(&self, task: u64) -> u64 {
+        self.paths.start + task % self.path_count()
+    }
+
+    pub fn path_count(&self) -> u64 {
+        self.paths.end - self.paths.start
+    }
+
+    pub fn key(&self, task: u64) -> u64 {
+        self.keys.start + task % self.key_count()
+    }
+
+    pub fn key_count(&self) -> u64 {
+        self.keys.end - self.keys.start
+    }
+
+    pub fn per_second(&self) -> f64 {
+        (self.batch * SECOND) as f64 / self.interval as f64
+    }
+
+    pub fn failure(&self) -> Option<Failure> {
+        self.fault.as_ref().map(|fault| fault.failure)
+    }
+
+    /// Returns the longest time that one request can take.
+    pub fn longest_request(&self) -> u64 {
+        match (self.failure(), self.latency) {
+            (Some(Failure::Hang), _) => self.timeout,
+            (_, Latency::Fixed(longest) | Latency::Uniform(longest)) => longest,
+            (_, Latency::HeavyTailed(longest)) => longest,
+        }
+    }
+
+    /// Returns the most first attempts that can be in flight if all start on time.
+    pub fn concurrency(&self) -> u64 {
+        self.longest_request().div_ceil(self.interval) * self.batch
+    }
+}
+
+/// How long a receiver takes. Each variant holds the longest time.
+#[derive(Clone, Copy, Debug)]
+pub enum Latency {
+    Fixed(u64),
+    Uniform(u64),
+    HeavyTailed(u64),
+}
+
+/// What a receiver can handle of one stream.
+#[derive(Clone, Copy, Debug)]
+pub enum Capacity {
+    /// A token bucket that holds one second's worth. Further requests get `status`.
+    Rate { per_second: u64, status: u16 },
+    /// A count that starts again every second. Further requests get 429.
+    Quota { per_second: u64 },
+    /// Workers that also process the requests whose caller has given up. A request that finds
+    /// `queue` others waiting gets 503.
+    Pool { workers: u64, queue: u64 },
+}
+
+#[derive(Clone, Debug)]
+pub struct Fault {
+    pub failure: Failure,
+    pub affects: Affected,
+    pub period: Range<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Failure {
+    Status(u16),
+    Reset,
+    Hang,
+    /// The host name does not resolve, or the connection is refused.
+    Unreachable,
+}
+
+/// The requests that a fault affects.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Affected {
+    All,
+    /// This percentage of the requests.
+    Requests(u64),
+    /// Every request of this percentage of the tasks.
+    Tasks(u64),
+    /// Every request from this node.
+    Node(NodeId),
+}
