@@ -330,7 +330,7 @@ fn mariadb_with_its_own_conventions() {
         .filter(|statement| statement.contains("QRTZ_"))
     {
         database.run(
-            &statement
+            &expand(statement)
                 .split(' ')
                 .map(|word| {
                     if word.starts_with("QRTZ_") {
