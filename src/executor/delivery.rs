@@ -85,9 +85,11 @@ pub struct DeliveryResult {
     /// The HTTP status, or 0 if there was no response.
     pub status: u16,
     /// The raw `Retry-After` header.
-    pub retry_after: Option<String>,
+    pub retry_after: Option<Box<str>>,
     /// The raw `Horolog-Snooze` header.
-    pub snooze: Option<String>,
+    pub snooze: Option<Box<str>>,
+    /// Where a redirect points.
+    pub location: Option<Arc<str>>,
     /// The start of the response body.
     pub body: Option<Arc<str>>,
     /// Set if the request could not be sent or the response was not fully received.

@@ -28,6 +28,7 @@ use super::ack_deadline::AckDeadline;
 use super::dns::{ResolveError, Resolver};
 use super::guard::{Guard, parse_ip_literal};
 use super::proxy::{Proxy, is_local_address};
+use super::stream_limit::{SettingsReader, StreamLimit};
 use super::trust_store::TrustStore;
 use crate::executor::delivery::FailureKind;
 use crate::exhaustion::is_connect_exhaustion;
@@ -96,6 +97,7 @@ pub struct Connector {
     proxy: Option<Arc<Proxy>>,
     client_certificate: Option<Arc<SingleCertAndKey>>,
     has_ack_deadline: Arc<AtomicBool>,
+    streams: StreamLimit,
 }
 
 impl Connector {
@@ -107,6 +109,7 @@ impl Connector {
             proxy,
             client_certificate: None,
             has_ack_deadline: Arc::default(),
+            streams: StreamLimit::default(),
         }
     }
 
@@ -114,6 +117,14 @@ impl Connector {
     pub(super) fn with_client_certificate(&self, identity: CertifiedKey) -> Connector {
         Connector {
             client_certificate: Some(Arc::new(identity.into())),
+            ..self.clone()
+        }
+    }
+
+    /// Returns a connector that records in `streams` what its connections allow.
+    pub(super) fn reporting_to(&self, streams: StreamLimit) -> Connector {
+        Connector {
+            streams,
             ..self.clone()
         }
     }
@@ -165,7 +176,17 @@ impl Connector {
         let connected = connector.connect(name, stream).await;
         let stream =
             connected.map_err(|e| ConnectError::new(self.trust.describe_tls_error(host, &e)))?;
-        Ok(TokioIo::new(ConnectorStream::Tls(Box::new(stream))))
+
+        let settings = if stream.get_ref().1.alpn_protocol() == Some(b"h2") {
+            Some(self.streams.on_http2())
+        } else {
+            self.streams.on_http1();
+            None
+        };
+        Ok(TokioIo::new(ConnectorStream::Tls(
+            Box::new(stream),
+            settings,
+        )))
     }
 
     /// Resolves a host name or parses an IP literal.
@@ -301,16 +322,15 @@ pub enum ConnectorStream {
     Plain(AckDeadline),
     /// A connection to a proxy for plain `http://` requests.
     Proxied(AckDeadline),
-    Tls(Box<TlsStream<AckDeadline>>),
+    /// Only an HTTP/2 connection has a reader.
+    Tls(Box<TlsStream<AckDeadline>>, Option<SettingsReader>),
 }
 
 impl Connection for ConnectorStream {
     fn connected(&self) -> Connected {
         let connected = Connected::new().extra(HasResponded::default());
         match self {
-            ConnectorStream::Tls(tls) if tls.get_ref().1.alpn_protocol() == Some(b"h2") => {
-                connected.negotiated_h2()
-            }
+            ConnectorStream::Tls(_, Some(_)) => connected.negotiated_h2(),
             ConnectorStream::Proxied(_) => {
                 // The proxy resolves the name again for each request, so disable connection reuse
                 // to make each request pass the SSRF guard.
@@ -330,7 +350,7 @@ macro_rules! either {
                 let $inner = Pin::new($inner);
                 $call
             }
-            ConnectorStream::Tls($inner) => {
+            ConnectorStream::Tls($inner, _) => {
                 let $inner = Pin::new(&mut **$inner);
                 $call
             }
@@ -340,11 +360,22 @@ macro_rules! either {
 
 impl AsyncRead for ConnectorStream {
     fn poll_read(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        either!(self, s => s.poll_read(cx, buf))
+        let filled = buf.filled().len();
+        let result = std::task::ready!(either!(self.as_mut(), s => s.poll_read(cx, buf)));
+        if let ConnectorStream::Tls(_, Some(settings)) = self.get_mut() {
+            settings.read(&buf.filled()[filled..]);
+        }
+
+        // Many servers close without TLS's `close_notify`. hyper still detects a response that is
+        // shorter than its framing says.
+        Poll::Ready(match result {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
+            result => result,
+        })
     }
 }
 
@@ -378,7 +409,7 @@ impl AsyncWrite for ConnectorStream {
             ConnectorStream::Plain(stream) | ConnectorStream::Proxied(stream) => {
                 stream.is_write_vectored()
             }
-            ConnectorStream::Tls(stream) => stream.is_write_vectored(),
+            ConnectorStream::Tls(stream, _) => stream.is_write_vectored(),
         }
     }
 }

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::oauth2::OAuth2TokenSource;
 use super::token_request::{TokenRequest, secret_header};
-use super::{HttpClient, Transport};
+use super::{Pools, Transport};
 use crate::executor::credentials::{
     Credentials, CredentialsError, SecretCipher, parse_client_certificate,
 };
@@ -54,7 +54,7 @@ pub(super) struct RequestCredentials {
     /// They replace the task's headers of the same name.
     pub headers: HeaderMap,
     /// The endpoint's own connection pool, if it has a client certificate.
-    pub client: Option<HttpClient>,
+    pub pools: Option<Arc<Pools>>,
     tokens: Option<Arc<OAuth2TokenSource>>,
 }
 
@@ -172,7 +172,7 @@ impl RequestCredentials {
         if let Some(client) = &stored.client_certificate {
             let key = cipher.decrypt(&client.key)?;
             let identity = parse_client_certificate(&client.certificate, &key)?;
-            credentials.client = Some(transport.client_with_certificate(identity));
+            credentials.pools = Some(transport.pools_with_certificate(identity));
         }
         Ok(credentials)
     }

@@ -2,8 +2,7 @@
 //! dedicated threads.
 //!
 //! The system resolver can block indefinitely and cannot be cancelled. So lookups never use shared
-//! threads, and their number is limited: a slow resolver delays only the deliveries that need it. A
-//! queued lookup is skipped if all its callers have gone.
+//! threads, and their number is limited (`lookup_slots.rs`).
 
 use std::collections::HashMap;
 use std::io;
@@ -11,18 +10,18 @@ use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
+use super::lookup_slots::LookupSlots;
 use crate::exhaustion::{has_free_descriptors, is_exhaustion};
 
 /// Cache lifetime. Short, because operators move services by changing DNS records.
 const CACHE_TTL: Duration = Duration::from_secs(2);
 /// Maximum number of cached names.
 const MAX_CACHED_NAMES: usize = 4096;
-/// Maximum number of concurrent lookups, each on its own thread. Enough for thousands per second
-/// with a healthy resolver.
-const MAX_CONCURRENT_LOOKUPS: usize = 32;
+/// How long a lookup waits for a slot. Its attempts then start again later, at no cost.
+const SLOT_WAIT: Duration = Duration::from_millis(100);
 
 /// Why a lookup failed.
 #[derive(Clone, Debug)]
@@ -44,7 +43,7 @@ pub(super) struct Resolver(Arc<Shared>);
 
 struct Shared {
     names: Mutex<HashMap<String, (Instant, ResultReceiver)>>,
-    permits: Semaphore,
+    slots: LookupSlots,
     lookup: Box<BlockingLookup>,
 }
 
@@ -64,7 +63,7 @@ impl Resolver {
     ) -> Resolver {
         Resolver(Arc::new(Shared {
             names: Mutex::default(),
-            permits: Semaphore::new(MAX_CONCURRENT_LOOKUPS),
+            slots: LookupSlots::new(),
             lookup: Box::new(lookup),
         }))
     }
@@ -111,23 +110,17 @@ impl Shared {
         host: String,
         sender: watch::Sender<Option<ResolveResult>>,
     ) {
-        let Ok(permit) = self.permits.acquire().await else {
-            return;
-        };
-        {
-            let mut names = self.lock();
-            let cached = names
-                .get(&host)
-                .is_some_and(|(_, receiver)| receiver.same_channel(&sender.subscribe()));
-            if sender.receiver_count() <= usize::from(cached) {
-                if cached {
-                    names.remove(&host);
-                }
-                return;
+        let found = match tokio::time::timeout(SLOT_WAIT, self.slots.acquire(&host)).await {
+            Ok(Some(_slot)) => self.clone().lookup_on_thread(host.clone()).await,
+            _ => {
+                let error = io::Error::other("too many DNS lookups are waiting for an answer");
+                Err(ResolveError::ResourceExhausted(Arc::new(error)))
             }
+        };
+
+        if !matches!(found, Err(ResolveError::ResourceExhausted(_))) {
+            self.slots.record(&host, found.is_ok());
         }
-        let found = self.clone().lookup_on_thread(host.clone()).await;
-        drop(permit);
         if found.is_err() {
             self.lock().remove(&host);
         }
@@ -166,9 +159,8 @@ mod tests {
     use super::*;
     use std::sync::atomic::{AtomicUsize, Ordering};
     use std::sync::mpsc;
-    use tokio::time::timeout;
 
-    const SOON: Duration = Duration::from_millis(50);
+    use super::super::lookup_slots::{SLOTS_PER_KIND, SLOTS_PER_ZONE};
 
     /// Returns a resolver that blocks on names starting with "slow" until released, and counts its
     /// lookups.
@@ -189,22 +181,34 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn slow_lookups_use_bounded_dedicated_threads() {
+    async fn hanging_names_leave_slots_for_others() {
         let (resolver, go, lookups) = blocking_resolver();
-        for n in 0..MAX_CONCURRENT_LOOKUPS + 10 {
-            let host = format!("slow-{n}");
-            assert!(timeout(SOON / 50, resolver.resolve(&host)).await.is_err());
-        }
-        assert!(timeout(SOON, resolver.resolve("quick")).await.is_err());
-        while lookups.load(Ordering::SeqCst) < MAX_CONCURRENT_LOOKUPS {
-            tokio::task::yield_now().await;
-        }
-        let other = tokio::task::spawn_blocking(|| 7);
-        assert_eq!(timeout(SOON * 100, other).await.unwrap().unwrap(), 7);
+        let fill = async |zone: &str| {
+            let expected = lookups.load(Ordering::SeqCst) + SLOTS_PER_ZONE;
+            for n in 0..SLOTS_PER_ZONE {
+                resolver.subscribe(&format!("slow-{n}.{zone}"));
+            }
+            while lookups.load(Ordering::SeqCst) < expected {
+                tokio::task::yield_now().await;
+            }
+        };
+        let has_no_slot = async |host: &str| {
+            matches!(
+                resolver.resolve(host).await,
+                Err(ResolveError::ResourceExhausted(_))
+            )
+        };
+
+        fill("dead.example").await;
+        assert!(has_no_slot("new.dead.example").await);
+        assert!(resolver.resolve("known.example").await.is_ok());
+
+        fill("gone.example").await;
+        assert!(has_no_slot("new.example").await);
+        resolver.0.lock().remove("known.example");
+        assert!(resolver.resolve("known.example").await.is_ok());
+        assert_eq!(lookups.load(Ordering::SeqCst), SLOTS_PER_KIND + 2);
         drop(go);
-        assert!(resolver.resolve("quick").await.is_ok());
-        // The other ten lookups had no callers left and were skipped.
-        assert_eq!(lookups.load(Ordering::SeqCst), MAX_CONCURRENT_LOOKUPS + 1);
     }
 
     // The paused clock keeps the cached answer from expiring.

@@ -13,13 +13,16 @@ mod connector;
 mod credential_cache;
 mod dns;
 mod guard;
+mod lookup_slots;
 mod notifications;
 mod oauth2;
+mod pools;
 mod proxy;
 mod request;
 mod resend;
 mod response;
 mod send_queue;
+mod stream_limit;
 mod token_request;
 mod trust_store;
 
@@ -31,8 +34,8 @@ use futures::future::BoxFuture;
 use http::StatusCode;
 use http::header::HeaderValue;
 use http::uri::Scheme;
+use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::{Connected, capture_connection};
-use hyper_util::client::legacy::{Builder, Client};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use rustls::sign::CertifiedKey;
 use tokio::time::{Instant, timeout_at};
@@ -47,8 +50,9 @@ use crate::state::ActiveEndpoint;
 use ack_deadline::is_unacknowledged;
 use connector::ConnectError;
 use credential_cache::{CredentialCache, RequestCredentials};
+use pools::Pools;
 use request::{RequestBody, RequestContent};
-use resend::{Resends, is_reset_at_once};
+use resend::{Resends, closes_idle_connections_early, is_reset_at_once};
 use response::read_response;
 
 use cause::find_cause;
@@ -59,9 +63,13 @@ pub use proxy::Proxy;
 use trust_store::TrustError;
 pub use trust_store::TrustStore;
 
-/// Idle timeout for pooled connections. Below the five seconds after which common servers close an
-/// idle connection, because a request that races with that close fails the attempt.
-const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(4);
+/// Idle timeout for pooled connections. Common servers close an idle connection after two seconds
+/// without saying so, and a request that races with that close fails the attempt.
+const POOL_IDLE_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// The most header lines in an HTTP/1.1 response.
+const RESPONSE_HEADERS_MAX: usize = 1_000;
+/// The most bytes of headers in an HTTP/2 response, about what hyper allows over HTTP/1.1.
+const RESPONSE_HEADER_BYTES_MAX: u32 = 400 << 10;
 /// Interval of HTTP/2 keep-alive pings while a response is pending.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);
 /// Timeout for a keep-alive ping, after which all deliveries on the connection fail. Generous,
@@ -78,8 +86,7 @@ pub struct HttpDelivery {
 
 /// State shared by all requests.
 struct Transport {
-    client: HttpClient,
-    builder: Builder,
+    pools: Pools,
     connector: Connector,
     user_agent: Option<HeaderValue>,
     proxy: Option<Arc<Proxy>>,
@@ -98,6 +105,11 @@ impl HttpDelivery {
         let mut builder = Client::builder(TokioExecutor::new());
         builder
             .timer(TokioTimer::new())
+            .http1_allow_spaces_after_header_name_in_responses(true)
+            .http1_allow_obsolete_multiline_headers_in_responses(true)
+            .http1_ignore_invalid_headers_in_responses(true)
+            .http1_max_headers(RESPONSE_HEADERS_MAX)
+            .http2_max_header_list_size(RESPONSE_HEADER_BYTES_MAX)
             .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
             .http2_keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
             .pool_timer(TokioTimer::new())
@@ -105,8 +117,7 @@ impl HttpDelivery {
             .pool_max_idle_per_host(settings.per_target);
         let connector = Connector::new(settings.guard.clone(), trust.clone(), proxy.clone());
         let transport = Arc::new(Transport {
-            client: builder.build(connector.clone()),
-            builder,
+            pools: Pools::new(builder, connector.clone()),
             connector,
             user_agent: HeaderValue::from_str(&settings.user_agent).ok(),
             proxy,
@@ -153,11 +164,13 @@ impl Delivery for HttpDelivery {
 }
 
 impl Transport {
-    /// Builds a client with a connection pool of its own, so that no other request can use a
-    /// connection that was authenticated with this certificate.
-    fn client_with_certificate(&self, identity: CertifiedKey) -> HttpClient {
-        self.builder
-            .build(self.connector.with_client_certificate(identity))
+    /// Builds separate connection pools, so that no other request can use a connection that was
+    /// authenticated with this certificate.
+    fn pools_with_certificate(&self, identity: CertifiedKey) -> Arc<Pools> {
+        Arc::new(
+            self.pools
+                .with_connector(self.connector.with_client_certificate(identity)),
+        )
     }
 
     async fn deliver(
@@ -198,8 +211,8 @@ impl Transport {
         credentials: Option<&RequestCredentials>,
         connect_timeout: Option<Duration>,
     ) -> Result<DeliveryResult, RouteError> {
-        let own_client = credentials.and_then(|credentials| credentials.client.as_ref());
-        let client = own_client.unwrap_or(&self.client);
+        let own_pools = credentials.and_then(|credentials| credentials.pools.as_deref());
+        let pools = own_pools.unwrap_or(&self.pools);
         let proxy = self.proxy.as_deref();
         let secrets = credentials
             .map(RequestCredentials::secrets)
@@ -238,6 +251,13 @@ impl Transport {
             let needs_check = proxy.is_some() || request.uri().scheme() == Some(&Scheme::HTTPS);
             let captured = (needs_check || connect_timeout.is_some())
                 .then(|| capture_connection(&mut request));
+
+            // A server that has refused a stream may take only one request per connection.
+            let client = if resends.was_refused() {
+                pools.exclusive_client()
+            } else {
+                pools.client_for(&uri)
+            };
             let sent_at = Instant::now();
             let mut exchange = client.request(request);
             let connect_by =
@@ -251,6 +271,10 @@ impl Transport {
                     return Err(RouteError::ConnectTimeout);
                 }
                 response = timeout_at(deadline, &mut exchange).await;
+            }
+
+            if response.as_ref().is_ok_and(closes_idle_connections_early) {
+                pools.shorten_idle_timeout(&uri);
             }
             let delivered = match response {
                 Ok(Err(error)) if is_unacknowledged(&error) => {

@@ -53,6 +53,10 @@ impl Resends {
         true
     }
 
+    pub fn was_refused(&self) -> bool {
+        self.refused > 0
+    }
+
     /// Whether an earlier request may have been processed.
     pub fn may_have_been_processed(&self) -> bool {
         self.lost
@@ -63,6 +67,26 @@ impl Resends {
 pub(super) fn is_reset_at_once(error: &Error, elapsed: Duration) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionReset};
     elapsed < CLOSE_RACE_WINDOW && matches!(socket_error(error), Some(ConnectionReset | BrokenPipe))
+}
+
+/// Returns whether an HTTP/1.1 server has announced or shown a keep-alive timeout below two seconds.
+pub(super) fn closes_idle_connections_early<B>(result: &Result<http::Response<B>, Error>) -> bool {
+    match result {
+        Ok(response) => {
+            let header = response
+                .headers()
+                .get("keep-alive")
+                .and_then(|value| value.to_str().ok());
+            let mut parameters = header.unwrap_or_default().split(',');
+            parameters.any(|parameter| matches!(parameter.trim(), "timeout=0" | "timeout=1"))
+        }
+        Err(error) => {
+            is_stale_connection(error)
+                && error
+                    .connect_info()
+                    .is_some_and(|info| !info.is_negotiated_h2())
+        }
+    }
 }
 
 /// Returns whether the server guarantees that the request was not processed, or it was never sent.

@@ -3,12 +3,14 @@
 //! Closing the connection early would abort a receiver that reports progress while it works.
 
 use std::borrow::Cow;
+use std::io::Read;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
 use encoding_rs::{Encoding, UTF_8};
-use http::header::{CONTENT_TYPE, RETRY_AFTER};
+use flate2::read::{DeflateDecoder, GzDecoder, ZlibDecoder};
+use http::header::{CONTENT_ENCODING, CONTENT_TYPE, LOCATION, RETRY_AFTER};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use tokio::time::{Instant, timeout_at};
@@ -34,7 +36,7 @@ pub(super) async fn read_response(
     if let Some(HasResponded(answered)) = head.extensions.get() {
         answered.store(true, Relaxed);
     }
-    let header = |name: &str| Some(head.headers.get(name)?.to_str().ok()?.to_owned());
+    let header = |name: &str| head.headers.get(name)?.to_str().ok().map(Box::<str>::from);
     // Buffer enough to recognise a secret that starts in the last byte that is kept, also in UTF-16.
     let capacity = 2 * (ANSWER_KEPT_BYTES + secrets.iter().map(|s| s.len()).max().unwrap_or(0)) + 2;
     let mut start = Vec::new();
@@ -58,7 +60,13 @@ pub(super) async fn read_response(
             }
         }
     };
+
+    if let Some(encoding) = header(CONTENT_ENCODING.as_str()) {
+        start = decompress(start, &encoding, capacity);
+    }
+    let location = header(LOCATION.as_str()).filter(|_| head.status.is_redirection());
     DeliveryResult {
+        location: location.map(|url| excerpt(&without_secrets(&url), secrets)),
         status: head.status.as_u16(),
         retry_after: header(RETRY_AFTER.as_str()),
         snooze: header("horolog-snooze"),
@@ -68,6 +76,38 @@ pub(super) async fn read_response(
         }),
         failure,
     }
+}
+
+/// Leaves out the user, query and fragment of a URL, which may hold secrets.
+fn without_secrets(url: &str) -> Cow<'_, str> {
+    let url = url.split(['?', '#']).next().unwrap_or_default();
+    let Some((scheme, rest)) = url.split_once("//") else {
+        return url.into();
+    };
+    let authority = rest.split('/').next().unwrap_or_default();
+    let host_start = authority.rfind('@').map_or(0, |at| at + 1);
+    format!("{scheme}//{}", &rest[host_start..]).into()
+}
+
+/// Returns up to `max` bytes of a compressed body that begins with `start`.
+fn decompress(start: Vec<u8>, encoding: &str, max: usize) -> Vec<u8> {
+    let read = |decoder: &mut dyn Read| {
+        let mut plain = Vec::new();
+        // The input is usually cut off, so keep what came before the error.
+        let _ = decoder.take(max as u64).read_to_end(&mut plain);
+        (!plain.is_empty()).then_some(plain)
+    };
+    let plain = match encoding.trim().to_ascii_lowercase().as_str() {
+        "gzip" | "x-gzip" => read(&mut GzDecoder::new(&start[..])),
+        // Some servers leave out the zlib wrapper.
+        "deflate" => read(&mut ZlibDecoder::new(&start[..]))
+            .or_else(|| read(&mut DeflateDecoder::new(&start[..]))),
+        name @ ("br" | "zstd") if !start.is_empty() => {
+            Some(format!("(a body compressed with {name})").into())
+        }
+        _ => None,
+    };
+    plain.unwrap_or(start)
 }
 
 /// Decodes a body by the charset in its `Content-Type`. Valid UTF-8 is read as such, because servlet

@@ -1,5 +1,6 @@
 //! The request for an OAuth2 access token and its response (RFC 6749, 4.4.2 and 5).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -53,7 +54,7 @@ const FORM_ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
 /// A prepared token request. It uses the deliveries' address checks and proxy.
 #[derive(Clone)]
 pub(super) struct TokenRequest {
-    client: HttpClient,
+    client: Arc<HttpClient>,
     uri: Uri,
     headers: HeaderMap,
     body: Bytes,
@@ -124,7 +125,7 @@ impl TokenRequest {
         let encode = |(name, value)| format!("{}={}", form_encode(name), form_encode(value));
         let form: Vec<String> = form.into_iter().map(encode).collect();
         Ok(TokenRequest {
-            client: transport.client.clone(),
+            client: transport.pools.shared.clone(),
             uri,
             headers,
             body: form.join("&").into(),

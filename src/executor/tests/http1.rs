@@ -219,8 +219,13 @@ async fn reuses_connections() {
 
 #[tokio::test]
 async fn does_not_follow_redirects() {
-    let server = Server::start(|_| response("302 Found\r\nlocation: /elsewhere", "")).await;
-    assert_eq!(deliver(http(&server.url("/"))).await.status, 302);
+    let server =
+        Server::start(|_| response("302 Found\r\nlocation: //u:secret@new/in?token=1", "")).await;
+    let delivered = deliver(http(&server.url("/"))).await;
+    assert_eq!(
+        (delivered.status, delivered.location.as_deref()),
+        (302, Some("//new/in"))
+    );
     assert_eq!(server.requests.lock().unwrap().len(), 1);
 }
 
@@ -453,4 +458,62 @@ async fn maps_statuses_to_outcome_events() {
     ];
     assert_eq!(results.map(|r| executor.result_count(r)), [2, 1, 7]);
     executor.stop(STOP_GRACE).await;
+}
+
+#[tokio::test]
+async fn accepts_untidy_headers_up_to_their_limit() {
+    // `response` adds one more header.
+    for (headers, status) in [
+        ("\r\nx-policy: a;\n    b".to_owned(), 200),
+        ("\r\nx-policy: a;\nb c".to_owned(), 200),
+        ("\r\nx-name : a".to_owned(), 200),
+        ("\r\nset-cookie: a".repeat(999), 200),
+        ("\r\nset-cookie: a".repeat(1_000), 0),
+    ] {
+        let server = Server::start(move |_| response(&format!("200 OK{headers}"), "")).await;
+        let delivered = deliver(http(&server.url("/"))).await;
+        assert_eq!(delivered.status, status, "{delivered:?}");
+    }
+}
+
+#[tokio::test]
+async fn keeps_the_start_of_a_compressed_error() {
+    use flate2::Compression;
+    use flate2::read::{DeflateEncoder, GzEncoder, ZlibEncoder};
+
+    let text: String = (0..5_000).map(|line| format!("at line {line}\n")).collect();
+    let level = Compression::default();
+    let encoders: [(&str, &mut dyn std::io::Read); 3] = [
+        ("gzip", &mut GzEncoder::new(text.as_bytes(), level)),
+        ("Deflate", &mut ZlibEncoder::new(text.as_bytes(), level)),
+        ("deflate", &mut DeflateEncoder::new(text.as_bytes(), level)),
+    ];
+    for (name, encoder) in encoders {
+        let mut bytes =
+            format!("HTTP/1.1 500 Oops\r\ncontent-encoding: {name}\r\n\r\n").into_bytes();
+        encoder.read_to_end(&mut bytes).unwrap();
+        let server = Server::start(move |_| Reply::BytesThenClose(bytes.clone())).await;
+
+        let delivered = deliver(http(&server.url("/"))).await;
+        assert_eq!(
+            delivered.body.as_deref(),
+            Some(&text[..limits::ANSWER_KEPT_BYTES])
+        );
+    }
+}
+
+#[tokio::test]
+async fn connection_is_not_reused_when_the_server_may_be_closing_it() {
+    for (head, seconds) in [("200 OK", 2), ("200 OK\r\nkeep-alive: timeout=1, max=9", 1)] {
+        let server = Server::start(move |_| response(head, "")).await;
+        let delivery = HttpDelivery::new(&settings());
+        for _ in 0..2 {
+            delivery.deliver(call(http(&server.url("/")))).await;
+        }
+        let before = *server.connections.lock().unwrap();
+
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        delivery.deliver(call(http(&server.url("/")))).await;
+        assert_eq!(*server.connections.lock().unwrap(), before + 1);
+    }
 }

@@ -180,3 +180,54 @@ async fn keep_alive_detects_dead_connection() {
     assert_eq!(failure.kind, FailureKind::Broken, "{failure:?}");
     assert!(started.elapsed() < Duration::from_secs(60), "{failure:?}");
 }
+
+/// Starts a server that allows `streams` requests per connection, and responds once it has `batch`.
+async fn server_with_stream_limit(streams: u32, batch: usize) -> Server {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let server = Server {
+        address: listener.local_addr().unwrap(),
+        requests: Arc::default(),
+        connections: Arc::default(),
+    };
+    let barrier = Arc::new(tokio::sync::Barrier::new(batch));
+
+    let serve = move |socket, barrier: Arc<tokio::sync::Barrier>| async move {
+        let socket = acceptor(&["h2"]).accept(socket).await.ok()?;
+        let handshake = h2::server::Builder::new()
+            .max_concurrent_streams(streams)
+            .handshake::<_, bytes::Bytes>(socket);
+        let mut connection = handshake.await.ok()?;
+        while let Some(Ok((_, mut respond))) = connection.accept().await {
+            let barrier = barrier.clone();
+            tokio::spawn(async move {
+                barrier.wait().await;
+                respond
+                    .send_response(::http::Response::new(()), true)
+                    .map(drop)
+            });
+        }
+        Some(())
+    };
+    tokio::spawn(async move {
+        while let Ok((socket, _)) = listener.accept().await {
+            tokio::spawn(serve(socket, barrier.clone()));
+        }
+    });
+    server
+}
+
+#[tokio::test]
+async fn opens_more_connections_when_streams_run_out() {
+    for (streams, batch) in [(1, 3), (4, 30), (128, 130)] {
+        let server = server_with_stream_limit(streams, batch).await;
+        let delivery = trusting_client();
+
+        // The limit is unknown in the first round.
+        for _ in 0..2 {
+            let calls = (0..batch).map(|_| delivery.deliver(server.call(Span::seconds(60))));
+            for delivered in futures::future::join_all(calls).await {
+                assert_eq!((delivered.status, delivered.failure), (200, None));
+            }
+        }
+    }
+}

@@ -187,3 +187,37 @@ async fn empty_body_content_length_depends_on_method_over_http2() {
         assert_eq!(delivered.body.as_deref(), Some(&*expected), "{method}");
     }
 }
+
+#[tokio::test]
+async fn missing_close_notify_fails_only_a_response_that_is_too_short() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    for (header, is_complete) in [("", true), ("content-length: 9\r\n", false)] {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!(
+            "https://localhost:{}/",
+            listener.local_addr().unwrap().port()
+        );
+        tokio::spawn(async move {
+            let (socket, _) = listener.accept().await.unwrap();
+            let mut stream = acceptor(&["http/1.1"]).accept(socket).await.unwrap();
+            stream.read_u8().await.unwrap();
+            stream
+                .write_all(format!("HTTP/1.0 200 OK\r\n{header}\r\nok").as_bytes())
+                .await
+                .unwrap();
+            stream.flush().await.unwrap();
+
+            let (mut socket, _) = stream.into_inner();
+            socket.shutdown().await.unwrap();
+            let _ = socket.read_to_end(&mut Vec::new()).await;
+        });
+
+        let delivered = trusting_client().deliver(call(&url)).await;
+        assert_eq!(
+            (delivered.status, delivered.failure.is_none()),
+            (200, is_complete),
+            "{delivered:?}"
+        );
+    }
+}

@@ -1,0 +1,145 @@
+//! Keeps requests from waiting for an HTTP/2 stream.
+//!
+//! A hyper client has one HTTP/2 connection per origin, and queues the requests beyond the server's
+//! limit on streams. Each `https` origin therefore gets as many clients as its requests need.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use foldhash::HashMap;
+use http::uri::{Authority, Scheme, Uri};
+use hyper_util::client::legacy::Builder;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::HttpClient;
+use super::connector::Connector;
+use super::stream_limit::StreamLimit;
+
+/// Beyond this many origins, those without a request in flight are forgotten.
+const IDLE_ORIGINS_MAX: usize = 16_384;
+/// How many clients an origin keeps beyond those that are full.
+const SPARE_CLIENTS: usize = 8;
+/// The idle timeout for a server that closes idle connections early, and how long that is remembered.
+const SHORT_IDLE_TIMEOUT: Duration = Duration::from_millis(500);
+const SHORT_IDLE_MEMORY: Duration = Duration::from_secs(3_600);
+
+pub(super) struct Pools {
+    builder: Builder,
+    connector: Connector,
+    /// Without TLS, every origin speaks HTTP/1.1.
+    pub shared: Arc<HttpClient>,
+    with_short_idle_timeout: Arc<HttpClient>,
+    origins: Mutex<Origins>,
+}
+
+#[derive(Default)]
+struct Origins {
+    by_authority: HashMap<Authority, Origin>,
+    sweep_at: usize,
+    short_idle_until: HashMap<Authority, Instant>,
+}
+
+#[derive(Default)]
+struct Origin {
+    streams: StreamLimit,
+    clients: Vec<Arc<HttpClient>>,
+}
+
+/// Each request holds one reference to its client.
+fn requests_in_flight(client: &Arc<HttpClient>) -> usize {
+    Arc::strong_count(client) - 1
+}
+
+impl Pools {
+    pub fn new(builder: Builder, connector: Connector) -> Pools {
+        Pools {
+            shared: Arc::new(builder.build(connector.clone())),
+            with_short_idle_timeout: Arc::new(
+                builder
+                    .clone()
+                    .pool_idle_timeout(SHORT_IDLE_TIMEOUT)
+                    .build(connector.clone()),
+            ),
+            builder,
+            connector,
+            origins: Mutex::default(),
+        }
+    }
+
+    /// Returns pools with the same settings that share no connection with these.
+    pub fn with_connector(&self, connector: Connector) -> Pools {
+        Pools::new(self.builder.clone(), connector)
+    }
+
+    /// Returns a client with a free stream. The caller must keep it until the response has ended.
+    pub fn client_for(&self, uri: &Uri) -> Arc<HttpClient> {
+        let Some(authority) = uri.authority() else {
+            return self.shared.clone();
+        };
+        let mut origins = self.origins.lock();
+        if origins
+            .short_idle_until
+            .get(authority)
+            .is_some_and(|until| Instant::now() < *until)
+        {
+            return self.with_short_idle_timeout.clone();
+        }
+        if uri.scheme() != Some(&Scheme::HTTPS) {
+            return self.shared.clone();
+        }
+
+        origins.sweep();
+        let Origin { streams, clients } =
+            origins.by_authority.entry(authority.clone()).or_default();
+
+        // The first clients fill up first, so the connections of the others become idle and close.
+        let free = clients
+            .iter()
+            .position(|client| requests_in_flight(client) < streams.get());
+        if let Some(free) = free {
+            while clients.len() > free + SPARE_CLIENTS
+                && clients.last().map(requests_in_flight) == Some(0)
+            {
+                clients.pop();
+            }
+            return clients[free].clone();
+        }
+
+        let connector = self.connector.reporting_to(streams.clone());
+        let client = Arc::new(self.builder.build(connector));
+        clients.push(client.clone());
+        client
+    }
+
+    /// Takes note that the HTTP/1.1 server at `uri` closes idle connections early.
+    pub fn shorten_idle_timeout(&self, uri: &Uri) {
+        let known = &mut self.origins.lock().short_idle_until;
+        if known.len() >= IDLE_ORIGINS_MAX {
+            known.clear();
+        }
+        if let Some(authority) = uri.authority() {
+            known.insert(authority.clone(), Instant::now() + SHORT_IDLE_MEMORY);
+        }
+    }
+
+    /// Returns a client whose connection no other request uses.
+    pub fn exclusive_client(&self) -> Arc<HttpClient> {
+        Arc::new(self.builder.build(self.connector.clone()))
+    }
+}
+
+impl Origins {
+    fn sweep(&mut self) {
+        if self.by_authority.len() <= self.sweep_at.max(IDLE_ORIGINS_MAX) {
+            return;
+        }
+        self.by_authority.retain(|_, origin| {
+            origin
+                .clients
+                .iter()
+                .any(|client| requests_in_flight(client) > 0)
+        });
+        self.sweep_at = 2 * self.by_authority.len();
+    }
+}
