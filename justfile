@@ -87,6 +87,10 @@ upgrade from="e668cd3":
 upgrade-unsigned:
     tests/all --test nodes peers::unsigned_peers -- --ignored --nocapture
 
+# Checks the isolation rule with many seeds.
+isolation seeds="10000":
+    TEST_TIMEOUT_SCALE=20 ISOLATION_SEEDS={{seeds}} tests/all --test isolation
+
 # Checks the progress guarantee with one node broken for good: `just progress`, `just progress leader_disk`. Needs root.
 progress prefix="":
     tests/all --test nodes progress::cases::soak_{{prefix}} -- --ignored --nocapture

@@ -261,6 +261,44 @@ bugs! {
     /// Seeded bug: a stalled node campaigns as early as the healthy ones.
     HeadStartSkipped = "head-start-skipped",
 
+    // Flow control.
+    /// Seeded bug: a target's circuit breaker never opens, however many deliveries fail.
+    BreakerNeverOpens = "breaker-never-opens",
+    /// Seeded bug: the keys of a path share one controller.
+    KeysShareController = "keys-share-controller",
+    /// Seeded bug: the breaker of a wide scope also holds its healthy members.
+    WideBreakerHoldsAll = "wide-breaker-holds-all",
+    /// Seeded bug: the throttle of a wide scope also slows its healthy members.
+    WideThrottleHoldsAll = "wide-throttle-holds-all",
+    /// Seeded bug: a failed retry counts against the tasks that have not been tried.
+    RetriesCountAsNew = "retries-count-as-new",
+    /// Seeded bug: a timeout counts against its path although later deliveries have succeeded.
+    EveryTimeoutCounts = "every-timeout-counts",
+    /// Seeded bug: an open breaker lets first attempts through as rarely as retries.
+    FirstAttemptsProbeRarely = "first-attempts-probe-rarely",
+    /// Seeded bug: a task's last retry probes an outage like any other.
+    LastRetryProbes = "last-retry-probes",
+    /// Seeded bug: an overloaded receiver is not throttled.
+    OverloadIgnored = "overload-ignored",
+    /// Seeded bug: a few rejections among many successes start a throttle.
+    MinorityThrottles = "minority-throttles",
+    /// Seeded bug: the rate keeps falling although that does not reduce the rejections.
+    UselessThrottleKept = "useless-throttle-kept",
+    /// Seeded bug: a path that has recovered stays under the limit of those that have not.
+    RecoveredMemberStaysThrottled = "recovered-member-stays-throttled",
+    /// Seeded bug: concurrency grows until requests time out in the receiver's queue.
+    QueueingIgnored = "queueing-ignored",
+    /// Seeded bug: one path can take all slots of its origin.
+    SlotsNotShared = "slots-not-shared",
+    /// Seeded bug: a slow path takes the slots that another has just given back.
+    DemandForgotten = "demand-forgotten",
+    /// Seeded bug: retries that hang have no budget of their own.
+    RetriesTakeAllSlots = "retries-take-all-slots",
+    /// Seeded bug: every retry is sent from the same node.
+    RetriesStayOnNode = "retries-stay-on-node",
+    /// Seeded bug: a node that a receiver refuses keeps sending first attempts.
+    RefusalUnnoticed = "refusal-unnoticed",
+
     // The executor and the rest of the I/O layer.
     /// Seeded bug: replaying the log after a restart dispatches old attempts again.
     ReplayFires = "replay-fires",
@@ -280,8 +318,6 @@ bugs! {
     MoreMoves = "more-moves",
     /// Seeded bug: tasks of a paused application are delivered.
     PausedAppCalled = "paused-app-called",
-    /// Seeded bug: a target's circuit breaker never opens, however many deliveries fail.
-    BreakerNeverOpens = "breaker-never-opens",
     /// Seeded bug: a shard's owner omits its epoch when it has another node deliver a task.
     RemoteAttemptWithoutEpoch = "errand-without-epoch",
     /// Seeded bug: a jump of the wall clock is trusted immediately.

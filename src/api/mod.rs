@@ -21,6 +21,7 @@
 //! `routes.rs` registers every handler, and `openapi/` completes the OpenAPI document.
 //! [`response_types`] exports the response types for clients.
 
+mod app_settings;
 mod apps;
 pub mod bridges;
 mod cluster;

@@ -14,6 +14,7 @@
 //!   `RawValue` cannot be read below `#[serde(flatten)]` or `#[serde(untagged)]`; such types use
 //!   `deserialize_fields!`. Parse responses from their text, not from a `Value`.
 
+pub use super::app_settings::AppSettings;
 pub use super::apps::{AppView, Apps};
 pub use super::bridges::{BridgePause, BridgeStatus, Bridges, NamedBridge};
 pub use super::cluster::check::{CheckView, FindingView};

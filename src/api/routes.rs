@@ -17,8 +17,8 @@ use super::request::query_validation::{self, AllowedQueryParams};
 use super::request::{access_log, auth};
 use super::types::problem::{Kind, Problem};
 use super::{
-    apps, bridges, cluster, endpoints, feed, legacy, notifications, openapi, queues, schedules,
-    sessions, shard_sets, signing_keys, targets, tasks, tokens,
+    app_settings, apps, bridges, cluster, endpoints, feed, legacy, notifications, openapi, queues,
+    schedules, sessions, shard_sets, signing_keys, targets, tasks, tokens,
 };
 use crate::api::request::ApiState;
 
@@ -137,6 +137,7 @@ pub(super) fn routes_with_openapi() -> (Router<Arc<ApiState>>, utoipa::openapi::
         .routes(routes!(apps::list))
         .routes(routes!(apps::pause))
         .routes(routes!(apps::resume))
+        .routes(routes!(app_settings::get, app_settings::put))
         .routes(routes!(signing_keys::list, signing_keys::create))
         .routes(routes!(signing_keys::revoke))
         .routes(routes!(endpoints::list))

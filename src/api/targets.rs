@@ -1,5 +1,5 @@
 //! `GET /v1/targets`: circuit breaker state, concurrency limit and backlog of each target on this
-//! node.
+//! node, and the deliveries that any node holds back.
 
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
@@ -13,6 +13,7 @@ use crate::api::request::propose::json;
 use crate::api::types::problem::ApiResult;
 use crate::executor::{BreakerState, TargetView};
 use crate::model::{NodeId, Span};
+use crate::raft::DeliveryHold;
 
 /// The status of a delivery target that this node is sending to, or recently sent to.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
@@ -23,7 +24,7 @@ pub struct TargetStatusDto {
     /// The circuit breaker state. `closed`: normal operation. `open`: the target failed too often,
     /// so due attempts wait. `half_open`: a few probe deliveries are allowed.
     pub breaker: Cow<'static, str>,
-    /// The time until an open circuit breaker allows probe deliveries.
+    /// The time until an open circuit breaker lets a retry probe the target.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub tried_again_in: Option<Span>,
@@ -44,6 +45,38 @@ pub struct TargetStatusDto {
 pub struct Targets {
     pub node: NodeId,
     pub targets: Vec<TargetStatusDto>,
+    /// The deliveries that the nodes hold back; up to 100 holds for each node that responds.
+    #[serde(default)]
+    pub holds: Vec<HoldDto>,
+}
+
+/// Deliveries that one node holds back.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[schema(as = Hold)]
+pub struct HoldDto {
+    pub node: NodeId,
+    pub target: String,
+    /// `key`, `path`, `endpoint`, `application` or `origin`.
+    pub scope: String,
+    /// `outage`, `overload`, `hanging`, `per_target`, `total`, `endpoint_limit` or `node_refused`.
+    pub cause: String,
+    /// The number of attempts that wait on the node. More may be in the backlog on disk.
+    pub queued: u64,
+    /// Names the scope, the evidence and the remedy.
+    pub explanation: String,
+}
+
+impl HoldDto {
+    fn new(node: NodeId, hold: DeliveryHold) -> HoldDto {
+        HoldDto {
+            node,
+            explanation: hold.explain(node),
+            target: hold.target,
+            scope: hold.scope,
+            cause: hold.cause,
+            queued: hold.queued,
+        }
+    }
 }
 
 impl TargetStatusDto {
@@ -73,5 +106,14 @@ pub async fn list(State(api): State<Arc<ApiState>>) -> ApiResult {
     let now = api.clock.steady();
     let dto = |view| TargetStatusDto::new(view, now);
     let targets = (api.targets)().into_iter().map(dto).collect();
-    Ok(json(&Targets { node, targets }))
+
+    let mut holds = Vec::new();
+    for (node, of_node) in api.cluster()?.delivery_holds(None).await {
+        holds.extend(of_node.into_iter().map(|hold| HoldDto::new(node, hold)));
+    }
+    Ok(json(&Targets {
+        node,
+        targets,
+        holds,
+    }))
 }

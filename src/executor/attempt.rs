@@ -1,6 +1,7 @@
 //! Runs one attempt, on this node or on others, from when it gets a concurrency permit until its
 //! outcome has been reported.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use super::context::ExecutorContext;
@@ -36,7 +37,7 @@ impl ExecutorContext {
         let wall_us = self.clock.wall_us();
         let wall = Time(wall_us / 1000);
         let routing = self.routing(&prepared);
-        let (decision, waited_for, lease_expiry, has_detour) = {
+        let (decision, waited_for, lease_expiry, has_detour, is_suspected) = {
             let key = &prepared.key;
             let reference = prepared.reference;
             let monotonic = self.clock.steady();
@@ -53,6 +54,7 @@ impl ExecutorContext {
                 waited_for,
                 core.lease_expiry(),
                 core.detours.contains(&key.target) || core.detours.lost_by(reference.id).is_some(),
+                core.refusals.is_suspected(key),
             )
         };
         match decision {
@@ -71,9 +73,18 @@ impl ExecutorContext {
             start,
             routing,
         };
+        let may_rotate = self.may_rotate(&prepared, routing)
+            && slot.permit.is_some()
+            && slot.choice != PlacementChoice::Unavailable;
+
         // The rare paths are boxed, because their futures are large.
         let event = if has_detour && let Some(suspect) = route.suspect(&slot.choice) {
             Box::pin(route.try_other_nodes(suspect, None, slot)).await
+        } else if may_rotate
+            && (is_suspected || key.kind().is_retry())
+            && let ControlFlow::Break(event) = Box::pin(route.rotate(&prepared, slot)).await
+        {
+            event
         } else if slot.is_remote() {
             let event = Box::pin(self.execute_remotely(prepared, start, lease_expiry, slot)).await;
             match (event, &slot.choice) {
@@ -104,6 +115,14 @@ impl ExecutorContext {
             }
             route.finish(self.settings.node, first, slot).await
         };
+
+        if may_rotate
+            && slot.feedback.was_sent()
+            && let Some(event) = &event
+            && (is_suspected || matches!(event, LogEvent::Failed(_)))
+        {
+            route.record_sender(event);
+        }
         let event = event.map(|event| self.discount(event, &key, level));
         match event {
             // Ignore a send error. The outcome channel closes only at shutdown, and the cluster

@@ -6,10 +6,12 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-use super::prepare::flow_key;
+use super::prepare::{flow_of_attempt, flow_of_task};
 use super::{AttemptId, Executor};
 use crate::model::{Change, Fence, Seq, Spec, Task};
-use crate::raft::{AttemptRejection, ExecutorHooks, RemoteAttempt, RemoteOutcome, TargetProblem};
+use crate::raft::{
+    AttemptRejection, DeliveryHold, ExecutorHooks, RemoteAttempt, RemoteOutcome, TargetProblem,
+};
 use crate::state::{ActiveEndpoint, OpenAttempt, ShardRelease};
 
 /// Maximum number of attempts read from the replicated state per query from the lost-attempt
@@ -118,11 +120,7 @@ impl ExecutorHooks for Executor {
         for (n, dispatch) in sample.into_iter().zip(found) {
             // Skip an attempt that has ended in the meantime; it is not lost.
             let Some(dispatch) = dispatch else { continue };
-            let key = flow_key(
-                &dispatch.key.app,
-                dispatch.endpoint,
-                &Spec::decode(&dispatch.spec),
-            );
+            let key = flow_of_attempt(&dispatch, &Spec::decode(&dispatch.spec));
             let position = (open[n].at, open[n].seq);
             known[n] =
                 core.flows.has_spilled(&key, position) || core.is_tracked(&open[n], monotonic);
@@ -153,9 +151,26 @@ impl ExecutorHooks for Executor {
     }
 
     fn key_rate_wait(&self, task: &Task, endpoint: Option<Arc<ActiveEndpoint>>) -> Duration {
-        let key = flow_key(&task.key.app, endpoint, &Spec::decode(&task.spec));
+        let key = flow_of_task(task, endpoint);
         let monotonic = self.context.clock.steady();
         self.context.lock().flows.key_rate_wait(&key, monotonic)
+    }
+
+    fn hold_of(&self, task: &Task, endpoint: Option<Arc<ActiveEndpoint>>) -> Option<DeliveryHold> {
+        let key = flow_of_task(task, endpoint);
+        let monotonic = self.context.clock.steady();
+        self.context.lock().flows.hold_of(&key, monotonic)
+    }
+
+    fn holds(&self) -> Vec<DeliveryHold> {
+        let monotonic = self.context.clock.steady();
+        let core = self.context.lock();
+        let mut holds = Vec::from_iter(core.refusals.holds().take(DeliveryHold::LISTED_MAX / 2));
+        holds.extend(
+            core.flows
+                .holds(DeliveryHold::LISTED_MAX - holds.len(), monotonic),
+        );
+        holds
     }
 
     fn target_problem(
@@ -163,7 +178,7 @@ impl ExecutorHooks for Executor {
         task: &Task,
         endpoint: Option<Arc<ActiveEndpoint>>,
     ) -> Option<TargetProblem> {
-        let key = flow_key(&task.key.app, endpoint, &Spec::decode(&task.spec));
+        let key = flow_of_task(task, endpoint);
         let monotonic = self.context.clock.steady();
         self.context.lock().flows.target_problem(&key, monotonic)
     }

@@ -15,7 +15,7 @@ use super::prepared_attempt::PreparedAttempt;
 #[cfg(feature = "otlp")]
 use super::spans::AttemptSpan;
 use super::{AttemptId, outcome};
-use crate::model::{Again, CodecError, LogEvent, StatusRules, Target, Time, Wait};
+use crate::model::{Again, CodecError, LogEvent, Span, StatusRules, Target, Time, Wait};
 
 /// The cause recorded when an attempt is redispatched because its node could not send the request.
 /// The value is stored in the log.
@@ -100,6 +100,12 @@ impl ExecutorContext {
             return Ok((given_up, TargetFeedback::NONE));
         }
         let endpoint = prepared.dispatch.endpoint.clone();
+        let is_202_final = prepared.spec.as_ref().is_ok_and(|spec| {
+            spec.accept_timeout
+                .map_or(prepared.dispatch.done_on_202, |timeout| {
+                    timeout == Span::ZERO
+                })
+        });
         let in_flight = match self.start_delivery(*prepared, start.0, connect_timeout) {
             Ok(in_flight) => in_flight,
             Err(reason) => {
@@ -139,7 +145,13 @@ impl ExecutorContext {
             lost,
             ..outcome::feedback(&delivered, rules, took)
         };
-        let event = report.delivered(delivered, rules, self.clock.wall(), &self.metrics);
+        let event = report.delivered(
+            delivered,
+            rules,
+            is_202_final,
+            self.clock.wall(),
+            &self.metrics,
+        );
         Ok((event, feedback))
     }
 

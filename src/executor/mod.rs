@@ -72,6 +72,7 @@ mod timer;
 mod upkeep;
 
 use prometheus_client::metrics::histogram::Histogram;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -189,6 +190,21 @@ impl Executor {
     pub fn targets(&self) -> Vec<TargetView> {
         let steady = self.context.clock.steady();
         self.context.lock().flows.target_views(steady)
+    }
+
+    /// Returns the number of attempts that flow control holds, by scope and cause.
+    pub(crate) fn held_counts(&self) -> BTreeMap<(&'static str, &'static str), usize> {
+        // One series is always there, so that a sum over the metric is 0 and not absent.
+        let mut counts = BTreeMap::from([(("origin", "per_target"), 0)]);
+        for (scope, cause, queued) in self.context.lock().flows.held_counts() {
+            *counts.entry((scope, cause)).or_default() += queued;
+        }
+        counts
+    }
+
+    /// Returns the number of paths whose receiver fails only this node's requests.
+    pub(crate) fn refused_paths(&self) -> usize {
+        self.context.lock().refusals.holds().count()
     }
 
     /// Returns how many attempts had this result since the executor started.

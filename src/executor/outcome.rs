@@ -1,5 +1,6 @@
 //! Classifies a delivery result (success, retry or permanent failure) and builds the outcome event.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -17,6 +18,9 @@ use crate::raft::TargetHealth;
 
 /// Cap on `Retry-After` and `Horolog-Snooze`, so that a receiver cannot postpone a task indefinitely.
 const RETRY_AFTER_MAX: Span = Span::days(31);
+
+/// The years 2001 to 2286 as Unix times. No receiver asks for a delay of that many seconds.
+const UNIX_SECONDS: Range<u64> = 1_000_000_000..10_000_000_000;
 
 /// The classification of a delivery result.
 #[derive(Debug, PartialEq, Eq)]
@@ -72,7 +76,13 @@ fn classify(delivered: &DeliveryResult, rules: &StatusRules, now: Time) -> Class
                 header.unwrap_or_default()
             ),
         ),
-        None => failed(AttemptResult::FailedStatus, format!("HTTP {status}")),
+        None => {
+            let error = match &delivered.location {
+                Some(url) => format!("HTTP {status}, a redirect to {url}, which is not followed"),
+                None => format!("HTTP {status}"),
+            };
+            failed(AttemptResult::FailedStatus, error)
+        }
     }
 }
 
@@ -85,7 +95,7 @@ fn snooze_delay(delivered: &DeliveryResult) -> Option<Span> {
         .then(|| delay.min(RETRY_AFTER_MAX))
 }
 
-/// Derives the feedback for the target's circuit breaker and concurrency limit. A 4xx or a snooze
+/// Derives the feedback for flow control. A 4xx or a snooze
 /// concerns only this request, so the target counts as healthy. A request that was never sent gives no signal.
 pub(super) fn feedback(
     delivered: &DeliveryResult,
@@ -100,7 +110,7 @@ pub(super) fn feedback(
         (Some(kind), _) if kind.is_deferral() => (None, None),
         (Some(FailureKind::Handler), 500..) => (Some(false), None),
         (Some(FailureKind::Handler), _) => (Some(true), Some(true)),
-        (Some(_), _) | (None, 503) => (Some(false), Some(false)),
+        (Some(_), _) | (None, 502..=504) => (Some(false), Some(false)),
         (None, 429) => (Some(true), Some(false)),
         (None, 500..) => (Some(false), None),
         (None, _) => (Some(true), Some(true)),
@@ -110,6 +120,7 @@ pub(super) fn feedback(
         has_capacity,
     };
     TargetFeedback {
+        status: delivered.status,
         unreachable: kind == Some(FailureKind::Connect),
         ..TargetFeedback::new(health, took)
     }
@@ -128,13 +139,19 @@ fn attempt_result(kind: FailureKind) -> AttemptResult {
 }
 
 /// Parses `Retry-After`: seconds, or a date in any of the three HTTP formats (RFC 9110, 5.6.7).
-/// Returns `None` for anything else.
+/// Some servers send a Unix time in seconds or milliseconds instead. Returns `None` for anything else.
 pub(super) fn parse_retry_after(value: &str, now: Time) -> Option<Span> {
     let value = value.trim();
     let delay = if value.bytes().all(|byte| byte.is_ascii_digit()) && !value.is_empty() {
         // A number that overflows `u64` is capped as well.
-        value.parse().map_or(RETRY_AFTER_MAX, |seconds: u64| {
-            Span(seconds.saturating_mul(1000))
+        value.parse().map_or(RETRY_AFTER_MAX, |number: u64| {
+            if UNIX_SECONDS.contains(&number) {
+                Time(number * 1000).since(now)
+            } else if UNIX_SECONDS.contains(&(number / 1000)) {
+                Time(number).since(now)
+            } else {
+                Span(number.saturating_mul(1000))
+            }
         })
     } else {
         parse_date(value)?.since(now)
@@ -169,10 +186,14 @@ impl OutcomeBuilder {
         self,
         delivery: DeliveryResult,
         rules: &StatusRules,
+        is_202_final: bool,
         now: Time,
         metrics: &Metrics,
     ) -> LogEvent {
-        let classification = classify(&delivery, rules, now);
+        let classification = match classify(&delivery, rules, now) {
+            Classification::Accepted if is_202_final => Classification::Done,
+            other => other,
+        };
         let mut end = self.end(now);
         end.status = delivery.status;
         end.answer = delivery.body;
@@ -417,5 +438,17 @@ mod tests {
         assert_eq!(&*truncate("añb", 2), "a");
         assert_eq!(&*truncate("añb", 3), "añ");
         assert_eq!(&*truncate("a", 9), "a");
+    }
+
+    #[test]
+    fn retry_after_may_be_a_unix_time() {
+        let now = Time(1_800_000_000_000);
+        for (value, delay) in [
+            ("1800000030", 30_000),
+            ("1800000000250", 250),
+            ("1799999999", 0),
+        ] {
+            assert_eq!(parse_retry_after(value, now), Some(Span(delay)), "{value}");
+        }
     }
 }

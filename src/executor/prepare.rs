@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use super::AttemptId;
 use super::context::ExecutorContext;
-use super::flow::{AttemptRef, FlowKey};
+use super::flow::{AttemptKind, AttemptRef, FlowKey};
 use super::metrics::AttemptResult;
 use super::prepared_attempt::PreparedAttempt;
+use crate::model::limits::ATTEMPTS_DEFAULT;
 use crate::model::{
-    CodecError, NOTIFICATION_HEADER, NormalizedUrl, Placement, Spec, Target, Time,
+    CodecError, NOTIFICATION_HEADER, NormalizedUrl, Placement, Retry, Spec, Target, Task, Time,
     notification_sender,
 };
 use crate::state::{ActiveEndpoint, Dispatch};
@@ -43,13 +44,10 @@ impl ExecutorContext {
                     return Err(Box::new((key, reference)));
                 };
                 let spec = Spec::decode(&dispatch.spec);
-                let key = key.unwrap_or_else(|| {
-                    flow_key(&dispatch.key.app, dispatch.endpoint.clone(), &spec)
-                });
+                let key = key.unwrap_or_else(|| flow_of_attempt(&dispatch, &spec));
                 let expires_at = spec.as_ref().ok().and_then(|spec| spec.expires_at);
                 let reference = AttemptRef {
                     bytes: dispatch.spec.len(),
-                    has_failed: dispatch.has_failed,
                     deadline: start_deadline(&dispatch, &spec),
                     expires_at: expires_at.filter(|_| dispatch.may_expire),
                     ..reference
@@ -113,15 +111,41 @@ fn start_deadline(dispatch: &Dispatch, spec: &Result<Spec, CodecError>) -> Optio
         .min()
 }
 
-pub(super) fn flow_key(
+pub(super) fn flow_of_attempt(dispatch: &Dispatch, spec: &Result<Spec, CodecError>) -> FlowKey {
+    let spec = spec.as_ref().ok();
+    let kind = attempt_kind(spec, dispatch.tries, dispatch.failures > 0);
+    flow_key(&dispatch.key.app, dispatch.endpoint.clone(), spec, kind)
+}
+
+/// Returns the flow of a task's current or next attempt.
+pub(super) fn flow_of_task(task: &Task, endpoint: Option<Arc<ActiveEndpoint>>) -> FlowKey {
+    let spec = Spec::decode(&task.spec).ok();
+    let kind = attempt_kind(spec.as_ref(), task.tries, task.error.is_some());
+    flow_key(&task.key.app, endpoint, spec.as_ref(), kind)
+}
+
+fn attempt_kind(spec: Option<&Spec>, tries: u32, has_failed: bool) -> AttemptKind {
+    let retry = spec.and_then(|spec| spec.retry.as_ref());
+    let is_last = tries.saturating_add(1) >= retry.map_or(ATTEMPTS_DEFAULT, Retry::attempts);
+    match (has_failed, is_last) {
+        (false, false) => AttemptKind::First,
+        (false, true) => AttemptKind::Only,
+        (true, false) => AttemptKind::Retry,
+        (true, true) => AttemptKind::LastRetry,
+    }
+}
+
+fn flow_key(
     app: &Arc<str>,
     endpoint: Option<Arc<ActiveEndpoint>>,
-    spec: &Result<Spec, CodecError>,
+    spec: Option<&Spec>,
+    kind: AttemptKind,
 ) -> FlowKey {
-    let spec = spec.as_ref().ok();
+    let mut example_url = None;
     let target = match spec.map(|spec| &spec.target) {
         Some(Target::Http(http)) => {
             let url = NormalizedUrl::parse(&http.url);
+            example_url = Some(url.as_str().into());
             (url.origin().into(), url.path_class())
         }
         target => (target.and_then(target_of).unwrap_or_default().into(), 0),
@@ -135,11 +159,16 @@ pub(super) fn flow_key(
     });
     let sender = match spec.map(|spec| &spec.target) {
         Some(Target::Http(http)) if http.headers.contains_key(NOTIFICATION_HEADER) => {
+            // The path of a chat's webhook is its secret.
+            example_url = None;
             notification_sender(app)
         }
         _ => app.clone(),
     };
-    FlowKey::new(sender, target, endpoint)
+
+    let mut key = FlowKey::new(sender, target, endpoint, kind);
+    key.example_url = example_url;
+    key
 }
 
 /// Returns the key that identifies a target: `scheme://host:port`, `handler:bean.method` or

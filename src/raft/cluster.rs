@@ -1,13 +1,14 @@
 //! [`Cluster`], the interface through which higher layers read state, commit events and manage the
 //! cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, btree_set};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use super::common::control_loop::ControlLoops;
 use super::common::local_status::LocalStatus;
 use super::common::remote_attempt::RemoteAttempt;
+use super::common::target_health::DeliveryHold;
 use super::consensus::history::ClusterEvent;
 use super::consensus::published_memos::PublishedMemos;
 use super::consensus::replica::Replica;
@@ -276,12 +277,27 @@ impl Cluster {
         &self,
         query: &ProblemQuery,
     ) -> BTreeMap<NodeId, DeliveryProblems> {
+        self.0
+            .forward
+            .delivery_problems(self.delivering_nodes(), query)
+            .await
+    }
+
+    /// Asks the live nodes which deliveries they hold back, or why they hold back those of `task`.
+    pub(crate) async fn delivery_holds(
+        &self,
+        task: Option<crate::model::Key>,
+    ) -> BTreeMap<NodeId, Vec<DeliveryHold>> {
+        self.0
+            .forward
+            .delivery_holds(self.delivering_nodes(), &task)
+            .await
+    }
+
+    fn delivering_nodes(&self) -> btree_set::IntoIter<NodeId> {
         let live = self.live_nodes().live.into_iter().map(|node| node.node);
         // A node that is draining or cut off is not live, but may still deliver.
-        let nodes: BTreeSet<NodeId> = live.chain([self.node()]).collect();
-        (self.0.forward)
-            .delivery_problems(nodes.into_iter(), query)
-            .await
+        BTreeSet::from_iter(live.chain([self.node()])).into_iter()
     }
 
     /// Waits until new queue tasks may be available for workers to fetch.

@@ -54,7 +54,7 @@ pub use common::retention::Retention;
 pub use common::runner::{BlockingRunner, TokioRunner};
 pub use common::runtime::{random_below, seed_rng};
 pub use common::store_dir::{FsStoreDir, StoreDir};
-pub use common::target_health::{TargetHealth, TargetProblem};
+pub use common::target_health::{DeliveryHold, TargetHealth, TargetProblem};
 pub use common::timing::{Timing, TimingProfile};
 pub use common::watch::Watch;
 pub use consensus::data_dir::check_consistency;

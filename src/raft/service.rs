@@ -186,6 +186,7 @@ impl RpcService {
             kind::DELIVERY_PROBLEMS => {
                 encode_response(&forward.local_delivery_problems(&decode(body)?))
             }
+            kind::DELIVERY_HOLDS => encode_response(&forward.local_delivery_holds(&decode(body)?)),
             kind::FEED => encode_response(&forward.read_local_feed(decode(body)?).await),
             kind::ADMIN_COMMAND => encode_result(members.execute(decode(body)?).await),
             kind::DRAIN => encode_result(members.drain_local(decode(body)?).await),

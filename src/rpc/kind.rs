@@ -47,4 +47,5 @@ kinds! {
     FEED = 34 Snapshot,
     QUERY = 35 Work,
     DELIVERY_PROBLEMS = 36 Forward,
+    DELIVERY_HOLDS = 37 Forward,
 }

@@ -31,7 +31,7 @@ enum Decision {
 const READS: &[&str] = &[
     "GET /livez", "GET /readyz", "GET /metrics", "GET /openapi.json", "GET /uuid", "GET /v1/me", "POST /v1/sessions",
     "GET /v1/apps", "GET /v1/apps/{app}/keys", "GET /v1/audit", "GET /v1/bridges", "GET /v1/cluster",
-    "GET /v1/apps/{app}/endpoints", "GET /v1/apps/{app}/endpoints/{name}",
+    "GET /v1/apps/{app}/settings", "GET /v1/apps/{app}/endpoints", "GET /v1/apps/{app}/endpoints/{name}",
     "GET /v1/notification-rules", "GET /v1/apps/{app}/notification-rules/{name}",
     "GET /v1/cluster/schedule-limits",
     "GET /v1/calendars", "GET /v1/calendars/{name}", "GET /v1/calendars/{name}/history",
@@ -101,6 +101,7 @@ fn decisions(lease: &Value, url: &str) -> Vec<(&'static str, Decision)> {
         ("PUT /v1/apps/{app}/notification-rules/{name}", Denied(json!({ "url": url, "failures": 1 }))),
         ("DELETE /v1/apps/{app}/notification-rules/{name}", none()),
         ("POST /v1/apps/{app}/notification-rules/{name}/test", none()),
+        ("PUT /v1/apps/{app}/settings", Denied(json!({ "done_on_202": true }))),
         ("POST /v1/apps/{app}/pause", none()),
         ("POST /v1/apps/{app}/resume", none()),
         ("POST /v1/schedules", Denied(schedule("bank.new"))),

@@ -53,6 +53,7 @@ fn openapi_lists_every_route() {
         ("/v1/apps", &["get"]),
         ("/v1/apps/{app}/pause", &["post"]),
         ("/v1/apps/{app}/resume", &["post"]),
+        ("/v1/apps/{app}/settings", &["get", "put"]),
         ("/v1/targets", &["get"]),
         ("/submit", &["post"]),
         ("/uuid", &["get"]),

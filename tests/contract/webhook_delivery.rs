@@ -264,7 +264,13 @@ fn redirect_fails_and_is_not_followed() {
     });
     node.submit(&with(task("c-redirect", "a", &url), fast_retry(2)));
     let dead = node.wait_stage("c-redirect", "a", "dead");
-    assert!(dead["error"].as_str().unwrap().contains("307"), "{dead}");
+    assert!(
+        dead["error"]
+            .as_str()
+            .unwrap()
+            .contains("HTTP 307, a redirect to http://"),
+        "{dead}"
+    );
     assert_eq!(receiver().seen("/redirect").len(), 2);
     assert!(receiver().seen("/redirected").is_empty());
 }
@@ -544,4 +550,54 @@ fn snooze_spends_an_attempt_below_feature_level_12() {
     assert_eq!(node.wait_stage("a", "a", "dead")["error"], "snoozed");
     let gaps = gaps(&receiver().seen("/snooze-old"));
     assert!(gaps.len() == 1 && gaps[0] >= 300, "{gaps:?}");
+}
+
+#[test]
+fn task_or_application_can_take_202_for_done() {
+    let mut node = Node::single(&[]);
+    let url = receiver().on("/always-202", |_| Reply::Status(202));
+    let set = node.cli(&["app", "settings", "lenient", "--done-on-202", "true"]);
+    assert_eq!(set.stdout, "done_on_202: true\n", "{set:?}");
+    node.crash_and_restart();
+
+    for (app, id, options, stage) in [
+        ("lenient", "a", json!({}), "done"),
+        (
+            "lenient",
+            "b",
+            json!({ "accept_timeout": "1h" }),
+            "accepted",
+        ),
+        ("strict", "a", json!({}), "accepted"),
+        ("strict", "b", json!({ "accept_timeout": "0s" }), "done"),
+    ] {
+        node.submit(&with(task(app, id, &url), options));
+        node.wait_stage(app, id, stage);
+    }
+
+    node.send("PUT", "/v1/apps/lenient/settings", &[], &json!({}))
+        .expect(200);
+    node.submit(&task("lenient", "c", &url));
+    node.wait_stage("lenient", "c", "accepted");
+}
+
+#[test]
+fn number_of_applications_with_settings_is_limited() {
+    let node = Node::single(&[]);
+    let put = |app: usize, value: bool| {
+        node.send(
+            "PUT",
+            &format!("/v1/apps/a{app}/settings"),
+            &[],
+            &json!({ "done_on_202": value }),
+        )
+    };
+    for app in 0..1_000 {
+        put(app, true).expect(200);
+    }
+
+    let detail = put(1_000, true).problem(422);
+    assert!(detail.contains("applications with settings"), "{detail}");
+    put(0, false).expect(200);
+    put(1_000, true).expect(200);
 }

@@ -263,11 +263,16 @@ fn origin(stream: &Stream) -> String {
 }
 
 fn endpoint(stream: &Stream, policy: KeyPolicy) -> KeepMemo {
-    let per_key = match policy {
-        KeyPolicy::RatePerSecond(count) => json!({ "label": "key", "rate": format!("{count}/s") }),
-        KeyPolicy::Ordered => json!({ "label": "key", "ordered": true }),
+    let url = origin(stream);
+    let settings = match policy {
+        KeyPolicy::RatePerSecond(count) => {
+            json!({ "url": url, "per_key": { "label": "key", "rate": format!("{count}/s") } })
+        }
+        KeyPolicy::Ordered => json!({ "url": url, "per_key": { "label": "key", "ordered": true } }),
+        KeyPolicy::SharedRatePerSecond(count) => {
+            json!({ "url": url, "rate": format!("{count}/s") })
+        }
     };
-    let settings = json!({ "url": origin(stream), "per_key": per_key });
     KeepMemo {
         name: Endpoint::memo_name(&key(0, stream, 0).app, "api").into(),
         if_version: 0,

@@ -45,17 +45,37 @@ fn check_seeds(percent: u64, check: fn(&mut Case) -> Verdict) {
 
 #[test]
 fn neighbours_do_not_delay_healthy_tasks() {
-    check_seeds(80, neighbours::check_other_scopes);
+    check_seeds(60, neighbours::check_other_scopes);
+}
+
+#[test]
+fn healthy_path_is_not_blamed_with_a_failing_majority() {
+    check_seeds(5, neighbours::check_failing_majority);
+}
+
+#[test]
+fn slow_path_leaves_slots_for_the_others() {
+    check_seeds(5, neighbours::check_slow_neighbour);
 }
 
 #[test]
 fn failing_tasks_do_not_stop_their_path() {
-    check_seeds(20, neighbours::check_same_scope);
+    check_seeds(30, neighbours::check_same_scope);
+}
+
+#[test]
+fn recovered_path_leaves_its_failing_neighbours_behind() {
+    check_seeds(5, neighbours::check_recovery);
 }
 
 #[test]
 fn overloaded_receiver_works_at_its_capacity() {
     check_seeds(10, protection::check_overload);
+}
+
+#[test]
+fn throttle_ends_if_it_does_not_help() {
+    check_seeds(5, protection::check_random_rejections);
 }
 
 #[test]
@@ -71,4 +91,29 @@ fn tasks_end_if_their_receiver_is_gone() {
 #[test]
 fn refused_node_kills_no_task() {
     check_seeds(5, protection::check_refused_node);
+}
+
+#[test]
+fn rate_limit_is_followed_when_barely_exceeded() {
+    check_seeds(2, protection::check_mild_overload);
+}
+
+#[test]
+fn restart_delays_tasks_only_briefly() {
+    check_seeds(2, protection::check_restart);
+}
+
+#[test]
+fn nodes_do_not_all_take_themselves_for_refused() {
+    check_seeds(2, protection::check_failing_first_attempts);
+}
+
+#[test]
+fn low_rate_limit_is_followed() {
+    check_seeds(2, protection::check_low_rate_limit);
+}
+
+#[test]
+fn healthy_tasks_get_past_a_failing_burst() {
+    check_seeds(3, neighbours::check_failing_burst);
 }

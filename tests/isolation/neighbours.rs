@@ -45,41 +45,116 @@ pub fn check_other_scopes(case: &mut Case) -> Verdict {
         together.streams.push(neighbour(case, number, shared));
     }
 
-    let expected = case.run(&alone).remove(0);
-    let actual = case.run(&together).remove(0);
-    compare(
-        &expected,
-        &actual,
-        allowed_delay(&together),
-        together.duration,
-    )
+    compare_runs(case, &alone, &together, allowed_delay(&together))
+}
+
+/// Adds many paths or keys that all fail, so that they make up most of the scope around them.
+pub fn check_failing_majority(case: &mut Case) -> Verdict {
+    let mut alone = healthy_workload(case);
+    alone.endpoint = case.pick(&[None, Some(KeyPolicy::RatePerSecond(50))]);
+    alone.streams[0].interval = case.pick(&[10 * SECOND, 30 * SECOND]);
+    alone.streams[0].batch = 10;
+
+    let mut failing = failing_stream(any_failure(case), case);
+    failing.interval = 300;
+    failing.keys = 1..1 + case.pick(&[3, 15]);
+    if case.one_in(2) {
+        // Once a path has succeeded, any number of others may begin to fail together.
+        alone.streams[0].period.start = SECOND;
+        alone.nodes = 1;
+        (failing.interval, failing.batch) = (10 * SECOND, case.pick(&[30, 100]));
+        failing.keys = 1..1 + failing.batch;
+        failing.fault.as_mut().unwrap().period.start = 30 * SECOND;
+    }
+    if alone.endpoint.is_none() {
+        failing.paths = failing.keys.clone();
+    }
+
+    let mut together = alone.clone();
+    together.streams.push(failing);
+    compare_runs(case, &alone, &together, allowed_delay(&together))
+}
+
+/// Adds a slow path that wants all slots of the origin. A steady stream must keep its own, and a
+/// small new one must find some.
+pub fn check_slow_neighbour(case: &mut Case) -> Verdict {
+    let mut alone = healthy_workload(case);
+    alone.nodes = 1;
+    alone.streams[0] = if case.one_in(2) {
+        Stream::healthy(45 * SECOND..BUSY_PERIOD)
+    } else {
+        let batch = case.pick(&[1, 20]);
+        Stream {
+            batch,
+            interval: 100 * batch,
+            latency: Latency::Fixed(SECOND),
+            ..Stream::healthy(SECOND..BUSY_PERIOD)
+        }
+    };
+
+    let mut slow = failing_stream(Failure::Hang, case);
+    slow.period.start += 10 * SECOND;
+    slow.app = case.below(2);
+    slow.paths = 1..2;
+    (slow.interval, slow.batch) = case.pick(&[(BUSY_PERIOD, 300), (100, 1)]);
+    slow.latency = Latency::Fixed(9 * SECOND);
+    slow.fault.take_if(|_| case.one_in(2));
+
+    let mut together = alone.clone();
+    together.streams.push(slow);
+    compare_runs(case, &alone, &together, SECOND)
 }
 
 /// Adds failing tasks to the same path and key.
 pub fn check_same_scope(case: &mut Case) -> Verdict {
     let mut alone = healthy_workload(case);
-    alone.streams[0].period.start = SECOND;
-    alone.streams[0].batch = 1;
-    let healthy = &alone.streams[0];
+    let healthy = &mut alone.streams[0];
+    healthy.period.start = SECOND;
+    healthy.batch = 1;
+    healthy.interval = healthy.interval.min(5 * SECOND);
 
-    let mut failing = Stream::healthy(SECOND + case.below(20 * SECOND)..BUSY_PERIOD);
     let is_minority = healthy.interval < SECOND;
     let failure = if is_minority {
-        failing.interval = healthy.interval * case.pick(&[4, 10, 20]);
         any_failure(case)
     } else {
-        failing.interval = healthy.interval.div_ceil(case.pick(&[2, 10, 25])).max(100);
         case.pick(&[Failure::Status(500), Failure::Status(502), Failure::Reset])
     };
+    let mut failing = failing_stream(failure, case);
     if failure == Failure::Hang {
         // First attempts alone must not exhaust `callbacks.per_target`.
-        failing.interval = failing.interval.max(2 * SECOND);
+        healthy.latency = Latency::Fixed(50);
+        (failing.interval, failing.batch) = case.pick(&[
+            (2 * SECOND, 1),
+            (500, 1),
+            (10 * SECOND, 20),
+            (BUSY_PERIOD, 40),
+        ]);
+    } else if is_minority {
+        failing.interval = healthy.interval * case.pick(&[4, 10, 20]);
+    } else {
+        let shortest = if failure == Failure::Status(500) {
+            70
+        } else {
+            200
+        };
+        failing.interval = (healthy.interval / case.pick(&[2, 25, 70])).max(shortest);
     }
-    failing.fault = Some(Fault {
-        failure,
-        affects: Affected::All,
-        period: FOREVER,
-    });
+
+    if !is_minority && failure == Failure::Status(500) && case.one_in(2) {
+        // A backlog must not be worked off at the rate of probes once some of it has succeeded.
+        failing.period = SECOND..5 * SECOND;
+        failing.interval = 4;
+        healthy.period = failing.period.clone();
+        healthy.interval = 200;
+        healthy.latency = failing.latency;
+    }
+
+    if case.one_in(3) {
+        // A rate also makes the planner trigger fewer tasks ahead. This one leaves room for all retries.
+        let busiest_second = failing.per_second().max(failing.batch as f64);
+        let rate = 3.0 * healthy.per_second() + 8.0 * busiest_second;
+        alone.endpoint = Some(KeyPolicy::SharedRatePerSecond(rate as u64));
+    }
 
     let mut together = alone.clone();
     together.streams.push(failing);
@@ -88,10 +163,92 @@ pub fn check_same_scope(case: &mut Case) -> Verdict {
     } else {
         UNTRIED_WAIT_MAX
     };
+    compare_runs(case, &alone, &together, allowed)
+}
 
-    let expected = case.run(&alone).remove(0);
-    let actual = case.run(&together).remove(0);
-    compare(&expected, &actual, allowed, together.duration)
+/// Puts a burst of tasks that hang or are turned away in front of the healthy ones on the same path.
+pub fn check_failing_burst(case: &mut Case) -> Verdict {
+    let failure = case.pick(&[Failure::Hang, Failure::Status(429), Failure::Status(503)]);
+    let mut failing = failing_stream(failure, case);
+    (failing.interval, failing.batch) = (BUSY_PERIOD, 400);
+    let workload = Workload {
+        nodes: case.pick(&[1, 3]),
+        streams: vec![Stream::healthy(SECOND..4 * MINUTE), failing],
+        endpoint: None,
+        duration: 4 * MINUTE,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    // At the lowest rate, retries get half of the turns and the oldest tasks a quarter.
+    let expected = if failure == Failure::Hang {
+        200
+    } else {
+        50 * workload.nodes as usize
+    };
+    let tried = tasks
+        .iter()
+        .filter(|task| !task.requests.is_empty())
+        .count();
+    require!(
+        tried >= expected,
+        "only {tried} of {} healthy tasks were tried",
+        tasks.len()
+    );
+    Ok(())
+}
+
+fn failing_stream(failure: Failure, case: &mut Case) -> Stream {
+    Stream {
+        fault: Some(Fault {
+            failure,
+            affects: Affected::All,
+            period: FOREVER,
+        }),
+        ..Stream::healthy(SECOND + case.below(20 * SECOND)..BUSY_PERIOD)
+    }
+}
+
+/// Lets several paths or keys fail, and one of them recover.
+pub fn check_recovery(case: &mut Case) -> Verdict {
+    let failure = any_failure(case);
+    let failing_during = |period| Stream {
+        fault: Some(Fault {
+            failure,
+            affects: Affected::All,
+            period,
+        }),
+        ..Stream::healthy(SECOND..4 * MINUTE)
+    };
+    let recovering = failing_during(case.below(10 * SECOND)..30 * SECOND);
+    let mut others = failing_during(case.below(10 * SECOND)..u64::MAX);
+    others.keys = 1..1 + case.pick(&[1, 3, 10]);
+    let endpoint = case.pick(&[None, Some(KeyPolicy::RatePerSecond(50))]);
+    if endpoint.is_none() {
+        others.paths = others.keys.clone();
+    }
+
+    let workload = Workload {
+        nodes: case.pick(&[1, 3]),
+        streams: vec![recovering, others],
+        endpoint,
+        duration: 4 * MINUTE + SECOND,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let late = tasks
+        .iter()
+        .filter(|task| task.due > 150 * SECOND && !is_on_time(task))
+        .count();
+    require!(
+        late == 0,
+        "{late} tasks were late two minutes after their path had recovered"
+    );
+    Ok(())
+}
+
+fn is_on_time(task: &TaskReport) -> bool {
+    let first = task.requests.first();
+    first.is_some_and(|request| request.start <= task.due + SECOND)
 }
 
 /// Returns one stream that needs at most a third of `callbacks.per_target`.
@@ -238,22 +395,15 @@ fn allowed_delay(workload: &Workload) -> u64 {
         return SECOND + longest_request + healthy.longest_request() + backlog;
     }
 
-    // A steady stream keeps its slots from one newcomer. Otherwise it may have to wait for them.
-    let is_steady = workload.nodes == 1
-        && healthy.interval <= 5 * SECOND
-        && matches!(healthy.latency, Latency::Fixed(_));
-    let is_established = |rival: &Stream| rival.period.start > healthy.period.start + 10 * SECOND;
-    match outside[..] {
-        [rival] if inside.is_empty() && is_steady && is_established(rival) => SECOND,
-        _ => SECOND + longest_request + healthy.longest_request(),
-    }
+    // It may have to wait for its share, because running deliveries keep their slots.
+    SECOND + longest_request + healthy.longest_request()
 }
 
-fn compare(alone: &[TaskReport], together: &[TaskReport], allowed: u64, end: u64) -> Verdict {
-    let is_on_time = |task: &TaskReport| {
-        let first = task.requests.first();
-        first.is_some_and(|request| request.start <= task.due + SECOND)
-    };
+/// Runs both workloads, and compares every attempt of their first stream.
+fn compare_runs(case: &mut Case, alone: &Workload, together: &Workload, allowed: u64) -> Verdict {
+    let end = together.duration;
+    let alone = case.run(alone).remove(0);
+    let together = case.run(together).remove(0);
 
     // An ordered key can fall behind by itself, and the rule covers only work that is on time.
     let pairs = alone.iter().zip(together);

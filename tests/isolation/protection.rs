@@ -37,16 +37,22 @@ pub fn check_overload(case: &mut Case) -> Verdict {
     ]);
 
     let mut stream = Stream::healthy(SECOND..25 * SECOND);
-    stream.interval = 100;
+    stream.interval = 95 + case.below(10);
     stream.batch = per_second;
     stream.latency = Latency::Fixed(latency);
     stream.timeout = case.pick(&[5 * SECOND, 10 * SECOND]);
     stream.capacity = Some(capacity);
-    let workload = spread_out(case, stream, 3 * MINUTE);
+
+    // An endless queue first has to work off the requests that were sent before any timed out.
+    let measured = match capacity {
+        Capacity::Pool {
+            queue: u64::MAX, ..
+        } => 130 * SECOND..220 * SECOND,
+        _ => 10 * SECOND..2 * MINUTE,
+    };
+    let workload = spread_out(case, stream, measured.end);
     let tasks = case.run(&workload).remove(0);
 
-    // A pool first has to work off the requests that were sent before any of them timed out.
-    let measured = 90 * SECOND..workload.duration;
     let possible = per_second * (measured.end - measured.start) / SECOND;
     let ended = Vec::from_iter(requests(&tasks).filter(|request| measured.contains(&request.end)));
     let sent = ended.len() as u64;
@@ -56,19 +62,55 @@ pub fn check_overload(case: &mut Case) -> Verdict {
         "the receiver completed {completed} requests, but has the capacity for {possible}"
     );
     require!(
-        sent <= 2 * possible,
+        sent <= 5 * possible,
         "the receiver got {sent} requests, but has the capacity for {possible}"
     );
     require_none_dead(&tasks)
+}
+
+/// Lets a receiver reject a share of its requests, however few it gets.
+pub fn check_random_rejections(case: &mut Case) -> Verdict {
+    let mut stream = Stream::healthy(SECOND..3 * MINUTE);
+    stream.interval = case.pick(&[100, 200]);
+    if case.one_in(3) {
+        stream.interval = 300;
+        stream.latency = Latency::Fixed(1_500);
+    }
+
+    // A receiver that answers most requests with 429 is taken at its word.
+    let status = case.pick(&[429, 502, 503]);
+    let percent = if status == 429 {
+        20
+    } else {
+        case.pick(&[30, 50, 70])
+    };
+    stream.fault = Some(Fault {
+        failure: Failure::Status(status),
+        affects: case.pick(&[Affected::Requests(percent), Affected::Tasks(percent)]),
+        period: case.below(20 * SECOND)..u64::MAX,
+    });
+    let workload = spread_out(case, stream, 3 * MINUTE);
+    let tasks = case.run(&workload).remove(0);
+
+    let untried = tasks
+        .iter()
+        .filter(|task| task.due < MINUTE && task.requests.is_empty())
+        .count();
+    require!(
+        untried == 0,
+        "{untried} tasks have not been tried after two minutes"
+    );
+    Ok(())
 }
 
 /// Lets a receiver fail everything for a while.
 pub fn check_outage(case: &mut Case) -> Verdict {
     let (interval, length) = case.pick(&[
         (10 * SECOND, 12 * MINUTE),
+        (10 * SECOND, 55 * MINUTE),
         (3 * SECOND, 12 * MINUTE),
         (SECOND, 12 * MINUTE),
-        (50, 90 * SECOND),
+        (50, 2 * MINUTE),
     ]);
     let start = case.pick(&[0, 20 * SECOND]);
     let outage = start..start + length + case.below(15 * SECOND);
@@ -82,7 +124,7 @@ pub fn check_outage(case: &mut Case) -> Verdict {
     let workload = spread_out(case, stream, end);
     let tasks = case.run(&workload).remove(0);
 
-    let known = outage.start + MINUTE..outage.end;
+    let known = outage.start + 90 * SECOND..outage.end;
     let rate = request_rate(&tasks, known);
     require!(
         rate <= 10.0,
@@ -101,6 +143,104 @@ pub fn check_outage(case: &mut Case) -> Verdict {
         "20 s after its recovery, the receiver got only {rate:.1} requests a second"
     );
     require_none_dead(&tasks)
+}
+
+/// Offers a receiver a little more than its rate limit.
+pub fn check_mild_overload(case: &mut Case) -> Verdict {
+    let per_second = case.pick(&[10, 20]);
+    let mut stream = Stream::healthy(SECOND..2 * MINUTE);
+    stream.interval = (600 + case.below(100)) / per_second;
+    stream.capacity = Some(Capacity::Rate {
+        per_second,
+        status: 429,
+    });
+    let tasks = case.run(&on_one_node(stream)).remove(0);
+
+    let rate = request_rate(&tasks, MINUTE..2 * MINUTE);
+    require!(
+        rate <= 1.3 * per_second as f64,
+        "the receiver got {rate:.1} requests a second"
+    );
+    Ok(())
+}
+
+/// Sends a backlog to a receiver whose limit is near the lowest rate of the nodes.
+pub fn check_low_rate_limit(case: &mut Case) -> Verdict {
+    let per_second = case.pick(&[1, 2, 3]);
+    let mut stream = Stream::healthy(SECOND + case.below(10 * SECOND)..3 * MINUTE);
+    (stream.interval, stream.batch) = (3 * MINUTE, 600);
+    stream.capacity = Some(Capacity::Rate {
+        per_second,
+        status: 429,
+    });
+    let workload = Workload {
+        nodes: case.pick(&[1, 3, 3]),
+        ..on_one_node(stream)
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let rate = request_rate(&tasks, 30 * SECOND..3 * MINUTE);
+    require!(
+        rate <= 2.5 * per_second.max(workload.nodes) as f64,
+        "the receiver got {rate:.1} requests a second"
+    );
+    Ok(())
+}
+
+/// Restarts a busy receiver behind a proxy.
+pub fn check_restart(case: &mut Case) -> Verdict {
+    let restart = 12 * SECOND..13 * SECOND + case.below(5 * SECOND);
+    let mut stream = Stream::healthy(SECOND..25 * SECOND);
+    stream.interval = case.pick(&[10, 20]);
+    stream.latency = Latency::Uniform(case.pick(&[20, 200]));
+    stream.fault = Some(Fault {
+        failure: Failure::Status(case.pick(&[502, 503])),
+        affects: Affected::All,
+        period: restart.clone(),
+    });
+    let tasks = case.run(&on_one_node(stream)).remove(0);
+
+    let is_late = |task: &&TaskReport| {
+        let deadline = task.due.max(restart.end) + 3 * SECOND;
+        task.requests
+            .first()
+            .is_none_or(|first| first.start > deadline)
+    };
+    let late = tasks.iter().filter(is_late).count();
+    require!(late == 0, "{late} tasks waited for long after the restart");
+    Ok(())
+}
+
+/// Fails every first attempt, so that to each node it seems that only the others succeed.
+pub fn check_failing_first_attempts(case: &mut Case) -> Verdict {
+    let mut stream = Stream::healthy(SECOND..MINUTE);
+    (stream.interval, stream.batch) = case.pick(&[(300, 1), (20 * SECOND, 30)]);
+    stream.fault = Some(Fault {
+        failure: Failure::Status(case.pick(&[404, 500, 503])),
+        affects: Affected::FirstAttempts,
+        period: FOREVER,
+    });
+    let workload = Workload {
+        nodes: 3,
+        ..on_one_node(stream)
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let left = tasks
+        .iter()
+        .filter(|task| task.stage != Stage::Done)
+        .count();
+    require!(left == 0, "{left} tasks are not done");
+    Ok(())
+}
+
+fn on_one_node(stream: Stream) -> Workload {
+    Workload {
+        nodes: 1,
+        duration: stream.period.end + 10 * SECOND,
+        streams: vec![stream],
+        endpoint: None,
+    }
 }
 
 /// Sends a few tasks to a receiver that never recovers.

@@ -111,6 +111,7 @@ impl Receiver {
         let fault = self.stream.fault.as_ref().filter(|fault| {
             let is_affected = match fault.affects {
                 Affected::All => true,
+                Affected::FirstAttempts => self.requests[task].is_empty(),
                 Affected::Requests(percent) => of_request.below(100) < percent,
                 Affected::Tasks(percent) => of_task.below(100) < percent,
                 Affected::Node(refused) => node == refused,
@@ -120,7 +121,9 @@ impl Receiver {
 
         let failed = |kind| DeliveryResult::failed(kind, "failed");
         match fault.map(|fault| fault.failure) {
-            Some(Failure::Status(500)) => (latency, DeliveryResult::status(500)),
+            Some(Failure::Status(status @ (500 | 502))) => {
+                (latency, DeliveryResult::status(status))
+            }
             Some(Failure::Status(status)) => (REJECTION_LATENCY, DeliveryResult::status(status)),
             Some(Failure::Reset) => (latency, failed(FailureKind::Broken)),
             Some(Failure::Hang) => (u64::MAX, failed(FailureKind::Timeout)),

@@ -27,6 +27,8 @@ pub struct Workload {
 pub enum KeyPolicy {
     RatePerSecond(u64),
     Ordered,
+    /// The key is ignored, and the rate is that of the whole endpoint.
+    SharedRatePerSecond(u64),
 }
 
 /// A series of similar tasks.
@@ -156,6 +158,7 @@ pub enum Failure {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Affected {
     All,
+    FirstAttempts,
     /// This percentage of the requests.
     Requests(u64),
     /// Every request of this percentage of the tasks.

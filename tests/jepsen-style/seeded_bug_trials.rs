@@ -32,13 +32,15 @@ enum Detector {
     Tests(&'static str),
     /// Scripted simulator tests, selected by name.
     Scenario(&'static str),
+    /// The isolation check.
+    Isolation,
     /// Simulator runs: the number of seeds, and the seconds of workload and faults per seed.
     Simulator(u64, u64),
     /// Runs of the fault harness, with the duration of the fault phase in seconds and the fault
     /// families to inject.
     Harness(u64, &'static str),
 }
-use Detector::{Harness, Scenario, Simulator, Tests};
+use Detector::{Harness, Isolation, Scenario, Simulator, Tests};
 
 /// Property test that checks the state machine's invariants after every entry.
 const EACH_ENTRY: Detector = Tests("state::proptests::invariants_hold_after_every_entry");
@@ -143,7 +145,24 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         ],
         Bug::MoreMoves => &[Tests("raft::shards::plan")],
         Bug::PausedAppCalled => &[Tests("executor::core"), SIMULATED],
-        Bug::BreakerNeverOpens => &[Tests("executor::flow::circuit_breaker")],
+        Bug::BreakerNeverOpens
+        | Bug::KeysShareController
+        | Bug::WideBreakerHoldsAll
+        | Bug::WideThrottleHoldsAll
+        | Bug::RetriesCountAsNew
+        | Bug::EveryTimeoutCounts
+        | Bug::FirstAttemptsProbeRarely
+        | Bug::LastRetryProbes
+        | Bug::OverloadIgnored
+        | Bug::MinorityThrottles
+        | Bug::UselessThrottleKept
+        | Bug::RecoveredMemberStaysThrottled
+        | Bug::QueueingIgnored
+        | Bug::SlotsNotShared
+        | Bug::DemandForgotten
+        | Bug::RetriesTakeAllSlots
+        | Bug::RetriesStayOnNode
+        | Bug::RefusalUnnoticed => &[Isolation],
         Bug::RemoteAttemptWithoutEpoch => &[Tests("executor::tests::remote_attempts"), SIMULATED],
         // Only unit tests can catch this bug, because no task is purged during a harness run.
         Bug::RetireDropsPending => &[STATE_MACHINE],
@@ -178,7 +197,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
 pub fn print_table(selection: &str) {
     let words: Vec<&str> = selection.split_whitespace().collect();
     let is_wanted = |detector: &Detector| match detector {
-        Tests(_) | Scenario(_) | Simulator(..) => !words.contains(&"harness"),
+        Tests(_) | Scenario(_) | Isolation | Simulator(..) => !words.contains(&"harness"),
         Harness(..) => !words.contains(&"tests"),
     };
     let names: Vec<&&str> = words
@@ -283,6 +302,7 @@ struct DetectorOutput {
 struct TrialRunner {
     library: Option<PathBuf>,
     simulator: Option<PathBuf>,
+    isolation: Option<PathBuf>,
     /// The failures that each test reports with no seeded bug enabled, by test and seed. There
     /// should be none unless the machine is overloaded.
     baselines: BTreeMap<(Detector, u64), Vec<Finding>>,
@@ -328,6 +348,7 @@ impl TrialRunner {
         let by = match detector {
             Tests(filter) => format!("`{filter}`"),
             Scenario(filter) => format!("simulator, `{filter}`"),
+            Isolation => "isolation check".to_owned(),
             Simulator(seeds, seconds) => format!("simulator, seeds 1–{seeds}, {seconds} s"),
             Harness(_, nemeses) => format!("harness, {nemeses}"),
         };
@@ -363,6 +384,12 @@ impl TrialRunner {
             }
             Scenario(filter) => {
                 Self::run_tests(self.simulator(), &[filter, "--include-ignored"], bug)
+            }
+            Isolation => {
+                let check = self
+                    .isolation
+                    .get_or_insert_with(|| build_test_binary("--test isolation", "isolation"));
+                Self::run_tests(check, &[], bug)
             }
             Simulator(seeds, seconds) => self.simulate(seeds, seconds, bug),
             Harness(seconds, nemeses) => run_harness(seconds, nemeses, seed, bug),

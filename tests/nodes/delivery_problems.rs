@@ -4,7 +4,8 @@ use serde_json::json;
 
 use crate::support::cluster::Cluster;
 use crate::support::mock_webhook_receiver::{Receiver, Reply};
-use crate::support::wait_for;
+use crate::support::task_helpers::{metric, task, wait_all_done};
+use crate::support::{now_ms, wait_for};
 
 #[track_caller]
 fn wait_on_all_nodes(cluster: &mut Cluster, path: &str, text: &str) {
@@ -36,14 +37,24 @@ fn credentials_errors_and_breakers_are_shown_by_all_nodes() {
     let failing = receiver.on("/failing", |_| Reply::Status(500));
     for (id, url, delay) in [
         ("token", receiver.url("/api"), "0s"),
-        ("failing", failing, "0s"),
+        ("failing", failing.clone(), "0s"),
         ("healthy", receiver.url("/healthy"), "1h"),
     ] {
-        let retry = json!({ "attempts": 50, "backoff": { "fixed": "50ms" } });
+        let retry = json!({ "attempts": 1_000, "backoff": { "fixed": "50ms" } });
         let target = json!({ "http": { "url": url } });
         let task =
             json!({ "app": "shop", "id": id, "delay": delay, "target": target, "retry": retry });
         node.post("/v1/tasks", &task).expect(201);
+    }
+
+    // It takes different tasks to open a breaker, so each node needs several.
+    for n in 0..60 {
+        let target = json!({ "http": { "url": failing } });
+        node.post(
+            "/v1/tasks",
+            &json!({ "app": "shop", "id": n.to_string(), "target": target }),
+        )
+        .expect(201);
     }
 
     let explain = |id: &str| format!("/v1/tasks/shop/{id}/explain");
@@ -125,4 +136,47 @@ fn waits_for_credentials_and_rate_limits_are_explained_afterwards() {
     // Any change of policy makes the executor reload the application's queued attempts.
     put("other", json!({}));
     assert_queued("second");
+}
+
+#[test]
+fn limit_per_target_names_itself() {
+    let receiver = Receiver::start();
+    let mut cluster = Cluster::new(3)
+        .set("HOROLOG_CALLBACKS_PER_TARGET", 2)
+        .start();
+    let url = receiver.on("/exports", |_| Reply::Hang);
+    let target = json!({ "http": { "url": url, "timeout": "10m" } });
+    for n in 0..60 {
+        let task = json!({ "app": "shop", "id": n.to_string(), "target": target });
+        cluster.node(1).post("/v1/tasks", &task).expect(201);
+    }
+
+    let evidence = "2 are running, and callbacks.per_target allows 2";
+    wait_on_all_nodes(&mut cluster, "/v1/tasks/shop/59/explain", evidence);
+    wait_on_all_nodes(&mut cluster, "/v1/targets", "Raise callbacks.per_target");
+    let series = r#"horolog_attempts_held{scope="origin",cause="per_target"}"#;
+    wait_for(series, || {
+        (metric(&mut cluster.client(2), series) > 0).then_some(())
+    });
+}
+
+#[test]
+fn node_that_a_receiver_refuses_kills_no_task_and_is_named() {
+    let receiver = Receiver::start();
+    let mut cluster = Cluster::new(3).start();
+    let url = receiver.on("/orders", |_| Reply::RefuseNode(3));
+    let node = cluster.node(1);
+
+    let mut count = 0;
+    wait_for("the warning", || {
+        for _ in 0..10 {
+            count += 1;
+            let mut task = task(&count.to_string(), now_ms(), &url);
+            task["retry"] = json!({ "attempts": 3 });
+            node.post("/v1/tasks", &task).expect(201);
+        }
+        let warnings = node.cli(&["cluster", "status"]).stderr;
+        (warnings.contains("Node 3 leaves") && warnings.contains("HTTP 403")).then_some(())
+    });
+    wait_all_done(cluster.clients(), count);
 }

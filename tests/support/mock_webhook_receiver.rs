@@ -50,6 +50,8 @@ impl Arrival {
 #[derive(Clone, Debug)]
 pub enum Reply {
     Status(u16),
+    /// 403 for a request from this node, and 200 for the others.
+    RefuseNode(u64),
     /// A status with one header.
     WithHeader(u16, &'static str, String),
     /// A status with a body.
@@ -296,12 +298,17 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>) {
 /// Serves one connection until either side closes it.
 async fn serve(mut stream: BufReader<TcpStream>, shared: Arc<Shared>) -> Option<()> {
     loop {
-        let (mut reply, gate) = shared.record(read_request(&mut stream).await?);
+        let request = read_request(&mut stream).await?;
+        let sender = request.node;
+        let (mut reply, gate) = shared.record(request);
         let response = loop {
             match reply {
                 Reply::After(delay, next) => {
                     tokio::time::sleep(delay).await;
                     reply = *next;
+                }
+                Reply::RefuseNode(node) => {
+                    reply = Reply::Status(if node == sender { 403 } else { 200 })
                 }
                 Reply::Gate => {
                     gate.cancelled().await;

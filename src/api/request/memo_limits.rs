@@ -56,9 +56,11 @@ fn wording(kind: MemoKind) -> (&'static str, &'static str) {
             "wait for earlier runs to finish",
         ),
         MemoKind::NotificationRule => ("notification rules", "delete an unused rule"),
-        MemoKind::RuleState | MemoKind::Other => {
-            ("internal metadata entries", "this is a bug in horolog")
-        }
+        MemoKind::Other => (
+            "applications with settings",
+            "reset the settings of an unused application",
+        ),
+        MemoKind::RuleState => ("internal metadata entries", "this is a bug in horolog"),
     }
 }
 

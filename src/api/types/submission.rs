@@ -33,7 +33,7 @@ pub struct Submission {
     #[serde(default, deserialize_with = "optional_object")]
     pub retry: Option<RetryDto>,
     /// If the receiver responds with 202, how long to wait for it to report the task's outcome; 1 h
-    /// by default.
+    /// by default. With `0s`, a 202 completes the task.
     pub accept_timeout: Option<Span>,
     /// The task becomes dead if no attempt has started by this time.
     pub expires_at: Option<Time>,

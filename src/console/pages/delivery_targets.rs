@@ -16,7 +16,11 @@ pub async fn show(visitor: Visitor) -> Response {
 }
 
 async fn body(visitor: &Visitor) -> PageResult<Markup> {
-    let Targets { node, mut targets } = visitor.client.get("/v1/targets").await?;
+    let Targets {
+        node,
+        mut targets,
+        holds,
+    } = visitor.client.get("/v1/targets").await?;
     // Show targets that need attention first.
     targets.sort_by_key(|target| {
         (
@@ -43,11 +47,16 @@ async fn body(visitor: &Visitor) -> PageResult<Markup> {
         "#Recent deliveries",
         "#Failed",
     ];
+    let hold_rows = holds
+        .iter()
+        .map(|hold| vec![html! { (hold.explanation) }, count_cell(hold.queued)]);
     Ok(html! {
         p.lead {
             "As seen by node " (node) "; each node tracks only its own deliveries. An open circuit breaker means that \
                  a target failed too often, so its due tasks wait."
         }
         (table(&headers, rows.collect(), "This node has made no deliveries yet."))
+        h2 { "Held deliveries" }
+        (table(&["Reason", "#Queued"], hold_rows.collect(), "No node is holding deliveries back."))
     })
 }

@@ -11,6 +11,7 @@ mod detours;
 mod outbound;
 mod placement;
 mod prepared_cache;
+mod refusals;
 mod released_shards;
 
 use std::cmp::Reverse;
@@ -26,6 +27,7 @@ use attempt_table::{AttemptPhase, AttemptTable};
 use detours::Detours;
 use outbound::OutboundAttempts;
 use prepared_cache::PreparedCache;
+use refusals::Refusals;
 use released_shards::ReleasedShards;
 
 pub(super) use placement::PlacementChoice;
@@ -66,6 +68,7 @@ pub(super) struct Core {
     pub policy_generation: u64,
     pub outbound: OutboundAttempts,
     pub detours: Detours,
+    pub refusals: Refusals,
     /// When the dispatch lease ends, on the monotonic clock. This node may start attempts only
     /// before then.
     lease_end: Option<Duration>,
@@ -103,6 +106,7 @@ impl Core {
             policy_generation: 0,
             outbound: OutboundAttempts::default(),
             detours: Detours::default(),
+            refusals: Refusals::default(),
             lease_end: None,
             released: ReleasedShards::default(),
             first_epoch: None,
@@ -297,6 +301,7 @@ impl Core {
         if monotonic >= self.last_housekeeping.saturating_add(HOUSEKEEPING_INTERVAL) {
             self.last_housekeeping = monotonic;
             self.detours.sweep(monotonic);
+            self.refusals.sweep(monotonic);
             self.scan_overdue = self.flows.queued() > 0;
             if let Some(position) = self.flows.unspill_all() {
                 self.mark_missing(position);
@@ -318,7 +323,7 @@ impl Core {
         if !self.scan_overdue || !self.may_start(monotonic) {
             return Vec::new();
         }
-        let overdue = self.flows.dequeue_overdue(wall, max);
+        let overdue = self.flows.dequeue_overdue((wall, monotonic), max);
         self.scan_overdue = overdue.len() == max;
         overdue
     }

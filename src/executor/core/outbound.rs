@@ -53,6 +53,12 @@ impl OutboundAttempts {
         count as f64 / MAX_REMOTE_PER_NODE as f64
     }
 
+    /// Returns whether `node` can take an attempt that need not run there, and still has room for
+    /// those that must.
+    pub fn has_spare_room(&self, node: NodeId) -> bool {
+        self.utilisation(node) < 0.5
+    }
+
     pub fn accepts(&self, node: NodeId, monotonic: Duration) -> bool {
         self.utilisation(node) < 1.0
             && self

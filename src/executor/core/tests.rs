@@ -76,7 +76,12 @@ fn about_to_start() -> (Core, FlowKey, AttemptRef, DeliveryPermit) {
     core.renew_lease(NOW + LEASE, NOW);
     core.hold(OPEN);
     let reference = core.pop_due(Time(5), 9)[0];
-    let key = FlowKey::new("shop".into(), ("a".into(), 0), None);
+    let key = FlowKey::new(
+        "shop".into(),
+        ("a".into(), 0),
+        None,
+        crate::executor::flow::AttemptKind::First,
+    );
     let permit = core.acquire_or_enqueue(&key, reference, NOW).unwrap();
     (core, key, reference, permit)
 }

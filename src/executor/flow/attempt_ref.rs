@@ -24,8 +24,6 @@ pub(in crate::executor) struct AttemptRef {
     pub overdue: bool,
     /// Whether the attempt may be offloaded to another node when this one is overloaded.
     pub offloadable: bool,
-    /// Whether the task has failed before, so that another failure says little about the receiver.
-    pub has_failed: bool,
 }
 
 impl AttemptRef {
@@ -41,7 +39,6 @@ impl AttemptRef {
             expires_at: None,
             overdue: false,
             offloadable: false,
-            has_failed: false,
         }
     }
 }

@@ -1,316 +1,320 @@
-//! The gates that a delivery has to pass, and what each learns from its result.
-//!
-//! | gate | shared by | closed by |
-//! |---|---|---|
-//! | key | an endpoint's tasks with one key | its rate and concurrency limits |
-//! | endpoint | an endpoint's tasks | its rate and concurrency limits |
-//! | path | an application's tasks with one path class | a circuit breaker, for failed responses |
-//! | pacer | an application's paths to one origin that have had a 429 | the rate that it accepts |
-//! | target | all tasks to one origin | a circuit breaker, for failed connections; its concurrency limit, unless the endpoint has limits |
-//! | target share | the same | the slots and permits that are reserved for others |
+//! The gates that a delivery has to pass: the limits that the user has set, the controllers of its
+//! scopes, and its share of the slots and permits.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::circuit_breaker::{BreakerGeneration, BreakerState, CircuitBreaker};
-use super::concurrency_limit::ConcurrencyLimit;
-use super::key::{FlowHash, GateId};
-use super::pacer::Pacer;
+use foldhash::HashMap;
+
+use super::controller::{Admission, BreakerState, Controller, Observation, Standing, Ticket};
+use super::key::{GateId, GateKind, SCOPES_MAX, ScopeId};
 use super::rate_limiter::{RateLimiter, RateSpacing};
+use super::slots::{HEADROOM_DIVISOR, Pool, SlotUsage, Tenure};
+use super::target_feedback::Signal;
 use super::{FlowKey, FlowLimits, TargetFeedback};
+use crate::bugs::{self, Bug};
 use crate::model::{Seq, Time};
 
-/// Once more gates than this are tracked, idle ones are forgotten, along with what they learned.
+/// Once more scopes than this are tracked, the least recently used are forgotten.
 pub(super) const MAX_IDLE_GATES: usize = 16_384;
 /// One target may hold at most this multiple of the number of delivery permits that are still free,
 /// so that it can never take them all (the "dynamic threshold" rule of network switches).
 const DYNAMIC_THRESHOLD: usize = 2;
-/// This fraction of a target's slots is reserved for paths with few deliveries, and this fraction of
-/// all permits for targets that respond. Deliveries that hang therefore cannot block the others.
-const RESERVE_DIVISOR: usize = 16;
 /// A flow counts as making progress for this long after a delivery succeeded.
 const PROGRESS_WINDOW: Duration = Duration::from_secs(300);
-
-/// Maximum number of failing keys that a path remembers. It then forgets them all.
-const FAILING_KEYS_MAX: usize = 1_024;
 
 /// Returns how many of a node's `total` permits one target can hold.
 pub fn reachable_concurrency(total: usize) -> usize {
     (total * DYNAMIC_THRESHOLD).div_ceil(DYNAMIC_THRESHOLD + 1)
 }
 
-/// How a delivery passes its path's circuit breaker.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum GateAdmission {
-    Regular,
-    EarlyProbe,
+/// A gate that applies to a delivery.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Gate {
+    pub id: GateId,
+    pub admission: Admission,
 }
 
-/// A closed gate, and when it opens if that is only a matter of time.
-pub(super) type ClosedGate = (GateId, Option<Duration>);
-
-pub(super) struct TargetGate {
-    pub name: Arc<str>,
+#[derive(Default)]
+pub(super) struct Scope {
+    pub target: Arc<str>,
+    pub is_origin: bool,
     pub in_flight: usize,
-    /// Those of them that count against `concurrency`, because their endpoint has no limits.
-    pub in_slots: usize,
-    pub concurrency: ConcurrencyLimit,
-    pub breaker: CircuitBreaker,
-    /// Wall-clock time at which the circuit breaker was last seen open or half-open.
+    pub controller: Controller,
+    pub slots: SlotUsage,
+    /// Wall-clock time at which the circuit breaker last held deliveries.
     pub last_tripped: Option<Time>,
-    /// Whether the last delivery succeeded.
-    is_responsive: bool,
-}
-
-pub(super) struct PathGate {
-    pub target: GateId,
-    in_flight: usize,
-    pub breaker: CircuitBreaker,
-    pub last_tripped: Option<Time>,
-    has_failed: bool,
-    /// The keys whose last delivery has failed.
-    pub failing_keys: BTreeSet<FlowHash>,
-    /// Whether the path has had a 429, so that its origin's pacer covers it.
-    is_throttled: bool,
-    last_progress: Option<Duration>,
-    /// The second in which the path last made progress, and the successes in it and in the one
-    /// before.
-    successes: (u64, [u32; 2]),
-}
-
-impl PathGate {
-    fn on_progress(&mut self, now: Duration) {
-        let [current, previous] = self.recent_successes(now);
-        self.successes = (now.as_secs(), [current + 1, previous]);
-        self.last_progress = Some(now);
-    }
-
-    fn recent_successes(&self, now: Duration) -> [u32; 2] {
-        let (second, counts) = self.successes;
-        match now.as_secs().saturating_sub(second) {
-            0 => counts,
-            1 => [0, counts[0]],
-            _ => [0, 0],
-        }
-    }
+    last_used: Duration,
 }
 
 /// The usage of an endpoint's or a key's limits.
 #[derive(Default)]
 struct LimitGate {
-    in_flight: usize,
+    in_flight: u32,
     limiter: RateLimiter,
 }
 
-/// The permits that a delivery holds.
+/// What a delivery in flight counts against.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct GatePass {
-    target: BreakerGeneration,
-    path: BreakerGeneration,
-    is_paced: bool,
+    tickets: [Ticket; SCOPES_MAX],
+    tenure: Tenure,
 }
 
 /// The state of all gates.
 #[derive(Default)]
 pub(super) struct Gates {
-    pub targets: BTreeMap<GateId, TargetGate>,
-    pub paths: BTreeMap<GateId, PathGate>,
-    pacers: BTreeMap<GateId, Pacer>,
-    limits: BTreeMap<GateId, LimitGate>,
+    pub scopes: HashMap<ScopeId, Box<Scope>>,
+    limits: HashMap<ScopeId, LimitGate>,
     sweep_at: usize,
 }
 
-/// Returns the configured limits of a flow's key and endpoint: the gate, spacing and concurrency.
-fn configured(key: &FlowKey) -> impl Iterator<Item = (GateId, Option<RateSpacing>, Option<u32>)> {
+/// Returns the configured limits of a flow's key and endpoint: the scope, spacing and concurrency.
+fn configured(key: &FlowKey) -> impl Iterator<Item = (ScopeId, Option<RateSpacing>, Option<u32>)> {
     let policy = key.policy();
-    let per_key = key.gates.key.zip(policy.and_then(|p| p.per_key.as_ref()));
-    let per_key = per_key.map(|(gate, limits)| {
+    let per_key = key.limited_key.zip(policy.and_then(|p| p.per_key.as_ref()));
+    let per_key = per_key.map(|(scope, limits)| {
         let spacing = limits.rate.map(|rate| RateSpacing::of_rate(rate, 1));
-        (gate, spacing, limits.concurrency)
+        (scope, spacing, limits.concurrency)
     });
-    let endpoint = key.gates.endpoint.zip(policy).map(|(gate, policy)| {
+    let endpoint = key.limited_endpoint.zip(policy).map(|(scope, policy)| {
         let burst = policy.burst.unwrap_or(1);
         let spacing = policy.rate.map(|rate| RateSpacing::of_rate(rate, burst));
-        (gate, spacing, policy.concurrency)
+        (scope, spacing, policy.concurrency)
     });
     per_key.into_iter().chain(endpoint)
 }
 
-/// Fails if `breaker` admits no delivery, with the time at which it will if it is open.
-fn check_breaker(
-    breaker: &mut CircuitBreaker,
-    limits: &FlowLimits,
-    now: Duration,
-) -> Result<(), Option<Duration>> {
-    breaker.poll(now);
-    match breaker.state() {
-        BreakerState::Open { until } => Err(Some(until)),
-        _ if breaker.admits(&limits.breaker) => Ok(()),
-        _ => Err(None),
-    }
-}
-
 impl Gates {
-    /// Fails with the first gate that is closed to a delivery of `key`. A gate that is closed for no
-    /// set time has a delivery in flight, whose end wakes it.
+    /// Returns the first gate that is closed to a delivery of `key`, or else the first at which
+    /// `has_line` says that others are waiting.
     pub fn check(
         &mut self,
         key: &FlowKey,
         (limits, free_permits): (&FlowLimits, usize),
-        admission: GateAdmission,
+        has_line: impl Fn(GateId) -> bool,
         now: Duration,
-    ) -> Result<(), ClosedGate> {
-        let ids = key.gates;
+    ) -> Option<Gate> {
+        let mut closed = None;
+        let mut with_line = None;
+        let mut visit = |id: GateId, admission: Admission| {
+            if admission != Admission::Now {
+                closed.get_or_insert(Gate { id, admission });
+            } else if has_line(id) {
+                with_line.get_or_insert(Gate { id, admission });
+            }
+        };
+
         for (id, spacing, concurrency) in configured(key) {
             let Some(gate) = self.limits.get_mut(&id) else {
                 continue;
             };
-            if concurrency.is_some_and(|max| gate.in_flight >= max.max(1) as usize) {
-                return Err((id, None));
-            }
+            let id = id.gate(GateKind::Configured);
+            visit(
+                id,
+                Admission::below_limit(gate.in_flight, concurrency.unwrap_or(u32::MAX)),
+            );
             if let Some(until) = spacing.and_then(|s| gate.limiter.closed_until(s, now)) {
-                return Err((id, Some(until)));
+                visit(id, Admission::At(until));
             }
         }
-        if let Some(path) = self.paths.get_mut(&ids.path) {
-            if admission == GateAdmission::Regular {
-                check_breaker(&mut path.breaker, limits, now).map_err(|until| (ids.path, until))?;
-            }
-            let pacer = self
-                .pacers
-                .get_mut(&ids.pacer)
-                .filter(|_| path.is_throttled);
-            if let Some(until) = pacer.and_then(|pacer| pacer.closed_until(now)) {
-                return Err((ids.pacer, Some(until)));
-            }
+        for gate in self.controller_gates(key, limits, now) {
+            visit(gate.id, gate.admission);
         }
-        let Some(target) = self.targets.get_mut(&ids.target) else {
-            return Ok(());
+        self.visit_slot_gates(key, limits, now, &mut visit);
+
+        if let Some(origin) = self.scopes.get(&key.origin()) {
+            let controller = &origin.controller;
+            let responds =
+                controller.last_success.is_some() && controller.breaker.failures_in_a_row() == 0;
+            let headroom = if responds {
+                0
+            } else {
+                limits.total / HEADROOM_DIVISOR as usize
+            };
+            let share = free_permits.saturating_sub(headroom) * DYNAMIC_THRESHOLD;
+            let share = u32::try_from(share).unwrap_or(u32::MAX);
+            visit(
+                key.origin().gate(GateKind::Permits),
+                Admission::below_limit(origin.in_flight as u32, share),
+            );
+        }
+        closed.or(with_line)
+    }
+
+    /// Returns the breakers and throttles that apply to a flow, the narrowest first.
+    pub fn controller_gates(&self, key: &FlowKey, limits: &FlowLimits, now: Duration) -> Vec<Gate> {
+        let mut gates = Vec::new();
+        let mut standing = Standing::of_task(key.kind);
+        for id in key.scopes() {
+            let controller = self.scopes.get(id).map(|scope| &scope.controller);
+            let gate = |kind| GateId {
+                is_main_line: !standing.is_bystander(),
+                ..id.gate(kind)
+            };
+            if let Some(Controller {
+                breaker, throttle, ..
+            }) = controller
+            {
+                if let Some(admission) = breaker.admission(standing, &limits.breaker, now) {
+                    gates.push(Gate {
+                        id: gate(GateKind::Breaker(key.kind)),
+                        admission,
+                    });
+                }
+                if let Some(admission) = throttle.admission(standing, now) {
+                    gates.push(Gate {
+                        id: gate(GateKind::Throttle),
+                        admission,
+                    });
+                }
+            }
+            standing = standing.widen(controller, &limits.breaker);
+        }
+        gates
+    }
+
+    fn visit_slot_gates(
+        &mut self,
+        key: &FlowKey,
+        limits: &FlowLimits,
+        now: Duration,
+        visit: &mut impl FnMut(GateId, Admission),
+    ) {
+        let pool = Pool::of(key, limits);
+        let Some((pool_id, inside)) = pool.scopes.split_last() else {
+            return;
         };
-        check_breaker(&mut target.breaker, limits, now).map_err(|until| (ids.target, until))?;
-        let in_flight = target.in_flight;
-        let slots = target.concurrency.limit();
-        let needs_slot = !key.has_own_limits();
-        if needs_slot && target.in_slots >= slots {
-            return Err((ids.target, None));
-        }
-        let reserved_permits = if target.is_responsive {
-            0
-        } else {
-            limits.total / RESERVE_DIVISOR
+        let Some(slots) = self.scopes.get(pool_id).map(|scope| &scope.slots) else {
+            return;
         };
-        let share = free_permits.saturating_sub(reserved_permits) * DYNAMIC_THRESHOLD;
-        let takes_reserve = needs_slot && target.in_slots >= slots - slots / RESERVE_DIVISOR;
-        if (in_flight > 0 && in_flight >= share) || (takes_reserve && !self.may_use_reserve(key)) {
-            return Err((ids.target_share, None));
+        if self.is_suspect(key) {
+            let admission = Admission::below_limit(slots.suspects, pool.size.div_ceil(2));
+            visit(pool_id.gate(GateKind::SuspectSlots), admission);
         }
-        Ok(())
+        visit(
+            pool_id.gate(GateKind::Slots),
+            Admission::below_limit(slots.held, pool.size),
+        );
+
+        // Each scope's fair share is an equal part of that of the scope around it. A wider scope
+        // leaves less headroom than its members, so that a new member finds some too.
+        let usage = slots.as_pool(pool.headroom > 0, now);
+        let mut members = slots.active_members;
+        let mut ways: u32 = 1;
+        for (depth, id) in inside.iter().enumerate().rev() {
+            let Some(slots) = self.scopes.get_mut(id).map(|scope| &mut scope.slots) else {
+                return;
+            };
+            let others = slots.others_demand(usage, now);
+            ways = ways.saturating_mul(members + u32::from(slots.held == 0));
+            members = slots.active_members;
+
+            let available = pool.size - (pool.headroom >> depth);
+            let share = available
+                .div_ceil(ways.max(2))
+                .max(available.saturating_sub(others));
+            // The share also grows as the others' demand is forgotten, so look again every second.
+            let admission = if slots.held < share.max(1) || bugs::on(Bug::SlotsNotShared) {
+                Admission::Now
+            } else {
+                Admission::At(Duration::from_secs(now.as_secs() + 1))
+            };
+            visit(id.gate(GateKind::Share), admission);
+        }
+    }
+
+    /// Returns whether the flow's attempts will probably hang.
+    pub fn is_suspect(&self, key: &FlowKey) -> bool {
+        self.expected_tenure(key) == Tenure::Suspect
+    }
+
+    fn expected_tenure(&self, key: &FlowKey) -> Tenure {
+        let narrowest = self.scopes.get(&key.scopes()[0]);
+        narrowest.map_or(Tenure::Long, |scope| scope.slots.expected_tenure(key.kind))
+    }
+
+    /// Takes note that a flow has to wait at `gate`.
+    pub fn on_wait(&mut self, gate: GateId, now: Duration) {
+        if gate.kind == GateKind::Throttle
+            && let Some(scope) = self.scopes.get_mut(&gate.scope)
+        {
+            scope.controller.throttle.on_reached(now);
+        }
     }
 
     /// Returns when the rate limit of a flow's key admits a delivery, unless it does now.
     pub fn key_closed_until(&mut self, key: &FlowKey, now: Duration) -> Option<Duration> {
-        let (id, spacing, _) = configured(key).find(|(id, ..)| Some(*id) == key.gates.key)?;
+        let (id, spacing, _) = configured(key).find(|(id, ..)| Some(*id) == key.limited_key)?;
         self.limits
             .get_mut(&id)?
             .limiter
             .closed_until(spacing?, now)
     }
 
-    /// Returns whether a flow's path is healthy and has few of its target's deliveries.
-    pub fn may_use_reserve(&self, key: &FlowKey) -> bool {
-        let target = self.targets.get(&key.gates.target);
-        let reserve = target.map_or(0, |target| target.concurrency.limit() / RESERVE_DIVISOR);
-        let path = self.paths.get(&key.gates.path);
-        path.is_none_or(|path| !path.has_failed && path.in_flight <= reserve / 2)
-    }
-
-    /// Returns whether a flow's deliveries are slowed down because of 429 responses.
-    pub fn is_paced(&self, key: &FlowKey, now: Duration) -> bool {
-        self.pacer_of(key).is_some_and(|p| p.rate(now).is_some())
-    }
-
-    fn pacer_of(&self, key: &FlowKey) -> Option<&Pacer> {
-        let pacer = self.pacers.get(&key.gates.pacer)?;
-        (self.paths.get(&key.gates.path)?.is_throttled).then_some(pacer)
-    }
-
-    /// Returns whether a delivery of the flow's path, or of another under the same pacer, has
-    /// succeeded recently.
+    /// Returns whether a delivery has succeeded recently on the flow's path, or in a wider scope
+    /// that is throttled.
     pub fn makes_progress(&self, key: &FlowKey, now: Duration) -> bool {
-        let own = self
-            .paths
-            .get(&key.gates.path)
-            .and_then(|p| p.last_progress);
-        let shared = self
-            .pacers
-            .get(&key.gates.pacer)
-            .and_then(|p| p.last_progress);
-        own.max(shared).is_some_and(|at| now < at + PROGRESS_WINDOW)
+        key.scopes().iter().any(|id| {
+            let Some(controller) = self.scopes.get(id).map(|scope| &scope.controller) else {
+                return false;
+            };
+            let is_shared = *id == key.path() || controller.throttle.allowance(now).is_some();
+            is_shared
+                && controller
+                    .last_success
+                    .is_some_and(|success| now < success.ended + PROGRESS_WINDOW)
+        })
     }
 
-    /// Returns whether a circuit breaker of the flow is open or half-open.
-    pub fn is_tripped(&self, key: &FlowKey) -> bool {
-        let target = self.targets.get(&key.gates.target).map(|t| &t.breaker);
-        let path = self.paths.get(&key.gates.path).map(|p| &p.breaker);
-        (target.into_iter().chain(path)).any(|breaker| breaker.state() != BreakerState::Closed)
+    /// Returns whether a circuit breaker holds the flow.
+    pub fn is_tripped(&self, key: &FlowKey, limits: &FlowLimits, now: Duration) -> bool {
+        let gates = self.controller_gates(key, limits, now);
+        gates.iter().any(|gate| gate.id.kind != GateKind::Throttle)
     }
 
-    /// Returns whether `id` is the gate of a path whose circuit breaker is open or half-open.
-    pub fn is_path_tripped(&self, id: GateId) -> bool {
-        let path = self.paths.get(&id);
-        path.is_some_and(|path| path.breaker.state() != BreakerState::Closed)
+    /// Returns whether the flow is held because most of its attempts fail or time out.
+    pub fn is_mostly_failing(&self, key: &FlowKey, limits: &FlowLimits, now: Duration) -> bool {
+        let narrowest = self.scopes.get(&key.scopes()[0]);
+        narrowest.is_some_and(|scope| scope.controller.throttle.may_be_due_to_tasks(now))
+            || self.is_suspect(key)
+            || self.is_tripped(key, limits, now)
     }
 
     /// Records the start of a delivery that has passed [`Gates::check`].
-    pub fn enter(
-        &mut self,
-        key: &FlowKey,
-        limits: &FlowLimits,
-        admission: GateAdmission,
-        now: Duration,
-    ) -> GatePass {
+    pub fn enter(&mut self, key: &FlowKey, limits: &FlowLimits, now: Duration) -> GatePass {
         for (id, spacing, _) in configured(key) {
             let gate = self.limits.entry(id).or_default();
             gate.in_flight += 1;
             spacing.inspect(|spacing| gate.limiter.take(*spacing, now));
         }
-        let target = self.targets.entry(key.gates.target);
-        let target = target.or_insert_with(|| TargetGate {
-            name: key.target.clone(),
-            in_flight: 0,
-            in_slots: 0,
-            concurrency: ConcurrencyLimit::new(limits.per_target),
-            breaker: CircuitBreaker::default(),
-            last_tripped: None,
-            is_responsive: false,
-        });
-        let path = self
-            .paths
-            .entry(key.gates.path)
-            .or_insert_with(|| PathGate {
-                target: key.gates.target,
-                in_flight: 0,
-                breaker: CircuitBreaker::default(),
-                last_tripped: None,
-                has_failed: false,
-                failing_keys: BTreeSet::new(),
-                is_throttled: false,
-                last_progress: None,
-                successes: (0, [0, 0]),
+
+        let mut pass = GatePass {
+            tenure: self.expected_tenure(key),
+            ..GatePass::default()
+        };
+        let pool = Pool::of(key, limits);
+        let mut standing = Standing::of_task(key.kind);
+        let mut is_new_member = false;
+        for (depth, id) in key.scopes().iter().enumerate() {
+            let scope = self.scopes.entry(*id).or_insert_with(|| {
+                Box::new(Scope {
+                    target: key.target.clone(),
+                    is_origin: *id == key.origin(),
+                    ..Scope::default()
+                })
             });
-        target.in_flight += 1;
-        target.in_slots += usize::from(!key.has_own_limits());
-        path.in_flight += 1;
-        let pacer = self.pacers.get_mut(&key.gates.pacer);
-        GatePass {
-            target: target.breaker.on_start(),
-            path: match admission {
-                GateAdmission::Regular => path.breaker.on_start(),
-                GateAdmission::EarlyProbe => path.breaker.on_early_probe(),
-            },
-            is_paced: path.is_throttled && pacer.is_some_and(|pacer| pacer.on_start(now)),
+            scope.in_flight += 1;
+            pass.tickets[depth] = scope.controller.on_start(standing, &limits.breaker, now);
+            standing = standing.widen(Some(&scope.controller), &limits.breaker);
+
+            if depth < pool.scopes.len() {
+                scope.slots.active_members += u32::from(is_new_member);
+                is_new_member = scope.slots.held == 0;
+                scope.slots.acquire(pass.tenure, now);
+            }
         }
+        pass
     }
 
     /// Records the end of the delivery of task `seq`.
@@ -328,101 +332,98 @@ impl Gates {
                 unused.inspect(|spacing| gate.limiter.refund(*spacing));
             }
         }
-        // Returns whether the breaker was not closed before or after.
-        let record = |breaker: &mut CircuitBreaker, generation, signal| {
-            let before = breaker.state();
-            breaker.on_finish(&limits.breaker, generation, signal, now);
-            before != BreakerState::Closed || breaker.state() != BreakerState::Closed
+
+        let pool = Pool::of(key, limits);
+        let signal = feedback.signal();
+        let mut seen = Observation {
+            member: seq.0,
+            standing: Standing::of_task(key.kind),
+            signal,
+            took: feedback.took,
+            now,
+            wall,
         };
-        let succeeded = feedback.health.succeeded;
-        if let Some(target) = self.targets.get_mut(&key.gates.target) {
-            if !key.has_own_limits() {
-                (target.concurrency).on_finish(feedback, target.in_slots, now);
-                target.in_slots -= 1;
+        let mut has_lost_member = false;
+        let mut others_overloaded_at = None;
+        for (depth, id) in key.scopes().iter().enumerate() {
+            let Some(scope) = self.scopes.get_mut(id) else {
+                continue;
+            };
+            scope.in_flight -= 1;
+            scope.last_used = now;
+            if depth < pool.scopes.len() {
+                scope.slots.release(pass.tenure);
+                scope
+                    .slots
+                    .record(key.kind, &seen, scope.controller.was_overtaken(&seen));
+                scope.slots.active_members -= u32::from(has_lost_member);
+                has_lost_member = scope.slots.held == 0;
             }
-            target.in_flight -= 1;
-            target.is_responsive = succeeded.unwrap_or(target.is_responsive);
-            let connected = succeeded.map(|_| !feedback.unreachable);
-            if record(&mut target.breaker, pass.target, connected) {
-                target.last_tripped = Some(wall);
+
+            let controller = &mut scope.controller;
+            if controller.breaker.state() != BreakerState::Closed {
+                scope.last_tripped = Some(wall);
             }
+            if depth > 0 && pass.tickets[depth].is_throttled {
+                others_overloaded_at =
+                    others_overloaded_at.max(controller.throttle.mostly_overloaded_at());
+            }
+
+            // The narrowest scope that explains a failure to connect is the origin.
+            if signal == Signal::Unreachable && !scope.is_origin {
+                let excused = Observation {
+                    signal: Signal::Inconclusive,
+                    ..seen
+                };
+                controller.on_end(pass.tickets[depth], excused, &limits.breaker);
+                continue;
+            }
+            let standing = seen.standing.widen(Some(controller), &limits.breaker);
+            controller.on_end(pass.tickets[depth], seen, &limits.breaker);
+            seen = Observation {
+                member: id.0,
+                standing,
+                ..seen
+            };
         }
-        if let Some(path) = self.paths.get_mut(&key.gates.path) {
-            path.in_flight -= 1;
-            let succeeded = succeeded.filter(|_| !feedback.unreachable);
-            path.has_failed = succeeded.map_or(path.has_failed, |succeeded| !succeeded);
-            match succeeded.filter(|_| key.has_key) {
-                Some(true) => drop(path.failing_keys.remove(&key.hash)),
-                Some(false) if path.failing_keys.len() >= FAILING_KEYS_MAX => {
-                    path.failing_keys = [key.hash].into();
-                }
-                Some(false) => drop(path.failing_keys.insert(key.hash)),
-                None => {}
-            }
-            if record(&mut path.breaker, pass.path, succeeded) {
-                path.last_tripped = Some(wall);
-            }
+
+        if signal == Signal::Success
+            && others_overloaded_at.is_some()
+            && let Some(narrowest) = self.scopes.get_mut(&key.scopes()[0])
+        {
+            narrowest
+                .controller
+                .throttle
+                .on_success_among_others(others_overloaded_at, now);
         }
-        self.update_pacer((key, seq, pass), feedback, now);
         self.sweep(now);
     }
 
-    fn update_pacer(
-        &mut self,
-        (key, seq, pass): (&FlowKey, Seq, GatePass),
-        feedback: TargetFeedback,
-        now: Duration,
-    ) {
-        let Some(path) = self.paths.get_mut(&key.gates.path) else {
-            return;
-        };
-        let id = key.gates.pacer;
-        if self
-            .pacers
-            .get(&id)
-            .is_none_or(|pacer| pacer.has_ended(now))
-        {
-            self.pacers.remove(&id);
-            path.is_throttled = false;
-        }
-        if feedback.is_progress() {
-            path.on_progress(now);
-        }
-        if feedback.is_throttled() {
-            let pacer = self.pacers.entry(id).or_insert_with(|| Pacer::new(now));
-            let accepted = path.recent_successes(now).into_iter().max().unwrap_or(0);
-            if !std::mem::replace(&mut path.is_throttled, true) && pacer.rate(now).is_some() {
-                pacer.add_accepted(accepted);
-            }
-            pacer.last_progress = pacer.last_progress.max(path.last_progress);
-            pacer.on_rejection((seq, accepted), pass.is_paced, now);
-        } else if let Some(pacer) = self.pacers.get_mut(&id).filter(|_| path.is_throttled) {
-            if feedback.is_progress() {
-                pacer.on_progress(pass.is_paced, now);
-            } else if pass.is_paced && !feedback.was_sent() {
-                pacer.refund(now);
-            }
-        }
-    }
-
     pub fn len(&self) -> usize {
-        self.targets.len() + self.paths.len() + self.pacers.len() + self.limits.len()
+        self.scopes.len() + self.limits.len()
     }
 
-    /// Forgets the idle gates if there are many, so that names that are used once leak no memory.
+    /// Forgets idle scopes if there are many, so that names that are used once leak no memory.
     fn sweep(&mut self, now: Duration) {
         if self.len() <= self.sweep_at.max(MAX_IDLE_GATES) {
             return;
         }
-        // A half-open breaker is kept for a while, since its flows are about to probe.
-        let is_open = |breaker: &CircuitBreaker| breaker.was_open_within(PROGRESS_WINDOW, now);
-        self.pacers.retain(|_, pacer| !pacer.has_ended(now));
-        let has_pacers = !self.pacers.is_empty();
-        (self.targets).retain(|_, target| target.in_flight > 0 || is_open(&target.breaker));
-        self.paths.retain(|_, path| {
-            path.in_flight > 0 || is_open(&path.breaker) || (path.is_throttled && has_pacers)
+        let mut uses = Vec::from_iter(self.scopes.values().map(|scope| scope.last_used));
+        let surplus = uses.len().checked_sub(MAX_IDLE_GATES / 2);
+        let cutoff = surplus.map(|surplus| *uses.select_nth_unstable(surplus).1);
+
+        self.scopes.retain(|_, scope| {
+            let Controller {
+                breaker, throttle, ..
+            } = &scope.controller;
+            let is_holding =
+                breaker.state() != BreakerState::Closed || throttle.allowance(now).is_some();
+            scope.in_flight > 0
+                || Some(scope.last_used) > cutoff
+                || (is_holding && now < scope.last_used + PROGRESS_WINDOW)
         });
-        (self.limits).retain(|_, gate| gate.in_flight > 0 || !gate.limiter.is_idle(now));
+        self.limits
+            .retain(|_, gate| gate.in_flight > 0 || !gate.limiter.is_idle(now));
         self.sweep_at = 2 * self.len();
     }
 }

@@ -1,6 +1,6 @@
 //! Flow control for deliveries: queues, limits, circuit breakers and fair queueing. Here a *flow*
-//! is the queue of due attempts with the same application, origin, path class, endpoint and key. A
-//! *permit* allows one delivery to run, and each node has a fixed number of them.
+//! is the queue of due attempts with the same application, origin, path class, endpoint, key and
+//! kind of attempt. A *permit* allows one delivery to run, and each node has a fixed number of them.
 //!
 //! ```text
 //! due attempt ─► flow's queue ─► round-robin over applications and their flows ─► gates ─► permit
@@ -8,6 +8,8 @@
 //!
 //! * A flow starts a delivery only if all its *gates* are open (`gates.rs`). Otherwise it waits in
 //!   line at the first closed one, and costs nothing until that gate wakes it.
+//! * What a node learns about receivers is kept by one kind of controller, which every key, path,
+//!   application and origin has (`controller/`).
 //! * Applications are served round-robin, one delivery each. An application with 100,000 due tasks
 //!   delays another by one delivery, not by its whole queue.
 //! * An attempt that another node delivers for this one (outbound) counts against the gates here,
@@ -18,16 +20,16 @@
 //!   later reloaded from the replicated state (`overflow.rs`).
 
 mod attempt_ref;
-mod circuit_breaker;
-mod concurrency_limit;
+mod controller;
 mod gates;
+mod holds;
 mod key;
 mod overflow;
-mod pacer;
 mod permit;
-mod probes;
 mod rate_limiter;
+mod recent;
 mod round_robin;
+mod slots;
 mod status;
 mod target_feedback;
 
@@ -40,9 +42,9 @@ use gates::Gates;
 use key::GateId;
 
 pub(super) use attempt_ref::AttemptRef;
-pub use circuit_breaker::{BreakerSettings, BreakerState};
+pub use controller::{BreakerSettings, BreakerState};
 pub use gates::reachable_concurrency;
-pub(super) use key::{FlowHash, FlowKey};
+pub(super) use key::{AttemptKind, FlowHash, FlowKey, ScopeId};
 pub(super) use permit::DeliveryPermit;
 pub use status::TargetView;
 pub(super) use target_feedback::TargetFeedback;
@@ -77,6 +79,10 @@ struct Flow {
     key: FlowKey,
     queue: VecDeque<AttemptRef>,
     state: FlowState,
+    /// Whether the newest attempt starts next instead of the oldest, while most of them fail.
+    probes_newest: bool,
+    /// How many turns in a row the flow has had ahead of a main line.
+    early_turns: u8,
     /// A lower bound on the deadlines in the queue.
     first_deadline: Option<Time>,
     /// Attempts that do not fit into this queue are dropped from memory and reloaded later. This is
@@ -164,6 +170,8 @@ impl Flows {
                 key: key.clone(),
                 queue: VecDeque::new(),
                 state: FlowState::Idle,
+                probes_newest: false,
+                early_turns: 0,
                 first_deadline: None,
                 spilled: None,
             }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::gates::{GateAdmission, GatePass};
+use super::gates::GatePass;
 use super::{AttemptRef, FlowKey, Flows, TargetFeedback};
 use crate::model::{Seq, Time};
 
@@ -49,8 +49,7 @@ impl Flows {
         self.limits.total.saturating_sub(self.in_flight)
     }
 
-    /// Acquires a permit without queueing. Succeeds only if no queued attempt would be overtaken, or
-    /// for an early probe.
+    /// Acquires a permit without queueing. Succeeds only if no queued attempt would be overtaken.
     pub fn try_acquire(
         &mut self,
         key: &FlowKey,
@@ -64,9 +63,9 @@ impl Flows {
             || self.flows.contains_key(&key.hash)
             || self.closed_gate(key, false, now).is_some();
         if must_queue {
-            return self.try_early_probe(key, reference, now);
+            return None;
         }
-        Some(self.issue_permit(key, reference, GateAdmission::Regular, now))
+        Some(self.issue_permit(key, reference, now))
     }
 
     /// Acquires a permit to deliver an attempt on behalf of another node, which has already counted
@@ -129,7 +128,7 @@ impl Flows {
             &self.limits,
             now,
         );
-        key.gates.all().for_each(|gate| self.wake(gate));
+        self.wake_gates_of(key);
     }
 
     /// Returns whether starting the attempt would stay within the limit on the total size of tasks
@@ -143,13 +142,12 @@ impl Flows {
         &mut self,
         key: &FlowKey,
         reference: AttemptRef,
-        admission: GateAdmission,
         now: Duration,
     ) -> DeliveryPermit {
         self.in_flight += 1;
         self.bytes += reference.bytes;
         DeliveryPermit {
-            pass: self.gates.enter(key, &self.limits, admission, now),
+            pass: self.gates.enter(key, &self.limits, now),
             seq: reference.id.0.0,
             bytes: reference.bytes,
             kind: PermitKind::Local,

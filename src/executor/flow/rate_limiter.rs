@@ -49,7 +49,11 @@ impl RateLimiter {
     pub fn closed_until(&mut self, spacing: RateSpacing, now: Duration) -> Option<Duration> {
         // If the rate has been raised, do not wait out the old interval.
         self.next = self.next.min(now + spacing.tolerance + spacing.interval);
-        Some(self.next.saturating_sub(spacing.tolerance)).filter(|until| *until > now)
+        Some(self.opens_at(spacing)).filter(|until| *until > now)
+    }
+
+    pub fn opens_at(&self, spacing: RateSpacing) -> Duration {
+        self.next.saturating_sub(spacing.tolerance)
     }
 
     pub fn take(&mut self, spacing: RateSpacing, now: Duration) {

@@ -7,9 +7,13 @@
 
 use std::time::Duration;
 
-use super::gates::{ClosedGate, GateAdmission};
+use super::controller::Admission;
+use super::gates::Gate;
 use super::key::{FlowHash, GateId};
 use super::{AttemptRef, DeliveryPermit, FlowKey, FlowState, Flows};
+
+/// A flow may pass a main line this many times in a row, which is enough to show that it is healthy.
+const EARLY_TURNS_MAX: u8 = 4;
 
 impl Flows {
     /// Returns whether a dequeue might succeed. A cheap check that can give false positives.
@@ -23,31 +27,49 @@ impl Flows {
         while self.free_permits() > 0 {
             let hash = *self.apps.get(self.ring.front()?)?.ring.front()?;
             let flow = self.flows.get(&hash)?;
-            let index = self.next_in_queue(flow);
-            let key = flow.key.clone();
-            let next = flow.queue.get(index).copied();
             let FlowState::Ready { woken_by } = flow.state else {
                 return None;
             };
-            let next = next.filter(|_| !self.is_paused(&key));
+
+            // Healthy tasks may be at either end of a queue of failing ones.
+            let key = flow.key.clone();
+            let takes_newest = flow.probes_newest
+                && !key.kind.is_retry()
+                && self.gates.is_mostly_failing(&key, &self.limits, now);
+            let index = if takes_newest {
+                flow.queue.len().saturating_sub(1)
+            } else {
+                0
+            };
+            let next = flow
+                .queue
+                .get(index)
+                .copied()
+                .filter(|_| !self.is_paused(&key));
             let closed = next.and_then(|_| self.closed_gate(&key, woken_by.is_some(), now));
             if closed.is_none() && next.is_some_and(|next| !self.fits(next)) {
                 // The flow stays first in line until running deliveries free enough bytes.
                 return None;
             }
+
             self.end_turn();
-            let granted = next.filter(|_| closed.is_none());
-            if let Some((gate, until)) = closed {
-                self.wait_at(hash, (gate, until), woken_by == Some(gate));
-            } else if granted.is_some() {
-                self.take_attempt(&key, index, woken_by);
+            if let Some(gate) = closed {
+                self.gates.on_wait(gate.id, now);
+                self.wait_at(hash, gate, woken_by == Some(gate.id));
             }
-            if let Some(gate) = woken_by.filter(|gate| closed.is_none_or(|(at, _)| at != *gate)) {
+            if let Some(gate) =
+                woken_by.filter(|gate| closed.is_none_or(|closed| closed.id != *gate))
+            {
                 self.wake(gate);
+            }
+
+            let granted = next.filter(|_| closed.is_none());
+            if granted.is_some() {
+                self.take_attempt(&key, index, woken_by);
             }
             self.remove_if_unused(hash);
             if let Some(reference) = granted {
-                let permit = self.issue_permit(&key, reference, GateAdmission::Regular, now);
+                let permit = self.issue_permit(&key, reference, now);
                 return Some((key, reference, permit));
             }
         }
@@ -61,27 +83,24 @@ impl Flows {
         key: &FlowKey,
         was_woken: bool,
         now: Duration,
-    ) -> Option<ClosedGate> {
+    ) -> Option<Gate> {
         let limits = (&self.limits, self.free_permits());
-        if let Err(closed) = self.gates.check(key, limits, GateAdmission::Regular, now) {
-            return Some(closed);
-        }
-        if was_woken || self.waiters.is_empty() {
-            return None;
-        }
-        let applies = |gate: &GateId| match *gate {
-            gate if gate == key.gates.pacer => self.gates.is_paced(key, now),
-            gate if gate == key.gates.target => !key.has_own_limits(),
-            gate if gate == key.gates.target_share => {
-                !key.has_own_limits() && !self.gates.may_use_reserve(key)
-            }
-            _ => true,
+        let has_had_its_turns = || {
+            self.flows
+                .get(&key.hash)
+                .is_some_and(|flow| flow.early_turns >= EARLY_TURNS_MAX)
         };
-        let mut gates = key
-            .gates
-            .all()
-            .filter(|gate| self.waiters.contains_key(gate));
-        gates.find(applies).map(|gate| (gate, None))
+        let line_at = |gate: GateId| GateId {
+            is_main_line: gate.is_main_line || has_had_its_turns(),
+            ..gate
+        };
+
+        let has_line = |gate| !was_woken && self.waiters.contains_key(&line_at(gate));
+        let gate = self.gates.check(key, limits, has_line, now)?;
+        Some(Gate {
+            id: line_at(gate.id),
+            ..gate
+        })
     }
 
     /// Takes the first flow of the first application out of the round-robin order.
@@ -100,35 +119,48 @@ impl Flows {
         }
     }
 
-    /// Removes an attempt from a flow. If more follow, the flow goes to the end of the line that it
-    /// came from.
+    /// Removes an attempt from a flow. If more follow, the flow gets another turn after the others.
     fn take_attempt(&mut self, key: &FlowKey, index: usize, woken_by: Option<GateId>) {
-        let queue = &mut self.flow(key).queue;
-        queue.remove(index);
-        let has_more = !queue.is_empty();
-        self.count_dequeued(&key.app, 1);
-        match woken_by {
-            Some(gate) if has_more => self.wait_at(key.hash, (gate, None), false),
-            None if has_more => self.make_ready(key.hash, None),
-            _ => {}
+        let flow = self.flow(key);
+        flow.queue.remove(index);
+        flow.probes_newest = !flow.probes_newest;
+        let was_early = woken_by.is_some_and(|gate| !gate.is_main_line);
+        flow.early_turns = if was_early { flow.early_turns + 1 } else { 0 };
+
+        if !flow.queue.is_empty() {
+            self.make_ready(key.hash, None);
         }
+        self.count_dequeued(&key.app, 1);
     }
 
-    fn wait_at(&mut self, hash: FlowHash, (gate, until): ClosedGate, keeps_place: bool) {
-        let goes_first = keeps_place || self.is_next_probe(hash, gate);
+    fn wait_at(&mut self, hash: FlowHash, gate: Gate, keeps_place: bool) {
         let Some(flow) = self.flows.get_mut(&hash) else {
             return;
         };
-        flow.state = FlowState::Waiting(gate);
-        let line = self.waiters.entry(gate).or_default();
-        if goes_first {
+        flow.state = FlowState::Waiting(gate.id);
+        let line = self.waiters.entry(gate.id).or_default();
+        if keeps_place {
             line.push_front(hash);
         } else {
             line.push_back(hash);
         }
-        if let Some(until) = until {
+
+        if let Admission::At(until) = gate.admission {
             self.has_earlier_timer |= self.next_timer().is_none_or(|next| until < next);
-            self.timers.insert((until, gate));
+            self.timers.insert((until, gate.id));
+        }
+    }
+
+    /// Wakes every gate that the end of one of this flow's deliveries may have opened.
+    pub(super) fn wake_gates_of(&mut self, key: &FlowKey) {
+        let scopes = key
+            .scopes()
+            .iter()
+            .chain(&key.limited_endpoint)
+            .chain(&key.limited_key);
+        let lines = scopes.flat_map(|scope| self.waiters.range(scope.gates()));
+        for gate in Vec::from_iter(lines.map(|(gate, _)| *gate)) {
+            self.wake(gate);
         }
     }
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::circuit_breaker::{BreakerState, CircuitBreaker};
-use super::key::{FlowHash, GateId};
+use super::controller::{Allowance, BreakerState};
+use super::key::FlowHash;
 use super::{AttemptRef, DeliveryPermit, Flow, FlowKey, Flows};
 use crate::model::{Time, Wait};
 use crate::raft::TargetProblem;
@@ -17,23 +17,23 @@ const OFFLOAD_SCAN_DEPTH: usize = 64;
 #[derive(Clone, Debug, PartialEq)]
 pub struct TargetView {
     pub target: String,
-    /// The most restrictive state among the circuit breakers of the target and of its paths.
+    /// The most restrictive state among the circuit breakers of the target and the scopes in it.
     pub breaker: BreakerState,
     /// Number of deliveries in the circuit breaker's sliding window.
     pub calls: u32,
     /// Number of failed deliveries in the circuit breaker's sliding window.
     pub failed: u32,
-    /// The current concurrency limit.
+    /// The lowest concurrency limit of those scopes.
     pub concurrency_limit: usize,
     pub in_flight: usize,
     pub queued: usize,
 }
 
-fn severity(state: BreakerState) -> u8 {
+fn severity(state: &BreakerState) -> Option<Duration> {
     match state {
-        BreakerState::Closed => 0,
-        BreakerState::HalfOpen => 1,
-        BreakerState::Open { .. } => 2,
+        BreakerState::Closed => None,
+        BreakerState::HalfOpen => Some(Duration::ZERO),
+        BreakerState::Open { until } => Some(*until),
     }
 }
 
@@ -49,44 +49,41 @@ impl Flows {
             in_flight: 0,
             queued: 0,
         };
-        let add_breaker = |view: &mut TargetView, breaker: &CircuitBreaker| {
-            let (calls, failed) = breaker.window_counts(&self.limits.breaker, now);
-            view.failed += failed;
-            view.breaker =
-                std::cmp::max_by_key(breaker.state_at(now), view.breaker, |s| severity(*s));
-            calls
-        };
-        let mut views: BTreeMap<GateId, TargetView> = BTreeMap::new();
-        for (id, target) in &self.gates.targets {
-            let view = views.entry(*id).or_insert_with(|| idle(&target.name));
-            view.calls = add_breaker(view, &target.breaker);
-            view.concurrency_limit = target.concurrency.limit();
-            view.in_flight = target.in_flight;
+
+        let mut views: BTreeMap<&str, TargetView> = BTreeMap::new();
+        for scope in self.gates.scopes.values() {
+            let view = views
+                .entry(&scope.target)
+                .or_insert_with(|| idle(&scope.target));
+            let breaker = &scope.controller.breaker;
+            view.breaker = std::cmp::max_by_key(breaker.state(), view.breaker, severity);
+            if let Some(Allowance::InFlight(limit)) = scope.controller.throttle.allowance(now) {
+                view.concurrency_limit = view.concurrency_limit.min(limit as usize);
+            }
+            if scope.is_origin {
+                (view.calls, view.failed) = breaker.window_counts(&self.limits.breaker, now);
+                view.in_flight = scope.in_flight;
+            }
         }
+
         for flow in self
             .flows
             .values()
             .filter(|flow| !self.is_paused(&flow.key))
         {
-            let view = views.entry(flow.key.gates.target);
+            let view = views.entry(&flow.key.target);
             view.or_insert_with(|| idle(&flow.key.target)).queued += flow.queue.len();
         }
-        for path in self.gates.paths.values() {
-            if let Some(view) = views.get_mut(&path.target) {
-                add_breaker(view, &path.breaker);
-                view.calls = view.calls.max(view.failed);
-            }
-        }
-        let mut views: Vec<TargetView> = views.into_values().collect();
-        views.sort_by(|a, b| a.target.cmp(&b.target));
-        views
+        views.into_values().collect()
     }
 
     /// Returns why an attempt had to wait: a pause, an open circuit breaker or ordinary queueing.
     pub fn wait_reason(&self, key: &FlowKey, reference: AttemptRef) -> Wait {
-        let target = self.gates.targets.get(&key.gates.target);
-        let path = self.gates.paths.get(&key.gates.path);
-        let tripped = (target.and_then(|t| t.last_tripped)).max(path.and_then(|p| p.last_tripped));
+        let scopes = key
+            .scopes()
+            .iter()
+            .filter_map(|id| self.gates.scopes.get(id));
+        let tripped = scopes.filter_map(|scope| scope.last_tripped).max();
         if self.resumed.get(&key.app) >= Some(&reference.at) {
             Wait::Paused
         } else if tripped >= Some(reference.released_at) {
@@ -99,10 +96,14 @@ impl Flows {
     /// Returns what the receiver has done to make this flow wait.
     pub fn target_problem(&self, key: &FlowKey, now: Duration) -> Option<TargetProblem> {
         let target = key.target.clone();
-        if self.gates.is_tripped(key) {
+        if self.gates.is_tripped(key, &self.limits, now) {
             return Some(TargetProblem::BreakerOpen { target });
         }
-        (self.gates.is_paced(key, now)).then_some(TargetProblem::Paced { target })
+        let is_throttled = !self
+            .gates
+            .controller_gates(key, &self.limits, now)
+            .is_empty();
+        is_throttled.then_some(TargetProblem::Paced { target })
     }
 
     /// Returns for how long the rate limit of its key holds a flow back.
@@ -117,19 +118,27 @@ impl Flows {
         self.gates.makes_progress(key, now)
     }
 
-    /// Returns whether only this node's capacity holds a flow back, so that another node would help.
-    pub fn may_offload(&self, key: &FlowKey, now: Duration) -> bool {
-        key.gates.endpoint.is_none()
+    /// Returns whether only this node's capacity holds a flow back.
+    fn waits_for_capacity(&self, key: &FlowKey, now: Duration) -> bool {
+        key.limited_endpoint.is_none()
             && !self.is_paused(key)
-            && !self.gates.is_paced(key, now)
-            && !self.gates.is_tripped(key)
+            && !self.gates.is_suspect(key)
+            && self
+                .gates
+                .controller_gates(key, &self.limits, now)
+                .is_empty()
+    }
+
+    /// Returns whether a less busy node should take over. The node of a retry is chosen by turns.
+    pub fn may_offload(&self, key: &FlowKey, now: Duration) -> bool {
+        !key.kind.is_retry() && self.waits_for_capacity(key, now)
     }
 
     /// Returns the flows that another node could help, each with the time since when its first
     /// attempt has been queued.
     fn offloadable(&self, now: Duration) -> impl Iterator<Item = (Time, &Flow)> {
         let flows = self.flows.values();
-        let flows = flows.filter(move |flow| self.may_offload(&flow.key, now));
+        let flows = flows.filter(move |flow| self.waits_for_capacity(&flow.key, now));
         flows.filter_map(|flow| Some((flow.queue.front()?.released_at, flow)))
     }
 
@@ -140,7 +149,9 @@ impl Flows {
 
     /// Returns the flows to offload from, the longest-waiting one last.
     pub fn offload_candidates(&self, now: Duration) -> Vec<FlowHash> {
-        let flows = self.offloadable(now);
+        let flows = self
+            .offloadable(now)
+            .filter(|(_, flow)| !flow.key.kind.is_retry());
         let mut flows: Vec<_> = flows.map(|(since, flow)| (since, flow.key.hash)).collect();
         flows.sort_unstable();
         flows.into_iter().rev().map(|(_, hash)| hash).collect()
@@ -174,7 +185,7 @@ impl Flows {
     /// both `max` and the free permits.
     pub fn dequeue_overdue(
         &mut self,
-        wall: Time,
+        (wall, now): (Time, Duration),
         max: usize,
     ) -> Vec<(FlowKey, AttemptRef, DeliveryPermit)> {
         let max = max.min(self.free_permits());
@@ -183,8 +194,8 @@ impl Flows {
             if flow.first_deadline.is_none_or(|first| first > wall) {
                 continue;
             }
-            let is_tripped =
-                self.gates.is_tripped(&flow.key) && !self.paused.contains(&flow.key.app);
+            let is_tripped = self.gates.is_tripped(&flow.key, &self.limits, now)
+                && !self.paused.contains(&flow.key.app);
             flow.queue.retain(|reference| {
                 let deadline = if is_tripped {
                     reference.deadline

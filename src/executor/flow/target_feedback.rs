@@ -4,6 +4,37 @@ use std::time::Duration;
 
 use crate::raft::TargetHealth;
 
+/// A delivery that takes this long ties up its slot. If it fails for lack of capacity, it has waited
+/// in the receiver's queue instead of being turned away.
+pub(super) const SLOW: Duration = Duration::from_secs(1);
+
+/// What a delivery's result means to a controller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Signal {
+    Unsent,
+    /// It failed, but this scope is not to blame.
+    Inconclusive,
+    /// The receiver works, even if it did not like the request.
+    Success,
+    /// A 5xx that does not suggest overload.
+    Error,
+    RateLimited,
+    /// A 502 or 503, or a quick 504 or broken connection.
+    Unavailable,
+    /// A timeout, or a 504 or broken connection after a long wait.
+    TimedOut,
+    Unreachable,
+}
+
+impl Signal {
+    pub fn is_overload(self) -> bool {
+        matches!(
+            self,
+            Signal::RateLimited | Signal::Unavailable | Signal::TimedOut
+        )
+    }
+}
+
 /// The receiver's condition, as observed by one delivery.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::executor) struct TargetFeedback {
@@ -13,6 +44,8 @@ pub(in crate::executor) struct TargetFeedback {
     pub unreachable: bool,
     /// The request was written, but probably did not reach the receiver.
     pub lost: bool,
+    /// The HTTP status, or 0 if it is not known.
+    pub status: u16,
 }
 
 impl TargetFeedback {
@@ -32,6 +65,7 @@ impl TargetFeedback {
             took,
             unreachable: false,
             lost: false,
+            status: 0,
         }
     }
 
@@ -74,13 +108,20 @@ impl TargetFeedback {
         }
     }
 
-    /// Returns whether the response was 429, the only one that is healthy but lacks capacity.
-    pub(super) fn is_throttled(&self) -> bool {
-        self.health.succeeded == Some(true) && self.health.has_capacity == Some(false)
-    }
-
-    pub(super) fn is_progress(&self) -> bool {
-        self.health.succeeded == Some(true) && !self.is_throttled()
+    pub(super) fn signal(&self) -> Signal {
+        match (self.health.succeeded, self.health.has_capacity) {
+            _ if self.unreachable => Signal::Unreachable,
+            (None, _) => Signal::Unsent,
+            (Some(true), Some(false)) => Signal::RateLimited,
+            (Some(true), _) => Signal::Success,
+            (Some(false), Some(false))
+                if self.took >= SLOW && !matches!(self.status, 502 | 503) =>
+            {
+                Signal::TimedOut
+            }
+            (Some(false), Some(false)) => Signal::Unavailable,
+            (Some(false), _) => Signal::Error,
+        }
     }
 
     pub fn was_sent(&self) -> bool {

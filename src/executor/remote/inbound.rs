@@ -16,11 +16,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::route::Routing;
 use crate::executor::context::ExecutorContext;
 use crate::executor::core::PlacementChoice;
 use crate::executor::flow::AttemptRef;
 use crate::executor::slot::AttemptSlot;
-use crate::model::{Time, Wait};
+use crate::model::{LogEvent, Time, Wait};
 use crate::raft::{AttemptRejection, RemoteAttempt, RemoteOutcome};
 
 impl ExecutorContext {
@@ -43,12 +44,17 @@ impl ExecutorContext {
             let name = prepared.handler().unwrap_or_default().to_owned();
             return Err(AttemptRejection::NoHandler { name });
         }
+        let routing = self.routing(&prepared);
+        let has_alternatives = routing == Routing::AnyNode && self.may_rotate(&prepared, routing);
         let permit = {
             let key = &prepared.key;
             let reference = prepared.reference;
             let mut core = self.lock();
             if core.stopping {
                 return Err(AttemptRejection::Stopping);
+            }
+            if has_alternatives && core.refusals.is_certain(key, self.clock.steady()) {
+                return Err(AttemptRejection::NotAcceptingWork);
             }
             let permit = if attempt.has_permit {
                 core.flows.try_acquire_inbound(key, reference)
@@ -82,7 +88,7 @@ impl ExecutorContext {
             // Leave the reason for waiting at its default. The node that sent the attempt fills it
             // in, because only that node knows why the attempt was queued.
             let start = (Time(wall_us / 1_000), Wait::default());
-            let connect_timeout = context.routing(&prepared).connect_timeout();
+            let connect_timeout = routing.connect_timeout();
             let (event, feedback) = tokio::select! {
                 biased;
                 () = context.abandon.cancelled() => return Ok(None),
@@ -91,6 +97,12 @@ impl ExecutorContext {
                 }
             };
             slot.feedback = feedback;
+            if let (LogEvent::Done(_), Some((key, _))) = (&event, &slot.permit) {
+                context
+                    .lock()
+                    .refusals
+                    .record_here(key, None, context.clock.steady());
+            }
             let health = feedback.to_remote();
             Ok(Some(RemoteOutcome { event, health }))
         };

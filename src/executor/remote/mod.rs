@@ -3,4 +3,5 @@
 pub(super) mod broadcast;
 pub(super) mod inbound;
 pub(super) mod outbound;
+mod rotation;
 pub(super) mod route;

@@ -125,10 +125,11 @@ impl ExecutorContext {
             RemoteResult::Finished(outcome) => {
                 self.metrics.count(AttemptResult::Remote);
                 let took = self.clock.steady().saturating_sub(sent_at);
-                Some((
-                    outcome.event,
-                    TargetFeedback::from_remote(outcome.health, took),
-                ))
+                let mut feedback = TargetFeedback::from_remote(outcome.health, took);
+                if let LogEvent::Failed(failed) = &outcome.event {
+                    feedback.status = failed.end.status;
+                }
+                Some((outcome.event, feedback))
             }
             RemoteResult::Lost(reason) => {
                 tracing::debug!(seq, node, "redispatching attempt: {reason}");

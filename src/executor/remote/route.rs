@@ -271,7 +271,7 @@ impl AttemptRoute<'_> {
     }
 
     /// Returns the live nodes that the placement allows, starting at a random one.
-    fn candidates(&self, prepared: &PreparedAttempt) -> Vec<NodeId> {
+    pub(super) fn candidates(&self, prepared: &PreparedAttempt) -> Vec<NodeId> {
         let view = self
             .context
             .remote_nodes
@@ -287,7 +287,7 @@ impl AttemptRoute<'_> {
     }
 
     /// Makes one try. Returns `None` if `node` cannot make it now.
-    async fn try_on(
+    pub(super) async fn try_on(
         &self,
         node: NodeId,
         prepared: &PreparedAttempt,
@@ -298,6 +298,10 @@ impl AttemptRoute<'_> {
             return None;
         }
         if node == context.settings.node {
+            context
+                .lock()
+                .attempts
+                .set_remote_executor(self.reference.id, node);
             let sent = context.execute(self.read()?, self.start, self.routing.connect_timeout());
             return Some(sent.await.into());
         }
@@ -344,7 +348,7 @@ impl AttemptRoute<'_> {
     }
 
     /// Starts the attempt again later, at no cost in retries.
-    fn put_back(&self) -> Option<LogEvent> {
+    pub(super) fn put_back(&self) -> Option<LogEvent> {
         self.context
             .start_again_after(self.key, self.reference, RETRY_DELAY)
     }

@@ -105,7 +105,8 @@ impl FakeState {
         let seq = Seq(seq);
         let dispatch = Dispatch {
             work: 0,
-            has_failed: false,
+            failures: 0,
+            done_on_202: false,
             seq,
             fence,
             key: Key::new("shop", &format!("order-{}", seq.0)).unwrap(),

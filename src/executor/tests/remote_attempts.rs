@@ -298,20 +298,21 @@ async fn remote_attempts_queue_on_owner() {
     fixture
         .executor
         .set_remote_nodes(Arc::new(FakeCluster(fake.clone())));
-    (1..=4).for_each(|seq| fixture.trigger(seq, START, "http://a/"));
-    until(|| fake.requests().len() == 1 && fixture.queued() == 3).await;
+    (1..=5).for_each(|seq| fixture.trigger(seq, START, "http://a/"));
+    until(|| fake.requests().len() == 1 && fixture.queued() == 4).await;
     assert!(fake.requests()[0].has_permit && fixture.executor.in_flight() == 0);
-    for seq in 1..=3 {
+    // The fourth is the first probe.
+    for seq in 1..=4 {
         fake.gate.add_permits(1);
         assert!(matches!(fixture.outcome().await, LogEvent::Failed(e) if e.seq == Seq(seq)));
     }
     fake.gate.add_permits(1);
     let is_open = |view: &TargetView| matches!(view.breaker, BreakerState::Open { .. });
     until(|| fixture.executor.targets().iter().any(is_open)).await;
-    assert_eq!(fake.requests().len(), 3, "the fourth waits");
+    assert_eq!(fake.requests().len(), 4, "the next probe waits");
     fixture.clock.advance(BreakerSettings::default().open);
     fixture.renew();
-    assert!(matches!(fixture.outcome().await, LogEvent::Failed(e) if e.seq == Seq(4)));
+    assert!(matches!(fixture.outcome().await, LogEvent::Failed(e) if e.seq == Seq(5)));
 }
 
 /// Attempts that are spread over the nodes round-robin must keep that order. Each advances the

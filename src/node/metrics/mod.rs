@@ -363,6 +363,21 @@ fn backpressure_metrics(cluster: &Cluster, executor: &Executor) -> Vec<Metric> {
             by_breaker(|target| target.queued),
         ),
         (
+            "horolog_attempts_held",
+            "Due attempts that this node holds back, by scope and cause; `horolog cluster targets` gives the evidence and the remedy",
+            gauges(
+                executor
+                    .held_counts()
+                    .into_iter()
+                    .map(|((scope, cause), count)| ([("scope", scope), ("cause", cause)], count)),
+            ),
+        ),
+        (
+            "horolog_paths_refused",
+            "Paths whose receiver fails the requests of this node, but not those of the others",
+            gauge(executor.refused_paths()),
+        ),
+        (
             "horolog_paused_apps",
             "Paused applications",
             gauge(cluster.state().read(|state| state.paused_apps().count())),

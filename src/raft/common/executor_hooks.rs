@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::remote_attempt::{AttemptRejection, RemoteAttempt, RemoteOutcome};
-use super::target_health::TargetProblem;
+use super::target_health::{DeliveryHold, TargetProblem};
 use crate::model::{Change, Fence, Seq, Task};
 use crate::state::{ActiveEndpoint, OpenAttempt, ShardRelease};
 
@@ -60,6 +60,18 @@ pub trait ExecutorHooks: Send + Sync + 'static {
     /// Returns for how long the rate limit of its key holds back a delivery of `task` on this node.
     fn key_rate_wait(&self, _task: &Task, _endpoint: Option<Arc<ActiveEndpoint>>) -> Duration {
         Duration::ZERO
+    }
+    /// Describes what holds back the deliveries of `task`'s flow on this node.
+    fn hold_of(
+        &self,
+        _task: &Task,
+        _endpoint: Option<Arc<ActiveEndpoint>>,
+    ) -> Option<DeliveryHold> {
+        None
+    }
+    /// Describes the holds on this node, up to [`DeliveryHold::LISTED_MAX`].
+    fn holds(&self) -> Vec<DeliveryHold> {
+        Vec::new()
     }
     /// Returns why this node would hold back a delivery of `task`, which `endpoint` covers.
     fn target_problem(

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Forwarder;
-use crate::model::{Key, NodeId};
-use crate::raft::common::target_health::TargetProblem;
+use crate::model::{Key, NodeId, Task};
+use crate::raft::common::target_health::{DeliveryHold, TargetProblem};
 use crate::rpc::kind;
+use crate::state::ActiveEndpoint;
 
 /// A node that takes longer is left out, because the result only adds detail to a response.
 const TIMEOUT: Duration = Duration::from_millis(500);
@@ -49,6 +50,43 @@ impl Forwarder {
         responses.into_iter().flatten().collect()
     }
 
+    /// Returns the holds on those `nodes` that respond in time and support the query: all of them, or
+    /// only those on one task.
+    pub(crate) async fn delivery_holds(
+        &self,
+        nodes: impl Iterator<Item = NodeId>,
+        task: &Option<Key>,
+    ) -> BTreeMap<NodeId, Vec<DeliveryHold>> {
+        let ask = |node: NodeId| async move {
+            if node == self.ctx.node {
+                return Some((node, self.local_delivery_holds(task)));
+            }
+            let response = self
+                .replica
+                .request(node, kind::DELIVERY_HOLDS, task, TIMEOUT);
+            Some((node, response.await.ok()?))
+        };
+        let responses = futures::future::join_all(nodes.map(ask)).await;
+        responses.into_iter().flatten().collect()
+    }
+
+    pub(crate) fn local_delivery_holds(&self, task: &Option<Key>) -> Vec<DeliveryHold> {
+        let Some(key) = task else {
+            return self.executor.holds();
+        };
+        let found = self.task_with_endpoint(key);
+        Vec::from_iter(found.and_then(|(task, endpoint)| self.executor.hold_of(&task, endpoint)))
+    }
+
+    fn task_with_endpoint(&self, key: &Key) -> Option<(Task, Option<Arc<ActiveEndpoint>>)> {
+        let state = &self.replica.state;
+        let task = self
+            .ctx
+            .value_or_fail(state.read(|state| state.task(key)))?;
+        let endpoint = state.read(|state| state.endpoint_for(&task).cloned());
+        Some((task, endpoint))
+    }
+
     pub(crate) fn local_delivery_problems(&self, query: &ProblemQuery) -> DeliveryProblems {
         let app = &query.app;
         let state = &self.replica.state;
@@ -60,10 +98,7 @@ impl Forwarder {
             ))
         });
         let target = query.task.as_ref().and_then(|key| {
-            let task = self
-                .ctx
-                .value_or_fail(state.read(|state| state.task(key)))?;
-            let endpoint = state.read(|state| state.endpoint_for(&task).cloned());
+            let (task, endpoint) = self.task_with_endpoint(key)?;
             self.executor.target_problem(&task, endpoint)
         });
         DeliveryProblems {

@@ -14,6 +14,8 @@ use crate::state::record::{EntryContext, Memo};
 
 /// An application's signing keys are stored under this prefix followed by its name.
 pub const SIGNING_KEYS_MEMO_PREFIX: &str = MemoKind::SigningKeys.prefix();
+/// An application that takes a 202 for a success has a memo under this prefix followed by its name.
+pub(crate) const DONE_ON_202_MEMO_PREFIX: &str = "done-on-202.";
 
 impl State {
     /// Writes or deletes a memo if its version equals `if_version` (0 if it must not
@@ -74,7 +76,9 @@ impl State {
             self.load_schedule_limits();
         }
         let endpoint = Endpoint::parse_memo_name(name).map(|(app, _)| app);
-        let app = endpoint.or_else(|| name.strip_prefix(SIGNING_KEYS_MEMO_PREFIX));
+        let app = endpoint
+            .or_else(|| name.strip_prefix(SIGNING_KEYS_MEMO_PREFIX))
+            .or_else(|| name.strip_prefix(DONE_ON_202_MEMO_PREFIX));
         self.reconfigured_apps.extend(app.map(Arc::from));
     }
 

@@ -126,7 +126,9 @@ impl State {
                 } else {
                     0
                 },
-                has_failed: work.backoff_step(task.tries) > 0 || work.uncounted_tries > 0,
+                failures: work
+                    .backoff_step(task.tries)
+                    .saturating_add(work.uncounted_tries),
                 may_expire: task.may_expire() && !self.is_held_by_restore(&task.key.app),
                 key: task.key.clone(),
                 spec: task.spec.clone(),
@@ -135,6 +137,9 @@ impl State {
                 tries: task.tries,
                 group: task.group,
                 endpoint: self.endpoint_for(task).cloned(),
+                done_on_202: self
+                    .memo(&Dispatch::done_on_202_memo(&task.key.app))
+                    .is_some(),
                 outdated: self.is_outdated(record),
                 level: self.core.level,
             })

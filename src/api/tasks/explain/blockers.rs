@@ -9,7 +9,7 @@ use crate::api::types::problem::Problem;
 use crate::executor::signing::memo_of;
 use crate::model::{NodeId, Spec, Stage, Task, Ticket};
 use crate::queue::settings_of;
-use crate::raft::{Impairment, ProblemQuery, TargetProblem};
+use crate::raft::{DeliveryHold, Impairment, ProblemQuery, TargetProblem};
 use crate::state::{ActiveEndpoint, RoomWait};
 
 impl ApiState {
@@ -131,15 +131,28 @@ impl ApiState {
             endpoints: Vec::from_iter(endpoint.map(|endpoint| endpoint.name.clone())),
             task: Some(task.key.clone()),
         };
-        let mut problems = cluster.delivery_problems(&query).await;
+        let (mut problems, mut holds) = tokio::join!(
+            cluster.delivery_problems(&query),
+            cluster.delivery_holds(query.task.clone())
+        );
+
         // A task in a backlog has no owner yet, and may go to any node.
         let has_owner = task.stage == Stage::Triggered && task.owner != 0;
         problems.retain(|node, _| !has_owner || *node == task.owner);
+        holds.retain(|node, _| !has_owner || *node == task.owner);
+
         let credentials = endpoint.and_then(|endpoint| {
             let error = (problems.values()).find_map(|of| of.credentials.get(&endpoint.name))?;
             Some(explain_credentials_error(endpoint, error))
         });
-        Ok(credentials.or_else(|| {
+        let hold = holds.iter().find_map(|(node, holds)| {
+            // The caller describes an endpoint's limits in more detail.
+            let hold = holds
+                .first()
+                .filter(|hold| hold.cause != DeliveryHold::ENDPOINT_LIMIT)?;
+            Some(hold.explain(*node))
+        });
+        Ok(credentials.or(hold).or_else(|| {
             (problems.iter())
                 .find_map(|(node, of)| Some(explain_target(*node, of.target.as_ref()?)))
         }))
@@ -160,6 +173,7 @@ fn explain_order(task: &Task, first: &Task) -> String {
     )
 }
 
+/// Describes the little that a node of release 0.2.0 or earlier reports.
 fn explain_target(node: NodeId, problem: &TargetProblem) -> String {
     match problem {
         TargetProblem::BreakerOpen { target } => format!(

@@ -1,13 +1,14 @@
-//! `horolog app`: pauses and resumes applications and manages their signing keys.
+//! `horolog app`: pauses and resumes applications and manages their settings and signing keys.
 
 use anyhow::Result;
 use clap::Subcommand;
+use http::Method;
 use serde_json::json;
 
 use super::client::{ApiClient, RemoteCommand, api_path};
 use super::output::{cell, print_line, print_rows};
 use super::{key, restore_pauses};
-use horolog::api::response_types::{AppView, Apps};
+use horolog::api::response_types::{AppSettings, AppView, Apps};
 
 #[derive(Debug, Subcommand)]
 pub enum AppCommand {
@@ -29,6 +30,14 @@ pub enum AppCommand {
     },
     /// Lists the paused applications.
     List,
+    /// Shows or changes an application's settings.
+    Settings {
+        /// Application name.
+        app: String,
+        /// Whether a 202 response completes a task that sets no accept timeout.
+        #[arg(long, value_name = "BOOL")]
+        done_on_202: Option<bool>,
+    },
     /// Creates, lists and deletes webhook signing keys.
     #[command(subcommand)]
     Key(key::KeyCommand),
@@ -50,10 +59,24 @@ pub async fn run(args: RemoteCommand<AppCommand>) -> Result<()> {
             restore_pauses::warn_of_schedules(&server, &app).await;
             return Ok(());
         }
+        AppCommand::Settings { app, done_on_202 } => {
+            let path = api_path(["apps", &app, "settings"]);
+            let request = match done_on_202 {
+                Some(value) => server
+                    .request(Method::PUT, path)
+                    .json(&json!({ "done_on_202": value })),
+                None => server.get(path),
+            };
+            return request.await?.print(print_settings);
+        }
         AppCommand::Key(verb) => return key::run(&server, verb).await,
         AppCommand::List => return server.get("/v1/apps").await?.print(print_apps),
     };
     response.await?.print(print_app)
+}
+
+fn print_settings(settings: &AppSettings) {
+    print_line(&format!("done_on_202: {}", settings.done_on_202));
 }
 
 fn print_apps(list: &Apps) {

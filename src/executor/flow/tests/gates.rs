@@ -11,18 +11,30 @@ pub(super) const THROTTLED: TargetFeedback = TargetFeedback {
     },
     ..SUCCESS
 };
+pub(super) const TIMED_OUT: TargetFeedback = TargetFeedback::new(
+    TargetHealth {
+        succeeded: Some(false),
+        has_capacity: Some(false),
+    },
+    Duration::from_secs(10),
+);
 pub(super) const UNREACHABLE: TargetFeedback = TargetFeedback {
     unreachable: true,
     ..FAILURE
 };
 
 fn path(app: &str, class: u64) -> FlowKey {
-    FlowKey::new(app.into(), ("t".into(), class), None)
+    FlowKey::new(app.into(), ("t".into(), class), None, AttemptKind::First)
 }
 
 fn limited(policy: &Endpoint, class: u64, key: Option<&str>) -> FlowKey {
     let endpoint = Arc::new(ActiveEndpoint::new("api", 1, policy.clone()));
-    FlowKey::new("a".into(), ("t".into(), class), Some((endpoint, key)))
+    FlowKey::new(
+        "a".into(),
+        ("t".into(), class),
+        Some((endpoint, key)),
+        AttemptKind::First,
+    )
 }
 
 fn two_with_one_per_key() -> Endpoint {
@@ -53,6 +65,12 @@ pub(super) fn mixed_key(app: u64, target: u64, n: u64) -> FlowKey {
             format!("a{app}").into(),
             (["t", "u"][target as usize % 2].into(), n % 2),
             None,
+            [
+                AttemptKind::First,
+                AttemptKind::Only,
+                AttemptKind::Retry,
+                AttemptKind::LastRetry,
+            ][n as usize / 2 % 4],
         ),
     }
 }
@@ -71,7 +89,11 @@ fn deliver(flows: &mut Flows, key: &FlowKey, count: u64, feedback: TargetFeedbac
 fn failing_path_blocks_neither_other_paths_nor_other_applications() {
     let mut flows = flows(64, 1_000, 1_000);
     deliver(&mut flows, &path("a", 1), 8, FAILURE);
-    assert_eq!(deliver(&mut flows, &path("a", 1), 8, FAILURE), 0);
+    assert_eq!(
+        deliver(&mut flows, &path("a", 1), 8, FAILURE),
+        1,
+        "only a probe"
+    );
     assert_eq!(deliver(&mut flows, &path("a", 2), 8, SUCCESS), 8);
     assert_eq!(deliver(&mut flows, &path("b", 1), 8, SUCCESS), 8);
 }
@@ -80,7 +102,11 @@ fn failing_path_blocks_neither_other_paths_nor_other_applications() {
 fn failed_connections_stop_the_whole_origin() {
     let mut flows = flows(64, 1_000, 1_000);
     deliver(&mut flows, &path("a", 1), 8, UNREACHABLE);
-    assert_eq!(deliver(&mut flows, &path("b", 2), 8, SUCCESS), 0);
+    assert_eq!(
+        deliver(&mut flows, &path("b", 2), 8, SUCCESS),
+        1,
+        "only a probe"
+    );
 }
 
 #[test]
@@ -128,7 +154,7 @@ fn repeated_429_paces_only_the_throttled_paths() {
     let mut flows = flows(64, 1_000, 1_000);
     let throttled = path("a", 1);
     let healthy = path("a", 2);
-    deliver(&mut flows, &throttled, 5, THROTTLED);
+    deliver(&mut flows, &throttled, 25, THROTTLED);
     assert!(!flows.makes_progress(&throttled, NOW.1));
     assert_eq!(deliver(&mut flows, &throttled, 9, SUCCESS), 1);
     assert!(flows.makes_progress(&throttled, NOW.1));
@@ -137,25 +163,38 @@ fn repeated_429_paces_only_the_throttled_paths() {
 }
 
 #[test]
-fn newest_key_that_has_not_failed_probes_first() {
+fn new_key_probes_before_those_that_have_failed() {
     let mut flows = flows(64, 1_000, 1_000);
     let policy = Endpoint {
         concurrency: None,
         ..two_with_one_per_key()
     };
     let customer = |n: u64| limited(&policy, 1, Some(&n.to_string()));
-    (0..4).for_each(|n| assert_eq!(deliver(&mut flows, &customer(n), 1, FAILURE), 1));
-    // Keys 0 to 3 have failed, and the tasks from 200 are retries.
-    for n in (100..200).chain(0..4).chain(200..300) {
-        let attempt = AttemptRef {
-            has_failed: n >= 200,
-            ..reference(n)
-        };
-        assert!(flows.push(&customer(n), attempt));
+    (0..5).for_each(|n| assert_eq!(deliver(&mut flows, &customer(n), 1, FAILURE), 1));
+    for n in (0..5).chain([100]) {
+        assert!(flows.push(&customer(n), reference(n)));
         assert!(dequeue_all(&mut flows).is_empty());
     }
+
     let until = flows.next_timer().unwrap();
-    let probes =
-        Vec::from_iter(std::iter::from_fn(|| flows.dequeue(until)).map(|(_, a, _)| a.id.0.0));
-    assert_eq!(probes, [199, 198, 197]);
+    assert_eq!(flows.dequeue(until).unwrap().1.id, reference(100).id);
+}
+
+#[test]
+fn holds_name_the_narrowest_scope_and_the_longest_lines() {
+    let mut flows = flows(64, 1_000, 1_000);
+    for class in 1..=3 {
+        deliver(&mut flows, &path("a", class), 8, FAILURE);
+    }
+    deliver(&mut flows, &path("a", 1), 8, FAILURE);
+    (0..100).for_each(|n| assert!(flows.push(&key("b", "u"), reference(n))));
+    dequeue_all(&mut flows);
+
+    let summary = |max| {
+        let holds = flows.holds(max, NOW.1).into_iter();
+        Vec::from_iter(holds.map(|hold| format!("{} {} {}", hold.scope, hold.cause, hold.queued)))
+    };
+    assert_eq!(summary(9), ["path per_target 40", "path outage 7"]);
+    assert_eq!(summary(1), ["path per_target 40"]);
+    assert_eq!(flows.hold_of(&path("a", 4), NOW.1), None);
 }

@@ -22,6 +22,7 @@ const SUCCESS: TargetFeedback = TargetFeedback {
     took: Duration::from_millis(5),
     unreachable: false,
     lost: false,
+    status: 0,
 };
 const FAILURE: TargetFeedback = TargetFeedback {
     health: TargetHealth {
@@ -31,6 +32,7 @@ const FAILURE: TargetFeedback = TargetFeedback {
     took: Duration::from_millis(5),
     unreachable: false,
     lost: false,
+    status: 0,
 };
 
 fn reference(seq: u64) -> AttemptRef {
@@ -43,13 +45,16 @@ fn reference(seq: u64) -> AttemptRef {
         deadline: None,
         expires_at: None,
         overdue: false,
-        has_failed: false,
         offloadable: seq.is_multiple_of(2),
     }
 }
 
 fn key(app: &str, target: &str) -> FlowKey {
-    FlowKey::new(app.into(), (target.into(), 0), None)
+    FlowKey::new(app.into(), (target.into(), 0), None, AttemptKind::First)
+}
+
+fn retries(app: &str, target: &str) -> FlowKey {
+    FlowKey::new(app.into(), (target.into(), 0), None, AttemptKind::Retry)
 }
 
 /// Pauses exactly `apps`, and returns the attempts that resuming the others has dropped.
@@ -123,9 +128,9 @@ fn check_invariants(flows: &Flows) {
     assert!(
         flows
             .gates
-            .targets
+            .scopes
             .values()
-            .all(|t| t.in_slots <= flows.limits.per_target)
+            .all(|scope| !scope.is_origin || scope.slots.held as usize <= flows.limits.per_target)
     );
     assert!(flows.in_flight <= flows.limits.total);
 }
@@ -166,7 +171,7 @@ proptest! {
                 3..=5 if !in_flight.is_empty() => {
                     let (key, reference, permit): (FlowKey, AttemptRef, DeliveryPermit) =
                         in_flight.remove(n as usize % in_flight.len());
-                    let feedback = [SUCCESS, FAILURE, gates::THROTTLED, gates::UNREACHABLE, TargetFeedback::NONE][(op as usize + n as usize) % 5];
+                    let feedback = [SUCCESS, FAILURE, gates::THROTTLED, gates::UNREACHABLE, gates::TIMED_OUT, TargetFeedback::NONE][(op as usize + n as usize) % 6];
                     prop_assert!(done.insert(reference.id.0.0), "taken twice");
                     flows.release_permit(&key, permit, feedback, (NOW.0, steady));
                 }

@@ -9,50 +9,67 @@ use crate::model::Wait;
 fn breaker_opens_probes_and_closes() {
     let mut flows = flows(64, 64, 1_000);
     let failing = key("a", "t");
-    (0..30).for_each(|n| assert!(flows.push(&failing, reference(n))));
-    let all = dequeue_all(&mut flows);
-    assert_eq!(all.len(), 30);
+    (0..4).for_each(|n| assert!(flows.push(&failing, reference(n))));
+    for (key, _, permit) in dequeue_all(&mut flows) {
+        flows.release_permit(&key, permit, FAILURE, NOW);
+    }
+    let state = |flows: &Flows| flows.target_views(NOW.1)[0].breaker.name();
+    assert_eq!(state(&flows), "open");
+
+    // Probes come from both ends of the queue.
     (30..60).for_each(|n| assert!(flows.push(&failing, reference(n))));
-    for (key, _, permit) in &all[..4] {
-        flows.release_permit(key, *permit, FAILURE, NOW);
+    let mut probes = vec![flows.dequeue(NOW.1).unwrap()];
+    let mut now = NOW.1;
+    while flows.dequeue(now).is_none()
+        && let Some(next) = flows.next_timer()
+    {
+        now = next;
+        probes.extend(flows.dequeue(now));
     }
-    let BreakerState::Open { until } = flows.target_views(NOW.1)[0].breaker else {
-        panic!("{:?}", flows.target_views(NOW.1));
-    };
-    for (key, _, permit) in &all[4..] {
-        flows.release_permit(key, *permit, SUCCESS, NOW);
-    }
-    assert!(
-        dequeue_all(&mut flows).is_empty(),
-        "deliveries started earlier do not close the breaker"
-    );
-    assert!(flows.next_timer() == Some(until));
-    let other = key("a", "u");
-    assert!(flows.push(&other, reference(99)));
     assert_eq!(
-        seqs(&dequeue_all(&mut flows)),
-        [99],
-        "other targets are unaffected"
+        Vec::from_iter(probes.iter().map(|probe| probe.1.id.0.0)),
+        [30, 59, 31]
     );
-    let later = (NOW.0, until);
-    let probes: Vec<_> = std::iter::from_fn(|| flows.dequeue(until)).collect();
-    assert_eq!(probes.len(), 3);
+
+    for ((key, _, permit), expected) in probes.into_iter().zip(["half_open", "half_open", "closed"])
+    {
+        flows.release_permit(&key, permit, SUCCESS, (NOW.0, now));
+        assert_eq!(state(&flows), expected);
+    }
+    assert_eq!(flows.wait_reason(&failing, reference(32)), Wait::Breaker);
     assert_eq!(
         flows.wait_reason(&failing, reference(2_000_000)),
         Wait::Turn
     );
-    assert_eq!(flows.wait_reason(&failing, probes[0].1), Wait::Breaker);
-    for (key, _, permit) in probes {
-        flows.release_permit(&key, permit, SUCCESS, later);
-    }
-    let rest: Vec<_> = std::iter::from_fn(|| flows.dequeue(until)).collect();
-    assert_eq!(rest.len(), 27);
+    assert_eq!(std::iter::from_fn(|| flows.dequeue(now)).count(), 27);
+}
+
+#[test]
+fn last_retries_are_spared_for_an_hour_while_others_probe() {
+    let mut flows = flows(64, 64, 1_000);
+    let last = FlowKey::new("a".into(), ("t".into(), 0), None, AttemptKind::LastRetry);
+    let first_probe = (0..400).find(|step| {
+        let now = NOW.1 + Duration::from_secs(10 * step);
+        flows.push(&key("a", "t"), reference(*step));
+        if *step == 50 {
+            flows.push(&last, reference(1_000));
+        }
+
+        let mut has_probed = false;
+        while let Some((key, _, permit)) = flows.dequeue(now) {
+            flows.release_permit(&key, permit, FAILURE, (NOW.0, now));
+            has_probed |= key == last;
+        }
+        has_probed
+    });
+    // The fourth step has opened the breaker.
+    assert_eq!(first_probe, Some(3 + 360));
 }
 
 #[test]
 fn attempts_expire_behind_open_breaker() {
     let mut flows = flows(4, 64, 1_000);
-    let key = key("a", "t");
+    let key = retries("a", "t");
     (0..4).for_each(|n| assert!(flows.push(&key, reference(n))));
     let all = dequeue_all(&mut flows);
     for (n, until) in [(4, Some(Time(50))), (5, Some(Time(70))), (6, None)] {
@@ -63,19 +80,19 @@ fn attempts_expire_behind_open_breaker() {
         assert!(flows.push(&key, waiting));
     }
     assert!(
-        flows.dequeue_overdue(Time(60), 9).is_empty(),
+        flows.dequeue_overdue((Time(60), NOW.1), 9).is_empty(),
         "the breaker is still closed"
     );
     for (key, _, permit) in &all {
         flows.release_permit(key, *permit, FAILURE, NOW);
     }
-    let overdue = flows.dequeue_overdue(Time(60), 9);
+    let overdue = flows.dequeue_overdue((Time(60), NOW.1), 9);
     check_invariants(&flows);
     assert_eq!(overdue.len(), 1);
     let (key, expired, permit) = &overdue[0];
     assert!(expired.overdue && expired.id == reference(4).id);
     flows.release_permit(key, *permit, TargetFeedback::NONE, NOW);
-    let last = flows.dequeue_overdue(Time(70), 9);
+    let last = flows.dequeue_overdue((Time(70), NOW.1), 9);
     flows.release_permit(key, last[0].2, TargetFeedback::NONE, NOW);
     check_invariants(&flows);
     let later = NOW.1 + BreakerSettings::default().open;
@@ -109,7 +126,7 @@ fn pause_holds_attempts_and_resume_reloads_them() {
     flows.release_permit(&one[0].0, one[0].2, SUCCESS, NOW);
     assert_eq!(seqs(&dequeue_all(&mut flows)), [20], "others go on");
     assert_eq!(
-        flows.dequeue_overdue(Time(50), 9).len(),
+        flows.dequeue_overdue((Time(50), NOW.1), 9).len(),
         1,
         "attempts expire during a pause"
     );

@@ -62,8 +62,8 @@ fn remote_failures_open_local_breaker() {
         let outbound = flows.convert_to_outbound(permit);
         flows.release_permit(&key, outbound, FAILURE, NOW);
     }
-    assert!(dequeue_all(&mut flows).is_empty());
-    assert!(flows.next_timer().is_some() && flows.queued() == 4);
+    assert_eq!(dequeue_all(&mut flows).len(), 1, "only a probe");
+    assert!(flows.next_timer().is_some() && flows.queued() == 3);
 }
 
 /// An attempt that this node delivers for another node does not wait in the local queues, because
@@ -106,8 +106,8 @@ fn does_not_offload_behind_open_breaker() {
     for (key, _, permit) in dequeue_all(&mut flows) {
         flows.release_permit(&key, permit, FAILURE, NOW);
     }
-    assert!(dequeue_all(&mut flows).is_empty());
-    assert!(flows.next_timer().is_some() && flows.queued() == 4);
+    assert_eq!(dequeue_all(&mut flows).len(), 1, "only a probe");
+    assert!(flows.next_timer().is_some() && flows.queued() == 3);
     assert!(
         flows.offload_candidates(NOW.1).is_empty(),
         "another node could not call it"

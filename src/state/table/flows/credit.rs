@@ -28,6 +28,8 @@ const EARNED_LIFETIME: Span = Span::seconds(10);
 const RATE_COVER: Span = Span::seconds(2);
 /// The number of failures in a row that a flow may have after a success without counting as failing.
 const FAILURES_TOLERATED: u8 = 3;
+/// After a flow has been failing, the nodes may hold its retries until it has had this many successes.
+const SUCCESSES_TO_RECOVER: u8 = 16;
 
 /// What the leader has observed about a flow's credit. Not replicated.
 #[derive(Debug, Default)]
@@ -42,6 +44,7 @@ pub(crate) struct CreditHistory {
     pub is_failing: bool,
     /// How many more attempts may fail before the flow counts as failing.
     failures_tolerated: u8,
+    successes_to_recover: u8,
     /// The tasks that were due by this time had to wait for credit or for their turn.
     pub limited_until: Time,
     /// The tasks that were due by this time had to wait for the end of a pause.
@@ -64,6 +67,12 @@ impl CreditHistory {
         } else {
             FAILURES_TOLERATED
         };
+
+        if self.is_failing {
+            self.successes_to_recover = SUCCESSES_TO_RECOVER;
+        } else if !failed {
+            self.successes_to_recover = self.successes_to_recover.saturating_sub(1);
+        }
     }
 
     pub fn on_paused(&mut self) {
@@ -93,11 +102,15 @@ impl CreditHistory {
 impl FlowTable {
     /// Returns a flow's window. Deterministic.
     pub fn window(&self, flow: &Flow) -> usize {
+        self.share_of_budget(flow).min(self.window_max(flow))
+    }
+
+    fn share_of_budget(&self, flow: &Flow) -> usize {
         let of_app = self.triggered_by_app.get(&flow.descriptor.group.app);
         let used = self.triggered + of_app.copied().unwrap_or(0);
         let share = BUDGET.get().saturating_sub(used) / 2;
         let floor = if self.is_full() { 1 } else { WINDOW_MIN };
-        share.max(floor).min(self.window_max(flow))
+        share.max(floor)
     }
 
     /// Returns a flow's window including what it has earned. For the leader only.
@@ -107,7 +120,15 @@ impl FlowTable {
         } else {
             flow.history.earned
         };
-        self.window(flow).max(earned.min(self.window_max(flow)))
+
+        // Held retries would fill the small window of a rate-limited flow, and keep its untried
+        // tasks on disk.
+        let max = if flow.history.successes_to_recover > 0 && !flow.is_ordered() {
+            WINDOW_MAX.get()
+        } else {
+            self.window_max(flow)
+        };
+        self.share_of_budget(flow).max(earned).min(max)
     }
 
     fn is_full(&self) -> bool {

@@ -18,7 +18,7 @@ use super::schedule::limits::{self, ScheduleLimitsArgs};
 use certs::CertsArgs;
 use horolog::api::response_types::{CheckView, ClusterDto, MaintenanceRunView, NodeDto, Targets};
 use horolog::model::Span;
-use horolog::raft::TimingProfile;
+use horolog::raft::{DeliveryHold, TimingProfile};
 
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
@@ -149,6 +149,7 @@ pub async fn run(args: RemoteCommand<ClusterCommand>) -> Result<()> {
         ClusterCommand::Status => {
             server.get("/v1/cluster").await?.print(print_status)?;
             restore_pauses::warn_of_apps(&server).await;
+            warn_of_refused_nodes(&server).await;
             return Ok(());
         }
         ClusterCommand::Targets => return server.get("/v1/targets").await?.print(print_targets),
@@ -399,6 +400,20 @@ fn print_warnings(nodes: &[NodeDto]) {
     }
 }
 
+/// Names each node that a receiver treats differently. The status is still useful if this fails.
+async fn warn_of_refused_nodes(server: &ApiClient) {
+    let response = server.get("/v1/targets").await;
+    let Ok(Targets { mut holds, .. }) = response.and_then(|response| response.parse()) else {
+        return;
+    };
+
+    holds.retain(|hold| hold.cause == DeliveryHold::NODE_REFUSED);
+    holds.dedup_by_key(|hold| hold.node);
+    for hold in holds {
+        print_note(&format!("warning: {}", hold.explanation));
+    }
+}
+
 fn print_targets(list: &Targets) {
     print_rows(
         &list.targets,
@@ -417,4 +432,7 @@ fn print_targets(list: &Targets) {
         "as seen by node {}; each node tracks only its own deliveries",
         list.node
     ));
+    for hold in &list.holds {
+        print_note(&hold.explanation);
+    }
 }

@@ -106,7 +106,7 @@ pub struct SubmitArgs {
     #[command(flatten)]
     retry: RetryFlags,
     /// If the receiver responds with 202, how long to wait for the outcome to be reported with
-    /// `horolog task done`.
+    /// `horolog task done`. With 0s, a 202 completes the task.
     #[arg(long, value_name = "DURATION", value_parser = Span::parse)]
     accept_timeout: Option<Span>,
     /// Mark the task as dead if no attempt has started by this time.

@@ -1,0 +1,122 @@
+//! The signs of overload that a scope has seen, by the kind of member that met them.
+
+use std::time::Duration;
+
+use super::{Members, Observation};
+use crate::bugs::{self, Bug};
+use crate::executor::flow::recent::Recent;
+use crate::executor::flow::target_feedback::Signal;
+
+/// With this excess, the narrowest scope counts as overloaded in the wider ones.
+pub(super) const MEMBER_EXCESS: u32 = 3;
+/// Unlike a 429, a 502 or 503 is often the fault of its task. It slows new members only if they have
+/// had this many within about ten seconds.
+const UNAVAILABLE_TOLERATED: u32 = 110;
+/// If this many retries succeed within about ten seconds, 429s are due to a rate limit and not to
+/// their tasks. Each then outweighs several successes.
+const RATE_LIMIT_RETRIES: u32 = 5;
+const RATE_LIMIT_WEIGHT: u32 = 3;
+/// Signs of overload are forgotten after this long without another.
+pub(super) const MEMORY: Duration = Duration::from_secs(60);
+/// Two such periods are the "about ten seconds" above.
+const COUNT_PERIOD: Duration = Duration::from_secs(5);
+
+/// The kinds of member. A limit covers new ones only once many of them have met overload, and never
+/// holds a healthy one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Class {
+    New,
+    Healthy,
+    Overloaded,
+}
+
+/// How one class has fared.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Tally {
+    /// By how many the signs of overload have lately outnumbered the successes.
+    pub excess: u32,
+    /// When that number last rose to [`MEMBER_EXCESS`] or more.
+    pub overloaded_at: Option<Duration>,
+    pub recovery: Recovery,
+}
+
+/// Recognises deliveries that keep succeeding while others under the same limit keep failing. They
+/// do not share the others' bottleneck.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Recovery {
+    successes: u32,
+    last_success: Option<Duration>,
+}
+
+impl Recovery {
+    /// Records a success, and returns whether there have been enough.
+    pub fn on_success(&mut self, others_overloaded_at: Option<Duration>, now: Duration) -> bool {
+        self.successes += u32::from(others_overloaded_at > self.last_success);
+        self.last_success = Some(now);
+        self.successes >= MEMBER_EXCESS && !bugs::on(Bug::RecoveredMemberStaysThrottled)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Evidence {
+    pub by_class: [Tally; 3],
+    members: Members,
+    /// How often members that were not overloaded have found the receiver unavailable.
+    unavailable: Recent,
+    is_past_tolerance: bool,
+    successful_retries: Recent,
+    pub last_seen: Duration,
+    /// That of this scope, as a member of a wider one.
+    pub recovery: Recovery,
+}
+
+impl Evidence {
+    /// Records a success of an overloaded member, beside which those of the others prove nothing.
+    pub fn on_overloaded_success(&mut self, now: Duration) {
+        self.successful_retries.increment(COUNT_PERIOD, now);
+        for tally in &mut self.by_class {
+            tally.recovery.successes = 0;
+        }
+    }
+
+    /// Records a sign of overload. Returns the excess of its class, unless the evidence is of a kind
+    /// that cannot justify a limit.
+    pub fn add(&mut self, class: Class, was_limited: bool, seen: &Observation) -> Option<u32> {
+        let now = seen.now;
+        if now > self.last_seen + MEMORY + seen.took {
+            self.by_class.iter_mut().for_each(|tally| tally.excess = 0);
+            self.members = Members::default();
+            self.is_past_tolerance = false;
+        }
+        self.last_seen = now;
+        self.members.insert(seen.member);
+        self.recovery = Recovery::default();
+
+        // Other members count once, so that a few of them cannot incriminate their whole class.
+        let tally = &mut self.by_class[class as usize];
+        tally.recovery = Recovery::default();
+        if class == Class::Overloaded || !seen.standing.has_failed {
+            let is_rate_limit = seen.signal == Signal::RateLimited
+                && tally.excess >= MEMBER_EXCESS
+                && !was_limited
+                && self.successful_retries.sum(COUNT_PERIOD, now) >= RATE_LIMIT_RETRIES;
+            tally.excess =
+                tally
+                    .excess
+                    .saturating_add(if is_rate_limit { RATE_LIMIT_WEIGHT } else { 1 });
+        }
+        if tally.excess >= MEMBER_EXCESS {
+            tally.overloaded_at = Some(now);
+        }
+
+        if seen.signal == Signal::Unavailable && class != Class::Overloaded {
+            self.unavailable.increment(COUNT_PERIOD, now);
+            self.is_past_tolerance |=
+                self.unavailable.sum(COUNT_PERIOD, now) > UNAVAILABLE_TOLERATED;
+            if !self.is_past_tolerance {
+                return None;
+            }
+        }
+        (self.members.len() >= Members::ENOUGH).then_some(tally.excess)
+    }
+}

@@ -1,0 +1,238 @@
+//! The controller that every scope has: it learns from deliveries whether the scope is down
+//! (`breaker.rs`) or overloaded (`throttle.rs`).
+//!
+//! A scope's *members* are the scopes directly inside it, and those of the narrowest are tasks. A
+//! controller judges each delivery by its member's [`Standing`]. It holds the members that have been
+//! failing, and the others only once many like them have failed too. Blame therefore stays with the
+//! narrowest scope that explains the failures.
+
+mod breaker;
+mod evidence;
+mod pace;
+mod throttle;
+mod window;
+
+use std::time::Duration;
+
+use super::key::AttemptKind;
+use super::target_feedback::{SLOW, Signal};
+use crate::bugs::{self, Bug};
+use crate::model::Time;
+
+pub use breaker::{BreakerSettings, BreakerState};
+pub(super) use throttle::Allowance;
+
+/// Whether a gate lets a delivery start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Admission {
+    Now,
+    At(Duration),
+    /// When one of the scope's deliveries ends.
+    AfterDelivery,
+}
+
+impl Admission {
+    pub fn from_time(time: Duration, now: Duration) -> Admission {
+        if time > now {
+            Admission::At(time)
+        } else {
+            Admission::Now
+        }
+    }
+
+    pub fn below_limit(in_flight: u32, limit: u32) -> Admission {
+        if in_flight < limit.max(1) {
+            Admission::Now
+        } else {
+            Admission::AfterDelivery
+        }
+    }
+}
+
+/// What the narrower scopes know about a delivery.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Standing {
+    kind: AttemptKind,
+    /// Whether the member is a task, and not a scope.
+    is_task: bool,
+    first_success: Option<Duration>,
+    /// Whether deliveries like this one keep failing.
+    is_failing: bool,
+    /// When deliveries like this one last met overload repeatedly.
+    overloaded_at: Option<Duration>,
+    /// When the narrowest scope last met overload at all.
+    last_overload: Option<Duration>,
+    /// Whether the member has failed since its last success, so that another failure is no news.
+    has_failed: bool,
+    /// The same for the narrowest scope.
+    has_narrowest_failed: bool,
+}
+
+impl Standing {
+    /// Returns the standing of an attempt in its narrowest scope.
+    pub fn of_task(kind: AttemptKind) -> Standing {
+        let is_retry = kind.is_retry() && !bugs::on(Bug::RetriesCountAsNew);
+        Standing {
+            kind,
+            is_task: true,
+            first_success: None,
+            is_failing: is_retry,
+            overloaded_at: is_retry.then_some(Duration::MAX),
+            last_overload: None,
+            has_failed: is_retry,
+            has_narrowest_failed: false,
+        }
+    }
+
+    fn has_succeeded(self) -> bool {
+        self.first_success.is_some()
+    }
+
+    /// Returns whether only the failures of other paths or keys speak against the delivery.
+    pub fn is_bystander(self) -> bool {
+        !self.is_task && !self.has_narrowest_failed
+    }
+
+    /// Returns the standing in the next wider scope, given the controller of this one.
+    pub fn widen(self, controller: Option<&Controller>, settings: &BreakerSettings) -> Standing {
+        // One task's failures are no evidence against its scope.
+        let mut wider = Standing {
+            is_task: false,
+            is_failing: self.is_failing && !self.is_task,
+            overloaded_at: self.overloaded_at.filter(|_| !self.is_task),
+            has_failed: false,
+            ..self
+        };
+        if let Some(controller) = controller {
+            wider.first_success = controller.first_success;
+            wider.is_failing |= controller.breaker.expects_failure(self, settings);
+            if self.is_task {
+                wider.overloaded_at = controller.throttle.overloaded_at(self);
+                wider.last_overload = controller.throttle.last_overload();
+            }
+            wider.has_failed = controller.breaker.failures_in_a_row() > 0;
+            wider.has_narrowest_failed |= self.is_task && wider.has_failed;
+        }
+        wider.is_failing |= bugs::on(Bug::WideBreakerHoldsAll);
+        if bugs::on(Bug::WideThrottleHoldsAll) {
+            wider.overloaded_at = Some(Duration::MAX);
+        }
+        wider
+    }
+}
+
+/// The end of a delivery, as one scope sees it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Observation {
+    pub member: u64,
+    pub standing: Standing,
+    pub signal: Signal,
+    pub took: Duration,
+    pub now: Duration,
+    pub wall: Time,
+}
+
+impl Observation {
+    fn started(&self) -> Duration {
+        self.now.saturating_sub(self.took)
+    }
+}
+
+/// Counts different members, up to the few that it takes to blame their scope.
+#[derive(Clone, Debug, Default)]
+struct Members(Vec<u64>);
+
+impl Members {
+    const ENOUGH: usize = 3;
+
+    fn insert(&mut self, member: u64) {
+        if self.0.len() < Members::ENOUGH && !self.0.contains(&member) {
+            self.0.push(member);
+        }
+    }
+
+    fn len(&self) -> usize {
+        self.0.len()
+    }
+}
+
+/// The limits of a controller that a delivery in flight counts against.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Ticket {
+    is_probe: bool,
+    pub is_throttled: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Success {
+    pub ended: Duration,
+    took: Duration,
+}
+
+/// Reads no clock; callers pass in monotonic time.
+#[derive(Debug, Default)]
+pub(super) struct Controller {
+    pub breaker: breaker::Breaker,
+    pub throttle: throttle::Throttle,
+    first_success: Option<Duration>,
+    pub last_success: Option<Success>,
+}
+
+impl Controller {
+    pub fn on_start(
+        &mut self,
+        standing: Standing,
+        settings: &BreakerSettings,
+        now: Duration,
+    ) -> Ticket {
+        Ticket {
+            is_probe: self.breaker.on_start(standing, settings, now),
+            is_throttled: self.throttle.on_start(standing, now),
+        }
+    }
+
+    pub fn on_end(&mut self, ticket: Ticket, mut seen: Observation, settings: &BreakerSettings) {
+        self.breaker.count(&seen, settings);
+        if seen.signal == Signal::Success {
+            self.first_success.get_or_insert(seen.now);
+            self.last_success = Some(Success {
+                ended: seen.now,
+                took: seen.took,
+            });
+        }
+        if seen.signal == Signal::TimedOut && self.was_overtaken(&seen) {
+            seen.signal = Signal::Inconclusive;
+        }
+
+        let outage = self.breaker.open_for(seen.now);
+        let was_down = self.breaker.has_been_down(seen.now);
+        self.breaker.on_end(ticket.is_probe, &seen, settings);
+
+        // The errors of a receiver that is down say nothing about the rate that it accepts when it
+        // is up. A user who has turned the breaker off does not want errors to hold tasks either.
+        if seen.signal == Signal::Unavailable && (outage >= Some(SLOW) || settings.percent == 0) {
+            seen.signal = Signal::Inconclusive;
+        }
+        self.throttle.on_end(ticket.is_throttled, &seen);
+
+        let is_rate_outdated =
+            outage >= Some(settings.window) || (was_down && self.throttle.is_tentative(seen.now));
+        if seen.signal == Signal::Success && is_rate_outdated {
+            self.throttle.forget_rate(seen.now);
+        }
+    }
+
+    /// Returns whether a later delivery has succeeded in far less time. The scope is then neither
+    /// down nor queueing, and the timeout is the task's own.
+    pub fn was_overtaken(&self, seen: &Observation) -> bool {
+        let is_limited = self.throttle.allowance(seen.now).is_some();
+        let overtook = |success: Success| {
+            let is_later = success.ended > seen.started() + success.took;
+            // A limit may leave no slot for a later one, but it also keeps a queue from forming at once.
+            let is_just_before = is_limited && success.ended + SLOW > seen.started();
+            (is_later && success.took < seen.took / 2)
+                || (is_just_before && success.took < seen.took / 8)
+        };
+        self.last_success.is_some_and(overtook) && !bugs::on(Bug::EveryTimeoutCounts)
+    }
+}

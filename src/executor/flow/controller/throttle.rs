@@ -1,0 +1,315 @@
+//! Recognises that a scope is overloaded, and limits its deliveries to what it can take.
+//!
+//! A receiver that turns requests away limits their rate (`pace.rs`). One that queues them until they
+//! time out needs a limit on their number (`window.rs`), since any excess rate makes its queue grow.
+
+use std::time::Duration;
+
+use super::evidence::{Class, Evidence, MEMBER_EXCESS, MEMORY, Tally};
+use super::pace::Pace;
+use super::window::Window;
+use super::{Admission, Observation, Standing};
+use crate::bugs::{self, Bug};
+use crate::executor::flow::recent::Recent;
+use crate::executor::flow::target_feedback::Signal;
+
+/// A limit starts when signs of overload outnumber successes by this many.
+const START_EXCESS: u32 = 20;
+/// A limit ends when no delivery has reached it for this long.
+const END_AFTER: Duration = Duration::from_secs(30);
+/// A class is released from a limit at most this often, because a mistake costs a burst of requests.
+const RELEASE_INTERVAL: Duration = Duration::from_secs(120);
+const SECOND: Duration = Duration::from_secs(1);
+
+/// What a throttle allows at the moment.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::executor::flow) enum Allowance {
+    PerSecond(f64),
+    InFlight(u32),
+}
+
+#[derive(Debug, Default)]
+pub(in crate::executor::flow) struct Throttle {
+    /// `None` until the first sign of overload.
+    evidence: Option<Box<Evidence>>,
+    limit: Option<Box<Limit>>,
+    /// The successes per second, for a first estimate of the rate.
+    successes: Recent,
+    in_flight: u32,
+    limited_in_flight: u32,
+    forgotten_at: Option<Duration>,
+    next_release: Duration,
+}
+
+#[derive(Debug)]
+struct Limit {
+    kind: LimitKind,
+    /// How many signs of overload in a row have called for the other kind.
+    mismatches: u32,
+    covers_class: [bool; 3],
+    since: Duration,
+    last_reached: Duration,
+}
+
+#[derive(Debug)]
+enum LimitKind {
+    Rate(Pace),
+    Concurrency(Window),
+}
+
+impl Throttle {
+    fn active_limit(&self, now: Duration) -> Option<&Limit> {
+        let is_needed = |limit: &&Limit| match &limit.kind {
+            LimitKind::Concurrency(window) if self.limited_in_flight >= window.size => true,
+            _ => now < limit.last_reached + END_AFTER,
+        };
+        self.limit.as_deref().filter(is_needed)
+    }
+
+    pub fn allowance(&self, now: Duration) -> Option<Allowance> {
+        Some(match &self.active_limit(now)?.kind {
+            LimitKind::Rate(pace) => Allowance::PerSecond(pace.rate()),
+            LimitKind::Concurrency(window) => Allowance::InFlight(window.size),
+        })
+    }
+
+    /// Returns when a delivery may start, or `None` if no limit applies to it.
+    pub fn admission(&self, standing: Standing, now: Duration) -> Option<Admission> {
+        let limit = self.active_limit(now)?;
+
+        let class = self.class_of(standing, now);
+        let applies = limit.covers_class[class as usize] && class != Class::Healthy;
+        applies.then(|| match &limit.kind {
+            LimitKind::Rate(pace) => pace.admission(now),
+            LimitKind::Concurrency(window) => {
+                Admission::below_limit(self.limited_in_flight, window.size)
+            }
+        })
+    }
+
+    /// Returns whether there is a limit that a run of bad tasks could have caused just as well as load.
+    pub fn may_be_due_to_tasks(&self, now: Duration) -> bool {
+        self.active_limit(now)
+            .is_some_and(|limit| match &limit.kind {
+                LimitKind::Rate(pace) => pace.is_near_minimum(),
+                LimitKind::Concurrency(_) => true,
+            })
+    }
+
+    /// Takes note that a delivery has had to wait for the limit, which is thus still needed.
+    pub fn on_reached(&mut self, now: Duration) {
+        if let Some(limit) = &mut self.limit {
+            limit.last_reached = now;
+        }
+    }
+
+    fn class_of(&self, standing: Standing, now: Duration) -> Class {
+        // A member owes its successes under a limit to that limit, so it stays in its class.
+        let since = self.limit.as_ref().map_or(now, |limit| limit.since);
+        let is_queueing = matches!(self.allowance(now), Some(Allowance::InFlight(_)));
+
+        // Where many members have met overload, it takes less to count another among them.
+        let is_widespread = self.limit.as_ref().is_some_and(|limit| {
+            limit.covers_class[Class::New as usize] || limit.covers_class[Class::Healthy as usize]
+        });
+        let overloaded_at = standing
+            .overloaded_at
+            .max(standing.last_overload.filter(|_| is_widespread));
+        if overloaded_at >= Some(since.saturating_sub(MEMORY)) {
+            Class::Overloaded
+        } else if standing
+            .first_success
+            .is_some_and(|at| at < since || !is_queueing)
+        {
+            Class::Healthy
+        } else {
+            Class::New
+        }
+    }
+
+    /// Returns when the tasks with this standing last met overload repeatedly.
+    pub(super) fn overloaded_at(&self, standing: Standing) -> Option<Duration> {
+        let [first_attempts, _, retries] = self.evidence.as_ref()?.by_class;
+        first_attempts
+            .overloaded_at
+            .max(retries.overloaded_at.filter(|_| standing.kind.is_retry()))
+    }
+
+    pub(super) fn last_overload(&self) -> Option<Duration> {
+        Some(self.evidence.as_ref()?.last_seen)
+    }
+
+    /// Returns when the overloaded members last failed, if most of their deliveries still do.
+    pub fn mostly_overloaded_at(&self) -> Option<Duration> {
+        let tally = self.evidence.as_ref()?.by_class[Class::Overloaded as usize];
+        tally
+            .overloaded_at
+            .filter(|_| tally.excess >= START_EXCESS / 2)
+    }
+
+    /// Records a success under the limit of a wider scope, whose other members keep failing.
+    pub fn on_success_among_others(
+        &mut self,
+        others_overloaded_at: Option<Duration>,
+        now: Duration,
+    ) {
+        self.evidence
+            .take_if(|evidence| evidence.recovery.on_success(others_overloaded_at, now));
+    }
+
+    /// Returns whether the limit is new, and has not just been needed again after it was forgotten.
+    pub(super) fn is_tentative(&self, now: Duration) -> bool {
+        self.limit.as_ref().is_some_and(|limit| {
+            now < limit.since + END_AFTER
+                && self
+                    .forgotten_at
+                    .is_none_or(|at| limit.since > at + 3 * SECOND)
+        })
+    }
+
+    pub(super) fn forget_rate(&mut self, now: Duration) {
+        self.forgotten_at = Some(now);
+        self.limit
+            .take_if(|limit| matches!(limit.kind, LimitKind::Rate(_)));
+        for tally in self
+            .evidence
+            .iter_mut()
+            .flat_map(|evidence| &mut evidence.by_class)
+        {
+            tally.excess = 0;
+        }
+    }
+
+    /// Records the start of a delivery, and returns whether the limit applies to it.
+    pub(super) fn on_start(&mut self, standing: Standing, now: Duration) -> bool {
+        if self.active_limit(now).is_none() {
+            self.limit = None;
+        }
+        let is_limited = self.admission(standing, now).is_some();
+        self.in_flight += 1;
+        self.limited_in_flight += u32::from(is_limited);
+
+        if is_limited
+            && let Some(Limit {
+                kind: LimitKind::Rate(pace),
+                ..
+            }) = self.limit.as_deref_mut()
+        {
+            pace.on_start(now);
+        }
+        is_limited
+    }
+
+    pub(super) fn on_end(&mut self, was_limited: bool, seen: &Observation) {
+        if self.active_limit(seen.now).is_none() {
+            self.limit = None;
+        } else if was_limited && seen.signal == Signal::TimedOut {
+            self.on_reached(seen.now);
+        }
+        self.in_flight -= 1;
+        self.limited_in_flight -= u32::from(was_limited);
+
+        match self.limit.as_deref_mut().map(|limit| &mut limit.kind) {
+            Some(LimitKind::Rate(pace)) if was_limited => pace.on_end(seen),
+            Some(LimitKind::Concurrency(window)) if was_limited => {
+                window.on_end(seen, self.limited_in_flight)
+            }
+            _ => {}
+        }
+
+        if seen.signal == Signal::Success {
+            self.on_success(was_limited, seen);
+        } else if seen.signal.is_overload() {
+            self.on_overload(was_limited, seen);
+        }
+    }
+
+    fn on_success(&mut self, was_limited: bool, seen: &Observation) {
+        self.successes.increment(SECOND, seen.now);
+        let class = self.class_of(seen.standing, seen.now);
+        let others_overloaded_at = self.mostly_overloaded_at();
+        let Some(evidence) = &mut self.evidence else {
+            return;
+        };
+
+        let tally = &mut evidence.by_class[class as usize];
+        if !bugs::on(Bug::MinorityThrottles) {
+            tally.excess = tally
+                .excess
+                .saturating_sub(1)
+                .min(START_EXCESS + self.in_flight);
+        }
+        if class == Class::Overloaded {
+            evidence.on_overloaded_success(seen.now);
+            return;
+        }
+        if let Some(limit) = &mut self.limit
+            && limit.covers_class[class as usize]
+            && seen.now >= self.next_release
+            && tally.recovery.on_success(others_overloaded_at, seen.now)
+        {
+            self.next_release = seen.now + RELEASE_INTERVAL;
+            limit.covers_class[class as usize] = false;
+            *tally = Tally::default();
+        }
+
+        // If first attempts succeed while even a few retries fail, the fault lies with those tasks.
+        if seen.standing.is_task && !was_limited && tally.excess < MEMBER_EXCESS {
+            self.limit.take_if(|limit| {
+                others_overloaded_at.is_some() && !limit.covers_class[class as usize]
+            });
+            if self.limit.is_none() {
+                evidence.by_class[Class::Overloaded as usize].excess = 0;
+            }
+        }
+    }
+
+    fn on_overload(&mut self, was_limited: bool, seen: &Observation) {
+        let class = self.class_of(seen.standing, seen.now);
+        let excess = self
+            .evidence
+            .get_or_insert_default()
+            .add(class, was_limited, seen);
+
+        // Rejections return before successes do, so the deliveries in flight count as successes.
+        let is_timeout = seen.signal == Signal::TimedOut;
+        let needed = START_EXCESS + if is_timeout { 0 } else { self.in_flight };
+        if excess < Some(needed) || bugs::on(Bug::OverloadIgnored) {
+            return;
+        }
+
+        let now = seen.now;
+        let kind = if is_timeout {
+            LimitKind::Concurrency(Window::new(seen))
+        } else {
+            LimitKind::Rate(Pace::new(self.successes.max(SECOND, now), seen))
+        };
+
+        // The limit changes its kind if the receiver has changed its way of failing.
+        let limit = match &mut self.limit {
+            Some(limit) => {
+                let is_other_kind = is_timeout == matches!(limit.kind, LimitKind::Rate(_));
+                limit.mismatches = if is_other_kind {
+                    limit.mismatches + 1
+                } else {
+                    0
+                };
+                if limit.mismatches >= START_EXCESS {
+                    limit.kind = kind;
+                    limit.mismatches = 0;
+                }
+                limit
+            }
+            None => self.limit.insert(Box::new(Limit {
+                kind,
+                mismatches: 0,
+                covers_class: [false; 3],
+                since: now,
+                last_reached: now,
+            })),
+        };
+        limit.covers_class[class as usize] = true;
+        limit.covers_class[Class::Overloaded as usize] = true;
+        limit.last_reached = now;
+    }
+}

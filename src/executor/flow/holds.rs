@@ -1,0 +1,170 @@
+//! Says in words why attempts wait: the scope that is held, the evidence, and what a user can do.
+
+use std::time::Duration;
+
+use super::controller::Allowance;
+use super::key::{GateId, GateKind};
+use super::slots::Pool;
+use super::{FlowKey, FlowState, Flows};
+use crate::raft::DeliveryHold;
+
+impl Flows {
+    /// Returns a hold for each of the `max` gates at which the most attempts wait.
+    pub fn holds(&self, max: usize, now: Duration) -> Vec<DeliveryHold> {
+        let mut lines = Vec::from_iter(self.lines());
+        lines.sort_by_key(|(.., queued)| std::cmp::Reverse(*queued));
+
+        // A breaker has a line for each kind of attempt.
+        let mut holds: Vec<DeliveryHold> = Vec::new();
+        for (gate, key, queued) in lines.into_iter().take(max) {
+            let hold = self.describe(gate, key, queued, now);
+            let is_same = |other: &&mut DeliveryHold| {
+                other.cause == hold.cause && other.subject == hold.subject
+            };
+            match holds.iter_mut().find(is_same) {
+                Some(same) => same.queued += hold.queued,
+                None => holds.push(hold),
+            }
+        }
+        holds
+    }
+
+    /// Returns the scope, the cause and the number of attempts of every line.
+    pub fn held_counts(&self) -> impl Iterator<Item = (&'static str, &'static str, usize)> {
+        self.lines()
+            .map(|(gate, key, queued)| (scope_name(gate, key), cause_name(gate, key), queued))
+    }
+
+    /// Returns what holds the attempts of one flow, or would if it had any.
+    pub fn hold_of(&self, key: &FlowKey, now: Duration) -> Option<DeliveryHold> {
+        let flow = self.flows.get(&key.hash);
+        let controlled = self.gates.controller_gates(key, &self.limits, now);
+        let gate = match (controlled.first(), flow.map(|flow| flow.state)) {
+            (Some(gate), _) => gate.id,
+            (None, Some(FlowState::Waiting(gate))) => gate,
+            (None, Some(_)) if self.free_permits() == 0 => key.origin().gate(GateKind::Permits),
+            (None, _) => return None,
+        };
+        Some(self.describe(gate, key, flow.map_or(0, |flow| flow.queue.len()), now))
+    }
+
+    /// Returns each gate that has a line, with its first flow and the number of attempts.
+    fn lines(&self) -> impl Iterator<Item = (GateId, &FlowKey, usize)> {
+        self.waiters.iter().filter_map(|(gate, line)| {
+            let flows = line.iter().filter_map(|hash| self.flows.get(hash));
+            let queued = flows.map(|flow| flow.queue.len()).sum();
+            let first = self.flows.get(line.front()?)?;
+            (queued > 0).then_some((*gate, &first.key, queued))
+        })
+    }
+
+    fn describe(&self, gate: GateId, key: &FlowKey, queued: usize, now: Duration) -> DeliveryHold {
+        let scope = self.gates.scopes.get(&gate.scope);
+        let in_flight = scope.map_or(0, |scope| scope.in_flight);
+        let failures = scope.map_or(0, |scope| scope.controller.breaker.failures_in_a_row());
+        let allowance = scope.and_then(|scope| scope.controller.throttle.allowance(now));
+        let slots = Pool::of(key, &self.limits).size;
+
+        let (evidence, remedy) = match (gate.kind, allowance) {
+            (GateKind::Breaker(_), _) if failures < self.limits.breaker.least => (
+                "few deliveries have succeeded since many failed in a row".to_owned(),
+                "They continue after a few more successes.",
+            ),
+            (GateKind::Breaker(_), _) => (
+                format!("{failures} deliveries in a row have failed"),
+                "Repair the receiver; the tasks continue when a probe succeeds.",
+            ),
+            (GateKind::Throttle, Some(Allowance::PerSecond(rate))) => (
+                format!(
+                    "the receiver has turned many requests away, so it gets {rate:.0} a second"
+                ),
+                "Raise the receiver's limit.",
+            ),
+            (GateKind::Throttle, Some(Allowance::InFlight(limit))) => (
+                format!("most requests timed out, so the receiver gets {limit} at a time"),
+                "Repair the receiver, or give it more capacity.",
+            ),
+            (GateKind::SuspectSlots, _) => (
+                format!(
+                    "attempts like these have hung, so they get only half of the {slots} slots"
+                ),
+                "Repair the receiver, or cancel the tasks that hang.",
+            ),
+            (GateKind::Permits, _) => (
+                format!(
+                    "{} of the {} deliveries that callbacks.total allows are running",
+                    self.in_flight, self.limits.total
+                ),
+                "Raise callbacks.total, or add nodes.",
+            ),
+            _ if has_own_limits(key) => (
+                "they have reached the rate or concurrency that the endpoint allows".to_owned(),
+                "Raise it with `horolog endpoint set`.",
+            ),
+            _ => (
+                format!(
+                    "{in_flight} are running, and callbacks.per_target allows {slots} for the whole origin"
+                ),
+                "Raise callbacks.per_target, or give the receiver an endpoint with its own concurrency.",
+            ),
+        };
+
+        let mut remedy = remedy.to_owned();
+        let is_controller = matches!(gate.kind, GateKind::Breaker(_) | GateKind::Throttle);
+        if is_controller
+            && gate.scope == key.path()
+            && key.key.is_none()
+            && key.example_url.is_some()
+        {
+            remedy += " This covers all URLs that differ only in ids; an endpoint's per_key keeps tenants apart.";
+        }
+
+        DeliveryHold {
+            target: key.target.to_string(),
+            scope: scope_name(gate, key).into(),
+            subject: subject(gate, key),
+            cause: cause_name(gate, key).into(),
+            evidence,
+            remedy,
+            queued: queued as u64,
+        }
+    }
+}
+
+fn has_own_limits(key: &FlowKey) -> bool {
+    key.policy().is_some_and(|policy| policy.has_limits())
+}
+
+fn cause_name(gate: GateId, key: &FlowKey) -> &'static str {
+    match gate.kind {
+        GateKind::Breaker(_) => DeliveryHold::OUTAGE,
+        GateKind::Throttle => DeliveryHold::OVERLOAD,
+        GateKind::SuspectSlots => "hanging",
+        GateKind::Permits => "total",
+        _ if has_own_limits(key) => DeliveryHold::ENDPOINT_LIMIT,
+        _ => "per_target",
+    }
+}
+
+fn scope_name(gate: GateId, key: &FlowKey) -> &'static str {
+    match gate.scope {
+        scope if scope == key.origin() => "origin",
+        scope if scope == key.path() => "path",
+        scope if scope == key.sender() && key.endpoint.is_none() => "application",
+        scope if scope == key.sender() || Some(scope) == key.limited_endpoint => "endpoint",
+        _ => "key",
+    }
+}
+
+fn subject(gate: GateId, key: &FlowKey) -> String {
+    let FlowKey { app, target, .. } = key;
+    let url = key.display_url();
+    let endpoint = key.endpoint.as_ref().map_or("", |endpoint| &endpoint.name);
+    match (scope_name(gate, key), &key.key) {
+        ("origin", _) => target.to_string(),
+        ("application", _) => format!("{target} (application {app})"),
+        ("endpoint", _) => format!("{target} (application {app}, endpoint {endpoint})"),
+        ("key", Some(key)) => format!("{url} (application {app}, key {key})"),
+        _ => format!("{url} (application {app})"),
+    }
+}

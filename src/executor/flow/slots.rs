@@ -1,0 +1,162 @@
+//! Divides a concurrency limit among the scopes inside it.
+//!
+//! A slot cannot be taken back, so a scope may exceed its fair share only with slots that the others
+//! are unlikely to need.
+
+use std::time::Duration;
+
+use super::controller::Observation;
+use super::key::{AttemptKind, ScopeId};
+use super::recent::Recent;
+use super::target_feedback::{SLOW, Signal};
+use super::{FlowKey, FlowLimits};
+use crate::bugs::{self, Bug};
+
+/// The demand of other scopes is remembered for one to two such periods.
+const DEMAND_PERIOD: Duration = Duration::from_secs(10);
+/// Deliveries this short need no slots kept for them, because a few free ones serve a whole burst.
+const BRIEF: Duration = Duration::from_millis(100);
+
+/// A scope leaves this fraction of a default limit free, so that a newcomer can start at once.
+pub(super) const HEADROOM_DIVISOR: u32 = 16;
+
+/// The concurrency limit that a flow shares with others.
+pub(super) struct Pool<'a> {
+    /// The flow's scopes, up to the one that has the limit.
+    pub scopes: &'a [ScopeId],
+    pub size: u32,
+    pub headroom: u32,
+}
+
+impl Pool<'_> {
+    /// An endpoint's own limits replace the node's limit per target.
+    pub fn of<'a>(key: &'a FlowKey, limits: &FlowLimits) -> Pool<'a> {
+        let scopes = key.scopes();
+        if let Some(policy) = key.policy().filter(|policy| policy.has_limits()) {
+            return Pool {
+                scopes: &scopes[..scopes.len() - 1],
+                size: policy.concurrency.unwrap_or(u32::MAX),
+                headroom: 0,
+            };
+        }
+        let size = u32::try_from(limits.per_target).unwrap_or(u32::MAX);
+        Pool {
+            scopes,
+            size,
+            headroom: size / HEADROOM_DIVISOR,
+        }
+    }
+}
+
+/// How long a delivery is expected to hold its slot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Tenure {
+    Brief,
+    #[default]
+    Long,
+    /// It will probably hang.
+    Suspect,
+}
+
+/// How one scope uses the slots.
+#[derive(Debug, Default)]
+pub(super) struct SlotUsage {
+    pub held: u32,
+    /// How many of them are held by attempts that were expected to hang.
+    pub suspects: u32,
+    /// The number of members that hold a slot.
+    pub active_members: u32,
+    /// How many of them are not held briefly. The peaks count only these.
+    lasting: u32,
+    peak: Recent,
+    others_peak: Recent,
+    last_took: Option<Duration>,
+    first_attempts_hung: u8,
+    retries_hang: bool,
+}
+
+/// How the scope that has the limit uses its slots.
+#[derive(Clone, Copy, Default)]
+pub(super) struct PoolUsage {
+    held: u32,
+    lasting: u32,
+    peak: u32,
+    has_headroom: bool,
+}
+
+impl SlotUsage {
+    pub fn as_pool(&self, has_headroom: bool, now: Duration) -> PoolUsage {
+        PoolUsage {
+            has_headroom,
+            held: self.held,
+            lasting: self.lasting,
+            peak: self.peak.max(DEMAND_PERIOD, now),
+        }
+    }
+
+    /// Returns how many slots the rest of the pool may need before this scope gives one back.
+    pub fn others_demand(&mut self, pool: PoolUsage, now: Duration) -> u32 {
+        let current = pool.held.saturating_sub(self.held);
+        let earlier = pool
+            .peak
+            .saturating_sub(self.peak.max(DEMAND_PERIOD, now).max(self.lasting));
+        self.others_peak.raise_to(
+            earlier.max(pool.lasting.saturating_sub(self.lasting)),
+            DEMAND_PERIOD,
+            now,
+        );
+
+        // A limit that the user has set stays fully used unless the scope is known to be slow.
+        if self
+            .last_took
+            .map_or(!pool.has_headroom, |took| took < SLOW)
+            || bugs::on(Bug::DemandForgotten)
+        {
+            current
+        } else {
+            self.others_peak.max(DEMAND_PERIOD, now).max(current)
+        }
+    }
+
+    pub fn expected_tenure(&self, kind: AttemptKind) -> Tenure {
+        let is_suspect = self.first_attempts_hung >= 3 || (kind.is_retry() && self.retries_hang);
+        if is_suspect && !bugs::on(Bug::RetriesTakeAllSlots) {
+            Tenure::Suspect
+        } else if self.last_took.is_some_and(|took| took < BRIEF) {
+            Tenure::Brief
+        } else {
+            Tenure::Long
+        }
+    }
+
+    pub fn acquire(&mut self, tenure: Tenure, now: Duration) {
+        self.held += 1;
+        self.suspects += u32::from(tenure == Tenure::Suspect);
+        self.lasting += u32::from(tenure != Tenure::Brief);
+        self.peak.raise_to(self.lasting, DEMAND_PERIOD, now);
+    }
+
+    pub fn release(&mut self, tenure: Tenure) {
+        self.held -= 1;
+        self.suspects -= u32::from(tenure == Tenure::Suspect);
+        self.lasting -= u32::from(tenure != Tenure::Brief);
+    }
+
+    pub fn record(&mut self, kind: AttemptKind, seen: &Observation, was_overtaken: bool) {
+        let Observation { signal, took, .. } = *seen;
+        if signal == Signal::Unsent {
+            return;
+        }
+        self.last_took = Some(took);
+
+        let has_hung = took >= SLOW && signal != Signal::Success;
+        if has_hung || kind.is_retry() {
+            self.retries_hang = has_hung;
+        }
+        if !has_hung {
+            self.first_attempts_hung = 0;
+        } else if !kind.is_retry() && !was_overtaken {
+            self.first_attempts_hung = self.first_attempts_hung.saturating_add(1);
+        }
+    }
+}
