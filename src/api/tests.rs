@@ -387,7 +387,7 @@ fn operations() -> Vec<(String, String)> {
 #[tokio::test]
 async fn every_documented_operation_is_routed() {
     let operations = operations();
-    assert_eq!(operations.len(), 115);
+    assert_eq!(operations.len(), 117);
     for (method, path) in operations {
         let path = path.replace("{app}", "a").replace("{id}", "b");
         let path = path.replace("{name}", "c");

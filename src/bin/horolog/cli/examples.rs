@@ -101,6 +101,7 @@ const EXAMPLES: &[&str] = &[
     "horolog app pause shop --reason maintenance",
     "horolog app resume shop",
     "horolog app list",
+    "horolog app settings shop --done-on-202 true",
     "horolog app key create shop --retire 1d",
     "horolog app key list shop",
     "horolog app key delete shop 8d7c2e95f1a0",
