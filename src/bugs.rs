@@ -294,6 +294,24 @@ bugs! {
     DemandForgotten = "demand-forgotten",
     /// Seeded bug: retries that hang have no budget of their own.
     RetriesTakeAllSlots = "retries-take-all-slots",
+    /// Seeded bug: held retries fill the window of their flow, and keep its untried tasks on disk.
+    RetriesFillWindow = "retries-fill-window",
+    /// Seeded bug: a breaker holds untried tasks although some of them keep succeeding.
+    RareSuccessesIgnored = "rare-successes-ignored",
+    /// Seeded bug: a burst of rejections throttles a path on which most tasks succeed.
+    EarlierSuccessesIgnored = "earlier-successes-ignored",
+    /// Seeded bug: first attempts that succeed stay under the limit of retries that fail.
+    FirstAttemptsStayThrottled = "first-attempts-stay-throttled",
+    /// Seeded bug: the throttle that a receiver's restart has caused outlasts it.
+    RestartLeavesThrottle = "restart-leaves-throttle",
+    /// Seeded bug: a few 502s a second slow first attempts down.
+    FewErrorsThrottle = "few-errors-throttle",
+    /// Seeded bug: a breaker holds healthy paths as readily as new ones.
+    HealthyHeldWithFew = "healthy-held-with-few",
+    /// Seeded bug: new tasks wait behind all of a backlog that fails.
+    OnlyOldestProbe = "only-oldest-probe",
+    /// Seeded bug: frequent 429s are put down to chance, so a low limit is flooded.
+    RateLimitTakenForChance = "rate-limit-taken-for-chance",
     /// Seeded bug: every retry is sent from the same node.
     RetriesStayOnNode = "retries-stay-on-node",
     /// Seeded bug: a node that a receiver refuses keeps sending first attempts.

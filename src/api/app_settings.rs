@@ -12,7 +12,7 @@ use crate::api::request::propose::{json, with_index_header};
 use crate::api::types::body::Json;
 use crate::api::types::params::Path;
 use crate::api::types::problem::ApiResult;
-use crate::model::NameKind;
+use crate::model::{Level, NameKind};
 use crate::state::Dispatch;
 
 /// An application's settings.
@@ -48,6 +48,7 @@ pub async fn put(
     let prepare = || async {
         let cluster = api.read_barrier(false).await?;
         api.authorize_app(&by, &app)?;
+        api.require_level(Level::ISOLATION)?;
 
         let version = cluster
             .state()

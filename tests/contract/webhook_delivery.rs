@@ -582,6 +582,17 @@ fn task_or_application_can_take_202_for_done() {
 }
 
 #[test]
+fn application_settings_wait_for_their_feature_level() {
+    let node = Node::single(&[("HOROLOG_CLUSTER_FEATURE_LEVEL", "15")]);
+    let settings = json!({ "done_on_202": true });
+
+    let detail = node
+        .send("PUT", "/v1/apps/shop/settings", &[], &settings)
+        .problem(503);
+    assert!(detail.contains("level 16"), "{detail}");
+}
+
+#[test]
 fn number_of_applications_with_settings_is_limited() {
     let node = Node::single(&[]);
     let put = |app: usize, value: bool| {

@@ -162,6 +162,15 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::DemandForgotten
         | Bug::RetriesTakeAllSlots
         | Bug::RetriesStayOnNode
+        | Bug::RetriesFillWindow
+        | Bug::RareSuccessesIgnored
+        | Bug::EarlierSuccessesIgnored
+        | Bug::FirstAttemptsStayThrottled
+        | Bug::RestartLeavesThrottle
+        | Bug::FewErrorsThrottle
+        | Bug::HealthyHeldWithFew
+        | Bug::OnlyOldestProbe
+        | Bug::RateLimitTakenForChance
         | Bug::RefusalUnnoticed => &[Isolation],
         Bug::RemoteAttemptWithoutEpoch => &[Tests("executor::tests::remote_attempts"), SIMULATED],
         // Only unit tests can catch this bug, because no task is purged during a harness run.

@@ -56,8 +56,10 @@ impl Level {
     /// key. Adds conditional submits, alerts per target and the names of a calendar's days, and
     /// removes the cap on flows.
     pub const WORK_ITEMS: Level = Level(15);
+    /// Keeps the retries of deliveries in flows of their own, and adds an application's settings.
+    pub const ISOLATION: Level = Level(16);
     /// The highest level that this version supports.
-    pub const NEWEST: Level = Level::WORK_ITEMS;
+    pub const NEWEST: Level = Level::ISOLATION;
 }
 
 impl std::fmt::Display for Level {

@@ -197,7 +197,7 @@ impl State {
         let flows = &mut self.table.flows;
         let mut share = SHARE_MIN;
         if let Some(flow) = flows.flows.get_mut(&id) {
-            if flow.history.is_failing {
+            if flow.history.failures.is_failing {
                 share = FAILING_SHARE_MIN;
             }
             flows.room.on_line_moved(&flow.group());

@@ -57,7 +57,11 @@ impl FlowTable {
         let fields = needs_fields
             .then(|| RoutingFields::of(&task.spec))
             .flatten();
-        let flow = current.unwrap_or_else(|| self.admit(task, fields.as_ref(), admission));
+        let flow = match current {
+            Some(current) if is_waiting => self.change_lane(current, task, fields.as_ref()),
+            Some(current) => current,
+            None => self.admit(task, fields.as_ref(), admission),
+        };
         let expires_at = fields.filter(|_| is_waiting && !bugs::on(Bug::BacklogNeverExpires));
         let expires_at = expires_at.and_then(|fields| expiry_time(task, &fields));
         let ordered =
@@ -74,6 +78,41 @@ impl FlowTable {
         }
     }
 
+    /// Returns the lane for the retries of the tasks in `lane`, or the other way round.
+    ///
+    /// Nodes hold retries back for much longer than first attempts. In one flow they would fill the
+    /// window, and keep the untried tasks on disk.
+    pub(super) fn paired_lane(&self, group: &FlowGroupKey, lane: u64) -> Option<u64> {
+        let is_unordered_delivery = matches!(
+            group.kind,
+            FlowGroupKind::Default | FlowGroupKind::Endpoint { ordered: false, .. }
+        );
+        let is_paired =
+            self.has_retry_lanes && is_unordered_delivery && !bugs::on(Bug::RetriesFillWindow);
+        is_paired.then_some(!lane)
+    }
+
+    /// Returns the flow in which a task of flow `id` waits from now on.
+    fn change_lane(
+        &mut self,
+        id: FlowId,
+        task: &Task,
+        fields: Option<&RoutingFields<'_>>,
+    ) -> FlowId {
+        let is_paired = |flow: &Flow| self.paired_lane(&flow.descriptor.group, 0).is_some();
+        let Some(current) = self.flows.get(&id).filter(|flow| is_paired(flow)) else {
+            return id;
+        };
+        let failures = current.history.failures;
+
+        // Both flows have the same receiver, so a new one need not find out again that it is failing.
+        let id = self.admit(task, fields, FlowAdmission::Always);
+        if let Some(flow) = self.flows.get_mut(&id).filter(|flow| flow.is_empty()) {
+            flow.history.failures = failures;
+        }
+        id
+    }
+
     /// Returns a record's flow, if attempts can still be triggered from it.
     pub fn current_flow(&self, record: &TaskRecord) -> Option<FlowId> {
         let id = record.extras.slot?.flow;
@@ -88,7 +127,10 @@ impl FlowTable {
         admission: FlowAdmission,
     ) -> FlowId {
         let route = self.policies.route(&task.key.app, fields);
-        let lane = Some(route.lane);
+        let lane = self
+            .paired_lane(&route.group, route.lane)
+            .filter(|_| task.stage == Stage::Retrying)
+            .or(Some(route.lane));
         self.find((&route.group, route.destination), lane)
             .or_else(|| self.overflow_for(&route, admission))
             .unwrap_or_else(|| self.create_flow(&route.group, route.destination, lane))

@@ -80,7 +80,8 @@ impl Table {
                 let fields = RoutingFields::of(&task.spec);
                 let route = flows.policies.route(&task.key.app, fields.as_ref());
                 assert_eq!(*descriptor.group, route.group, "{}", task.key);
-                assert!(descriptor.lane.is_none_or(|lane| lane == route.lane));
+                let retry_lane = flows.paired_lane(&route.group, route.lane);
+                assert!([None, Some(route.lane), retry_lane].contains(&descriptor.lane));
             }
             for ((flow, position), value) in record.flow_entries() {
                 let entries = &mut expected.entry(flow).or_default().entries;

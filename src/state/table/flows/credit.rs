@@ -28,8 +28,15 @@ const EARNED_LIFETIME: Span = Span::seconds(10);
 const RATE_COVER: Span = Span::seconds(2);
 /// The number of failures in a row that a flow may have after a success without counting as failing.
 const FAILURES_TOLERATED: u8 = 3;
-/// After a flow has been failing, the nodes may hold its retries until it has had this many successes.
-const SUCCESSES_TO_RECOVER: u8 = 16;
+
+/// How a flow's latest attempts have ended.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct RecentFailures {
+    /// Whether the last attempt has failed, and none has succeeded shortly before.
+    pub is_failing: bool,
+    /// How many more attempts may fail before the flow counts as failing.
+    tolerated: u8,
+}
 
 /// What the leader has observed about a flow's credit. Not replicated.
 #[derive(Debug, Default)]
@@ -40,11 +47,7 @@ pub(crate) struct CreditHistory {
     is_paused: bool,
     /// Whether the flow takes its next turn after the flows that are on time.
     pub is_behind: bool,
-    /// Whether the last attempt has failed, and none has succeeded shortly before.
-    pub is_failing: bool,
-    /// How many more attempts may fail before the flow counts as failing.
-    failures_tolerated: u8,
-    successes_to_recover: u8,
+    pub failures: RecentFailures,
     /// The tasks that were due by this time had to wait for credit or for their turn.
     pub limited_until: Time,
     /// The tasks that were due by this time had to wait for the end of a pause.
@@ -61,18 +64,13 @@ impl CreditHistory {
     }
 
     pub fn on_attempt_end(&mut self, failed: bool) {
-        self.is_failing = failed && self.failures_tolerated == 0;
-        self.failures_tolerated = if failed {
-            self.failures_tolerated.saturating_sub(1)
+        let failures = &mut self.failures;
+        failures.is_failing = failed && failures.tolerated == 0;
+        failures.tolerated = if failed {
+            failures.tolerated.saturating_sub(1)
         } else {
             FAILURES_TOLERATED
         };
-
-        if self.is_failing {
-            self.successes_to_recover = SUCCESSES_TO_RECOVER;
-        } else if !failed {
-            self.successes_to_recover = self.successes_to_recover.saturating_sub(1);
-        }
     }
 
     pub fn on_paused(&mut self) {
@@ -120,15 +118,9 @@ impl FlowTable {
         } else {
             flow.history.earned
         };
-
-        // Held retries would fill the small window of a rate-limited flow, and keep its untried
-        // tasks on disk.
-        let max = if flow.history.successes_to_recover > 0 && !flow.is_ordered() {
-            WINDOW_MAX.get()
-        } else {
-            self.window_max(flow)
-        };
-        self.share_of_budget(flow).max(earned).min(max)
+        self.share_of_budget(flow)
+            .max(earned)
+            .min(self.window_max(flow))
     }
 
     fn is_full(&self) -> bool {

@@ -94,6 +94,8 @@ pub(crate) struct Unassigned {
 pub(crate) struct FlowTable {
     /// Whether the cluster has reached `Level::FLOWS`.
     pub enabled: bool,
+    /// Whether the cluster had reached `Level::ISOLATION` before the current log entry.
+    pub has_retry_lanes: bool,
     /// `None` from feature level 15.
     capped: Option<CappedGroups>,
     next_id: FlowId,
@@ -191,6 +193,7 @@ impl FlowTable {
         let summary = summary.unwrap_or_default();
         let mut table = FlowTable {
             enabled,
+            has_retry_lanes: false,
             capped,
             next_id: stored.next_id,
             watermark: stored.watermark,

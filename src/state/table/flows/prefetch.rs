@@ -19,6 +19,7 @@ impl Table {
         let fields = RoutingFields::of(spec);
         let route = self.flows.policies.route(app, fields.as_ref());
         self.prefetch_lane((&route.group, route.destination), route.lane)?;
+        self.prefetch_paired_lane((&route.group, route.destination), route.lane)?;
         self.prefetch_expiry_flow(app, fields.as_ref())
     }
 
@@ -42,7 +43,11 @@ impl Table {
             }
         }
         let flow = slot.and_then(|slot| self.flows.flows.get(&slot.flow));
-        if flow.is_some_and(|flow| flow.takes_attempts()) {
+        if let Some(flow) = flow.filter(|flow| flow.takes_attempts())
+            && let Some(lane) = flow.descriptor.lane
+        {
+            let group = flow.group();
+            self.prefetch_paired_lane((&group.key, group.destination), lane)?;
             self.prefetch_expiry_flow(&app, RoutingFields::of(&spec).as_ref())
         } else {
             self.prefetch_route(&app, &spec)
@@ -58,6 +63,13 @@ impl Table {
             self.prefetch_lane((&expiry_group(app), 0), 0)?;
         }
         Ok(())
+    }
+
+    fn prefetch_paired_lane(&mut self, group: (&FlowGroupKey, u64), lane: u64) -> StoreResult<()> {
+        match self.flows.paired_lane(group.0, lane) {
+            Some(paired) => self.prefetch_lane(group, paired),
+            None => Ok(()),
+        }
     }
 
     fn prefetch_lane(&mut self, group: (&FlowGroupKey, u64), lane: u64) -> StoreResult<()> {

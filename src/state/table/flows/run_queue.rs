@@ -64,7 +64,9 @@ impl Flow {
 
     /// Never true for a queue, whose attempts start only as fast as its workers ask for them.
     fn is_failing(&self) -> bool {
-        self.history.is_failing && self.takes_attempts() && self.descriptor.group.queue.is_none()
+        self.history.failures.is_failing
+            && self.takes_attempts()
+            && self.descriptor.group.queue.is_none()
     }
 }
 

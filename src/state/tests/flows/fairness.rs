@@ -227,3 +227,22 @@ fn queues_and_occasional_failures_are_not_limited() {
         }
     }
 }
+
+#[test]
+fn unstarted_retries_do_not_keep_first_attempts_waiting() {
+    for (level, is_triggered) in [(Level::WORK_ITEMS, false), (Level::NEWEST, true)] {
+        let mut fx = Fixture::at_level(level);
+        fx.put_endpoint("api", Some(r#"{"url":"http://shop.example","rate":"1/s"}"#));
+        for number in 0..40 {
+            let id = format!("failing{number}");
+            let task = fx.submit_with_attempts(&id, fx.now, 3);
+            fx.apply(failed(&task));
+        }
+
+        fx.state.checkpoint_and_evict_tasks(|_| true);
+        fx.lead(fx.now + 60_000);
+        fx.submit_at("untried", fx.now);
+        fx.lead(fx.now + 1_000);
+        assert_eq!(fx.has_attempt("untried"), is_triggered, "at level {level}");
+    }
+}
