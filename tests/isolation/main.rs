@@ -94,7 +94,7 @@ fn refused_node_kills_no_task() {
 }
 
 #[test]
-fn rate_limit_is_followed_when_barely_exceeded() {
+fn retries_do_not_multiply_a_mild_overload() {
     check_seeds(2, protection::check_mild_overload);
 }
 
@@ -116,4 +116,29 @@ fn low_rate_limit_is_followed() {
 #[test]
 fn healthy_tasks_get_past_a_failing_burst() {
     check_seeds(3, neighbours::check_failing_burst);
+}
+
+#[test]
+fn held_retries_never_crowd_out_untried_tasks() {
+    check_seeds(2, neighbours::check_lasting_failures);
+}
+
+#[test]
+fn limited_tenant_does_not_slow_the_majority() {
+    check_seeds(4, neighbours::check_limited_tenant);
+}
+
+#[test]
+fn broken_backends_are_not_taken_for_overload() {
+    check_seeds(1, protection::check_broken_backends);
+}
+
+#[test]
+fn quota_per_minute_is_used_up() {
+    check_seeds(2, protection::check_quota_per_minute);
+}
+
+#[test]
+fn path_recovers_beside_failing_retries() {
+    check_seeds(4, neighbours::check_aftermath);
 }

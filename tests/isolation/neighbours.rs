@@ -166,6 +166,75 @@ pub fn check_same_scope(case: &mut Case) -> Verdict {
     compare_runs(case, &alone, &together, allowed)
 }
 
+/// Lets some tasks of a path fail for so long that their held retries outnumber the attempts that the
+/// planner triggers ahead.
+pub fn check_lasting_failures(case: &mut Case) -> Verdict {
+    let period = SECOND..5 * MINUTE;
+    let mut healthy = Stream::healthy(period.clone());
+    healthy.interval = 5 * SECOND;
+    let (status, interval) = case.pick(&[(500, 71), (502, 200)]);
+    let mut failing = failing_stream(Failure::Status(status), case);
+    failing.period.end = period.end;
+    failing.interval = interval;
+
+    let alone = Workload {
+        nodes: case.pick(&[1, 3]),
+        streams: vec![healthy],
+        endpoint: Some(KeyPolicy::SharedRatePerSecond(120)),
+        duration: period.end,
+    };
+    let mut together = alone.clone();
+    together.streams.push(failing);
+    compare_runs(case, &alone, &together, UNTRIED_WAIT_MAX)
+}
+
+/// Adds a tenant that exceeds its own rate limit to a path on which most first attempts succeed.
+pub fn check_limited_tenant(case: &mut Case) -> Verdict {
+    let mut alone = healthy_workload(case);
+    alone.streams[0] = Stream::healthy(SECOND..BUSY_PERIOD);
+    alone.streams[0].interval = 100;
+
+    let mut tenant = Stream::healthy(10 * SECOND + case.below(20 * SECOND)..BUSY_PERIOD);
+    tenant.batch = case.pick(&[1, 10, 50, 50]);
+    tenant.interval = tenant.batch * (190 + case.below(20));
+    tenant.capacity = Some(Capacity::Rate {
+        per_second: case.pick(&[1, 3]),
+        status: case.pick(&[429, 429, 503]),
+    });
+
+    let mut together = alone.clone();
+    together.streams.push(tenant);
+    compare_runs(case, &alone, &together, SECOND)
+}
+
+/// Lets a few dozen tasks fail for good, which is enough to slow their path down. The healthy tasks
+/// that follow must not stay slow because of their retries.
+pub fn check_aftermath(case: &mut Case) -> Verdict {
+    let nodes = case.pick(&[1, 3]);
+    let mut failing = failing_stream(any_failure(case), case);
+    (failing.interval, failing.batch) = (BUSY_PERIOD, 50 * nodes);
+    let mut healthy = Stream::healthy(SECOND..2 * MINUTE);
+    healthy.interval = case.pick(&[100, 200]);
+
+    let workload = Workload {
+        nodes,
+        streams: vec![healthy, failing],
+        endpoint: None,
+        duration: 2 * MINUTE + SECOND,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let late = tasks
+        .iter()
+        .filter(|task| task.due > 80 * SECOND && !is_on_time(task))
+        .count();
+    require!(
+        late == 0,
+        "{late} tasks were late a minute after the failing ones"
+    );
+    Ok(())
+}
+
 /// Puts a burst of tasks that hang or are turned away in front of the healthy ones on the same path.
 pub fn check_failing_burst(case: &mut Case) -> Verdict {
     let failure = case.pick(&[Failure::Hang, Failure::Status(429), Failure::Status(503)]);

@@ -25,7 +25,10 @@ pub fn check_overload(case: &mut Case) -> Verdict {
             per_second,
             status: 503,
         },
-        Capacity::Quota { per_second },
+        Capacity::Quota {
+            count: per_second,
+            period: SECOND,
+        },
         Capacity::Pool {
             workers,
             queue: per_second,
@@ -80,7 +83,7 @@ pub fn check_random_rejections(case: &mut Case) -> Verdict {
     // A receiver that answers most requests with 429 is taken at its word.
     let status = case.pick(&[429, 502, 503]);
     let percent = if status == 429 {
-        20
+        case.pick(&[20, 30, 40])
     } else {
         case.pick(&[30, 50, 70])
     };
@@ -101,6 +104,46 @@ pub fn check_random_rejections(case: &mut Case) -> Verdict {
         "{untried} tasks have not been tried after two minutes"
     );
     Ok(())
+}
+
+/// Breaks most backends of a busy receiver, whose load balancer keeps choosing them.
+pub fn check_broken_backends(case: &mut Case) -> Verdict {
+    let mut stream = Stream::healthy(SECOND..100 * SECOND);
+    stream.interval = case.pick(&[20, 30]);
+    stream.fault = Some(Fault {
+        failure: Failure::Status(case.pick(&[502, 503])),
+        affects: Affected::Requests(case.pick(&[50, 60, 67])),
+        period: case.below(10 * SECOND)..u64::MAX,
+    });
+    let tasks = case.run(&on_one_node(stream)).remove(0);
+
+    let is_untried = |task: &&TaskReport| task.due < 40 * SECOND && task.requests.is_empty();
+    let untried = tasks.iter().filter(is_untried).count();
+    require!(
+        untried == 0,
+        "{untried} tasks have not been tried after a minute"
+    );
+    Ok(())
+}
+
+/// Sends a backlog to a receiver whose quota is renewed only once a minute.
+pub fn check_quota_per_minute(case: &mut Case) -> Verdict {
+    let count = case.pick(&[100, 600]);
+    let mut stream = Stream::healthy(SECOND + case.below(30 * SECOND)..4 * MINUTE);
+    (stream.interval, stream.batch) = (4 * MINUTE, 5 * count);
+    stream.capacity = Some(Capacity::Quota {
+        count,
+        period: MINUTE,
+    });
+    let workload = spread_out(case, stream, 4 * MINUTE);
+    let tasks = case.run(&workload).remove(0);
+
+    let completed = requests(&tasks).filter(|request| request.succeeded).count() as u64;
+    require!(
+        completed * 100 >= 4 * count * 90,
+        "the receiver completed {completed} requests, but allows {count} a minute"
+    );
+    require_none_dead(&tasks)
 }
 
 /// Lets a receiver fail everything for a while.
@@ -145,7 +188,8 @@ pub fn check_outage(case: &mut Case) -> Verdict {
     require_none_dead(&tasks)
 }
 
-/// Offers a receiver a little more than its rate limit.
+/// Offers a receiver a little more than its rate limit. While most first attempts succeed, the
+/// isolation rule forbids holding them, but their retries must not multiply the load.
 pub fn check_mild_overload(case: &mut Case) -> Verdict {
     let per_second = case.pick(&[10, 20]);
     let mut stream = Stream::healthy(SECOND..2 * MINUTE);
@@ -154,11 +198,12 @@ pub fn check_mild_overload(case: &mut Case) -> Verdict {
         per_second,
         status: 429,
     });
+    let offered = stream.per_second();
     let tasks = case.run(&on_one_node(stream)).remove(0);
 
     let rate = request_rate(&tasks, MINUTE..2 * MINUTE);
     require!(
-        rate <= 1.3 * per_second as f64,
+        rate <= 1.3 * offered,
         "the receiver got {rate:.1} requests a second"
     );
     Ok(())

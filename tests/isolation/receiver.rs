@@ -147,11 +147,11 @@ impl Receiver {
                 self.used = (self.used - refill).max(0.0);
                 (per_second, status)
             }
-            Some(Capacity::Quota { per_second }) => {
-                if now / SECOND != self.used_at / SECOND {
+            Some(Capacity::Quota { count, period }) => {
+                if now / period != self.used_at / period {
                     self.used = 0.0;
                 }
-                (per_second, 429)
+                (count, 429)
             }
         };
 

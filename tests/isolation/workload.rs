@@ -131,8 +131,8 @@ pub enum Latency {
 pub enum Capacity {
     /// A token bucket that holds one second's worth. Further requests get `status`.
     Rate { per_second: u64, status: u16 },
-    /// A count that starts again every second. Further requests get 429.
-    Quota { per_second: u64 },
+    /// A count that starts again in every period. Further requests get 429.
+    Quota { count: u64, period: u64 },
     /// Workers that also process the requests whose caller has given up. A request that finds
     /// `queue` others waiting gets 503.
     Pool { workers: u64, queue: u64 },

@@ -149,3 +149,32 @@ impl Refusals {
             .retain(|_, suspicion| now < suspicion.last_result + MEMORY);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_beyond_the_limit_are_not_watched_until_others_are_forgotten() {
+        let path = |class: usize| {
+            FlowKey::new(
+                "shop".into(),
+                ("http://shop.example".into(), class as u64),
+                None,
+                AttemptKind::First,
+            )
+        };
+        let error = Arc::from("HTTP 403");
+        let mut refusals = Refusals::default();
+
+        for class in 0..=PATHS_MAX {
+            refusals.record_here(&path(class), Some(&error), Duration::ZERO);
+        }
+        assert!(refusals.is_suspected(&path(PATHS_MAX - 1)));
+        assert!(!refusals.is_suspected(&path(PATHS_MAX)));
+
+        refusals.sweep(MEMORY);
+        refusals.record_here(&path(PATHS_MAX), Some(&error), MEMORY);
+        assert!(refusals.is_suspected(&path(PATHS_MAX)));
+    }
+}

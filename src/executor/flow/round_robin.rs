@@ -11,6 +11,7 @@ use super::controller::Admission;
 use super::gates::Gate;
 use super::key::{FlowHash, GateId};
 use super::{AttemptRef, DeliveryPermit, FlowKey, FlowState, Flows};
+use crate::bugs::{self, Bug};
 
 /// A flow may pass a main line this many times in a row, which is enough to show that it is healthy.
 const EARLY_TURNS_MAX: u8 = 4;
@@ -34,6 +35,7 @@ impl Flows {
             // Healthy tasks may be at either end of a queue of failing ones.
             let key = flow.key.clone();
             let takes_newest = flow.probes_newest
+                && !bugs::on(Bug::OnlyOldestProbe)
                 && !key.kind.is_retry()
                 && self.gates.is_mostly_failing(&key, &self.limits, now);
             let index = if takes_newest {

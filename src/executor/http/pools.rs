@@ -143,3 +143,33 @@ impl Origins {
         self.sweep_at = 2 * self.by_authority.len();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use hyper_util::rt::TokioExecutor;
+
+    use super::super::trust_store::TrustStore;
+    use super::*;
+    use crate::executor::Guard;
+
+    #[tokio::test]
+    async fn only_busy_origins_are_kept_beyond_the_limit() {
+        let connector = Connector::new(Guard::default(), TrustStore::new("", None).into(), None);
+        let pools = Pools::new(Builder::new(TokioExecutor::new()), connector);
+        let client =
+            |host: usize| pools.client_for(&format!("https://host{host}.example").parse().unwrap());
+
+        let _busy = client(0);
+        for host in 1..=IDLE_ORIGINS_MAX {
+            client(host);
+        }
+
+        assert_eq!(
+            pools.origins.lock().by_authority.len(),
+            IDLE_ORIGINS_MAX + 1
+        );
+
+        client(1);
+        assert_eq!(pools.origins.lock().by_authority.len(), 2);
+    }
+}

@@ -126,8 +126,8 @@ impl ApiState {
         let open_breakers = status.filter(|status| status.breaker != BreakerState::Closed);
         let sentence = |target| {
             format!(
-                "The responding node {node} has currently suspended deliveries to {target} after \
-                 too many failures: its circuit breaker is open."
+                "The responding node {node} is holding back the deliveries to {target} that keep \
+                 failing: their circuit breaker is open."
             )
         };
         open_breakers

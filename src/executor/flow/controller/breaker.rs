@@ -15,6 +15,10 @@ use crate::executor::flow::target_feedback::Signal;
 const FAILING_AFTER: u32 = 5;
 /// It takes this many times the evidence to hold a member whose own last delivery has succeeded.
 const HEALTHY_FACTOR: u32 = 10;
+/// A success among failing first attempts shows that the rest are worth trying. This many times as
+/// many may then fail, up to the maximum, before they count. Each further success takes off a quarter.
+const TOLERANCE_FACTOR: u32 = 10;
+const TOLERANCE_MAX: u32 = 1_000;
 const MOMENT: Duration = Duration::from_millis(300);
 /// 429 responses can open the breaker only after this long without a success, because many quotas
 /// are per minute.
@@ -102,6 +106,8 @@ pub(in crate::executor::flow) struct Breaker {
     /// While the breaker is half-open, the number of further successes that close it.
     successes_needed: u32,
     probes_in_flight: u32,
+    /// See [`TOLERANCE_FACTOR`].
+    tolerated: u32,
     calls: Recent,
     failed: Recent,
 }
@@ -145,10 +151,19 @@ impl Breaker {
     /// Returns how many members with this standing have begun to fail in the streak.
     fn peers_failed(&self, standing: Standing) -> u32 {
         match &self.streak {
-            Some(streak) if standing.has_succeeded() && !standing.has_failed => {
+            Some(streak)
+                if standing.has_succeeded()
+                    && !standing.has_failed
+                    && !bugs::on(Bug::HealthyHeldWithFew) =>
+            {
                 streak.healthy_members / HEALTHY_FACTOR
             }
             Some(streak) if standing.has_succeeded() => streak.healthy_members,
+            Some(streak)
+                if standing.kind == AttemptKind::First && !bugs::on(Bug::RareSuccessesIgnored) =>
+            {
+                streak.new_members.saturating_sub(self.tolerated)
+            }
             Some(streak) => streak.new_members,
             None => 0,
         }
@@ -255,7 +270,10 @@ impl Breaker {
             Signal::Unsent if was_probe => self.refund_probe(seen),
             Signal::Unsent => {}
             Signal::Success => {
-                self.streak = None;
+                let failed = self.streak.take().map_or(0, |streak| streak.new_members);
+                self.tolerated = failed
+                    .saturating_mul(TOLERANCE_FACTOR)
+                    .clamp(self.tolerated * 3 / 4, TOLERANCE_MAX);
                 self.successes_needed = self.successes_needed.saturating_sub(1);
             }
             _ => self.on_failure(seen, settings),

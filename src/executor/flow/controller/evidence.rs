@@ -12,10 +12,8 @@ pub(super) const MEMBER_EXCESS: u32 = 3;
 /// Unlike a 429, a 502 or 503 is often the fault of its task. It slows new members only if they have
 /// had this many within about ten seconds.
 const UNAVAILABLE_TOLERATED: u32 = 110;
-/// If this many retries succeed within about ten seconds, 429s are due to a rate limit and not to
-/// their tasks. Each then outweighs several successes.
-const RATE_LIMIT_RETRIES: u32 = 5;
-const RATE_LIMIT_WEIGHT: u32 = 3;
+/// It takes this many successes in a row, each after a failure of the others, to leave their limit.
+const RECOVERY_SUCCESSES: u32 = 4;
 /// Signs of overload are forgotten after this long without another.
 pub(super) const MEMORY: Duration = Duration::from_secs(60);
 /// Two such periods are the "about ten seconds" above.
@@ -44,7 +42,7 @@ pub(super) struct Tally {
 /// do not share the others' bottleneck.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Recovery {
-    successes: u32,
+    pub successes: u32,
     last_success: Option<Duration>,
 }
 
@@ -53,7 +51,7 @@ impl Recovery {
     pub fn on_success(&mut self, others_overloaded_at: Option<Duration>, now: Duration) -> bool {
         self.successes += u32::from(others_overloaded_at > self.last_success);
         self.last_success = Some(now);
-        self.successes >= MEMBER_EXCESS && !bugs::on(Bug::RecoveredMemberStaysThrottled)
+        self.successes >= RECOVERY_SUCCESSES && !bugs::on(Bug::RecoveredMemberStaysThrottled)
     }
 }
 
@@ -64,24 +62,15 @@ pub(super) struct Evidence {
     /// How often members that were not overloaded have found the receiver unavailable.
     unavailable: Recent,
     is_past_tolerance: bool,
-    successful_retries: Recent,
     pub last_seen: Duration,
     /// That of this scope, as a member of a wider one.
     pub recovery: Recovery,
 }
 
 impl Evidence {
-    /// Records a success of an overloaded member, beside which those of the others prove nothing.
-    pub fn on_overloaded_success(&mut self, now: Duration) {
-        self.successful_retries.increment(COUNT_PERIOD, now);
-        for tally in &mut self.by_class {
-            tally.recovery.successes = 0;
-        }
-    }
-
     /// Records a sign of overload. Returns the excess of its class, unless the evidence is of a kind
     /// that cannot justify a limit.
-    pub fn add(&mut self, class: Class, was_limited: bool, seen: &Observation) -> Option<u32> {
+    pub fn add(&mut self, class: Class, seen: &Observation) -> Option<u32> {
         let now = seen.now;
         if now > self.last_seen + MEMORY + seen.took {
             self.by_class.iter_mut().for_each(|tally| tally.excess = 0);
@@ -96,14 +85,7 @@ impl Evidence {
         let tally = &mut self.by_class[class as usize];
         tally.recovery = Recovery::default();
         if class == Class::Overloaded || !seen.standing.has_failed {
-            let is_rate_limit = seen.signal == Signal::RateLimited
-                && tally.excess >= MEMBER_EXCESS
-                && !was_limited
-                && self.successful_retries.sum(COUNT_PERIOD, now) >= RATE_LIMIT_RETRIES;
-            tally.excess =
-                tally
-                    .excess
-                    .saturating_add(if is_rate_limit { RATE_LIMIT_WEIGHT } else { 1 });
+            tally.excess = tally.excess.saturating_add(1);
         }
         if tally.excess >= MEMBER_EXCESS {
             tally.overloaded_at = Some(now);
@@ -113,7 +95,7 @@ impl Evidence {
             self.unavailable.increment(COUNT_PERIOD, now);
             self.is_past_tolerance |=
                 self.unavailable.sum(COUNT_PERIOD, now) > UNAVAILABLE_TOLERATED;
-            if !self.is_past_tolerance {
+            if !self.is_past_tolerance && !bugs::on(Bug::FewErrorsThrottle) {
                 return None;
             }
         }

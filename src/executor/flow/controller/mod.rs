@@ -217,7 +217,10 @@ impl Controller {
 
         let is_rate_outdated =
             outage >= Some(settings.window) || (was_down && self.throttle.is_tentative(seen.now));
-        if seen.signal == Signal::Success && is_rate_outdated {
+        if seen.signal == Signal::Success
+            && is_rate_outdated
+            && !bugs::on(Bug::RestartLeavesThrottle)
+        {
             self.throttle.forget_rate(seen.now);
         }
     }

@@ -25,6 +25,8 @@ const ROUND_ACCEPTED: f64 = 2.0;
 const EARLY_REJECTIONS: f64 = 20.0;
 /// One round keeps at least this share of the rate.
 const DECREASE_MAX: f64 = 0.25;
+/// A cut is sharp if it keeps less than this share.
+const SHARP_CUT: f64 = 0.7;
 /// The margin on top of the accepted rate, by the number of good rounds in a row.
 const GROWTH: [f64; 6] = [1.05, 1.05, 1.1, 1.25, 1.5, 2.0];
 /// Added to the rate after rejections. Unlike a factor, this evens out the rates of the nodes.
@@ -37,6 +39,10 @@ const LULL_MS: u64 = 2_000;
 const LULL_RATE: f64 = 0.8;
 /// 429s are put down to chance only if at least this share is accepted in the lulls.
 const RATE_LIMITED_SHARE_MIN: f64 = 0.6;
+/// The same for other rejections outside a lull, when other nodes may not have slowed down yet.
+const CHANCE_SHARE_MIN: f64 = 0.2;
+/// A round with fewer requests cannot stand in for a lull.
+const SAMPLE_MIN: f64 = 15.0;
 /// The weight that the earlier lulls keep when another is added.
 const LULL_DECAY: f64 = 0.7;
 
@@ -64,12 +70,10 @@ pub(super) struct Pace {
     round: Sample,
     round_start: Duration,
     good_rounds: usize,
-    /// The number of rounds in a row in which nothing was accepted.
-    empty_rounds: usize,
+    /// Whether the rate was cut sharply for this round.
+    was_cut: bool,
     /// The share of the requests that the receiver accepts when it is not overloaded.
     expected_share: f64,
-    /// About the highest rate that the receiver has accepted lately.
-    proven_rate: f64,
     lull_rate: f64,
     lulls: Sample,
     is_in_lull: bool,
@@ -90,9 +94,8 @@ impl Pace {
             round_start: rejected.now,
             // The first estimate misses the successes that are still in flight, so it may be far too low.
             good_rounds: GROWTH.len() / 2,
-            empty_rounds: 0,
+            was_cut: true,
             expected_share: 1.0,
-            proven_rate: rate,
             lull_rate: RATE_MAX,
             lulls: Sample::default(),
             is_in_lull: false,
@@ -182,6 +185,16 @@ impl Pace {
         let accepted_rate = round.accepted() / elapsed;
         self.round_start = now;
 
+        // A sharp cut that has not helped shows as much as a lull, and long before the next one.
+        let needs_cut = round.accepted_share() < SHARP_CUT * self.expected_share;
+        let may_be_chance = round.accepted_share() >= CHANCE_SHARE_MIN
+            && round.sent >= SAMPLE_MIN
+            && !self.is_rate_limited;
+        if std::mem::replace(&mut self.was_cut, needs_cut) && needs_cut && may_be_chance {
+            self.lulls = round;
+            self.learn_from_lulls();
+        }
+
         // Where some rejections are expected, their number varies by chance.
         let expected = round.sent * self.expected_share;
         let deviation = (expected * (1.0 - self.expected_share)).sqrt();
@@ -200,23 +213,9 @@ impl Pace {
         } else {
             RATE_MAX
         };
-        if round.accepted() > 0.0 {
-            self.empty_rounds = 0;
-            self.proven_rate = accepted_rate
-                .min(round.accepted())
-                .max(self.proven_rate * 0.9);
-        } else {
-            self.empty_rounds += 1;
-        }
     }
 
     fn speed_up(&mut self) {
-        // An outage or a spent quota has not shown what the receiver accepts afterwards.
-        if self.empty_rounds > 1 {
-            self.rate = self.rate.max(self.proven_rate / 2.0);
-            self.good_rounds = GROWTH.len();
-        }
-
         // Rounds are long where most requests are rejected anyway, so small steps would take minutes.
         self.good_rounds += if self.expected_share < 0.4 {
             GROWTH.len()
@@ -231,11 +230,16 @@ impl Pace {
             self.round = Sample::default();
             self.round_start = now;
         }
+        self.learn_from_lulls();
+    }
 
+    fn learn_from_lulls(&mut self) {
         // The lowest rates of all nodes together can exceed a limit, so frequent 429s are believed.
         let share = self.lulls.accepted_share();
-        let is_load =
-            self.lulls.accepted() < 0.1 || (self.is_rate_limited && share < RATE_LIMITED_SHARE_MIN);
+        let is_load = self.lulls.accepted() < 0.1
+            || (self.is_rate_limited
+                && share < RATE_LIMITED_SHARE_MIN
+                && !bugs::on(Bug::RateLimitTakenForChance));
 
         // Err on the low side, because too high an estimate drives the rate down again.
         self.expected_share = if is_load || bugs::on(Bug::UselessThrottleKept) {

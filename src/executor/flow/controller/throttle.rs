@@ -15,6 +15,8 @@ use crate::executor::flow::target_feedback::Signal;
 
 /// A limit starts when signs of overload outnumber successes by this many.
 const START_EXCESS: u32 = 20;
+/// Rejected first attempts must also outnumber the successful ones of about this many seconds.
+const CREDIT_SECONDS: u32 = 15;
 /// A limit ends when no delivery has reached it for this long.
 const END_AFTER: Duration = Duration::from_secs(30);
 /// A class is released from a limit at most this often, because a mistake costs a burst of requests.
@@ -35,17 +37,17 @@ pub(in crate::executor::flow) struct Throttle {
     limit: Option<Box<Limit>>,
     /// The successes per second, for a first estimate of the rate.
     successes: Recent,
+    /// How many first attempts may be rejected before they count.
+    credit: u32,
     in_flight: u32,
     limited_in_flight: u32,
     forgotten_at: Option<Duration>,
-    next_release: Duration,
+    next_release: [Duration; 3],
 }
 
 #[derive(Debug)]
 struct Limit {
     kind: LimitKind,
-    /// How many signs of overload in a row have called for the other kind.
-    mismatches: u32,
     covers_class: [bool; 3],
     since: Duration,
     last_reached: Duration,
@@ -220,13 +222,21 @@ impl Throttle {
         if seen.signal == Signal::Success {
             self.on_success(was_limited, seen);
         } else if seen.signal.is_overload() {
-            self.on_overload(was_limited, seen);
+            self.on_overload(seen);
         }
     }
 
     fn on_success(&mut self, was_limited: bool, seen: &Observation) {
         self.successes.increment(SECOND, seen.now);
         let class = self.class_of(seen.standing, seen.now);
+        let excess = self
+            .evidence
+            .as_ref()
+            .map_or(0, |evidence| evidence.by_class[class as usize].excess);
+        let earns_credit =
+            seen.standing.is_task && class == Class::New && excess == 0 && !was_limited;
+        self.credit = self.credit.saturating_add(earns_credit.into());
+
         let others_overloaded_at = self.mostly_overloaded_at();
         let Some(evidence) = &mut self.evidence else {
             return;
@@ -240,76 +250,89 @@ impl Throttle {
                 .min(START_EXCESS + self.in_flight);
         }
         if class == Class::Overloaded {
-            evidence.on_overloaded_success(seen.now);
+            // Beside this success, those of the other classes prove nothing.
+            for tally in &mut evidence.by_class {
+                tally.recovery.successes = 0;
+            }
             return;
         }
+
+        let mut may_release = |class: Class| {
+            let next = &mut self.next_release[class as usize];
+            let is_due = seen.now >= *next && !bugs::on(Bug::FirstAttemptsStayThrottled);
+            if is_due {
+                *next = seen.now + RELEASE_INTERVAL;
+            }
+            is_due
+        };
+
         if let Some(limit) = &mut self.limit
             && limit.covers_class[class as usize]
-            && seen.now >= self.next_release
-            && tally.recovery.on_success(others_overloaded_at, seen.now)
         {
-            self.next_release = seen.now + RELEASE_INTERVAL;
-            limit.covers_class[class as usize] = false;
-            *tally = Tally::default();
-        }
-
-        // If first attempts succeed while even a few retries fail, the fault lies with those tasks.
-        if seen.standing.is_task && !was_limited && tally.excess < MEMBER_EXCESS {
-            self.limit.take_if(|limit| {
-                others_overloaded_at.is_some() && !limit.covers_class[class as usize]
-            });
+            if tally.recovery.on_success(others_overloaded_at, seen.now) && may_release(class) {
+                limit.covers_class[class as usize] = false;
+                *tally = Tally::default();
+            }
+        } else if seen.standing.is_task && !was_limited && tally.excess < MEMBER_EXCESS {
+            // If first attempts succeed while retries fail, the fault lies with those tasks.
+            self.limit
+                .take_if(|_| others_overloaded_at.is_some() && may_release(Class::Overloaded));
             if self.limit.is_none() {
                 evidence.by_class[Class::Overloaded as usize].excess = 0;
             }
         }
     }
 
-    fn on_overload(&mut self, was_limited: bool, seen: &Observation) {
-        let class = self.class_of(seen.standing, seen.now);
-        let excess = self
-            .evidence
-            .get_or_insert_default()
-            .add(class, was_limited, seen);
-
-        // Rejections return before successes do, so the deliveries in flight count as successes.
+    fn on_overload(&mut self, seen: &Observation) {
+        let now = seen.now;
+        let class = self.class_of(seen.standing, now);
         let is_timeout = seen.signal == Signal::TimedOut;
-        let needed = START_EXCESS + if is_timeout { 0 } else { self.in_flight };
+
+        self.credit = self
+            .credit
+            .min(CREDIT_SECONDS * self.successes.max(SECOND, now));
+        if self.credit > 0
+            && class == Class::New
+            && !is_timeout
+            && !bugs::on(Bug::EarlierSuccessesIgnored)
+        {
+            self.credit -= 1;
+            return;
+        }
+
+        // Rejections return before successes do, so the deliveries in flight count as successes,
+        // unless the class has only just been given the benefit of the doubt.
+        let was_released = now < self.next_release[class as usize];
+        let needed = START_EXCESS
+            + if is_timeout || was_released {
+                0
+            } else {
+                self.in_flight
+            };
+        let excess = self.evidence.get_or_insert_default().add(class, seen);
         if excess < Some(needed) || bugs::on(Bug::OverloadIgnored) {
             return;
         }
 
-        let now = seen.now;
-        let kind = if is_timeout {
-            LimitKind::Concurrency(Window::new(seen))
-        } else {
-            LimitKind::Rate(Pace::new(self.successes.max(SECOND, now), seen))
-        };
-
-        // The limit changes its kind if the receiver has changed its way of failing.
-        let limit = match &mut self.limit {
-            Some(limit) => {
-                let is_other_kind = is_timeout == matches!(limit.kind, LimitKind::Rate(_));
-                limit.mismatches = if is_other_kind {
-                    limit.mismatches + 1
-                } else {
-                    0
-                };
-                if limit.mismatches >= START_EXCESS {
-                    limit.kind = kind;
-                    limit.mismatches = 0;
-                }
-                limit
-            }
-            None => self.limit.insert(Box::new(Limit {
+        let limit = self.limit.get_or_insert_with(|| {
+            let kind = if is_timeout {
+                LimitKind::Concurrency(Window::new(seen))
+            } else {
+                LimitKind::Rate(Pace::new(self.successes.max(SECOND, now), seen))
+            };
+            Box::new(Limit {
                 kind,
-                mismatches: 0,
                 covers_class: [false; 3],
                 since: now,
                 last_reached: now,
-            })),
-        };
+            })
+        });
         limit.covers_class[class as usize] = true;
         limit.covers_class[Class::Overloaded as usize] = true;
-        limit.last_reached = now;
+
+        // If the receiver has changed its way of failing, this limit must end to make way for another.
+        if is_timeout == matches!(limit.kind, LimitKind::Concurrency(_)) {
+            limit.last_reached = now;
+        }
     }
 }
