@@ -142,3 +142,13 @@ fn quota_per_minute_is_used_up() {
 fn path_recovers_beside_failing_retries() {
     check_seeds(4, neighbours::check_aftermath);
 }
+
+#[test]
+fn high_rate_limit_is_not_taken_for_chance() {
+    check_seeds(2, protection::check_high_rate_limit);
+}
+
+#[test]
+fn hanging_retries_yield_to_first_attempts() {
+    check_seeds(1, neighbours::check_many_hanging);
+}

@@ -235,6 +235,24 @@ pub fn check_aftermath(case: &mut Case) -> Verdict {
     Ok(())
 }
 
+/// Lets so many tasks of a path hang that their first attempts need over half of the slots.
+pub fn check_many_hanging(case: &mut Case) -> Verdict {
+    let mut healthy = Stream::healthy(SECOND..BUSY_PERIOD);
+    healthy.interval = 100;
+    let mut hanging = failing_stream(Failure::Hang, case);
+    hanging.interval = case.pick(&[250, 300]);
+
+    let alone = Workload {
+        nodes: 1,
+        streams: vec![healthy],
+        endpoint: None,
+        duration: BUSY_PERIOD,
+    };
+    let mut together = alone.clone();
+    together.streams.push(hanging);
+    compare_runs(case, &alone, &together, SECOND)
+}
+
 /// Puts a burst of tasks that hang or are turned away in front of the healthy ones on the same path.
 pub fn check_failing_burst(case: &mut Case) -> Verdict {
     let failure = case.pick(&[Failure::Hang, Failure::Status(429), Failure::Status(503)]);

@@ -71,6 +71,31 @@ pub fn check_overload(case: &mut Case) -> Verdict {
     require_none_dead(&tasks)
 }
 
+/// Floods a high rate limit from three nodes, which do not all slow down at the same moment.
+pub fn check_high_rate_limit(case: &mut Case) -> Verdict {
+    let start = SECOND + case.below(10 * SECOND);
+    let mut stream = Stream::healthy(start..start + 6 * SECOND);
+    (stream.interval, stream.batch) = (100, 100);
+    stream.capacity = Some(Capacity::Rate {
+        per_second: 100,
+        status: 503,
+    });
+    let measured = start + 5 * SECOND..start + 40 * SECOND;
+    let workload = Workload {
+        nodes: 3,
+        duration: measured.end,
+        ..on_one_node(stream)
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let rate = request_rate(&tasks, measured);
+    require!(
+        (90.0..=200.0).contains(&rate),
+        "the receiver got {rate:.1} requests a second"
+    );
+    require_none_dead(&tasks)
+}
+
 /// Lets a receiver reject a share of its requests, however few it gets.
 pub fn check_random_rejections(case: &mut Case) -> Verdict {
     let mut stream = Stream::healthy(SECOND..3 * MINUTE);

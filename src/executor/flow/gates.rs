@@ -189,7 +189,8 @@ impl Gates {
             return;
         };
         if self.is_suspect(key) {
-            let admission = Admission::below_limit(slots.suspects, pool.size.div_ceil(2));
+            let admission =
+                Admission::below_limit(slots.suspects, slots.suspects_allowed(pool.size));
             visit(pool_id.gate(GateKind::SuspectSlots), admission);
         }
         visit(

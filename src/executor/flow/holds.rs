@@ -86,7 +86,7 @@ impl Flows {
             ),
             (GateKind::SuspectSlots, _) => (
                 format!(
-                    "attempts like these have hung, so they get only half of the {slots} slots"
+                    "attempts like these have hung, so they get at most half of the {slots} slots"
                 ),
                 "Repair the receiver, or cancel the tasks that hang.",
             ),

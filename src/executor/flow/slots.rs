@@ -118,6 +118,13 @@ impl SlotUsage {
         }
     }
 
+    /// Returns how many of `size` slots the attempts that will probably hang may hold: half, or as
+    /// little as an eighth if the others need the rest.
+    pub fn suspects_allowed(&self, size: u32) -> u32 {
+        let spare = (size - size / 4).saturating_sub(self.held - self.suspects);
+        spare.clamp(size.div_ceil(8), size.div_ceil(2))
+    }
+
     pub fn expected_tenure(&self, kind: AttemptKind) -> Tenure {
         let is_suspect = self.first_attempts_hung >= 3 || (kind.is_retry() && self.retries_hang);
         if is_suspect && !bugs::on(Bug::RetriesTakeAllSlots) {

@@ -94,7 +94,8 @@ impl Pace {
             round_start: rejected.now,
             // The first estimate misses the successes that are still in flight, so it may be far too low.
             good_rounds: GROWTH.len() / 2,
-            was_cut: true,
+            // In the first round, other nodes may still be sending at full speed.
+            was_cut: false,
             expected_share: 1.0,
             lull_rate: RATE_MAX,
             lulls: Sample::default(),

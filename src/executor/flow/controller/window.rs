@@ -55,6 +55,9 @@ impl Window {
             {
                 self.size += 1;
             }
+        } else if seen.signal == Signal::Inconclusive && seen.took >= self.timeout / 2 {
+            // Later deliveries have overtaken this one, so it was not stuck in a queue.
+            self.size += u32::from(self.size <= in_flight + 1);
         } else if seen.signal == Signal::TimedOut && seen.started() >= self.last_cut {
             // The deliveries that are in flight will report the same overload.
             self.size = self.size.div_ceil(2).max(Window::size_min(seen));

@@ -129,7 +129,7 @@ impl FlowTable {
         let route = self.policies.route(&task.key.app, fields);
         let lane = self
             .paired_lane(&route.group, route.lane)
-            .filter(|_| task.stage == Stage::Retrying)
+            .filter(|_| task.error.is_some() && !task.stage.is_final())
             .or(Some(route.lane));
         self.find((&route.group, route.destination), lane)
             .or_else(|| self.overflow_for(&route, admission))

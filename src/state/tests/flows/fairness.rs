@@ -233,6 +233,14 @@ fn unstarted_retries_do_not_keep_first_attempts_waiting() {
     for (level, is_triggered) in [(Level::WORK_ITEMS, false), (Level::NEWEST, true)] {
         let mut fx = Fixture::at_level(level);
         fx.put_endpoint("api", Some(r#"{"url":"http://shop.example","rate":"1/s"}"#));
+        let snoozed = failed(&fx.submit_at("snoozed", fx.now));
+        fx.apply(Snooze {
+            seq: snoozed.seq,
+            fence: snoozed.fence,
+            node: snoozed.node,
+            delay: Span::seconds(30),
+            end: snoozed.end,
+        });
         for number in 0..40 {
             let id = format!("failing{number}");
             let task = fx.submit_with_attempts(&id, fx.now, 3);
@@ -243,6 +251,8 @@ fn unstarted_retries_do_not_keep_first_attempts_waiting() {
         fx.lead(fx.now + 60_000);
         fx.submit_at("untried", fx.now);
         fx.lead(fx.now + 1_000);
-        assert_eq!(fx.has_attempt("untried"), is_triggered, "at level {level}");
+        for id in ["untried", "snoozed"] {
+            assert_eq!(fx.has_attempt(id), is_triggered, "{id} at level {level}");
+        }
     }
 }
