@@ -52,7 +52,7 @@ use connector::ConnectError;
 use credential_cache::{CredentialCache, RequestCredentials};
 use pools::Pools;
 use request::{RequestBody, RequestContent};
-use resend::{Resends, closes_idle_connections_early, is_reset_at_once};
+use resend::{Resends, is_reset_at_once, keep_alive_of};
 use response::read_response;
 
 use cause::find_cause;
@@ -273,8 +273,8 @@ impl Transport {
                 response = timeout_at(deadline, &mut exchange).await;
             }
 
-            if response.as_ref().is_ok_and(closes_idle_connections_early) {
-                pools.shorten_idle_timeout(&uri);
+            if let Some(keep_alive) = response.as_ref().ok().and_then(keep_alive_of) {
+                pools.record_keep_alive(&uri, keep_alive);
             }
             let delivered = match response {
                 Ok(Err(error)) if is_unacknowledged(&error) => {

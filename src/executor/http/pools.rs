@@ -20,9 +20,19 @@ use super::stream_limit::StreamLimit;
 const IDLE_ORIGINS_MAX: usize = 16_384;
 /// How many clients an origin keeps beyond those that are full.
 const SPARE_CLIENTS: usize = 8;
-/// The idle timeout for a server that closes idle connections early, and how long that is remembered.
+/// The idle timeouts for each [`KeepAlive`], and how long that is remembered.
 const SHORT_IDLE_TIMEOUT: Duration = Duration::from_millis(500);
-const SHORT_IDLE_MEMORY: Duration = Duration::from_secs(3_600);
+const LONG_IDLE_TIMEOUT: Duration = Duration::from_secs(4);
+const KEEP_ALIVE_MEMORY: Duration = Duration::from_secs(3_600);
+
+/// How long an HTTP/1.1 server is known to keep an idle connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum KeepAlive {
+    /// Less than two seconds.
+    Short,
+    /// At least five seconds. Reuse matters, because a busy server is slow to accept connections.
+    Long,
+}
 
 pub(super) struct Pools {
     builder: Builder,
@@ -30,6 +40,7 @@ pub(super) struct Pools {
     /// Without TLS, every origin speaks HTTP/1.1.
     pub shared: Arc<HttpClient>,
     with_short_idle_timeout: Arc<HttpClient>,
+    with_long_idle_timeout: Arc<HttpClient>,
     origins: Mutex<Origins>,
 }
 
@@ -37,7 +48,8 @@ pub(super) struct Pools {
 struct Origins {
     by_authority: HashMap<Authority, Origin>,
     sweep_at: usize,
-    short_idle_until: HashMap<Authority, Instant>,
+    /// What is known about each server, and until when.
+    keep_alive: HashMap<(Scheme, Authority), (KeepAlive, Instant)>,
 }
 
 #[derive(Default)]
@@ -53,14 +65,18 @@ fn requests_in_flight(client: &Arc<HttpClient>) -> usize {
 
 impl Pools {
     pub fn new(builder: Builder, connector: Connector) -> Pools {
-        Pools {
-            shared: Arc::new(builder.build(connector.clone())),
-            with_short_idle_timeout: Arc::new(
+        let with_idle_timeout = |timeout: Duration| {
+            Arc::new(
                 builder
                     .clone()
-                    .pool_idle_timeout(SHORT_IDLE_TIMEOUT)
+                    .pool_idle_timeout(timeout)
                     .build(connector.clone()),
-            ),
+            )
+        };
+        Pools {
+            shared: Arc::new(builder.build(connector.clone())),
+            with_short_idle_timeout: with_idle_timeout(SHORT_IDLE_TIMEOUT),
+            with_long_idle_timeout: with_idle_timeout(LONG_IDLE_TIMEOUT),
             builder,
             connector,
             origins: Mutex::default(),
@@ -78,12 +94,10 @@ impl Pools {
             return self.shared.clone();
         };
         let mut origins = self.origins.lock();
-        if origins
-            .short_idle_until
-            .get(authority)
-            .is_some_and(|until| Instant::now() < *until)
-        {
-            return self.with_short_idle_timeout.clone();
+        match origins.keep_alive(uri) {
+            Some(KeepAlive::Short) => return self.with_short_idle_timeout.clone(),
+            Some(KeepAlive::Long) => return self.with_long_idle_timeout.clone(),
+            None => {}
         }
         if uri.scheme() != Some(&Scheme::HTTPS) {
             return self.shared.clone();
@@ -112,14 +126,20 @@ impl Pools {
         client
     }
 
-    /// Takes note that the HTTP/1.1 server at `uri` closes idle connections early.
-    pub fn shorten_idle_timeout(&self, uri: &Uri) {
-        let known = &mut self.origins.lock().short_idle_until;
+    /// Takes note of how long the HTTP/1.1 server at `uri` keeps idle connections.
+    pub fn record_keep_alive(&self, uri: &Uri, keep_alive: KeepAlive) {
+        // A proxy may close connections sooner than the server behind it announces.
+        let mut origins = self.origins.lock();
+        if keep_alive == KeepAlive::Long && origins.keep_alive(uri).is_some() {
+            return;
+        }
+
+        let known = &mut origins.keep_alive;
         if known.len() >= IDLE_ORIGINS_MAX {
             known.clear();
         }
-        if let Some(authority) = uri.authority() {
-            known.insert(authority.clone(), Instant::now() + SHORT_IDLE_MEMORY);
+        if let Some(origin) = origin_of(uri) {
+            known.insert(origin, (keep_alive, Instant::now() + KEEP_ALIVE_MEMORY));
         }
     }
 
@@ -129,7 +149,16 @@ impl Pools {
     }
 }
 
+fn origin_of(uri: &Uri) -> Option<(Scheme, Authority)> {
+    Some((uri.scheme()?.clone(), uri.authority()?.clone()))
+}
+
 impl Origins {
+    fn keep_alive(&self, uri: &Uri) -> Option<KeepAlive> {
+        let (keep_alive, until) = self.keep_alive.get(&origin_of(uri)?)?;
+        (Instant::now() < *until).then_some(*keep_alive)
+    }
+
     fn sweep(&mut self) {
         if self.by_authority.len() <= self.sweep_at.max(IDLE_ORIGINS_MAX) {
             return;
@@ -148,14 +177,44 @@ impl Origins {
 mod tests {
     use hyper_util::rt::TokioExecutor;
 
+    use super::super::resend::keep_alive_of;
     use super::super::trust_store::TrustStore;
     use super::*;
     use crate::executor::Guard;
 
+    fn pools() -> Pools {
+        let connector = Connector::new(Guard::default(), TrustStore::new("", None).into(), None);
+        Pools::new(Builder::new(TokioExecutor::new()), connector)
+    }
+
+    #[tokio::test]
+    async fn shortest_announced_keep_alive_chooses_the_pool_of_its_origin() {
+        let pools = pools();
+        let plain = Uri::from_static("http://shop.example");
+        let secure = Uri::from_static("https://shop.example");
+
+        for (header, expected) in [
+            ("timeout=5, max=100", &pools.with_long_idle_timeout),
+            ("max=9, timeout=1", &pools.with_short_idle_timeout),
+            ("timeout=60", &pools.with_short_idle_timeout),
+        ] {
+            let response = http::Response::builder()
+                .header("keep-alive", header)
+                .body(())
+                .unwrap();
+            pools.record_keep_alive(&plain, keep_alive_of(&Ok(response)).unwrap());
+
+            assert!(Arc::ptr_eq(&pools.client_for(&plain), expected), "{header}");
+            assert!(
+                !Arc::ptr_eq(&pools.client_for(&secure), expected),
+                "{header}"
+            );
+        }
+    }
+
     #[tokio::test]
     async fn only_busy_origins_are_kept_beyond_the_limit() {
-        let connector = Connector::new(Guard::default(), TrustStore::new("", None).into(), None);
-        let pools = Pools::new(Builder::new(TokioExecutor::new()), connector);
+        let pools = pools();
         let client =
             |host: usize| pools.client_for(&format!("https://host{host}.example").parse().unwrap());
 

@@ -18,6 +18,7 @@ use hyper_util::client::legacy::Error;
 
 use super::cause::{find_cause, socket_error};
 use super::connector::HasResponded;
+use super::pools::KeepAlive;
 
 /// Maximum number of resends of an unprocessed request. After that the attempt fails and normal
 /// back-off applies.
@@ -69,22 +70,23 @@ pub(super) fn is_reset_at_once(error: &Error, elapsed: Duration) -> bool {
     elapsed < CLOSE_RACE_WINDOW && matches!(socket_error(error), Some(ConnectionReset | BrokenPipe))
 }
 
-/// Returns whether an HTTP/1.1 server has announced or shown a keep-alive timeout below two seconds.
-pub(super) fn closes_idle_connections_early<B>(result: &Result<http::Response<B>, Error>) -> bool {
+/// Returns what an HTTP/1.1 server has announced or shown about its keep-alive timeout.
+pub(super) fn keep_alive_of<B>(result: &Result<http::Response<B>, Error>) -> Option<KeepAlive> {
     match result {
         Ok(response) => {
-            let header = response
-                .headers()
-                .get("keep-alive")
-                .and_then(|value| value.to_str().ok());
-            let mut parameters = header.unwrap_or_default().split(',');
-            parameters.any(|parameter| matches!(parameter.trim(), "timeout=0" | "timeout=1"))
+            let header = response.headers().get("keep-alive")?.to_str().ok()?;
+            let seconds = header
+                .split(',')
+                .find_map(|parameter| parameter.trim().strip_prefix("timeout="))?;
+            match seconds.parse::<u64>().ok()? {
+                0..2 => Some(KeepAlive::Short),
+                2..5 => None,
+                5.. => Some(KeepAlive::Long),
+            }
         }
         Err(error) => {
-            is_stale_connection(error)
-                && error
-                    .connect_info()
-                    .is_some_and(|info| !info.is_negotiated_h2())
+            let is_http1 = !error.connect_info()?.is_negotiated_h2();
+            (is_http1 && is_stale_connection(error)).then_some(KeepAlive::Short)
         }
     }
 }
