@@ -360,6 +360,15 @@ fn parse_ops(text: &str, findings: &mut Findings) -> Vec<Op> {
             .filter(|op| op.response.is_null() && op.completed_us == u64::MAX && op.invoked_us <= t)
         {
             Some(op) => {
+                // A revocation ends open requests with 401 although they may still take effect. Only
+                // submits get 504 instead; see docs/reference/security.md.
+                let was_revoked = line["value"]["detail"] == "this token has been removed";
+                let end = if was_revoked && op.f != "submit" {
+                    Completion::Unknown
+                } else {
+                    end
+                };
+
                 op.end = end;
                 // An operation with an unknown outcome may take effect at any later time.
                 if end != Completion::Unknown {
