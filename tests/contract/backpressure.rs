@@ -135,7 +135,7 @@ fn open_breaker_holds_tasks_without_failing_them() {
         &format!("http://{}: 5 attempts failed from ", failing.address),
         ": HTTP 500. Affected tasks now: 5 dead or cancelled. For example ill/a, ill/b, ill/c.",
         "became the leader (term 1)",
-        "its circuit breaker is open",
+        "their circuit breaker is open",
     ] {
         assert!(
             explanation.stdout.contains(part),

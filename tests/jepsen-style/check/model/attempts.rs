@@ -263,6 +263,7 @@ impl Model {
             task.stage = "retrying";
             task.at = next;
             task.tries = tries;
+            task.has_failed |= tries > 0 || task.work.uncounted_tries > 0;
             task.upsert.pending_since = None;
         });
         self.replace_retrying(at, seq);

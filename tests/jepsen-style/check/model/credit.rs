@@ -41,7 +41,7 @@ impl Usage {
 impl Model {
     /// Returns whether a task that is due at `instant` may be triggered without the leader.
     pub(super) fn has_credit(&self, at: EntryInfo, seq: u64, instant: u64) -> bool {
-        let Some(flow) = self.route(seq) else {
+        let Some(flow) = self.route_attempt(seq) else {
             return true;
         };
         let empty = Members::default();

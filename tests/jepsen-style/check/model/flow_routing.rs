@@ -41,6 +41,8 @@ pub struct Flow {
     /// Describes the policies that the flow was created under; see [`Policies::layout`].
     pub layout: Option<String>,
     lane: Lane,
+    /// Whether the flow holds the retries of its lane.
+    pub is_for_retries: bool,
 }
 
 impl Flow {
@@ -186,6 +188,7 @@ impl Policies {
                 group,
                 layout: None,
                 lane,
+                is_for_retries: false,
             };
             flow.layout = self.layout(&flow);
             flow

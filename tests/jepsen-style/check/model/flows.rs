@@ -5,11 +5,13 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 
 use super::super::json_helpers::{items, number, text, timestamp_ms};
-use super::flow_routing::Flow;
+use super::flow_routing::{Flow, Group};
 use super::{AttemptEnding, EntryInfo, Model, ModelTask, set_contains};
 
 /// The feature level from which tasks are triggered by flow.
 const FLOWS_LEVEL: u64 = 10;
+/// The feature level from which the retries of unordered deliveries have their own flows.
+const ISOLATION_LEVEL: u64 = 16;
 
 /// The unfinished tasks of a flow.
 #[derive(Default)]
@@ -90,13 +92,36 @@ impl Model {
     /// Returns the flow that a task belongs in by the current policies.
     pub(super) fn route(&self, seq: u64) -> Option<Flow> {
         let task = &self.tasks[&seq];
-        self.has_flows()
-            .then(|| self.policies.route(&task.key.0, &task.policy))
+        let mut flow = self
+            .has_flows()
+            .then(|| self.policies.route(&task.key.0, &task.policy))?;
+
+        let is_unordered_delivery = matches!(
+            flow.group,
+            Group::Default | Group::Endpoint { ordered: false, .. }
+        );
+        flow.is_for_retries =
+            self.has_retry_flows && is_unordered_delivery && task.has_failed && !task.is_final();
+        Some(flow)
+    }
+
+    /// Returns the flow of a task's next attempt. A retry from before feature level 16 stays among
+    /// the first attempts until it begins to wait again.
+    pub(super) fn route_attempt(&self, seq: u64) -> Option<Flow> {
+        let mut flow = self.route(seq)?;
+        if let Some(current) = self.tasks[&seq].current_flow() {
+            flow.is_for_retries &= current.is_for_retries;
+        }
+        Some(flow)
     }
 
     /// Puts a task in its flow after a change. A task in progress stays where it is.
     pub(super) fn assign_flow(&mut self, at: EntryInfo, seq: u64) {
-        let flow = self.route(seq);
+        let flow = if self.tasks[&seq].is_waiting() {
+            self.route(seq)
+        } else {
+            self.route_attempt(seq)
+        };
         let watermark = self.watermark;
         let can_hold = flow.as_ref().is_some_and(|flow| self.can_hold(seq, flow));
         self.reindex(seq, |task| {
@@ -202,6 +227,7 @@ impl Model {
             }
         }
         self.has_layouts = self.has_work_items();
+        self.has_retry_flows = self.level >= ISOLATION_LEVEL;
     }
 
     fn tasks_where(&self, matches: impl Fn(&ModelTask) -> bool) -> Vec<u64> {

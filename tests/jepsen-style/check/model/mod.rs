@@ -117,6 +117,8 @@ pub struct ModelTask {
     /// whether a later submit is a duplicate or a conflict.
     content: (Value, Value),
     policy: TaskPolicy,
+    /// Whether an attempt has failed since the task was submitted, replaced or run again.
+    has_failed: bool,
     /// Whether the task has ever finished.
     ended: bool,
     /// `None` for a finished task, and for one that has not changed since before feature level 10.
@@ -162,6 +164,7 @@ impl ModelTask {
             index: 0,
             content: (Value::Null, Value::Null),
             policy: TaskPolicy::from_spec(spec),
+            has_failed: false,
             ended: false,
             flow: None,
             joined: 0,
@@ -196,6 +199,7 @@ impl ModelTask {
             };
             self.due = instant;
             self.tries = 0;
+            self.has_failed = false;
         }
         self.at = instant;
     }
@@ -297,6 +301,7 @@ pub struct Model {
     new_policies: Vec<(String, Option<Value>)>,
     /// Whether a flow is outdated only while the policies have another layout.
     has_layouts: bool,
+    has_retry_flows: bool,
     flows: BTreeMap<flow_routing::Flow, flows::Members>,
     usage: credit::Usage,
     /// The triggered and running tasks of limited endpoints.

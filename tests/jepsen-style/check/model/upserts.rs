@@ -129,6 +129,7 @@ impl Model {
             task.due = next.due;
             task.at = next.due;
             task.tries = 0;
+            task.has_failed = false;
             task.ended = false;
             task.work = WorkItem::default();
             task.upsert = next.into_state(requests);
