@@ -15,20 +15,18 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use socket2::{SockRef, TcpKeepalive};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio_rustls::client::TlsStream;
 
 use super::ack_deadline::AckDeadline;
+use super::connection::{ConnectorStream, Socket};
 use super::dns::{ResolveError, Resolver};
 use super::guard::{Guard, parse_ip_literal};
 use super::proxy::{Proxy, is_local_address};
-use super::stream_limit::{SettingsReader, StreamLimit};
+use super::stream_limit::StreamLimit;
 use super::trust_store::TrustStore;
 use crate::executor::delivery::FailureKind;
 use crate::exhaustion::is_connect_exhaustion;
@@ -156,7 +154,7 @@ impl Connector {
                 if !tls {
                     let stream =
                         AckDeadline::new(stream, self.has_ack_deadline.load(Ordering::Relaxed));
-                    return Ok(TokioIo::new(ConnectorStream::Proxied(stream)));
+                    return Ok(Socket::Proxied(stream).into_stream());
                 }
                 let tunnel = proxy.tunnel(stream, host, port).await;
                 tunnel.map_err(|e| ConnectError::new(e.to_string()))?
@@ -166,7 +164,7 @@ impl Connector {
         let _ = stream.set_nodelay(true);
         let stream = AckDeadline::new(stream, self.has_ack_deadline.load(Ordering::Relaxed));
         if !tls {
-            return Ok(TokioIo::new(ConnectorStream::Plain(stream)));
+            return Ok(Socket::Plain(stream).into_stream());
         }
         let bare = host.trim_matches(['[', ']']).to_owned();
         let name = ServerName::try_from(bare)
@@ -183,10 +181,7 @@ impl Connector {
             self.streams.on_http1();
             None
         };
-        Ok(TokioIo::new(ConnectorStream::Tls(
-            Box::new(stream),
-            settings,
-        )))
+        Ok(Socket::Tls(Box::new(stream), settings).into_stream())
     }
 
     /// Resolves a host name or parses an IP literal.
@@ -310,107 +305,6 @@ impl tower::Service<http::Uri> for Connector {
         let connecting: Pin<Box<dyn Future<Output = _> + Send>> =
             Box::pin(self.clone().connect(uri));
         connecting
-    }
-}
-
-/// Whether a connection has already carried a response, which marks it as reused.
-#[derive(Clone, Debug, Default)]
-pub(super) struct HasResponded(pub Arc<AtomicBool>);
-
-/// A connection with or without TLS.
-pub enum ConnectorStream {
-    Plain(AckDeadline),
-    /// A connection to a proxy for plain `http://` requests.
-    Proxied(AckDeadline),
-    /// Only an HTTP/2 connection has a reader.
-    Tls(Box<TlsStream<AckDeadline>>, Option<SettingsReader>),
-}
-
-impl Connection for ConnectorStream {
-    fn connected(&self) -> Connected {
-        let connected = Connected::new().extra(HasResponded::default());
-        match self {
-            ConnectorStream::Tls(_, Some(_)) => connected.negotiated_h2(),
-            ConnectorStream::Proxied(_) => {
-                // The proxy resolves the name again for each request, so disable connection reuse
-                // to make each request pass the SSRF guard.
-                connected.poison();
-                connected.proxy(true)
-            }
-            _ => connected,
-        }
-    }
-}
-
-/// Forwards a method call to the stream inside whichever `ConnectorStream` variant this is.
-macro_rules! either {
-    ($stream:expr, $inner:ident => $call:expr) => {
-        match $stream.get_mut() {
-            ConnectorStream::Plain($inner) | ConnectorStream::Proxied($inner) => {
-                let $inner = Pin::new($inner);
-                $call
-            }
-            ConnectorStream::Tls($inner, _) => {
-                let $inner = Pin::new(&mut **$inner);
-                $call
-            }
-        }
-    };
-}
-
-impl AsyncRead for ConnectorStream {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let filled = buf.filled().len();
-        let result = std::task::ready!(either!(self.as_mut(), s => s.poll_read(cx, buf)));
-        if let ConnectorStream::Tls(_, Some(settings)) = self.get_mut() {
-            settings.read(&buf.filled()[filled..]);
-        }
-
-        // Many servers close without TLS's `close_notify`. hyper still detects a response that is
-        // shorter than its framing says.
-        Poll::Ready(match result {
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
-            result => result,
-        })
-    }
-}
-
-impl AsyncWrite for ConnectorStream {
-    fn poll_write(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        either!(self, s => s.poll_write(cx, buf))
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        either!(self, s => s.poll_flush(cx))
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        either!(self, s => s.poll_shutdown(cx))
-    }
-
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bufs: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        either!(self, s => s.poll_write_vectored(cx, bufs))
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        match self {
-            ConnectorStream::Plain(stream) | ConnectorStream::Proxied(stream) => {
-                stream.is_write_vectored()
-            }
-            ConnectorStream::Tls(stream, _) => stream.is_write_vectored(),
-        }
     }
 }
 

@@ -88,3 +88,19 @@ impl LookupSlots {
         slots
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_count_as_new_again_beyond_the_limit() {
+        let slots = LookupSlots::new();
+        (0..NAMES_MAX).for_each(|host| slots.record(&format!("host{host}.example"), false));
+        assert!(slots.kind_of("host0.example") == NameKind::Failed);
+
+        slots.record("shop.example", true);
+        assert!(slots.kind_of("host0.example") == NameKind::New);
+        assert!(slots.kind_of("shop.example") == NameKind::Resolved);
+    }
+}

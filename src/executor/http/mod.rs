@@ -9,10 +9,12 @@
 mod ack_deadline;
 mod address_kind;
 mod cause;
+mod connection;
 mod connector;
 mod credential_cache;
 mod dns;
 mod guard;
+mod keep_alive;
 mod lookup_slots;
 mod notifications;
 mod oauth2;
@@ -50,9 +52,10 @@ use crate::state::ActiveEndpoint;
 use ack_deadline::is_unacknowledged;
 use connector::ConnectError;
 use credential_cache::{CredentialCache, RequestCredentials};
+use keep_alive::{IDLE_TIMEOUT_MAX, KeepAlive};
 use pools::Pools;
 use request::{RequestBody, RequestContent};
-use resend::{Resends, is_reset_at_once, keep_alive_of};
+use resend::{Resends, is_early_close, is_reset_at_once};
 use response::read_response;
 
 use cause::find_cause;
@@ -63,9 +66,6 @@ pub use proxy::Proxy;
 use trust_store::TrustError;
 pub use trust_store::TrustStore;
 
-/// Idle timeout for pooled connections. Common servers close an idle connection after two seconds
-/// without saying so, and a request that races with that close fails the attempt.
-const POOL_IDLE_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The most header lines in an HTTP/1.1 response.
 const RESPONSE_HEADERS_MAX: usize = 1_000;
 /// The most bytes of headers in an HTTP/2 response, about what hyper allows over HTTP/1.1.
@@ -87,6 +87,7 @@ pub struct HttpDelivery {
 /// State shared by all requests.
 struct Transport {
     pools: Pools,
+    keep_alive: KeepAlive,
     connector: Connector,
     user_agent: Option<HeaderValue>,
     proxy: Option<Arc<Proxy>>,
@@ -113,11 +114,12 @@ impl HttpDelivery {
             .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
             .http2_keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
             .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(POOL_IDLE_TIMEOUT)
+            .pool_idle_timeout(IDLE_TIMEOUT_MAX)
             .pool_max_idle_per_host(settings.per_target);
         let connector = Connector::new(settings.guard.clone(), trust.clone(), proxy.clone());
         let transport = Arc::new(Transport {
             pools: Pools::new(builder, connector.clone()),
+            keep_alive: KeepAlive::default(),
             connector,
             user_agent: HeaderValue::from_str(&settings.user_agent).ok(),
             proxy,
@@ -273,9 +275,12 @@ impl Transport {
                 response = timeout_at(deadline, &mut exchange).await;
             }
 
-            if let Some(keep_alive) = response.as_ref().ok().and_then(keep_alive_of) {
-                pools.record_keep_alive(&uri, keep_alive);
+            match &response {
+                Ok(Ok(response)) => self.keep_alive.on_response(&uri, response),
+                Ok(Err(error)) if is_early_close(error) => self.keep_alive.on_early_close(&uri),
+                _ => {}
             }
+
             let delivered = match response {
                 Ok(Err(error)) if is_unacknowledged(&error) => {
                     return Err(RouteError::Unacknowledged);

@@ -4,12 +4,11 @@
 //!
 //! * The request was certainly not processed. HTTP/2 guarantees this for a refused stream and for
 //!   streams above the last one named in a GOAWAY (RFC 9113, 8.7), which servers send on graceful
-//!   restart.
+//!   restart. It also holds if the connection had expired (`keep_alive.rs`).
 //! * The method is idempotent, and the server closed an idle pooled connection just as it was
 //!   reused (RFC 9110, 9.2.2).
 
 use std::io;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use h2::Reason;
@@ -17,8 +16,7 @@ use http::{Extensions, Method};
 use hyper_util::client::legacy::Error;
 
 use super::cause::{find_cause, socket_error};
-use super::connector::HasResponded;
-use super::pools::KeepAlive;
+use super::keep_alive::{Expired, IdleTimeout};
 
 /// Maximum number of resends of an unprocessed request. After that the attempt fails and normal
 /// back-off applies.
@@ -40,6 +38,11 @@ impl Resends {
     /// Returns whether to resend the request on another connection, and counts the resend.
     /// `elapsed` is the time since the request was sent.
     pub fn should_resend(&mut self, error: &Error, method: &Method, elapsed: Duration) -> bool {
+        // These resends need no limit, because each takes a connection out of the pool.
+        if is_expired(error) {
+            return true;
+        }
+
         let raced_with_close = || elapsed < CLOSE_RACE_WINDOW && is_stale_connection(error);
         if is_unprocessed(error) && self.refused < MAX_UNPROCESSED_RESENDS {
             self.refused += 1;
@@ -70,25 +73,17 @@ pub(super) fn is_reset_at_once(error: &Error, elapsed: Duration) -> bool {
     elapsed < CLOSE_RACE_WINDOW && matches!(socket_error(error), Some(ConnectionReset | BrokenPipe))
 }
 
-/// Returns what an HTTP/1.1 server has announced or shown about its keep-alive timeout.
-pub(super) fn keep_alive_of<B>(result: &Result<http::Response<B>, Error>) -> Option<KeepAlive> {
-    match result {
-        Ok(response) => {
-            let header = response.headers().get("keep-alive")?.to_str().ok()?;
-            let seconds = header
-                .split(',')
-                .find_map(|parameter| parameter.trim().strip_prefix("timeout="))?;
-            match seconds.parse::<u64>().ok()? {
-                0..2 => Some(KeepAlive::Short),
-                2..5 => None,
-                5.. => Some(KeepAlive::Long),
-            }
-        }
-        Err(error) => {
-            let is_http1 = !error.connect_info()?.is_negotiated_h2();
-            (is_http1 && is_stale_connection(error)).then_some(KeepAlive::Short)
-        }
-    }
+/// Returns whether an HTTP/1.1 server has closed a connection before its idle timeout here.
+pub(super) fn is_early_close(error: &Error) -> bool {
+    let is_http1 = error
+        .connect_info()
+        .is_some_and(|connected| !connected.is_negotiated_h2());
+    is_http1 && is_stale_connection(error)
+}
+
+fn is_expired(error: &Error) -> bool {
+    let cause = find_cause(error).and_then(io::Error::get_ref);
+    cause.is_some_and(|cause| cause.is::<Expired>())
 }
 
 /// Returns whether the server guarantees that the request was not processed, or it was never sent.
@@ -109,9 +104,7 @@ fn is_stale_connection(error: &Error) -> bool {
     if let Some(connected) = error.connect_info() {
         connected.get_extras(&mut extras);
     }
-    let answered = extras
-        .get()
-        .is_some_and(|HasResponded(yes)| yes.load(Relaxed));
+    let answered = extras.get().is_some_and(IdleTimeout::has_responded);
     let closed = |e: &io::Error| {
         use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
         [

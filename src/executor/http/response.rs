@@ -5,7 +5,6 @@
 use std::borrow::Cow;
 use std::io::Read;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
 use encoding_rs::{Encoding, UTF_8};
@@ -15,7 +14,6 @@ use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use tokio::time::{Instant, timeout_at};
 
-use super::connector::HasResponded;
 use super::root_cause;
 use crate::executor::delivery::{DeliveryFailure, DeliveryResult, FailureKind};
 use crate::executor::outcome::truncate;
@@ -33,9 +31,6 @@ pub(super) async fn read_response(
     timed_out: impl Fn() -> DeliveryFailure,
 ) -> DeliveryResult {
     let (head, mut body) = response.into_parts();
-    if let Some(HasResponded(answered)) = head.extensions.get() {
-        answered.store(true, Relaxed);
-    }
     let header = |name: &str| head.headers.get(name)?.to_str().ok().map(Box::<str>::from);
     // Buffer enough to recognise a secret that starts in the last byte that is kept, also in UTF-16.
     let capacity = 2 * (ANSWER_KEPT_BYTES + secrets.iter().map(|s| s.len()).max().unwrap_or(0)) + 2;
@@ -94,8 +89,8 @@ fn decompress(start: Vec<u8>, encoding: &str, max: usize) -> Vec<u8> {
     let read = |decoder: &mut dyn Read| {
         let mut plain = Vec::new();
         // The input is usually cut off, so keep what came before the error.
-        let _ = decoder.take(max as u64).read_to_end(&mut plain);
-        (!plain.is_empty()).then_some(plain)
+        let is_complete = decoder.take(max as u64).read_to_end(&mut plain).is_ok();
+        (is_complete || !plain.is_empty()).then_some(plain)
     };
     let plain = match encoding.trim().to_ascii_lowercase().as_str() {
         "gzip" | "x-gzip" => read(&mut GzDecoder::new(&start[..])),
@@ -163,6 +158,12 @@ fn excerpt(start: &str, secrets: &[&[u8]]) -> Arc<str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn empty_compressed_body_stays_empty() {
+        let encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+        assert_eq!(decompress(encoder.finish().unwrap(), "gzip", 100), b"");
+    }
 
     #[test]
     fn decodes_by_the_declared_charset() {

@@ -125,7 +125,7 @@ impl TokenRequest {
         let encode = |(name, value)| format!("{}={}", form_encode(name), form_encode(value));
         let form: Vec<String> = form.into_iter().map(encode).collect();
         Ok(TokenRequest {
-            client: transport.pools.shared.clone(),
+            client: transport.pools.exclusive_client(),
             uri,
             headers,
             body: form.join("&").into(),

@@ -513,7 +513,28 @@ async fn connection_is_not_reused_when_the_server_may_be_closing_it() {
         let before = *server.connections.lock().unwrap();
 
         tokio::time::sleep(Duration::from_secs(seconds)).await;
-        delivery.deliver(call(http(&server.url("/")))).await;
+        assert_eq!(
+            delivery.deliver(call(http(&server.url("/")))).await.status,
+            200
+        );
         assert_eq!(*server.connections.lock().unwrap(), before + 1);
+        assert_eq!(server.requests.lock().unwrap().len(), 3);
     }
+}
+
+#[tokio::test]
+async fn promised_keep_alive_reuses_the_first_connection() {
+    let server = Server::start(|_| response("200 OK\r\nkeep-alive: timeout=5", "")).await;
+    let client = HttpDelivery::new(&settings());
+
+    for _ in 0..2 {
+        assert_eq!(
+            client.deliver(call(http(&server.url("/")))).await.status,
+            200
+        );
+        tokio::time::pause();
+        tokio::time::sleep(Duration::from_millis(1_600)).await;
+        tokio::time::resume();
+    }
+    assert_eq!(*server.connections.lock().unwrap(), 1);
 }

@@ -1,0 +1,143 @@
+//! Keeps a request off an HTTP/1.1 connection that the server may be closing as idle.
+//!
+//! A request that races with such a close fails its attempt. But reuse matters too, because a busy
+//! server is slow to accept connections. hyper has one idle timeout for all servers, so it gets the
+//! longest, and a connection refuses a request after its own.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use foldhash::HashMap;
+use http::uri::{Authority, Scheme, Uri};
+use http::{Response, Version};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// For a server that has announced or shown a keep-alive timeout of less than two seconds.
+const IDLE_TIMEOUT_MIN: Duration = Duration::from_millis(500);
+/// Common servers close an idle connection after two seconds without saying so.
+const IDLE_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// For HTTP/2, and for a server that promises at least five seconds.
+pub(super) const IDLE_TIMEOUT_MAX: Duration = Duration::from_secs(4);
+
+/// For how long, and of how many servers, an early close is remembered.
+const MEMORY: Duration = Duration::from_secs(3_600);
+const SERVERS_MAX: usize = 16_384;
+
+/// The error of a request of which nothing was sent, because its connection had been idle for too long.
+#[derive(Debug, thiserror::Error)]
+#[error("the connection has been idle for too long")]
+pub(super) struct Expired;
+
+/// A connection's idle timeout, which each of its responses carries and sets.
+#[derive(Clone, Debug, Default)]
+pub(super) struct IdleTimeout(Arc<Mutex<Option<Duration>>>);
+
+impl IdleTimeout {
+    pub fn has_responded(&self) -> bool {
+        self.0.lock().is_some()
+    }
+}
+
+/// Measures the time from a connection's last response to its next request.
+#[derive(Default)]
+pub(super) struct IdleTimer {
+    pub timeout: IdleTimeout,
+    last_read: Option<Instant>,
+}
+
+impl IdleTimer {
+    pub fn on_read(&mut self) {
+        self.last_read = Some(Instant::now());
+    }
+
+    /// Fails with [`Expired`] once the timeout has passed.
+    pub fn before_write(&mut self) -> io::Result<()> {
+        if let Some(since) = self.last_read
+            && let Some(timeout) = *self.timeout.0.lock()
+            && since.elapsed() > timeout
+        {
+            return Err(io::Error::other(Expired));
+        }
+        self.last_read = None;
+        Ok(())
+    }
+}
+
+/// Chooses the idle timeouts of connections.
+#[derive(Default)]
+pub(super) struct KeepAlive {
+    /// When each server has last closed a connection just as it was reused.
+    early_closes: Mutex<HashMap<(Scheme, Authority), Instant>>,
+}
+
+impl KeepAlive {
+    pub fn on_early_close(&self, uri: &Uri) {
+        let mut closes = self.early_closes.lock();
+        if closes.len() >= SERVERS_MAX {
+            closes.clear();
+        }
+        closes.extend(origin_of(uri).map(|origin| (origin, Instant::now())));
+    }
+
+    pub fn on_response<B>(&self, uri: &Uri, response: &Response<B>) {
+        let timeout = match announced_seconds(response) {
+            _ if response.version() == Version::HTTP_2 => Duration::MAX,
+            // A proxy may close connections sooner than the server behind it announces.
+            _ if self.closes_early(uri) => IDLE_TIMEOUT_MIN,
+            Some(0..2) => IDLE_TIMEOUT_MIN,
+            Some(2..5) | None => IDLE_TIMEOUT,
+            Some(5..) => IDLE_TIMEOUT_MAX,
+        };
+        if let Some(IdleTimeout(of_connection)) = response.extensions().get() {
+            *of_connection.lock() = Some(timeout);
+        }
+    }
+
+    fn closes_early(&self, uri: &Uri) -> bool {
+        let closes = self.early_closes.lock();
+        let last = origin_of(uri).and_then(|origin| closes.get(&origin));
+        last.is_some_and(|at| at.elapsed() < MEMORY)
+    }
+}
+
+fn origin_of(uri: &Uri) -> Option<(Scheme, Authority)> {
+    Some((uri.scheme()?.clone(), uri.authority()?.clone()))
+}
+
+fn announced_seconds<B>(response: &Response<B>) -> Option<u64> {
+    let header = response.headers().get("keep-alive")?.to_str().ok()?;
+    let mut parameters = header.split(',');
+    parameters.find_map(|parameter| parameter.trim().strip_prefix("timeout=")?.parse().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn early_close_overrides_a_promise_until_it_is_forgotten() {
+        let keep_alive = KeepAlive::default();
+        let uri = |host: usize| format!("http://host{host}.example").parse().unwrap();
+        let timeout_of = |host| {
+            let timeout = IdleTimeout::default();
+            let response = Response::builder()
+                .header("keep-alive", "max=9, timeout=5")
+                .extension(timeout.clone());
+            keep_alive.on_response(&uri(host), &response.body(()).unwrap());
+            timeout.0.lock().unwrap()
+        };
+
+        (0..SERVERS_MAX).for_each(|host| keep_alive.on_early_close(&uri(host)));
+        assert_eq!(timeout_of(0), IDLE_TIMEOUT_MIN);
+        assert_eq!(timeout_of(SERVERS_MAX), IDLE_TIMEOUT_MAX);
+
+        keep_alive.on_early_close(&uri(SERVERS_MAX));
+        assert_eq!(timeout_of(0), IDLE_TIMEOUT_MAX);
+        assert_eq!(timeout_of(SERVERS_MAX), IDLE_TIMEOUT_MIN);
+
+        tokio::time::advance(MEMORY).await;
+        assert_eq!(timeout_of(SERVERS_MAX), IDLE_TIMEOUT_MAX);
+    }
+}
