@@ -140,7 +140,7 @@ fn withdraws_queued_attempt() {
     }
     let explained = node.explanation("k-withdraw", "a");
     assert!(
-        explained.contains("is waiting for a free slot at the target"),
+        explained.contains("is waiting for its turn at the target"),
         "{explained}"
     );
     let cancelled = node.delete(&path("k-withdraw", "a")).expect(200).json();

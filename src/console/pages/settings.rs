@@ -79,7 +79,11 @@ pub fn retry(retry: &RetryDto, accept_timeout: Option<Span>) -> Markup {
             }
         }
         (duration("Give up after", retry.max_age))
-        (duration("Completion within", accept_timeout))
+        @if accept_timeout == Some(Span::ZERO) {
+            dt { "Status 202" } dd { "counts as done" }
+        } @else {
+            (duration("Completion within", accept_timeout))
+        }
     }
 }
 

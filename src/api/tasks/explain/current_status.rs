@@ -119,7 +119,7 @@ fn wait_reason(task: &Task) -> String {
             format!("a live node with the label `{name}={value}` and free capacity")
         }
         Some(Placement::Leader) => "the leader to have free capacity".to_owned(),
-        _ => "a free slot at the target".to_owned(),
+        _ => "its turn at the target".to_owned(),
     }
 }
 
@@ -151,7 +151,7 @@ mod tests {
         assert!(label.contains("it is waiting for a live node with the label `gpu=yes`"));
         let leader = explain_with(r#","placement":"leader""#);
         assert!(leader.contains("it is waiting for the leader"));
-        assert!(explain_with("").contains("it is waiting for a free slot at the target"));
+        assert!(explain_with("").contains("it is waiting for its turn at the target"));
         let handled = Task {
             stage: Stage::Triggered,
             at: Time(10_000),
@@ -208,7 +208,7 @@ mod tests {
                 .contains("must report the outcome by")
         );
         assert!(
-            explanation(&task(Stage::Triggered, 11_000), &rows).contains("free slot at the target")
+            explanation(&task(Stage::Triggered, 11_000), &rows).contains("its turn at the target")
         );
         assert!(explanation(&task(Stage::Scheduled, 11_000), &rows).contains("became due 1s ago"));
     }
