@@ -312,6 +312,16 @@ bugs! {
     OnlyOldestProbe = "only-oldest-probe",
     /// Seeded bug: frequent 429s are put down to chance, so a low limit is flooded.
     RateLimitTakenForChance = "rate-limit-taken-for-chance",
+    /// Seeded bug: after a receiver has hung, its concurrency grows from one again.
+    ConcurrencyForgotten = "concurrency-forgotten",
+    /// Seeded bug: probes that hang keep further ones out until they time out.
+    HungProbesBlock = "hung-probes-block",
+    /// Seeded bug: rejections are excused by requests that were sent after them, so a throttle starts late.
+    LaterRequestsCountAsSuccesses = "later-requests-count-as-successes",
+    /// Seeded bug: rates change only by factors, so a slow node is slow to take over from a fast one.
+    SlowNodesStaySlow = "slow-nodes-stay-slow",
+    /// Seeded bug: failing retries throttle the first attempts of paths that have been unlucky.
+    RetriesThrottleFirstAttempts = "retries-throttle-first-attempts",
     /// Seeded bug: every retry is sent from the same node.
     RetriesStayOnNode = "retries-stay-on-node",
     /// Seeded bug: a node that a receiver refuses keeps sending first attempts.

@@ -152,3 +152,13 @@ fn high_rate_limit_is_not_taken_for_chance() {
 fn hanging_retries_yield_to_first_attempts() {
     check_seeds(1, neighbours::check_many_hanging);
 }
+
+#[test]
+fn mailing_uses_a_rate_limit_with_few_rejections() {
+    check_seeds(2, protection::check_mailing);
+}
+
+#[test]
+fn slow_receiver_gets_its_full_rate_after_hanging() {
+    check_seeds(4, protection::check_slow_receiver_hanging);
+}

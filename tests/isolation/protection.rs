@@ -96,6 +96,46 @@ pub fn check_high_rate_limit(case: &mut Case) -> Verdict {
     require_none_dead(&tasks)
 }
 
+/// Makes a whole mailing fall due at once. The node that is first gets most of the receiver's rate,
+/// and the others have to take that over when it has finished.
+pub fn check_mailing(case: &mut Case) -> Verdict {
+    let per_second = case.pick(&[10, 40]);
+    let start = SECOND + case.below(10 * SECOND);
+    let mut stream = Stream::healthy(start..start + 1);
+    stream.batch = 120 * per_second;
+    stream.latency = Latency::Uniform(case.pick(&[8, 60]));
+    let status = case.pick(&[429, 503]);
+    stream.capacity = Some(Capacity::Rate { per_second, status });
+    let workload = Workload {
+        nodes: case.pick(&[1, 3, 3]),
+        duration: start + 100 * SECOND,
+        ..on_one_node(stream)
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let possible = 100 * per_second;
+    let completed = requests(&tasks).filter(|request| request.succeeded).count() as u64;
+    require!(
+        completed * 100 >= possible * 90,
+        "the receiver completed {completed} requests, but has the capacity for {possible}"
+    );
+
+    // Each node fills its slots before the first response, and then needs 20 more 429s than successes.
+    let at_once = requests(&tasks)
+        .filter(|request| request.start < start + SECOND)
+        .count() as u64;
+    require!(
+        status != 429 || at_once <= workload.nodes * (PER_TARGET + 30) + 4 * per_second,
+        "the receiver got {at_once} requests in the first second"
+    );
+    let rate = request_rate(&tasks, start + 30 * SECOND..workload.duration);
+    require!(
+        rate <= 2.0 * per_second as f64,
+        "the receiver got {rate:.1} requests a second"
+    );
+    require_none_dead(&tasks)
+}
+
 /// Lets a receiver reject a share of its requests, however few it gets.
 pub fn check_random_rejections(case: &mut Case) -> Verdict {
     let mut stream = Stream::healthy(SECOND..3 * MINUTE);
@@ -188,9 +228,40 @@ pub fn check_outage(case: &mut Case) -> Verdict {
     stream.interval = interval;
     stream.latency = Latency::Fixed(case.pick(&[5, 50, 200]));
     stream.fault = Some(total_failure(case, outage.clone()));
-    let per_second = stream.per_second();
     let workload = spread_out(case, stream, end);
-    let tasks = case.run(&workload).remove(0);
+    require_recovery(case, &workload, outage)
+}
+
+/// Lets a receiver hang for a while, whose requests take seconds or whose timeout is long.
+pub fn check_slow_receiver_hanging(case: &mut Case) -> Verdict {
+    let (latency, interval, timeout) = case.pick(&[
+        (Latency::Fixed(3 * SECOND), 200, 10 * SECOND),
+        (Latency::Uniform(5 * SECOND), 200, 10 * SECOND),
+        (Latency::Fixed(50), SECOND, MINUTE),
+        (Latency::Uniform(500), SECOND, 2 * MINUTE),
+    ]);
+    let outage = 30 * SECOND..2 * MINUTE + 3 * timeout + case.below(timeout);
+    let end = outage.end + 40 * SECOND;
+
+    let stream = Stream {
+        latency,
+        interval,
+        timeout,
+        fault: Some(Fault {
+            failure: Failure::Hang,
+            affects: Affected::All,
+            period: outage.clone(),
+        }),
+        ..Stream::healthy(SECOND..end)
+    };
+    let workload = spread_out(case, stream, end);
+    require_recovery(case, &workload, outage)
+}
+
+/// Requires that the receiver is spared during its outage, and busy again soon after.
+fn require_recovery(case: &mut Case, workload: &Workload, outage: Range<u64>) -> Verdict {
+    let per_second = workload.streams[0].per_second();
+    let tasks = case.run(workload).remove(0);
 
     let known = outage.start + 90 * SECOND..outage.end;
     let rate = request_rate(&tasks, known);

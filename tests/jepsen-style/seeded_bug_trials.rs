@@ -170,6 +170,11 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::FewErrorsThrottle
         | Bug::HealthyHeldWithFew
         | Bug::OnlyOldestProbe
+        | Bug::RetriesThrottleFirstAttempts
+        | Bug::LaterRequestsCountAsSuccesses
+        | Bug::SlowNodesStaySlow
+        | Bug::ConcurrencyForgotten
+        | Bug::HungProbesBlock
         | Bug::RateLimitTakenForChance
         | Bug::RefusalUnnoticed => &[Isolation],
         Bug::RemoteAttemptWithoutEpoch => &[Tests("executor::tests::remote_attempts"), SIMULATED],

@@ -38,13 +38,13 @@ pub(super) struct Gate {
 #[derive(Default)]
 pub(super) struct Scope {
     pub target: Arc<str>,
-    pub is_origin: bool,
+    pub origin: ScopeId,
     pub in_flight: usize,
     pub controller: Controller,
     pub slots: SlotUsage,
     /// Wall-clock time at which the circuit breaker last held deliveries.
     pub last_tripped: Option<Time>,
-    last_used: Duration,
+    pub last_used: Duration,
 }
 
 /// The usage of an endpoint's or a key's limits.
@@ -301,7 +301,7 @@ impl Gates {
             let scope = self.scopes.entry(*id).or_insert_with(|| {
                 Box::new(Scope {
                     target: key.target.clone(),
-                    is_origin: *id == key.origin(),
+                    origin: key.origin(),
                     ..Scope::default()
                 })
             });
@@ -371,7 +371,7 @@ impl Gates {
             }
 
             // The narrowest scope that explains a failure to connect is the origin.
-            if signal == Signal::Unreachable && !scope.is_origin {
+            if signal == Signal::Unreachable && *id != scope.origin {
                 let excused = Observation {
                     signal: Signal::Inconclusive,
                     ..seen

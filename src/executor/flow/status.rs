@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::controller::{Allowance, BreakerState};
-use super::key::FlowHash;
+use super::gates::Scope;
+use super::key::{FlowHash, ScopeId};
 use super::{AttemptRef, DeliveryPermit, Flow, FlowKey, Flows};
 use crate::model::{Time, Wait};
 use crate::raft::TargetProblem;
@@ -12,6 +13,8 @@ use crate::raft::TargetProblem;
 /// How many entries from the head of a queue are searched for an attempt that may run on another
 /// node.
 const OFFLOAD_SCAN_DEPTH: usize = 64;
+/// A scope is abandoned only after this long without a delivery.
+const ABANDONED_AFTER: Duration = Duration::from_secs(30);
 
 /// A snapshot of one target, for the API and metrics.
 #[derive(Clone, Debug, PartialEq)]
@@ -51,7 +54,11 @@ impl Flows {
         };
 
         let mut views: BTreeMap<&str, TargetView> = BTreeMap::new();
-        for scope in self.gates.scopes.values() {
+        for (id, scope) in &self.gates.scopes {
+            if self.is_abandoned(*id, scope, now) {
+                continue;
+            }
+
             let view = views
                 .entry(&scope.target)
                 .or_insert_with(|| idle(&scope.target));
@@ -60,7 +67,7 @@ impl Flows {
             if let Some(Allowance::InFlight(limit)) = scope.controller.throttle.allowance(now) {
                 view.concurrency_limit = view.concurrency_limit.min(limit as usize);
             }
-            if scope.is_origin {
+            if *id == scope.origin {
                 (view.calls, view.failed) = breaker.window_counts(&self.limits.breaker, now);
                 view.in_flight = scope.in_flight;
             }
@@ -75,6 +82,17 @@ impl Flows {
             view.or_insert_with(|| idle(&flow.key.target)).queued += flow.queue.len();
         }
         views.into_values().collect()
+    }
+
+    /// Returns whether a scope's tasks are gone, and its origin has answered others since. No probe will
+    /// close its breaker, which therefore says nothing about the target.
+    fn is_abandoned(&self, id: ScopeId, scope: &Scope, now: Duration) -> bool {
+        let origin = self.gates.scopes.get(&scope.origin);
+        let last_success = origin.and_then(|origin| origin.controller.last_success);
+        scope.in_flight == 0
+            && now >= scope.last_used + ABANDONED_AFTER
+            && last_success.is_some_and(|success| success.ended > scope.last_used)
+            && self.waiters.range(id.gates()).next().is_none()
     }
 
     /// Returns why an attempt had to wait: a pause, an open circuit breaker or ordinary queueing.

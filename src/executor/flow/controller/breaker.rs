@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::{Admission, Members, Observation, Standing};
+use super::{Admission, Members, Observation, PROBE_PATIENCE, Standing};
 use crate::bugs::{self, Bug};
 use crate::executor::flow::key::AttemptKind;
 use crate::executor::flow::recent::Recent;
@@ -106,6 +106,8 @@ pub(in crate::executor::flow) struct Breaker {
     /// While the breaker is half-open, the number of further successes that close it.
     successes_needed: u32,
     probes_in_flight: u32,
+    /// Until when the probes in flight can keep another from starting.
+    patient_until: Duration,
     /// See [`TOLERANCE_FACTOR`].
     tolerated: u32,
     calls: Recent,
@@ -133,9 +135,9 @@ impl Breaker {
 
     /// Returns whether everything has failed for a moment at least, as it does during a restart.
     pub(super) fn has_been_down(&self, now: Duration) -> bool {
-        self.streak
-            .as_ref()
-            .is_some_and(|streak| streak.failures >= FAILING_AFTER && now >= streak.since + MOMENT)
+        self.streak.as_ref().is_some_and(|streak| {
+            streak.failures - streak.rate_limited >= FAILING_AFTER && now >= streak.since + MOMENT
+        })
     }
 
     pub fn failures_in_a_row(&self) -> u32 {
@@ -190,7 +192,8 @@ impl Breaker {
         let probes = settings
             .probes
             .saturating_mul(1 + u32::from(standing.is_bystander()));
-        let concurrency = Admission::below_limit(self.probes_in_flight, probes);
+        let concurrency = Admission::below_limit(self.probes_in_flight, probes)
+            .at_the_latest(self.patient_until, now);
         let Some(outage) = self.outage() else {
             return (self.successes_needed > 0 && standing.is_failing).then_some(concurrency);
         };
@@ -220,7 +223,11 @@ impl Breaker {
         now: Duration,
     ) -> bool {
         let is_probe = self.admission(standing, settings, now).is_some();
-        self.probes_in_flight += u32::from(is_probe);
+        if is_probe {
+            self.probes_in_flight += 1;
+            self.patient_until = now + PROBE_PATIENCE;
+        }
+
         let Some(outage) = self
             .streak
             .as_mut()
@@ -275,6 +282,7 @@ impl Breaker {
                     .saturating_mul(TOLERANCE_FACTOR)
                     .clamp(self.tolerated * 3 / 4, TOLERANCE_MAX);
                 self.successes_needed = self.successes_needed.saturating_sub(1);
+                self.patient_until = seen.now;
             }
             _ => self.on_failure(seen, settings),
         }

@@ -9,7 +9,7 @@ use crate::executor::flow::target_feedback::Signal;
 
 /// With this excess, the narrowest scope counts as overloaded in the wider ones.
 pub(super) const MEMBER_EXCESS: u32 = 3;
-/// Unlike a 429, a 502 or 503 is often the fault of its task. It slows new members only if they have
+/// Unlike a 429, a 502 or 503 is often the fault of its task. It slows first attempts only if they have
 /// had this many within about ten seconds.
 const UNAVAILABLE_TOLERATED: u32 = 110;
 /// It takes this many successes in a row, each after a failure of the others, to leave their limit.
@@ -58,8 +58,10 @@ impl Recovery {
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
     pub by_class: [Tally; 3],
+    /// The excess among the first attempts of overloaded members.
+    pub first_attempts_excess: u32,
     members: Members,
-    /// How often members that were not overloaded have found the receiver unavailable.
+    /// How often first attempts, or members that were not overloaded, have found the receiver unavailable.
     unavailable: Recent,
     is_past_tolerance: bool,
     pub last_seen: Duration,
@@ -74,6 +76,7 @@ impl Evidence {
         let now = seen.now;
         if now > self.last_seen + MEMORY + seen.took {
             self.by_class.iter_mut().for_each(|tally| tally.excess = 0);
+            self.first_attempts_excess = 0;
             self.members = Members::default();
             self.is_past_tolerance = false;
         }
@@ -91,13 +94,18 @@ impl Evidence {
             tally.overloaded_at = Some(now);
         }
 
-        if seen.signal == Signal::Unavailable && class != Class::Overloaded {
+        let is_first_attempt = !seen.standing.kind.is_retry();
+        if seen.signal == Signal::Unavailable && (is_first_attempt || class != Class::Overloaded) {
             self.unavailable.increment(COUNT_PERIOD, now);
             self.is_past_tolerance |=
                 self.unavailable.sum(COUNT_PERIOD, now) > UNAVAILABLE_TOLERATED;
             if !self.is_past_tolerance && !bugs::on(Bug::FewErrorsThrottle) {
                 return None;
             }
+        }
+
+        if class == Class::Overloaded && is_first_attempt {
+            self.first_attempts_excess = self.first_attempts_excess.saturating_add(1);
         }
         (self.members.len() >= Members::ENOUGH).then_some(tally.excess)
     }

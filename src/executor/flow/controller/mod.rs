@@ -22,6 +22,9 @@ use crate::model::Time;
 pub use breaker::{BreakerSettings, BreakerState};
 pub(super) use throttle::Allowance;
 
+/// Probes that hang keep the next one waiting for this long, however long their timeout is.
+const PROBE_PATIENCE: Duration = Duration::from_secs(10);
+
 /// Whether a gate lets a delivery start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Admission {
@@ -45,6 +48,15 @@ impl Admission {
             Admission::Now
         } else {
             Admission::AfterDelivery
+        }
+    }
+
+    /// Ends a wait for another delivery at `time`.
+    fn at_the_latest(self, time: Duration, now: Duration) -> Admission {
+        if self == Admission::AfterDelivery && !bugs::on(Bug::HungProbesBlock) {
+            Admission::from_time(time, now)
+        } else {
+            self
         }
     }
 }
@@ -161,6 +173,9 @@ impl Members {
 pub(super) struct Ticket {
     is_probe: bool,
     pub is_throttled: bool,
+    /// How many of the scope's deliveries were in flight, and how many had ended, at its start.
+    ahead: u32,
+    ended: u32,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -187,7 +202,7 @@ impl Controller {
     ) -> Ticket {
         Ticket {
             is_probe: self.breaker.on_start(standing, settings, now),
-            is_throttled: self.throttle.on_start(standing, now),
+            ..self.throttle.on_start(standing, now)
         }
     }
 
@@ -213,7 +228,7 @@ impl Controller {
         if seen.signal == Signal::Unavailable && (outage >= Some(SLOW) || settings.percent == 0) {
             seen.signal = Signal::Inconclusive;
         }
-        self.throttle.on_end(ticket.is_throttled, &seen);
+        self.throttle.on_end(ticket, &seen);
 
         let is_rate_outdated =
             outage >= Some(settings.window) || (was_down && self.throttle.is_tentative(seen.now));

@@ -1,7 +1,7 @@
 //! Finds the rate that a receiver accepts.
 //!
-//! After each round of about a second, the rate becomes what the receiver accepted, plus a margin
-//! that grows while it accepts everything.
+//! After each round of about a second, the rate falls to what the receiver has accepted. While
+//! it accepts everything, the rate grows ever faster.
 //!
 //! Rejections that have nothing to do with load would drive the rate to its minimum. Their share is
 //! therefore measured in a *lull*, at a rate below what the receiver has been accepting, and is
@@ -27,21 +27,32 @@ const EARLY_REJECTIONS: f64 = 20.0;
 const DECREASE_MAX: f64 = 0.25;
 /// A cut is sharp if it keeps less than this share.
 const SHARP_CUT: f64 = 0.7;
-/// The margin on top of the accepted rate, by the number of good rounds in a row.
+/// A cut has helped if the share of accepted requests grows by this factor.
+const HELPFUL_CUT: f64 = 1.5;
+/// A cut goes a little below the accepted rate. Otherwise the fastest node would take each of the
+/// receiver's tokens as it appears, and the others would never speed up.
+const UNDERSHOOT: f64 = 0.95;
+/// The growth of the rate, by the number of good rounds in a row.
 const GROWTH: [f64; 6] = [1.05, 1.05, 1.1, 1.25, 1.5, 2.0];
-/// Added to the rate after rejections. Unlike a factor, this evens out the rates of the nodes.
-const GROWTH_STEP: f64 = 0.25;
+/// Added to the rate after a cut, and for each good round in a row. Unlike a factor, this evens out the
+/// rates of the nodes.
+const GROWTH_STEP: f64 = 0.5;
+const GROWTH_STEPS_MAX: usize = 8;
+/// For this long after a rejection, a rate grows only if it is used.
+const CAUTIOUS_FOR: Duration = Duration::from_secs(20);
 
 /// Each period begins with a lull.
 const LULL_PERIOD_MS: u64 = 10_000;
 const LULL_MS: u64 = 2_000;
 /// The rate in a lull, as a share of the accepted rate.
 const LULL_RATE: f64 = 0.8;
+/// A lull takes place only within this time of a rejection.
+const LULL_NEEDED_FOR: Duration = Duration::from_secs(5);
 /// 429s are put down to chance only if at least this share is accepted in the lulls.
 const RATE_LIMITED_SHARE_MIN: f64 = 0.6;
 /// The same for other rejections outside a lull, when other nodes may not have slowed down yet.
 const CHANCE_SHARE_MIN: f64 = 0.2;
-/// A round with fewer requests cannot stand in for a lull.
+/// A round with fewer requests says too little about the share that is accepted.
 const SAMPLE_MIN: f64 = 15.0;
 /// The weight that the earlier lulls keep when another is added.
 const LULL_DECAY: f64 = 0.7;
@@ -61,6 +72,12 @@ impl Sample {
     fn accepted_share(self) -> f64 {
         self.accepted() / self.sent.max(1.0)
     }
+
+    /// Returns whether less than `share` was accepted, by more than a standard deviation.
+    fn falls_short_of(self, share: f64) -> bool {
+        let expected = self.sent * share;
+        self.accepted() < expected - (expected * (1.0 - share)).sqrt()
+    }
 }
 
 #[derive(Debug)]
@@ -68,17 +85,23 @@ pub(super) struct Pace {
     rate: f64,
     limiter: RateLimiter,
     round: Sample,
+    /// The rejections during this round of the scope's deliveries that the rate does not cover.
+    unpaced_rejected: f64,
     round_start: Duration,
     good_rounds: usize,
-    /// Whether the rate was cut sharply for this round.
-    was_cut: bool,
+    /// The previous round, if it has led to a sharp cut.
+    before_cut: Option<Sample>,
     /// The share of the requests that the receiver accepts when it is not overloaded.
     expected_share: f64,
     lull_rate: f64,
     lulls: Sample,
+    /// The rounds since the expected share was learned.
+    since_lull: Sample,
     is_in_lull: bool,
+    no_lull_before: Duration,
     /// Whether the latest rejection was a 429.
     is_rate_limited: bool,
+    last_rejection: Duration,
     since: Duration,
     /// The wall clock minus the monotonic clock, in milliseconds.
     clock_offset: u64,
@@ -91,16 +114,20 @@ impl Pace {
             rate,
             limiter: RateLimiter::default(),
             round: Sample::default(),
+            unpaced_rejected: 0.0,
             round_start: rejected.now,
-            // The first estimate misses the successes that are still in flight, so it may be far too low.
+            // The first estimate may be far too low.
             good_rounds: GROWTH.len() / 2,
-            // In the first round, other nodes may still be sending at full speed.
-            was_cut: false,
+            before_cut: None,
             expected_share: 1.0,
             lull_rate: RATE_MAX,
             lulls: Sample::default(),
+            since_lull: Sample::default(),
             is_in_lull: false,
+            // At first, other nodes may still be sending at full speed.
+            no_lull_before: rejected.now + Duration::from_millis(LULL_MS),
             is_rate_limited: false,
+            last_rejection: rejected.now,
             since: rejected.now,
             clock_offset: rejected
                 .wall
@@ -118,8 +145,7 @@ impl Pace {
     }
 
     fn is_lull(&self, time: Duration) -> bool {
-        // At first, other nodes may still be sending at full speed.
-        time >= self.since + Duration::from_millis(LULL_MS)
+        time >= self.no_lull_before
             && self.clock_offset.wrapping_add(time.as_millis() as u64) % LULL_PERIOD_MS < LULL_MS
     }
 
@@ -150,10 +176,24 @@ impl Pace {
             self.end_round(now);
         }
 
+        // A rate that is still growing may reach the limit at any moment, which is no matter of chance.
+        if self.is_lull(now) && self.lull_rate == RATE_MAX {
+            self.no_lull_before = now + Duration::from_millis(LULL_MS);
+        }
+
         self.is_in_lull = self.is_lull(now);
         self.limiter.take(self.spacing(), now);
         self.round.sent += 1.0;
         self.lulls.sent += f64::from(self.is_in_lull);
+    }
+
+    pub fn on_unpaced_end(&mut self, seen: &Observation) {
+        // The first estimate of the rate has missed the successes that were still in flight.
+        let last_second = self.since.saturating_sub(ROUND_TIME)..=self.since;
+        if seen.signal == Signal::Success && last_second.contains(&seen.started()) {
+            self.rate += 1.0;
+        }
+        self.unpaced_rejected += f64::from(seen.signal.is_overload());
     }
 
     pub fn on_end(&mut self, seen: &Observation) {
@@ -168,6 +208,7 @@ impl Pace {
 
         if seen.signal.is_overload() {
             self.is_rate_limited = seen.signal == Signal::RateLimited;
+            self.last_rejection = seen.now;
             self.round.rejected += 1.0;
             self.lulls.rejected += in_lull;
             let expected = self.round.sent * self.expected_share;
@@ -183,40 +224,87 @@ impl Pace {
             .saturating_sub(self.round_start)
             .as_secs_f64()
             .max(0.001);
-        let accepted_rate = round.accepted() / elapsed;
         self.round_start = now;
 
-        // A sharp cut that has not helped shows as much as a lull, and long before the next one.
-        let needs_cut = round.accepted_share() < SHARP_CUT * self.expected_share;
-        let may_be_chance = round.accepted_share() >= CHANCE_SHARE_MIN
-            && round.sent >= SAMPLE_MIN
-            && !self.is_rate_limited;
-        if std::mem::replace(&mut self.was_cut, needs_cut) && needs_cut && may_be_chance {
-            self.lulls = round;
-            self.learn_from_lulls();
+        // A burst of other deliveries has crowded these out, which says nothing about their rate.
+        if std::mem::take(&mut self.unpaced_rejected) > round.sent + EARLY_REJECTIONS {
+            return;
         }
+        self.learn_from_round(round, now);
 
-        // Where some rejections are expected, their number varies by chance.
-        let expected = round.sent * self.expected_share;
-        let deviation = (expected * (1.0 - self.expected_share)).sqrt();
-        if round.accepted() >= expected - deviation {
-            self.speed_up();
-        } else {
-            self.good_rounds = 0;
-            self.rate = self.rate.min(2.0 * round.sent / elapsed);
-            self.rate *= (round.accepted() / expected).max(DECREASE_MAX) * GROWTH[0];
-            self.rate += GROWTH_STEP;
+        let twice_the_use = 2.0 * round.sent / elapsed;
+        if round.falls_short_of(self.expected_share) {
+            self.rate = self.rate.min(twice_the_use);
+            self.slow_down(round);
+        } else if self.rate <= twice_the_use || now >= self.last_rejection + CAUTIOUS_FOR {
+            self.speed_up(round);
         }
         self.rate = self.rate.clamp(RATE_MIN, RATE_MAX);
 
-        self.lull_rate = if round.rejected > 0.0 {
-            RATE_MIN.max(LULL_RATE * accepted_rate)
+        self.lull_rate = if round.rejected > 0.0 || now < self.last_rejection + LULL_NEEDED_FOR {
+            RATE_MIN.max(LULL_RATE * round.accepted() / elapsed)
         } else {
             RATE_MAX
         };
     }
 
-    fn speed_up(&mut self) {
+    /// Revises the expected share after a round that has fallen far short of it.
+    fn learn_from_round(&mut self, round: Sample, now: Duration) {
+        self.since_lull.sent += round.sent;
+        self.since_lull.rejected += round.rejected;
+
+        let share = round.accepted_share();
+        let before_cut = self.before_cut.take();
+        if share >= SHARP_CUT * self.expected_share {
+            return;
+        }
+        self.before_cut = Some(round);
+
+        let may_be_chance = share >= CHANCE_SHARE_MIN && !self.is_rate_limited;
+        let was_cut_in_vain = before_cut.is_some_and(|before| {
+            before.sent >= SAMPLE_MIN && share < HELPFUL_CUT * before.accepted_share()
+        });
+        let is_beyond_chance = self.since_lull.sent >= SAMPLE_MIN
+            && self
+                .since_lull
+                .falls_short_of(SHARP_CUT * self.expected_share);
+
+        let is_new = now < self.since + Duration::from_millis(LULL_PERIOD_MS);
+        if is_new && may_be_chance && was_cut_in_vain {
+            // A sharp cut that has not helped stands in for the first lull.
+            self.lulls = round;
+            self.learn_from_lulls();
+        } else if self.expected_share < 1.0 && is_beyond_chance {
+            // The rejections have grown with the load, so those in the lulls were probably due to it too.
+            self.lulls = Sample::default();
+            self.expected_share = 1.0;
+        }
+    }
+
+    fn slow_down(&mut self, round: Sample) {
+        // Where chance causes many of the cuts, undershooting would wear the rate down.
+        let margin = if self.expected_share < 0.9 {
+            GROWTH[0]
+        } else {
+            UNDERSHOOT
+        };
+        self.good_rounds = 0;
+        self.rate *= (round.accepted_share() / self.expected_share).max(DECREASE_MAX) * margin;
+        self.add_steps(1);
+    }
+
+    fn add_steps(&mut self, steps: usize) {
+        if !bugs::on(Bug::SlowNodesStaySlow) {
+            self.rate += GROWTH_STEP * steps.min(GROWTH_STEPS_MAX) as f64;
+        }
+    }
+
+    fn speed_up(&mut self, round: Sample) {
+        // A small round can be within a standard deviation although hardly anything was accepted.
+        if round.accepted_share() < SHARP_CUT * self.expected_share {
+            return;
+        }
+
         // Rounds are long where most requests are rejected anyway, so small steps would take minutes.
         self.good_rounds += if self.expected_share < 0.4 {
             GROWTH.len()
@@ -224,6 +312,7 @@ impl Pace {
             1
         };
         self.rate *= GROWTH[self.good_rounds.min(GROWTH.len() - 1)];
+        self.add_steps(self.good_rounds);
     }
 
     fn end_lull(&mut self, now: Duration) {
@@ -248,6 +337,7 @@ impl Pace {
         } else {
             share - 0.3 * share * (1.0 - share)
         };
+        self.since_lull = Sample::default();
         self.lulls.sent *= LULL_DECAY;
         self.lulls.rejected *= LULL_DECAY;
     }

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use super::evidence::{Class, Evidence, MEMBER_EXCESS, MEMORY, Tally};
 use super::pace::Pace;
-use super::window::Window;
-use super::{Admission, Observation, Standing};
+use super::window::{Throughput, Window};
+use super::{Admission, Observation, Standing, Ticket};
 use crate::bugs::{self, Bug};
 use crate::executor::flow::recent::Recent;
 use crate::executor::flow::target_feedback::Signal;
@@ -37,10 +37,13 @@ pub(in crate::executor::flow) struct Throttle {
     limit: Option<Box<Limit>>,
     /// The successes per second, for a first estimate of the rate.
     successes: Recent,
+    throughput: Throughput,
     /// How many first attempts may be rejected before they count.
     credit: u32,
     in_flight: u32,
     limited_in_flight: u32,
+    /// The number of deliveries that have ended, which wraps around.
+    ended: u32,
     forgotten_at: Option<Duration>,
     next_release: [Duration; 3],
 }
@@ -49,6 +52,8 @@ pub(in crate::executor::flow) struct Throttle {
 struct Limit {
     kind: LimitKind,
     covers_class: [bool; 3],
+    /// A member can seem overloaded by chance, so failing retries are no reason to hold its first attempts.
+    covers_first_attempts: bool,
     since: Duration,
     last_reached: Duration,
 }
@@ -80,12 +85,12 @@ impl Throttle {
         let limit = self.active_limit(now)?;
 
         let class = self.class_of(standing, now);
-        let applies = limit.covers_class[class as usize] && class != Class::Healthy;
+        let applies = limit.covers_class[class as usize]
+            && class != Class::Healthy
+            && (limit.covers_first_attempts || standing.kind.is_retry());
         applies.then(|| match &limit.kind {
             LimitKind::Rate(pace) => pace.admission(now),
-            LimitKind::Concurrency(window) => {
-                Admission::below_limit(self.limited_in_flight, window.size)
-            }
+            LimitKind::Concurrency(window) => window.admission(self.limited_in_flight, now),
         })
     }
 
@@ -182,47 +187,58 @@ impl Throttle {
         }
     }
 
-    /// Records the start of a delivery, and returns whether the limit applies to it.
-    pub(super) fn on_start(&mut self, standing: Standing, now: Duration) -> bool {
+    pub(super) fn on_start(&mut self, standing: Standing, now: Duration) -> Ticket {
         if self.active_limit(now).is_none() {
             self.limit = None;
         }
         let is_limited = self.admission(standing, now).is_some();
+        let ticket = Ticket {
+            is_probe: false,
+            is_throttled: is_limited,
+            ahead: self.in_flight,
+            ended: self.ended,
+        };
         self.in_flight += 1;
         self.limited_in_flight += u32::from(is_limited);
 
-        if is_limited
-            && let Some(Limit {
-                kind: LimitKind::Rate(pace),
-                ..
-            }) = self.limit.as_deref_mut()
-        {
-            pace.on_start(now);
+        match self.limit.as_deref_mut().map(|limit| &mut limit.kind) {
+            Some(LimitKind::Rate(pace)) if is_limited => pace.on_start(now),
+            Some(LimitKind::Concurrency(window)) if is_limited => window.on_start(now),
+            _ => {}
         }
-        is_limited
+        ticket
     }
 
-    pub(super) fn on_end(&mut self, was_limited: bool, seen: &Observation) {
+    pub(super) fn on_end(&mut self, ticket: Ticket, seen: &Observation) {
+        let was_limited = ticket.is_throttled;
         if self.active_limit(seen.now).is_none() {
             self.limit = None;
         } else if was_limited && seen.signal == Signal::TimedOut {
             self.on_reached(seen.now);
         }
+
+        let overtaken = ticket
+            .ahead
+            .saturating_sub(self.ended.wrapping_sub(ticket.ended));
+        self.ended = self.ended.wrapping_add(1);
         self.in_flight -= 1;
         self.limited_in_flight -= u32::from(was_limited);
 
         match self.limit.as_deref_mut().map(|limit| &mut limit.kind) {
             Some(LimitKind::Rate(pace)) if was_limited => pace.on_end(seen),
+            Some(LimitKind::Rate(pace)) => pace.on_unpaced_end(seen),
             Some(LimitKind::Concurrency(window)) if was_limited => {
-                window.on_end(seen, self.limited_in_flight)
+                let exempt = self.in_flight - self.limited_in_flight;
+                window.on_end(seen, ticket.ahead, self.limited_in_flight, exempt);
             }
             _ => {}
         }
 
         if seen.signal == Signal::Success {
+            self.throughput.record(ticket.ahead + 1, seen.took);
             self.on_success(was_limited, seen);
         } else if seen.signal.is_overload() {
-            self.on_overload(seen);
+            self.on_overload(seen, overtaken);
         }
     }
 
@@ -250,6 +266,13 @@ impl Throttle {
                 .min(START_EXCESS + self.in_flight);
         }
         if class == Class::Overloaded {
+            if !seen.standing.kind.is_retry() {
+                evidence.first_attempts_excess = evidence
+                    .first_attempts_excess
+                    .saturating_sub(1)
+                    .min(START_EXCESS);
+            }
+
             // Beside this success, those of the other classes prove nothing.
             for tally in &mut evidence.by_class {
                 tally.recovery.successes = 0;
@@ -283,7 +306,8 @@ impl Throttle {
         }
     }
 
-    fn on_overload(&mut self, seen: &Observation) {
+    /// `overtaken` deliveries have started before this one, and are still in flight.
+    fn on_overload(&mut self, seen: &Observation, overtaken: u32) {
         let now = seen.now;
         let class = self.class_of(seen.standing, now);
         let is_timeout = seen.signal == Signal::TimedOut;
@@ -300,35 +324,42 @@ impl Throttle {
             return;
         }
 
-        // Rejections return before successes do, so the deliveries in flight count as successes,
+        // Rejections return before successes do, so the overtaken deliveries count as successes,
         // unless the class has only just been given the benefit of the doubt.
         let was_released = now < self.next_release[class as usize];
-        let needed = START_EXCESS
-            + if is_timeout || was_released {
-                0
-            } else {
-                self.in_flight
-            };
-        let excess = self.evidence.get_or_insert_default().add(class, seen);
+        let presumed_successes = if is_timeout || was_released {
+            0
+        } else if bugs::on(Bug::LaterRequestsCountAsSuccesses) {
+            self.in_flight
+        } else {
+            overtaken
+        };
+        let needed = START_EXCESS + presumed_successes;
+
+        let evidence = self.evidence.get_or_insert_default();
+        let excess = evidence.add(class, seen);
         if excess < Some(needed) || bugs::on(Bug::OverloadIgnored) {
             return;
         }
 
         let limit = self.limit.get_or_insert_with(|| {
             let kind = if is_timeout {
-                LimitKind::Concurrency(Window::new(seen))
+                LimitKind::Concurrency(Window::new(seen, self.throughput))
             } else {
                 LimitKind::Rate(Pace::new(self.successes.max(SECOND, now), seen))
             };
             Box::new(Limit {
                 kind,
                 covers_class: [false; 3],
+                covers_first_attempts: is_timeout || bugs::on(Bug::RetriesThrottleFirstAttempts),
                 since: now,
                 last_reached: now,
             })
         });
         limit.covers_class[class as usize] = true;
         limit.covers_class[Class::Overloaded as usize] = true;
+        limit.covers_first_attempts |=
+            class != Class::Overloaded || evidence.first_attempts_excess >= START_EXCESS;
 
         // If the receiver has changed its way of failing, this limit must end to make way for another.
         if is_timeout == matches!(limit.kind, LimitKind::Concurrency(_)) {

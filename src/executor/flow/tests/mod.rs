@@ -129,8 +129,9 @@ fn check_invariants(flows: &Flows) {
         flows
             .gates
             .scopes
-            .values()
-            .all(|scope| !scope.is_origin || scope.slots.held as usize <= flows.limits.per_target)
+            .iter()
+            .all(|(id, scope)| *id != scope.origin
+                || scope.slots.held as usize <= flows.limits.per_target)
     );
     assert!(flows.in_flight <= flows.limits.total);
 }

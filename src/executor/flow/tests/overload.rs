@@ -22,6 +22,7 @@ fn breaker_opens_probes_and_closes() {
     let mut now = NOW.1;
     while flows.dequeue(now).is_none()
         && let Some(next) = flows.next_timer()
+        && next < now + Duration::from_secs(10)
     {
         now = next;
         probes.extend(flows.dequeue(now));
@@ -42,6 +43,23 @@ fn breaker_opens_probes_and_closes() {
         Wait::Turn
     );
     assert_eq!(std::iter::from_fn(|| flows.dequeue(now)).count(), 27);
+}
+
+#[test]
+fn breaker_without_tasks_is_not_reported_for_a_working_target() {
+    let mut flows = flows(64, 64, 1_000);
+    (0..4).for_each(|n| assert!(flows.push(&key("a", "t"), reference(n))));
+    for (key, _, permit) in dequeue_all(&mut flows) {
+        flows.release_permit(&key, permit, FAILURE, NOW);
+    }
+    let after = |seconds| NOW.1 + Duration::from_secs(seconds);
+    assert_eq!(flows.target_views(after(30))[0].breaker.name(), "open");
+
+    let other = key("b", "t");
+    let permit = flows.try_acquire(&other, reference(4), after(1)).unwrap();
+    flows.release_permit(&other, permit, SUCCESS, (NOW.0, after(1)));
+    assert_eq!(flows.target_views(after(29))[0].breaker.name(), "open");
+    assert_eq!(flows.target_views(after(30))[0].breaker.name(), "closed");
 }
 
 #[test]
