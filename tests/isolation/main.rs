@@ -162,3 +162,8 @@ fn mailing_uses_a_rate_limit_with_few_rejections() {
 fn slow_receiver_gets_its_full_rate_after_hanging() {
     check_seeds(4, protection::check_slow_receiver_hanging);
 }
+
+#[test]
+fn receiver_that_slows_down_works_at_its_new_capacity() {
+    check_seeds(2, protection::check_slowdown);
+}

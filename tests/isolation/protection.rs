@@ -71,6 +71,43 @@ pub fn check_overload(case: &mut Case) -> Verdict {
     require_none_dead(&tasks)
 }
 
+/// Makes the workers of a quick receiver slow, so that its earlier concurrency is far too high.
+pub fn check_slowdown(case: &mut Case) -> Verdict {
+    let (workers, latency) = (4, case.pick(&[2 * SECOND, 20 * SECOND]));
+
+    // The receiver first has to work off its queue. With a long timeout, that includes 15 minutes of probes.
+    let settled = latency * if latency > 10 * SECOND { 170 } else { 100 };
+    let measured = settled..settled + 100 * latency;
+
+    let mut stream = Stream::healthy(SECOND..60 * latency);
+    (stream.interval, stream.batch) = (latency * 5 / 2, 60);
+    stream.timeout = 5 * latency;
+    stream.latency = Latency::Degrading {
+        from: 5 * latency + case.below(5 * latency),
+        longest: latency,
+    };
+    stream.capacity = Some(Capacity::Pool {
+        workers,
+        queue: u64::MAX,
+    });
+    let workload = Workload {
+        nodes: case.pick(&[1, 3]),
+        duration: measured.end,
+        ..on_one_node(stream)
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let possible = workers * (measured.end - measured.start) / latency;
+    let completed =
+        requests(&tasks).filter(|request| request.succeeded && measured.contains(&request.end));
+    let completed = completed.count() as u64;
+    require!(
+        completed * 100 >= possible * 90,
+        "the receiver completed {completed} requests, but has the capacity for {possible}"
+    );
+    require_none_dead(&tasks)
+}
+
 /// Floods a high rate limit from three nodes, which do not all slow down at the same moment.
 pub fn check_high_rate_limit(case: &mut Case) -> Verdict {
     let start = SECOND + case.below(10 * SECOND);

@@ -106,6 +106,8 @@ impl Receiver {
             Latency::Fixed(latency) => latency,
             Latency::Uniform(longest) => 1 + of_request.below(longest),
             Latency::HeavyTailed(longest) => longest.div_ceil(1 + of_request.below(100)),
+            Latency::Degrading { from, longest } if now >= from => longest,
+            Latency::Degrading { .. } => 50,
         };
 
         let fault = self.stream.fault.as_ref().filter(|fault| {

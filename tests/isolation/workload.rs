@@ -108,7 +108,7 @@ impl Stream {
         match (self.failure(), self.latency) {
             (Some(Failure::Hang), _) => self.timeout,
             (_, Latency::Fixed(longest) | Latency::Uniform(longest)) => longest,
-            (_, Latency::HeavyTailed(longest)) => longest,
+            (_, Latency::HeavyTailed(longest) | Latency::Degrading { longest, .. }) => longest,
         }
     }
 
@@ -124,6 +124,11 @@ pub enum Latency {
     Fixed(u64),
     Uniform(u64),
     HeavyTailed(u64),
+    /// 50 ms at first, and `longest` for the requests that start at `from` or later.
+    Degrading {
+        from: u64,
+        longest: u64,
+    },
 }
 
 /// What a receiver can handle of one stream.

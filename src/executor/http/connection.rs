@@ -31,7 +31,21 @@ impl Socket {
     pub fn into_stream(self) -> TokioIo<ConnectorStream> {
         TokioIo::new(ConnectorStream {
             socket: self,
-            idle: IdleTimer::default(),
+            idle: IdleTimer::start(),
+        })
+    }
+}
+
+impl ConnectorStream {
+    fn close_if_expired(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        // An HTTP/2 server says which requests it has not processed, so a race with it is harmless.
+        if matches!(self.socket, Socket::Tls(_, Some(_))) {
+            return Ok(());
+        }
+
+        // After an error, hyper would drop the connection without TLS's `close_notify`.
+        self.idle.before_write().inspect_err(|_| {
+            let _ = Pin::new(self).poll_shutdown(cx);
         })
     }
 }
@@ -97,7 +111,7 @@ impl AsyncWrite for ConnectorStream {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.idle.before_write()?;
+        self.close_if_expired(cx)?;
         either!(self, s => s.poll_write(cx, buf))
     }
 
@@ -114,7 +128,7 @@ impl AsyncWrite for ConnectorStream {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.idle.before_write()?;
+        self.close_if_expired(cx)?;
         either!(self, s => s.poll_write_vectored(cx, bufs))
     }
 

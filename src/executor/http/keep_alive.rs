@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use foldhash::HashMap;
+use http::Response;
 use http::uri::{Authority, Scheme, Uri};
-use http::{Response, Version};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -40,14 +40,20 @@ impl IdleTimeout {
     }
 }
 
-/// Measures the time from a connection's last response to its next request.
-#[derive(Default)]
+/// Measures the time from a connection's start or last response to its next request.
 pub(super) struct IdleTimer {
     pub timeout: IdleTimeout,
     last_read: Option<Instant>,
 }
 
 impl IdleTimer {
+    pub fn start() -> IdleTimer {
+        IdleTimer {
+            timeout: IdleTimeout::default(),
+            last_read: Some(Instant::now()),
+        }
+    }
+
     pub fn on_read(&mut self) {
         self.last_read = Some(Instant::now());
     }
@@ -55,8 +61,7 @@ impl IdleTimer {
     /// Fails with [`Expired`] once the timeout has passed.
     pub fn before_write(&mut self) -> io::Result<()> {
         if let Some(since) = self.last_read
-            && let Some(timeout) = *self.timeout.0.lock()
-            && since.elapsed() > timeout
+            && since.elapsed() > self.timeout.0.lock().unwrap_or(IDLE_TIMEOUT)
         {
             return Err(io::Error::other(Expired));
         }
@@ -83,7 +88,6 @@ impl KeepAlive {
 
     pub fn on_response<B>(&self, uri: &Uri, response: &Response<B>) {
         let timeout = match announced_seconds(response) {
-            _ if response.version() == Version::HTTP_2 => Duration::MAX,
             // A proxy may close connections sooner than the server behind it announces.
             _ if self.closes_early(uri) => IDLE_TIMEOUT_MIN,
             Some(0..2) => IDLE_TIMEOUT_MIN,
@@ -115,6 +119,13 @@ fn announced_seconds<B>(response: &Response<B>) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn connection_that_was_never_used_expires_too() {
+        let mut timer = IdleTimer::start();
+        tokio::time::advance(2 * IDLE_TIMEOUT).await;
+        assert!(timer.before_write().is_err());
+    }
 
     #[tokio::test(start_paused = true)]
     async fn early_close_overrides_a_promise_until_it_is_forgotten() {

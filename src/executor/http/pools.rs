@@ -92,7 +92,12 @@ impl Pools {
 
     /// Returns a client whose connection no other request uses.
     pub fn exclusive_client(&self) -> Arc<HttpClient> {
-        Arc::new(self.builder.build(self.connector.clone()))
+        let mut builder = self.builder.clone();
+        Arc::new(
+            builder
+                .pool_max_idle_per_host(0)
+                .build(self.connector.clone()),
+        )
     }
 }
 

@@ -135,9 +135,16 @@ impl Breaker {
 
     /// Returns whether everything has failed for a moment at least, as it does during a restart.
     pub(super) fn has_been_down(&self, now: Duration) -> bool {
-        self.streak.as_ref().is_some_and(|streak| {
-            streak.failures - streak.rate_limited >= FAILING_AFTER && now >= streak.since + MOMENT
-        })
+        self.streak
+            .as_ref()
+            .is_some_and(|streak| streak.failures >= FAILING_AFTER && now >= streak.since + MOMENT)
+    }
+
+    /// Returns whether most of the failures in a row are 429s.
+    pub(super) fn is_rate_limited(&self) -> bool {
+        self.streak
+            .as_ref()
+            .is_some_and(|streak| streak.rate_limited > streak.failures / 2)
     }
 
     pub fn failures_in_a_row(&self) -> u32 {
@@ -192,8 +199,11 @@ impl Breaker {
         let probes = settings
             .probes
             .saturating_mul(1 + u32::from(standing.is_bystander()));
-        let concurrency = Admission::below_limit(self.probes_in_flight, probes)
-            .at_the_latest(self.patient_until, now);
+        let concurrency = Admission::below_limit(self.probes_in_flight, probes).at_the_latest(
+            self.patient_until,
+            standing,
+            now,
+        );
         let Some(outage) = self.outage() else {
             return (self.successes_needed > 0 && standing.is_failing).then_some(concurrency);
         };

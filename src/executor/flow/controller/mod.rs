@@ -51,9 +51,11 @@ impl Admission {
         }
     }
 
-    /// Ends a wait for another delivery at `time`.
-    fn at_the_latest(self, time: Duration, now: Duration) -> Admission {
-        if self == Admission::AfterDelivery && !bugs::on(Bug::HungProbesBlock) {
+    /// Ends a wait for another delivery at `time`, unless a failure would kill the task.
+    fn at_the_latest(self, time: Duration, standing: Standing, now: Duration) -> Admission {
+        let has_attempts_left = matches!(standing.kind, AttemptKind::First | AttemptKind::Retry);
+        if self == Admission::AfterDelivery && has_attempts_left && !bugs::on(Bug::HungProbesBlock)
+        {
             Admission::from_time(time, now)
         } else {
             self
@@ -221,6 +223,7 @@ impl Controller {
 
         let outage = self.breaker.open_for(seen.now);
         let was_down = self.breaker.has_been_down(seen.now);
+        let was_rate_limited = self.breaker.is_rate_limited();
         self.breaker.on_end(ticket.is_probe, &seen, settings);
 
         // The errors of a receiver that is down say nothing about the rate that it accepts when it
@@ -230,13 +233,14 @@ impl Controller {
         }
         self.throttle.on_end(ticket, &seen);
 
-        let is_rate_outdated =
-            outage >= Some(settings.window) || (was_down && self.throttle.is_tentative(seen.now));
-        if seen.signal == Signal::Success
-            && is_rate_outdated
-            && !bugs::on(Bug::RestartLeavesThrottle)
-        {
+        if seen.signal != Signal::Success || bugs::on(Bug::RestartLeavesThrottle) {
+            return;
+        }
+        let has_restarted = was_down && !was_rate_limited && self.throttle.is_tentative(seen.now);
+        if has_restarted || outage >= Some(settings.window) {
             self.throttle.forget_rate(seen.now);
+        } else if was_down {
+            self.throttle.restore_rate(seen.now);
         }
     }
 

@@ -140,6 +140,17 @@ impl Pace {
         self.rate
     }
 
+    pub fn raise_to(&mut self, rate: f64, now: Duration) {
+        if rate > self.rate {
+            self.rate = rate;
+            self.limiter = RateLimiter::default();
+            self.round = Sample::default();
+            self.round_start = now;
+            self.good_rounds = GROWTH.len();
+            self.lull_rate = RATE_MAX;
+        }
+    }
+
     pub fn is_near_minimum(&self) -> bool {
         self.rate < 3.0 * RATE_MIN
     }

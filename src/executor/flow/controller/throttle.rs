@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::evidence::{Class, Evidence, MEMBER_EXCESS, MEMORY, Tally};
 use super::pace::Pace;
-use super::window::{Throughput, Window};
+use super::window::{Baseline, Window};
 use super::{Admission, Observation, Standing, Ticket};
 use crate::bugs::{self, Bug};
 use crate::executor::flow::recent::Recent;
@@ -17,10 +17,12 @@ use crate::executor::flow::target_feedback::Signal;
 const START_EXCESS: u32 = 20;
 /// Rejected first attempts must also outnumber the successful ones of about this many seconds.
 const CREDIT_SECONDS: u32 = 15;
-/// A limit ends when no delivery has reached it for this long.
+/// A limit ends when no delivery has reached it for this long, nor for twice the timeout that caused it.
 const END_AFTER: Duration = Duration::from_secs(30);
 /// A class is released from a limit at most this often, because a mistake costs a burst of requests.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(120);
+/// The period over which the rate before a limit is measured.
+const STEADY_PERIOD: Duration = Duration::from_secs(10);
 const SECOND: Duration = Duration::from_secs(1);
 
 /// What a throttle allows at the moment.
@@ -37,7 +39,8 @@ pub(in crate::executor::flow) struct Throttle {
     limit: Option<Box<Limit>>,
     /// The successes per second, for a first estimate of the rate.
     successes: Recent,
-    throughput: Throughput,
+    steady_successes: Recent,
+    baseline: Baseline,
     /// How many first attempts may be rejected before they count.
     credit: u32,
     in_flight: u32,
@@ -56,6 +59,8 @@ struct Limit {
     covers_first_attempts: bool,
     since: Duration,
     last_reached: Duration,
+    /// The successes per second before the limit, until that rate is restored.
+    earlier_rate: Option<f64>,
 }
 
 #[derive(Debug)]
@@ -67,8 +72,11 @@ enum LimitKind {
 impl Throttle {
     fn active_limit(&self, now: Duration) -> Option<&Limit> {
         let is_needed = |limit: &&Limit| match &limit.kind {
-            LimitKind::Concurrency(window) if self.limited_in_flight >= window.size => true,
-            _ => now < limit.last_reached + END_AFTER,
+            LimitKind::Concurrency(window) => {
+                self.limited_in_flight >= window.size
+                    || now < limit.last_reached + END_AFTER.max(2 * window.timeout)
+            }
+            LimitKind::Rate(_) => now < limit.last_reached + END_AFTER,
         };
         self.limit.as_deref().filter(is_needed)
     }
@@ -90,7 +98,9 @@ impl Throttle {
             && (limit.covers_first_attempts || standing.kind.is_retry());
         applies.then(|| match &limit.kind {
             LimitKind::Rate(pace) => pace.admission(now),
-            LimitKind::Concurrency(window) => window.admission(self.limited_in_flight, now),
+            LimitKind::Concurrency(window) => {
+                window.admission(standing, self.limited_in_flight, now)
+            }
         })
     }
 
@@ -174,6 +184,16 @@ impl Throttle {
         })
     }
 
+    /// Returns to the rate from before the limit, once, after the receiver has rejected everything for a while.
+    pub(super) fn restore_rate(&mut self, now: Duration) {
+        if let Some(limit) = self.limit.as_deref_mut()
+            && let LimitKind::Rate(pace) = &mut limit.kind
+            && let Some(rate) = limit.earlier_rate.take()
+        {
+            pace.raise_to(rate, now);
+        }
+    }
+
     pub(super) fn forget_rate(&mut self, now: Duration) {
         self.forgotten_at = Some(now);
         self.limit
@@ -228,14 +248,13 @@ impl Throttle {
             Some(LimitKind::Rate(pace)) if was_limited => pace.on_end(seen),
             Some(LimitKind::Rate(pace)) => pace.on_unpaced_end(seen),
             Some(LimitKind::Concurrency(window)) if was_limited => {
-                let exempt = self.in_flight - self.limited_in_flight;
-                window.on_end(seen, ticket.ahead, self.limited_in_flight, exempt);
+                window.on_end(seen, self.limited_in_flight);
             }
             _ => {}
         }
 
         if seen.signal == Signal::Success {
-            self.throughput.record(ticket.ahead + 1, seen.took);
+            self.baseline.record(ticket.ahead + 1, seen.took);
             self.on_success(was_limited, seen);
         } else if seen.signal.is_overload() {
             self.on_overload(seen, overtaken);
@@ -244,6 +263,7 @@ impl Throttle {
 
     fn on_success(&mut self, was_limited: bool, seen: &Observation) {
         self.successes.increment(SECOND, seen.now);
+        self.steady_successes.increment(STEADY_PERIOD, seen.now);
         let class = self.class_of(seen.standing, seen.now);
         let excess = self
             .evidence
@@ -344,16 +364,18 @@ impl Throttle {
 
         let limit = self.limit.get_or_insert_with(|| {
             let kind = if is_timeout {
-                LimitKind::Concurrency(Window::new(seen, self.throughput))
+                LimitKind::Concurrency(Window::new(seen, self.baseline))
             } else {
                 LimitKind::Rate(Pace::new(self.successes.max(SECOND, now), seen))
             };
+            let earlier_successes = self.steady_successes.max(STEADY_PERIOD, now);
             Box::new(Limit {
                 kind,
                 covers_class: [false; 3],
                 covers_first_attempts: is_timeout || bugs::on(Bug::RetriesThrottleFirstAttempts),
                 since: now,
                 last_reached: now,
+                earlier_rate: Some(f64::from(earlier_successes) / STEADY_PERIOD.as_secs_f64()),
             })
         });
         limit.covers_class[class as usize] = true;
