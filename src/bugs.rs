@@ -322,6 +322,8 @@ bugs! {
     SlowNodesStaySlow = "slow-nodes-stay-slow",
     /// Seeded bug: failing retries throttle the first attempts of paths that have been unlucky.
     RetriesThrottleFirstAttempts = "retries-throttle-first-attempts",
+    /// Seeded bug: the rate-limited applications on an origin share one rate.
+    ApplicationsShareRate = "applications-share-rate",
     /// Seeded bug: every retry is sent from the same node.
     RetriesStayOnNode = "retries-stay-on-node",
     /// Seeded bug: a node that a receiver refuses keeps sending first attempts.

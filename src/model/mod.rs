@@ -93,7 +93,7 @@ pub use spec::mistake::Mistake;
 pub(crate) use spec::mistake::{mask_message, target_group};
 pub(crate) use spec::next::related_tasks;
 pub use spec::next::{NEEDS_DELAY, Next, Template, all_that_follow};
-pub(crate) use spec::normalized_url::NormalizedUrl;
+pub(crate) use spec::normalized_url::{NormalizedUrl, looks_like_id};
 pub use spec::placement::{Placement, PlacementError};
 pub use spec::redaction::{HEADERS_MASKED, MASK, SIGNING_SECRET, is_secret};
 pub use spec::retry::{Backoff, Retry};

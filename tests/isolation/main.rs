@@ -167,3 +167,8 @@ fn slow_receiver_gets_its_full_rate_after_hanging() {
 fn receiver_that_slows_down_works_at_its_new_capacity() {
     check_seeds(2, protection::check_slowdown);
 }
+
+#[test]
+fn applications_do_not_share_a_rate_limit() {
+    check_seeds(1, neighbours::check_limited_applications);
+}

@@ -1,6 +1,8 @@
 //! The isolation rule: a workload starts at most a second later beside any neighbours than it does
 //! alone, and spends no more attempts.
 
+use horolog::model::Stage;
+
 use crate::case::{Case, Verdict, require};
 use crate::cluster::TaskReport;
 use crate::workload::*;
@@ -205,6 +207,43 @@ pub fn check_limited_tenant(case: &mut Case) -> Verdict {
     let mut together = alone.clone();
     together.streams.push(tenant);
     compare_runs(case, &alone, &together, SECOND)
+}
+
+/// Gives one application a backlog under its own rate limit, beside several whose quota is used up.
+pub fn check_limited_applications(case: &mut Case) -> Verdict {
+    let per_second = case.pick(&[5, 10]);
+    let mut limited = Stream::healthy(SECOND..2 * SECOND);
+    limited.batch = 120 * per_second;
+    limited.capacity = Some(Capacity::Rate {
+        per_second,
+        status: 429,
+    });
+    let mut workload = Workload {
+        nodes: case.pick(&[1, 3]),
+        streams: vec![limited],
+        endpoint: None,
+        duration: BUSY_PERIOD,
+    };
+    let count_done = |tasks: &[TaskReport]| {
+        tasks
+            .iter()
+            .filter(|task| task.stage == Stage::Done)
+            .count()
+    };
+    let alone = count_done(&case.run(&workload)[0]);
+
+    for app in 1..=3 {
+        workload.streams.push(Stream {
+            app,
+            ..failing_stream(Failure::Status(429), case)
+        });
+    }
+    let together = count_done(&case.run(&workload)[0]);
+    require!(
+        together * 100 >= alone * 90,
+        "{together} tasks were done beside the other applications, and {alone} alone"
+    );
+    Ok(())
 }
 
 /// Lets a few dozen tasks fail for good, which is enough to slow their path down. The healthy tasks

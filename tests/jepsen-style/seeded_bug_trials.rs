@@ -170,6 +170,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::FewErrorsThrottle
         | Bug::HealthyHeldWithFew
         | Bug::OnlyOldestProbe
+        | Bug::ApplicationsShareRate
         | Bug::RetriesThrottleFirstAttempts
         | Bug::LaterRequestsCountAsSuccesses
         | Bug::SlowNodesStaySlow

@@ -370,8 +370,13 @@ impl Gates {
                     others_overloaded_at.max(controller.throttle.mostly_overloaded_at());
             }
 
-            // The narrowest scope that explains a failure to connect is the origin.
-            if signal == Signal::Unreachable && *id != scope.origin {
+            // Only the origin explains a failure to connect, whereas a quota belongs to one client.
+            let is_excused = if *id == scope.origin {
+                signal == Signal::RateLimited && !bugs::on(Bug::ApplicationsShareRate)
+            } else {
+                signal == Signal::Unreachable
+            };
+            if is_excused {
                 let excused = Observation {
                     signal: Signal::Inconclusive,
                     ..seen

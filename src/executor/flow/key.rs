@@ -7,7 +7,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::App;
 use crate::bugs::{self, Bug};
-use crate::model::Endpoint;
+use crate::model::{Endpoint, looks_like_id};
 use crate::state::ActiveEndpoint;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -160,7 +160,7 @@ impl FlowKey {
         self.scopes[3]
     }
 
-    /// Returns a URL of the path class for messages, without the segments that could be tokens.
+    /// Returns a URL of the path class for messages, without the segments that could be ids or tokens.
     pub fn display_url(&self) -> String {
         const TOKEN_CHARS_MIN: usize = 20;
         let path = self
@@ -171,7 +171,8 @@ impl FlowKey {
             let is_word = segment
                 .bytes()
                 .all(|byte| matches!(byte, b'a'..=b'z' | b'-' | b'_'));
-            if is_word || segment.len() < TOKEN_CHARS_MIN {
+            // An id would point at one tenant, who may not be the one that fails.
+            if is_word || (!looks_like_id(segment) && segment.len() < TOKEN_CHARS_MIN) {
                 segment
             } else {
                 "*"

@@ -148,7 +148,7 @@ fn decode_escape(bytes: &[u8]) -> Option<u8> {
     Some((digit(high)? << 4 | digit(low)?) as u8)
 }
 
-fn looks_like_id(segment: &str) -> bool {
+pub(crate) fn looks_like_id(segment: &str) -> bool {
     segment.len() >= ID_BYTES_MIN
         || segment.contains('@')
         || segment.bytes().filter(u8::is_ascii_digit).count() >= ID_DIGITS_MIN
