@@ -16,6 +16,7 @@ use super::stream_limit::SettingsReader;
 pub struct ConnectorStream {
     socket: Socket,
     idle: IdleTimer,
+    can_expire: bool,
 }
 
 /// A connection with or without TLS.
@@ -28,18 +29,20 @@ pub(super) enum Socket {
 }
 
 impl Socket {
-    pub fn into_stream(self) -> TokioIo<ConnectorStream> {
+    pub fn into_stream(self, has_idle_timeout: bool) -> TokioIo<ConnectorStream> {
+        // An HTTP/2 server says which requests it has not processed, so a race with it is harmless.
+        let is_http2 = matches!(self, Socket::Tls(_, Some(_)));
         TokioIo::new(ConnectorStream {
             socket: self,
             idle: IdleTimer::start(),
+            can_expire: has_idle_timeout && !is_http2,
         })
     }
 }
 
 impl ConnectorStream {
     fn close_if_expired(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
-        // An HTTP/2 server says which requests it has not processed, so a race with it is harmless.
-        if matches!(self.socket, Socket::Tls(_, Some(_))) {
+        if !self.can_expire {
             return Ok(());
         }
 

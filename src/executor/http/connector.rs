@@ -96,6 +96,7 @@ pub struct Connector {
     client_certificate: Option<Arc<SingleCertAndKey>>,
     has_ack_deadline: Arc<AtomicBool>,
     streams: StreamLimit,
+    has_idle_timeout: bool,
 }
 
 impl Connector {
@@ -108,6 +109,15 @@ impl Connector {
             client_certificate: None,
             has_ack_deadline: Arc::default(),
             streams: StreamLimit::default(),
+            has_idle_timeout: false,
+        }
+    }
+
+    /// Makes connections refuse a request after their idle timeout. The caller must then resend it.
+    pub(super) fn with_idle_timeout(self) -> Connector {
+        Connector {
+            has_idle_timeout: true,
+            ..self
         }
     }
 
@@ -154,7 +164,7 @@ impl Connector {
                 if !tls {
                     let stream =
                         AckDeadline::new(stream, self.has_ack_deadline.load(Ordering::Relaxed));
-                    return Ok(Socket::Proxied(stream).into_stream());
+                    return Ok(Socket::Proxied(stream).into_stream(self.has_idle_timeout));
                 }
                 let tunnel = proxy.tunnel(stream, host, port).await;
                 tunnel.map_err(|e| ConnectError::new(e.to_string()))?
@@ -164,7 +174,7 @@ impl Connector {
         let _ = stream.set_nodelay(true);
         let stream = AckDeadline::new(stream, self.has_ack_deadline.load(Ordering::Relaxed));
         if !tls {
-            return Ok(Socket::Plain(stream).into_stream());
+            return Ok(Socket::Plain(stream).into_stream(self.has_idle_timeout));
         }
         let bare = host.trim_matches(['[', ']']).to_owned();
         let name = ServerName::try_from(bare)
@@ -181,7 +191,7 @@ impl Connector {
             self.streams.on_http1();
             None
         };
-        Ok(Socket::Tls(Box::new(stream), settings).into_stream())
+        Ok(Socket::Tls(Box::new(stream), settings).into_stream(self.has_idle_timeout))
     }
 
     /// Resolves a host name or parses an IP literal.

@@ -116,7 +116,8 @@ impl HttpDelivery {
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_TIMEOUT_MAX)
             .pool_max_idle_per_host(settings.per_target);
-        let connector = Connector::new(settings.guard.clone(), trust.clone(), proxy.clone());
+        let connector = Connector::new(settings.guard.clone(), trust.clone(), proxy.clone())
+            .with_idle_timeout();
         let transport = Arc::new(Transport {
             pools: Pools::new(builder, connector.clone()),
             keep_alive: KeepAlive::default(),
