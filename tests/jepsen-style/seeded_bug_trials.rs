@@ -444,7 +444,7 @@ impl TrialRunner {
             .env_remove(VARIABLE)
             .env_remove("THOROUGH")
             // Some bugs in flow control need more seeds than CI runs.
-            .env("ISOLATION_SEEDS", "1000")
+            .env("ISOLATION_SEEDS", "2000")
             // Failures caused by a seeded bug must not be saved as regression cases.
             .env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1")
             // Any failing case is enough, so limit the time spent on shrinking.
