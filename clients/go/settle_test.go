@@ -41,7 +41,8 @@ func TestRejectedSettlementFailsAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := &mockQueue{}
 		events := work(t, q, 3, func(w *Worker) {
-			w.Client.HTTP.Transport = strictQueue{q, t, []string{"bad", `"snooze"`}}
+			// The quotes keep random hexadecimal ids from matching.
+			w.Client.HTTP.Transport = strictQueue{q, t, []string{`"bad"`, `"snooze"`}}
 			for _, id := range []string{"good", "bad", "snooze"} {
 				q.add(1, map[string]any{"id": id})
 			}
