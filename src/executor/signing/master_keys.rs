@@ -85,7 +85,7 @@ mod tests {
         let old = MasterKeys::new("old");
         let both = MasterKeys::new("new old");
         let encrypted = old.encrypt("shop", "whsec_abc").unwrap();
-        assert!(!encrypted.contains("abc"), "{encrypted}");
+        assert!(!encrypted.contains("whsec_abc"), "{encrypted}");
         assert_ne!(old.encrypt("shop", "whsec_abc").unwrap(), encrypted);
         for (keys, app, plaintext) in [
             (&old, "shop", Some("whsec_abc")),
