@@ -23,6 +23,8 @@ const ROUND_TIME: Duration = Duration::from_secs(1);
 const ROUND_ACCEPTED: f64 = 2.0;
 /// A round ends early after this many rejections more than twice the accepted requests explain.
 const EARLY_REJECTIONS: f64 = 20.0;
+/// Rejections of other deliveries that last for more rounds than this are not a burst.
+const BURST_ROUNDS_MAX: u32 = 3;
 /// One round keeps at least this share of the rate.
 const DECREASE_MAX: f64 = 0.25;
 /// A cut is sharp if it keeps less than this share.
@@ -87,6 +89,8 @@ pub(super) struct Pace {
     round: Sample,
     /// The rejections during this round of the scope's deliveries that the rate does not cover.
     unpaced_rejected: f64,
+    /// How many rounds in a row those have outnumbered.
+    crowded_rounds: u32,
     round_start: Duration,
     good_rounds: usize,
     /// The previous round, if it has led to a sharp cut.
@@ -115,6 +119,7 @@ impl Pace {
             limiter: RateLimiter::default(),
             round: Sample::default(),
             unpaced_rejected: 0.0,
+            crowded_rounds: 0,
             round_start: rejected.now,
             // The first estimate may be far too low.
             good_rounds: GROWTH.len() / 2,
@@ -238,7 +243,13 @@ impl Pace {
         self.round_start = now;
 
         // A burst of other deliveries has crowded these out, which says nothing about their rate.
-        if std::mem::take(&mut self.unpaced_rejected) > round.sent + EARLY_REJECTIONS {
+        let is_crowded = std::mem::take(&mut self.unpaced_rejected) > round.sent + EARLY_REJECTIONS;
+        self.crowded_rounds = if is_crowded {
+            self.crowded_rounds + 1
+        } else {
+            0
+        };
+        if is_crowded && self.crowded_rounds <= BURST_ROUNDS_MAX {
             return;
         }
         self.learn_from_round(round, now);
@@ -351,5 +362,34 @@ impl Pace {
         self.since_lull = Sample::default();
         self.lulls.sent *= LULL_DECAY;
         self.lulls.rejected *= LULL_DECAY;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::executor::flow::controller::Standing;
+    use crate::executor::flow::key::AttemptKind;
+    use crate::model::Time;
+
+    #[test]
+    fn rate_adapts_while_other_deliveries_keep_being_rejected() {
+        let rejection = |ms| Observation {
+            member: ms,
+            standing: Standing::of_task(AttemptKind::First),
+            signal: Signal::RateLimited,
+            took: Duration::ZERO,
+            now: Duration::from_millis(ms),
+            wall: Time(ms),
+        };
+        let mut pace = Pace::new(1, &rejection(0));
+
+        for seen in (0..30_000).step_by(10).map(rejection) {
+            pace.on_unpaced_end(&seen);
+            if pace.admission(seen.now) == Admission::Now {
+                pace.on_start(seen.now);
+            }
+        }
+        assert!(pace.rate() > 50.0, "{pace:?}");
     }
 }
