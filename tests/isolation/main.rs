@@ -172,3 +172,8 @@ fn receiver_that_slows_down_works_at_its_new_capacity() {
 fn applications_do_not_share_a_rate_limit() {
     check_seeds(1, neighbours::check_limited_applications);
 }
+
+#[test]
+fn dispersed_overload_is_throttled() {
+    check_seeds(1, protection::check_dispersed_overload);
+}

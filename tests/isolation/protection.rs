@@ -365,6 +365,30 @@ pub fn check_low_rate_limit(case: &mut Case) -> Verdict {
     Ok(())
 }
 
+/// Floods a small receiver on so many paths and nodes that none of them sees many errors.
+pub fn check_dispersed_overload(case: &mut Case) -> Verdict {
+    let mut stream = Stream::healthy(SECOND + case.below(10 * SECOND)..100 * SECOND);
+    stream.interval = 50;
+    stream.paths = 0..case.pick(&[10, 20]);
+    stream.capacity = Some(Capacity::Rate {
+        per_second: 2,
+        status: 503,
+    });
+    let offered = stream.per_second();
+    let workload = Workload {
+        nodes: 3,
+        ..on_one_node(stream)
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let rate = request_rate(&tasks, 40 * SECOND..100 * SECOND);
+    require!(
+        rate < offered,
+        "the receiver got {rate:.1} requests a second"
+    );
+    require_none_dead(&tasks)
+}
+
 /// Restarts a busy receiver behind a proxy.
 pub fn check_restart(case: &mut Case) -> Verdict {
     let restart = 12 * SECOND..13 * SECOND + case.below(5 * SECOND);

@@ -12,6 +12,8 @@ pub(super) const MEMBER_EXCESS: u32 = 3;
 /// Unlike a 429, a 502 or 503 is often the fault of its task. It slows first attempts only if they have
 /// had this many within about ten seconds.
 const UNAVAILABLE_TOLERATED: u32 = 110;
+/// Fewer still slow the first attempts of overloaded members, but each has only this weight.
+const TOLERATED_WEIGHT: f64 = 0.25;
 /// It takes this many successes in a row, each after a failure of the others, to leave their limit.
 const RECOVERY_SUCCESSES: u32 = 4;
 /// Signs of overload are forgotten after this long without another.
@@ -59,7 +61,7 @@ impl Recovery {
 pub(super) struct Evidence {
     pub by_class: [Tally; 3],
     /// The excess among the first attempts of overloaded members.
-    pub first_attempts_excess: u32,
+    pub first_attempts_excess: f64,
     members: Members,
     /// How often first attempts, or members that were not overloaded, have found the receiver unavailable.
     unavailable: Recent,
@@ -76,7 +78,7 @@ impl Evidence {
         let now = seen.now;
         if now > self.last_seen + MEMORY + seen.took {
             self.by_class.iter_mut().for_each(|tally| tally.excess = 0);
-            self.first_attempts_excess = 0;
+            self.first_attempts_excess = 0.0;
             self.members = Members::default();
             self.is_past_tolerance = false;
         }
@@ -95,18 +97,21 @@ impl Evidence {
         }
 
         let is_first_attempt = !seen.standing.kind.is_retry();
-        if seen.signal == Signal::Unavailable && (is_first_attempt || class != Class::Overloaded) {
-            self.unavailable.increment(COUNT_PERIOD, now);
-            self.is_past_tolerance |=
-                self.unavailable.sum(COUNT_PERIOD, now) > UNAVAILABLE_TOLERATED;
-            if !self.is_past_tolerance && !bugs::on(Bug::FewErrorsThrottle) {
-                return None;
-            }
+        let is_tolerated = seen.signal == Signal::Unavailable
+            && (is_first_attempt || class != Class::Overloaded)
+            && self.tolerate_unavailable(now);
+        if class == Class::Overloaded && is_first_attempt {
+            self.first_attempts_excess += if is_tolerated { TOLERATED_WEIGHT } else { 1.0 };
         }
 
-        if class == Class::Overloaded && is_first_attempt {
-            self.first_attempts_excess = self.first_attempts_excess.saturating_add(1);
-        }
-        (self.members.len() >= Members::ENOUGH).then_some(tally.excess)
+        let can_justify_limit = !is_tolerated && self.members.len() >= Members::ENOUGH;
+        can_justify_limit.then_some(self.by_class[class as usize].excess)
+    }
+
+    /// Counts an error against the tolerance, and returns whether that still holds.
+    fn tolerate_unavailable(&mut self, now: Duration) -> bool {
+        self.unavailable.increment(COUNT_PERIOD, now);
+        self.is_past_tolerance |= self.unavailable.sum(COUNT_PERIOD, now) > UNAVAILABLE_TOLERATED;
+        !self.is_past_tolerance && !bugs::on(Bug::FewErrorsThrottle)
     }
 }

@@ -287,10 +287,8 @@ impl Throttle {
         }
         if class == Class::Overloaded {
             if !seen.standing.kind.is_retry() {
-                evidence.first_attempts_excess = evidence
-                    .first_attempts_excess
-                    .saturating_sub(1)
-                    .min(START_EXCESS);
+                evidence.first_attempts_excess =
+                    (evidence.first_attempts_excess - 1.0).clamp(0.0, START_EXCESS.into());
             }
 
             // Beside this success, those of the other classes prove nothing.
@@ -381,7 +379,7 @@ impl Throttle {
         limit.covers_class[class as usize] = true;
         limit.covers_class[Class::Overloaded as usize] = true;
         limit.covers_first_attempts |=
-            class != Class::Overloaded || evidence.first_attempts_excess >= START_EXCESS;
+            class != Class::Overloaded || evidence.first_attempts_excess >= f64::from(START_EXCESS);
 
         // If the receiver has changed its way of failing, this limit must end to make way for another.
         if is_timeout == matches!(limit.kind, LimitKind::Concurrency(_)) {
