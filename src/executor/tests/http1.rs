@@ -3,11 +3,10 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::fixture::*;
@@ -16,21 +15,21 @@ use crate::model::*;
 
 /// How the test server responds to a request.
 #[derive(Clone)]
-enum Reply {
+pub enum Reply {
     Bytes(Vec<u8>),
     /// Sends these bytes and closes the connection.
     BytesThenClose(Vec<u8>),
     Hang,
 }
 
-struct Server {
+pub struct Server {
     address: SocketAddr,
-    requests: Arc<Mutex<Vec<String>>>,
-    connections: Arc<Mutex<usize>>,
+    pub requests: Arc<Mutex<Vec<String>>>,
+    pub connections: Arc<Mutex<usize>>,
 }
 
 impl Server {
-    async fn start(reply: impl Fn(&str) -> Reply + Send + Sync + 'static) -> Server {
+    pub async fn start(reply: impl Fn(&str) -> Reply + Send + Sync + 'static) -> Server {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let server = Server {
             address: listener.local_addr().unwrap(),
@@ -49,7 +48,7 @@ impl Server {
         server
     }
 
-    fn url(&self, path: &str) -> String {
+    pub fn url(&self, path: &str) -> String {
         format!("http://{}{path}", self.address)
     }
 }
@@ -72,7 +71,7 @@ async fn serve(
     }
 }
 
-async fn read_request(stream: &mut TcpStream) -> Option<String> {
+pub async fn read_request(stream: &mut (impl AsyncRead + Unpin)) -> Option<String> {
     let mut bytes = Vec::new();
     loop {
         let text = String::from_utf8_lossy(&bytes).into_owned();
@@ -96,19 +95,19 @@ fn header<'a>(request: &'a str, name: &str) -> Option<&'a str> {
         .next()
 }
 
-fn response(head: &str, body: &str) -> Reply {
+pub fn response(head: &str, body: &str) -> Reply {
     let length = body.len();
     Reply::Bytes(format!("HTTP/1.1 {head}\r\ncontent-length: {length}\r\n\r\n{body}").into())
 }
 
-fn http(url: &str) -> Http {
+pub fn http(url: &str) -> Http {
     Http {
         url: url.into(),
         ..Http::default()
     }
 }
 
-fn call(http: Http) -> DeliveryRequest {
+pub fn call(http: Http) -> DeliveryRequest {
     DeliveryRequest {
         work: 0,
         node: 7,
@@ -201,20 +200,6 @@ async fn content_length_follows_method_and_task_headers_win() {
     assert_eq!(header(&request, "content-type"), Some("application/x+json"));
     assert_eq!(header(&request, "user-agent"), Some("mine"));
     assert_eq!(request.matches("user-agent").count(), 1);
-}
-
-#[tokio::test]
-async fn reuses_connections() {
-    let server = Server::start(|_| response("200 OK", "x")).await;
-    let delivery = HttpDelivery::new(&settings());
-    for _ in 0..5 {
-        assert_eq!(
-            delivery.deliver(call(http(&server.url("/")))).await.status,
-            200
-        );
-        tokio::task::yield_now().await;
-    }
-    assert_eq!(*server.connections.lock().unwrap(), 1);
 }
 
 #[tokio::test]
@@ -360,46 +345,6 @@ async fn guard_checks_addresses_at_connect_time() {
     assert_eq!(server.requests.lock().unwrap().len(), 2);
 }
 
-#[tokio::test]
-async fn replaces_closed_pooled_connection() {
-    let server = Server::start(|_| {
-        Reply::BytesThenClose(b"HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\nx".into())
-    })
-    .await;
-    let delivery = HttpDelivery::new(&settings());
-    for n in 1..5 {
-        let delivered = delivery.deliver(call(http(&server.url("/")))).await;
-        assert_eq!((delivered.status, delivered.failure), (200, None), "{n}");
-        until(|| *server.connections.lock().unwrap() == n).await;
-        // Give the client time to see the server close the connection, which happens with the
-        // response or shortly after it.
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-}
-
-/// If the server closes an idle connection just as the next request is sent on it, the request is
-/// resent only if its method is idempotent.
-#[tokio::test]
-async fn resends_only_idempotent_request_after_close_race() {
-    for (method, status, requests) in [("PUT", 200, 3), ("POST", 0, 2)] {
-        let count = AtomicUsize::new(0);
-        let server = Server::start(move |_| match count.fetch_add(1, SeqCst) {
-            1 => Reply::BytesThenClose(Vec::new()),
-            _ => response("200 OK", ""),
-        })
-        .await;
-        let delivery = HttpDelivery::new(&settings());
-        let mut target = http(&server.url("/"));
-        target.method = Some(method.into());
-        assert_eq!(delivery.deliver(call(target.clone())).await.status, 200);
-        // Let the connection return to the pool.
-        tokio::task::yield_now().await;
-        let second = delivery.deliver(call(target)).await;
-        assert_eq!(second.status, status, "{method}: {second:?}");
-        assert_eq!(server.requests.lock().unwrap().len(), requests, "{method}");
-    }
-}
-
 /// Checks end to end, over a real socket, that each HTTP status from the receiver leads to the
 /// right outcome event.
 #[tokio::test(flavor = "multi_thread")]
@@ -500,41 +445,4 @@ async fn keeps_the_start_of_a_compressed_error() {
             Some(&text[..limits::ANSWER_KEPT_BYTES])
         );
     }
-}
-
-#[tokio::test]
-async fn connection_is_not_reused_when_the_server_may_be_closing_it() {
-    for (head, seconds) in [("200 OK", 2), ("200 OK\r\nkeep-alive: timeout=1, max=9", 1)] {
-        let server = Server::start(move |_| response(head, "")).await;
-        let delivery = HttpDelivery::new(&settings());
-        for _ in 0..2 {
-            delivery.deliver(call(http(&server.url("/")))).await;
-        }
-        let before = *server.connections.lock().unwrap();
-
-        tokio::time::sleep(Duration::from_secs(seconds)).await;
-        assert_eq!(
-            delivery.deliver(call(http(&server.url("/")))).await.status,
-            200
-        );
-        assert_eq!(*server.connections.lock().unwrap(), before + 1);
-        assert_eq!(server.requests.lock().unwrap().len(), 3);
-    }
-}
-
-#[tokio::test]
-async fn promised_keep_alive_reuses_the_first_connection() {
-    let server = Server::start(|_| response("200 OK\r\nkeep-alive: timeout=5", "")).await;
-    let client = HttpDelivery::new(&settings());
-
-    for _ in 0..2 {
-        assert_eq!(
-            client.deliver(call(http(&server.url("/")))).await.status,
-            200
-        );
-        tokio::time::pause();
-        tokio::time::sleep(Duration::from_millis(1_600)).await;
-        tokio::time::resume();
-    }
-    assert_eq!(*server.connections.lock().unwrap(), 1);
 }

@@ -7,6 +7,7 @@ mod fixture;
 mod handlers;
 mod http1;
 mod http2;
+mod keep_alive;
 mod limits;
 mod outcomes;
 mod proxy;

@@ -213,3 +213,17 @@ fn evicts_idle_targets_over_limit() {
         assert!(flows.gates.len() <= MAX_IDLE_GATES);
     }
 }
+
+#[test]
+fn url_in_messages_has_no_ids_or_tokens() {
+    for (path, shown) in [
+        ("/v2/orders/10001/cancel", "/v2/orders/*/cancel"),
+        ("/users/a@shop.example", "/users/*"),
+        ("/hooks/aBcDeFgHiJkLmNoPqRsT", "/hooks/*"),
+        ("/send-the-monthly-invoices", "/send-the-monthly-invoices"),
+    ] {
+        let mut key = key("a", "https://shop.example");
+        key.example_url = Some(format!("https://shop.example{path}").into());
+        assert_eq!(key.display_url(), format!("https://shop.example{shown}"));
+    }
+}
