@@ -574,6 +574,10 @@ fn task_or_application_can_take_202_for_done() {
         node.submit(&with(task(app, id, &url), options));
         node.wait_stage(app, id, stage);
     }
+    for (id, is_done_on_202) in [("a", false), ("b", true)] {
+        let page = node.get(&format!("/ui/tasks/strict/{id}")).text();
+        assert_eq!(page.contains("counts as done"), is_done_on_202, "{page}");
+    }
 
     node.send("PUT", "/v1/apps/lenient/settings", &[], &json!({}))
         .expect(200);
