@@ -94,6 +94,11 @@ fn refused_node_kills_no_task() {
 }
 
 #[test]
+fn busy_neighbours_do_not_keep_tasks_on_a_refused_node() {
+    check_seeds(2, protection::check_refused_node_among_busy_ones);
+}
+
+#[test]
 fn retries_do_not_multiply_a_mild_overload() {
     check_seeds(2, protection::check_mild_overload);
 }

@@ -493,6 +493,54 @@ pub fn check_refused_node(case: &mut Case) -> Verdict {
     Ok(())
 }
 
+/// Lets a receiver refuse one node, while another application keeps the nodes passing work to each other.
+pub fn check_refused_node_among_busy_ones(case: &mut Case) -> Verdict {
+    let mut refused = Stream::healthy(15 * SECOND..MINUTE);
+    refused.interval = case.pick(&[200, SECOND]);
+    refused.attempts = 3;
+    refused.fault = Some(Fault {
+        failure: Failure::Status(case.pick(&[403, 502])),
+        affects: Affected::Node(1 + case.below(3)),
+        period: FOREVER,
+    });
+
+    // Either a backlog that each node offers to the others, or many retries that hang.
+    let mut neighbour = Stream::healthy(SECOND..2 * SECOND);
+    neighbour.app = 1;
+    let hosts = case.pick(&[1, 80]);
+    if hosts == 1 {
+        neighbour.batch = 2_000;
+        neighbour.latency = Latency::Fixed(8 * SECOND);
+    } else {
+        neighbour.batch = 12;
+        neighbour.timeout = 20 * SECOND;
+        neighbour.fault = Some(Fault {
+            failure: Failure::Hang,
+            affects: Affected::All,
+            period: FOREVER,
+        });
+    }
+
+    let mut workload = Workload {
+        nodes: 3,
+        ..on_one_node(refused)
+    };
+    workload.streams.extend((1..=hosts).map(|host| Stream {
+        host,
+        ..neighbour.clone()
+    }));
+    let tasks = case.run(&workload).remove(0);
+
+    let is_held_up = |task: &&TaskReport| {
+        task.stage != Stage::Done
+            || task.requests.len() > 2
+            || task.requests[0].start > task.due + SECOND
+    };
+    let held_up = tasks.iter().filter(is_held_up).count();
+    require!(held_up == 0, "{held_up} tasks were late, or refused twice");
+    Ok(())
+}
+
 /// Spreads a stream over a random number of nodes, paths and keys.
 fn spread_out(case: &mut Case, mut stream: Stream, duration: u64) -> Workload {
     let mut endpoint = None;

@@ -25,6 +25,7 @@ use crate::model::{Change, Epoch, Fence, NodeId, Seq, Time, Wait};
 use crate::state::{OpenAttempt, ShardRelease};
 use attempt_table::{AttemptPhase, AttemptTable};
 use detours::Detours;
+pub(super) use outbound::Delegation;
 use outbound::OutboundAttempts;
 use prepared_cache::PreparedCache;
 use refusals::Refusals;

@@ -17,13 +17,25 @@ use crate::raft::{LiveNode, LiveNodes, random_below};
 /// (`MAX_CONCURRENT_REQUESTS` in `src/rpc/server.rs`).
 const MAX_REMOTE_PER_NODE: usize = 256;
 
+/// Why another node is asked to execute an attempt. That it rejects one kind says nothing about the
+/// others: it may have no slot left for one target's backlog, and otherwise be idle.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Delegation {
+    /// This node is busy.
+    Offload,
+    /// The task's placement or handler requires it.
+    Placement,
+    /// The receiver may treat that node better.
+    Reroute,
+}
+
 /// Tracks the number of attempts delegated to each peer, and which peers to avoid for a while.
 #[derive(Default)]
 pub struct OutboundAttempts {
     by_node: BTreeMap<NodeId, usize>,
     /// For each node that recently rejected an attempt or did not respond, the monotonic time until
-    /// which it is sent no attempts.
-    avoid_until: BTreeMap<NodeId, Duration>,
+    /// which it is sent no attempts of that kind.
+    avoid_until: BTreeMap<(NodeId, Delegation), Duration>,
     round_robin: u64,
     /// When to check next whether queued attempts should move to other nodes, on the monotonic
     /// clock.
@@ -43,27 +55,33 @@ impl OutboundAttempts {
         }
     }
 
-    /// Stops sending attempts to `node` until `until` (monotonic clock).
-    pub fn avoid(&mut self, node: NodeId, until: Duration) {
-        self.avoid_until.insert(node, until);
+    /// Stops sending one kind of attempt to `node` until `until` (monotonic clock).
+    pub fn avoid(&mut self, node: NodeId, kind: Delegation, until: Duration) {
+        let end = self.avoid_until.entry((node, kind)).or_default();
+        *end = until.max(*end);
     }
 
-    fn utilisation(&self, node: NodeId) -> f64 {
+    pub fn avoid_entirely(&mut self, node: NodeId, until: Duration) {
+        for kind in [
+            Delegation::Offload,
+            Delegation::Placement,
+            Delegation::Reroute,
+        ] {
+            self.avoid(node, kind, until);
+        }
+    }
+
+    /// Returns the share of [`MAX_REMOTE_PER_NODE`] that is in use.
+    pub fn utilisation(&self, node: NodeId) -> f64 {
         let count = self.by_node.get(&node).copied().unwrap_or(0);
         count as f64 / MAX_REMOTE_PER_NODE as f64
     }
 
-    /// Returns whether `node` can take an attempt that need not run there, and still has room for
-    /// those that must.
-    pub fn has_spare_room(&self, node: NodeId) -> bool {
-        self.utilisation(node) < 0.5
-    }
-
-    pub fn accepts(&self, node: NodeId, monotonic: Duration) -> bool {
+    pub fn accepts(&self, node: NodeId, kind: Delegation, monotonic: Duration) -> bool {
         self.utilisation(node) < 1.0
             && self
                 .avoid_until
-                .get(&node)
+                .get(&(node, kind))
                 .is_none_or(|until| monotonic >= *until)
     }
 }
@@ -89,6 +107,12 @@ impl Core {
         // If attempts have been queued here for too long, treat this node as fully loaded, even if
         // it has free concurrency permits.
         let own = if late { 1.0 } else { own };
+        let kind = if *placement == Placement::Owner && handler.is_none() {
+            Delegation::Offload
+        } else {
+            Delegation::Placement
+        };
+
         let outbound = &self.outbound;
         let me = self.node;
         let load = |peer: &LiveNode| {
@@ -96,7 +120,7 @@ impl Core {
                 Some(own)
             } else {
                 outbound
-                    .accepts(peer.node, monotonic)
+                    .accepts(peer.node, kind, monotonic)
                     .then(|| peer.load.max(outbound.utilisation(peer.node)))
             }
         };
@@ -112,7 +136,7 @@ impl Core {
         let choice = view.choose(placement, hash, handler);
         self.outbound.round_robin += u64::from(*placement == Placement::RoundRobin);
         match choice {
-            PlacementChoice::Remote(node) if !self.outbound.accepts(node, monotonic) => {
+            PlacementChoice::Remote(node) if !self.outbound.accepts(node, kind, monotonic) => {
                 PlacementChoice::Unavailable
             }
             choice => choice,

@@ -136,6 +136,10 @@ impl Flows {
         self.gates.makes_progress(key, now)
     }
 
+    pub fn may_hang(&self, key: &FlowKey) -> bool {
+        self.gates.is_suspect(key)
+    }
+
     /// Returns whether only this node's capacity holds a flow back.
     fn waits_for_capacity(&self, key: &FlowKey, now: Duration) -> bool {
         key.limited_endpoint.is_none()

@@ -18,7 +18,7 @@ use std::time::Duration;
 use super::broadcast::{self, BroadcastPart};
 use crate::bugs::{self, Bug};
 use crate::executor::context::ExecutorContext;
-use crate::executor::core::PlacementChoice;
+use crate::executor::core::{Delegation, PlacementChoice};
 use crate::executor::flow::{AttemptRef, TargetFeedback};
 use crate::executor::local::redispatch;
 use crate::executor::metrics::AttemptResult;
@@ -28,7 +28,7 @@ use crate::executor::slot::AttemptSlot;
 use crate::model::{LogEvent, NodeId, Placement, Spec, Time, Wait};
 use crate::raft::{REMOTE_ATTEMPT_CAUSE, RemoteAttempt, RemoteResult, TargetHealth};
 
-/// After a node rejects an attempt, it is sent no further attempts for this long.
+/// After a node rejects an attempt, it is sent no further attempts of that kind for this long.
 const AVOID_AFTER_REJECTION: Duration = Duration::from_millis(200);
 /// After a node fails to respond to an attempt, it is sent no further attempts for this long. By
 /// then it has either sent a heartbeat or is known to be down. Without this pause, the retried
@@ -135,7 +135,7 @@ impl ExecutorContext {
                 tracing::debug!(seq, node, "redispatching attempt: {reason}");
                 self.metrics.count(AttemptResult::Lost);
                 let until = self.clock.steady() + AVOID_AFTER_LOSS;
-                self.lock().outbound.avoid(node, until);
+                self.lock().outbound.avoid_entirely(node, until);
                 Some((
                     redispatch((attempt.seq, attempt.fence), REMOTE_ATTEMPT_CAUSE),
                     TargetFeedback::NONE,
@@ -161,9 +161,18 @@ impl ExecutorContext {
         }
         let monotonic = self.clock.steady();
         let reference = prepared.reference;
-        let retry_at = (!reference.offloadable).then(|| self.placement_retry_at(reference));
+        let (kind, retry_at) = if reference.offloadable {
+            (Delegation::Offload, None)
+        } else {
+            (
+                Delegation::Placement,
+                Some(self.placement_retry_at(reference)),
+            )
+        };
+
         let mut core = self.lock();
-        core.outbound.avoid(node, monotonic + AVOID_AFTER_REJECTION);
+        core.outbound
+            .avoid(node, kind, monotonic + AVOID_AFTER_REJECTION);
         if retry_at.is_some() {
             // Remember here that the attempt had to wait for a node. The node that finally executes
             // it cannot report that, because it measures only from when it accepts the attempt.

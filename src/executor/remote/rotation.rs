@@ -13,6 +13,11 @@ use crate::executor::pushback::Pushback;
 use crate::executor::slot::AttemptSlot;
 use crate::model::{LogEvent, NodeId, Placement};
 
+/// Retries may use this share of the room on another node. The rest is for attempts that must run there.
+const RETRY_ROOM: f64 = 0.5;
+/// The same for retries that have a reason to leave this node, and will not hang.
+const SUSPECTED_RETRY_ROOM: f64 = 0.9;
+
 impl ExecutorContext {
     /// Returns whether any node may send the attempt, although its own node can connect.
     pub fn may_rotate(&self, prepared: &PreparedAttempt, routing: Routing) -> bool {
@@ -94,9 +99,14 @@ impl AttemptRoute<'_> {
         nodes.rotate_left(turn);
 
         let core = self.context.lock();
+        let room = if core.refusals.is_suspected(self.key) && !core.flows.may_hang(self.key) {
+            SUSPECTED_RETRY_ROOM
+        } else {
+            RETRY_ROOM
+        };
         let others = nodes.into_iter().take_while(|node| *node != me);
         others
-            .filter(|node| core.outbound.has_spare_room(*node))
+            .filter(|node| core.outbound.utilisation(*node) < room)
             .collect()
     }
 

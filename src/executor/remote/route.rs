@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use crate::bugs::{self, Bug};
 use crate::executor::context::ExecutorContext;
-use crate::executor::core::PlacementChoice;
+use crate::executor::core::{Delegation, PlacementChoice};
 use crate::executor::delivery::{DeliveryFailure, FailureKind};
 use crate::executor::flow::{AttemptRef, FlowKey, TargetFeedback};
 use crate::executor::local::{UNSENT_CAUSE, redispatch};
@@ -307,7 +307,8 @@ impl AttemptRoute<'_> {
         }
         let lease_end = {
             let mut core = context.lock();
-            if !core.outbound.accepts(node, context.clock.steady()) {
+            let now = context.clock.steady();
+            if !core.outbound.accepts(node, Delegation::Reroute, now) {
                 return None;
             }
             core.outbound.add(node);

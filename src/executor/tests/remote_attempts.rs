@@ -421,6 +421,43 @@ async fn overloaded_node_offloads_queued_attempts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn node_that_rejects_a_backlog_still_gets_placed_attempts() {
+    let mut fixture = ExecutorFixture::new(Settings {
+        per_target: 1,
+        ..settings()
+    });
+    let peer = FakePeer::new(|_, attempt| match attempt.seq {
+        Seq(3) => done(attempt),
+        _ => RemoteResult::Rejected("busy".into()),
+    });
+    fixture
+        .executor
+        .set_remote_nodes(Arc::new(FakeCluster(peer.clone())));
+
+    (1..=2).for_each(|seq| fixture.trigger(seq, START, "http://slow/"));
+    until(|| fixture.queued() == 1 && fixture.delivery.started().len() == 1).await;
+    fixture.set_wall(START.plus(Span::seconds(5)));
+    until(|| {
+        let was_asked = !peer.requests().is_empty();
+        if !was_asked && fixture.queued() == 1 {
+            fixture.clock.advance(Duration::from_millis(10));
+            fixture.renew();
+        }
+        was_asked && fixture.queued() == 1
+    })
+    .await;
+
+    let placed = Spec {
+        placement: Some(Placement::Leader),
+        ..spec("http://a/")
+    };
+    let change = fixture.state.trigger(3, fence(1, 1), START, &placed);
+    fixture.executor.on_changes(&[change]);
+    let event = fixture.outcome().await;
+    assert!(matches!(event, LogEvent::Done(done) if done.node == OTHER));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn broadcast_yields_one_merged_outcome() {
     let (mut fixture, fake) = fixture_with_peer("broadcast", |_, attempt| done(attempt));
     fixture.trigger(1, START, "http://a/");
