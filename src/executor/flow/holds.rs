@@ -78,7 +78,7 @@ impl Flows {
                 format!(
                     "the receiver has turned many requests away, so it gets {rate:.0} a second"
                 ),
-                "Raise the receiver's limit.",
+                "Raise the receiver's limit, or stay below it with `horolog endpoint set --rate`.",
             ),
             (GateKind::Throttle, Some(Allowance::InFlight(limit))) => (
                 format!("most requests timed out, so the receiver gets {limit} at a time"),

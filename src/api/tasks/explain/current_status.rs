@@ -88,7 +88,10 @@ pub fn describe_current_status(task: &Task, now: Time, is_paused: bool) -> Optio
             } else {
                 "the task is retried"
             };
-            format!("The receiver must report the outcome by {at}; otherwise {next}.")
+            format!(
+                "The receiver must report the outcome by {at}; otherwise {next}. If it never reports \
+                 outcomes, use `horolog app settings --done-on-202`."
+            )
         }
         Stage::Done | Stage::Dead | Stage::Cancelled => return None,
     };
