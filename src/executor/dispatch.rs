@@ -225,7 +225,7 @@ impl ExecutorContext {
             prepared.handler(),
         );
         let threshold = (self.settings.placement_threshold, false);
-        match core.choose(query, view, threshold, monotonic) {
+        match core.choose(query, Some(&prepared.key.app), view, threshold, monotonic) {
             PlacementChoice::Local => run_locally(core, prepared, permit),
             PlacementChoice::Unavailable if offloadable => run_locally(core, prepared, permit),
             PlacementChoice::Unavailable if !self.is_past_deadline(prepared.reference) => {
@@ -263,7 +263,7 @@ impl ExecutorContext {
         permit: Option<DeliveryPermit>,
     ) -> (Box<PreparedAttempt>, AttemptSlot) {
         for node in choice.nodes() {
-            core.outbound.add(*node);
+            core.outbound.add(*node, &prepared.key.app);
         }
         core.dispatch_requested |= permit.is_some();
         let permit = permit.map(|permit| core.flows.convert_to_outbound(permit));
@@ -301,7 +301,7 @@ impl ExecutorContext {
         let mut candidates = core.flows.offload_candidates(monotonic);
         while offloaded.len() < LOOKUP_BATCH_SIZE {
             let query = (&Placement::Owner, 0, None);
-            let choice = core.choose(query, &view, (threshold, is_late), monotonic);
+            let choice = core.choose(query, None, &view, (threshold, is_late), monotonic);
             let PlacementChoice::Remote(node) = choice else {
                 break;
             };
@@ -310,15 +310,15 @@ impl ExecutorContext {
             };
             // Add the attempt to the chosen node's load right away, so that it is taken into
             // account when choosing a node for the next attempt.
-            core.outbound.add(node);
-            offloaded.push((node, (Some(key), reference)));
+            core.outbound.add(node, &key.app);
+            offloaded.push(((node, key.app.clone()), (Some(key), reference)));
         }
         drop(core);
-        let (nodes, requests): (Vec<NodeId>, Vec<_>) = offloaded.into_iter().unzip();
+        let (nodes, requests): (Vec<(NodeId, _)>, Vec<_>) = offloaded.into_iter().unzip();
         let found = self.prepare(requests);
         let mut core = self.lock();
-        nodes.iter().for_each(|node| core.outbound.remove(*node));
-        for (node, found) in nodes.into_iter().zip(found) {
+        for ((node, app), found) in nodes.into_iter().zip(found) {
+            core.outbound.remove(node, &app);
             match found {
                 Ok(prepared) => {
                     placed.push(self.assign_remote(

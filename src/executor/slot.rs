@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::AttemptId;
 use super::context::ExecutorContext;
 use super::core::PlacementChoice;
-use super::flow::{DeliveryPermit, FlowKey, TargetFeedback};
+use super::flow::{App, DeliveryPermit, FlowKey, TargetFeedback};
 use super::prepared_attempt::PreparedAttempt;
 
 /// RAII guard for the capacity that an attempt occupies: its concurrency permit, and its count in
@@ -13,6 +13,7 @@ use super::prepared_attempt::PreparedAttempt;
 pub(super) struct AttemptSlot {
     pub(super) context: Arc<ExecutorContext>,
     pub(super) id: AttemptId,
+    app: App,
     pub choice: PlacementChoice,
     /// This node's concurrency permit for the attempt, or `None` if the attempt was moved from its
     /// queue to another node without taking one.
@@ -33,6 +34,7 @@ impl AttemptSlot {
         AttemptSlot {
             context: context.clone(),
             id: prepared.reference.id,
+            app: prepared.key.app.clone(),
             choice,
             permit: grant.map(|grant| (prepared.key.clone(), grant)),
             feedback: TargetFeedback::NONE,
@@ -54,7 +56,7 @@ impl Drop for AttemptSlot {
         let monotonic = self.context.clock.steady();
         let mut core = self.context.lock();
         for node in self.choice.nodes() {
-            core.outbound.remove(*node);
+            core.outbound.remove(*node, &self.app);
         }
         if self.started {
             core.attempts.mark_finished(self.id, monotonic);

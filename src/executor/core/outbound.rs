@@ -1,14 +1,14 @@
 //! Bookkeeping for attempts that other nodes execute for this one: counts them per node, chooses a
 //! node by load, and requeues attempts that a node rejects.
 
-use std::collections::BTreeMap;
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::time::Duration;
 
 use super::attempt_table::AttemptPhase;
 use super::placement::{PlacementChoice, PlacementContext};
 use super::{AttemptRef, Core, FlowKey};
 use crate::bugs::{self, Bug};
-use crate::executor::flow::FlowHash;
+use crate::executor::flow::{App, FlowHash};
 use crate::model::{NodeId, Placement, Time};
 use crate::raft::{LiveNode, LiveNodes, random_below};
 
@@ -16,6 +16,9 @@ use crate::raft::{LiveNode, LiveNodes, random_below};
 /// time. It is half of the 512 concurrent requests that a connection between nodes allows
 /// (`MAX_CONCURRENT_REQUESTS` in `src/rpc/server.rs`).
 const MAX_REMOTE_PER_NODE: usize = 256;
+/// An application may hold this multiple of the room that is still free on a node, so that others
+/// always find some.
+const APP_SHARE_OF_FREE: f64 = 7.0;
 
 /// Why another node is asked to execute an attempt. That it rejects one kind says nothing about the
 /// others: it may have no slot left for one target's backlog, and otherwise be idle.
@@ -33,6 +36,7 @@ pub enum Delegation {
 #[derive(Default)]
 pub struct OutboundAttempts {
     by_node: BTreeMap<NodeId, usize>,
+    by_app: BTreeMap<(NodeId, App), usize>,
     /// For each node that recently rejected an attempt or did not respond, the monotonic time until
     /// which it is sent no attempts of that kind.
     avoid_until: BTreeMap<(NodeId, Delegation), Duration>,
@@ -44,12 +48,19 @@ pub struct OutboundAttempts {
 
 impl OutboundAttempts {
     /// Records that `node` is executing one more attempt for this node.
-    pub fn add(&mut self, node: NodeId) {
+    pub fn add(&mut self, node: NodeId, app: &App) {
+        *self.by_app.entry((node, app.clone())).or_default() += 1;
         *self.by_node.entry(node).or_default() += 1;
     }
 
     /// Records that `node` is no longer executing one of this node's attempts.
-    pub fn remove(&mut self, node: NodeId) {
+    pub fn remove(&mut self, node: NodeId, app: &App) {
+        if let Entry::Occupied(mut count) = self.by_app.entry((node, app.clone())) {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
+        }
         if let Some(count) = self.by_node.get_mut(&node) {
             *count = count.saturating_sub(1);
         }
@@ -77,8 +88,23 @@ impl OutboundAttempts {
         count as f64 / MAX_REMOTE_PER_NODE as f64
     }
 
-    pub fn accepts(&self, node: NodeId, kind: Delegation, monotonic: Duration) -> bool {
+    /// Returns whether `app` holds less on `node` than `share` times the room that is still free.
+    pub fn is_below_share(&self, node: NodeId, app: &App, share: f64) -> bool {
+        let held = self.by_app.get(&(node, app.clone())).copied().unwrap_or(0);
+        let free = (1.0 - self.utilisation(node)) * MAX_REMOTE_PER_NODE as f64;
+        (held as f64) < share * free
+    }
+
+    /// `app` is `None` if the attempt has yet to be chosen.
+    pub fn accepts(
+        &self,
+        node: NodeId,
+        kind: Delegation,
+        app: Option<&App>,
+        monotonic: Duration,
+    ) -> bool {
         self.utilisation(node) < 1.0
+            && app.is_none_or(|app| self.is_below_share(node, app, APP_SHARE_OF_FREE))
             && self
                 .avoid_until
                 .get(&(node, kind))
@@ -99,6 +125,7 @@ impl Core {
     pub fn choose(
         &mut self,
         (placement, hash, handler): (&Placement, u64, Option<&str>),
+        app: Option<&App>,
         cluster: &LiveNodes,
         (threshold, late): (f64, bool),
         monotonic: Duration,
@@ -120,7 +147,7 @@ impl Core {
                 Some(own)
             } else {
                 outbound
-                    .accepts(peer.node, kind, monotonic)
+                    .accepts(peer.node, kind, app, monotonic)
                     .then(|| peer.load.max(outbound.utilisation(peer.node)))
             }
         };
@@ -136,7 +163,7 @@ impl Core {
         let choice = view.choose(placement, hash, handler);
         self.outbound.round_robin += u64::from(*placement == Placement::RoundRobin);
         match choice {
-            PlacementChoice::Remote(node) if !self.outbound.accepts(node, kind, monotonic) => {
+            PlacementChoice::Remote(node) if !self.outbound.accepts(node, kind, app, monotonic) => {
                 PlacementChoice::Unavailable
             }
             choice => choice,

@@ -15,8 +15,9 @@ use crate::model::{LogEvent, NodeId, Placement};
 
 /// Retries may use this share of the room on another node. The rest is for attempts that must run there.
 const RETRY_ROOM: f64 = 0.5;
-/// The same for retries that have a reason to leave this node, and will not hang.
-const SUSPECTED_RETRY_ROOM: f64 = 0.9;
+/// Those that have a reason to leave this node may use more. If they may hang, their application gets
+/// only this share of the room that is still free.
+const HANGING_SHARE_OF_FREE: f64 = 0.25;
 
 impl ExecutorContext {
     /// Returns whether any node may send the attempt, although its own node can connect.
@@ -99,15 +100,17 @@ impl AttemptRoute<'_> {
         nodes.rotate_left(turn);
 
         let core = self.context.lock();
-        let room = if core.refusals.is_suspected(self.key) && !core.flows.may_hang(self.key) {
-            SUSPECTED_RETRY_ROOM
-        } else {
-            RETRY_ROOM
+        let is_suspected = core.refusals.is_suspected(self.key);
+        let may_hang = core.flows.may_hang(self.key);
+        let has_room = |node: &NodeId| {
+            let outbound = &core.outbound;
+            let holds_little = outbound.is_below_share(*node, &self.key.app, HANGING_SHARE_OF_FREE);
+            outbound.utilisation(*node) < RETRY_ROOM
+                || (is_suspected && (holds_little || !may_hang))
         };
+
         let others = nodes.into_iter().take_while(|node| *node != me);
-        others
-            .filter(|node| core.outbound.utilisation(*node) < room)
-            .collect()
+        others.filter(has_room).collect()
     }
 
     /// Records which node has sent the attempt, and how it fared.

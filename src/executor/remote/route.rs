@@ -305,19 +305,24 @@ impl AttemptRoute<'_> {
             let sent = context.execute(self.read()?, self.start, self.routing.connect_timeout());
             return Some(sent.await.into());
         }
+
+        let app = &self.key.app;
         let lease_end = {
             let mut core = context.lock();
             let now = context.clock.steady();
-            if !core.outbound.accepts(node, Delegation::Reroute, now) {
+            if !core
+                .outbound
+                .accepts(node, Delegation::Reroute, Some(app), now)
+            {
                 return None;
             }
-            core.outbound.add(node);
+            core.outbound.add(node, app);
             core.attempts.set_remote_executor(self.reference.id, node);
             core.lease_expiry()
         };
         let request = context.remote_request(prepared, lease_end, slot);
         let result = context.send_to_node(node, request).await;
-        context.lock().outbound.remove(node);
+        context.lock().outbound.remove(node, app);
         let (event, feedback) = result?;
         let event = context.with_queue_delay(event, self.reference, self.start.1);
         Some(RouteTry::Ended(event, feedback))
