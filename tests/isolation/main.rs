@@ -182,3 +182,8 @@ fn applications_do_not_share_a_rate_limit() {
 fn dispersed_overload_is_throttled() {
     check_seeds(1, protection::check_dispersed_overload);
 }
+
+#[test]
+fn nodes_settle_near_a_shared_rate_limit() {
+    check_seeds(1, protection::check_rate_limit_settles);
+}

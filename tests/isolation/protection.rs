@@ -365,6 +365,31 @@ pub fn check_low_rate_limit(case: &mut Case) -> Verdict {
     Ok(())
 }
 
+/// Sends a backlog to a receiver whose rate limit leaves each node only a few requests a second. While
+/// the nodes exceed it, the receiver rejects its other clients too.
+pub fn check_rate_limit_settles(case: &mut Case) -> Verdict {
+    let per_second = case.pick(&[5, 6, 10]);
+    let mut stream = Stream::healthy(SECOND + case.below(10 * SECOND)..3 * MINUTE);
+    (stream.interval, stream.batch) = (3 * MINUTE, 250 * per_second);
+    stream.latency = Latency::Uniform(case.pick(&[10, 100]));
+    stream.capacity = Some(Capacity::Rate {
+        per_second,
+        status: 429,
+    });
+    let workload = Workload {
+        nodes: 3,
+        ..on_one_node(stream)
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let rate = request_rate(&tasks, 15 * SECOND..3 * MINUTE);
+    require!(
+        rate <= 1.35 * per_second as f64,
+        "the receiver got {rate:.1} requests a second"
+    );
+    Ok(())
+}
+
 /// Floods a small receiver on so many paths and nodes that none of them sees many errors.
 pub fn check_dispersed_overload(case: &mut Case) -> Verdict {
     let mut stream = Stream::healthy(SECOND + case.below(10 * SECOND)..100 * SECOND);
@@ -498,28 +523,36 @@ pub fn check_refused_node_among_busy_ones(case: &mut Case) -> Verdict {
     let mut refused = Stream::healthy(15 * SECOND..MINUTE);
     refused.interval = case.pick(&[200, SECOND]);
     refused.attempts = 3;
+    let on_refused_node = Affected::Node(1 + case.below(3));
     refused.fault = Some(Fault {
         failure: Failure::Status(case.pick(&[403, 502])),
-        affects: Affected::Node(1 + case.below(3)),
+        affects: on_refused_node,
         period: FOREVER,
     });
 
-    // Either a backlog that each node offers to the others, or many retries that hang.
-    let mut neighbour = Stream::healthy(SECOND..2 * SECOND);
-    neighbour.app = 1;
-    let hosts = case.pick(&[1, 80]);
-    if hosts == 1 {
-        neighbour.batch = 2_000;
-        neighbour.latency = Latency::Fixed(8 * SECOND);
-    } else {
-        neighbour.batch = 12;
-        neighbour.timeout = 20 * SECOND;
-        neighbour.fault = Some(Fault {
-            failure: Failure::Hang,
-            affects: Affected::All,
+    // A backlog that each node offers to the others, retries that hang or are slow, or more refused tasks.
+    let (hosts, batch, fault) = case.pick(&[
+        (1, 2_000, None),
+        (80, 12, Some((Failure::Hang, Affected::All))),
+        (
+            80,
+            20,
+            Some((Failure::Status(503), Affected::FirstAttempts)),
+        ),
+        (12, 150, Some((Failure::Status(403), on_refused_node))),
+    ]);
+    let neighbour = Stream {
+        app: 1,
+        batch,
+        latency: Latency::Fixed(case.pick(&[8, 19]) * SECOND),
+        timeout: 20 * SECOND,
+        fault: fault.map(|(failure, affects)| Fault {
+            failure,
+            affects,
             period: FOREVER,
-        });
-    }
+        }),
+        ..Stream::healthy(SECOND..2 * SECOND)
+    };
 
     let mut workload = Workload {
         nodes: 3,

@@ -60,6 +60,10 @@ impl RateLimiter {
         self.next = self.next.max(now) + spacing.interval;
     }
 
+    pub fn postpone(&mut self, delay: Duration) {
+        self.next += delay;
+    }
+
     /// Undoes a [`RateLimiter::take`] for which nothing was sent.
     pub fn refund(&mut self, spacing: RateSpacing) {
         self.next = self.next.saturating_sub(spacing.interval);

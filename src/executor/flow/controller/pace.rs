@@ -7,6 +7,8 @@
 //! therefore measured in a *lull*, at a rate below what the receiver has been accepting, and is
 //! expected in the other rounds. Lulls follow the wall clock, so that all nodes and scopes have them
 //! together. Otherwise each would mistake the others' load for chance, and none would yield.
+//!
+//! A receiver's 429s also hit its other clients, so its limit is approached with more care.
 
 use std::time::Duration;
 
@@ -14,6 +16,7 @@ use super::{Admission, Observation};
 use crate::bugs::{self, Bug};
 use crate::executor::flow::rate_limiter::{RateLimiter, RateSpacing};
 use crate::executor::flow::target_feedback::Signal;
+use crate::raft::random_below;
 
 /// The bounds of the rate, per second.
 const RATE_MIN: f64 = 1.0;
@@ -43,8 +46,22 @@ const GROWTH_STEPS_MAX: usize = 8;
 /// For this long after a rejection, a rate grows only if it is used.
 const CAUTIOUS_FOR: Duration = Duration::from_secs(20);
 
+/// For this long, a delivery that the rate does not cover may be the reason for a 429.
+const UNPACED_MATTER_FOR: Duration = Duration::from_secs(5);
+/// After a 429, the first few good rounds need several requests each, so that a low rate grows slowly.
+const CAREFUL_ROUNDS: usize = 2;
+const CAREFUL_ROUND_SENT: f64 = 4.0;
+/// A 429 delays the next request by a random time of up to this many intervals, and at most this long.
+/// Otherwise a slow node could keep arriving just after a faster one has taken the receiver's token.
+const JITTER_INTERVALS: f64 = 2.0;
+const JITTER_MAX: Duration = Duration::from_millis(500);
+/// 429s are not put down to chance for this long after that has proved wrong, and half as long at first.
+const RATE_LIMIT_BELIEVED_FOR: Duration = Duration::from_secs(60);
+
 /// Each period begins with a lull.
 const LULL_PERIOD_MS: u64 = 10_000;
+/// Lulls waste part of a quota, and 429s are seldom due to chance.
+const RATE_LIMITED_LULL_PERIOD_MS: u64 = 3 * LULL_PERIOD_MS;
 const LULL_MS: u64 = 2_000;
 /// The rate in a lull, as a share of the accepted rate.
 const LULL_RATE: f64 = 0.8;
@@ -91,6 +108,7 @@ pub(super) struct Pace {
     unpaced_rejected: f64,
     /// How many rounds in a row those have outnumbered.
     crowded_rounds: u32,
+    last_unpaced_end: Duration,
     round_start: Duration,
     good_rounds: usize,
     /// The previous round, if it has led to a sharp cut.
@@ -105,6 +123,7 @@ pub(super) struct Pace {
     no_lull_before: Duration,
     /// Whether the latest rejection was a 429.
     is_rate_limited: bool,
+    rate_limit_believed_until: Duration,
     last_rejection: Duration,
     since: Duration,
     /// The wall clock minus the monotonic clock, in milliseconds.
@@ -120,6 +139,7 @@ impl Pace {
             round: Sample::default(),
             unpaced_rejected: 0.0,
             crowded_rounds: 0,
+            last_unpaced_end: rejected.now,
             round_start: rejected.now,
             // The first estimate may be far too low.
             good_rounds: GROWTH.len() / 2,
@@ -132,6 +152,7 @@ impl Pace {
             // At first, other nodes may still be sending at full speed.
             no_lull_before: rejected.now + Duration::from_millis(LULL_MS),
             is_rate_limited: false,
+            rate_limit_believed_until: rejected.now + RATE_LIMIT_BELIEVED_FOR / 2,
             last_rejection: rejected.now,
             since: rejected.now,
             clock_offset: rejected
@@ -161,8 +182,13 @@ impl Pace {
     }
 
     fn is_lull(&self, time: Duration) -> bool {
+        let period = if self.is_rate_limited && self.expected_share == 1.0 {
+            RATE_LIMITED_LULL_PERIOD_MS
+        } else {
+            LULL_PERIOD_MS
+        };
         time >= self.no_lull_before
-            && self.clock_offset.wrapping_add(time.as_millis() as u64) % LULL_PERIOD_MS < LULL_MS
+            && self.clock_offset.wrapping_add(time.as_millis() as u64) % period < LULL_MS
     }
 
     fn is_slowed_for_lull(&self) -> bool {
@@ -185,10 +211,7 @@ impl Pace {
         if self.is_in_lull && !self.is_lull(now) {
             self.end_lull(now);
         }
-        let expected = self.round.sent * self.expected_share;
-        let is_round_over = expected.max(self.round.accepted()) >= ROUND_ACCEPTED
-            && now >= self.round_start + ROUND_TIME;
-        if is_round_over && !self.is_slowed_for_lull() {
+        if self.is_round_over(now) && !self.is_slowed_for_lull() {
             self.end_round(now);
         }
 
@@ -203,12 +226,35 @@ impl Pace {
         self.lulls.sent += f64::from(self.is_in_lull);
     }
 
+    fn is_round_over(&self, now: Duration) -> bool {
+        let is_too_small = self.is_at_rate_limit(now)
+            && self.good_rounds < CAREFUL_ROUNDS
+            && self.round.rejected == 0.0
+            && self.round.sent < CAREFUL_ROUND_SENT;
+        let expected = self.round.sent * self.expected_share;
+
+        !is_too_small
+            && expected.max(self.round.accepted()) >= ROUND_ACCEPTED
+            && now >= self.round_start + ROUND_TIME
+    }
+
+    /// Returns whether the rejections are 429s that only the paced deliveries can have caused.
+    fn causes_rate_limit(&self, now: Duration) -> bool {
+        self.is_rate_limited && now >= self.last_unpaced_end + UNPACED_MATTER_FOR
+    }
+
+    /// Returns whether, besides, they are not put down to chance.
+    fn is_at_rate_limit(&self, now: Duration) -> bool {
+        self.causes_rate_limit(now) && self.expected_share == 1.0
+    }
+
     pub fn on_unpaced_end(&mut self, seen: &Observation) {
         // The first estimate of the rate has missed the successes that were still in flight.
         let last_second = self.since.saturating_sub(ROUND_TIME)..=self.since;
         if seen.signal == Signal::Success && last_second.contains(&seen.started()) {
             self.rate += 1.0;
         }
+        self.last_unpaced_end = seen.now;
         self.unpaced_rejected += f64::from(seen.signal.is_overload());
     }
 
@@ -227,6 +273,12 @@ impl Pace {
             self.last_rejection = seen.now;
             self.round.rejected += 1.0;
             self.lulls.rejected += in_lull;
+            if self.is_at_rate_limit(seen.now) {
+                let longest = JITTER_MAX.min(Duration::from_secs_f64(JITTER_INTERVALS / self.rate));
+                self.limiter
+                    .postpone(longest * random_below(100) as u32 / 100);
+            }
+
             let expected = self.round.sent * self.expected_share;
             if expected - 2.0 * self.round.accepted() >= EARLY_REJECTIONS {
                 self.end_round(seen.now);
@@ -270,10 +322,17 @@ impl Pace {
         };
     }
 
-    /// Revises the expected share after a round that has fallen far short of it.
+    /// Revises the expected share if the rounds fall short of it.
     fn learn_from_round(&mut self, round: Sample, now: Duration) {
         self.since_lull.sent += round.sent;
         self.since_lull.rejected += round.rejected;
+        if self.causes_rate_limit(now)
+            && self.expected_share < 1.0
+            && self.since_lull.falls_short_of(self.expected_share)
+        {
+            self.expected_share = 1.0;
+            self.rate_limit_believed_until = now + RATE_LIMIT_BELIEVED_FOR;
+        }
 
         let share = round.accepted_share();
         let before_cut = self.before_cut.take();
@@ -295,7 +354,7 @@ impl Pace {
         if is_new && may_be_chance && was_cut_in_vain {
             // A sharp cut that has not helped stands in for the first lull.
             self.lulls = round;
-            self.learn_from_lulls();
+            self.learn_from_lulls(now);
         } else if self.expected_share < 1.0 && is_beyond_chance {
             // The rejections have grown with the load, so those in the lulls were probably due to it too.
             self.lulls = Sample::default();
@@ -342,15 +401,16 @@ impl Pace {
             self.round = Sample::default();
             self.round_start = now;
         }
-        self.learn_from_lulls();
+        self.learn_from_lulls(now);
     }
 
-    fn learn_from_lulls(&mut self) {
+    fn learn_from_lulls(&mut self, now: Duration) {
         // The lowest rates of all nodes together can exceed a limit, so frequent 429s are believed.
         let share = self.lulls.accepted_share();
+        let is_believed = self.causes_rate_limit(now) && now < self.rate_limit_believed_until;
         let is_load = self.lulls.accepted() < 0.1
             || (self.is_rate_limited
-                && share < RATE_LIMITED_SHARE_MIN
+                && (share < RATE_LIMITED_SHARE_MIN || is_believed)
                 && !bugs::on(Bug::RateLimitTakenForChance));
 
         // Err on the low side, because too high an estimate drives the rate down again.
