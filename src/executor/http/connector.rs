@@ -87,8 +87,13 @@ fn destination(uri: &http::Uri) -> (&str, u16, bool) {
 }
 
 /// A hyper connector that enforces the SSRF guard and handles proxies and TLS.
+///
+/// hyper clones it several times for each request, so it is a single pointer.
 #[derive(Clone)]
-pub struct Connector {
+pub struct Connector(Arc<Dialer>);
+
+#[derive(Clone)]
+struct Dialer {
     guard: Arc<Guard>,
     resolver: Resolver,
     trust: Arc<TrustStore>,
@@ -101,7 +106,7 @@ pub struct Connector {
 
 impl Connector {
     pub fn new(guard: Guard, trust: Arc<TrustStore>, proxy: Option<Arc<Proxy>>) -> Connector {
-        Connector {
+        Connector(Arc::new(Dialer {
             guard: Arc::new(guard),
             resolver: Resolver::default(),
             trust,
@@ -110,49 +115,54 @@ impl Connector {
             has_ack_deadline: Arc::default(),
             streams: StreamLimit::default(),
             has_idle_timeout: false,
-        }
+        }))
     }
 
     /// Makes connections refuse a request after their idle timeout. The caller must then resend it.
     pub(super) fn with_idle_timeout(self) -> Connector {
-        Connector {
+        Connector(Arc::new(Dialer {
             has_idle_timeout: true,
-            ..self
-        }
+            ..Dialer::clone(&self.0)
+        }))
     }
 
     /// Returns a connector that presents this certificate to servers that ask for one.
     pub(super) fn with_client_certificate(&self, identity: CertifiedKey) -> Connector {
-        Connector {
+        Connector(Arc::new(Dialer {
             client_certificate: Some(Arc::new(identity.into())),
-            ..self.clone()
-        }
+            ..Dialer::clone(&self.0)
+        }))
     }
 
     /// Returns a connector that records in `streams` what its connections allow.
     pub(super) fn reporting_to(&self, streams: StreamLimit) -> Connector {
-        Connector {
+        Connector(Arc::new(Dialer {
             streams,
-            ..self.clone()
-        }
+            ..Dialer::clone(&self.0)
+        }))
     }
 
     /// Gives new connections an [`AckDeadline`], which helps only if another node can take over.
     pub(super) fn enable_ack_deadline(&self) {
-        self.has_ack_deadline.store(true, Ordering::Relaxed);
+        self.0.has_ack_deadline.store(true, Ordering::Relaxed);
     }
 
     /// Opens and closes a TCP connection to the host of `uri`, or to its proxy.
     pub(super) async fn probe(&self, uri: &http::Uri) -> Result<(), ConnectError> {
         let (host, port, _) = destination(uri);
-        match self.proxy.as_ref().filter(|proxy| proxy.applies_to(host)) {
-            Some(proxy) => self.connect_to_proxy(proxy).await?,
-            None => connect_to_any(&self.allowed_addresses(host).await?, port).await?,
+        match self.0.proxy.as_ref().filter(|proxy| proxy.applies_to(host)) {
+            Some(proxy) => self.0.connect_to_proxy(proxy).await?,
+            None => connect_to_any(&self.0.allowed_addresses(host).await?, port).await?,
         };
         Ok(())
     }
+}
 
-    async fn connect(self, uri: http::Uri) -> Result<TokioIo<ConnectorStream>, ConnectError> {
+impl Dialer {
+    async fn connect(
+        self: Arc<Self>,
+        uri: http::Uri,
+    ) -> Result<TokioIo<ConnectorStream>, ConnectError> {
         let (host, port, tls) = destination(&uri);
         let proxy = self.proxy.as_ref().filter(|proxy| proxy.applies_to(host));
         let stream = match proxy {
@@ -313,7 +323,7 @@ impl tower::Service<http::Uri> for Connector {
 
     fn call(&mut self, uri: http::Uri) -> Self::Future {
         let connecting: Pin<Box<dyn Future<Output = _> + Send>> =
-            Box::pin(self.clone().connect(uri));
+            Box::pin(self.0.clone().connect(uri));
         connecting
     }
 }
@@ -323,14 +333,15 @@ mod tests {
     use super::*;
 
     /// Returns a connector that resolves every name to `addresses`, except `nobody`, which fails.
-    fn connector(addresses: &[&str]) -> Connector {
+    fn connector(addresses: &[&str]) -> Dialer {
         let found: Arc<[IpAddr]> = addresses.iter().map(|ip| ip.parse().unwrap()).collect();
-        Connector {
+        let plain = Connector::new(Guard::default(), TrustStore::new("", None).into(), None);
+        Dialer {
             resolver: Resolver::with_lookup(move |host| match host {
                 "nobody" => Err(io::Error::other("no such name")),
                 _ => Ok(found.clone()),
             }),
-            ..Connector::new(Guard::default(), TrustStore::new("", None).into(), None)
+            ..Dialer::clone(&plain.0)
         }
     }
 

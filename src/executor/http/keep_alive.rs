@@ -101,6 +101,10 @@ impl KeepAlive {
 
     fn closes_early(&self, uri: &Uri) -> bool {
         let closes = self.early_closes.lock();
+        if closes.is_empty() {
+            return false;
+        }
+
         let last = origin_of(uri).and_then(|origin| closes.get(&origin));
         last.is_some_and(|at| at.elapsed() < MEMORY)
     }

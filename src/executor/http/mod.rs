@@ -32,6 +32,7 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::TryFutureExt;
 use futures::future::BoxFuture;
 use http::StatusCode;
 use http::header::HeaderValue;
@@ -142,13 +143,8 @@ impl HttpDelivery {
 
 impl Delivery for HttpDelivery {
     fn deliver(&self, call: DeliveryRequest) -> BoxFuture<'static, DeliveryResult> {
-        let transport = self.transport.clone();
-        Box::pin(async move {
-            transport
-                .deliver(call, None)
-                .await
-                .unwrap_or_else(DeliveryResult::from)
-        })
+        let delivery = self.transport.clone().deliver(call, None);
+        Box::pin(delivery.unwrap_or_else(DeliveryResult::from))
     }
 
     fn deliver_or_give_up(

@@ -1,11 +1,11 @@
 //! Builds and signs the HTTP request of a delivery.
 
-use std::fmt::{Display, Write as _};
+use std::io::Write as _;
 use std::ops::Range;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use http::header::{
     CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue, PROXY_AUTHORIZATION, USER_AGENT,
 };
@@ -16,7 +16,7 @@ use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use super::proxy::Proxy;
 use crate::executor::delivery::DeliveryRequest;
 use crate::executor::signing::{Keyring, KeyringError};
-use crate::model::Body;
+use crate::model::{Body, Time};
 
 /// The headers that every request has, in the order of [`RequestContent::header_values`].
 static HEADER_NAMES: [HeaderName; 8] = [
@@ -32,7 +32,7 @@ static HEADER_NAMES: [HeaderName; 8] = [
 /// The usual number of further headers: the content type and length, the user agent and the host.
 /// One more, because hyper grows a full map even to look a header up.
 const STANDARD_HEADERS: usize = 5;
-/// Enough for the values of [`HEADER_NAMES`], apart from the application and the task id.
+/// Enough for the content length and the values of [`HEADER_NAMES`], apart from the application and the task id.
 const HEADER_VALUES_BYTES: usize = 160;
 
 /// The parts of a request that stay the same if it is resent. They share one allocation, because
@@ -40,6 +40,7 @@ const HEADER_VALUES_BYTES: usize = 160;
 pub(super) struct RequestContent {
     bytes: Bytes,
     url: Range<usize>,
+    content_length: Range<usize>,
     body: Range<usize>,
     header_values: [Range<usize>; HEADER_NAMES.len()],
     signatures: Option<String>,
@@ -60,31 +61,27 @@ impl RequestContent {
             Body::Bytes(bytes) => &bytes[..],
         };
         let length = url.len() + body.len() + key.app.len() + key.id.len() + HEADER_VALUES_BYTES;
-        let mut bytes = BytesMut::with_capacity(length);
-        bytes.extend_from_slice(body);
-        let mut append = |value: &dyn Display| {
-            let start = bytes.len();
-            // Writing to memory cannot fail.
-            let _ = write!(bytes, "{value}");
-            start..bytes.len()
-        };
-        let url = append(&url);
+        let mut buffer = Buffer(Vec::with_capacity(length));
+
         let header_values = [
-            append(&WebhookId(call)),
-            append(&(call.started.0 / 1000)),
-            append(&key.app),
-            append(&key.id),
-            append(&call.fence.attempt),
-            append(&call.due),
-            append(&call.fence.number()),
-            append(&call.node),
+            buffer.push_webhook_id(call),
+            buffer.push_number(call.started.0 / 1000),
+            buffer.push(&*key.app),
+            buffer.push(&*key.id),
+            buffer.push_number(call.fence.attempt),
+            buffer.push_time(call.due),
+            buffer.push_number(call.fence.number()),
+            buffer.push_number(call.node),
         ];
-        let text = |n: usize| String::from_utf8_lossy(&bytes[header_values[n].clone()]);
-        let signatures = keyring.signatures(&key.app, call.started, (&text(0), &text(1)), body)?;
+        let text =
+            |n: usize| str::from_utf8(&buffer.0[header_values[n].clone()]).unwrap_or_default();
+        let signatures = keyring.signatures(&key.app, call.started, (text(0), text(1)), body)?;
+
         Ok(RequestContent {
-            bytes: bytes.freeze(),
-            url,
-            body: 0..body.len(),
+            url: buffer.push(&*url),
+            content_length: buffer.push_number(body.len()),
+            body: buffer.push(body),
+            bytes: buffer.0.into(),
             header_values,
             signatures,
         })
@@ -119,7 +116,10 @@ impl RequestContent {
             headers.entry(USER_AGENT).or_insert(user_agent);
         }
         if send_length {
-            headers.insert(CONTENT_LENGTH, self.body.len().into());
+            headers.insert(
+                CONTENT_LENGTH,
+                HeaderValue::from_maybe_shared(part(&self.content_length))?,
+            );
         }
         if let Some(authorization) = authorization {
             headers.insert(PROXY_AUTHORIZATION, authorization);
@@ -137,28 +137,47 @@ impl RequestContent {
     }
 }
 
-/// The value of the `webhook-id` header, which receivers use as an idempotency key. It is the same
-/// for all attempts of a work item and differs between work items, even across clusters and restores. It contains
-/// no dot, because the signature format uses dots as separators.
-struct WebhookId<'a>(&'a DeliveryRequest);
+/// Collects the parts of a request. Each method returns the position of what it has appended.
+struct Buffer(Vec<u8>);
 
-impl Display for WebhookId<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let mut hasher = blake3::Hasher::new();
-        hasher
-            .update(self.0.key.app.as_bytes())
-            .update(&[0])
-            .update(self.0.key.id.as_bytes());
-        write!(
-            f,
-            "task_{}_{}",
-            &hasher.finalize().to_hex()[..16],
-            self.0.seq.0
-        )?;
-        match self.0.work {
-            0 => Ok(()),
-            work => write!(f, "_{work}"),
+impl Buffer {
+    fn push(&mut self, part: impl AsRef<[u8]>) -> Range<usize> {
+        let start = self.0.len();
+        self.0.extend_from_slice(part.as_ref());
+        start..self.0.len()
+    }
+
+    fn push_number(&mut self, number: impl itoa::Integer) -> Range<usize> {
+        self.push(itoa::Buffer::new().format(number))
+    }
+
+    fn push_time(&mut self, time: Time) -> Range<usize> {
+        let start = self.0.len();
+        // Writing to memory cannot fail.
+        let _ = write!(self.0, "{time}");
+        start..self.0.len()
+    }
+
+    /// Appends the value of the `webhook-id` header, which receivers use as an idempotency key. It is
+    /// the same for all attempts of a work item and differs between work items, even across clusters
+    /// and restores. It contains no dot, because the signature format uses dots as separators.
+    fn push_webhook_id(&mut self, call: &DeliveryRequest) -> Range<usize> {
+        // Hashing one slice is much cheaper than setting up an incremental hasher.
+        let start = self.push(&*call.key.app).start;
+        self.push([0]);
+        self.push(&*call.key.id);
+        let hash = blake3::hash(&self.0[start..]);
+        self.0.truncate(start);
+
+        self.push("task_");
+        self.push(&hash.to_hex()[..16]);
+        self.push("_");
+        self.push_number(call.seq.0);
+        if call.work > 0 {
+            self.push("_");
+            self.push_number(call.work);
         }
+        start..self.0.len()
     }
 }
 

@@ -152,6 +152,8 @@ async fn sends_documented_headers_and_body() {
         ("content-length", "7"),
         ("content-type", "application/json"),
         ("x-own", "yes"),
+        // Receivers deduplicate by this value, so it must survive an upgrade.
+        ("webhook-id", "task_2f559dbc0544a53d_17"),
         ("webhook-timestamp", "1700000001"),
         ("Horolog-App", "shop"),
         ("Horolog-Task", "order-17"),
@@ -166,8 +168,6 @@ async fn sends_documented_headers_and_body() {
             .unwrap()
             .starts_with("horolog/")
     );
-    let id = header(&request, "webhook-id").unwrap();
-    assert!(id.starts_with("task_") && id.ends_with("_17") && !id.contains('.'));
 }
 
 #[tokio::test]

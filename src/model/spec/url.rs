@@ -11,13 +11,23 @@ use std::borrow::Cow;
 fn starts_with_allowed_byte(rest: &[u8]) -> bool {
     match rest {
         [b'%', high, low, ..] => high.is_ascii_hexdigit() && low.is_ascii_hexdigit(),
-        [byte, ..] => byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@/?".contains(byte),
+        [byte, ..] => is_allowed(*byte),
         [] => true,
     }
 }
 
+fn is_allowed(byte: u8) -> bool {
+    let is_unreserved = byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~');
+    let is_sub_delimiter = matches!(byte, b'!' | b'$' | b'&'..=b',' | b';' | b'=');
+    is_unreserved || is_sub_delimiter || matches!(byte, b':' | b'@' | b'/' | b'?')
+}
+
 /// Removes the fragment and percent-encodes disallowed bytes in the path and query.
 pub(super) fn percent_encode(url: &str) -> Cow<'_, str> {
+    if url.bytes().all(is_allowed) {
+        return Cow::Borrowed(url);
+    }
+
     let url = url.split('#').next().unwrap_or_default();
     let host = url.find("://").map_or(0, |at| at + 3);
     let path = url[host..]

@@ -48,6 +48,7 @@ pub(super) fn push_entry(raw: &mut Vec<u8>, previous: &[u8], key: &[u8], value: 
 }
 
 /// Parses the entry at `*at` and advances past it. Returns `None` if it is malformed.
+#[inline]
 pub(super) fn read_entry(raw: &[u8], at: &mut usize) -> Option<RawEntry> {
     let shared = read_varint(raw, at)?;
     let suffix_length = read_varint(raw, at)?;
@@ -164,6 +165,7 @@ fn push_varint(out: &mut Vec<u8>, mut number: usize) {
 }
 
 /// Reads a varint of at most 28 bits, so that sums of lengths cannot overflow.
+#[inline]
 fn read_varint(bytes: &[u8], at: &mut usize) -> Option<usize> {
     let mut number = 0;
     for shift in [0, 7, 14, 21] {
