@@ -312,6 +312,10 @@ bugs! {
     OnlyOldestProbe = "only-oldest-probe",
     /// Seeded bug: frequent 429s are put down to chance, so a low limit is flooded.
     RateLimitTakenForChance = "rate-limit-taken-for-chance",
+    /// Seeded bug: rates grow as fast after a 429 as after an error, so nodes overshoot a shared limit.
+    RateLimitOvershot = "rate-limit-overshot",
+    /// Seeded bug: one application may take all the room for attempts on another node.
+    PeersNotShared = "peers-not-shared",
     /// Seeded bug: after a receiver has hung, its concurrency grows from one again.
     ConcurrencyForgotten = "concurrency-forgotten",
     /// Seeded bug: probes that hang keep further ones out until they time out.

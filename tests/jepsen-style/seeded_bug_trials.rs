@@ -177,6 +177,8 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::ConcurrencyForgotten
         | Bug::HungProbesBlock
         | Bug::RateLimitTakenForChance
+        | Bug::RateLimitOvershot
+        | Bug::PeersNotShared
         | Bug::RefusalUnnoticed => &[Isolation],
         Bug::RemoteAttemptWithoutEpoch => &[Tests("executor::tests::remote_attempts"), SIMULATED],
         // Only unit tests can catch this bug, because no task is purged during a harness run.

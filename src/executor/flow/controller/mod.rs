@@ -7,6 +7,7 @@
 //! narrowest scope that explains the failures.
 
 mod breaker;
+mod chance;
 mod evidence;
 mod pace;
 mod throttle;

@@ -12,6 +12,7 @@
 
 use std::time::Duration;
 
+use super::chance::{Chance, Rejections, SHARP_CUT, Sample};
 use super::{Admission, Observation};
 use crate::bugs::{self, Bug};
 use crate::executor::flow::rate_limiter::{RateLimiter, RateSpacing};
@@ -30,10 +31,6 @@ const EARLY_REJECTIONS: f64 = 20.0;
 const BURST_ROUNDS_MAX: u32 = 3;
 /// One round keeps at least this share of the rate.
 const DECREASE_MAX: f64 = 0.25;
-/// A cut is sharp if it keeps less than this share.
-const SHARP_CUT: f64 = 0.7;
-/// A cut has helped if the share of accepted requests grows by this factor.
-const HELPFUL_CUT: f64 = 1.5;
 /// A cut goes a little below the accepted rate. Otherwise the fastest node would take each of the
 /// receiver's tokens as it appears, and the others would never speed up.
 const UNDERSHOOT: f64 = 0.95;
@@ -55,8 +52,6 @@ const CAREFUL_ROUND_SENT: f64 = 4.0;
 /// Otherwise a slow node could keep arriving just after a faster one has taken the receiver's token.
 const JITTER_INTERVALS: f64 = 2.0;
 const JITTER_MAX: Duration = Duration::from_millis(500);
-/// 429s are not put down to chance for this long after that has proved wrong, and half as long at first.
-const RATE_LIMIT_BELIEVED_FOR: Duration = Duration::from_secs(60);
 
 /// Each period begins with a lull.
 const LULL_PERIOD_MS: u64 = 10_000;
@@ -67,37 +62,6 @@ const LULL_MS: u64 = 2_000;
 const LULL_RATE: f64 = 0.8;
 /// A lull takes place only within this time of a rejection.
 const LULL_NEEDED_FOR: Duration = Duration::from_secs(5);
-/// 429s are put down to chance only if at least this share is accepted in the lulls.
-const RATE_LIMITED_SHARE_MIN: f64 = 0.6;
-/// The same for other rejections outside a lull, when other nodes may not have slowed down yet.
-const CHANCE_SHARE_MIN: f64 = 0.2;
-/// A round with fewer requests says too little about the share that is accepted.
-const SAMPLE_MIN: f64 = 15.0;
-/// The weight that the earlier lulls keep when another is added.
-const LULL_DECAY: f64 = 0.7;
-
-#[derive(Clone, Copy, Debug, Default)]
-struct Sample {
-    sent: f64,
-    rejected: f64,
-}
-
-impl Sample {
-    /// Requests without a response yet count as accepted, since rejections return first.
-    fn accepted(self) -> f64 {
-        (self.sent - self.rejected).max(0.0)
-    }
-
-    fn accepted_share(self) -> f64 {
-        self.accepted() / self.sent.max(1.0)
-    }
-
-    /// Returns whether less than `share` was accepted, by more than a standard deviation.
-    fn falls_short_of(self, share: f64) -> bool {
-        let expected = self.sent * share;
-        self.accepted() < expected - (expected * (1.0 - share)).sqrt()
-    }
-}
 
 #[derive(Debug)]
 pub(super) struct Pace {
@@ -111,19 +75,12 @@ pub(super) struct Pace {
     last_unpaced_end: Duration,
     round_start: Duration,
     good_rounds: usize,
-    /// The previous round, if it has led to a sharp cut.
-    before_cut: Option<Sample>,
-    /// The share of the requests that the receiver accepts when it is not overloaded.
-    expected_share: f64,
+    chance: Chance,
     lull_rate: f64,
-    lulls: Sample,
-    /// The rounds since the expected share was learned.
-    since_lull: Sample,
     is_in_lull: bool,
     no_lull_before: Duration,
     /// Whether the latest rejection was a 429.
     is_rate_limited: bool,
-    rate_limit_believed_until: Duration,
     last_rejection: Duration,
     since: Duration,
     /// The wall clock minus the monotonic clock, in milliseconds.
@@ -143,16 +100,12 @@ impl Pace {
             round_start: rejected.now,
             // The first estimate may be far too low.
             good_rounds: GROWTH.len() / 2,
-            before_cut: None,
-            expected_share: 1.0,
+            chance: Chance::new(Duration::from_millis(LULL_PERIOD_MS), rejected.now),
             lull_rate: RATE_MAX,
-            lulls: Sample::default(),
-            since_lull: Sample::default(),
             is_in_lull: false,
             // At first, other nodes may still be sending at full speed.
             no_lull_before: rejected.now + Duration::from_millis(LULL_MS),
             is_rate_limited: false,
-            rate_limit_believed_until: rejected.now + RATE_LIMIT_BELIEVED_FOR / 2,
             last_rejection: rejected.now,
             since: rejected.now,
             clock_offset: rejected
@@ -182,7 +135,7 @@ impl Pace {
     }
 
     fn is_lull(&self, time: Duration) -> bool {
-        let period = if self.is_rate_limited && self.expected_share == 1.0 {
+        let period = if self.is_rate_limited && self.chance.expected_share == 1.0 {
             RATE_LIMITED_LULL_PERIOD_MS
         } else {
             LULL_PERIOD_MS
@@ -223,7 +176,7 @@ impl Pace {
         self.is_in_lull = self.is_lull(now);
         self.limiter.take(self.spacing(), now);
         self.round.sent += 1.0;
-        self.lulls.sent += f64::from(self.is_in_lull);
+        self.chance.lulls.sent += f64::from(self.is_in_lull);
     }
 
     fn is_round_over(&self, now: Duration) -> bool {
@@ -231,21 +184,28 @@ impl Pace {
             && self.good_rounds < CAREFUL_ROUNDS
             && self.round.rejected == 0.0
             && self.round.sent < CAREFUL_ROUND_SENT;
-        let expected = self.round.sent * self.expected_share;
+        let expected = self.round.sent * self.chance.expected_share;
 
         !is_too_small
             && expected.max(self.round.accepted()) >= ROUND_ACCEPTED
             && now >= self.round_start + ROUND_TIME
     }
 
-    /// Returns whether the rejections are 429s that only the paced deliveries can have caused.
-    fn causes_rate_limit(&self, now: Duration) -> bool {
-        self.is_rate_limited && now >= self.last_unpaced_end + UNPACED_MATTER_FOR
+    fn rejections(&self, now: Duration) -> Rejections {
+        if !self.is_rate_limited {
+            Rejections::Errors
+        } else if now < self.last_unpaced_end + UNPACED_MATTER_FOR {
+            Rejections::SharedRateLimit
+        } else {
+            Rejections::OwnRateLimit
+        }
     }
 
-    /// Returns whether, besides, they are not put down to chance.
+    /// Returns whether the rejections are 429s that neither chance nor other deliveries explain.
     fn is_at_rate_limit(&self, now: Duration) -> bool {
-        self.causes_rate_limit(now) && self.expected_share == 1.0
+        self.rejections(now) == Rejections::OwnRateLimit
+            && self.chance.expected_share == 1.0
+            && !bugs::on(Bug::RateLimitOvershot)
     }
 
     pub fn on_unpaced_end(&mut self, seen: &Observation) {
@@ -265,21 +225,21 @@ impl Pace {
         }
         if matches!(seen.signal, Signal::Unsent | Signal::Inconclusive) {
             self.round.sent = (self.round.sent - 1.0).max(0.0);
-            self.lulls.sent = (self.lulls.sent - in_lull).max(0.0);
+            self.chance.lulls.sent = (self.chance.lulls.sent - in_lull).max(0.0);
         }
 
         if seen.signal.is_overload() {
             self.is_rate_limited = seen.signal == Signal::RateLimited;
             self.last_rejection = seen.now;
             self.round.rejected += 1.0;
-            self.lulls.rejected += in_lull;
+            self.chance.lulls.rejected += in_lull;
             if self.is_at_rate_limit(seen.now) {
                 let longest = JITTER_MAX.min(Duration::from_secs_f64(JITTER_INTERVALS / self.rate));
                 self.limiter
                     .postpone(longest * random_below(100) as u32 / 100);
             }
 
-            let expected = self.round.sent * self.expected_share;
+            let expected = self.round.sent * self.chance.expected_share;
             if expected - 2.0 * self.round.accepted() >= EARLY_REJECTIONS {
                 self.end_round(seen.now);
             }
@@ -304,10 +264,11 @@ impl Pace {
         if is_crowded && self.crowded_rounds <= BURST_ROUNDS_MAX {
             return;
         }
-        self.learn_from_round(round, now);
+        self.chance
+            .learn_from_round(round, self.rejections(now), now);
 
         let twice_the_use = 2.0 * round.sent / elapsed;
-        if round.falls_short_of(self.expected_share) {
+        if round.falls_short_of(self.chance.expected_share) {
             self.rate = self.rate.min(twice_the_use);
             self.slow_down(round);
         } else if self.rate <= twice_the_use || now >= self.last_rejection + CAUTIOUS_FOR {
@@ -322,55 +283,16 @@ impl Pace {
         };
     }
 
-    /// Revises the expected share if the rounds fall short of it.
-    fn learn_from_round(&mut self, round: Sample, now: Duration) {
-        self.since_lull.sent += round.sent;
-        self.since_lull.rejected += round.rejected;
-        if self.causes_rate_limit(now)
-            && self.expected_share < 1.0
-            && self.since_lull.falls_short_of(self.expected_share)
-        {
-            self.expected_share = 1.0;
-            self.rate_limit_believed_until = now + RATE_LIMIT_BELIEVED_FOR;
-        }
-
-        let share = round.accepted_share();
-        let before_cut = self.before_cut.take();
-        if share >= SHARP_CUT * self.expected_share {
-            return;
-        }
-        self.before_cut = Some(round);
-
-        let may_be_chance = share >= CHANCE_SHARE_MIN && !self.is_rate_limited;
-        let was_cut_in_vain = before_cut.is_some_and(|before| {
-            before.sent >= SAMPLE_MIN && share < HELPFUL_CUT * before.accepted_share()
-        });
-        let is_beyond_chance = self.since_lull.sent >= SAMPLE_MIN
-            && self
-                .since_lull
-                .falls_short_of(SHARP_CUT * self.expected_share);
-
-        let is_new = now < self.since + Duration::from_millis(LULL_PERIOD_MS);
-        if is_new && may_be_chance && was_cut_in_vain {
-            // A sharp cut that has not helped stands in for the first lull.
-            self.lulls = round;
-            self.learn_from_lulls(now);
-        } else if self.expected_share < 1.0 && is_beyond_chance {
-            // The rejections have grown with the load, so those in the lulls were probably due to it too.
-            self.lulls = Sample::default();
-            self.expected_share = 1.0;
-        }
-    }
-
     fn slow_down(&mut self, round: Sample) {
         // Where chance causes many of the cuts, undershooting would wear the rate down.
-        let margin = if self.expected_share < 0.9 {
+        let margin = if self.chance.expected_share < 0.9 {
             GROWTH[0]
         } else {
             UNDERSHOOT
         };
         self.good_rounds = 0;
-        self.rate *= (round.accepted_share() / self.expected_share).max(DECREASE_MAX) * margin;
+        self.rate *=
+            (round.accepted_share() / self.chance.expected_share).max(DECREASE_MAX) * margin;
         self.add_steps(1);
     }
 
@@ -382,12 +304,12 @@ impl Pace {
 
     fn speed_up(&mut self, round: Sample) {
         // A small round can be within a standard deviation although hardly anything was accepted.
-        if round.accepted_share() < SHARP_CUT * self.expected_share {
+        if round.accepted_share() < SHARP_CUT * self.chance.expected_share {
             return;
         }
 
         // Rounds are long where most requests are rejected anyway, so small steps would take minutes.
-        self.good_rounds += if self.expected_share < 0.4 {
+        self.good_rounds += if self.chance.expected_share < 0.4 {
             GROWTH.len()
         } else {
             1
@@ -401,27 +323,7 @@ impl Pace {
             self.round = Sample::default();
             self.round_start = now;
         }
-        self.learn_from_lulls(now);
-    }
-
-    fn learn_from_lulls(&mut self, now: Duration) {
-        // The lowest rates of all nodes together can exceed a limit, so frequent 429s are believed.
-        let share = self.lulls.accepted_share();
-        let is_believed = self.causes_rate_limit(now) && now < self.rate_limit_believed_until;
-        let is_load = self.lulls.accepted() < 0.1
-            || (self.is_rate_limited
-                && (share < RATE_LIMITED_SHARE_MIN || is_believed)
-                && !bugs::on(Bug::RateLimitTakenForChance));
-
-        // Err on the low side, because too high an estimate drives the rate down again.
-        self.expected_share = if is_load || bugs::on(Bug::UselessThrottleKept) {
-            1.0
-        } else {
-            share - 0.3 * share * (1.0 - share)
-        };
-        self.since_lull = Sample::default();
-        self.lulls.sent *= LULL_DECAY;
-        self.lulls.rejected *= LULL_DECAY;
+        self.chance.learn_from_lulls(self.rejections(now), now);
     }
 }
 
