@@ -5,7 +5,7 @@
 //! line. Once it has a permit, the attempt runs locally, on another node or on all nodes, or waits
 //! if no node is eligible. An overloaded node also offloads queued attempts to other nodes.
 
-use std::sync::Arc;
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use super::context::{ExecutorContext, LOOKUP_BATCH_SIZE};
@@ -14,7 +14,7 @@ use super::flow::{AttemptRef, DeliveryPermit, FlowKey, TargetFeedback};
 use super::prepare::{Lookup, LookupRequest};
 use super::prepared_attempt::PreparedAttempt;
 use super::slot::AttemptSlot;
-use crate::model::{NodeId, Placement};
+use crate::model::{NodeId, Placement, Time};
 use crate::raft::LiveNodes;
 
 /// Queueing delay after which attempts are offloaded to other nodes regardless of this node's load.
@@ -56,76 +56,96 @@ impl ExecutorContext {
 
     /// Grants permits to queued attempts until there are no more permits or no more attempts.
     pub fn dispatch_queued(self: &Arc<Self>) {
-        loop {
-            let monotonic = self.clock.steady();
-            let mut core = self.lock();
-            let mut taken = core.dequeue_overdue(LOOKUP_BATCH_SIZE, self.clock.wall(), monotonic);
-            let was_overdue = !taken.is_empty();
-            if !was_overdue {
-                taken = core.dequeue(LOOKUP_BATCH_SIZE, monotonic);
-            }
-            let wake = core.needs_reload() | core.flows.take_earlier_timer();
-            let mut is_last = !core.flows.is_ready() && !was_overdue;
-            let cached = taken
-                .iter()
-                .map(|(_, r, _)| core.prepared.take(r.id))
-                .collect();
-            drop(core);
-            if wake {
-                self.timer.wake();
-            }
-            if taken.is_empty() {
-                return;
-            }
-            let permits: Vec<DeliveryPermit> = taken.iter().map(|(_, _, permit)| *permit).collect();
-            let found = self.prepare_dequeued(taken, cached);
-            // Two kinds of attempt skip node selection. An `offloadable` attempt would go to
-            // another node only under overload; it has a local permit, so it runs here. An
-            // `overdue` attempt has expired and is not delivered at all.
-            let runs_locally = |r: &AttemptRef| r.offloadable || r.overdue;
-            let placed = found.iter().flatten().map(Box::as_ref);
-            let mut placed = placed.filter(|p| !runs_locally(&p.reference)).peekable();
-            let view = placed
-                .peek()
-                .is_some()
-                .then(|| self.cluster_view_for(placed))
-                .flatten();
-            for (found, permit) in found.into_iter().zip(permits) {
-                match found {
-                    Ok(prepared) => {
-                        let placed = if runs_locally(&prepared.reference) {
-                            Some(self.with_slot(prepared, PlacementChoice::Local, Some(permit)))
-                        } else {
-                            is_last = false;
-                            let mut core = self.lock();
-                            self.place_attempt(&mut core, (prepared, Some(permit)), view.as_ref())
-                        };
-                        if let Some((prepared, slot)) = placed {
-                            self.spawn(prepared, slot);
-                        }
-                    }
-                    Err(request) => {
-                        let (key, stale) = *request;
-                        let now = (self.clock.wall(), self.clock.steady());
-                        is_last = false;
+        let now = (self.clock.wall(), self.clock.steady());
+        self.dispatch_queued_locked(self.lock(), now);
+    }
+
+    /// Does the same for a caller that already holds the lock and has read the clocks.
+    pub fn dispatch_queued_locked(
+        self: &Arc<Self>,
+        core: MutexGuard<'_, Core>,
+        now: (Time, Duration),
+    ) {
+        let mut has_more = self.dispatch_batch(core, now);
+        while has_more {
+            let now = (self.clock.wall(), self.clock.steady());
+            has_more = self.dispatch_batch(self.lock(), now);
+        }
+    }
+
+    /// Starts one batch of queued attempts. Returns whether more may be able to start.
+    fn dispatch_batch(
+        self: &Arc<Self>,
+        mut core: MutexGuard<'_, Core>,
+        (wall, monotonic): (Time, Duration),
+    ) -> bool {
+        let mut taken = core.dequeue_overdue(LOOKUP_BATCH_SIZE, wall, monotonic);
+        let was_overdue = !taken.is_empty();
+        if !was_overdue {
+            taken = core.dequeue(LOOKUP_BATCH_SIZE, monotonic);
+        }
+        let wake = core.needs_reload() | core.flows.take_earlier_timer();
+        let mut has_more = core.flows.is_ready() || was_overdue;
+        let cached = taken
+            .iter()
+            .map(|(_, r, _)| core.prepared.take(r.id))
+            .collect();
+        drop(core);
+
+        if wake {
+            self.timer.wake();
+        }
+        if taken.is_empty() {
+            return false;
+        }
+
+        let permits: Vec<DeliveryPermit> = taken.iter().map(|(_, _, permit)| *permit).collect();
+        let found = self.prepare_dequeued(taken, cached);
+        // Two kinds of attempt skip node selection. An `offloadable` attempt would go to
+        // another node only under overload; it has a local permit, so it runs here. An
+        // `overdue` attempt has expired and is not delivered at all.
+        let runs_locally = |r: &AttemptRef| r.offloadable || r.overdue;
+        let placed = found.iter().flatten().map(Box::as_ref);
+        let mut placed = placed.filter(|p| !runs_locally(&p.reference)).peekable();
+        let view = placed
+            .peek()
+            .is_some()
+            .then(|| self.cluster_view_for(placed))
+            .flatten();
+
+        for (found, permit) in found.into_iter().zip(permits) {
+            match found {
+                Ok(prepared) => {
+                    let placed = if runs_locally(&prepared.reference) {
+                        Some(self.with_slot(prepared, PlacementChoice::Local, Some(permit)))
+                    } else {
+                        has_more = true;
                         let mut core = self.lock();
-                        core.attempts.remove(stale.id);
-                        key.iter().for_each(|key| {
-                            core.release_permit(key, permit, TargetFeedback::NONE, now)
-                        });
+                        self.place_attempt(&mut core, (prepared, Some(permit)), view.as_ref())
+                    };
+                    if let Some((prepared, slot)) = placed {
+                        self.spawn(prepared, slot);
                     }
                 }
-            }
-            if is_last {
-                return;
+                Err(request) => {
+                    let (key, stale) = *request;
+                    let now = (self.clock.wall(), self.clock.steady());
+                    has_more = true;
+                    let mut core = self.lock();
+                    core.attempts.remove(stale.id);
+                    key.iter().for_each(|key| {
+                        core.release_permit(key, permit, TargetFeedback::NONE, now)
+                    });
+                }
             }
         }
+        has_more
     }
 
     /// Completes dequeued attempts with their `cached` tasks, and reads the other tasks.
     fn prepare_dequeued(
         &self,
-        taken: Vec<(FlowKey, AttemptRef, DeliveryPermit)>,
+        taken: Vec<(Arc<FlowKey>, AttemptRef, DeliveryPermit)>,
         cached: Vec<Option<Box<PreparedAttempt>>>,
     ) -> Vec<Lookup> {
         let missing = taken

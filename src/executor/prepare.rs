@@ -24,7 +24,7 @@ pub(super) const PLACEMENT_RETRY_DELAY: (Duration, Duration) =
     (Duration::from_millis(100), Duration::from_secs(15));
 
 /// An attempt to look up, with the key of its flow if that is already known.
-pub(super) type LookupRequest = (Option<FlowKey>, AttemptRef);
+pub(super) type LookupRequest = (Option<Arc<FlowKey>>, AttemptRef);
 
 /// An attempt that can start, or the request for one that has ended, been superseded or must be
 /// recalled. The caller must then release any concurrency permit that it holds.
@@ -36,6 +36,14 @@ impl ExecutorContext {
         let ids: Vec<AttemptId> = requests.iter().map(|(_, reference)| reference.id).collect();
         let found = (self.source.dispatch)(&ids);
         let mut found = found.into_iter();
+
+        // The attempts of a backlog mostly belong to one flow, and then share its key.
+        let mut latest: Option<Arc<FlowKey>> = None;
+        let mut share = |key: FlowKey| match &latest {
+            Some(shared) if shared.is_same_flow(&key) => shared.clone(),
+            _ => latest.insert(Arc::new(key)).clone(),
+        };
+
         requests
             .into_iter()
             .map(|(key, reference)| {
@@ -44,7 +52,7 @@ impl ExecutorContext {
                     return Err(Box::new((key, reference)));
                 };
                 let spec = Spec::decode(&dispatch.spec);
-                let key = key.unwrap_or_else(|| flow_of_attempt(&dispatch, &spec));
+                let key = key.unwrap_or_else(|| share(flow_of_attempt(&dispatch, &spec)));
                 let expires_at = spec.as_ref().ok().and_then(|spec| spec.expires_at);
                 let reference = AttemptRef {
                     bytes: dispatch.spec.len(),

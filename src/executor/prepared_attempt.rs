@@ -1,12 +1,14 @@
 //! An attempt that has been read from the replicated state.
 
+use std::sync::Arc;
+
 use super::flow::{AttemptRef, FlowKey};
 use crate::model::{CodecError, Spec};
 use crate::state::Dispatch;
 
 /// A due attempt with its task's decoded definition. It is large, so it is passed around boxed.
 pub(super) struct PreparedAttempt {
-    pub key: FlowKey,
+    pub key: Arc<FlowKey>,
     pub reference: AttemptRef,
     pub dispatch: Dispatch,
     pub spec: Result<Spec, CodecError>,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::AttemptId;
 use super::context::ExecutorContext;
 use super::core::PlacementChoice;
-use super::flow::{App, DeliveryPermit, FlowKey, TargetFeedback};
+use super::flow::{DeliveryPermit, FlowKey, TargetFeedback};
 use super::prepared_attempt::PreparedAttempt;
 
 /// RAII guard for the capacity that an attempt occupies: its concurrency permit, and its count in
@@ -13,11 +13,11 @@ use super::prepared_attempt::PreparedAttempt;
 pub(super) struct AttemptSlot {
     pub(super) context: Arc<ExecutorContext>,
     pub(super) id: AttemptId,
-    app: App,
+    pub key: Arc<FlowKey>,
     pub choice: PlacementChoice,
     /// This node's concurrency permit for the attempt, or `None` if the attempt was moved from its
     /// queue to another node without taking one.
-    pub permit: Option<(FlowKey, DeliveryPermit)>,
+    pub permit: Option<DeliveryPermit>,
     pub feedback: TargetFeedback,
     /// Whether the attempt's tokio task has been polled.
     pub polled: bool,
@@ -29,14 +29,14 @@ impl AttemptSlot {
         context: &Arc<ExecutorContext>,
         prepared: &PreparedAttempt,
         choice: PlacementChoice,
-        grant: Option<DeliveryPermit>,
+        permit: Option<DeliveryPermit>,
     ) -> AttemptSlot {
         AttemptSlot {
             context: context.clone(),
             id: prepared.reference.id,
-            app: prepared.key.app.clone(),
+            key: prepared.key.clone(),
             choice,
-            permit: grant.map(|grant| (prepared.key.clone(), grant)),
+            permit,
             feedback: TargetFeedback::NONE,
             polled: false,
             started: false,
@@ -56,25 +56,25 @@ impl Drop for AttemptSlot {
         let monotonic = self.context.clock.steady();
         let mut core = self.context.lock();
         for node in self.choice.nodes() {
-            core.outbound.remove(*node, &self.app);
+            core.outbound.remove(*node, &self.key.app);
         }
         if self.started {
             core.attempts.mark_finished(self.id, monotonic);
         }
-        if let Some((key, grant)) = &self.permit {
-            core.release_permit(key, *grant, self.feedback, (wall, monotonic));
+        if let Some(permit) = self.permit {
+            core.release_permit(&self.key, permit, self.feedback, (wall, monotonic));
         }
         // If the attempt's tokio task was dropped without ever being polled, the runtime has shut
         // down. Stop the executor, or every queued attempt would in turn be spawned and dropped
         // too.
         core.stopping |= !self.polled;
         core.dispatch_requested |= self.is_remote();
-        drop(core);
+
         if self.is_remote() {
             self.context.timer.wake();
         }
         if self.permit.is_some() {
-            self.context.dispatch_queued();
+            self.context.dispatch_queued_locked(core, (wall, monotonic));
         }
     }
 }

@@ -16,6 +16,7 @@ mod released_shards;
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::AttemptId;
@@ -274,7 +275,7 @@ impl Core {
         &mut self,
         max: usize,
         monotonic: Duration,
-    ) -> Vec<(FlowKey, AttemptRef, DeliveryPermit)> {
+    ) -> Vec<(Arc<FlowKey>, AttemptRef, DeliveryPermit)> {
         let mut taken = Vec::new();
         while taken.len() < max && self.may_start(monotonic) {
             let Some((key, reference, permit)) = self.flows.dequeue(monotonic) else {
@@ -320,7 +321,7 @@ impl Core {
         max: usize,
         wall: Time,
         monotonic: Duration,
-    ) -> Vec<(FlowKey, AttemptRef, DeliveryPermit)> {
+    ) -> Vec<(Arc<FlowKey>, AttemptRef, DeliveryPermit)> {
         if !self.scan_overdue || !self.may_start(monotonic) {
             return Vec::new();
         }

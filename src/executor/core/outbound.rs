@@ -2,6 +2,7 @@
 //! node by load, and requeues attempts that a node rejects.
 
 use std::collections::btree_map::{BTreeMap, Entry};
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::attempt_table::AttemptPhase;
@@ -92,7 +93,7 @@ impl OutboundAttempts {
     pub fn is_below_share(&self, node: NodeId, app: &App, share: f64) -> bool {
         let held = self.by_app.get(&(node, app.clone())).copied().unwrap_or(0);
         let free = (1.0 - self.utilisation(node)) * MAX_REMOTE_PER_NODE as f64;
-        (held as f64) < share * free
+        (held as f64) < share * free || bugs::on(Bug::PeersNotShared)
     }
 
     /// `app` is `None` if the attempt has yet to be chosen.
@@ -175,7 +176,7 @@ impl Core {
     pub fn dequeue_for_offload(
         &mut self,
         candidates: &mut Vec<FlowHash>,
-    ) -> Option<(FlowKey, AttemptRef)> {
+    ) -> Option<(Arc<FlowKey>, AttemptRef)> {
         let (key, reference) = self.flows.dequeue_for_offload(candidates)?;
         self.prepared.take(reference.id);
         if let Some(position) = self.flows.unspill(&key) {
@@ -220,5 +221,30 @@ impl Core {
             _ => {}
         }
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_application_leaves_an_eighth_of_the_free_room_on_a_node() {
+        let mut outbound = OutboundAttempts::default();
+        let mut fill = |node, app: &str| {
+            let app = App::from(app);
+            let mut taken = 0;
+            while outbound.accepts(node, Delegation::Placement, Some(&app), Duration::ZERO) {
+                outbound.add(node, &app);
+                taken += 1;
+            }
+            taken
+        };
+
+        assert_eq!(fill(2, "mail"), 224);
+        assert_eq!(fill(2, "shop"), 28);
+        assert_eq!(fill(2, "billing"), 4);
+        assert_eq!(fill(2, "search"), 0);
+        assert_eq!(fill(3, "mail"), 224);
     }
 }

@@ -54,7 +54,7 @@ impl Flows {
             let flows = line.iter().filter_map(|hash| self.flows.get(hash));
             let queued = flows.map(|flow| flow.queue.len()).sum();
             let first = self.flows.get(line.front()?)?;
-            (queued > 0).then_some((*gate, &first.key, queued))
+            (queued > 0).then_some((*gate, &*first.key, queued))
         })
     }
 

@@ -141,6 +141,10 @@ impl FlowKey {
         }
     }
 
+    pub fn is_same_flow(&self, other: &FlowKey) -> bool {
+        self.hash == other.hash
+    }
+
     /// Returns the flow's scopes, the narrowest first.
     pub(super) fn scopes(&self) -> &[ScopeId] {
         let has_key = self.key.is_some() && !bugs::on(Bug::KeysShareController);

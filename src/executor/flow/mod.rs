@@ -76,7 +76,7 @@ enum FlowState {
 }
 
 struct Flow {
-    key: FlowKey,
+    key: Arc<FlowKey>,
     queue: VecDeque<AttemptRef>,
     state: FlowState,
     /// Whether the newest attempt starts next instead of the oldest, while most of them fail.
@@ -167,7 +167,7 @@ impl Flows {
             let app = self.apps.entry(key.app.clone()).or_default();
             app.flows.insert(key.hash);
             Flow {
-                key: key.clone(),
+                key: Arc::new(key.clone()),
                 queue: VecDeque::new(),
                 state: FlowState::Idle,
                 probes_newest: false,

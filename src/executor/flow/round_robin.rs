@@ -5,6 +5,7 @@
 //! found the gate closed again. So a gate with waiters always has a timer, a delivery in flight or a
 //! woken flow.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::controller::Admission;
@@ -23,7 +24,7 @@ impl Flows {
     }
 
     /// Dequeues the next attempt in round-robin order, with a permit.
-    pub fn dequeue(&mut self, now: Duration) -> Option<(FlowKey, AttemptRef, DeliveryPermit)> {
+    pub fn dequeue(&mut self, now: Duration) -> Option<(Arc<FlowKey>, AttemptRef, DeliveryPermit)> {
         self.poll_timers(now);
         while self.free_permits() > 0 {
             let hash = *self.apps.get(self.ring.front()?)?.ring.front()?;

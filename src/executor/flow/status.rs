@@ -1,6 +1,7 @@
 //! Looks across all flows: for the API, for expired attempts, and for attempts to offload.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::controller::{Allowance, BreakerState};
@@ -184,7 +185,7 @@ impl Flows {
     pub fn dequeue_for_offload(
         &mut self,
         candidates: &mut Vec<FlowHash>,
-    ) -> Option<(FlowKey, AttemptRef)> {
+    ) -> Option<(Arc<FlowKey>, AttemptRef)> {
         loop {
             let hash = *candidates.last()?;
             let found = self.flows.get_mut(&hash).and_then(|flow| {
@@ -209,7 +210,7 @@ impl Flows {
         &mut self,
         (wall, now): (Time, Duration),
         max: usize,
-    ) -> Vec<(FlowKey, AttemptRef, DeliveryPermit)> {
+    ) -> Vec<(Arc<FlowKey>, AttemptRef, DeliveryPermit)> {
         let max = max.min(self.free_permits());
         let mut overdue = Vec::new();
         for flow in self.flows.values_mut() {
@@ -232,7 +233,7 @@ impl Flows {
             });
             flow.first_deadline = flow.queue.iter().filter_map(|r| r.deadline).min();
         }
-        let mark_overdue = |(key, mut reference): (FlowKey, AttemptRef)| {
+        let mark_overdue = |(key, mut reference): (Arc<FlowKey>, AttemptRef)| {
             reference.overdue = true;
             self.count_dequeued(&key.app, 1);
             self.remove_if_unused(key.hash);

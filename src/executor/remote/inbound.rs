@@ -97,7 +97,8 @@ impl ExecutorContext {
                 }
             };
             slot.feedback = feedback;
-            if let (LogEvent::Done(_), Some((key, _))) = (&event, &slot.permit) {
+            if matches!(event, LogEvent::Done(_)) {
+                let key = &slot.key;
                 context
                     .lock()
                     .refusals

@@ -108,7 +108,7 @@ impl ExecutorContext {
 /// `None` if they have put the attempt back.
 pub(in crate::executor) struct AttemptRoute<'a> {
     pub context: &'a Arc<ExecutorContext>,
-    pub key: &'a FlowKey,
+    pub key: &'a Arc<FlowKey>,
     pub reference: AttemptRef,
     pub start: (Time, Wait),
     pub routing: Routing,

@@ -210,6 +210,7 @@ mod tests {
             explanation(&task(Stage::Accepted, 13_000), &rows)
                 .contains("must report the outcome by")
         );
+        assert!(explanation(&task(Stage::Accepted, 13_000), &rows).contains("--done-on-202"));
         assert!(
             explanation(&task(Stage::Triggered, 11_000), &rows).contains("its turn at the target")
         );

@@ -80,13 +80,13 @@ fn flows(per_target: usize, total: usize, queue_max: usize) -> Flows {
 }
 
 /// Dequeues every attempt that can get a permit.
-fn dequeue_all(flows: &mut Flows) -> Vec<(FlowKey, u64, DeliveryPermit)> {
+fn dequeue_all(flows: &mut Flows) -> Vec<(Arc<FlowKey>, u64, DeliveryPermit)> {
     std::iter::from_fn(|| flows.dequeue(NOW.1))
         .map(|(key, reference, permit)| (key, reference.id.0.0, permit))
         .collect()
 }
 
-fn seqs(dequeued: &[(FlowKey, u64, DeliveryPermit)]) -> Vec<u64> {
+fn seqs(dequeued: &[(Arc<FlowKey>, u64, DeliveryPermit)]) -> Vec<u64> {
     dequeued.iter().map(|(_, seq, _)| *seq).collect()
 }
 
@@ -170,7 +170,7 @@ proptest! {
                     }
                 }
                 3..=5 if !in_flight.is_empty() => {
-                    let (key, reference, permit): (FlowKey, AttemptRef, DeliveryPermit) =
+                    let (key, reference, permit): (Arc<FlowKey>, AttemptRef, DeliveryPermit) =
                         in_flight.remove(n as usize % in_flight.len());
                     let feedback = [SUCCESS, FAILURE, gates::THROTTLED, gates::UNREACHABLE, gates::TIMED_OUT, TargetFeedback::NONE][(op as usize + n as usize) % 6];
                     prop_assert!(done.insert(reference.id.0.0), "taken twice");

@@ -76,7 +76,7 @@ fn last_retries_are_spared_for_an_hour_while_others_probe() {
         let mut has_probed = false;
         while let Some((key, _, permit)) = flows.dequeue(now) {
             flows.release_permit(&key, permit, FAILURE, (NOW.0, now));
-            has_probed |= key == last;
+            has_probed |= *key == last;
         }
         has_probed
     });
@@ -226,4 +226,28 @@ fn url_in_messages_has_no_ids_or_tokens() {
         key.example_url = Some(format!("https://shop.example{path}").into());
         assert_eq!(key.display_url(), format!("https://shop.example{shown}"));
     }
+}
+
+#[test]
+fn hold_for_a_rate_limit_names_its_remedy() {
+    let mut flows = flows(64, 64, 1_000);
+    let limited = key("a", "t");
+    let health = TargetHealth {
+        succeeded: Some(true),
+        has_capacity: Some(false),
+    };
+    let rejected = TargetFeedback {
+        health,
+        status: 429,
+        ..FAILURE
+    };
+
+    (0..100).for_each(|n| assert!(flows.push(&limited, reference(n))));
+    while let Some((key, _, permit)) = flows.dequeue(NOW.1) {
+        flows.release_permit(&key, permit, rejected, NOW);
+    }
+
+    let hold = flows.hold_of(&limited, NOW.1).unwrap();
+    assert_eq!((&*hold.scope, &*hold.cause), ("path", "overload"));
+    assert!(hold.remedy.contains("endpoint set --rate"), "{hold:?}");
 }
