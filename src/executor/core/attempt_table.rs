@@ -52,6 +52,8 @@ pub struct TrackedAttempt {
     pub was_queued: bool,
     /// Whether its start has been sent to the log, which then shows it as running.
     pub is_reported: bool,
+    /// How often it has started, which wraps around. A start is reverted if nothing was sent.
+    starts: u16,
 }
 
 /// Records that an attempt is held back from starting because cancels or updates of its task are
@@ -64,6 +66,15 @@ struct Withdrawal {
     count: usize,
 }
 
+/// One start of an attempt.
+#[derive(Clone, Copy)]
+struct Start {
+    id: AttemptId,
+    number: u16,
+    wall: Time,
+    monotonic: Duration,
+}
+
 /// The attempts that this node tracks.
 #[derive(Default)]
 pub struct AttemptTable {
@@ -71,7 +82,7 @@ pub struct AttemptTable {
     withdrawn: HashMap<AttemptId, Withdrawal>,
     /// Started attempts whose start has not been recorded in the Raft log, oldest first. A start is
     /// only recorded if the attempt runs for long enough.
-    unreported: VecDeque<(Duration, Time, AttemptId)>,
+    unreported: VecDeque<Start>,
     /// For each started attempt that another node is executing, that node.
     remote_executors: HashMap<AttemptId, NodeId>,
 }
@@ -91,6 +102,7 @@ impl AttemptTable {
                     waited_for_node: false,
                     was_queued: false,
                     is_reported: false,
+                    starts: 0,
                 }
             });
         new
@@ -152,7 +164,15 @@ impl AttemptTable {
     /// Marks the attempt as started.
     pub fn mark_started(&mut self, id: AttemptId, wall: Time, monotonic: Duration) {
         self.set_phase(id, AttemptPhase::Started { closed: false });
-        self.unreported.push_back((monotonic, wall, id));
+        if let Some(entry) = self.entries.get_mut(&id) {
+            entry.starts = entry.starts.wrapping_add(1);
+            self.unreported.push_back(Start {
+                id,
+                number: entry.starts,
+                wall,
+                monotonic,
+            });
+        }
     }
 
     /// Records that `node` executes the attempt.
@@ -255,18 +275,21 @@ impl AttemptTable {
         max: usize,
     ) -> Vec<(Seq, Fence, Time)> {
         let mut long_running = Vec::new();
-        while let Some(&(started_at, wall, id)) = self.unreported.front() {
-            let open = matches!(
-                self.get(id).map(|entry| entry.phase),
-                Some(AttemptPhase::Started { closed: false })
-            );
-            if open && (monotonic.saturating_sub(started_at) < age || long_running.len() == max) {
+        while let Some(&start) = self.unreported.front() {
+            let id = start.id;
+            let open = self.get(id).is_some_and(|entry| {
+                entry.phase == AttemptPhase::Started { closed: false }
+                    && entry.starts == start.number
+            });
+            if open
+                && (monotonic.saturating_sub(start.monotonic) < age || long_running.len() == max)
+            {
                 break;
             }
             self.unreported.pop_front();
             if open && let Some(entry) = self.entries.get_mut(&id) {
                 entry.is_reported = true;
-                long_running.push((id.0, id.1, wall));
+                long_running.push((id.0, id.1, start.wall));
             }
         }
         long_running

@@ -17,9 +17,9 @@ use crate::raft::{LiveNode, LiveNodes, random_below};
 /// time. It is half of the 512 concurrent requests that a connection between nodes allows
 /// (`MAX_CONCURRENT_REQUESTS` in `src/rpc/server.rs`).
 const MAX_REMOTE_PER_NODE: usize = 256;
-/// An application may hold this multiple of the room that is still free on a node, so that others
-/// always find some.
-const APP_SHARE_OF_FREE: f64 = 7.0;
+/// An application may hold this multiple of the room that is still free on a node, so that it leaves an
+/// eighth of what it found.
+const APP_MULTIPLE_OF_FREE: f64 = 7.0;
 
 /// Why another node is asked to execute an attempt. That it rejects one kind says nothing about the
 /// others: it may have no slot left for one target's backlog, and otherwise be idle.
@@ -104,8 +104,12 @@ impl OutboundAttempts {
         app: Option<&App>,
         monotonic: Duration,
     ) -> bool {
-        self.utilisation(node) < 1.0
-            && app.is_none_or(|app| self.is_below_share(node, app, APP_SHARE_OF_FREE))
+        let used = self.utilisation(node);
+        let has_room = match app {
+            Some(app) => used < 1.0 && self.is_below_share(node, app, APP_MULTIPLE_OF_FREE),
+            None => used < APP_MULTIPLE_OF_FREE * (1.0 - used),
+        };
+        has_room
             && self
                 .avoid_until
                 .get(&(node, kind))
@@ -163,7 +167,19 @@ impl Core {
         };
         let choice = view.choose(placement, hash, handler);
         self.outbound.round_robin += u64::from(*placement == Placement::RoundRobin);
+
+        let lacks_room = |node: &NodeId| {
+            *node != me
+                && app.is_some_and(|app| {
+                    !self
+                        .outbound
+                        .is_below_share(*node, app, APP_MULTIPLE_OF_FREE)
+                })
+        };
         match choice {
+            PlacementChoice::Broadcast(nodes) if nodes.iter().any(lacks_room) => {
+                PlacementChoice::Unavailable
+            }
             PlacementChoice::Remote(node) if !self.outbound.accepts(node, kind, app, monotonic) => {
                 PlacementChoice::Unavailable
             }

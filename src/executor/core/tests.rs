@@ -3,6 +3,8 @@
 
 use super::*;
 use crate::executor::{Guard, Settings};
+use crate::model::Placement;
+use crate::raft::{LiveNode, LiveNodes};
 
 const LEASE: Duration = Duration::from_millis(1_500);
 const NOW: Duration = Duration::from_secs(10);
@@ -198,4 +200,47 @@ fn start_rechecks_pause_and_resume_reloads() {
 fn predecessor_wraps_to_previous_time() {
     assert_eq!(predecessor((Time(5), Seq(1))), (Time(5), Seq(0)));
     assert_eq!(predecessor((Time(5), Seq(0))), (Time(4), Seq(u64::MAX)));
+}
+
+#[test]
+fn running_time_counts_from_the_latest_start() {
+    let (mut core, key, reference, _) = about_to_start();
+    let age = Duration::from_secs(1);
+    core.try_start(&key, reference, Time(5), NOW);
+    assert!(core.revert_start(&key, reference, None));
+    core.try_start(&key, reference, Time(1_005), NOW + age);
+
+    assert_eq!(core.attempts.take_long_running(NOW + age, age, 9), []);
+    assert_eq!(
+        core.attempts.take_long_running(NOW + 2 * age, age, 9),
+        [(ID.0, ID.1, Time(1_005))]
+    );
+}
+
+#[test]
+fn no_kind_of_attempt_takes_all_room_on_another_node() {
+    let live = [1, 2].map(|node| LiveNode {
+        node,
+        ..LiveNode::default()
+    });
+    let cluster = LiveNodes {
+        leader: Some(2),
+        live: live.into(),
+    };
+    let busy = "mail".into();
+
+    for (placement, app) in [
+        (Placement::Leader, Some(&busy)),
+        (Placement::Broadcast, Some(&busy)),
+        (Placement::Owner, None),
+    ] {
+        let mut core = Core::new(&Settings::new(1, Guard::open()));
+        for _ in 0..1_000 {
+            let choice = core.choose((&placement, 0, None), app, &cluster, (1.0, true), NOW);
+            for node in choice.nodes() {
+                core.outbound.add(*node, &busy);
+            }
+        }
+        assert_eq!(core.outbound.utilisation(2), 0.875, "{placement:?}");
+    }
 }
