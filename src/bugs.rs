@@ -316,6 +316,8 @@ bugs! {
     RateLimitOvershot = "rate-limit-overshot",
     /// Seeded bug: one application may take all the room for attempts on another node.
     PeersNotShared = "peers-not-shared",
+    /// Seeded bug: successes on old connections excuse the timeouts of a server that accepts no new ones.
+    AcceptQueueIgnored = "accept-queue-ignored",
     /// Seeded bug: after a receiver has hung, its concurrency grows from one again.
     ConcurrencyForgotten = "concurrency-forgotten",
     /// Seeded bug: probes that hang keep further ones out until they time out.

@@ -94,6 +94,17 @@ pub struct DeliveryResult {
     pub body: Option<Arc<str>>,
     /// Set if the request could not be sent or the response was not fully received.
     pub failure: Option<DeliveryFailure>,
+    pub connection: ConnectionAge,
+}
+
+/// Whether a delivery's connection had carried a response before.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ConnectionAge {
+    /// The exchange broke off, or the delivery went to a handler or through another node.
+    #[default]
+    Unknown,
+    New,
+    Reused,
 }
 
 /// Why a delivery did not complete.

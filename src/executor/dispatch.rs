@@ -60,7 +60,7 @@ impl ExecutorContext {
         self.dispatch_queued_locked(self.lock(), now);
     }
 
-    /// Does the same for a caller that already holds the lock and has read the clocks.
+    /// Like `dispatch_queued`, for a caller that holds the lock and has read the clocks. Releases the lock.
     pub fn dispatch_queued_locked(
         self: &Arc<Self>,
         core: MutexGuard<'_, Core>,

@@ -81,7 +81,8 @@ use crate::raft::LoopMonitor;
 use crate::supervisor::{essential, guarded_blocking};
 
 pub use delivery::{
-    Delivery, DeliveryFailure, DeliveryRequest, DeliveryResult, FailureKind, RouteError,
+    ConnectionAge, Delivery, DeliveryFailure, DeliveryRequest, DeliveryResult, FailureKind,
+    RouteError,
 };
 pub(crate) use flow::reachable_concurrency;
 pub use flow::{BreakerSettings, BreakerState, TargetView};

@@ -121,6 +121,7 @@ pub(super) fn feedback(
     };
     TargetFeedback {
         status: delivered.status,
+        connection: delivered.connection,
         unreachable: kind == Some(FailureKind::Connect),
         ..TargetFeedback::new(health, took)
     }

@@ -8,6 +8,8 @@
 
 mod case;
 mod cluster;
+mod event_loop;
+mod host;
 mod neighbours;
 mod protection;
 mod receiver;
@@ -186,4 +188,14 @@ fn dispersed_overload_is_throttled() {
 #[test]
 fn nodes_settle_near_a_shared_rate_limit() {
     check_seeds(1, protection::check_rate_limit_settles);
+}
+
+#[test]
+fn blocked_event_loop_keeps_working() {
+    check_seeds(2, event_loop::check_blocking_backlog);
+}
+
+#[test]
+fn hanging_burst_does_not_limit_the_connections_of_others() {
+    check_seeds(10, event_loop::check_hanging_burst);
 }

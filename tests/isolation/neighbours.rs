@@ -526,7 +526,12 @@ fn allowed_delay(workload: &Workload) -> u64 {
 }
 
 /// Runs both workloads, and compares every attempt of their first stream.
-fn compare_runs(case: &mut Case, alone: &Workload, together: &Workload, allowed: u64) -> Verdict {
+pub fn compare_runs(
+    case: &mut Case,
+    alone: &Workload,
+    together: &Workload,
+    allowed: u64,
+) -> Verdict {
     let end = together.duration;
     let alone = case.run(alone).remove(0);
     let together = case.run(together).remove(0);

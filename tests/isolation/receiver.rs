@@ -4,8 +4,8 @@
 //! treated alike in a run with neighbours and in one without.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
-use std::sync::Mutex;
+use std::collections::{BTreeMap, BinaryHeap};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -14,6 +14,7 @@ use horolog::model::NodeId;
 use horolog::rng::SplitMix64;
 use tokio::time::Instant;
 
+use crate::host::Host;
 use crate::workload::{Affected, Capacity, Failure, Latency, SECOND, Stream};
 
 /// How long a receiver takes to turn a request away.
@@ -30,11 +31,12 @@ pub struct Request {
 /// The receivers of all streams.
 pub struct Receivers {
     start: Instant,
-    by_stream: Vec<Mutex<Receiver>>,
+    by_stream: Vec<Arc<Mutex<Receiver>>>,
 }
 
 struct Receiver {
     stream: Stream,
+    host: Host,
     seed: u64,
     /// The requests of each task.
     requests: Vec<Vec<Request>>,
@@ -50,8 +52,10 @@ struct Receiver {
 impl Receivers {
     pub fn new(streams: &[Stream], seed: u64) -> Receivers {
         let mut seeds = SplitMix64::new(seed);
+        let mut hosts: BTreeMap<u64, Host> = BTreeMap::new();
         let receiver = |stream: &Stream| Receiver {
             stream: stream.clone(),
+            host: hosts.entry(stream.host).or_default().clone(),
             seed: seeds.next_u64(),
             requests: vec![Vec::new(); stream.task_count() as usize],
             used: 0.0,
@@ -61,7 +65,12 @@ impl Receivers {
         };
         Receivers {
             start: Instant::now(),
-            by_stream: streams.iter().map(receiver).map(Mutex::new).collect(),
+            by_stream: streams
+                .iter()
+                .map(receiver)
+                .map(Mutex::new)
+                .map(Arc::new)
+                .collect(),
         }
     }
 
@@ -83,16 +92,45 @@ impl Delivery for Receivers {
             took = call.timeout.0;
             result = DeliveryResult::failed(FailureKind::Timeout, "timed out");
         }
+
+        // An event loop's response depends on later requests, so it is recorded when it arrives.
+        let is_event_loop = matches!(receiver.stream.capacity, Some(Capacity::EventLoop));
+        let index = receiver.requests[task].len();
         receiver.requests[task].push(Request {
             start: now,
             end: now + took,
             node: call.node,
-            succeeded: result.status == 200,
+            succeeded: result.status == 200 && !is_event_loop,
         });
 
+        let start = self.start;
+        let host = receiver.host.clone();
+        let shared = self.by_stream[stream].clone();
         Box::pin(async move {
-            tokio::time::sleep(Duration::from_millis(took)).await;
-            result
+            let connection = host.connect(call.node);
+            let took = Duration::from_millis(took);
+            if is_event_loop {
+                let response = host.block_event_loop(connection, took);
+                if tokio::time::timeout(call.timeout.std(), response)
+                    .await
+                    .is_err()
+                {
+                    result = DeliveryResult::failed(FailureKind::Timeout, "timed out");
+                }
+                let request = &mut shared.lock().unwrap().requests[task][index];
+                request.end = start.elapsed().as_millis() as u64;
+                request.succeeded = result.status == 200;
+            } else {
+                tokio::time::sleep(took).await;
+            }
+
+            if result.failure.is_none() {
+                host.keep_alive(call.node);
+            }
+            DeliveryResult {
+                connection,
+                ..result
+            }
         })
     }
 }
@@ -140,7 +178,7 @@ impl Receiver {
     /// Returns how long a request waits for a worker, or the status with which it is rejected.
     fn admit(&mut self, latency: u64, now: u64) -> Result<u64, u16> {
         let (limit, status) = match self.stream.capacity {
-            None => return Ok(0),
+            None | Some(Capacity::EventLoop) => return Ok(0),
             Some(Capacity::Pool { workers, queue }) => {
                 return self.wait_for_worker(workers, queue, latency, now);
             }

@@ -141,6 +141,8 @@ pub enum Capacity {
     /// Workers that also process the requests whose caller has given up. A request that finds
     /// `queue` others waiting gets 503.
     Pool { workers: u64, queue: u64 },
+    /// One thread that each request blocks. The streams of one host share it.
+    EventLoop,
 }
 
 #[derive(Clone, Debug)]

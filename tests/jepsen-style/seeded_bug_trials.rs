@@ -179,6 +179,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::RateLimitTakenForChance
         | Bug::RateLimitOvershot
         | Bug::PeersNotShared
+        | Bug::AcceptQueueIgnored
         | Bug::RefusalUnnoticed => &[Isolation],
         Bug::RemoteAttemptWithoutEpoch => &[Tests("executor::tests::remote_attempts"), SIMULATED],
         // Only unit tests can catch this bug, because no task is purged during a harness run.

@@ -84,6 +84,12 @@ impl Flows {
                 format!("most requests timed out, so the receiver gets {limit} at a time"),
                 "Repair the receiver, or give it more capacity.",
             ),
+            (GateKind::Connections, _) => (
+                format!(
+                    "the receiver is too busy to accept new connections, so it gets {in_flight} requests at a time"
+                ),
+                "Move blocking work off its event loop, or limit it with `horolog endpoint set --concurrency`.",
+            ),
             (GateKind::SuspectSlots, _) => (
                 format!(
                     "attempts like these have hung, so they get at most half of the {slots} slots"
@@ -138,7 +144,7 @@ fn has_own_limits(key: &FlowKey) -> bool {
 fn cause_name(gate: GateId, key: &FlowKey) -> &'static str {
     match gate.kind {
         GateKind::Breaker(_) => DeliveryHold::OUTAGE,
-        GateKind::Throttle => DeliveryHold::OVERLOAD,
+        GateKind::Throttle | GateKind::Connections => DeliveryHold::OVERLOAD,
         GateKind::SuspectSlots => "hanging",
         GateKind::Permits => "total",
         _ if has_own_limits(key) => DeliveryHold::ENDPOINT_LIMIT,

@@ -52,6 +52,8 @@ pub(super) enum GateKind {
     SuspectSlots,
     /// The scope's fair share of the slots.
     Share,
+    /// The connections that a busy origin has accepted.
+    Connections,
     /// The origin's share of `callbacks.total`.
     Permits,
 }
@@ -141,6 +143,7 @@ impl FlowKey {
         }
     }
 
+    /// Unlike `==`, ignores the example URL.
     pub fn is_same_flow(&self, other: &FlowKey) -> bool {
         self.hash == other.hash
     }

@@ -19,6 +19,7 @@
 //!   triggers every due task, so attempts that do not fit are *spilled*: dropped from memory and
 //!   later reloaded from the replicated state (`overflow.rs`).
 
+mod accept_queue;
 mod attempt_ref;
 mod controller;
 mod gates;

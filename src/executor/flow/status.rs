@@ -137,6 +137,26 @@ impl Flows {
         self.gates.makes_progress(key, now)
     }
 
+    /// Returns whether new connections to the flow's origin time out in its accept queue.
+    pub fn is_slow_to_accept(&self, key: &FlowKey, now: Duration) -> bool {
+        self.gates.connection_limit(key, now).is_some()
+    }
+
+    /// Returns whether this node holds the flow back, and gets no response on new connections.
+    pub fn lacks_connections(&self, key: &FlowKey, now: Duration) -> bool {
+        let origin = self.gates.scopes.get(&key.origin());
+        let Some(queue) = origin.and_then(|origin| origin.accept_queue.as_ref()) else {
+            return false;
+        };
+        let is_held = || {
+            !self
+                .gates
+                .controller_gates(key, &self.limits, now)
+                .is_empty()
+        };
+        queue.is_unanswered() && (self.is_slow_to_accept(key, now) || is_held())
+    }
+
     pub fn may_hang(&self, key: &FlowKey) -> bool {
         self.gates.is_suspect(key)
     }
@@ -146,6 +166,7 @@ impl Flows {
         key.limited_endpoint.is_none()
             && !self.is_paused(key)
             && !self.gates.is_suspect(key)
+            && !self.is_slow_to_accept(key, now)
             && self
                 .gates
                 .controller_gates(key, &self.limits, now)

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::executor::ConnectionAge;
 use crate::raft::TargetHealth;
 
 /// A delivery that takes this long ties up its slot. If it fails for lack of capacity, it has waited
@@ -46,6 +47,7 @@ pub(in crate::executor) struct TargetFeedback {
     pub lost: bool,
     /// The HTTP status, or 0 if it is not known.
     pub status: u16,
+    pub connection: ConnectionAge,
 }
 
 impl TargetFeedback {
@@ -66,6 +68,7 @@ impl TargetFeedback {
             unreachable: false,
             lost: false,
             status: 0,
+            connection: ConnectionAge::Unknown,
         }
     }
 

@@ -9,10 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use foldhash::HashMap;
-use http::Response;
 use http::uri::{Authority, Scheme, Uri};
+use http::{Extensions, Response};
+use hyper_util::client::legacy::connect::Connected;
 use parking_lot::Mutex;
 use tokio::time::Instant;
+
+use crate::executor::ConnectionAge;
 
 /// For a server that has announced or shown a keep-alive timeout of less than two seconds.
 const IDLE_TIMEOUT_MIN: Duration = Duration::from_millis(500);
@@ -34,10 +37,13 @@ pub(super) struct Expired;
 #[derive(Clone, Debug, Default)]
 pub(super) struct IdleTimeout(Arc<Mutex<Option<Duration>>>);
 
-impl IdleTimeout {
-    pub fn has_responded(&self) -> bool {
-        self.0.lock().is_some()
-    }
+/// Returns whether a response has arrived on the connection.
+pub(super) fn has_responded(connection: &Connected) -> bool {
+    let mut extras = Extensions::new();
+    connection.get_extras(&mut extras);
+    extras
+        .get()
+        .is_some_and(|IdleTimeout(timeout)| timeout.lock().is_some())
 }
 
 /// Measures the time from a connection's start or last response to its next request.
@@ -86,7 +92,8 @@ impl KeepAlive {
         closes.extend(origin_of(uri).map(|origin| (origin, Instant::now())));
     }
 
-    pub fn on_response<B>(&self, uri: &Uri, response: &Response<B>) {
+    /// Sets the idle timeout of the response's connection, and returns whether that was new.
+    pub fn on_response<B>(&self, uri: &Uri, response: &Response<B>) -> ConnectionAge {
         let timeout = match announced_seconds(response) {
             // A proxy may close connections sooner than the server behind it announces.
             _ if self.closes_early(uri) => IDLE_TIMEOUT_MIN,
@@ -94,8 +101,13 @@ impl KeepAlive {
             Some(2..5) | None => IDLE_TIMEOUT,
             Some(5..) => IDLE_TIMEOUT_MAX,
         };
-        if let Some(IdleTimeout(of_connection)) = response.extensions().get() {
-            *of_connection.lock() = Some(timeout);
+
+        let Some(IdleTimeout(of_connection)) = response.extensions().get() else {
+            return ConnectionAge::Unknown;
+        };
+        match of_connection.lock().replace(timeout) {
+            Some(_) => ConnectionAge::Reused,
+            None => ConnectionAge::New,
         }
     }
 

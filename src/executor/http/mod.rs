@@ -36,7 +36,6 @@ use futures::TryFutureExt;
 use futures::future::BoxFuture;
 use http::StatusCode;
 use http::header::HeaderValue;
-use http::uri::Scheme;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::{Connected, capture_connection};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
@@ -46,14 +45,15 @@ use tokio::time::{Instant, timeout_at};
 use super::Settings;
 use super::credentials::CredentialsError;
 use super::delivery::{
-    Delivery, DeliveryFailure, DeliveryRequest, DeliveryResult, FailureKind, RouteError,
+    ConnectionAge, Delivery, DeliveryFailure, DeliveryRequest, DeliveryResult, FailureKind,
+    RouteError,
 };
 use super::signing::Keyring;
 use crate::state::ActiveEndpoint;
 use ack_deadline::is_unacknowledged;
 use connector::ConnectError;
 use credential_cache::{CredentialCache, RequestCredentials};
-use keep_alive::{IDLE_TIMEOUT_MAX, KeepAlive};
+use keep_alive::{IDLE_TIMEOUT_MAX, KeepAlive, has_responded};
 use pools::Pools;
 use request::{RequestBody, RequestContent};
 use resend::{Resends, is_early_close, is_reset_at_once};
@@ -245,11 +245,7 @@ impl Transport {
             }
             let method = request.method().clone();
             let uri = request.uri().clone();
-            // Only a proxy and HTTP/2 need `check_connection`: with HTTP/1, a timeout closes the
-            // connection anyway.
-            let needs_check = proxy.is_some() || request.uri().scheme() == Some(&Scheme::HTTPS);
-            let captured = (needs_check || connect_timeout.is_some())
-                .then(|| capture_connection(&mut request));
+            let captured = capture_connection(&mut request);
 
             // A server that has refused a stream may take only one request per connection.
             let client = if resends.was_refused() {
@@ -263,22 +259,27 @@ impl Transport {
                 connect_timeout.map_or(deadline, |limit| deadline.min(sent_at + limit));
             let mut response = timeout_at(connect_by, &mut exchange).await;
             if response.is_err() && connect_timeout.is_some() {
-                if captured
-                    .as_ref()
-                    .is_some_and(|captured| captured.connection_metadata().is_none())
-                {
+                if captured.connection_metadata().is_none() {
                     return Err(RouteError::ConnectTimeout);
                 }
                 response = timeout_at(deadline, &mut exchange).await;
             }
 
-            match &response {
+            let connection = match &response {
                 Ok(Ok(response)) => self.keep_alive.on_response(&uri, response),
-                Ok(Err(error)) if is_early_close(error) => self.keep_alive.on_early_close(&uri),
-                _ => {}
-            }
+                Ok(Err(error)) => {
+                    if is_early_close(error) {
+                        self.keep_alive.on_early_close(&uri);
+                    }
+                    ConnectionAge::Unknown
+                }
+                Err(_) => match &*captured.connection_metadata() {
+                    Some(connection) if has_responded(connection) => ConnectionAge::Reused,
+                    _ => ConnectionAge::New,
+                },
+            };
 
-            let delivered = match response {
+            let mut delivered = match response {
                 Ok(Err(error)) if is_unacknowledged(&error) => {
                     return Err(RouteError::Unacknowledged);
                 }
@@ -314,9 +315,9 @@ impl Transport {
                 }
                 Ok(Ok(response)) => read_response(response, &secrets, deadline, timed_out).await,
             };
-            if let Some(captured) = captured
-                && let Some(connection) = &*captured.connection_metadata()
-            {
+            delivered.connection = connection;
+
+            if let Some(connection) = &*captured.connection_metadata() {
                 return Ok(check_connection(delivered, connection, proxy));
             }
             return Ok(delivered);

@@ -12,11 +12,11 @@ use std::io;
 use std::time::Duration;
 
 use h2::Reason;
-use http::{Extensions, Method};
+use http::Method;
 use hyper_util::client::legacy::Error;
 
 use super::cause::{find_cause, socket_error};
-use super::keep_alive::{Expired, IdleTimeout};
+use super::keep_alive::{Expired, has_responded};
 
 /// Maximum number of resends of an unprocessed request. After that the attempt fails and normal
 /// back-off applies.
@@ -100,11 +100,7 @@ fn is_unprocessed(error: &Error) -> bool {
 
 /// Returns whether a reused connection was closed before it responded to this request.
 fn is_stale_connection(error: &Error) -> bool {
-    let mut extras = Extensions::new();
-    if let Some(connected) = error.connect_info() {
-        connected.get_extras(&mut extras);
-    }
-    let answered = extras.get().is_some_and(IdleTimeout::has_responded);
+    let answered = error.connect_info().is_some_and(has_responded);
     let closed = |e: &io::Error| {
         use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
         [

@@ -70,6 +70,7 @@ pub(super) async fn read_response(
             excerpt(&text, secrets)
         }),
         failure,
+        ..DeliveryResult::default()
     }
 }
 

@@ -53,13 +53,18 @@ impl ExecutorContext {
             if core.stopping {
                 return Err(AttemptRejection::Stopping);
             }
-            if has_alternatives && core.refusals.is_certain(key, self.clock.steady()) {
+
+            // A success on one of this node's few accepted connections would hide the overload from the owner.
+            let now = self.clock.steady();
+            let would_mislead = key.kind().is_retry() && core.flows.lacks_connections(key, now);
+            if has_alternatives && (would_mislead || core.refusals.is_certain(key, now)) {
                 return Err(AttemptRejection::NotAcceptingWork);
             }
+
             let permit = if attempt.has_permit {
                 core.flows.try_acquire_inbound(key, reference)
             } else {
-                core.flows.try_acquire(key, reference, self.clock.steady())
+                core.flows.try_acquire(key, reference, now)
             };
             permit.ok_or(AttemptRejection::NoCapacity)?
         };

@@ -100,6 +100,14 @@ impl AttemptRoute<'_> {
         nodes.rotate_left(turn);
 
         let core = self.context.lock();
+        if core
+            .flows
+            .is_slow_to_accept(self.key, self.context.clock.steady())
+        {
+            // Another node would need a new connection, while the accepted ones here became idle.
+            return Vec::new();
+        }
+
         let is_suspected = core.refusals.is_suspected(self.key);
         let may_hang = core.flows.may_hang(self.key);
         let has_room = |node: &NodeId| {

@@ -131,3 +131,36 @@ async fn expired_tls_connection_is_closed_cleanly() {
         .await
         .unwrap();
 }
+
+#[tokio::test]
+async fn result_says_whether_the_connection_was_new() {
+    let server = Server::start(|request| {
+        if request.contains("/hang") {
+            Reply::Hang
+        } else {
+            response("200 OK", "")
+        }
+    })
+    .await;
+    let delivery = HttpDelivery::new(&settings());
+
+    for (path, expected) in [
+        ("/", ConnectionAge::New),
+        ("/", ConnectionAge::Reused),
+        ("/hang", ConnectionAge::Reused),
+        ("/hang", ConnectionAge::New),
+    ] {
+        let mut request = call(http(&server.url(path)));
+        if path == "/hang" {
+            request.timeout = Duration::from_millis(200).into();
+        }
+        assert_eq!(
+            delivery.deliver(request).await.connection,
+            expected,
+            "{path}"
+        );
+
+        // Let the connection return to the pool.
+        tokio::task::yield_now().await;
+    }
+}

@@ -18,12 +18,16 @@ fn starts_with_allowed_byte(rest: &[u8]) -> bool {
 
 fn is_allowed(byte: u8) -> bool {
     let is_unreserved = byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~');
-    let is_sub_delimiter = matches!(byte, b'!' | b'$' | b'&'..=b',' | b';' | b'=');
+    let is_sub_delimiter = matches!(
+        byte,
+        b'!' | b'$' | b'&' | b'\'' | b'(' | b')' | b'*' | b'+' | b',' | b';' | b'='
+    );
     is_unreserved || is_sub_delimiter || matches!(byte, b':' | b'@' | b'/' | b'?')
 }
 
 /// Removes the fragment and percent-encodes disallowed bytes in the path and query.
 pub(super) fn percent_encode(url: &str) -> Cow<'_, str> {
+    // Most URLs have no fragment, no escape and nothing to encode.
     if url.bytes().all(is_allowed) {
         return Cow::Borrowed(url);
     }

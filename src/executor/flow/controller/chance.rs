@@ -1,4 +1,5 @@
 //! Estimates the share of requests that a receiver rejects by chance, whatever its load.
+//! `pace.rs` describes the rounds and lulls that this learns from.
 
 use std::time::Duration;
 
@@ -8,7 +9,8 @@ use crate::bugs::{self, Bug};
 pub(super) const SHARP_CUT: f64 = 0.7;
 /// A cut has helped if the share of accepted requests grows by this factor.
 const HELPFUL_CUT: f64 = 1.5;
-/// 429s are not put down to chance for this long after that has proved wrong, and half as long at first.
+/// Once 429s have grown with the rate, they are put down to load for this long. A new throttle does the
+/// same for half as long.
 const RATE_LIMIT_BELIEVED_FOR: Duration = Duration::from_secs(60);
 /// 429s are put down to chance only if at least this share is accepted in the lulls.
 const RATE_LIMITED_SHARE_MIN: f64 = 0.6;
@@ -48,7 +50,7 @@ pub(super) enum Rejections {
     /// With anything but 429.
     Errors,
     /// With 429s that other deliveries of the scope may have caused.
-    SharedRateLimit,
+    UnattributedRateLimit,
     /// With 429s that only the paced deliveries can have caused.
     OwnRateLimit,
 }

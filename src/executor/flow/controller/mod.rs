@@ -194,6 +194,8 @@ pub(super) struct Controller {
     pub throttle: throttle::Throttle,
     first_success: Option<Duration>,
     pub last_success: Option<Success>,
+    pub fastest_success: Option<Duration>,
+    pub last_timeout: Option<Duration>,
 }
 
 impl Controller {
@@ -213,13 +215,17 @@ impl Controller {
         self.breaker.count(&seen, settings);
         if seen.signal == Signal::Success {
             self.first_success.get_or_insert(seen.now);
+            self.fastest_success = Some(seen.took.min(self.fastest_success.unwrap_or(seen.took)));
             self.last_success = Some(Success {
                 ended: seen.now,
                 took: seen.took,
             });
         }
-        if seen.signal == Signal::TimedOut && self.was_overtaken(&seen) {
-            seen.signal = Signal::Inconclusive;
+        if seen.signal == Signal::TimedOut {
+            self.last_timeout = Some(seen.now);
+            if self.was_overtaken(&seen) {
+                seen.signal = Signal::Inconclusive;
+            }
         }
 
         let outage = self.breaker.open_for(seen.now);

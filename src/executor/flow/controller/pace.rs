@@ -195,7 +195,7 @@ impl Pace {
         if !self.is_rate_limited {
             Rejections::Errors
         } else if now < self.last_unpaced_end + UNPACED_MATTER_FOR {
-            Rejections::SharedRateLimit
+            Rejections::UnattributedRateLimit
         } else {
             Rejections::OwnRateLimit
         }

@@ -10,6 +10,7 @@ use proptest::prelude::*;
 
 use super::permit::PermitKind;
 use super::*;
+use crate::executor::ConnectionAge;
 use crate::model::Fence;
 use crate::raft::TargetHealth;
 
@@ -23,6 +24,7 @@ const SUCCESS: TargetFeedback = TargetFeedback {
     unreachable: false,
     lost: false,
     status: 0,
+    connection: ConnectionAge::Unknown,
 };
 const FAILURE: TargetFeedback = TargetFeedback {
     health: TargetHealth {
@@ -33,6 +35,7 @@ const FAILURE: TargetFeedback = TargetFeedback {
     unreachable: false,
     lost: false,
     status: 0,
+    connection: ConnectionAge::Unknown,
 };
 
 fn reference(seq: u64) -> AttemptRef {

@@ -1,0 +1,201 @@
+//! Recognises an origin that answers on its open connections but is too busy to accept new ones, and
+//! limits it to the connections that it has accepted.
+//!
+//! A blocked event loop behaves like that. To a controller it looks as if some tasks hung, because
+//! successes overtake the timeouts. But each request that times out stays in the server's accept queue,
+//! where it delays every later connection, whatever its path or application.
+
+use std::time::Duration;
+
+use super::target_feedback::{Signal, TargetFeedback};
+use crate::bugs::{self, Bug};
+use crate::executor::ConnectionAge;
+
+/// A limit starts after this many timeouts in a row that only an accept queue explains.
+const START_TIMEOUTS: u32 = 8;
+/// A busy server also delays the requests on its open connections, by at least this share of the timeout.
+const BUSY_DELAY: f64 = 0.03;
+/// Connections that are opened within this time belong to one burst.
+const BURST: Duration = Duration::from_millis(100);
+/// A limit ends when it has not been reached for this many timeouts.
+const END_AFTER_TIMEOUTS: u32 = 3;
+/// A response is quick if this many of its delays would fit into the timeout.
+const QUICK_PER_TIMEOUT: u32 = 8;
+
+/// Times are on the monotonic clock.
+#[derive(Debug, Default)]
+pub(super) struct AcceptQueue {
+    /// The latest success on each kind of connection.
+    on_new: Exchange,
+    on_reused: Exchange,
+    /// When a task last hung on a reused connection while others succeeded.
+    last_hang: Duration,
+    /// How many new connections in a row have timed out, and how many of them only a queue explains.
+    unanswered: u32,
+    queued: u32,
+    timeout: Duration,
+    limit: Option<Limit>,
+}
+
+/// How a delivery's path has fared before it.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct PathHistory {
+    pub last_success: Option<Duration>,
+    pub failures_in_a_row: u32,
+    /// The lowest latency of a success, or zero.
+    pub fastest: Duration,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Exchange {
+    started: Duration,
+    took: Duration,
+}
+
+impl Exchange {
+    fn overtook(self, other: Exchange) -> bool {
+        self.started >= other.started && self.took < other.took / 2
+    }
+}
+
+#[derive(Debug)]
+struct Limit {
+    size: u32,
+    timeout: Duration,
+    since: Duration,
+    last_change: Duration,
+    last_reached: Duration,
+}
+
+impl AcceptQueue {
+    /// Returns how many deliveries may be in flight, if that is limited.
+    fn limit(&self, now: Duration) -> Option<u32> {
+        let limit = self.limit.as_ref()?;
+        (now < limit.last_reached + END_AFTER_TIMEOUTS * limit.timeout).then_some(limit.size)
+    }
+
+    /// Returns the limit for a scope that last timed out at this time. It holds only those that the queue
+    /// has affected, so that a wrong diagnosis delays no healthy path.
+    pub fn limit_for(&self, last_timeout: Duration, now: Duration) -> Option<u32> {
+        let limit = self.limit.as_ref()?;
+        if last_timeout + END_AFTER_TIMEOUTS * limit.timeout < limit.since {
+            return None;
+        }
+        self.limit(now)
+    }
+
+    /// Returns whether all recent new connections have timed out, for whatever reason.
+    pub fn is_unanswered(&self) -> bool {
+        self.unanswered >= START_TIMEOUTS
+    }
+
+    /// Records the end of a delivery, while `others` are still in flight.
+    pub fn record(
+        &mut self,
+        feedback: &TargetFeedback,
+        path: PathHistory,
+        others: u32,
+        now: Duration,
+    ) {
+        if self.limit(now).is_none() {
+            self.limit = None;
+        }
+
+        if self.reveals_queue(feedback, path, now) && !bugs::on(Bug::AcceptQueueIgnored) {
+            self.queued = 0;
+            self.limit.get_or_insert(Limit {
+                size: others + 2,
+                timeout: self.timeout,
+                since: now,
+                last_change: now,
+                last_reached: now,
+            });
+        }
+        if let Some(limit) = &mut self.limit {
+            limit.adjust(feedback, path, others, now);
+        }
+    }
+
+    /// Adds a delivery to the evidence, and returns whether that calls for a limit.
+    fn reveals_queue(
+        &mut self,
+        feedback: &TargetFeedback,
+        path: PathHistory,
+        now: Duration,
+    ) -> bool {
+        let took = feedback.took;
+        let exchange = Exchange {
+            started: now.saturating_sub(took),
+            took,
+        };
+        let signal = feedback.signal();
+
+        match (signal, feedback.connection) {
+            (Signal::TimedOut, ConnectionAge::New) => {
+                self.timeout = took;
+                self.unanswered = self.unanswered.saturating_add(1);
+                self.queued += u32::from(self.was_queued(exchange, path));
+                self.queued >= START_TIMEOUTS
+            }
+            (Signal::Success, ConnectionAge::Reused) => {
+                // A path that seemed to hang works as soon as it gets an accepted connection.
+                self.on_reused = exchange;
+                let seemed_to_hang = path.failures_in_a_row >= START_TIMEOUTS
+                    && path
+                        .last_success
+                        .is_none_or(|at| now > at + self.timeout / 2);
+                let is_busy = took.saturating_sub(path.fastest) >= self.timeout.mul_f64(BUSY_DELAY);
+                self.is_unanswered() && seemed_to_hang && is_busy
+            }
+            (Signal::Success, ConnectionAge::New) => {
+                self.on_new = exchange;
+                (self.unanswered, self.queued) = (0, 0);
+                false
+            }
+            (Signal::TimedOut, ConnectionAge::Reused) if self.on_reused.took < took / 2 => {
+                self.last_hang = now;
+                (self.unanswered, self.queued) = (0, 0);
+                self.limit = None;
+                false
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns whether only an accept queue explains a timeout on a new connection.
+    fn was_queued(&self, timed_out: Exchange, path: PathHistory) -> bool {
+        let Exchange { started, took } = timed_out;
+        let delay = self.on_reused.took.saturating_sub(path.fastest);
+        let is_busy = self.on_reused.overtook(timed_out) && delay >= took.mul_f64(BUSY_DELAY);
+        let path_works = path.last_success > Some(started + took / 2);
+
+        // Connections are accepted in order, although those of one burst may arrive out of order.
+        let was_skipped = self.on_new.started > started + BURST || self.on_new.overtook(timed_out);
+        let tasks_hang = was_skipped || self.last_hang > started;
+
+        is_busy && path_works && !tasks_hang
+    }
+}
+
+impl Limit {
+    fn adjust(&mut self, feedback: &TargetFeedback, path: PathHistory, others: u32, now: Duration) {
+        let is_reached = others + 1 >= self.size;
+        if is_reached {
+            self.last_reached = now;
+        }
+
+        let patience = QUICK_PER_TIMEOUT * feedback.took.saturating_sub(path.fastest);
+        let was_accepted_quickly =
+            feedback.connection == ConnectionAge::New && patience < self.timeout;
+        let is_probe_due = is_reached && now >= self.last_change + self.timeout.max(patience);
+        self.size = match feedback.signal() {
+            // The connection is not replaced.
+            Signal::TimedOut => self.size.min(others).max(1),
+            // Two more for each one double the limit in every round trip.
+            Signal::Success if was_accepted_quickly => self.size.saturating_add(2),
+            Signal::Success if is_probe_due => self.size + 1,
+            _ => return,
+        };
+        self.last_change = now;
+    }
+}

@@ -1,0 +1,99 @@
+//! Checks for a receiver whose requests block its only thread.
+
+use horolog::model::Stage;
+
+use crate::case::{Case, Verdict, require};
+use crate::neighbours::compare_runs;
+use crate::workload::*;
+
+/// Sends two minutes of blocking work at once, beside a quick path. The first requests time out in the
+/// accept queue, and the receiver processes them all the same.
+pub fn check_blocking_backlog(case: &mut Case) -> Verdict {
+    let latency = 100 + case.below(300);
+    let start = SECOND + case.below(5 * SECOND);
+    let blocking = Stream {
+        interval: 1,
+        latency: Latency::Fixed(latency),
+        capacity: Some(Capacity::EventLoop),
+        ..Stream::healthy(start..start + 2 * MINUTE / latency)
+    };
+    let quick = Stream {
+        app: case.below(2),
+        paths: 1..2,
+        latency: Latency::Fixed(1),
+        capacity: blocking.capacity,
+        ..Stream::healthy(SECOND..2 * MINUTE)
+    };
+    let timeout = quick.timeout;
+    let nodes = case.pick(&[1, 3]);
+    let workload = Workload {
+        nodes,
+        streams: vec![blocking, quick],
+        endpoint: None,
+        duration: 10 * MINUTE,
+    };
+    let tasks = case.run(&workload);
+
+    let requests = tasks[0].iter().flat_map(|task| &task.requests);
+    let timeouts = requests.filter(|request| !request.succeeded).count() as u64;
+    require!(
+        timeouts <= 3 * nodes * PER_TARGET,
+        "{timeouts} blocking requests timed out"
+    );
+
+    let unfinished = tasks
+        .iter()
+        .flatten()
+        .filter(|task| task.stage != Stage::Done)
+        .count();
+    require!(unfinished == 0, "{unfinished} tasks did not succeed");
+
+    // Of several nodes, one may have no accepted connection until the queue has drained.
+    let late = tasks[1]
+        .iter()
+        .filter(|task| task.requests[0].start > task.due + timeout)
+        .count();
+    require!(
+        late == 0 || nodes > 1,
+        "{late} quick tasks waited for longer than their timeout"
+    );
+    Ok(())
+}
+
+/// Lets a burst of tasks hang on a slow path. They all get new connections, so it resembles a blocked loop.
+pub fn check_hanging_burst(case: &mut Case) -> Verdict {
+    let longest = case.pick(&[SECOND, 3 * SECOND, 8 * SECOND]);
+    let latency = case.pick(&[Latency::Fixed(longest), Latency::Uniform(longest)]);
+    let healthy = Stream {
+        app: 1,
+        interval: case.pick(&[500, 2 * SECOND, 20 * SECOND]),
+        ..Stream::healthy(SECOND..MINUTE)
+    };
+    let slow = Stream {
+        latency,
+        interval: case.pick(&[SECOND, 3 * SECOND]),
+        ..Stream::healthy(SECOND..MINUTE)
+    };
+
+    let start = 5 * SECOND + case.below(20 * SECOND);
+    let hanging = Stream {
+        latency,
+        batch: case.pick(&[10, 40, 100]),
+        fault: Some(Fault {
+            failure: Failure::Hang,
+            affects: Affected::All,
+            period: 0..start + case.pick(&[SECOND, MINUTE]),
+        }),
+        ..Stream::healthy(start..start + 1)
+    };
+
+    let alone = Workload {
+        nodes: case.pick(&[1, 3]),
+        streams: vec![healthy],
+        endpoint: None,
+        duration: 70 * SECOND,
+    };
+    let mut together = alone.clone();
+    together.streams.extend([slow, hanging]);
+    compare_runs(case, &alone, &together, SECOND)
+}
