@@ -97,3 +97,42 @@ pub fn check_hanging_burst(case: &mut Case) -> Verdict {
     together.streams.extend([slow, hanging]);
     compare_runs(case, &alone, &together, SECOND)
 }
+
+/// Follows a blocking backlog with other work on the same path: slow requests, or a node that is refused.
+pub fn check_aftermath(case: &mut Case) -> Verdict {
+    let blocking = Stream {
+        interval: 1,
+        latency: Latency::Fixed(300),
+        capacity: Some(Capacity::EventLoop),
+        ..Stream::healthy(3 * SECOND..3 * SECOND + 100)
+    };
+    let mut later = Stream {
+        attempts: 3,
+        ..Stream::healthy(70 * SECOND + case.below(10 * SECOND)..130 * SECOND)
+    };
+    let nodes = case.pick(&[1, 3]);
+    if nodes == 1 {
+        later.interval = 100;
+        later.latency = Latency::Fixed(2 * SECOND);
+    } else {
+        later.fault = Some(Fault {
+            failure: Failure::Status(403),
+            affects: Affected::Node(1 + case.below(3)),
+            period: FOREVER,
+        });
+    }
+    let workload = Workload {
+        nodes,
+        streams: vec![blocking, later],
+        endpoint: None,
+        duration: 3 * MINUTE,
+    };
+    let tasks = case.run(&workload).remove(1);
+
+    let harmed = tasks
+        .iter()
+        .filter(|task| task.stage != Stage::Done || task.requests[0].start > task.due + 20 * SECOND)
+        .count();
+    require!(harmed == 0, "{harmed} tasks failed, or were over 20 s late");
+    Ok(())
+}

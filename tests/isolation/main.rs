@@ -199,3 +199,8 @@ fn blocked_event_loop_keeps_working() {
 fn hanging_burst_does_not_limit_the_connections_of_others() {
     check_seeds(10, event_loop::check_hanging_burst);
 }
+
+#[test]
+fn limit_on_connections_ends_with_its_cause() {
+    check_seeds(2, event_loop::check_aftermath);
+}

@@ -17,10 +17,8 @@ const START_TIMEOUTS: u32 = 8;
 const BUSY_DELAY: f64 = 0.03;
 /// Connections that are opened within this time belong to one burst.
 const BURST: Duration = Duration::from_millis(100);
-/// A limit ends when it has not been reached for this many timeouts.
-const END_AFTER_TIMEOUTS: u32 = 3;
-/// A response is quick if this many of its delays would fit into the timeout.
-const QUICK_PER_TIMEOUT: u32 = 8;
+/// A limit ends when nothing has timed out for this many timeouts.
+const END_AFTER_TIMEOUTS: u32 = 5;
 
 /// Times are on the monotonic clock.
 #[derive(Debug, Default)]
@@ -33,6 +31,7 @@ pub(super) struct AcceptQueue {
     /// How many new connections in a row have timed out, and how many of them only a queue explains.
     unanswered: u32,
     queued: u32,
+    last_unanswered: Duration,
     timeout: Duration,
     limit: Option<Limit>,
 }
@@ -64,14 +63,14 @@ struct Limit {
     timeout: Duration,
     since: Duration,
     last_change: Duration,
-    last_reached: Duration,
+    last_timeout: Duration,
 }
 
 impl AcceptQueue {
     /// Returns how many deliveries may be in flight, if that is limited.
-    fn limit(&self, now: Duration) -> Option<u32> {
+    pub fn limit(&self, now: Duration) -> Option<u32> {
         let limit = self.limit.as_ref()?;
-        (now < limit.last_reached + END_AFTER_TIMEOUTS * limit.timeout).then_some(limit.size)
+        (now < limit.last_timeout + END_AFTER_TIMEOUTS * limit.timeout).then_some(limit.size)
     }
 
     /// Returns the limit for a scope that last timed out at this time. It holds only those that the queue
@@ -85,11 +84,11 @@ impl AcceptQueue {
     }
 
     /// Returns whether all recent new connections have timed out, for whatever reason.
-    pub fn is_unanswered(&self) -> bool {
-        self.unanswered >= START_TIMEOUTS
+    pub fn is_unanswered(&self, now: Duration) -> bool {
+        self.unanswered >= START_TIMEOUTS && now < self.last_unanswered + 2 * self.timeout
     }
 
-    /// Records the end of a delivery, while `others` are still in flight.
+    /// Records the end of a delivery, while `others` that count against a limit are still in flight.
     pub fn record(
         &mut self,
         feedback: &TargetFeedback,
@@ -108,11 +107,11 @@ impl AcceptQueue {
                 timeout: self.timeout,
                 since: now,
                 last_change: now,
-                last_reached: now,
+                last_timeout: now,
             });
         }
         if let Some(limit) = &mut self.limit {
-            limit.adjust(feedback, path, others, now);
+            limit.adjust(feedback, others, now);
         }
     }
 
@@ -131,8 +130,10 @@ impl AcceptQueue {
         let signal = feedback.signal();
 
         match (signal, feedback.connection) {
-            (Signal::TimedOut, ConnectionAge::New) => {
+            // A gateway that answers with 504 has accepted the connection.
+            (Signal::TimedOut, ConnectionAge::New) if feedback.status == 0 => {
                 self.timeout = took;
+                self.last_unanswered = now;
                 self.unanswered = self.unanswered.saturating_add(1);
                 self.queued += u32::from(self.was_queued(exchange, path));
                 self.queued >= START_TIMEOUTS
@@ -145,7 +146,7 @@ impl AcceptQueue {
                         .last_success
                         .is_none_or(|at| now > at + self.timeout / 2);
                 let is_busy = took.saturating_sub(path.fastest) >= self.timeout.mul_f64(BUSY_DELAY);
-                self.is_unanswered() && seemed_to_hang && is_busy
+                self.is_unanswered(now) && seemed_to_hang && is_busy
             }
             (Signal::Success, ConnectionAge::New) => {
                 self.on_new = exchange;
@@ -178,22 +179,19 @@ impl AcceptQueue {
 }
 
 impl Limit {
-    fn adjust(&mut self, feedback: &TargetFeedback, path: PathHistory, others: u32, now: Duration) {
-        let is_reached = others + 1 >= self.size;
-        if is_reached {
-            self.last_reached = now;
-        }
-
-        let patience = QUICK_PER_TIMEOUT * feedback.took.saturating_sub(path.fastest);
-        let was_accepted_quickly =
-            feedback.connection == ConnectionAge::New && patience < self.timeout;
-        let is_probe_due = is_reached && now >= self.last_change + self.timeout.max(patience);
+    fn adjust(&mut self, feedback: &TargetFeedback, others: u32, now: Duration) {
+        let is_probe_due = now >= self.last_change + self.timeout;
         self.size = match feedback.signal() {
             // The connection is not replaced.
-            Signal::TimedOut => self.size.min(others).max(1),
-            // Two more for each one double the limit in every round trip.
-            Signal::Success if was_accepted_quickly => self.size.saturating_add(2),
-            Signal::Success if is_probe_due => self.size + 1,
+            Signal::TimedOut => {
+                self.last_timeout = now;
+                self.size.min(others).max(1)
+            }
+            // This is exponential, unless the server accepts only one connection at a time.
+            Signal::Success if feedback.connection == ConnectionAge::New => {
+                self.size.saturating_add(2)
+            }
+            Signal::Success if is_probe_due => self.size.saturating_add(1),
             _ => return,
         };
         self.last_change = now;

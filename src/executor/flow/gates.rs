@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use foldhash::HashMap;
 
-use super::accept_queue::{AcceptQueue, PathHistory};
+use super::accept_queue::AcceptQueue;
 use super::controller::{Admission, BreakerState, Controller, Observation, Standing, Ticket};
 use super::key::{GateId, GateKind, SCOPES_MAX, ScopeId};
 use super::rate_limiter::{RateLimiter, RateSpacing};
@@ -45,6 +45,8 @@ pub(super) struct Scope {
     pub slots: SlotUsage,
     /// Only an origin has one.
     pub accept_queue: Option<Box<AcceptQueue>>,
+    /// The deliveries in flight that its limit on connections does not cover.
+    pub exempt: u32,
     /// Wall-clock time at which the circuit breaker last held deliveries.
     pub last_tripped: Option<Time>,
     pub last_used: Duration,
@@ -62,6 +64,8 @@ struct LimitGate {
 pub(super) struct GatePass {
     tickets: [Ticket; SCOPES_MAX],
     tenure: Tenure,
+    /// See [`Scope::exempt`].
+    is_exempt: bool,
 }
 
 /// The state of all gates.
@@ -130,7 +134,7 @@ impl Gates {
             if let Some(limit) = self.connection_limit(key, now) {
                 visit(
                     key.origin().gate(GateKind::Connections),
-                    Admission::below_limit(origin.in_flight as u32, limit),
+                    Admission::below_limit(origin.in_flight as u32 - origin.exempt, limit),
                 );
             }
 
@@ -302,6 +306,7 @@ impl Gates {
 
         let mut pass = GatePass {
             tenure: self.expected_tenure(key),
+            is_exempt: self.enter_as_exempt(key, now),
             ..GatePass::default()
         };
         let pool = Pool::of(key, limits);
@@ -344,7 +349,7 @@ impl Gates {
             }
         }
 
-        self.update_accept_queue(key, &feedback, now);
+        self.update_accept_queue(key, pass.is_exempt, &feedback, now);
 
         let pool = Pool::of(key, limits);
         let signal = feedback.signal();
@@ -415,31 +420,6 @@ impl Gates {
                 .on_success_among_others(others_overloaded_at, now);
         }
         self.sweep(now);
-    }
-
-    /// Returns how many deliveries the origin may have in flight, if its accept queue holds the flow back.
-    pub fn connection_limit(&self, key: &FlowKey, now: Duration) -> Option<u32> {
-        // A key that has no history yet is judged by its path.
-        let narrowest = self
-            .scopes
-            .get(&key.scopes()[0])
-            .or_else(|| self.scopes.get(&key.path()))?;
-        let last_timeout = narrowest.controller.last_timeout?;
-        let queue = self.scopes.get(&key.origin())?.accept_queue.as_ref()?;
-        queue.limit_for(last_timeout, now)
-    }
-
-    fn update_accept_queue(&mut self, key: &FlowKey, feedback: &TargetFeedback, now: Duration) {
-        let path = self.scopes.get(&key.path()).map(|path| PathHistory {
-            last_success: path.controller.last_success.map(|success| success.ended),
-            fastest: path.controller.fastest_success.unwrap_or_default(),
-            failures_in_a_row: path.controller.breaker.failures_in_a_row(),
-        });
-        if let Some(origin) = self.scopes.get_mut(&key.origin()) {
-            let others = origin.in_flight as u32 - 1;
-            let queue = origin.accept_queue.get_or_insert_default();
-            queue.record(feedback, path.unwrap_or_default(), others, now);
-        }
     }
 
     pub fn len(&self) -> usize {

@@ -21,6 +21,7 @@
 
 mod accept_queue;
 mod attempt_ref;
+mod connection_gate;
 mod controller;
 mod gates;
 mod holds;

@@ -154,7 +154,7 @@ impl Flows {
                 .controller_gates(key, &self.limits, now)
                 .is_empty()
         };
-        queue.is_unanswered() && (self.is_slow_to_accept(key, now) || is_held())
+        self.is_slow_to_accept(key, now) || (queue.is_unanswered(now) && is_held())
     }
 
     pub fn may_hang(&self, key: &FlowKey) -> bool {

@@ -19,7 +19,7 @@ use std::time::Duration;
 use super::route::Routing;
 use crate::executor::context::ExecutorContext;
 use crate::executor::core::PlacementChoice;
-use crate::executor::flow::AttemptRef;
+use crate::executor::flow::{AttemptKind, AttemptRef};
 use crate::executor::slot::AttemptSlot;
 use crate::model::{LogEvent, Time, Wait};
 use crate::raft::{AttemptRejection, RemoteAttempt, RemoteOutcome};
@@ -55,8 +55,10 @@ impl ExecutorContext {
             }
 
             // A success on one of this node's few accepted connections would hide the overload from the owner.
+            // A last retry is sent anyway, since the receiver may be refusing that node.
             let now = self.clock.steady();
-            let would_mislead = key.kind().is_retry() && core.flows.lacks_connections(key, now);
+            let would_mislead =
+                key.kind() == AttemptKind::Retry && core.flows.lacks_connections(key, now);
             if has_alternatives && (would_mislead || core.refusals.is_certain(key, now)) {
                 return Err(AttemptRejection::NotAcceptingWork);
             }

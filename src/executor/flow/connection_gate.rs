@@ -1,0 +1,59 @@
+//! Applies an origin's limit on connections (`accept_queue.rs`) to the flows that it concerns.
+
+use std::time::Duration;
+
+use super::accept_queue::PathHistory;
+use super::gates::Gates;
+use super::{FlowKey, TargetFeedback};
+
+impl Gates {
+    /// Returns how many deliveries the origin may have in flight, if its accept queue holds the flow back.
+    pub fn connection_limit(&self, key: &FlowKey, now: Duration) -> Option<u32> {
+        // A key that has no history yet is judged by its path.
+        let narrowest = self
+            .scopes
+            .get(&key.scopes()[0])
+            .or_else(|| self.scopes.get(&key.path()))?;
+        let last_timeout = narrowest.controller.last_timeout?;
+        let queue = self.scopes.get(&key.origin())?.accept_queue.as_ref()?;
+        queue.limit_for(last_timeout, now)
+    }
+
+    /// If the origin has a limit that does not cover the flow, counts a delivery as exempt and returns true.
+    pub fn enter_as_exempt(&mut self, key: &FlowKey, now: Duration) -> bool {
+        if self.connection_limit(key, now).is_some() {
+            return false;
+        }
+        let Some(origin) = self.scopes.get_mut(&key.origin()) else {
+            return false;
+        };
+
+        let is_exempt = origin
+            .accept_queue
+            .as_ref()
+            .is_some_and(|queue| queue.limit(now).is_some());
+        origin.exempt += u32::from(is_exempt);
+        is_exempt
+    }
+
+    /// Records the end of a delivery, before its scopes do.
+    pub fn update_accept_queue(
+        &mut self,
+        key: &FlowKey,
+        was_exempt: bool,
+        feedback: &TargetFeedback,
+        now: Duration,
+    ) {
+        let path = self.scopes.get(&key.path()).map(|path| PathHistory {
+            last_success: path.controller.last_success.map(|success| success.ended),
+            fastest: path.controller.fastest_success.unwrap_or_default(),
+            failures_in_a_row: path.controller.breaker.failures_in_a_row(),
+        });
+        if let Some(origin) = self.scopes.get_mut(&key.origin()) {
+            origin.exempt -= u32::from(was_exempt);
+            let others = origin.in_flight as u32 - origin.exempt - 1;
+            let queue = origin.accept_queue.get_or_insert_default();
+            queue.record(feedback, path.unwrap_or_default(), others, now);
+        }
+    }
+}
