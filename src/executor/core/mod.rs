@@ -11,18 +11,19 @@ mod detours;
 mod outbound;
 mod placement;
 mod prepared_cache;
+mod queueing;
 mod refusals;
 mod released_shards;
+mod reload;
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use super::AttemptId;
-use super::flow::{AttemptRef, DeliveryPermit, FlowKey, FlowLimits, Flows, TargetFeedback};
+use super::flow::{AttemptRef, FlowKey, FlowLimits, Flows};
 use crate::bugs::{self, Bug};
-use crate::model::{Change, Epoch, Fence, NodeId, Seq, Time, Wait};
+use crate::model::{Change, Epoch, Fence, NodeId, Seq, Time};
 use crate::state::{OpenAttempt, ShardRelease};
 use attempt_table::{AttemptPhase, AttemptTable};
 use detours::Detours;
@@ -33,10 +34,6 @@ use refusals::Refusals;
 use released_shards::ReleasedShards;
 
 pub(super) use placement::PlacementChoice;
-
-/// Interval of the periodic check for attempts that were dropped from memory and can now be
-/// reloaded, and for queued attempts that have expired.
-const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The result of [`Core::try_start`], which atomically checks whether an attempt may start and
 /// marks it as started.
@@ -245,91 +242,6 @@ impl Core {
         true
     }
 
-    /// Grants a due attempt a permit if one is available immediately, and queues it otherwise.
-    pub fn acquire_or_enqueue(
-        &mut self,
-        key: &FlowKey,
-        reference: AttemptRef,
-        monotonic: Duration,
-    ) -> Option<DeliveryPermit> {
-        if !self.is_queued(reference.id) {
-            return None;
-        }
-        let leased = self.may_start(monotonic);
-        let permit = leased
-            .then(|| self.flows.try_acquire(key, reference, monotonic))
-            .flatten();
-        if permit.is_none() && !self.flows.push(key, reference) {
-            self.attempts.remove(reference.id);
-        }
-        self.dispatch_requested |= leased && self.flows.is_ready();
-        permit
-    }
-
-    pub fn is_queued(&self, id: AttemptId) -> bool {
-        self.attempts.get(id).map(|entry| entry.phase) == Some(AttemptPhase::Queued)
-    }
-
-    /// Dequeues up to `max` attempts in round-robin order, each with a permit.
-    pub fn dequeue(
-        &mut self,
-        max: usize,
-        monotonic: Duration,
-    ) -> Vec<(Arc<FlowKey>, AttemptRef, DeliveryPermit)> {
-        let mut taken = Vec::new();
-        while taken.len() < max && self.may_start(monotonic) {
-            let Some((key, reference, permit)) = self.flows.dequeue(monotonic) else {
-                break;
-            };
-            if let Some(position) = self.flows.unspill(&key) {
-                self.mark_missing(position);
-            }
-            if self.is_queued(reference.id) && self.admit(reference.id) {
-                taken.push((key, reference, permit));
-            } else {
-                self.prepared.take(reference.id);
-                let now = (Time::default(), monotonic);
-                self.flows
-                    .release_permit(&key, permit, TargetFeedback::NONE, now);
-            }
-        }
-        taken
-    }
-
-    /// Returns whether the timer loop should try to start queued attempts: because that was
-    /// requested, a gate has opened, or it is time to look for expired
-    /// attempts. Also runs the periodic housekeeping when it is due.
-    pub fn should_dispatch(&mut self, monotonic: Duration) -> bool {
-        if monotonic >= self.last_housekeeping.saturating_add(HOUSEKEEPING_INTERVAL) {
-            self.last_housekeeping = monotonic;
-            self.detours.sweep(monotonic);
-            self.refusals.sweep(monotonic);
-            self.scan_overdue = self.flows.queued() > 0;
-            if let Some(position) = self.flows.unspill_all() {
-                self.mark_missing(position);
-            }
-        }
-        let opened = self.flows.poll_timers(monotonic);
-        let overdue = self.scan_overdue && self.may_start(monotonic);
-        std::mem::take(&mut self.dispatch_requested) || opened || overdue
-    }
-
-    /// Dequeues up to `max` attempts that have expired, so that they can be reported as failed. Each
-    /// takes a concurrency permit.
-    pub fn dequeue_overdue(
-        &mut self,
-        max: usize,
-        wall: Time,
-        monotonic: Duration,
-    ) -> Vec<(Arc<FlowKey>, AttemptRef, DeliveryPermit)> {
-        if !self.scan_overdue || !self.may_start(monotonic) {
-            return Vec::new();
-        }
-        let overdue = self.flows.dequeue_overdue((wall, monotonic), max);
-        self.scan_overdue = overdue.len() == max;
-        overdue
-    }
-
     /// Atomically checks that a queued attempt may start, and marks it as started. It may start if
     /// it is due, no cancel or update is pending, its shard is not moving away, its application is
     /// not paused, and this node has had recent contact with the leader (the dispatch lease).
@@ -362,32 +274,6 @@ impl Core {
         }
         self.attempts.mark_started(id, wall, monotonic);
         StartDecision::Started
-    }
-
-    /// Returns why an attempt had to wait.
-    pub fn wait_reason(&self, key: &FlowKey, reference: AttemptRef) -> Wait {
-        let entry = self.attempts.get(reference.id);
-        if entry.is_some_and(|entry| entry.waited_for_node) {
-            Wait::Node
-        } else {
-            self.flows.wait_reason(key, reference)
-        }
-    }
-
-    /// Releases a delivery's concurrency permit. If its queue had overflowed and now has capacity
-    /// again, schedules a reload of the attempts that it dropped from memory.
-    pub fn release_permit(
-        &mut self,
-        key: &FlowKey,
-        permit: DeliveryPermit,
-        feedback: TargetFeedback,
-        now: (Time, Duration),
-    ) {
-        let position = self.flows.unspill(key);
-        self.flows.release_permit(key, permit, feedback, now);
-        if let Some(position) = position {
-            self.mark_missing(position);
-        }
     }
 
     /// Lifts one hold that a pending cancel or update had placed on the attempt. If no hold remains
@@ -450,81 +336,6 @@ impl Core {
             // granted any lease.
             || bugs::on(Bug::ReplayFires) && self.lease_end.is_none();
         !self.stopping && (skip_check || self.lease_end.is_some_and(leased))
-    }
-
-    /// Records that the unfinished attempt at this (due time, task sequence number) is not in
-    /// memory, and must be reloaded from the replicated state.
-    pub fn mark_missing(&mut self, position: (Time, Seq)) {
-        self.first_missing = Some(
-            self.first_missing
-                .map_or(position, |first| first.min(position)),
-        );
-    }
-
-    /// Returns whether there is room to reload the attempts that did not fit in memory. The timer
-    /// heap may use the capacity that the delivery queues leave free; reloading starts once it uses
-    /// at most half of that.
-    pub fn needs_reload(&self) -> bool {
-        let left = self.held_max.saturating_sub(self.flows.queued());
-        self.first_missing.is_some() && self.held() <= left / 2
-    }
-
-    /// Starts reloading attempts that were left out of memory. Returns the position after which to
-    /// read them from the replicated state, and how many to read.
-    ///
-    /// The caller can read without holding the lock: any attempt that is dropped from memory in the
-    /// meantime is recorded for the next reload.
-    pub fn start_reload(&mut self, max: usize) -> Option<((Time, Seq), usize)> {
-        let limit = max
-            .min(self.held_max - self.waiting().min(self.held_max))
-            .max(1);
-        self.reloading_from = self.first_missing.take();
-        self.reloading_from
-            .map(|position| (predecessor(position), limit))
-    }
-
-    /// Adds the attempts that were reloaded from the replicated state to the timer heap. If the
-    /// batch has `limit` attempts, there may be more, so another reload is scheduled.
-    pub fn finish_reload(&mut self, batch: &[OpenAttempt], limit: usize) {
-        if batch.len() >= limit
-            && let Some(last) = batch.last()
-        {
-            self.mark_missing((last.at, Seq(last.seq.0.saturating_add(1))));
-        }
-        // Skip attempts that were dispatched before this process received its first shard
-        // assignment. They date from before the restart, and may already have been started then.
-        let since = self.first_epoch;
-        let own = |open: &&OpenAttempt| since.is_some_and(|since| open.fence.epoch >= since);
-        for open in batch.iter().filter(own) {
-            let id = (open.seq, open.fence);
-            if self.attempts.get(id).is_none() {
-                self.hold(*open);
-                self.attempts.mark_reloaded(id);
-            }
-        }
-        self.reloading_from = None;
-    }
-
-    /// Returns whether the executor is still handling the attempt. If not, the watchdog (the job
-    /// that finds lost attempts) dispatches it again. The caller must check separately for attempts
-    /// that a full queue dropped from memory.
-    pub fn is_tracked(&self, open: &OpenAttempt, monotonic: Duration) -> bool {
-        let id = (open.seq, open.fence);
-        let position = (open.at, open.seq);
-        self.attempts.is_tracked(id, monotonic)
-            // This node is handing off the attempt's shard, so the attempt is accounted for. Either
-            // the new owner takes it over, or this node reloads it in the next Raft term.
-            || self.released.contains(id, open.hash)
-            || self.first_missing.iter().chain(&self.reloading_from).any(|first| *first <= position)
-    }
-}
-
-/// Returns the (due time, sequence number) position just before the given one. Reloading attempts
-/// from the state starts *after* a position, so this makes it include the given one.
-fn predecessor((at, seq): (Time, Seq)) -> (Time, Seq) {
-    match seq.0.checked_sub(1) {
-        Some(previous) => (at, Seq(previous)),
-        None => (Time(at.0.saturating_sub(1)), Seq(u64::MAX)),
     }
 }
 

@@ -1,7 +1,9 @@
 //! Unit tests for the rules in `Core` that decide whether an attempt may start, including expiry of
 //! the dispatch lease and shards that move to another node.
 
+use super::reload::predecessor;
 use super::*;
+use crate::executor::flow::{DeliveryPermit, TargetFeedback};
 use crate::executor::{Guard, Settings};
 use crate::model::Placement;
 use crate::raft::{LiveNode, LiveNodes};
