@@ -318,6 +318,12 @@ bugs! {
     PeersNotShared = "peers-not-shared",
     /// Seeded bug: successes on old connections excuse the timeouts of a server that accepts no new ones.
     AcceptQueueIgnored = "accept-queue-ignored",
+    /// Seeded bug: a limit on connections also holds the paths that have had no timeout.
+    ConnectionLimitHoldsAll = "connection-limit-holds-all",
+    /// Seeded bug: a limit on connections neither rises nor ends.
+    ConnectionLimitKept = "connection-limit-kept",
+    /// Seeded bug: busy connections keep a blocked server from working off its accept queue.
+    AcceptQueueStarved = "accept-queue-starved",
     /// Seeded bug: after a receiver has hung, its concurrency grows from one again.
     ConcurrencyForgotten = "concurrency-forgotten",
     /// Seeded bug: probes that hang keep further ones out until they time out.

@@ -48,7 +48,10 @@ impl ExecutorHooks for Executor {
     }
 
     fn renew_lease(&self, until: Duration) {
+        let has_peers = self.context.has_peers();
         let mut core = self.context.lock();
+        core.flows.set_has_peers(has_peers);
+
         let renewed = core.renew_lease(until, self.context.clock.steady());
         // Wake the timer loop if this node may start attempts again. Also wake it if attempts are
         // queued, because they may now be able to move to another node and nothing else would

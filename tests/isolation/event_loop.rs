@@ -60,6 +60,45 @@ pub fn check_blocking_backlog(case: &mut Case) -> Verdict {
     Ok(())
 }
 
+/// Keeps the loop busy for the whole run. A node without an accepted connection must not have to wait
+/// until the others have sent their backlog.
+pub fn check_shared_accept_queue(case: &mut Case) -> Verdict {
+    let latency = 100 + case.below(150);
+    let start = 3 * SECOND + case.below(5 * SECOND);
+    let blocking = Stream {
+        batch: 8 * MINUTE / latency,
+        latency: Latency::Fixed(latency),
+        capacity: Some(Capacity::EventLoop),
+        ..Stream::healthy(start..start + 1)
+    };
+    let quick = Stream {
+        app: case.below(2),
+        paths: 1..2,
+        latency: Latency::Fixed(1),
+        capacity: blocking.capacity,
+        ..Stream::healthy(SECOND..MINUTE)
+    };
+
+    // The receiver has to process the requests that the nodes send before they can know better. That
+    // can be two rounds, and open connections take half of its time.
+    let nodes = 3;
+    let abandoned_work = nodes * PER_TARGET * latency;
+    let workload = Workload {
+        nodes,
+        streams: vec![blocking, quick],
+        endpoint: None,
+        duration: start + 4 * abandoned_work + MINUTE,
+    };
+    let tasks = case.run(&workload).remove(1);
+
+    let unfinished = tasks
+        .iter()
+        .filter(|task| task.stage != Stage::Done)
+        .count();
+    require!(unfinished == 0, "{unfinished} quick tasks are unfinished");
+    Ok(())
+}
+
 /// Lets a burst of tasks hang on a slow path. They all get new connections, so it resembles a blocked loop.
 pub fn check_hanging_burst(case: &mut Case) -> Verdict {
     let longest = case.pick(&[SECOND, 3 * SECOND, 8 * SECOND]);

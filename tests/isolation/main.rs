@@ -196,6 +196,11 @@ fn blocked_event_loop_keeps_working() {
 }
 
 #[test]
+fn blocked_event_loop_serves_every_node() {
+    check_seeds(2, event_loop::check_shared_accept_queue);
+}
+
+#[test]
 fn hanging_burst_does_not_limit_the_connections_of_others() {
     check_seeds(10, event_loop::check_hanging_burst);
 }

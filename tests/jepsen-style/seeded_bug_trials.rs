@@ -180,6 +180,9 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::RateLimitOvershot
         | Bug::PeersNotShared
         | Bug::AcceptQueueIgnored
+        | Bug::ConnectionLimitHoldsAll
+        | Bug::ConnectionLimitKept
+        | Bug::AcceptQueueStarved
         | Bug::RefusalUnnoticed => &[Isolation],
         Bug::RemoteAttemptWithoutEpoch => &[Tests("executor::tests::remote_attempts"), SIMULATED],
         // Only unit tests can catch this bug, because no task is purged during a harness run.

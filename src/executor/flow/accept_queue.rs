@@ -17,7 +17,7 @@ const START_TIMEOUTS: u32 = 8;
 const BUSY_DELAY: f64 = 0.03;
 /// Connections that are opened within this time belong to one burst.
 const BURST: Duration = Duration::from_millis(100);
-/// A limit ends when nothing has timed out for this many timeouts.
+/// A limit ends when it has not been needed for this many timeouts.
 const END_AFTER_TIMEOUTS: u32 = 5;
 
 /// Times are on the monotonic clock.
@@ -31,6 +31,7 @@ pub(super) struct AcceptQueue {
     /// How many new connections in a row have timed out, and how many of them only a queue explains.
     unanswered: u32,
     queued: u32,
+    first_unanswered: Duration,
     last_unanswered: Duration,
     timeout: Duration,
     limit: Option<Limit>,
@@ -43,6 +44,8 @@ pub(super) struct PathHistory {
     pub failures_in_a_row: u32,
     /// The lowest latency of a success, or zero.
     pub fastest: Duration,
+    /// Whether it has at least three quarters of the slots.
+    pub fills_slots: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -63,14 +66,16 @@ struct Limit {
     timeout: Duration,
     since: Duration,
     last_change: Duration,
-    last_timeout: Duration,
+    /// When a delivery last timed out, or succeeded while the limit was reached.
+    last_needed: Duration,
 }
 
 impl AcceptQueue {
     /// Returns how many deliveries may be in flight, if that is limited.
     pub fn limit(&self, now: Duration) -> Option<u32> {
         let limit = self.limit.as_ref()?;
-        (now < limit.last_timeout + END_AFTER_TIMEOUTS * limit.timeout).then_some(limit.size)
+        let end = limit.last_needed + END_AFTER_TIMEOUTS * limit.timeout;
+        (now < end || bugs::on(Bug::ConnectionLimitKept)).then_some(limit.size)
     }
 
     /// Returns the limit for a scope that last timed out at this time. It holds only those that the queue
@@ -107,12 +112,33 @@ impl AcceptQueue {
                 timeout: self.timeout,
                 since: now,
                 last_change: now,
-                last_timeout: now,
+                last_needed: now,
             });
         }
         if let Some(limit) = &mut self.limit {
-            limit.adjust(feedback, others, now);
+            let has_waited = feedback.took > (2 * self.on_reused.took).max(limit.timeout / 8);
+            limit.adjust(feedback, others, has_waited, now);
         }
+    }
+
+    /// Lowers the limit to one connection after a timeout, if the queue is long.
+    ///
+    /// The server accepts one connection in each turn of its loop, and every busy connection lengthens a
+    /// turn. A node without an accepted connection would otherwise wait for this node's whole backlog.
+    pub fn yield_to_peers(&mut self) {
+        let is_long = self.unanswered >= START_TIMEOUTS || self.has_been_unanswered_for(1);
+        if let Some(limit) = &mut self.limit
+            && is_long
+            && !bugs::on(Bug::AcceptQueueStarved)
+        {
+            limit.size = 1;
+        }
+    }
+
+    /// Returns whether new connections have kept timing out for this multiple of the timeout.
+    fn has_been_unanswered_for(&self, timeouts: u32) -> bool {
+        self.unanswered > 0
+            && self.last_unanswered >= self.first_unanswered + timeouts * self.timeout
     }
 
     /// Adds a delivery to the evidence, and returns whether that calls for a limit.
@@ -132,6 +158,9 @@ impl AcceptQueue {
         match (signal, feedback.connection) {
             // A gateway that answers with 504 has accepted the connection.
             (Signal::TimedOut, ConnectionAge::New) if feedback.status == 0 => {
+                if self.unanswered == 0 {
+                    self.first_unanswered = now;
+                }
                 self.timeout = took;
                 self.last_unanswered = now;
                 self.unanswered = self.unanswered.saturating_add(1);
@@ -167,8 +196,12 @@ impl AcceptQueue {
     fn was_queued(&self, timed_out: Exchange, path: PathHistory) -> bool {
         let Exchange { started, took } = timed_out;
         let delay = self.on_reused.took.saturating_sub(path.fastest);
-        let is_busy = self.on_reused.overtook(timed_out) && delay >= took.mul_f64(BUSY_DELAY);
-        let path_works = path.last_success > Some(started + took / 2);
+        let path_works = self.on_reused.overtook(timed_out) && path.last_success > Some(started);
+
+        // A single open connection is hardly delayed. But if a backlog of tasks hung, one of them would
+        // soon hang on that connection too.
+        let is_backlog_stuck = path.fills_slots && self.has_been_unanswered_for(2);
+        let is_busy = delay >= took.mul_f64(BUSY_DELAY) || is_backlog_stuck;
 
         // Connections are accepted in order, although those of one burst may arrive out of order.
         let was_skipped = self.on_new.started > started + BURST || self.on_new.overtook(timed_out);
@@ -179,16 +212,22 @@ impl AcceptQueue {
 }
 
 impl Limit {
-    fn adjust(&mut self, feedback: &TargetFeedback, others: u32, now: Duration) {
+    fn adjust(&mut self, feedback: &TargetFeedback, others: u32, has_waited: bool, now: Duration) {
+        // Releasing a backlog at once would fill the queue again.
+        if feedback.signal() == Signal::Success && others + 1 >= self.size {
+            self.last_needed = now;
+        }
+
         let is_probe_due = now >= self.last_change + self.timeout;
         self.size = match feedback.signal() {
             // The connection is not replaced.
             Signal::TimedOut => {
-                self.last_timeout = now;
+                self.last_needed = now;
                 self.size.min(others).max(1)
             }
-            // This is exponential, unless the server accepts only one connection at a time.
-            Signal::Success if feedback.connection == ConnectionAge::New => {
+            _ if bugs::on(Bug::ConnectionLimitKept) => return,
+            // This is exponential until new connections have to wait again.
+            Signal::Success if feedback.connection == ConnectionAge::New && !has_waited => {
                 self.size.saturating_add(2)
             }
             Signal::Success if is_probe_due => self.size.saturating_add(1),

@@ -4,7 +4,16 @@ use std::time::Duration;
 
 use super::accept_queue::PathHistory;
 use super::gates::Gates;
-use super::{FlowKey, TargetFeedback};
+use super::slots::Pool;
+use super::target_feedback::Signal;
+use super::{FlowKey, FlowLimits, Flows, TargetFeedback};
+use crate::bugs::{self, Bug};
+
+impl Flows {
+    pub fn set_has_peers(&mut self, has_peers: bool) {
+        self.gates.has_peers = has_peers;
+    }
+}
 
 impl Gates {
     /// Returns how many deliveries the origin may have in flight, if its accept queue holds the flow back.
@@ -14,7 +23,12 @@ impl Gates {
             .scopes
             .get(&key.scopes()[0])
             .or_else(|| self.scopes.get(&key.path()))?;
-        let last_timeout = narrowest.controller.last_timeout?;
+        let last_timeout = if bugs::on(Bug::ConnectionLimitHoldsAll) {
+            now
+        } else {
+            narrowest.controller.last_timeout?
+        };
+
         let queue = self.scopes.get(&key.origin())?.accept_queue.as_ref()?;
         queue.limit_for(last_timeout, now)
     }
@@ -40,20 +54,27 @@ impl Gates {
     pub fn update_accept_queue(
         &mut self,
         key: &FlowKey,
+        limits: &FlowLimits,
         was_exempt: bool,
         feedback: &TargetFeedback,
         now: Duration,
     ) {
+        let slots = Pool::of(key, limits).size as usize;
         let path = self.scopes.get(&key.path()).map(|path| PathHistory {
             last_success: path.controller.last_success.map(|success| success.ended),
             fastest: path.controller.fastest_success.unwrap_or_default(),
             failures_in_a_row: path.controller.breaker.failures_in_a_row(),
+            fills_slots: path.in_flight >= slots - slots / 4,
         });
         if let Some(origin) = self.scopes.get_mut(&key.origin()) {
             origin.exempt -= u32::from(was_exempt);
             let others = origin.in_flight as u32 - origin.exempt - 1;
             let queue = origin.accept_queue.get_or_insert_default();
             queue.record(feedback, path.unwrap_or_default(), others, now);
+
+            if self.has_peers && feedback.signal() == Signal::TimedOut {
+                queue.yield_to_peers();
+            }
         }
     }
 }

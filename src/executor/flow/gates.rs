@@ -74,6 +74,8 @@ pub(super) struct Gates {
     pub scopes: HashMap<ScopeId, Box<Scope>>,
     limits: HashMap<ScopeId, LimitGate>,
     sweep_at: usize,
+    /// Whether other nodes send to the same receivers.
+    pub has_peers: bool,
 }
 
 /// Returns the configured limits of a flow's key and endpoint: the scope, spacing and concurrency.
@@ -349,7 +351,7 @@ impl Gates {
             }
         }
 
-        self.update_accept_queue(key, pass.is_exempt, &feedback, now);
+        self.update_accept_queue(key, limits, pass.is_exempt, &feedback, now);
 
         let pool = Pool::of(key, limits);
         let signal = feedback.signal();

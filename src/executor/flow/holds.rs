@@ -86,7 +86,8 @@ impl Flows {
             ),
             (GateKind::Connections, _) => (
                 format!(
-                    "the receiver is too busy to accept new connections, so it gets {in_flight} requests at a time"
+                    "the receiver is too busy to accept new connections, so requests like these go {} at a time",
+                    self.gates.connection_limit(key, now).unwrap_or(1)
                 ),
                 "Move blocking work off its event loop, or limit it with `horolog endpoint set --concurrency`.",
             ),

@@ -84,14 +84,16 @@ impl RouteTry {
 }
 
 impl ExecutorContext {
+    pub fn has_peers(&self) -> bool {
+        self.remote_nodes
+            .get()
+            .is_some_and(|nodes| nodes.has_peers())
+    }
+
     pub fn routing(&self, prepared: &PreparedAttempt) -> Routing {
         let is_request =
             prepared.spec.is_ok() && prepared.handler().is_none() && !prepared.reference.overdue;
-        let has_peers = self
-            .remote_nodes
-            .get()
-            .is_some_and(|nodes| nodes.has_peers());
-        if !is_request || !has_peers || bugs::on(Bug::RerouteSkipped) {
+        if !is_request || !self.has_peers() || bugs::on(Bug::RerouteSkipped) {
             return Routing::Fixed;
         }
         match self.placement(prepared) {

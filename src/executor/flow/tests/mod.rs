@@ -1,6 +1,7 @@
 //! Tests of fair queueing, limits, circuit breakers and pauses, without real deliveries. Includes a
 //! property test over random operations.
 
+mod connections;
 mod fairness;
 mod gates;
 mod overload;
