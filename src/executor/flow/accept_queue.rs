@@ -17,7 +17,7 @@ const START_TIMEOUTS: u32 = 8;
 const BUSY_DELAY: f64 = 0.03;
 /// Connections that are opened within this time belong to one burst.
 const BURST: Duration = Duration::from_millis(100);
-/// A limit ends when it has not been needed for this many timeouts.
+/// A limit ends when nothing has timed out for this many timeouts.
 const END_AFTER_TIMEOUTS: u32 = 5;
 
 /// Times are on the monotonic clock.
@@ -66,15 +66,14 @@ struct Limit {
     timeout: Duration,
     since: Duration,
     last_change: Duration,
-    /// When a delivery last timed out, or succeeded while the limit was reached.
-    last_needed: Duration,
+    last_timeout: Duration,
 }
 
 impl AcceptQueue {
     /// Returns how many deliveries may be in flight, if that is limited.
     pub fn limit(&self, now: Duration) -> Option<u32> {
         let limit = self.limit.as_ref()?;
-        let end = limit.last_needed + END_AFTER_TIMEOUTS * limit.timeout;
+        let end = limit.last_timeout + END_AFTER_TIMEOUTS * limit.timeout;
         (now < end || bugs::on(Bug::ConnectionLimitKept)).then_some(limit.size)
     }
 
@@ -112,12 +111,11 @@ impl AcceptQueue {
                 timeout: self.timeout,
                 since: now,
                 last_change: now,
-                last_needed: now,
+                last_timeout: now,
             });
         }
         if let Some(limit) = &mut self.limit {
-            let has_waited = feedback.took > (2 * self.on_reused.took).max(limit.timeout / 8);
-            limit.adjust(feedback, others, has_waited, now);
+            limit.adjust(feedback, others, now);
         }
     }
 
@@ -212,24 +210,18 @@ impl AcceptQueue {
 }
 
 impl Limit {
-    fn adjust(&mut self, feedback: &TargetFeedback, others: u32, has_waited: bool, now: Duration) {
-        // Releasing a backlog at once would fill the queue again.
-        if feedback.signal() == Signal::Success && others + 1 >= self.size {
-            self.last_needed = now;
-        }
-
+    fn adjust(&mut self, feedback: &TargetFeedback, others: u32, now: Duration) {
+        let was_accepted = feedback.connection == ConnectionAge::New && feedback.status != 0;
         let is_probe_due = now >= self.last_change + self.timeout;
         self.size = match feedback.signal() {
             // The connection is not replaced.
             Signal::TimedOut => {
-                self.last_needed = now;
+                self.last_timeout = now;
                 self.size.min(others).max(1)
             }
             _ if bugs::on(Bug::ConnectionLimitKept) => return,
-            // This is exponential until new connections have to wait again.
-            Signal::Success if feedback.connection == ConnectionAge::New && !has_waited => {
-                self.size.saturating_add(2)
-            }
+            // This is exponential, unless the server accepts only one connection at a time.
+            _ if was_accepted => self.size.saturating_add(2),
             Signal::Success if is_probe_due => self.size.saturating_add(1),
             _ => return,
         };

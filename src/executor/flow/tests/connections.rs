@@ -14,6 +14,7 @@ fn success(connection: ConnectionAge, took: Duration) -> TargetFeedback {
     TargetFeedback {
         connection,
         took,
+        status: 200,
         ..SUCCESS
     }
 }
@@ -130,15 +131,14 @@ fn healthy_path_is_neither_held_nor_counted() {
 }
 
 #[test]
-fn limit_stays_while_it_is_reached_and_new_connections_wait() {
-    let mut flows = after_timeouts(8);
-    let waited = success(ConnectionAge::New, Duration::from_secs(5));
-    assert_eq!(deliver(&mut flows, waited, TIMED_OUT_AT), Some(1));
-
-    let limit = |seconds_later| {
-        let now = TIMED_OUT_AT + Duration::from_secs(seconds_later);
-        flows.gates.connection_limit(&blocking(), now)
+fn error_on_a_new_connection_raises_the_limit_too() {
+    let error = TargetFeedback {
+        status: 500,
+        connection: ConnectionAge::New,
+        ..FAILURE
     };
-    assert_eq!(limit(54), Some(1));
-    assert_eq!(limit(55), None);
+    assert_eq!(
+        deliver(&mut after_timeouts(8), error, TIMED_OUT_AT),
+        Some(3)
+    );
 }
