@@ -324,6 +324,8 @@ bugs! {
     ConnectionLimitKept = "connection-limit-kept",
     /// Seeded bug: busy connections keep a blocked server from working off its accept queue.
     AcceptQueueStarved = "accept-queue-starved",
+    /// Seeded bug: a concurrency limit takes slower tasks for a queue, and stops growing.
+    SlowTasksTakenForQueue = "slow-tasks-taken-for-queue",
     /// Seeded bug: after a receiver has hung, its concurrency grows from one again.
     ConcurrencyForgotten = "concurrency-forgotten",
     /// Seeded bug: probes that hang keep further ones out until they time out.

@@ -176,6 +176,11 @@ fn receiver_that_slows_down_works_at_its_new_capacity() {
 }
 
 #[test]
+fn slow_tasks_are_not_taken_for_a_queue() {
+    check_seeds(1, protection::check_slower_tasks_after_hang);
+}
+
+#[test]
 fn applications_do_not_share_a_rate_limit() {
     check_seeds(1, neighbours::check_limited_applications);
 }

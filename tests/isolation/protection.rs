@@ -626,3 +626,43 @@ fn require_none_dead(tasks: &[TaskReport]) -> Verdict {
     require!(dead == 0, "{dead} tasks died");
     Ok(())
 }
+
+/// Lets a slow path recover from a hang. A few quick tasks make its usual latency look like a queue.
+pub fn check_slower_tasks_after_hang(case: &mut Case) -> Verdict {
+    let recovery = 50 * SECOND + case.below(20 * SECOND);
+    let fault = Some(Fault {
+        failure: Failure::Hang,
+        affects: Affected::All,
+        period: 0..recovery,
+    });
+    let slow = Stream {
+        interval: 200,
+        latency: Latency::Fixed(3 * SECOND + case.below(1_500)),
+        fault: fault.clone(),
+        ..Stream::healthy(SECOND..6 * MINUTE)
+    };
+    let quick = Stream {
+        interval: 4 * SECOND,
+        fault,
+        ..Stream::healthy(SECOND..recovery + 10 * SECOND)
+    };
+    let workload = Workload {
+        nodes: case.pick(&[1, 3]),
+        streams: vec![slow, quick],
+        endpoint: None,
+        duration: 6 * MINUTE + 10 * SECOND,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let late = tasks
+        .iter()
+        .filter(|task| task.due > 5 * MINUTE)
+        .filter(|task| {
+            task.requests
+                .first()
+                .is_none_or(|first| first.start > task.due + SECOND)
+        })
+        .count();
+    require!(late == 0, "{late} tasks were still late after five minutes");
+    Ok(())
+}

@@ -183,6 +183,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::ConnectionLimitHoldsAll
         | Bug::ConnectionLimitKept
         | Bug::AcceptQueueStarved
+        | Bug::SlowTasksTakenForQueue
         | Bug::RefusalUnnoticed => &[Isolation],
         Bug::RemoteAttemptWithoutEpoch => &[Tests("executor::tests::remote_attempts"), SIMULATED],
         // Only unit tests can catch this bug, because no task is purged during a harness run.

@@ -48,6 +48,7 @@ pub(super) struct Window {
     fastest: Duration,
     fastest_at: Duration,
     last_cut: Duration,
+    last_growth: Duration,
     /// If the receiver has stopped answering abruptly, its baseline until the next success.
     before_hang: Option<Baseline>,
     last_start: Duration,
@@ -65,6 +66,7 @@ impl Window {
             fastest: took,
             fastest_at: now,
             last_cut: now,
+            last_growth: now,
             before_hang: is_abrupt.then_some(baseline),
             last_start: now,
             since: now,
@@ -116,8 +118,15 @@ impl Window {
 
         // The size doubles once more before its effect shows, so stop at an eighth.
         let is_queueing = seen.took - self.fastest > self.timeout.saturating_sub(self.fastest) / 8;
-        if self.size <= 4 * (in_flight + 1) && (!is_queueing || bugs::on(Bug::QueueingIgnored)) {
+
+        // The tasks may simply have become slower. One more per round trip finds that out safely.
+        let is_step_due = seen.took < self.timeout / 2
+            && seen.started() >= self.last_growth
+            && !bugs::on(Bug::SlowTasksTakenForQueue);
+        let may_grow = !is_queueing || is_step_due || bugs::on(Bug::QueueingIgnored);
+        if self.size <= 4 * (in_flight + 1) && may_grow {
             self.size = self.size.max(in_flight + 1) + 1;
+            self.last_growth = seen.now;
         }
 
         // Twice the earlier concurrency works off the backlog. A mistake is costly, so try that only once.
