@@ -326,6 +326,12 @@ bugs! {
     AcceptQueueStarved = "accept-queue-starved",
     /// Seeded bug: a concurrency limit takes slower tasks for a queue, and stops growing.
     SlowTasksTakenForQueue = "slow-tasks-taken-for-queue",
+    /// Seeded bug: a path's concurrency limit ends while a wider scope holds its backlog.
+    HeldThrottleExpires = "held-throttle-expires",
+    /// Seeded bug: the first successes of a burst count as a concurrency that the receiver can take.
+    BurstTakenForCapacity = "burst-taken-for-capacity",
+    /// Seeded bug: a quick path stays limited because of the queue that another path makes.
+    LightPathBlamed = "light-path-blamed",
     /// Seeded bug: after a receiver has hung, its concurrency grows from one again.
     ConcurrencyForgotten = "concurrency-forgotten",
     /// Seeded bug: probes that hang keep further ones out until they time out.

@@ -99,6 +99,65 @@ pub fn check_shared_accept_queue(case: &mut Case) -> Verdict {
     Ok(())
 }
 
+/// Sends a batch to a single thread, beside a quick path. Everything times out until the thread has
+/// processed the abandoned requests, so the wider scopes hold both paths for a while.
+pub fn check_blocked_thread(case: &mut Case) -> Verdict {
+    let start = 10 * SECOND + case.below(SECOND);
+    let batch = case.pick(&[1, 25, 150]);
+    let blocking = Stream {
+        interval: 1,
+        batch,
+        latency: Latency::Fixed(200 + case.below(300)),
+        capacity: Some(Capacity::Thread),
+        ..Stream::healthy(start..start + case.pick(&[150, 450]) / batch)
+    };
+    let quick = Stream {
+        app: case.below(2),
+        paths: 1..2,
+        interval: 500,
+        latency: Latency::Fixed(1),
+        capacity: blocking.capacity,
+        ..Stream::healthy(SECOND..4 * MINUTE)
+    };
+    let timeout = quick.timeout;
+    let workload = Workload {
+        nodes: case.pick(&[1, 3]),
+        streams: vec![blocking, quick],
+        endpoint: None,
+        duration: 6 * MINUTE,
+    };
+    let tasks = case.run(&workload);
+
+    let requests = || tasks[0].iter().flat_map(|task| &task.requests);
+    let recovery = requests()
+        .filter(|request| request.succeeded && request.start > start + timeout)
+        .map(|request| request.end)
+        .min()
+        .ok_or("the receiver did not recover")?;
+    let timeouts = requests()
+        .filter(|request| !request.succeeded && request.start >= recovery)
+        .count();
+    require!(
+        timeouts <= 10,
+        "{timeouts} requests timed out after the recovery"
+    );
+
+    let late = tasks[1]
+        .iter()
+        .filter(|task| task.due > recovery + MINUTE)
+        .filter(|task| {
+            task.requests
+                .first()
+                .is_none_or(|first| first.start > task.due + timeout)
+        })
+        .count();
+    require!(
+        late == 0,
+        "{late} quick tasks were still late a minute after the recovery"
+    );
+    Ok(())
+}
+
 /// Lets a burst of tasks hang on a slow path. They all get new connections, so it resembles a blocked loop.
 pub fn check_hanging_burst(case: &mut Case) -> Verdict {
     let longest = case.pick(&[SECOND, 3 * SECOND, 8 * SECOND]);

@@ -42,17 +42,18 @@ impl Host {
     }
 
     /// Has the event loop process a request, which it does even if the caller gives up.
-    pub async fn block_event_loop(&self, connection: ConnectionAge, latency: Duration) {
+    pub async fn block_event_loop(&self, is_accepted: bool, latency: Duration) {
         let (done, response) = oneshot::channel();
-        self.enqueue(connection, Work { latency, done });
+        self.enqueue(is_accepted, Work { latency, done });
         response.await.unwrap();
     }
 
-    fn enqueue(&self, connection: ConnectionAge, work: Work) {
+    fn enqueue(&self, is_accepted: bool, work: Work) {
         let mut state = self.0.lock().unwrap();
-        match connection {
-            ConnectionAge::Reused => state.readable.push(work),
-            _ => state.accept_queue.push_back(work),
+        if is_accepted {
+            state.readable.push(work);
+        } else {
+            state.accept_queue.push_back(work);
         }
 
         if !state.is_loop_running {

@@ -206,6 +206,11 @@ fn blocked_event_loop_serves_every_node() {
 }
 
 #[test]
+fn blocked_thread_is_not_flooded_again() {
+    check_seeds(4, event_loop::check_blocked_thread);
+}
+
+#[test]
 fn hanging_burst_does_not_limit_the_connections_of_others() {
     check_seeds(10, event_loop::check_hanging_burst);
 }

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use horolog::executor::{Delivery, DeliveryRequest, DeliveryResult, FailureKind};
+use horolog::executor::{ConnectionAge, Delivery, DeliveryRequest, DeliveryResult, FailureKind};
 use horolog::model::NodeId;
 use horolog::rng::SplitMix64;
 use tokio::time::Instant;
@@ -94,7 +94,9 @@ impl Delivery for Receivers {
         }
 
         // An event loop's response depends on later requests, so it is recorded when it arrives.
-        let is_event_loop = matches!(receiver.stream.capacity, Some(Capacity::EventLoop));
+        let accepts_slowly = matches!(receiver.stream.capacity, Some(Capacity::EventLoop));
+        let is_event_loop =
+            accepts_slowly || matches!(receiver.stream.capacity, Some(Capacity::Thread));
         let index = receiver.requests[task].len();
         receiver.requests[task].push(Request {
             start: now,
@@ -110,7 +112,8 @@ impl Delivery for Receivers {
             let connection = host.connect(call.node);
             let took = Duration::from_millis(took);
             if is_event_loop {
-                let response = host.block_event_loop(connection, took);
+                let is_accepted = connection == ConnectionAge::Reused || !accepts_slowly;
+                let response = host.block_event_loop(is_accepted, took);
                 if tokio::time::timeout(call.timeout.std(), response)
                     .await
                     .is_err()
@@ -178,7 +181,7 @@ impl Receiver {
     /// Returns how long a request waits for a worker, or the status with which it is rejected.
     fn admit(&mut self, latency: u64, now: u64) -> Result<u64, u16> {
         let (limit, status) = match self.stream.capacity {
-            None | Some(Capacity::EventLoop) => return Ok(0),
+            None | Some(Capacity::EventLoop | Capacity::Thread) => return Ok(0),
             Some(Capacity::Pool { workers, queue }) => {
                 return self.wait_for_worker(workers, queue, latency, now);
             }

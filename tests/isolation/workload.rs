@@ -143,6 +143,8 @@ pub enum Capacity {
     Pool { workers: u64, queue: u64 },
     /// One thread that each request blocks. The streams of one host share it.
     EventLoop,
+    /// The same, but it accepts all connections at once, and so serves the requests in order.
+    Thread,
 }
 
 #[derive(Clone, Debug)]

@@ -184,6 +184,9 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::ConnectionLimitKept
         | Bug::AcceptQueueStarved
         | Bug::SlowTasksTakenForQueue
+        | Bug::HeldThrottleExpires
+        | Bug::BurstTakenForCapacity
+        | Bug::LightPathBlamed
         | Bug::RefusalUnnoticed => &[Isolation],
         Bug::RemoteAttemptWithoutEpoch => &[Tests("executor::tests::remote_attempts"), SIMULATED],
         // Only unit tests can catch this bug, because no task is purged during a harness run.

@@ -82,7 +82,7 @@ impl Flows {
             ),
             (GateKind::Throttle, Some(Allowance::InFlight(limit))) => (
                 format!("most requests timed out, so the receiver gets {limit} at a time"),
-                "Repair the receiver, or give it more capacity.",
+                "Repair the receiver, give it more capacity, or limit its slow path with `horolog endpoint set --concurrency`.",
             ),
             (GateKind::Connections, _) => (
                 format!(

@@ -179,6 +179,8 @@ pub(super) struct Ticket {
     /// How many of the scope's deliveries were in flight, and how many had ended, at its start.
     ahead: u32,
     ended: u32,
+    /// What its success would add to the baseline.
+    concurrency: u32,
 }
 
 #[derive(Clone, Copy, Debug)]

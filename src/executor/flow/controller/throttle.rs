@@ -19,6 +19,9 @@ const START_EXCESS: u32 = 20;
 const CREDIT_SECONDS: u32 = 15;
 /// A limit ends when no delivery has reached it for this long, nor for twice the timeout that caused it.
 const END_AFTER: Duration = Duration::from_secs(30);
+/// The same for a concurrency limit without a success since its last timeout. Its backlog may be waiting at
+/// the gate of a wider scope, and would flood the receiver when that opens.
+const UNANSWERED_END_AFTER: Duration = Duration::from_secs(600);
 /// A class is released from a limit at most this often, because a mistake costs a burst of requests.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(120);
 /// The period over which the rate before a limit is measured.
@@ -73,12 +76,22 @@ impl Throttle {
     fn active_limit(&self, now: Duration) -> Option<&Limit> {
         let is_needed = |limit: &&Limit| match &limit.kind {
             LimitKind::Concurrency(window) => {
+                let end_after = if window.awaits_success && !bugs::on(Bug::HeldThrottleExpires) {
+                    UNANSWERED_END_AFTER
+                } else {
+                    END_AFTER
+                };
                 self.limited_in_flight >= window.size
-                    || now < limit.last_reached + END_AFTER.max(2 * window.timeout)
+                    || now < limit.last_reached + end_after.max(2 * window.timeout)
             }
             LimitKind::Rate(_) => now < limit.last_reached + END_AFTER,
         };
         self.limit.as_deref().filter(is_needed)
+    }
+
+    fn awaits_success(&self) -> bool {
+        let kind = self.limit.as_ref().map(|limit| &limit.kind);
+        matches!(kind, Some(LimitKind::Concurrency(window)) if window.awaits_success)
     }
 
     pub fn allowance(&self, now: Duration) -> Option<Allowance> {
@@ -217,6 +230,7 @@ impl Throttle {
             is_throttled: is_limited,
             ahead: self.in_flight,
             ended: self.ended,
+            concurrency: self.baseline.provable(self.in_flight + 1),
         };
         self.in_flight += 1;
         self.limited_in_flight += u32::from(is_limited);
@@ -233,7 +247,7 @@ impl Throttle {
         let was_limited = ticket.is_throttled;
         if self.active_limit(seen.now).is_none() {
             self.limit = None;
-        } else if was_limited && seen.signal == Signal::TimedOut {
+        } else if was_limited && (seen.signal == Signal::TimedOut || self.awaits_success()) {
             self.on_reached(seen.now);
         }
 
@@ -250,11 +264,14 @@ impl Throttle {
             Some(LimitKind::Concurrency(window)) if was_limited => {
                 window.on_end(seen, self.limited_in_flight);
             }
-            _ => {}
+            Some(LimitKind::Concurrency(window)) => {
+                window.awaits_success &= seen.signal != Signal::Success
+            }
+            None => {}
         }
 
         if seen.signal == Signal::Success {
-            self.baseline.record(ticket.ahead + 1, seen.took);
+            self.baseline.record(ticket.concurrency, seen.took);
             self.on_success(was_limited, seen);
         } else if seen.signal.is_overload() {
             self.on_overload(seen, overtaken);

@@ -17,6 +17,8 @@ const BASELINE_DECAY: f64 = 0.95;
 const NORMAL_LATENCY_FACTOR: f64 = 2.5;
 /// A success that took this share of the timeout shows that a queue was building up.
 const NEAR_TIMEOUT: f64 = 0.8;
+/// Requests that are this quick cannot make a long queue, even if they take all of the slots.
+const LIGHT: Duration = Duration::from_millis(25);
 
 /// What a scope's latest successes were like, however long ago they were. The sums are weighted.
 #[derive(Clone, Copy, Debug, Default)]
@@ -24,6 +26,7 @@ pub(super) struct Baseline {
     successes: f64,
     concurrency: f64,
     seconds: f64,
+    light_successes: f64,
     last_took: Duration,
 }
 
@@ -32,7 +35,18 @@ impl Baseline {
         self.successes = self.successes * BASELINE_DECAY + 1.0;
         self.concurrency = self.concurrency * BASELINE_DECAY + f64::from(concurrency);
         self.seconds = self.seconds * BASELINE_DECAY + took.as_secs_f64();
+        self.light_successes = self.light_successes * BASELINE_DECAY + f64::from(took < LIGHT);
         self.last_took = took;
+    }
+
+    /// Returns how much of a concurrency a success would prove. The front of a burst succeeds even if
+    /// the receiver cannot keep up with it, so the baseline at most doubles in one round trip.
+    pub fn provable(self, concurrency: u32) -> u32 {
+        if bugs::on(Bug::BurstTakenForCapacity) {
+            return concurrency;
+        }
+        let mean = self.concurrency / self.successes.max(1.0);
+        concurrency.min((2.0 * mean) as u32 + 1)
     }
 
     fn is_normal(self, took: Duration) -> bool {
@@ -44,11 +58,16 @@ impl Baseline {
 pub(super) struct Window {
     pub size: u32,
     pub timeout: Duration,
+    /// Whether nothing has succeeded since the last cut.
+    pub awaits_success: bool,
     /// The latency without a queue, and when it was seen.
     fastest: Duration,
     fastest_at: Duration,
     last_cut: Duration,
     last_growth: Duration,
+    /// Whether the path's requests were so quick that a queue is probably due to another path. A timeout
+    /// after a success disproves that.
+    is_light: bool,
     /// If the receiver has stopped answering abruptly, its baseline until the next success.
     before_hang: Option<Baseline>,
     last_start: Duration,
@@ -63,10 +82,14 @@ impl Window {
         Window {
             size: Window::size_min(timed_out),
             timeout: took,
+            awaits_success: true,
             fastest: took,
             fastest_at: now,
             last_cut: now,
             last_growth: now,
+            is_light: timed_out.standing.is_task
+                && baseline.light_successes > baseline.successes / 2.0
+                && !bugs::on(Bug::LightPathBlamed),
             before_hang: is_abrupt.then_some(baseline),
             last_start: now,
             since: now,
@@ -98,6 +121,7 @@ impl Window {
 
     pub fn on_end(&mut self, seen: &Observation, in_flight: u32) {
         if seen.signal == Signal::Success {
+            self.awaits_success = false;
             self.on_success(seen, in_flight);
         } else if seen.signal == Signal::Inconclusive && seen.took >= self.timeout / 2 {
             // Later deliveries have overtaken this one, so it was not stuck in a queue.
@@ -107,6 +131,8 @@ impl Window {
             self.size = self.size.div_ceil(2).max(Window::size_min(seen));
             self.timeout = seen.took;
             self.last_cut = seen.now;
+            self.is_light &= self.awaits_success;
+            self.awaits_success = true;
         }
     }
 
@@ -123,7 +149,8 @@ impl Window {
         let is_step_due = seen.took < self.timeout / 2
             && seen.started() >= self.last_growth
             && !bugs::on(Bug::SlowTasksTakenForQueue);
-        let may_grow = !is_queueing || is_step_due || bugs::on(Bug::QueueingIgnored);
+        let may_grow =
+            !is_queueing || self.is_light || is_step_due || bugs::on(Bug::QueueingIgnored);
         if self.size <= 4 * (in_flight + 1) && may_grow {
             self.size = self.size.max(in_flight + 1) + 1;
             self.last_growth = seen.now;
