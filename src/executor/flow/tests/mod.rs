@@ -6,6 +6,7 @@ mod fairness;
 mod gates;
 mod overload;
 mod remote_attempts;
+mod timeouts;
 
 use proptest::prelude::*;
 

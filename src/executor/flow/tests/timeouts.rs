@@ -1,0 +1,92 @@
+//! Tests of the concurrency limit that a path gets when its requests time out.
+
+use super::super::controller::Allowance;
+use super::gates::TIMED_OUT;
+use super::*;
+
+/// A latency that shows a long queue, since the timeout is ten seconds.
+const QUEUED: Duration = Duration::from_secs(6);
+const MILLISECOND: Duration = Duration::from_millis(1);
+
+/// One path of a receiver, with its own clock.
+struct Path {
+    flows: Flows,
+    key: FlowKey,
+    now: Duration,
+}
+
+impl Path {
+    /// Returns a path that has answered with this latency, and then let a burst time out.
+    fn after_timeouts(earlier_latency: Duration) -> Path {
+        let mut path = Path {
+            flows: flows(64, 1_000, 1_000),
+            key: key("a", "t"),
+            now: NOW.1,
+        };
+        path.flows.limits.breaker.percent = 0;
+
+        path.succeed(earlier_latency);
+        path.now += Duration::from_secs(60);
+        path.deliver(20, TIMED_OUT);
+        path
+    }
+
+    fn deliver(&mut self, count: u64, feedback: TargetFeedback) {
+        let start = |seq| self.flows.try_acquire(&self.key, reference(seq), self.now);
+        let permits = Vec::from_iter((0..count).map(start));
+
+        self.now += feedback.took;
+        for permit in permits {
+            self.flows
+                .release_permit(&self.key, permit.unwrap(), feedback, (NOW.0, self.now));
+        }
+    }
+
+    fn succeed(&mut self, took: Duration) {
+        self.deliver(1, TargetFeedback { took, ..SUCCESS });
+    }
+
+    fn limit_after(&self, seconds: u64) -> Option<u32> {
+        let controller = &self.flows.gates.scopes[&self.key.path()].controller;
+        let now = self.now + Duration::from_secs(seconds);
+        match controller.throttle.allowance(now)? {
+            Allowance::InFlight(limit) => Some(limit),
+            Allowance::PerSecond(_) => panic!("timeouts must not limit the rate"),
+        }
+    }
+
+    fn grows_despite_a_queue(&mut self) -> bool {
+        self.succeed(Duration::from_secs(2));
+        let before = self.limit_after(0).unwrap();
+
+        self.succeed(QUEUED);
+        self.limit_after(0).unwrap() > before
+    }
+}
+
+#[test]
+fn idle_limit_lasts_for_ten_minutes_until_something_succeeds() {
+    let mut path = Path::after_timeouts(MILLISECOND);
+    assert_eq!(path.limit_after(599), Some(1));
+    assert_eq!(path.limit_after(600), None);
+
+    path.succeed(QUEUED);
+    assert!(path.limit_after(29).is_some());
+    assert_eq!(path.limit_after(30), None);
+}
+
+#[test]
+fn path_that_took_under_25_ms_is_not_blamed_for_a_queue() {
+    assert!(Path::after_timeouts(24 * MILLISECOND).grows_despite_a_queue());
+    assert!(!Path::after_timeouts(25 * MILLISECOND).grows_despite_a_queue());
+}
+
+#[test]
+fn quick_path_is_blamed_once_it_times_out_after_a_success() {
+    let mut path = Path::after_timeouts(MILLISECOND);
+    path.deliver(1, TIMED_OUT);
+    assert!(path.grows_despite_a_queue());
+
+    path.deliver(1, TIMED_OUT);
+    assert!(!path.grows_despite_a_queue());
+}
