@@ -332,6 +332,22 @@ bugs! {
     BurstTakenForCapacity = "burst-taken-for-capacity",
     /// Seeded bug: a quick path stays limited because of the queue that another path makes.
     LightPathBlamed = "light-path-blamed",
+    /// Seeded bug: several slow paths together take the slots of a quicker one.
+    SlowPathsTakeAllSlots = "slow-paths-take-all-slots",
+    /// Seeded bug: a quick path waits while slow ones fill their application's share.
+    SlowPathsFillShare = "slow-paths-fill-share",
+    /// Seeded bug: a path takes the slots of its own long jobs for the demand of others.
+    OwnSlotsTakenForDemand = "own-slots-taken-for-demand",
+    /// Seeded bug: a concurrency limit lasts for minutes although nothing waits.
+    IdleThrottleKept = "idle-throttle-kept",
+    /// Seeded bug: a job with a longer timeout keeps a concurrency limit full.
+    LongJobFillsWindow = "long-job-fills-window",
+    /// Seeded bug: jobs with a longer timeout keep a limit on connections full.
+    LongJobsFillConnections = "long-jobs-fill-connections",
+    /// Seeded bug: last retries probe an outage as often as other retries.
+    LastRetriesProbeOften = "last-retries-probe-often",
+    /// Seeded bug: a concurrency limit keeps growing although the latency grows with it.
+    QueueTakenForSlowTasks = "queue-taken-for-slow-tasks",
     /// Seeded bug: after a receiver has hung, its concurrency grows from one again.
     ConcurrencyForgotten = "concurrency-forgotten",
     /// Seeded bug: probes that hang keep further ones out until they time out.

@@ -58,7 +58,7 @@ pub struct HoldDto {
     pub target: String,
     /// `key`, `path`, `endpoint`, `application` or `origin`.
     pub scope: String,
-    /// `outage`, `overload`, `hanging`, `per_target`, `total`, `endpoint_limit` or `node_refused`.
+    /// `outage`, `overload`, `hanging`, `per_target`, `total`, `max_bytes`, `endpoint_limit` or `node_refused`.
     pub cause: String,
     /// The number of attempts that wait on the node. More may be in the backlog on disk.
     pub queued: u64,

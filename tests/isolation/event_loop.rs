@@ -234,3 +234,32 @@ pub fn check_aftermath(case: &mut Case) -> Verdict {
     require!(harmed == 0, "{harmed} tasks failed, or were over 20 s late");
     Ok(())
 }
+
+/// Keeps a single thread busy for minutes. Its queue delays every other path, so it must stay short.
+pub fn check_queue_stays_short(case: &mut Case) -> Verdict {
+    let start = SECOND + case.below(SECOND);
+    let blocking = Stream {
+        batch: 400,
+        latency: Latency::Fixed(350 + case.below(100)),
+        capacity: Some(Capacity::Thread),
+        ..Stream::healthy(start..start + 1)
+    };
+    let allowed = blocking.timeout / 2;
+    let workload = Workload {
+        nodes: 1,
+        streams: vec![blocking],
+        endpoint: None,
+        duration: 2 * MINUTE,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let longest = tasks
+        .iter()
+        .flat_map(|task| &task.requests)
+        .filter(|request| request.succeeded && request.start > MINUTE)
+        .map(|request| request.end - request.start)
+        .max()
+        .ok_or("the receiver did not recover")?;
+    require!(longest < allowed, "a request took {longest} ms");
+    Ok(())
+}

@@ -10,6 +10,7 @@ mod case;
 mod cluster;
 mod event_loop;
 mod host;
+mod long_jobs;
 mod neighbours;
 mod protection;
 mod receiver;
@@ -218,4 +219,44 @@ fn hanging_burst_does_not_limit_the_connections_of_others() {
 #[test]
 fn limit_on_connections_ends_with_its_cause() {
     check_seeds(2, event_loop::check_aftermath);
+}
+
+#[test]
+fn several_slow_paths_leave_slots_for_a_quicker_one() {
+    check_seeds(5, long_jobs::check_several_slow_paths);
+}
+
+#[test]
+fn quick_path_costs_long_jobs_no_slots() {
+    check_seeds(1, long_jobs::check_second_wave);
+}
+
+#[test]
+fn long_job_does_not_block_a_path_that_has_hung() {
+    check_seeds(5, long_jobs::check_job_after_hang);
+}
+
+#[test]
+fn long_jobs_do_not_fill_a_limit_on_connections() {
+    check_seeds(1, long_jobs::check_jobs_on_blocked_loop);
+}
+
+#[test]
+fn outage_is_rarely_probed_with_last_attempts() {
+    check_seeds(1, protection::check_outage_with_two_attempts);
+}
+
+#[test]
+fn paths_that_turn_slow_leave_a_slot_for_a_quick_one() {
+    check_seeds(3, long_jobs::check_unexpected_jobs);
+}
+
+#[test]
+fn queue_of_a_blocked_thread_stays_short() {
+    check_seeds(1, event_loop::check_queue_stays_short);
+}
+
+#[test]
+fn many_paths_do_not_take_the_share_of_a_single_one() {
+    check_seeds(3, long_jobs::check_share_beside_many_paths);
 }

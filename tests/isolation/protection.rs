@@ -269,6 +269,33 @@ pub fn check_outage(case: &mut Case) -> Verdict {
     require_recovery(case, &workload, outage)
 }
 
+/// Gives a batch only one retry each, so that every probe soon kills a task.
+pub fn check_outage_with_two_attempts(case: &mut Case) -> Verdict {
+    let end = 4 * MINUTE + case.below(15 * SECOND);
+    let stream = Stream {
+        batch: 400,
+        attempts: 2,
+        fault: Some(Fault {
+            failure: Failure::Status(case.pick(&[500, 503])),
+            affects: Affected::All,
+            period: 0..end,
+        }),
+        ..Stream::healthy(SECOND..SECOND + 1)
+    };
+    let workload = Workload {
+        nodes: 3,
+        streams: vec![stream],
+        endpoint: None,
+        duration: end + 20 * SECOND,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let done = tasks.iter().filter(|task| task.stage == Stage::Done);
+    let done = done.count();
+    require!(done >= 340, "only {done} of 400 tasks are done");
+    Ok(())
+}
+
 /// Lets a receiver hang for a while, whose requests take seconds or whose timeout is long.
 pub fn check_slow_receiver_hanging(case: &mut Case) -> Verdict {
     let (latency, interval, timeout) = case.pick(&[

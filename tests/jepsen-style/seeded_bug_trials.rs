@@ -187,6 +187,14 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::HeldThrottleExpires
         | Bug::BurstTakenForCapacity
         | Bug::LightPathBlamed
+        | Bug::SlowPathsTakeAllSlots
+        | Bug::SlowPathsFillShare
+        | Bug::OwnSlotsTakenForDemand
+        | Bug::IdleThrottleKept
+        | Bug::LongJobFillsWindow
+        | Bug::LongJobsFillConnections
+        | Bug::LastRetriesProbeOften
+        | Bug::QueueTakenForSlowTasks
         | Bug::RefusalUnnoticed => &[Isolation],
         Bug::RemoteAttemptWithoutEpoch => &[Tests("executor::tests::remote_attempts"), SIMULATED],
         // Only unit tests can catch this bug, because no task is purged during a harness run.

@@ -5,8 +5,10 @@
 //! successes overtake the timeouts. But each request that times out stays in the server's accept queue,
 //! where it delays every later connection, whatever its path or application.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::controller::Admission;
 use super::target_feedback::{Signal, TargetFeedback};
 use crate::bugs::{self, Bug};
 use crate::executor::ConnectionAge;
@@ -35,6 +37,8 @@ pub(super) struct AcceptQueue {
     last_unanswered: Duration,
     timeout: Duration,
     limit: Option<Limit>,
+    /// When the deliveries in flight started, in order, except those that a limit did not cover.
+    starts: VecDeque<Duration>,
 }
 
 /// How a delivery's path has fared before it.
@@ -92,20 +96,54 @@ impl AcceptQueue {
         self.unanswered >= START_TIMEOUTS && now < self.last_unanswered + 2 * self.timeout
     }
 
-    /// Records the end of a delivery, while `others` that count against a limit are still in flight.
+    pub fn on_start(&mut self, now: Duration) {
+        let index = self.starts.partition_point(|start| *start <= now);
+        self.starts.insert(index, now);
+    }
+
+    /// Returns how long a delivery counts against a limit. One that outlasts the timeout is a long job,
+    /// whose connection the others cannot take turns on.
+    fn counted_for(&self) -> Duration {
+        let factor = if bugs::on(Bug::LongJobsFillConnections) {
+            100
+        } else {
+            1
+        };
+        factor * self.timeout * 5 / 4
+    }
+
+    fn counted(&self, now: Duration) -> u32 {
+        let cutoff = now.checked_sub(self.counted_for());
+        let long_jobs = self.starts.partition_point(|start| Some(*start) <= cutoff);
+        (self.starts.len() - long_jobs) as u32
+    }
+
+    /// Returns when fewer than `limit` deliveries will count, unless one ends earlier.
+    pub fn admission(&self, limit: u32, now: Duration) -> Admission {
+        match self.starts.iter().nth_back(limit as usize - 1) {
+            Some(start) => Admission::from_time(*start + self.counted_for(), now),
+            None => Admission::Now,
+        }
+    }
+
+    /// Records the end of a delivery, with the time that [`AcceptQueue::on_start`] got for it, if any.
     pub fn record(
         &mut self,
         feedback: &TargetFeedback,
         path: PathHistory,
-        others: u32,
+        started: Option<Duration>,
         now: Duration,
     ) {
+        if let Some(index) = started.and_then(|start| self.starts.binary_search(&start).ok()) {
+            self.starts.remove(index);
+        }
         if self.limit(now).is_none() {
             self.limit = None;
         }
 
         if self.reveals_queue(feedback, path, now) && !bugs::on(Bug::AcceptQueueIgnored) {
             self.queued = 0;
+            let others = self.counted(now);
             self.limit.get_or_insert(Limit {
                 size: others + 2,
                 timeout: self.timeout,
@@ -114,8 +152,9 @@ impl AcceptQueue {
                 last_timeout: now,
             });
         }
-        if let Some(limit) = &mut self.limit {
-            limit.adjust(feedback, others, now);
+        if let Some(mut limit) = self.limit.take() {
+            limit.adjust(feedback, self.counted(now), now);
+            self.limit = Some(limit);
         }
     }
 

@@ -22,6 +22,7 @@ impl Gates {
         let narrowest = self
             .scopes
             .get(&key.scopes()[0])
+            .filter(|scope| scope.slots.has_history())
             .or_else(|| self.scopes.get(&key.path()))?;
         let last_timeout = if bugs::on(Bug::ConnectionLimitHoldsAll) {
             now
@@ -33,21 +34,17 @@ impl Gates {
         queue.limit_for(last_timeout, now)
     }
 
-    /// If the origin has a limit that does not cover the flow, counts a delivery as exempt and returns true.
-    pub fn enter_as_exempt(&mut self, key: &FlowKey, now: Duration) -> bool {
-        if self.connection_limit(key, now).is_some() {
-            return false;
+    /// Counts a delivery and returns its start, unless the origin has a limit that does not cover the flow.
+    pub fn enter_accept_queue(&mut self, key: &FlowKey, now: Duration) -> Option<Duration> {
+        let is_covered = self.connection_limit(key, now).is_some();
+        let origin = self.scopes.get_mut(&key.origin())?;
+        let queue = origin.accept_queue.get_or_insert_default();
+        if !is_covered && queue.limit(now).is_some() {
+            return None;
         }
-        let Some(origin) = self.scopes.get_mut(&key.origin()) else {
-            return false;
-        };
 
-        let is_exempt = origin
-            .accept_queue
-            .as_ref()
-            .is_some_and(|queue| queue.limit(now).is_some());
-        origin.exempt += u32::from(is_exempt);
-        is_exempt
+        queue.on_start(now);
+        Some(now)
     }
 
     /// Records the end of a delivery, before its scopes do.
@@ -55,7 +52,7 @@ impl Gates {
         &mut self,
         key: &FlowKey,
         limits: &FlowLimits,
-        was_exempt: bool,
+        started: Option<Duration>,
         feedback: &TargetFeedback,
         now: Duration,
     ) {
@@ -67,10 +64,8 @@ impl Gates {
             fills_slots: path.in_flight >= slots - slots / 4,
         });
         if let Some(origin) = self.scopes.get_mut(&key.origin()) {
-            origin.exempt -= u32::from(was_exempt);
-            let others = origin.in_flight as u32 - origin.exempt - 1;
             let queue = origin.accept_queue.get_or_insert_default();
-            queue.record(feedback, path.unwrap_or_default(), others, now);
+            queue.record(feedback, path.unwrap_or_default(), started, now);
 
             if self.has_peers && feedback.signal() == Signal::TimedOut {
                 queue.yield_to_peers();

@@ -7,7 +7,9 @@ use std::time::Duration;
 use foldhash::HashMap;
 
 use super::accept_queue::AcceptQueue;
-use super::controller::{Admission, BreakerState, Controller, Observation, Standing, Ticket};
+use super::controller::{
+    Admission, BreakerState, Controller, Observation, Standing, Throttle, Ticket,
+};
 use super::key::{GateId, GateKind, SCOPES_MAX, ScopeId};
 use super::rate_limiter::{RateLimiter, RateSpacing};
 use super::slots::{HEADROOM_DIVISOR, Pool, SlotUsage, Tenure};
@@ -20,7 +22,7 @@ use crate::model::{Seq, Time};
 pub(super) const MAX_IDLE_GATES: usize = 16_384;
 /// One target may hold at most this multiple of the number of delivery permits that are still free,
 /// so that it can never take them all (the "dynamic threshold" rule of network switches).
-const DYNAMIC_THRESHOLD: usize = 2;
+pub(super) const DYNAMIC_THRESHOLD: usize = 2;
 /// A flow counts as making progress for this long after a delivery succeeded.
 const PROGRESS_WINDOW: Duration = Duration::from_secs(300);
 
@@ -45,8 +47,8 @@ pub(super) struct Scope {
     pub slots: SlotUsage,
     /// Only an origin has one.
     pub accept_queue: Option<Box<AcceptQueue>>,
-    /// The deliveries in flight that its limit on connections does not cover.
-    pub exempt: u32,
+    /// The total size of an origin's large tasks in flight.
+    pub large_bytes: usize,
     /// Wall-clock time at which the circuit breaker last held deliveries.
     pub last_tripped: Option<Time>,
     pub last_used: Duration,
@@ -64,8 +66,8 @@ struct LimitGate {
 pub(super) struct GatePass {
     tickets: [Ticket; SCOPES_MAX],
     tenure: Tenure,
-    /// See [`Scope::exempt`].
-    is_exempt: bool,
+    /// When the delivery started, if it counts against a limit on connections.
+    started: Option<Duration>,
 }
 
 /// The state of all gates.
@@ -133,10 +135,12 @@ impl Gates {
         self.visit_slot_gates(key, limits, now, &mut visit);
 
         if let Some(origin) = self.scopes.get(&key.origin()) {
-            if let Some(limit) = self.connection_limit(key, now) {
+            if let Some(limit) = self.connection_limit(key, now)
+                && let Some(queue) = &origin.accept_queue
+            {
                 visit(
                     key.origin().gate(GateKind::Connections),
-                    Admission::below_limit(origin.in_flight as u32 - origin.exempt, limit),
+                    queue.admission(limit, now),
                 );
             }
 
@@ -190,65 +194,12 @@ impl Gates {
         gates
     }
 
-    fn visit_slot_gates(
-        &mut self,
-        key: &FlowKey,
-        limits: &FlowLimits,
-        now: Duration,
-        visit: &mut impl FnMut(GateId, Admission),
-    ) {
-        let pool = Pool::of(key, limits);
-        let Some((pool_id, inside)) = pool.scopes.split_last() else {
-            return;
-        };
-        let Some(slots) = self.scopes.get(pool_id).map(|scope| &scope.slots) else {
-            return;
-        };
-        if self.is_suspect(key) {
-            let admission =
-                Admission::below_limit(slots.suspects, slots.suspects_allowed(pool.size));
-            visit(pool_id.gate(GateKind::SuspectSlots), admission);
+    pub fn for_each_throttle(&mut self, key: &FlowKey, update: impl Fn(&mut Throttle)) {
+        for id in key.scopes() {
+            if let Some(scope) = self.scopes.get_mut(id) {
+                update(&mut scope.controller.throttle);
+            }
         }
-        visit(
-            pool_id.gate(GateKind::Slots),
-            Admission::below_limit(slots.held, pool.size),
-        );
-
-        // Each scope's fair share is an equal part of that of the scope around it. A wider scope
-        // leaves less headroom than its members, so that a new member finds some too.
-        let usage = slots.as_pool(pool.headroom > 0, now);
-        let mut members = slots.active_members;
-        let mut ways: u32 = 1;
-        for (depth, id) in inside.iter().enumerate().rev() {
-            let Some(slots) = self.scopes.get_mut(id).map(|scope| &mut scope.slots) else {
-                return;
-            };
-            let others = slots.others_demand(usage, now);
-            ways = ways.saturating_mul(members + u32::from(slots.held == 0));
-            members = slots.active_members;
-
-            let available = pool.size - (pool.headroom >> depth);
-            let share = available
-                .div_ceil(ways.max(2))
-                .max(available.saturating_sub(others));
-            // The share also grows as the others' demand is forgotten, so look again every second.
-            let admission = if slots.held < share.max(1) || bugs::on(Bug::SlotsNotShared) {
-                Admission::Now
-            } else {
-                Admission::At(Duration::from_secs(now.as_secs() + 1))
-            };
-            visit(id.gate(GateKind::Share), admission);
-        }
-    }
-
-    /// Returns whether the flow's attempts will probably hang.
-    pub fn is_suspect(&self, key: &FlowKey) -> bool {
-        self.expected_tenure(key) == Tenure::Suspect
-    }
-
-    fn expected_tenure(&self, key: &FlowKey) -> Tenure {
-        let narrowest = self.scopes.get(&key.scopes()[0]);
-        narrowest.map_or(Tenure::Long, |scope| scope.slots.expected_tenure(key.kind))
     }
 
     /// Takes note that a flow has to wait at `gate`.
@@ -308,7 +259,6 @@ impl Gates {
 
         let mut pass = GatePass {
             tenure: self.expected_tenure(key),
-            is_exempt: self.enter_as_exempt(key, now),
             ..GatePass::default()
         };
         let pool = Pool::of(key, limits);
@@ -332,6 +282,8 @@ impl Gates {
                 scope.slots.acquire(pass.tenure, now);
             }
         }
+
+        pass.started = self.enter_accept_queue(key, now);
         pass
     }
 
@@ -351,11 +303,14 @@ impl Gates {
             }
         }
 
-        self.update_accept_queue(key, limits, pass.is_exempt, &feedback, now);
+        self.update_accept_queue(key, limits, pass.started, &feedback, now);
 
         let pool = Pool::of(key, limits);
         let signal = feedback.signal();
+        let in_flight = |id| self.scopes.get(&id).map(|scope| scope.in_flight);
         let mut seen = Observation {
+            has_neighbours: pass.tickets[0].is_throttled
+                && in_flight(key.origin()) > in_flight(key.path()),
             member: seq.0,
             standing: Standing::of_task(key.kind),
             signal,
@@ -372,7 +327,7 @@ impl Gates {
             scope.in_flight -= 1;
             scope.last_used = now;
             if depth < pool.scopes.len() {
-                scope.slots.release(pass.tenure);
+                scope.slots.release(pass.tenure, now);
                 scope
                     .slots
                     .record(key.kind, &seen, scope.controller.was_overtaken(&seen));

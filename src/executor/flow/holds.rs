@@ -8,6 +8,9 @@ use super::slots::Pool;
 use super::{FlowKey, FlowState, Flows};
 use crate::raft::DeliveryHold;
 
+const PER_TARGET_REMEDY: &str =
+    "Raise callbacks.per_target, or give the receiver an endpoint with its own concurrency.";
+
 impl Flows {
     /// Returns a hold for each of the `max` gates at which the most attempts wait.
     pub fn holds(&self, max: usize, now: Duration) -> Vec<DeliveryHold> {
@@ -43,6 +46,7 @@ impl Flows {
             (Some(gate), _) => gate.id,
             (None, Some(FlowState::Waiting(gate))) => gate,
             (None, Some(_)) if self.free_permits() == 0 => key.origin().gate(GateKind::Permits),
+            (None, Some(_)) if self.is_out_of_bytes() => key.origin().gate(GateKind::Bytes),
             (None, _) => return None,
         };
         Some(self.describe(gate, key, flow.map_or(0, |flow| flow.queue.len()), now))
@@ -97,6 +101,19 @@ impl Flows {
                 ),
                 "Repair the receiver, or cancel the tasks that hang.",
             ),
+            (GateKind::Bytes, _) => (
+                format!(
+                    "running deliveries hold {} of the {} bytes that callbacks.max_bytes allows, and no receiver may take them all",
+                    self.bytes, self.limits.bytes
+                ),
+                "Raise callbacks.max_bytes, or send smaller bodies.",
+            ),
+            (GateKind::Reserve(_) | GateKind::FirstSlot, _) => (
+                format!(
+                    "{in_flight} are running, and the rest of the {slots} that callbacks.per_target allows are kept for other paths"
+                ),
+                PER_TARGET_REMEDY,
+            ),
             (GateKind::Permits, _) => (
                 format!(
                     "{} of the {} deliveries that callbacks.total allows are running",
@@ -112,7 +129,7 @@ impl Flows {
                 format!(
                     "{in_flight} are running, and callbacks.per_target allows {slots} for the whole origin"
                 ),
-                "Raise callbacks.per_target, or give the receiver an endpoint with its own concurrency.",
+                PER_TARGET_REMEDY,
             ),
         };
 
@@ -147,6 +164,7 @@ fn cause_name(gate: GateId, key: &FlowKey) -> &'static str {
         GateKind::Breaker(_) => DeliveryHold::OUTAGE,
         GateKind::Throttle | GateKind::Connections => DeliveryHold::OVERLOAD,
         GateKind::SuspectSlots => "hanging",
+        GateKind::Bytes => "max_bytes",
         GateKind::Permits => "total",
         _ if has_own_limits(key) => DeliveryHold::ENDPOINT_LIMIT,
         _ => "per_target",

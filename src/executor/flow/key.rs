@@ -6,6 +6,7 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::App;
+use super::slots::Tenure;
 use crate::bugs::{self, Bug};
 use crate::model::{Endpoint, looks_like_id};
 use crate::state::ActiveEndpoint;
@@ -52,10 +53,31 @@ pub(super) enum GateKind {
     SuspectSlots,
     /// The scope's fair share of the slots.
     Share,
+    /// The share of its deliveries below this tenure, while the others have most of its slots.
+    QuickerShare(Tenure),
+    /// The part of the slots that deliveries with at least this tenure may hold together.
+    Reserve(Tenure),
+    /// The same for a slow scope that holds no slot yet.
+    FirstSlot,
     /// The connections that a busy origin has accepted.
     Connections,
+    /// The origin's share of `callbacks.max_bytes`.
+    Bytes,
     /// The origin's share of `callbacks.total`.
     Permits,
+}
+
+impl GateKind {
+    /// Returns whether the gate applies to a flow only as long as it has a certain tenure.
+    pub fn depends_on_tenure(self) -> bool {
+        matches!(
+            self,
+            GateKind::Share
+                | GateKind::QuickerShare(_)
+                | GateKind::Reserve(_)
+                | GateKind::FirstSlot
+        )
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

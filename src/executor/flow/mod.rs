@@ -30,7 +30,9 @@ mod overflow;
 mod permit;
 mod rate_limiter;
 mod recent;
+mod reserves;
 mod round_robin;
+mod slot_gates;
 mod slots;
 mod status;
 mod target_feedback;
@@ -40,6 +42,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::model::{Seq, Time};
+use controller::Throttle;
 use gates::Gates;
 use key::GateId;
 
@@ -85,6 +88,8 @@ struct Flow {
     probes_newest: bool,
     /// How many turns in a row the flow has had ahead of a main line.
     early_turns: u8,
+    /// Whether the flow has had to wait, and so counts as a backlog of its scopes.
+    is_backlog: bool,
     /// A lower bound on the deadlines in the queue.
     first_deadline: Option<Time>,
     /// Attempts that do not fit into this queue are dropped from memory and reloaded later. This is
@@ -174,6 +179,7 @@ impl Flows {
                 state: FlowState::Idle,
                 probes_newest: false,
                 early_turns: 0,
+                is_backlog: false,
                 first_deadline: None,
                 spilled: None,
             }
@@ -200,6 +206,10 @@ impl Flows {
         if let Some(flow) = self.flows.remove(&hash)
             && let Some(app) = self.apps.get_mut(&flow.key.app)
         {
+            if flow.is_backlog {
+                self.gates
+                    .for_each_throttle(&flow.key, Throttle::remove_backlog);
+            }
             app.flows.remove(&hash);
             if app.flows.is_empty() && app.spilled.is_none() {
                 self.apps.remove(&flow.key.app);

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use super::gates::GatePass;
+use super::controller::Admission;
+use super::gates::{DYNAMIC_THRESHOLD, Gate, GatePass};
+use super::key::GateKind;
+use super::slots::HEADROOM_DIVISOR;
 use super::{AttemptRef, FlowKey, Flows, TargetFeedback};
 use crate::model::{Seq, Time};
 
@@ -13,6 +16,8 @@ pub struct DeliveryPermit {
     /// The task that is delivered.
     seq: u64,
     bytes: usize,
+    /// What it counts against its origin's share of the bytes.
+    large_bytes: usize,
     pub(super) kind: PermitKind,
 }
 
@@ -61,7 +66,7 @@ impl Flows {
         }
         let must_queue = !self.ring.is_empty()
             || self.flows.contains_key(&key.hash)
-            || self.closed_gate(key, false, now).is_some();
+            || self.closed_gate(key, reference, false, now).is_some();
         if must_queue {
             return None;
         }
@@ -122,19 +127,50 @@ impl Flows {
                 return;
             }
         }
+
+        if permit.large_bytes > 0
+            && let Some(origin) = self.gates.scopes.get_mut(&key.origin())
+        {
+            origin.large_bytes -= permit.large_bytes;
+        }
         self.gates.leave(
             (key, Seq(permit.seq), permit.pass),
             feedback,
             &self.limits,
             now,
         );
-        self.wake_gates_of(key);
+        self.wake_gates_of(key, now.1);
     }
 
     /// Returns whether starting the attempt would stay within the limit on the total size of tasks
     /// in flight. If nothing is in flight, an attempt of any size fits.
     pub(super) fn fits(&self, reference: AttemptRef) -> bool {
         self.bytes == 0 || self.bytes.saturating_add(reference.bytes) <= self.limits.bytes
+    }
+
+    /// Returns whether tasks of this size would run out of bytes before they run out of permits.
+    fn is_large(&self, reference: AttemptRef) -> bool {
+        reference.bytes.saturating_mul(self.limits.total) > self.limits.bytes
+    }
+
+    /// Returns the gate that keeps the large tasks of a few origins from taking all bytes, if it applies.
+    pub(super) fn bytes_gate(&self, key: &FlowKey, reference: AttemptRef) -> Option<Gate> {
+        if !self.is_large(reference) {
+            return None;
+        }
+
+        let headroom = self.limits.bytes / HEADROOM_DIVISOR as usize;
+        let free = self.limits.bytes.saturating_sub(self.bytes + headroom);
+        let held = self.gates.scopes.get(&key.origin())?.large_bytes;
+        let is_open = held <= free.saturating_mul(DYNAMIC_THRESHOLD);
+        Some(Gate {
+            id: key.origin().gate(GateKind::Bytes),
+            admission: if is_open {
+                Admission::Now
+            } else {
+                Admission::AfterDelivery
+            },
+        })
     }
 
     /// Issues a permit and counts it against all limits.
@@ -146,8 +182,19 @@ impl Flows {
     ) -> DeliveryPermit {
         self.in_flight += 1;
         self.bytes += reference.bytes;
+        let pass = self.gates.enter(key, &self.limits, now);
+
+        let mut large_bytes = 0;
+        if self.is_large(reference)
+            && let Some(origin) = self.gates.scopes.get_mut(&key.origin())
+        {
+            large_bytes = reference.bytes;
+            origin.large_bytes += large_bytes;
+        }
+
         DeliveryPermit {
-            pass: self.gates.enter(key, &self.limits, now),
+            pass,
+            large_bytes,
             seq: reference.id.0.0,
             bytes: reference.bytes,
             kind: PermitKind::Local,

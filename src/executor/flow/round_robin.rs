@@ -23,6 +23,13 @@ impl Flows {
         !self.ring.is_empty() && self.free_permits() > 0
     }
 
+    /// Returns whether the attempt whose turn it is has to wait for bytes, and all others with it.
+    pub(super) fn is_out_of_bytes(&self) -> bool {
+        let app = self.ring.front().and_then(|name| self.apps.get(name));
+        let next = app.and_then(|app| self.flows.get(app.ring.front()?)?.queue.front());
+        next.is_some_and(|next| !self.fits(*next))
+    }
+
     /// Dequeues the next attempt in round-robin order, with a permit.
     pub fn dequeue(&mut self, now: Duration) -> Option<(Arc<FlowKey>, AttemptRef, DeliveryPermit)> {
         self.poll_timers(now);
@@ -49,7 +56,8 @@ impl Flows {
                 .get(index)
                 .copied()
                 .filter(|_| !self.is_paused(&key));
-            let closed = next.and_then(|_| self.closed_gate(&key, woken_by.is_some(), now));
+            let closed =
+                next.and_then(|next| self.closed_gate(&key, next, woken_by.is_some(), now));
             if closed.is_none() && next.is_some_and(|next| !self.fits(next)) {
                 // The flow stays first in line until running deliveries free enough bytes.
                 return None;
@@ -57,8 +65,7 @@ impl Flows {
 
             self.end_turn();
             if let Some(gate) = closed {
-                self.gates.on_wait(gate.id, now);
-                self.wait_at(hash, gate, woken_by == Some(gate.id));
+                self.wait_at(hash, gate, woken_by == Some(gate.id), now);
             }
             if let Some(gate) =
                 woken_by.filter(|gate| closed.is_none_or(|closed| closed.id != *gate))
@@ -84,6 +91,7 @@ impl Flows {
     pub(super) fn closed_gate(
         &mut self,
         key: &FlowKey,
+        next: AttemptRef,
         was_woken: bool,
         now: Duration,
     ) -> Option<Gate> {
@@ -99,7 +107,10 @@ impl Flows {
         };
 
         let has_line = |gate| !was_woken && self.waiters.contains_key(&line_at(gate));
-        let gate = self.gates.check(key, limits, has_line, now)?;
+        let gate = self.gates.check(key, limits, has_line, now).or_else(|| {
+            self.bytes_gate(key, next)
+                .filter(|gate| gate.admission != Admission::Now || has_line(gate.id))
+        })?;
         Some(Gate {
             id: line_at(gate.id),
             ..gate
@@ -136,10 +147,16 @@ impl Flows {
         self.count_dequeued(&key.app, 1);
     }
 
-    fn wait_at(&mut self, hash: FlowHash, gate: Gate, keeps_place: bool) {
+    fn wait_at(&mut self, hash: FlowHash, gate: Gate, keeps_place: bool, now: Duration) {
         let Some(flow) = self.flows.get_mut(&hash) else {
             return;
         };
+        self.gates.on_wait(gate.id, now);
+        if !std::mem::replace(&mut flow.is_backlog, true) {
+            self.gates
+                .for_each_throttle(&flow.key, |throttle| throttle.add_backlog(now));
+        }
+
         flow.state = FlowState::Waiting(gate.id);
         let line = self.waiters.entry(gate.id).or_default();
         if keeps_place {
@@ -155,7 +172,19 @@ impl Flows {
     }
 
     /// Wakes every gate that the end of one of this flow's deliveries may have opened.
-    pub(super) fn wake_gates_of(&mut self, key: &FlowKey) {
+    pub(super) fn wake_gates_of(&mut self, key: &FlowKey, now: Duration) {
+        if let Some(FlowState::Waiting(gate)) = self.flows.get(&key.hash).map(|flow| flow.state)
+            && gate.kind.depends_on_tenure()
+            && self.waiters.get(&gate).is_some_and(|line| line.len() > 1)
+            && !self.slot_gate_applies(gate, key.hash, now)
+            && let Some(line) = self.waiters.get_mut(&gate)
+            && let Some(place) = line.iter().rposition(|hash| *hash == key.hash)
+        {
+            // The flow goes first, since it will not take anything that the others are waiting for.
+            line.remove(place);
+            line.push_front(key.hash);
+        }
+
         let scopes = key
             .scopes()
             .iter()
@@ -208,9 +237,38 @@ impl Flows {
         while self.next_timer().is_some_and(|until| until <= now)
             && let Some((_, gate)) = self.timers.pop_first()
         {
+            if gate.kind.depends_on_tenure() {
+                self.dismiss_unaffected(gate, now);
+            }
             self.wake(gate);
             any = true;
         }
         any
+    }
+
+    fn slot_gate_applies(&mut self, gate: GateId, hash: FlowHash, now: Duration) -> bool {
+        let mut applies = false;
+        if let Some(flow) = self.flows.get(&hash) {
+            let mut visit = |id, _| applies |= id == gate;
+            self.gates
+                .visit_slot_gates(&flow.key, &self.limits, now, &mut visit);
+        }
+        applies
+    }
+
+    /// Wakes the flows to which a slot gate no longer applies, so that they do not wait behind the others.
+    fn dismiss_unaffected(&mut self, gate: GateId, now: Duration) {
+        let mut line = self.waiters.remove(&gate).unwrap_or_default();
+        line.retain(|hash| {
+            let applies = self.slot_gate_applies(gate, *hash, now);
+            if !applies {
+                self.make_ready(*hash, None);
+            }
+            applies
+        });
+
+        if !line.is_empty() {
+            self.waiters.insert(gate, line);
+        }
     }
 }

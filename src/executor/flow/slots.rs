@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::controller::Observation;
+use super::controller::{Admission, Observation};
 use super::key::{AttemptKind, ScopeId};
 use super::recent::Recent;
 use super::target_feedback::{SLOW, Signal};
@@ -16,6 +16,10 @@ use crate::bugs::{self, Bug};
 const DEMAND_PERIOD: Duration = Duration::from_secs(10);
 /// Deliveries this short need no slots kept for them, because a few free ones serve a whole burst.
 const BRIEF: Duration = Duration::from_millis(100);
+/// Deliveries this long are jobs rather than requests, and may keep their slots for minutes.
+const LONG: Duration = Duration::from_secs(10);
+/// About this many deliveries make up a scope's mean latency.
+const MEAN_SAMPLES: u32 = 16;
 
 /// A scope leaves this fraction of a default limit free, so that a newcomer can start at once.
 pub(super) const HEADROOM_DIVISOR: u32 = 16;
@@ -49,28 +53,43 @@ impl Pool<'_> {
 }
 
 /// How long a delivery is expected to hold its slot.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Tenure {
     Brief,
+    Quick,
+    Slow,
     #[default]
     Long,
     /// It will probably hang.
     Suspect,
 }
 
+impl Tenure {
+    /// Returns the shortest tenure that a delivery with this one should not have to wait for.
+    pub fn slower(self) -> Option<Tenure> {
+        match self {
+            Tenure::Brief | Tenure::Quick => Some(Tenure::Slow),
+            Tenure::Slow => Some(Tenure::Long),
+            Tenure::Long | Tenure::Suspect => None,
+        }
+    }
+}
+
 /// How one scope uses the slots.
 #[derive(Debug, Default)]
 pub(super) struct SlotUsage {
     pub held: u32,
-    /// How many of them are held by attempts that were expected to hang.
-    pub suspects: u32,
+    by_tenure: [u32; Tenure::Suspect as usize + 1],
     /// The number of members that hold a slot.
     pub active_members: u32,
-    /// How many of them are not held briefly. The peaks count only these.
-    lasting: u32,
+    /// The peaks of the tenures below [`Tenure::Long`].
+    peak_by_tenure: [Recent; Tenure::Long as usize],
+    /// These two leave out the slots that are held briefly.
     peak: Recent,
     others_peak: Recent,
     last_took: Option<Duration>,
+    /// A moving average, so that one outlier does not change the tenure.
+    mean_took: Duration,
     first_attempts_hung: u8,
     retries_hang: bool,
 }
@@ -85,11 +104,34 @@ pub(super) struct PoolUsage {
 }
 
 impl SlotUsage {
+    /// Returns how many slots are held with this tenure or a longer one.
+    pub fn held_at_least(&self, tenure: Tenure) -> u32 {
+        self.by_tenure[tenure as usize..].iter().sum()
+    }
+
+    pub fn has_history(&self) -> bool {
+        self.last_took.is_some()
+    }
+
+    fn lasting(&self) -> u32 {
+        self.held_at_least(Tenure::Quick)
+    }
+
+    /// Returns how many of `size` slots to keep for the deliveries with a shorter tenure.
+    pub fn reserved_below(&self, tenure: Tenure, size: u32, now: Duration) -> u32 {
+        let shorter = self.peak_by_tenure.iter().take(tenure as usize);
+        let mut peaks = shorter.map(|peak| peak.max(DEMAND_PERIOD, now));
+
+        // A burst of brief deliveries has a high peak, but does well with fewer slots.
+        let brief = peaks.next().unwrap_or(0).min(size / 4);
+        (brief + peaks.sum::<u32>()).min(size / 2)
+    }
+
     pub fn as_pool(&self, has_headroom: bool, now: Duration) -> PoolUsage {
         PoolUsage {
             has_headroom,
             held: self.held,
-            lasting: self.lasting,
+            lasting: self.lasting(),
             peak: self.peak.max(DEMAND_PERIOD, now),
         }
     }
@@ -99,9 +141,9 @@ impl SlotUsage {
         let current = pool.held.saturating_sub(self.held);
         let earlier = pool
             .peak
-            .saturating_sub(self.peak.max(DEMAND_PERIOD, now).max(self.lasting));
+            .saturating_sub(self.peak.max(DEMAND_PERIOD, now).max(self.lasting()));
         self.others_peak.raise_to(
-            earlier.max(pool.lasting.saturating_sub(self.lasting)),
+            earlier.max(pool.lasting.saturating_sub(self.lasting())),
             DEMAND_PERIOD,
             now,
         );
@@ -121,7 +163,8 @@ impl SlotUsage {
     /// Returns how many of `size` slots the attempts that will probably hang may hold: half, or as
     /// little as an eighth if the others need the rest.
     pub fn suspects_allowed(&self, size: u32) -> u32 {
-        let spare = (size - size / 4).saturating_sub(self.held - self.suspects);
+        let others = self.held - self.held_at_least(Tenure::Suspect);
+        let spare = (size - size / 4).saturating_sub(others);
         spare.clamp(size.div_ceil(8), size.div_ceil(2))
     }
 
@@ -129,24 +172,39 @@ impl SlotUsage {
         let is_suspect = self.first_attempts_hung >= 3 || (kind.is_retry() && self.retries_hang);
         if is_suspect && !bugs::on(Bug::RetriesTakeAllSlots) {
             Tenure::Suspect
-        } else if self.last_took.is_some_and(|took| took < BRIEF) {
-            Tenure::Brief
         } else {
-            Tenure::Long
+            self.usual_tenure()
+        }
+    }
+
+    pub fn usual_tenure(&self) -> Tenure {
+        match self.last_took {
+            None => Tenure::Long,
+            Some(_) if self.mean_took >= LONG => Tenure::Long,
+            Some(_) if self.mean_took >= SLOW => Tenure::Slow,
+            Some(took) if took >= BRIEF => Tenure::Quick,
+            Some(_) => Tenure::Brief,
         }
     }
 
     pub fn acquire(&mut self, tenure: Tenure, now: Duration) {
         self.held += 1;
-        self.suspects += u32::from(tenure == Tenure::Suspect);
-        self.lasting += u32::from(tenure != Tenure::Brief);
-        self.peak.raise_to(self.lasting, DEMAND_PERIOD, now);
+        self.by_tenure[tenure as usize] += 1;
+
+        self.peak.raise_to(self.lasting(), DEMAND_PERIOD, now);
+        if let Some(peak) = self.peak_by_tenure.get_mut(tenure as usize) {
+            peak.raise_to(self.by_tenure[tenure as usize], DEMAND_PERIOD, now);
+        }
     }
 
-    pub fn release(&mut self, tenure: Tenure) {
+    pub fn release(&mut self, tenure: Tenure, now: Duration) {
+        // The peak from the start of a long job has been forgotten by now.
+        if tenure != Tenure::Brief && !bugs::on(Bug::OwnSlotsTakenForDemand) {
+            self.peak.raise_to(self.lasting(), DEMAND_PERIOD, now);
+        }
+
         self.held -= 1;
-        self.suspects -= u32::from(tenure == Tenure::Suspect);
-        self.lasting -= u32::from(tenure != Tenure::Brief);
+        self.by_tenure[tenure as usize] -= 1;
     }
 
     pub fn record(&mut self, kind: AttemptKind, seen: &Observation, was_overtaken: bool) {
@@ -154,7 +212,11 @@ impl SlotUsage {
         if signal == Signal::Unsent {
             return;
         }
-        self.last_took = Some(took);
+
+        self.mean_took = match self.last_took.replace(took) {
+            Some(_) => (self.mean_took * (MEAN_SAMPLES - 1) + took) / MEAN_SAMPLES,
+            None => took,
+        };
 
         let has_hung = took >= SLOW && signal != Signal::Success;
         if has_hung || kind.is_retry() {
@@ -165,5 +227,14 @@ impl SlotUsage {
         } else if !kind.is_retry() && !was_overtaken {
             self.first_attempts_hung = self.first_attempts_hung.saturating_add(1);
         }
+    }
+}
+
+/// A share also grows as the others' demand is forgotten, so a flow looks again every second.
+pub(super) fn below_share(held: u32, share: u32, now: Duration) -> Admission {
+    if held < share.max(1) || bugs::on(Bug::SlotsNotShared) {
+        Admission::Now
+    } else {
+        Admission::At(Duration::from_secs(now.as_secs() + 1))
     }
 }

@@ -257,9 +257,12 @@ impl Breaker {
         }
 
         // Last retries must probe in the end, or tasks would wait forever once only they are left.
-        if standing.kind != AttemptKind::LastRetry {
-            outage.next_last_retry = (now + age / 2).min(outage.since + LAST_RETRY_SPARED_FOR);
-        }
+        let pause = match standing.kind {
+            AttemptKind::LastRetry if bugs::on(Bug::LastRetriesProbeOften) => Duration::ZERO,
+            AttemptKind::LastRetry => age.min(settings.open_max),
+            _ => age / 2,
+        };
+        outage.next_last_retry = (now + pause).min(outage.since + LAST_RETRY_SPARED_FOR);
         is_probe
     }
 

@@ -21,7 +21,7 @@ use crate::bugs::{self, Bug};
 use crate::model::Time;
 
 pub use breaker::{BreakerSettings, BreakerState};
-pub(super) use throttle::Allowance;
+pub(super) use throttle::{Allowance, Throttle};
 
 /// Probes that hang keep the next one waiting for this long, however long their timeout is.
 const PROBE_PATIENCE: Duration = Duration::from_secs(10);
@@ -142,6 +142,8 @@ pub(super) struct Observation {
     pub member: u64,
     pub standing: Standing,
     pub signal: Signal,
+    /// Whether the delivery was throttled, and other paths of its origin have deliveries in flight.
+    pub has_neighbours: bool,
     pub took: Duration,
     pub now: Duration,
     pub wall: Time,

@@ -19,8 +19,8 @@ const START_EXCESS: u32 = 20;
 const CREDIT_SECONDS: u32 = 15;
 /// A limit ends when no delivery has reached it for this long, nor for twice the timeout that caused it.
 const END_AFTER: Duration = Duration::from_secs(30);
-/// The same for a concurrency limit without a success since its last timeout. Its backlog may be waiting at
-/// the gate of a wider scope, and would flood the receiver when that opens.
+/// The same for a concurrency limit without a success since its last timeout, while its backlog waits at
+/// another gate. The backlog would flood the receiver when that opens.
 const UNANSWERED_END_AFTER: Duration = Duration::from_secs(600);
 /// A class is released from a limit at most this often, because a mistake costs a burst of requests.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(120);
@@ -48,6 +48,8 @@ pub(in crate::executor::flow) struct Throttle {
     credit: u32,
     in_flight: u32,
     limited_in_flight: u32,
+    /// The number of the scope's flows that have waiting attempts.
+    backlogs: u32,
     /// The number of deliveries that have ended, which wraps around.
     ended: u32,
     forgotten_at: Option<Duration>,
@@ -76,7 +78,9 @@ impl Throttle {
     fn active_limit(&self, now: Duration) -> Option<&Limit> {
         let is_needed = |limit: &&Limit| match &limit.kind {
             LimitKind::Concurrency(window) => {
-                let end_after = if window.awaits_success && !bugs::on(Bug::HeldThrottleExpires) {
+                let has_backlog = self.backlogs > 0 || bugs::on(Bug::IdleThrottleKept);
+                let is_held = window.awaits_success && has_backlog;
+                let end_after = if is_held && !bugs::on(Bug::HeldThrottleExpires) {
                     UNANSWERED_END_AFTER
                 } else {
                     END_AFTER
@@ -131,6 +135,18 @@ impl Throttle {
         if let Some(limit) = &mut self.limit {
             limit.last_reached = now;
         }
+    }
+
+    pub fn add_backlog(&mut self, now: Duration) {
+        if self.active_limit(now).is_none() {
+            self.limit = None;
+        }
+        self.backlogs += 1;
+    }
+
+    pub fn remove_backlog(&mut self) {
+        // The backlog may be older than the scope.
+        self.backlogs = self.backlogs.saturating_sub(1);
     }
 
     fn class_of(&self, standing: Standing, now: Duration) -> Class {

@@ -19,6 +19,8 @@ const NORMAL_LATENCY_FACTOR: f64 = 2.5;
 const NEAR_TIMEOUT: f64 = 0.8;
 /// Requests that are this quick cannot make a long queue, even if they take all of the slots.
 const LIGHT: Duration = Duration::from_millis(25);
+/// Growing to this size would take them many round trips through the queue of another path.
+const LIGHT_SIZE_MIN: u32 = 32;
 
 /// What a scope's latest successes were like, however long ago they were. The sums are weighted.
 #[derive(Clone, Copy, Debug, Default)]
@@ -65,6 +67,8 @@ pub(super) struct Window {
     fastest_at: Duration,
     last_cut: Duration,
     last_growth: Duration,
+    /// The first of the latest series of latencies that have suggested a queue.
+    first_queued: Option<Duration>,
     /// Whether the path's requests were so quick that a queue is probably due to another path. A timeout
     /// after a success disproves that.
     is_light: bool,
@@ -87,6 +91,7 @@ impl Window {
             fastest_at: now,
             last_cut: now,
             last_growth: now,
+            first_queued: None,
             is_light: timed_out.standing.is_task
                 && baseline.light_successes > baseline.successes / 2.0
                 && !bugs::on(Bug::LightPathBlamed),
@@ -102,17 +107,21 @@ impl Window {
     }
 
     pub fn admission(&self, standing: Standing, in_flight: u32, now: Duration) -> Admission {
-        let admission = Admission::below_limit(in_flight, self.size);
-        let Some(baseline) = self
-            .before_hang
-            .filter(|_| now < self.since + EXTRA_PROBES_FOR)
-        else {
+        let mut admission = Admission::below_limit(in_flight, self.size);
+        if let Some(baseline) = self.before_hang
+            && now < self.since + EXTRA_PROBES_FOR
+        {
+            // The probes of all nodes together must not overload a slow receiver.
+            let patience = PROBE_PATIENCE.max(4 * baseline.last_took);
+            admission = admission.at_the_latest(self.last_start + patience, standing, now);
+        }
+        if admission != Admission::AfterDelivery || bugs::on(Bug::LongJobFillsWindow) {
             return admission;
-        };
+        }
 
-        // The probes of all nodes together must not overload a slow receiver.
-        let patience = PROBE_PATIENCE.max(4 * baseline.last_took);
-        admission.at_the_latest(self.last_start + patience, standing, now)
+        // Whatever still runs by then is a job with a longer timeout. Whole seconds need fewer timers.
+        let outlasted = self.last_start + PROBE_PATIENCE.max(2 * self.timeout);
+        Admission::from_time(Duration::from_secs(outlasted.as_secs()), now)
     }
 
     pub fn on_start(&mut self, now: Duration) {
@@ -145,15 +154,25 @@ impl Window {
         // The size doubles once more before its effect shows, so stop at an eighth.
         let is_queueing = seen.took - self.fastest > self.timeout.saturating_sub(self.fastest) / 8;
 
-        // The tasks may simply have become slower. One more per round trip finds that out safely.
-        let is_step_due = seen.took < self.timeout / 2
+        // The tasks may simply have become slower. One more per round trip finds that out safely,
+        // because only a queue makes the latency grow further.
+        let first_queued = self.first_queued.unwrap_or(seen.took);
+        self.first_queued = is_queueing.then_some(first_queued);
+        let is_steady = seen.took < first_queued * 3 / 2 || bugs::on(Bug::QueueTakenForSlowTasks);
+        let is_step_due = is_steady
+            && seen.took < self.timeout / 2
             && seen.started() >= self.last_growth
             && !bugs::on(Bug::SlowTasksTakenForQueue);
+        let is_blameless = self.is_light && seen.has_neighbours;
         let may_grow =
-            !is_queueing || self.is_light || is_step_due || bugs::on(Bug::QueueingIgnored);
+            !is_queueing || is_blameless || is_step_due || bugs::on(Bug::QueueingIgnored);
         if self.size <= 4 * (in_flight + 1) && may_grow {
             self.size = self.size.max(in_flight + 1) + 1;
             self.last_growth = seen.now;
+        }
+
+        if is_blameless {
+            self.size = self.size.max(LIGHT_SIZE_MIN);
         }
 
         // Twice the earlier concurrency works off the backlog. A mistake is costly, so try that only once.

@@ -64,6 +64,58 @@ fn byte_limit_always_admits_one_delivery() {
     (2..6).for_each(|n| assert!(flows.push(&key("b", "t"), reference(n))));
     let one = dequeue_all(&mut flows);
     assert_eq!(seqs(&one), [1]);
+    assert_eq!(
+        flows.hold_of(&key("b", "t"), NOW.1).unwrap().cause,
+        "max_bytes"
+    );
     flows.release_permit(&one[0].0, one[0].2, SUCCESS, NOW);
     assert_eq!(seqs(&dequeue_all(&mut flows)), [2, 3]);
+}
+
+#[test]
+fn large_tasks_that_hang_leave_bytes_for_other_origins() {
+    let mut flows = flows(64, 4_096, 1_000);
+    flows.limits.bytes = 256 << 20;
+    let large = |seq| AttemptRef {
+        bytes: 900_000,
+        ..reference(seq)
+    };
+    let hanging = |origin: u64| key("mail", &format!("t{origin}"));
+
+    let mut running = Vec::new();
+    for seq in 0..360 {
+        assert!(flows.push(&hanging(seq / 60), large(seq)));
+        running.extend(dequeue_all(&mut flows));
+    }
+    assert_eq!(
+        flows.hold_of(&hanging(5), NOW.1).unwrap().cause,
+        "max_bytes"
+    );
+
+    assert!(flows.push(&key("shop", "t5"), reference(1_000)));
+    assert!(flows.push(&key("shop", "healthy"), large(1_001)));
+    assert_eq!(seqs(&dequeue_all(&mut flows)), [1_000, 1_001]);
+
+    for (key, _, permit) in running {
+        flows.release_permit(&key, permit, SUCCESS, NOW);
+    }
+    dequeue_all(&mut flows);
+    assert_eq!(flows.queued(), 0);
+}
+
+#[test]
+fn path_that_turns_out_quick_leaves_the_line_of_slow_ones() {
+    let mut flows = flows(64, 4_096, 1_000);
+    let mut start = |app, seqs: std::ops::Range<u64>| {
+        seqs.for_each(|seq| assert!(flows.push(&key(app, "t"), reference(seq))));
+        dequeue_all(&mut flows)
+    };
+    assert_eq!(start("exports", 0..100).len(), 60);
+    assert_eq!(start("reports", 100..200).len(), 1);
+    let first = start("shop", 200..210);
+    assert_eq!(seqs(&first), [200]);
+
+    flows.release_permit(&first[0].0, first[0].2, SUCCESS, NOW);
+    assert_eq!(seqs(&dequeue_all(&mut flows)), [201, 202]);
+    check_invariants(&flows);
 }

@@ -114,7 +114,14 @@ fn hanging_path_leaves_slots_for_other_paths() {
     let mut flows = flows(64, 1_000, 1_000);
     (100..200).for_each(|n| assert!(flows.push(&path("a", 1), reference(n))));
     assert_eq!(dequeue_all(&mut flows).len(), 60);
-    assert_eq!(deliver(&mut flows, &path("a", 2), 2, SUCCESS), 2);
+
+    // A new path gets a second slot once it is known to be quick, or it could keep the next one out.
+    assert_eq!(deliver(&mut flows, &path("a", 2), 2, SUCCESS), 1);
+    assert_eq!(deliver(&mut flows, &path("a", 2), 1, SUCCESS), 2);
+
+    (200..300).for_each(|n| assert!(flows.push(&path("a", 3), reference(n))));
+    assert_eq!(dequeue_all(&mut flows).len(), 1);
+    assert_eq!(deliver(&mut flows, &path("a", 4), 1, SUCCESS), 1);
 }
 
 #[test]

@@ -55,18 +55,28 @@ impl Path {
         }
     }
 
-    fn grows_despite_a_queue(&mut self) -> bool {
-        self.succeed(Duration::from_secs(2));
-        let before = self.limit_after(0).unwrap();
+    fn with_neighbour(mut self) -> Path {
+        let permit = self
+            .flows
+            .try_acquire(&key("b", "t"), reference(99), self.now);
+        assert!(permit.is_some());
+        self
+    }
 
+    fn limit_after_success(&mut self) -> u32 {
         self.succeed(QUEUED);
-        self.limit_after(0).unwrap() > before
+        self.limit_after(0).unwrap()
     }
 }
 
 #[test]
-fn idle_limit_lasts_for_ten_minutes_until_something_succeeds() {
+fn limit_with_a_backlog_lasts_for_ten_minutes_until_something_succeeds() {
     let mut path = Path::after_timeouts(MILLISECOND);
+    assert_eq!(path.limit_after(30), None);
+
+    path.flows
+        .gates
+        .for_each_throttle(&path.key, |throttle| throttle.add_backlog(path.now));
     assert_eq!(path.limit_after(599), Some(1));
     assert_eq!(path.limit_after(600), None);
 
@@ -76,17 +86,20 @@ fn idle_limit_lasts_for_ten_minutes_until_something_succeeds() {
 }
 
 #[test]
-fn path_that_took_under_25_ms_is_not_blamed_for_a_queue() {
-    assert!(Path::after_timeouts(24 * MILLISECOND).grows_despite_a_queue());
-    assert!(!Path::after_timeouts(25 * MILLISECOND).grows_despite_a_queue());
+fn path_that_took_under_25_ms_is_not_blamed_for_the_queue_of_another() {
+    let path = |milliseconds| Path::after_timeouts(milliseconds * MILLISECOND);
+
+    assert_eq!(path(24).with_neighbour().limit_after_success(), 32);
+    assert_eq!(path(25).with_neighbour().limit_after_success(), 2);
+    assert_eq!(path(24).limit_after_success(), 2);
 }
 
 #[test]
 fn quick_path_is_blamed_once_it_times_out_after_a_success() {
-    let mut path = Path::after_timeouts(MILLISECOND);
+    let mut path = Path::after_timeouts(MILLISECOND).with_neighbour();
     path.deliver(1, TIMED_OUT);
-    assert!(path.grows_despite_a_queue());
+    assert_eq!(path.limit_after_success(), 32);
 
     path.deliver(1, TIMED_OUT);
-    assert!(!path.grows_despite_a_queue());
+    assert_eq!(path.limit_after_success(), 16);
 }

@@ -1,0 +1,81 @@
+//! Keeps some of an origin's slots for deliveries with a shorter tenure.
+//!
+//! Fair shares are not enough for that, because a second slow scope would get its share from whoever
+//! gives a slot back first. So the deliveries with at least a certain tenure have a common limit, which
+//! is again divided among their scopes.
+
+use std::time::Duration;
+
+use super::controller::Admission;
+use super::gates::Gates;
+use super::key::{GateId, GateKind};
+use super::slots::{Pool, Tenure, below_share};
+
+/// A scope with this many active members gets no slots ahead of others for further ones.
+const MANY_MEMBERS: u32 = 4;
+
+impl Gates {
+    /// Calls `visit` with each of these limits that applies to a flow with this pool and tenure.
+    pub fn visit_reserves(
+        &self,
+        pool: &Pool<'_>,
+        tenure: Tenure,
+        now: Duration,
+        visit: &mut impl FnMut(GateId, Admission),
+    ) {
+        let Some((origin, inside)) = pool.scopes.split_last() else {
+            return;
+        };
+        let Some(all) = self.slots_of(*origin) else {
+            return;
+        };
+        let own = self.slots_of(pool.scopes[0]).filter(|own| own.held > 0);
+        let step = pool.headroom.div_ceil(4);
+
+        // A scope's first slot may be a reserved one, unless its many siblings would keep those in use.
+        if own.is_none() {
+            let slow = all.held_at_least(Tenure::Slow);
+            let mut scopes = inside.iter().filter_map(|id| self.slots_of(*id));
+            let has_few_siblings = scopes.all(|slots| slots.active_members < MANY_MEMBERS);
+
+            if tenure < Tenure::Slow && (has_few_siblings || slow > pool.size / 2) {
+                return;
+            }
+            if has_few_siblings {
+                let admission = below_share(slow, pool.size - step, now);
+                return visit(origin.gate(GateKind::FirstSlot), admission);
+            }
+        }
+
+        // Even long jobs get a step into the headroom, since that makes a scope above its share yield.
+        let tiers = [
+            (Tenure::Long, pool.size - pool.headroom + step),
+            (Tenure::Slow, pool.size - step),
+            (Tenure::Brief, pool.size - step),
+        ];
+        for (tier, available) in tiers {
+            let total = all.held_at_least(tier);
+            if tenure < tier || total == own.map_or(0, |own| own.held_at_least(tier)) {
+                continue;
+            }
+            let limit = available - all.reserved_below(tier, pool.size, now);
+            let kind = GateKind::Reserve(tier);
+
+            // A scope above its equal part leaves a step free for those below theirs.
+            let mut equal_part = limit;
+            let mut members = all.active_members;
+            for id in inside.iter().rev() {
+                let Some(slots) = self.slots_of(*id) else {
+                    break;
+                };
+                equal_part /= members.max(1);
+                members = slots.active_members;
+
+                let held = slots.held_at_least(tier);
+                let share = equal_part.max((limit + held).saturating_sub(total + step));
+                visit(id.gate(kind), below_share(held, share, now));
+            }
+            visit(origin.gate(kind), below_share(total, limit, now));
+        }
+    }
+}

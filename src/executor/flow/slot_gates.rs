@@ -1,0 +1,109 @@
+//! The gates that divide a concurrency limit (`slots.rs`) among its scopes.
+
+use std::time::Duration;
+
+use super::controller::Admission;
+use super::gates::Gates;
+use super::key::{GateId, GateKind, ScopeId};
+use super::slots::{Pool, SlotUsage, Tenure, below_share};
+use super::{FlowKey, FlowLimits};
+use crate::bugs::{self, Bug};
+
+impl Gates {
+    /// Calls `visit` with each of these gates that applies to the flow.
+    pub fn visit_slot_gates(
+        &mut self,
+        key: &FlowKey,
+        limits: &FlowLimits,
+        now: Duration,
+        visit: &mut impl FnMut(GateId, Admission),
+    ) {
+        let pool = Pool::of(key, limits);
+        let Some(pool_id) = pool.scopes.last() else {
+            return;
+        };
+        let Some(slots) = self.slots_of(*pool_id) else {
+            return;
+        };
+
+        let tenure = self.expected_tenure(key);
+        if tenure == Tenure::Suspect {
+            let suspects = slots.held_at_least(tenure);
+            let admission = Admission::below_limit(suspects, slots.suspects_allowed(pool.size));
+            visit(pool_id.gate(GateKind::SuspectSlots), admission);
+        }
+        if pool.headroom > 0 && !bugs::on(Bug::SlowPathsTakeAllSlots) {
+            self.visit_reserves(&pool, tenure, now, visit);
+        }
+        visit(
+            pool_id.gate(GateKind::Slots),
+            Admission::below_limit(slots.held, pool.size),
+        );
+
+        // Each scope's fair share is an equal part of that of the scope around it. A wider scope
+        // leaves less headroom than its members, so that a new member finds some too.
+        let holds_none = self
+            .slots_of(pool.scopes[0])
+            .is_none_or(|own| own.held == 0);
+        let usage = slots.as_pool(pool.headroom > 0, now);
+        let mut members = slots.active_members;
+        let mut ways: u32 = 1;
+        for (depth, id) in pool.scopes.iter().enumerate().rev().skip(1) {
+            let Some(slots) = self.scopes.get_mut(id).map(|scope| &mut scope.slots) else {
+                return;
+            };
+            let others = slots.others_demand(usage, now);
+            ways = ways.saturating_mul(members + u32::from(slots.held == 0));
+            members = slots.active_members;
+
+            let available = pool.size - (pool.headroom >> depth);
+            let share = available
+                .div_ceil(ways.max(2))
+                .max(available.saturating_sub(others));
+
+            // A quick member must not wait for a few others, whatever was expected of them.
+            let may_exceed = depth > 0 && pool.headroom > 0 && !bugs::on(Bug::SlowPathsFillShare);
+            let is_idle_member = holds_none && depth == 1;
+            if may_exceed && is_idle_member && tenure < Tenure::Slow && members < share / 4 {
+                continue;
+            }
+
+            // Where slower members have taken over half of a share, the others still get their half.
+            match tenure.slower().filter(|_| may_exceed) {
+                Some(slower) if slots.held_at_least(slower) > share.div_ceil(2) => {
+                    let held = slots.held - slots.held_at_least(slower);
+                    visit(
+                        id.gate(GateKind::QuickerShare(slower)),
+                        below_share(held, share / 2, now),
+                    );
+                }
+                _ => visit(
+                    id.gate(GateKind::Share),
+                    below_share(slots.held, share, now),
+                ),
+            }
+        }
+    }
+
+    pub fn slots_of(&self, id: ScopeId) -> Option<&SlotUsage> {
+        self.scopes.get(&id).map(|scope| &scope.slots)
+    }
+
+    /// Returns whether the flow's attempts will probably hang.
+    pub fn is_suspect(&self, key: &FlowKey) -> bool {
+        self.expected_tenure(key) == Tenure::Suspect
+    }
+
+    pub fn expected_tenure(&self, key: &FlowKey) -> Tenure {
+        match self
+            .slots_of(key.scopes()[0])
+            .filter(|slots| slots.has_history())
+        {
+            Some(narrowest) => narrowest.expected_tenure(key.kind),
+            // A new key is probably as quick as the rest of its path.
+            None => self
+                .slots_of(key.path())
+                .map_or(Tenure::Long, SlotUsage::usual_tenure),
+        }
+    }
+}
