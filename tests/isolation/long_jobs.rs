@@ -1,6 +1,7 @@
 //! Checks for jobs that keep their slots for minutes, beside quicker tasks for the same receiver.
 
 use crate::case::{Case, Verdict, require};
+use crate::cluster::TaskReport;
 use crate::neighbours::compare_runs;
 use crate::workload::*;
 
@@ -127,6 +128,61 @@ pub fn check_share_beside_many_paths(case: &mut Case) -> Verdict {
         percent >= 50,
         "the application got {percent} % of its share"
     );
+    Ok(())
+}
+
+/// Starts a new path while its application has used up its share, with a backlog or with long jobs.
+pub fn check_new_path(case: &mut Case) -> Verdict {
+    let start = 20 * SECOND + case.below(SECOND);
+    let mut alone = workload(1, vec![Stream::healthy(start..30 * SECOND)]);
+    alone.duration = 32 * SECOND;
+
+    let mut together = alone.clone();
+    if case.one_in(2) {
+        together.streams.push(Stream {
+            paths: 1..1 + case.pick(&[2, 8, 12]),
+            latency: case.pick(&[Latency::Fixed(500), Latency::Uniform(900)]),
+            ..long_jobs(5_000, SECOND)
+        });
+    } else {
+        together.streams.push(Stream {
+            paths: 1..2 + case.below(5),
+            ..long_jobs(40, SECOND)
+        });
+        together.streams.push(Stream {
+            app: 1,
+            batch: 30,
+            interval: 5 * SECOND,
+            latency: Latency::Fixed(200),
+            ..Stream::healthy(2 * SECOND..30 * SECOND)
+        });
+    }
+    compare_runs(case, &alone, &together, SECOND)
+}
+
+/// Lets two paths need three quarters of the slots. Their latencies vary, so that each sometimes seems
+/// to be a quicker path, for which slots would be kept free.
+pub fn check_varying_latency(case: &mut Case) -> Verdict {
+    let mean = case.pick(&[1_200, 2 * SECOND, 10 * SECOND, 12 * SECOND]);
+    let end = 60 * mean;
+    let stream = Stream {
+        paths: 0..2,
+        interval: mean / 48,
+        latency: Latency::Uniform(2 * mean),
+        timeout: MINUTE,
+        ..Stream::healthy(SECOND..end)
+    };
+    let mut workload = workload(1, vec![stream]);
+    workload.duration = end;
+    let tasks = case.run(&workload).remove(0);
+
+    let start = |task: &TaskReport| task.requests.first().map_or(end, |first| first.start);
+    let delay = tasks
+        .iter()
+        .map(|task| start(task) - task.due)
+        .max()
+        .unwrap();
+    require!(delay <= 2 * mean, "a task waited for {delay} ms");
     Ok(())
 }
 

@@ -260,3 +260,13 @@ fn queue_of_a_blocked_thread_stays_short() {
 fn many_paths_do_not_take_the_share_of_a_single_one() {
     check_seeds(3, long_jobs::check_share_beside_many_paths);
 }
+
+#[test]
+fn new_path_gets_a_slot_in_a_busy_application() {
+    check_seeds(3, long_jobs::check_new_path);
+}
+
+#[test]
+fn paths_do_not_reserve_slots_against_themselves() {
+    check_seeds(2, long_jobs::check_varying_latency);
+}

@@ -53,8 +53,8 @@ pub(super) enum GateKind {
     SuspectSlots,
     /// The scope's fair share of the slots.
     Share,
-    /// The share of its deliveries below this tenure, while the others have most of its slots.
-    QuickerShare(Tenure),
+    /// The share of its other deliveries, while long jobs have most of its slots.
+    QuickerShare,
     /// The part of the slots that deliveries with at least this tenure may hold together.
     Reserve(Tenure),
     /// The same for a slow scope that holds no slot yet.
@@ -72,10 +72,7 @@ impl GateKind {
     pub fn depends_on_tenure(self) -> bool {
         matches!(
             self,
-            GateKind::Share
-                | GateKind::QuickerShare(_)
-                | GateKind::Reserve(_)
-                | GateKind::FirstSlot
+            GateKind::Share | GateKind::QuickerShare | GateKind::Reserve(_) | GateKind::FirstSlot
         )
     }
 }

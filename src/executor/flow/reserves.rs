@@ -9,10 +9,7 @@ use std::time::Duration;
 use super::controller::Admission;
 use super::gates::Gates;
 use super::key::{GateId, GateKind};
-use super::slots::{Pool, Tenure, below_share};
-
-/// A scope with this many active members gets no slots ahead of others for further ones.
-const MANY_MEMBERS: u32 = 4;
+use super::slots::{Pool, Tenure, are_few, below_share};
 
 impl Gates {
     /// Calls `visit` with each of these limits that applies to a flow with this pool and tenure.
@@ -36,7 +33,8 @@ impl Gates {
         if own.is_none() {
             let slow = all.held_at_least(Tenure::Slow);
             let mut scopes = inside.iter().filter_map(|id| self.slots_of(*id));
-            let has_few_siblings = scopes.all(|slots| slots.active_members < MANY_MEMBERS);
+            let share = pool.size / all.active_members.max(1);
+            let has_few_siblings = scopes.all(|slots| are_few(slots.active_members, share));
 
             if tenure < Tenure::Slow && (has_few_siblings || slow > pool.size / 2) {
                 return;
@@ -48,9 +46,9 @@ impl Gates {
         }
 
         // Even long jobs get a step into the headroom, since that makes a scope above its share yield.
+        // The last step is for a scope's first slot, in case the others have been misjudged.
         let tiers = [
             (Tenure::Long, pool.size - pool.headroom + step),
-            (Tenure::Slow, pool.size - step),
             (Tenure::Brief, pool.size - step),
         ];
         for (tier, available) in tiers {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::controller::Admission;
 use super::gates::Gates;
 use super::key::{GateId, GateKind, ScopeId};
-use super::slots::{Pool, SlotUsage, Tenure, below_share};
+use super::slots::{Pool, SlotUsage, Tenure, are_few, below_share};
 use super::{FlowKey, FlowLimits};
 use crate::bugs::{self, Bug};
 
@@ -32,25 +32,25 @@ impl Gates {
             let admission = Admission::below_limit(suspects, slots.suspects_allowed(pool.size));
             visit(pool_id.gate(GateKind::SuspectSlots), admission);
         }
-        if pool.headroom > 0 && !bugs::on(Bug::SlowPathsTakeAllSlots) {
-            self.visit_reserves(&pool, tenure, now, visit);
-        }
         visit(
             pool_id.gate(GateKind::Slots),
             Admission::below_limit(slots.held, pool.size),
         );
 
+        let can_spare_slot = tenure < Tenure::Slow || slots.held < pool.size - pool.headroom;
+
         // Each scope's fair share is an equal part of that of the scope around it. A wider scope
         // leaves less headroom than its members, so that a new member finds some too.
-        let holds_none = self
-            .slots_of(pool.scopes[0])
-            .is_none_or(|own| own.held == 0);
         let usage = slots.as_pool(pool.headroom > 0, now);
         let mut members = slots.active_members;
         let mut ways: u32 = 1;
         for (depth, id) in pool.scopes.iter().enumerate().rev().skip(1) {
+            let member = pool.scopes[..depth]
+                .last()
+                .and_then(|id| self.slots_of(*id));
+            let is_idle_member = member.is_none_or(|member| member.held == 0);
             let Some(slots) = self.scopes.get_mut(id).map(|scope| &mut scope.slots) else {
-                return;
+                break;
             };
             let others = slots.others_demand(usage, now);
             ways = ways.saturating_mul(members + u32::from(slots.held == 0));
@@ -61,27 +61,28 @@ impl Gates {
                 .div_ceil(ways.max(2))
                 .max(available.saturating_sub(others));
 
-            // A quick member must not wait for a few others, whatever was expected of them.
+            // An idle member must not wait for a few others, whatever was expected of them.
             let may_exceed = depth > 0 && pool.headroom > 0 && !bugs::on(Bug::SlowPathsFillShare);
-            let is_idle_member = holds_none && depth == 1;
-            if may_exceed && is_idle_member && tenure < Tenure::Slow && members < share / 4 {
+            if may_exceed && is_idle_member && can_spare_slot && are_few(members, share) {
                 continue;
             }
 
-            // Where slower members have taken over half of a share, the others still get their half.
-            match tenure.slower().filter(|_| may_exceed) {
-                Some(slower) if slots.held_at_least(slower) > share.div_ceil(2) => {
-                    let held = slots.held - slots.held_at_least(slower);
-                    visit(
-                        id.gate(GateKind::QuickerShare(slower)),
-                        below_share(held, share / 2, now),
-                    );
-                }
-                _ => visit(
+            // Where long jobs have taken over half of a share, the others still get their half.
+            let long_jobs = slots.held_at_least(Tenure::Long);
+            if may_exceed && tenure < Tenure::Long && long_jobs > share.div_ceil(2) {
+                let admission = below_share(slots.held - long_jobs, share / 2, now);
+                visit(id.gate(GateKind::QuickerShare), admission);
+            } else {
+                visit(
                     id.gate(GateKind::Share),
                     below_share(slots.held, share, now),
-                ),
+                );
             }
+        }
+
+        // These come last, so that all members of a full scope wait in the same line.
+        if pool.headroom > 0 && !bugs::on(Bug::SlowPathsTakeAllSlots) {
+            self.visit_reserves(&pool, tenure, now, visit);
         }
     }
 

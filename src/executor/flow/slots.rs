@@ -64,17 +64,6 @@ pub(super) enum Tenure {
     Suspect,
 }
 
-impl Tenure {
-    /// Returns the shortest tenure that a delivery with this one should not have to wait for.
-    pub fn slower(self) -> Option<Tenure> {
-        match self {
-            Tenure::Brief | Tenure::Quick => Some(Tenure::Slow),
-            Tenure::Slow => Some(Tenure::Long),
-            Tenure::Long | Tenure::Suspect => None,
-        }
-    }
-}
-
 /// How one scope uses the slots.
 #[derive(Debug, Default)]
 pub(super) struct SlotUsage {
@@ -90,6 +79,7 @@ pub(super) struct SlotUsage {
     last_took: Option<Duration>,
     /// A moving average, so that one outlier does not change the tenure.
     mean_took: Duration,
+    has_long_jobs: bool,
     first_attempts_hung: u8,
     retries_hang: bool,
 }
@@ -123,7 +113,7 @@ impl SlotUsage {
         let mut peaks = shorter.map(|peak| peak.max(DEMAND_PERIOD, now));
 
         // A burst of brief deliveries has a high peak, but does well with fewer slots.
-        let brief = peaks.next().unwrap_or(0).min(size / 4);
+        let brief = peaks.next().unwrap_or(0).min(size / 8);
         (brief + peaks.sum::<u32>()).min(size / 2)
     }
 
@@ -180,7 +170,7 @@ impl SlotUsage {
     pub fn usual_tenure(&self) -> Tenure {
         match self.last_took {
             None => Tenure::Long,
-            Some(_) if self.mean_took >= LONG => Tenure::Long,
+            Some(_) if self.has_long_jobs => Tenure::Long,
             Some(_) if self.mean_took >= SLOW => Tenure::Slow,
             Some(took) if took >= BRIEF => Tenure::Quick,
             Some(_) => Tenure::Brief,
@@ -217,6 +207,8 @@ impl SlotUsage {
             Some(_) => (self.mean_took * (MEAN_SAMPLES - 1) + took) / MEAN_SAMPLES,
             None => took,
         };
+        // A scope that kept changing sides would have slots reserved against itself.
+        self.has_long_jobs = self.mean_took >= if self.has_long_jobs { LONG / 2 } else { LONG };
 
         let has_hung = took >= SLOW && signal != Signal::Success;
         if has_hung || kind.is_retry() {
@@ -237,4 +229,10 @@ pub(super) fn below_share(held: u32, share: u32, now: Duration) -> Admission {
     } else {
         Admission::At(Duration::from_secs(now.as_secs() + 1))
     }
+}
+
+/// Returns whether a scope has so few active members that giving each new one a slot ahead of others
+/// cannot take it far beyond its share.
+pub(super) fn are_few(members: u32, share: u32) -> bool {
+    members < (share / 4).clamp(1, 8)
 }
