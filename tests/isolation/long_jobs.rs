@@ -142,7 +142,11 @@ pub fn check_new_path(case: &mut Case) -> Verdict {
         together.streams.push(Stream {
             paths: 1..1 + case.pick(&[2, 8, 12]),
             latency: case.pick(&[Latency::Fixed(500), Latency::Uniform(900)]),
-            ..long_jobs(5_000, SECOND)
+            ..long_jobs(5_000, 2 * SECOND)
+        });
+        together.streams.push(Stream {
+            paths: 20..21,
+            ..long_jobs(case.pick(&[1, 30]), SECOND)
         });
     } else {
         together.streams.push(Stream {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::controller::Admission;
 use super::gates::Gates;
 use super::key::{GateId, GateKind};
-use super::slots::{Pool, Tenure, are_few, below_share};
+use super::slots::{Pool, SlotUsage, Tenure, are_few, below_share};
 
 impl Gates {
     /// Calls `visit` with each of these limits that applies to a flow with this pool and tenure.
@@ -39,7 +39,13 @@ impl Gates {
             if tenure < Tenure::Slow && (has_few_siblings || slow > pool.size / 2) {
                 return;
             }
-            if has_few_siblings {
+
+            // Only a response shows whether a new scope has long jobs at all.
+            let is_untried = !self
+                .slots_of(pool.scopes[0])
+                .is_some_and(SlotUsage::has_history);
+            let has_room = all.held_at_least(Tenure::Long) < pool.size - pool.size / 4;
+            if has_few_siblings || (is_untried && tenure == Tenure::Long && has_room) {
                 let admission = below_share(slow, pool.size - step, now);
                 return visit(origin.gate(GateKind::FirstSlot), admission);
             }
