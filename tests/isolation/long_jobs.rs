@@ -138,7 +138,19 @@ pub fn check_new_path(case: &mut Case) -> Verdict {
     alone.duration = 32 * SECOND;
 
     let mut together = alone.clone();
-    if case.one_in(2) {
+    if case.one_in(3) {
+        // Three more paths take a slot each, and another is kept if a quick path is known.
+        for (path, count) in [(1, 100), (2, 1), (3, 1), (4, 1)] {
+            together.streams.push(Stream {
+                paths: path..path + 1,
+                ..long_jobs(count, 2 * path * SECOND)
+            });
+        }
+        together.streams.extend(case.one_in(2).then(|| Stream {
+            app: 1,
+            ..Stream::healthy(SECOND..30 * SECOND)
+        }));
+    } else if case.one_in(2) {
         together.streams.push(Stream {
             paths: 1..1 + case.pick(&[2, 8, 12]),
             latency: case.pick(&[Latency::Fixed(500), Latency::Uniform(900)]),

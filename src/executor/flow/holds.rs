@@ -8,9 +8,6 @@ use super::slots::Pool;
 use super::{FlowKey, FlowState, Flows};
 use crate::raft::DeliveryHold;
 
-const PER_TARGET_REMEDY: &str =
-    "Raise callbacks.per_target, or give the receiver an endpoint with its own concurrency.";
-
 impl Flows {
     /// Returns a hold for each of the `max` gates at which the most attempts wait.
     pub fn holds(&self, max: usize, now: Duration) -> Vec<DeliveryHold> {
@@ -62,6 +59,26 @@ impl Flows {
         })
     }
 
+    /// Accounts for all slots of the origin, of which the scope that is held has `in_flight`.
+    fn describe_slots(&self, key: &FlowKey, in_flight: usize) -> String {
+        let slots = self.limits.per_target;
+        let held = self
+            .gates
+            .slots_of(key.origin())
+            .map_or(0, |origin| origin.held as usize);
+
+        let mut parts = vec![format!(
+            "{in_flight} are running, and callbacks.per_target allows {slots} for the whole origin"
+        )];
+        if held > in_flight {
+            parts.push(format!("other tasks use {}", held - in_flight));
+        }
+        if held < slots {
+            parts.push("the rest are kept for other paths".to_owned());
+        }
+        parts.join("; ")
+    }
+
     fn describe(&self, gate: GateId, key: &FlowKey, queued: usize, now: Duration) -> DeliveryHold {
         let scope = self.gates.scopes.get(&gate.scope);
         let in_flight = scope.map_or(0, |scope| scope.in_flight);
@@ -108,12 +125,6 @@ impl Flows {
                 ),
                 "Raise callbacks.max_bytes, or send smaller bodies.",
             ),
-            (GateKind::Reserve(_) | GateKind::FirstSlot, _) => (
-                format!(
-                    "{in_flight} are running, and the rest of the {slots} that callbacks.per_target allows are kept for other paths"
-                ),
-                PER_TARGET_REMEDY,
-            ),
             (GateKind::Permits, _) => (
                 format!(
                     "{} of the {} deliveries that callbacks.total allows are running",
@@ -126,10 +137,8 @@ impl Flows {
                 "Raise it with `horolog endpoint set`.",
             ),
             _ => (
-                format!(
-                    "{in_flight} are running, and callbacks.per_target allows {slots} for the whole origin"
-                ),
-                PER_TARGET_REMEDY,
+                self.describe_slots(key, in_flight),
+                "Raise callbacks.per_target, or give the receiver an endpoint with its own concurrency.",
             ),
         };
 

@@ -10,8 +10,25 @@ use super::controller::Admission;
 use super::gates::Gates;
 use super::key::{GateId, GateKind};
 use super::slots::{Pool, SlotUsage, Tenure, are_few, below_share};
+use super::target_feedback::SLOW;
 
 impl Gates {
+    /// Returns how many slots only quick deliveries may take. There are none until the origin has had one.
+    pub fn kept_for_quick(&self, pool: &Pool<'_>) -> u32 {
+        let origin = pool.scopes.last().and_then(|id| self.scopes.get(id));
+        match origin.and_then(|origin| origin.controller.fastest_success) {
+            Some(took) if took < SLOW => pool.step(),
+            _ => 0,
+        }
+    }
+
+    /// Returns whether no delivery of the pool's narrowest scope has ended yet.
+    pub fn is_untried(&self, pool: &Pool<'_>) -> bool {
+        !self
+            .slots_of(pool.scopes[0])
+            .is_some_and(SlotUsage::has_history)
+    }
+
     /// Calls `visit` with each of these limits that applies to a flow with this pool and tenure.
     pub fn visit_reserves(
         &self,
@@ -27,7 +44,7 @@ impl Gates {
             return;
         };
         let own = self.slots_of(pool.scopes[0]).filter(|own| own.held > 0);
-        let step = pool.headroom.div_ceil(4);
+        let step = pool.step();
 
         // A scope's first slot may be a reserved one, unless its many siblings would keep those in use.
         if own.is_none() {
@@ -41,12 +58,9 @@ impl Gates {
             }
 
             // Only a response shows whether a new scope has long jobs at all.
-            let is_untried = !self
-                .slots_of(pool.scopes[0])
-                .is_some_and(SlotUsage::has_history);
             let has_room = all.held_at_least(Tenure::Long) < pool.size - pool.size / 4;
-            if has_few_siblings || (is_untried && tenure == Tenure::Long && has_room) {
-                let admission = below_share(slow, pool.size - step, now);
+            if has_few_siblings || (self.is_untried(pool) && tenure == Tenure::Long && has_room) {
+                let admission = below_share(slow, pool.size - self.kept_for_quick(pool), now);
                 return visit(origin.gate(GateKind::FirstSlot), admission);
             }
         }

@@ -37,7 +37,14 @@ impl Gates {
             Admission::below_limit(slots.held, pool.size),
         );
 
-        let can_spare_slot = tenure < Tenure::Slow || slots.held < pool.size - pool.headroom;
+        let can_spare_slot = tenure < Tenure::Long
+            || self.is_untried(&pool)
+            || slots.held < pool.size - pool.headroom;
+        let kept = if tenure >= Tenure::Long {
+            self.kept_for_quick(&pool)
+        } else {
+            0
+        };
 
         // Each scope's fair share is an equal part of that of the scope around it. A wider scope
         // leaves less headroom than its members, so that a new member finds some too.
@@ -56,7 +63,8 @@ impl Gates {
             ways = ways.saturating_mul(members + u32::from(slots.held == 0));
             members = slots.active_members;
 
-            let available = pool.size - (pool.headroom >> depth);
+            let available =
+                pool.size - (pool.headroom >> depth) - if depth == 0 { kept } else { 0 };
             let share = available
                 .div_ceil(ways.max(2))
                 .max(available.saturating_sub(others));

@@ -50,6 +50,11 @@ impl Pool<'_> {
             headroom: size / HEADROOM_DIVISOR,
         }
     }
+
+    /// Returns the unit in which the headroom is given out.
+    pub fn step(&self) -> u32 {
+        self.headroom.div_ceil(4)
+    }
 }
 
 /// How long a delivery is expected to hold its slot.

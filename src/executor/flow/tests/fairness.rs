@@ -114,6 +114,11 @@ fn path_that_turns_out_quick_leaves_the_line_of_slow_ones() {
     assert_eq!(start("reports", 100..200).len(), 1);
     let first = start("shop", 200..210);
     assert_eq!(seqs(&first), [200]);
+    assert_eq!(
+        flows.hold_of(&key("exports", "t"), NOW.1).unwrap().evidence,
+        "60 are running, and callbacks.per_target allows 64 for the whole origin; other tasks use 2; \
+         the rest are kept for other paths"
+    );
 
     flows.release_permit(&first[0].0, first[0].2, SUCCESS, NOW);
     assert_eq!(seqs(&dequeue_all(&mut flows)), [201, 202]);
