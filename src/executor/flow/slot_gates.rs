@@ -36,12 +36,30 @@ impl Gates {
             pool_id.gate(GateKind::Slots),
             Admission::below_limit(slots.held, pool.size),
         );
+        self.visit_shares(&pool, tenure, now, visit);
 
+        // These come last, so that all members of a full scope wait in the same line.
+        if pool.headroom > 0 && !bugs::on(Bug::SlowPathsTakeAllSlots) {
+            self.visit_reserves(&pool, tenure, now, visit);
+        }
+    }
+
+    /// Visits the share of each scope inside the pool, the widest first.
+    fn visit_shares(
+        &mut self,
+        pool: &Pool<'_>,
+        tenure: Tenure,
+        now: Duration,
+        visit: &mut impl FnMut(GateId, Admission),
+    ) {
+        let Some(slots) = pool.scopes.last().and_then(|id| self.slots_of(*id)) else {
+            return;
+        };
         let can_spare_slot = tenure < Tenure::Long
-            || self.is_untried(&pool)
+            || self.is_untried(pool)
             || slots.held < pool.size - pool.headroom;
         let kept = if tenure >= Tenure::Long {
-            self.kept_for_quick(&pool)
+            self.kept_for_quick(pool)
         } else {
             0
         };
@@ -63,8 +81,11 @@ impl Gates {
             ways = ways.saturating_mul(members + u32::from(slots.held == 0));
             members = slots.active_members;
 
-            let available =
-                pool.size - (pool.headroom >> depth) - if depth == 0 { kept } else { 0 };
+            let headroom = match depth {
+                0 => pool.headroom + kept,
+                _ => pool.headroom >> depth,
+            };
+            let available = pool.size - headroom;
             let share = available
                 .div_ceil(ways.max(2))
                 .max(available.saturating_sub(others));
@@ -86,11 +107,6 @@ impl Gates {
                     below_share(slots.held, share, now),
                 );
             }
-        }
-
-        // These come last, so that all members of a full scope wait in the same line.
-        if pool.headroom > 0 && !bugs::on(Bug::SlowPathsTakeAllSlots) {
-            self.visit_reserves(&pool, tenure, now, visit);
         }
     }
 
