@@ -10,9 +10,9 @@ use super::accept_queue::AcceptQueue;
 use super::controller::{
     Admission, BreakerState, Controller, Observation, Standing, Throttle, Ticket,
 };
-use super::key::{GateId, GateKind, SCOPES_MAX, ScopeId};
+use super::key::{GateId, GateKind, SCOPES_MAX, ScopeId, Tenure};
 use super::rate_limiter::{RateLimiter, RateSpacing};
-use super::slots::{HEADROOM_DIVISOR, Pool, SlotUsage, Tenure};
+use super::slots::{HEADROOM_DIVISOR, Pool, SlotUsage};
 use super::target_feedback::Signal;
 use super::{FlowKey, FlowLimits, TargetFeedback};
 use crate::bugs::{self, Bug};

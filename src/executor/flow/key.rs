@@ -6,7 +6,6 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::App;
-use super::slots::Tenure;
 use crate::bugs::{self, Bug};
 use crate::model::{Endpoint, looks_like_id};
 use crate::state::ActiveEndpoint;
@@ -37,6 +36,18 @@ impl AttemptKind {
     pub fn is_retry(self) -> bool {
         matches!(self, AttemptKind::Retry | AttemptKind::LastRetry)
     }
+}
+
+/// How long a delivery is expected to hold its slot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Tenure {
+    Brief,
+    Quick,
+    Slow,
+    #[default]
+    Long,
+    /// It will probably hang.
+    Suspect,
 }
 
 /// A condition that flows wait in line for. It is the same for all flows in the line, so none waits

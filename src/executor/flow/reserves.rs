@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use super::controller::Admission;
 use super::gates::Gates;
-use super::key::{GateId, GateKind};
-use super::slots::{Pool, SlotUsage, Tenure, are_few, below_share};
+use super::key::{GateId, GateKind, Tenure};
+use super::slots::{Pool, SlotUsage, are_few, below_share};
 use super::target_feedback::SLOW;
 
 impl Gates {

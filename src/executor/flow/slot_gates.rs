@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::controller::Admission;
 use super::gates::Gates;
-use super::key::{GateId, GateKind, ScopeId};
-use super::slots::{Pool, SlotUsage, Tenure, are_few, below_share};
+use super::key::{GateId, GateKind, ScopeId, Tenure};
+use super::slots::{Pool, SlotUsage, are_few, below_share};
 use super::{FlowKey, FlowLimits};
 use crate::bugs::{self, Bug};
 

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::controller::{Admission, Observation};
-use super::key::{AttemptKind, ScopeId};
+use super::key::{AttemptKind, ScopeId, Tenure};
 use super::recent::Recent;
 use super::target_feedback::{SLOW, Signal};
 use super::{FlowKey, FlowLimits};
@@ -55,18 +55,6 @@ impl Pool<'_> {
     pub fn step(&self) -> u32 {
         self.headroom.div_ceil(4)
     }
-}
-
-/// How long a delivery is expected to hold its slot.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Tenure {
-    Brief,
-    Quick,
-    Slow,
-    #[default]
-    Long,
-    /// It will probably hang.
-    Suspect,
 }
 
 /// How one scope uses the slots.
