@@ -17,6 +17,8 @@ const RAW_BYTES_MAX: usize = 256 << 20;
 /// A decoded block. It has at least one entry.
 pub(super) struct Block {
     pub(super) segment: u64,
+    /// `false` for the result of [`Block::decode_entry`].
+    pub(super) is_whole: bool,
     /// The base, then every key in full.
     keys: Vec<u8>,
     base_length: usize,
@@ -39,7 +41,7 @@ pub(super) struct RawEntry {
 
 /// Appends the entry for `key`, which follows `previous`.
 pub(super) fn push_entry(raw: &mut Vec<u8>, previous: &[u8], key: &[u8], value: Option<&[u8]>) {
-    let shared = previous.iter().zip(key).take_while(|(a, b)| a == b).count();
+    let shared = shared_length(previous, key);
     push_varint(raw, shared);
     push_varint(raw, key.len() - shared);
     push_varint(raw, value.map_or(0, |value| value.len() + 1));
@@ -48,7 +50,7 @@ pub(super) fn push_entry(raw: &mut Vec<u8>, previous: &[u8], key: &[u8], value: 
 }
 
 /// Parses the entry at `*at` and advances past it. Returns `None` if it is malformed.
-#[inline]
+#[inline(always)]
 pub(super) fn read_entry(raw: &[u8], at: &mut usize) -> Option<RawEntry> {
     let shared = read_varint(raw, at)?;
     let suffix_length = read_varint(raw, at)?;
@@ -78,19 +80,12 @@ pub(super) fn encode(base: &[u8], raw: &[u8], compressed: Option<&[u8]>) -> Vec<
 impl Block {
     /// Returns `None` if `bytes` is malformed.
     pub(super) fn decode(segment: u64, bytes: &[u8]) -> Option<Block> {
-        let mut at = 0;
-        let base_length = read_varint(bytes, &mut at)?;
-        let base = bytes.get(at..at + base_length)?;
-        at += base_length;
-        let raw = match read_varint(bytes, &mut at)? {
-            0 => bytes[at..].to_vec(),
-            length if length > RAW_BYTES_MAX => return None,
-            length => lz4_flex::block::decompress(&bytes[at..], length).ok()?,
-        };
+        let (base, raw) = unpack(bytes)?;
+        let base_length = base.len();
+
         let mut keys = Vec::with_capacity(bytes.len().min(8 << 10) * 2);
         keys.extend_from_slice(base);
         let mut entries = Vec::with_capacity(128);
-        let narrow = |range: Range<usize>| range.start as u32..range.end as u32;
         let mut at = 0;
         let mut previous = 0..base_length;
         while at < raw.len() {
@@ -104,13 +99,59 @@ impl Block {
                 value: entry.value.map(narrow),
             });
         }
+
         (!entries.is_empty()).then_some(Block {
             segment,
+            is_whole: true,
             keys,
             base_length,
             raw,
             entries,
         })
+    }
+
+    /// Decodes only the first entry at or after `key`, without expanding the keys before it. Returns `None`
+    /// if there is no such entry, or if `bytes` is malformed up to there.
+    pub(super) fn decode_entry(segment: u64, bytes: &[u8], key: &[u8]) -> Option<Block> {
+        let (base, raw) = unpack(bytes)?;
+
+        // The previous key is below `key`, and shares exactly `matched` bytes with it. So does an entry
+        // that repeats more than those.
+        let mut matched = shared_length(base, key);
+        let mut at = 0;
+        let entry = loop {
+            let entry = read_entry(&raw, &mut at)?;
+            if entry.shared > matched {
+                continue;
+            }
+
+            let suffix = &raw[entry.suffix.clone()];
+            let rest = &key[entry.shared..];
+            let common = shared_length(suffix, rest);
+            if suffix.get(common) >= rest.get(common) {
+                break entry;
+            }
+            matched = entry.shared + common;
+        };
+
+        let keys = [base, &key[..entry.shared], &raw[entry.suffix]].concat();
+        let slot = Slot {
+            key: narrow(base.len()..keys.len()),
+            value: entry.value.map(narrow),
+        };
+        Some(Block {
+            segment,
+            is_whole: false,
+            keys,
+            base_length: base.len(),
+            raw,
+            entries: vec![slot],
+        })
+    }
+
+    /// Returns whether `bytes`, a block of the same segment, is this one or the next.
+    pub(super) fn is_continued_by(&self, bytes: &[u8]) -> bool {
+        split_base(bytes).is_some_and(|(base, _)| base == self.base() || base == self.last_key())
     }
 
     pub(super) fn len(&self) -> usize {
@@ -152,6 +193,35 @@ impl Block {
     }
 }
 
+/// Splits an encoded block into its base and the rest.
+fn split_base(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let mut at = 0;
+    let length = read_varint(bytes, &mut at)?;
+    bytes[at..].split_at_checked(length)
+}
+
+/// Returns the base of an encoded block, and its entries without compression.
+fn unpack(bytes: &[u8]) -> Option<(&[u8], Vec<u8>)> {
+    let (base, rest) = split_base(bytes)?;
+
+    let mut at = 0;
+    let raw = match read_varint(rest, &mut at)? {
+        0 => rest[at..].to_vec(),
+        length if length > RAW_BYTES_MAX => return None,
+        length => lz4_flex::block::decompress(&rest[at..], length).ok()?,
+    };
+    Some((base, raw))
+}
+
+#[inline]
+fn shared_length(a: &[u8], b: &[u8]) -> usize {
+    a.iter().zip(b).take_while(|(a, b)| a == b).count()
+}
+
+fn narrow(range: Range<usize>) -> Range<u32> {
+    range.start as u32..range.end as u32
+}
+
 fn slice<'a>(bytes: &'a [u8], range: &Range<u32>) -> &'a [u8] {
     &bytes[range.start as usize..range.end as usize]
 }
@@ -177,4 +247,43 @@ fn read_varint(bytes: &[u8], at: &mut usize) -> Option<usize> {
         }
     }
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::{btree_map, vec};
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(crate::test_config::cases(500))]
+
+        /// Keys from three letters are often prefixes of each other.
+        #[test]
+        fn single_entry_matches_the_whole_block(
+            mut entries in btree_map(vec(0..3u8, 0..7), any::<Option<[u8; 2]>>(), 2..60),
+            keys in vec(vec(0..3u8, 1..7), 20),
+        ) {
+            let (base, _) = entries.pop_first().unwrap();
+            let mut raw = Vec::new();
+            let mut previous = &base;
+            for (key, value) in &entries {
+                push_entry(&mut raw, previous, key, value.as_ref().map(|value| &value[..]));
+                previous = key;
+            }
+
+            let bytes = encode(&base, &raw, Some(&lz4_flex::block::compress(&raw)));
+            let whole = Block::decode(1, &bytes).unwrap();
+
+            for key in keys.iter().chain(entries.keys()) {
+                let single = Block::decode_entry(1, &bytes, key).filter(|block| block.covers(key));
+                let index = whole.covers(key).then(|| whole.position(key));
+                prop_assert_eq!(
+                    single.as_ref().map(|block| (block.key(0), block.value(0))),
+                    index.map(|index| (whole.key(index), whole.value(index)))
+                );
+            }
+        }
+    }
 }

@@ -30,6 +30,8 @@ const CACHED_BYTES_MAX: usize = 256 << 10;
 pub(super) trait Blocks {
     /// Returns the block that covers `key`, which must be non-empty and at most the segment's last.
     fn block(&self, segment: &Segment, key: &[u8]) -> StoreResult<Arc<Block>>;
+    /// Like [`Blocks::block`], but the result may have only the first entry at or after `key`.
+    fn entry(&self, segment: &Segment, key: &[u8]) -> StoreResult<Arc<Block>>;
     fn filter<'a>(&self, segment: &'a Segment) -> StoreResult<&'a Filter>;
 }
 
@@ -75,13 +77,22 @@ pub(super) fn verified<'a>(row_key: &[u8], value: &'a [u8]) -> Option<&'a [u8]> 
     (checksum(row_key, body) == *sum).then_some(body)
 }
 
-impl<T: ReadableTable<Bytes, Bytes>> Blocks for BlockTable<T> {
-    fn block(&self, segment: &Segment, key: &[u8]) -> StoreResult<Arc<Block>> {
+/// How much of a block its reader needs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Extent {
+    Entry,
+    Whole,
+}
+
+impl<T: ReadableTable<Bytes, Bytes>> BlockTable<T> {
+    fn load(&self, segment: &Segment, key: &[u8], extent: Extent) -> StoreResult<Arc<Block>> {
         let id = segment.id;
         let slot = &mut self.cache.borrow_mut()[id as usize % CACHE_SLOTS];
-        if let Some(block) = slot.as_ref().filter(|b| b.segment == id && b.covers(key)) {
+        let latest = slot.as_ref().filter(|block| block.segment == id);
+        if let Some(block) = latest.filter(|block| block.is_whole && block.covers(key)) {
             return Ok(block.clone());
         }
+
         let fault = |reason: &str| corrupt(&format!("a block of segment {id}"), reason);
         let from = row_key(id, key);
         let row = self.table.range(&*from..).map_err(read_error)?.next();
@@ -93,7 +104,15 @@ impl<T: ReadableTable<Bytes, Bytes>> Blocks for BlockTable<T> {
         if !found.value().starts_with(&id.to_be_bytes()) {
             return Err(fault("missing"));
         }
-        let block = Arc::new(Block::decode(id, body).ok_or_else(|| fault("malformed"))?);
+
+        // Expanding all keys pays only if more look-ups in this block are likely to follow.
+        let block =
+            if extent == Extent::Whole || latest.is_some_and(|block| block.is_continued_by(body)) {
+                Block::decode(id, body)
+            } else {
+                Block::decode_entry(id, body, key)
+            };
+        let block = Arc::new(block.ok_or_else(|| fault("malformed"))?);
         if !block.covers(key) {
             return Err(fault("missing"));
         }
@@ -101,6 +120,16 @@ impl<T: ReadableTable<Bytes, Bytes>> Blocks for BlockTable<T> {
             *slot = Some(block.clone());
         }
         Ok(block)
+    }
+}
+
+impl<T: ReadableTable<Bytes, Bytes>> Blocks for BlockTable<T> {
+    fn block(&self, segment: &Segment, key: &[u8]) -> StoreResult<Arc<Block>> {
+        self.load(segment, key, Extent::Whole)
+    }
+
+    fn entry(&self, segment: &Segment, key: &[u8]) -> StoreResult<Arc<Block>> {
+        self.load(segment, key, Extent::Entry)
     }
 
     fn filter<'a>(&self, segment: &'a Segment) -> StoreResult<&'a Filter> {

@@ -36,7 +36,7 @@ impl<'a> TreeReader<'a> {
         decode: impl FnOnce(&[u8]) -> StoreResult<T>,
     ) -> StoreResult<Option<T>> {
         for candidate in self.candidates(key, |segment| *segment.first <= *key) {
-            let block = self.blocks.block(candidate?.1, key)?;
+            let block = self.blocks.entry(candidate?.1, key)?;
             let index = block.position(key);
             if block.key(index) == key {
                 return block.value(index).map(decode).transpose();
