@@ -1,5 +1,6 @@
 //! Says in words why attempts wait: the scope that is held, the evidence, and what a user can do.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::controller::Allowance;
@@ -42,21 +43,45 @@ impl Flows {
         let gate = match (controlled.first(), flow.map(|flow| flow.state)) {
             (Some(gate), _) => gate.id,
             (None, Some(FlowState::Waiting(gate))) => gate,
-            (None, Some(_)) if self.free_permits() == 0 => key.origin().gate(GateKind::Permits),
-            (None, Some(_)) if self.is_out_of_bytes() => key.origin().gate(GateKind::Bytes),
-            (None, _) => return None,
+            (None, Some(_)) => key.origin().gate(self.exhausted_node_limit()?),
+            (None, None) => return None,
         };
         Some(self.describe(gate, key, flow.map_or(0, |flow| flow.queue.len()), now))
     }
 
-    /// Returns each gate that has a line, with its first flow and the number of attempts.
+    /// Returns the node-wide limit that keeps all flows from starting a delivery, if any.
+    fn exhausted_node_limit(&self) -> Option<GateKind> {
+        if self.free_permits() == 0 {
+            Some(GateKind::Permits)
+        } else {
+            self.is_out_of_bytes().then_some(GateKind::Bytes)
+        }
+    }
+
+    /// Returns each gate at which attempts wait, with its first flow and the number of attempts.
     fn lines(&self) -> impl Iterator<Item = (GateId, &FlowKey, usize)> {
-        self.waiters.iter().filter_map(|(gate, line)| {
+        let in_line = self.waiters.iter().filter_map(|(gate, line)| {
             let flows = line.iter().filter_map(|hash| self.flows.get(hash));
             let queued = flows.map(|flow| flow.queue.len()).sum();
             let first = self.flows.get(line.front()?)?;
-            (queued > 0).then_some((*gate, &*first.key, queued))
-        })
+            Some((*gate, &*first.key, queued))
+        });
+
+        // A flow that waits for a node-wide limit keeps its place in the round-robin order instead.
+        let mut ready: BTreeMap<GateId, (&FlowKey, usize)> = BTreeMap::new();
+        if let Some(kind) = self.exhausted_node_limit() {
+            let hashes = self.apps.values().flat_map(|app| &app.ring);
+            for flow in hashes.filter_map(|hash| self.flows.get(hash)) {
+                let gate = flow.key.origin().gate(kind);
+                let (_, queued) = ready.entry(gate).or_insert((&flow.key, 0));
+                *queued += flow.queue.len();
+            }
+        }
+
+        let ready = ready
+            .into_iter()
+            .map(|(gate, (key, queued))| (gate, key, queued));
+        in_line.chain(ready).filter(|(.., queued)| *queued > 0)
     }
 
     /// Accounts for all slots of the origin, of which the scope that is held has `in_flight`.

@@ -124,3 +124,61 @@ fn path_that_turns_out_quick_leaves_the_line_of_slow_ones() {
     assert_eq!(seqs(&dequeue_all(&mut flows)), [201, 202]);
     check_invariants(&flows);
 }
+
+#[test]
+fn attempts_that_wait_for_a_node_wide_limit_are_counted() {
+    for (total, bytes, cause) in [(3, usize::MAX, "total"), (4_096, 300, "max_bytes")] {
+        let mut flows = flows(64, total, 1_000);
+        flows.limits.bytes = bytes;
+        for seq in 0..3 {
+            assert!(flows.push(&key("shop", &format!("busy{seq}")), reference(seq)));
+        }
+        assert_eq!(dequeue_all(&mut flows).len(), 3);
+
+        for (seq, app) in [(3, "shop"), (4, "shop"), (5, "mail")] {
+            assert!(flows.push(&key(app, "waiting"), reference(seq)));
+        }
+        assert!(dequeue_all(&mut flows).is_empty());
+
+        assert_eq!(Vec::from_iter(flows.held_counts()), [("origin", cause, 3)]);
+        assert_eq!(flows.holds(10, NOW.1)[0].subject, "waiting");
+    }
+}
+
+#[test]
+fn tasks_share_the_bytes_only_above_64_kib() {
+    let mut flows = flows(64, 4_096, 1_000);
+    flows.limits.bytes = 256 << 20;
+    let key = key("mail", "t");
+    assert!(flows.try_acquire(&key, reference(0), NOW.1).is_some());
+
+    let gate = |bytes| {
+        flows.bytes_gate(
+            &key,
+            AttemptRef {
+                bytes,
+                ..reference(1)
+            },
+        )
+    };
+    assert!(gate(64 << 10).is_none());
+    assert!(gate((64 << 10) + 1).is_some());
+}
+
+#[test]
+fn path_has_long_jobs_from_ten_seconds_until_below_five() {
+    let tenure_after = |first_millis, later_millis| {
+        let mut flows = flows(64, 4_096, 1_000);
+        let key = key("reports", "t");
+        for millis in [first_millis].into_iter().chain([later_millis; 300]) {
+            let permit = flows.try_acquire(&key, reference(0), NOW.1).unwrap();
+            let took = Duration::from_millis(millis);
+            flows.release_permit(&key, permit, TargetFeedback { took, ..SUCCESS }, NOW);
+        }
+        flows.gates.expected_tenure(&key)
+    };
+
+    assert_eq!(tenure_after(9_999, 9_999), key::Tenure::Slow);
+    assert_eq!(tenure_after(10_000, 5_000), key::Tenure::Long);
+    assert_eq!(tenure_after(10_000, 4_999), key::Tenure::Slow);
+}
