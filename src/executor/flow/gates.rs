@@ -165,6 +165,11 @@ impl Gates {
     /// Returns the breakers and throttles that apply to a flow, the narrowest first.
     pub fn controller_gates(&self, key: &FlowKey, limits: &FlowLimits, now: Duration) -> Vec<Gate> {
         let mut gates = Vec::new();
+        let mut scopes = key.scopes().iter().filter_map(|id| self.scopes.get(id));
+        if scopes.all(|scope| scope.controller.admits_all()) {
+            return gates;
+        }
+
         let mut standing = Standing::of_task(key.kind);
         for id in key.scopes() {
             let controller = self.scopes.get(id).map(|scope| &scope.controller);
@@ -328,9 +333,9 @@ impl Gates {
             scope.last_used = now;
             if depth < pool.scopes.len() {
                 scope.slots.release(pass.tenure, now);
-                scope
-                    .slots
-                    .record(key.kind, &seen, scope.controller.was_overtaken(&seen));
+                let was_overtaken =
+                    signal != Signal::Success && scope.controller.was_overtaken(&seen);
+                scope.slots.record(key.kind, &seen, was_overtaken);
                 scope.slots.active_members -= u32::from(has_lost_member);
                 has_lost_member = scope.slots.held == 0;
             }

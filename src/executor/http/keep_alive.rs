@@ -10,12 +10,14 @@ use std::time::Duration;
 
 use foldhash::HashMap;
 use http::uri::{Authority, Scheme, Uri};
-use http::{Extensions, Response};
+use http::{Extensions, HeaderName, Response};
 use hyper_util::client::legacy::connect::Connected;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::executor::ConnectionAge;
+
+static KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 
 /// For a server that has announced or shown a keep-alive timeout of less than two seconds.
 const IDLE_TIMEOUT_MIN: Duration = Duration::from_millis(500);
@@ -127,7 +129,7 @@ fn origin_of(uri: &Uri) -> Option<(Scheme, Authority)> {
 }
 
 fn announced_seconds<B>(response: &Response<B>) -> Option<u64> {
-    let header = response.headers().get("keep-alive")?.to_str().ok()?;
+    let header = response.headers().get(&KEEP_ALIVE)?.to_str().ok()?;
     let mut parameters = header.split(',');
     parameters.find_map(|parameter| parameter.trim().strip_prefix("timeout=")?.parse().ok())
 }

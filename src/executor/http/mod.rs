@@ -317,7 +317,8 @@ impl Transport {
             };
             delivered.connection = connection;
 
-            if let Some(connection) = &*captured.connection_metadata() {
+            let needs_check = delivered.failure.is_some() || proxy.is_some();
+            if needs_check && let Some(connection) = &*captured.connection_metadata() {
                 return Ok(check_connection(delivered, connection, proxy));
             }
             return Ok(delivered);

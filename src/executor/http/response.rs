@@ -9,7 +9,7 @@ use std::sync::Arc;
 use chardetng::{EncodingDetector, Iso2022JpDetection, Utf8Detection};
 use encoding_rs::{Encoding, UTF_8};
 use flate2::read::{DeflateDecoder, GzDecoder, ZlibDecoder};
-use http::header::{CONTENT_ENCODING, CONTENT_TYPE, LOCATION, RETRY_AFTER};
+use http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderName, LOCATION, RETRY_AFTER};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use tokio::time::{Instant, timeout_at};
@@ -19,6 +19,8 @@ use crate::executor::delivery::{DeliveryFailure, DeliveryResult, FailureKind};
 use crate::executor::outcome::truncate;
 use crate::model::MASK;
 use crate::model::limits::ANSWER_KEPT_BYTES;
+
+static SNOOZE: HeaderName = HeaderName::from_static("horolog-snooze");
 
 /// Shorter secrets are not masked, because they would match unrelated text.
 const MASKED_BYTES_MIN: usize = 4;
@@ -31,7 +33,7 @@ pub(super) async fn read_response(
     timed_out: impl Fn() -> DeliveryFailure,
 ) -> DeliveryResult {
     let (head, mut body) = response.into_parts();
-    let header = |name: &str| head.headers.get(name)?.to_str().ok().map(Box::<str>::from);
+    let header = |name: &HeaderName| head.headers.get(name)?.to_str().ok().map(Box::<str>::from);
     // Buffer enough to recognise a secret that starts in the last byte that is kept, also in UTF-16.
     let capacity = 2 * (ANSWER_KEPT_BYTES + secrets.iter().map(|s| s.len()).max().unwrap_or(0)) + 2;
     let mut start = Vec::new();
@@ -56,17 +58,17 @@ pub(super) async fn read_response(
         }
     };
 
-    if let Some(encoding) = header(CONTENT_ENCODING.as_str()) {
+    if let Some(encoding) = header(&CONTENT_ENCODING) {
         start = decompress(start, &encoding, capacity);
     }
-    let location = header(LOCATION.as_str()).filter(|_| head.status.is_redirection());
+    let location = header(&LOCATION).filter(|_| head.status.is_redirection());
     DeliveryResult {
         location: location.map(|url| excerpt(&without_secrets(&url), secrets)),
         status: head.status.as_u16(),
-        retry_after: header(RETRY_AFTER.as_str()),
-        snooze: header("horolog-snooze"),
+        retry_after: header(&RETRY_AFTER),
+        snooze: header(&SNOOZE),
         body: (!start.is_empty()).then(|| {
-            let text = decode(&start, header(CONTENT_TYPE.as_str()).as_deref());
+            let text = decode(&start, header(&CONTENT_TYPE).as_deref());
             excerpt(&text, secrets)
         }),
         failure,

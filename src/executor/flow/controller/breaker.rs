@@ -188,6 +188,11 @@ impl Breaker {
         }
     }
 
+    #[inline]
+    pub(super) fn admits_all(&self) -> bool {
+        self.outage().is_none() && self.successes_needed == 0
+    }
+
     /// Returns when a delivery may start as a probe, or `None` if the breaker does not hold it.
     pub fn admission(
         &self,

@@ -109,6 +109,7 @@ impl Standing {
     }
 
     /// Returns the standing in the next wider scope, given the controller of this one.
+    #[inline]
     pub fn widen(self, controller: Option<&Controller>, settings: &BreakerSettings) -> Standing {
         // One task's failures are no evidence against its scope.
         let mut wider = Standing {
@@ -203,6 +204,12 @@ pub(super) struct Controller {
 }
 
 impl Controller {
+    /// Returns whether neither the breaker nor the throttle could hold a delivery, whatever its standing.
+    #[inline]
+    pub fn admits_all(&self) -> bool {
+        self.breaker.admits_all() && self.throttle.admits_all()
+    }
+
     pub fn on_start(
         &mut self,
         standing: Standing,

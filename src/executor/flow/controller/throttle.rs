@@ -75,6 +75,7 @@ enum LimitKind {
 }
 
 impl Throttle {
+    #[inline]
     fn active_limit(&self, now: Duration) -> Option<&Limit> {
         let is_needed = |limit: &&Limit| match &limit.kind {
             LimitKind::Concurrency(window) => {
@@ -91,6 +92,11 @@ impl Throttle {
             LimitKind::Rate(_) => now < limit.last_reached + END_AFTER,
         };
         self.limit.as_deref().filter(is_needed)
+    }
+
+    #[inline]
+    pub(super) fn admits_all(&self) -> bool {
+        self.limit.is_none()
     }
 
     fn awaits_success(&self) -> bool {
