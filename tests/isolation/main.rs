@@ -13,6 +13,7 @@ mod host;
 mod long_jobs;
 mod neighbours;
 mod protection;
+mod random_errors;
 mod receiver;
 mod workload;
 
@@ -269,4 +270,14 @@ fn new_path_gets_a_slot_in_a_busy_application() {
 #[test]
 fn paths_do_not_reserve_slots_against_themselves() {
     check_seeds(2, long_jobs::check_varying_latency);
+}
+
+#[test]
+fn random_errors_do_not_wear_the_rate_down() {
+    check_seeds(2, random_errors::check_busy_path);
+}
+
+#[test]
+fn random_errors_of_retries_do_not_hold_first_attempts() {
+    check_seeds(2, random_errors::check_many_paths);
 }
