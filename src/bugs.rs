@@ -346,6 +346,8 @@ bugs! {
     LongJobsFillConnections = "long-jobs-fill-connections",
     /// Seeded bug: last retries probe an outage as often as other retries.
     LastRetriesProbeOften = "last-retries-probe-often",
+    /// Seeded bug: after a restart or failover, the last retries that an outage had held all start at once.
+    InheritedRetriesRush = "inherited-retries-rush",
     /// Seeded bug: a concurrency limit keeps growing although the latency grows with it.
     QueueTakenForSlowTasks = "queue-taken-for-slow-tasks",
     /// Seeded bug: after a receiver has hung, its concurrency grows from one again.

@@ -52,8 +52,16 @@ impl Case {
     }
 
     pub fn run(&mut self, workload: &Workload) -> Vec<Vec<TaskReport>> {
+        self.run_with_failovers(workload, &[])
+    }
+
+    pub fn run_with_failovers(
+        &mut self,
+        workload: &Workload,
+        failovers: &[u64],
+    ) -> Vec<Vec<TaskReport>> {
         self.last_workload = Some(workload.clone());
-        let reports = cluster::run(workload, self.seed);
+        let reports = cluster::run(workload, failovers, self.seed);
         if self.is_verbose {
             for (index, tasks) in reports.iter().enumerate() {
                 println!("stream {index}, second:succeeded/sent {}", timeline(tasks));

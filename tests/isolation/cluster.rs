@@ -31,8 +31,9 @@ pub struct TaskReport {
     pub requests: Vec<Request>,
 }
 
-/// Runs a workload, and returns the reports of each stream's tasks.
-pub fn run(workload: &Workload, seed: u64) -> Vec<Vec<TaskReport>> {
+/// Runs a workload, and returns the reports of each stream's tasks. At each of the times in `failovers`, a
+/// node that has had no shards takes over all of them.
+pub fn run(workload: &Workload, failovers: &[u64], seed: u64) -> Vec<Vec<TaskReport>> {
     seed_rng(seed);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
@@ -41,8 +42,13 @@ pub fn run(workload: &Workload, seed: u64) -> Vec<Vec<TaskReport>> {
         .unwrap();
 
     runtime.block_on(async {
-        let mut cluster = Cluster::start(workload, seed);
+        let mut cluster = Cluster::start(workload, failovers.len() as NodeId, seed);
         cluster.submit(workload);
+
+        for (time, node) in failovers.iter().zip(workload.nodes + 1..) {
+            cluster.run_until(START.plus(Span(*time))).await;
+            cluster.assign((0..SHARDS_DEFAULT).map(Shard).collect(), node);
+        }
         cluster.run_until(START.plus(Span(workload.duration))).await;
 
         let streams = workload.streams.iter().enumerate();
@@ -114,7 +120,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn start(workload: &Workload, seed: u64) -> Cluster {
+    fn start(workload: &Workload, spare_nodes: NodeId, seed: u64) -> Cluster {
         let clock = Arc::new(SimulatedClock(Instant::now()));
         let state = Arc::new(Mutex::new(State::new(Box::new(MemoryStore::default()))));
         let receivers = Arc::new(Receivers::new(&workload.streams, seed));
@@ -135,7 +141,9 @@ impl Cluster {
                 sender.clone(),
             )
         };
-        let executors = Arc::new(Vec::from_iter((1..=workload.nodes).map(start_executor)));
+        let executors = Arc::new(Vec::from_iter(
+            (1..=workload.nodes + spare_nodes).map(start_executor),
+        ));
         for executor in executors.iter() {
             executor.set_remote_nodes(Arc::new(Peers(Arc::downgrade(&executors))));
             executor.renew_lease(Duration::from_millis(2 * workload.duration));
@@ -151,17 +159,21 @@ impl Cluster {
         };
         for node in 1..=workload.nodes {
             let shards = (0..SHARDS_DEFAULT).map(Shard).skip(node as usize - 1);
-            cluster.apply(vec![LogEvent::from(Assign {
-                shards: shards.step_by(workload.nodes as usize).collect(),
-                node,
-                boot: 1,
-                cause: "start".into(),
-                kept: Vec::new(),
-            })]);
+            cluster.assign(shards.step_by(workload.nodes as usize).collect(), node);
         }
         let level = Level::NEWEST;
         cluster.apply(vec![Raise { level }.into()]);
         cluster
+    }
+
+    fn assign(&mut self, shards: Vec<Shard>, node: NodeId) {
+        self.apply(vec![LogEvent::from(Assign {
+            shards,
+            node,
+            boot: 1,
+            cause: "start".into(),
+            kept: Vec::new(),
+        })]);
     }
 
     fn submit(&mut self, workload: &Workload) {

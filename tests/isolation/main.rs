@@ -9,6 +9,7 @@
 mod case;
 mod cluster;
 mod event_loop;
+mod failover;
 mod host;
 mod long_jobs;
 mod neighbours;
@@ -280,4 +281,9 @@ fn random_errors_do_not_wear_the_rate_down() {
 #[test]
 fn random_errors_of_retries_do_not_hold_first_attempts() {
     check_seeds(2, random_errors::check_many_paths);
+}
+
+#[test]
+fn failover_during_an_outage_spares_last_retries() {
+    check_seeds(4, failover::check_inherited_last_retries);
 }

@@ -194,6 +194,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::LongJobFillsWindow
         | Bug::LongJobsFillConnections
         | Bug::LastRetriesProbeOften
+        | Bug::InheritedRetriesRush
         | Bug::QueueTakenForSlowTasks
         | Bug::RefusalUnnoticed => &[Isolation],
         Bug::RemoteAttemptWithoutEpoch => &[Tests("executor::tests::remote_attempts"), SIMULATED],

@@ -349,6 +349,9 @@ impl Gates {
                     others_overloaded_at.max(controller.throttle.mostly_overloaded_at());
             }
 
+            // A last retry kills its task whichever scope is to blame.
+            controller.breaker.takeover.on_end(signal);
+
             // Only the origin explains a failure to connect, whereas a quota belongs to one client.
             let is_excused = if *id == scope.origin {
                 signal == Signal::RateLimited && !bugs::on(Bug::ApplicationsShareRate)

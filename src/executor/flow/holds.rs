@@ -110,8 +110,13 @@ impl Flows {
         let failures = scope.map_or(0, |scope| scope.controller.breaker.failures_in_a_row());
         let allowance = scope.and_then(|scope| scope.controller.throttle.allowance(now));
         let slots = Pool::of(key, &self.limits).size;
+        let is_taking_over = scope.is_some_and(|scope| scope.controller.breaker.is_taking_over());
 
         let (evidence, remedy) = match (gate.kind, allowance) {
+            (GateKind::Breaker(_), _) if is_taking_over => (
+                "they have one attempt left, and no delivery has succeeded since this node took them over".to_owned(),
+                "Repair the receiver; the tasks continue when a probe succeeds.",
+            ),
             (GateKind::Breaker(_), _) if failures < self.limits.breaker.least => (
                 "few deliveries have succeeded since many failed in a row".to_owned(),
                 "They continue after a few more successes.",

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use super::takeover::Takeover;
 use super::{Admission, Members, Observation, PROBE_PATIENCE, Standing};
 use crate::bugs::{self, Bug};
 use crate::executor::flow::key::AttemptKind;
@@ -110,6 +111,7 @@ pub(in crate::executor::flow) struct Breaker {
     patient_until: Duration,
     /// See [`TOLERANCE_FACTOR`].
     tolerated: u32,
+    pub takeover: Takeover,
     calls: Recent,
     failed: Recent,
 }
@@ -190,7 +192,12 @@ impl Breaker {
 
     #[inline]
     pub(super) fn admits_all(&self) -> bool {
-        self.outage().is_none() && self.successes_needed == 0
+        self.outage().is_none() && self.successes_needed == 0 && !self.takeover.is_probing()
+    }
+
+    /// Returns whether last retries are held only because of failures that this node has not seen.
+    pub fn is_taking_over(&self) -> bool {
+        self.takeover.is_probing() && self.outage().is_none()
     }
 
     /// Returns when a delivery may start as a probe, or `None` if the breaker does not hold it.
@@ -200,6 +207,10 @@ impl Breaker {
         settings: &BreakerSettings,
         now: Duration,
     ) -> Option<Admission> {
+        if standing.kind == AttemptKind::LastRetry && self.is_taking_over() {
+            return self.takeover.admission(now);
+        }
+
         // Probes that hang must not keep out those that are likely to succeed.
         let probes = settings
             .probes
@@ -241,6 +252,11 @@ impl Breaker {
         if is_probe {
             self.probes_in_flight += 1;
             self.patient_until = now + PROBE_PATIENCE;
+        }
+
+        let is_last_retry = standing.is_task && standing.kind == AttemptKind::LastRetry;
+        if is_last_retry && settings.percent > 0 && !bugs::on(Bug::InheritedRetriesRush) {
+            self.takeover.on_last_retry(now);
         }
 
         let Some(outage) = self

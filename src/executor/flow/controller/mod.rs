@@ -10,6 +10,7 @@ mod breaker;
 mod chance;
 mod evidence;
 mod pace;
+mod takeover;
 mod throttle;
 mod window;
 

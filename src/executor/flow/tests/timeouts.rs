@@ -103,3 +103,29 @@ fn quick_path_is_blamed_once_it_times_out_after_a_success() {
     path.deliver(1, TIMED_OUT);
     assert_eq!(path.limit_after_success(), 16);
 }
+
+#[test]
+fn inherited_last_retries_wait_a_second_for_a_response_and_longer_after_failures() {
+    let starts = |response: Option<TargetFeedback>| {
+        let mut flows = flows(64, 4_096, 1_000);
+        flows.limits.breaker = BreakerSettings::default();
+        let key = FlowKey::new("shop".into(), ("t".into(), 0), None, AttemptKind::LastRetry);
+        (0..8).for_each(|seq| assert!(flows.push(&key, reference(seq))));
+
+        let mut starts = Vec::new();
+        for second in 0..60 {
+            let now = NOW.1 + Duration::from_secs(second);
+            while let Some((key, _, permit)) = flows.dequeue(now) {
+                starts.push(second);
+                if let Some(feedback) = response {
+                    flows.release_permit(&key, permit, feedback, (NOW.0, now));
+                }
+            }
+        }
+        starts
+    };
+
+    assert_eq!(starts(Some(SUCCESS)), [0; 8]);
+    assert_eq!(starts(None), [0, 1, 1, 1, 1, 1, 1, 1]);
+    assert_eq!(starts(Some(FAILURE)), [0, 1, 2, 4, 8, 16, 31, 46]);
+}
