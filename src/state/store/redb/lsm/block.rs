@@ -114,6 +114,10 @@ impl Block {
     /// if there is no such entry, or if `bytes` is malformed up to there.
     pub(super) fn decode_entry(segment: u64, bytes: &[u8], key: &[u8]) -> Option<Block> {
         let (base, raw) = unpack(bytes)?;
+        if key <= base {
+            // The block before this one is missing, which the caller finds out from the result.
+            return Block::decode(segment, bytes);
+        }
 
         // The previous key is below `key`, and shares exactly `matched` bytes with it. So does an entry
         // that repeats more than those.
@@ -149,7 +153,7 @@ impl Block {
         })
     }
 
-    /// Returns whether `bytes`, a block of the same segment, is this one or the next.
+    /// Returns whether `bytes`, a block of the same segment, is this one again or follows its last decoded key.
     pub(super) fn is_continued_by(&self, bytes: &[u8]) -> bool {
         split_base(bytes).is_some_and(|(base, _)| base == self.base() || base == self.last_key())
     }
@@ -171,7 +175,7 @@ impl Block {
         self.key(self.len() - 1)
     }
 
-    /// Returns whether `key` would be in this block if the segment had it.
+    /// Returns whether `key` lies after the base, and not after the last decoded key.
     pub(super) fn covers(&self, key: &[u8]) -> bool {
         self.base() < key && key <= self.last_key()
     }
@@ -277,7 +281,10 @@ mod tests {
             let whole = Block::decode(1, &bytes).unwrap();
 
             for key in keys.iter().chain(entries.keys()) {
-                let single = Block::decode_entry(1, &bytes, key).filter(|block| block.covers(key));
+                let single = Block::decode_entry(1, &bytes, key);
+                prop_assert_eq!(single.is_some(), &key[..] <= whole.last_key());
+
+                let single = single.filter(|block| block.covers(key));
                 let index = whole.covers(key).then(|| whole.position(key));
                 prop_assert_eq!(
                     single.as_ref().map(|block| (block.key(0), block.value(0))),
