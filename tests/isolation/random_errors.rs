@@ -4,11 +4,11 @@ use crate::case::{Case, Verdict, require};
 use crate::cluster::TaskReport;
 use crate::workload::*;
 
-/// Fails a share of the requests to a receiver that is busy enough to be throttled for it.
+/// Fails a share of the requests to a busy receiver, which is throttled to spare tasks with a single attempt.
 pub fn check_busy_path(case: &mut Case) -> Verdict {
     let mut stream = Stream::healthy(SECOND..100 * SECOND);
     stream.interval = case.pick(&[15, 20]);
-    stream.attempts = case.pick(&[1, 2, 3]);
+    stream.attempts = 1;
     let percent = case.pick(&[60, 67]);
 
     // The share of errors is estimated from small samples, so an unlucky run stays slow for a minute.
@@ -20,12 +20,13 @@ pub fn check_busy_path(case: &mut Case) -> Verdict {
     Ok(())
 }
 
-/// Spreads a few errors a second over many paths, of which some are always unlucky.
+/// Breaks up to two of three backends. Among several paths, some are always unlucky.
 pub fn check_many_paths(case: &mut Case) -> Verdict {
     let mut stream = Stream::healthy(SECOND..100 * SECOND);
-    stream.interval = case.pick(&[100, 150]);
-    stream.paths = 0..case.pick(&[5, 10, 20]);
-    let percent = case.pick(&[50, 60]);
+    stream.interval = case.pick(&[20, 40, 100, 150]);
+    stream.latency = Latency::Uniform(case.pick(&[20, 500]));
+    stream.paths = 0..case.pick(&[1, 2, 5, 20]);
+    let percent = case.pick(&[50, 60, 67]);
 
     let wait = longest_wait(case, stream, percent);
     require!(wait <= SECOND, "a first attempt waited for {wait} ms");

@@ -4,16 +4,20 @@ use std::time::Duration;
 
 use super::{Members, Observation};
 use crate::bugs::{self, Bug};
+use crate::executor::flow::key::AttemptKind;
 use crate::executor::flow::recent::Recent;
 use crate::executor::flow::target_feedback::Signal;
 
 /// With this excess, the narrowest scope counts as overloaded in the wider ones.
 pub(super) const MEMBER_EXCESS: u32 = 3;
 /// Unlike a 429, a 502 or 503 is often the fault of its task. It slows first attempts only if they have
-/// had this many within about ten seconds.
+/// had this many within about ten seconds, and if over 80 % of them fail. Slowing down would not help a
+/// receiver that has lost some of its backends.
 const UNAVAILABLE_TOLERATED: u32 = 110;
-/// Fewer still slow the first attempts of overloaded members, but each has only this weight.
+/// The weight of such an error against a success, which balances them at 80 %.
 const TOLERATED_WEIGHT: f64 = 0.25;
+/// The weighted excess of errors that chance does not explain.
+const ERRORS_EXCESS: f64 = 12.0;
 /// It takes this many successes in a row, each after a failure of the others, to leave their limit.
 const RECOVERY_SUCCESSES: u32 = 4;
 /// Signs of overload are forgotten after this long without another.
@@ -38,6 +42,8 @@ pub(super) struct Tally {
     /// When that number last rose to [`MEMBER_EXCESS`] or more.
     pub overloaded_at: Option<Duration>,
     pub recovery: Recovery,
+    /// The weighted excess of the errors that count against the tolerance.
+    errors_excess: f64,
 }
 
 /// Recognises deliveries that keep succeeding while others under the same limit keep failing. They
@@ -74,10 +80,13 @@ pub(super) struct Evidence {
 impl Evidence {
     /// Records a sign of overload. Returns the excess of its class, unless the evidence is of a kind
     /// that cannot justify a limit.
-    pub fn add(&mut self, class: Class, seen: &Observation) -> Option<u32> {
+    pub fn add(&mut self, class: Class, seen: &Observation, overtaken: u32) -> Option<u32> {
         let now = seen.now;
         if now > self.last_seen + MEMORY + seen.took {
-            self.by_class.iter_mut().for_each(|tally| tally.excess = 0);
+            for tally in &mut self.by_class {
+                tally.excess = 0;
+                tally.errors_excess = 0.0;
+            }
             self.first_attempts_excess = 0.0;
             self.members = Members::default();
             self.is_past_tolerance = false;
@@ -99,7 +108,7 @@ impl Evidence {
         let is_first_attempt = !seen.standing.kind.is_retry();
         let is_tolerated = seen.signal == Signal::Unavailable
             && (is_first_attempt || class != Class::Overloaded)
-            && self.tolerate_unavailable(now);
+            && self.tolerate_unavailable(class, seen, overtaken);
         if class == Class::Overloaded && is_first_attempt {
             self.first_attempts_excess += if is_tolerated { TOLERATED_WEIGHT } else { 1.0 };
         }
@@ -108,10 +117,27 @@ impl Evidence {
         can_justify_limit.then_some(self.by_class[class as usize].excess)
     }
 
-    /// Counts an error against the tolerance, and returns whether that still holds.
-    fn tolerate_unavailable(&mut self, now: Duration) -> bool {
-        self.unavailable.increment(COUNT_PERIOD, now);
-        self.is_past_tolerance |= self.unavailable.sum(COUNT_PERIOD, now) > UNAVAILABLE_TOLERATED;
+    /// Offsets the errors that have counted against the tolerance.
+    pub fn add_success(&mut self, class: Class, seen: &Observation) {
+        if !seen.standing.kind.is_retry() || class != Class::Overloaded {
+            let excess = &mut self.by_class[class as usize].errors_excess;
+            *excess = (*excess - 1.0).max(0.0);
+        }
+    }
+
+    /// Counts an error against the tolerance, and returns whether that still holds. The `overtaken`
+    /// deliveries are presumed to succeed.
+    fn tolerate_unavailable(&mut self, class: Class, seen: &Observation, overtaken: u32) -> bool {
+        let needed = ERRORS_EXCESS + f64::from(overtaken);
+        let excess = &mut self.by_class[class as usize].errors_excess;
+        *excess = needed.min(*excess + TOLERATED_WEIGHT);
+
+        // For a task with a single attempt, waiting is better than the risk.
+        let is_severe = *excess >= needed || seen.standing.kind == AttemptKind::Only;
+
+        self.unavailable.increment(COUNT_PERIOD, seen.now);
+        let are_many = self.unavailable.sum(COUNT_PERIOD, seen.now) > UNAVAILABLE_TOLERATED;
+        self.is_past_tolerance |= are_many && is_severe;
         !self.is_past_tolerance && !bugs::on(Bug::FewErrorsThrottle)
     }
 }

@@ -317,6 +317,7 @@ impl Throttle {
             return;
         };
 
+        evidence.add_success(class, seen);
         let tally = &mut evidence.by_class[class as usize];
         if !bugs::on(Bug::MinorityThrottles) {
             tally.excess = tally
@@ -394,7 +395,7 @@ impl Throttle {
         let needed = START_EXCESS + presumed_successes;
 
         let evidence = self.evidence.get_or_insert_default();
-        let excess = evidence.add(class, seen);
+        let excess = evidence.add(class, seen, overtaken);
         if excess < Some(needed) || bugs::on(Bug::OverloadIgnored) {
             return;
         }
