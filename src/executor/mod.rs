@@ -197,7 +197,8 @@ impl Executor {
     pub(crate) fn held_counts(&self) -> BTreeMap<(&'static str, &'static str), usize> {
         // One series is always there, so that a sum over the metric is 0 and not absent.
         let mut counts = BTreeMap::from([(("origin", "per_target"), 0)]);
-        for (scope, cause, queued) in self.context.lock().flows.held_counts() {
+        let now = self.context.clock.steady();
+        for (scope, cause, queued) in self.context.lock().flows.held_counts(now) {
             *counts.entry((scope, cause)).or_default() += queued;
         }
         counts

@@ -268,3 +268,35 @@ pub fn check_jobs_on_blocked_loop(case: &mut Case) -> Verdict {
     );
     Ok(())
 }
+
+/// Starts long jobs, each on a path of its own, beside a path that needs a third of the slots.
+pub fn check_long_jobs_on_many_paths(case: &mut Case) -> Verdict {
+    let mut busy = Stream::healthy(SECOND..50 * SECOND);
+    busy.interval = case.pick(&[35, 40]);
+    busy.latency = Latency::Fixed(case.pick(&[700, 800]));
+
+    let start = 10 * SECOND + case.below(10 * SECOND);
+    let mut jobs = Stream::healthy(start..start + SECOND);
+    jobs.app = case.below(2);
+    jobs.batch = case.pick(&[70, 200]);
+    jobs.paths = 1..1 + jobs.batch;
+    jobs.latency = Latency::Fixed(2 * MINUTE);
+    jobs.timeout = 3 * MINUTE;
+
+    let workload = Workload {
+        nodes: 1,
+        streams: vec![busy, jobs],
+        endpoint: None,
+        duration: MINUTE,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let on_time = tasks.iter().filter(|task| {
+        task.requests
+            .first()
+            .is_some_and(|first| first.start <= task.due + SECOND)
+    });
+    let late = tasks.len() - on_time.count();
+    require!(late == 0, "{late} tasks of the busy path were late");
+    Ok(())
+}

@@ -279,11 +279,16 @@ fn random_errors_do_not_wear_the_rate_down() {
 }
 
 #[test]
-fn random_errors_of_retries_do_not_hold_first_attempts() {
+fn random_errors_do_not_hold_first_attempts() {
     check_seeds(2, random_errors::check_many_paths);
 }
 
 #[test]
 fn failover_during_an_outage_spares_last_retries() {
     check_seeds(4, failover::check_inherited_last_retries);
+}
+
+#[test]
+fn long_jobs_on_many_paths_leave_a_busy_path_its_slots() {
+    check_seeds(3, long_jobs::check_long_jobs_on_many_paths);
 }

@@ -288,6 +288,7 @@ impl Gates {
             }
         }
 
+        self.count_long_job(&pool, pass.tenure, 1);
         pass.started = self.enter_accept_queue(key, now);
         pass
     }
@@ -311,6 +312,8 @@ impl Gates {
         self.update_accept_queue(key, limits, pass.started, &feedback, now);
 
         let pool = Pool::of(key, limits);
+        self.count_long_job(&pool, pass.tenure, -1);
+
         let signal = feedback.signal();
         let in_flight = |id| self.scopes.get(&id).map(|scope| scope.in_flight);
         let mut seen = Observation {

@@ -12,7 +12,7 @@ use crate::raft::DeliveryHold;
 impl Flows {
     /// Returns a hold for each of the `max` gates at which the most attempts wait.
     pub fn holds(&self, max: usize, now: Duration) -> Vec<DeliveryHold> {
-        let mut lines = Vec::from_iter(self.lines());
+        let mut lines = Vec::from_iter(self.lines(now));
         lines.sort_by_key(|(.., queued)| std::cmp::Reverse(*queued));
 
         // A breaker has a line for each kind of attempt.
@@ -31,8 +31,11 @@ impl Flows {
     }
 
     /// Returns the scope, the cause and the number of attempts of every line.
-    pub fn held_counts(&self) -> impl Iterator<Item = (&'static str, &'static str, usize)> {
-        self.lines()
+    pub fn held_counts(
+        &self,
+        now: Duration,
+    ) -> impl Iterator<Item = (&'static str, &'static str, usize)> {
+        self.lines(now)
             .map(|(gate, key, queued)| (scope_name(gate, key), cause_name(gate, key), queued))
     }
 
@@ -59,7 +62,7 @@ impl Flows {
     }
 
     /// Returns each gate at which attempts wait, with its first flow and the number of attempts.
-    fn lines(&self) -> impl Iterator<Item = (GateId, &FlowKey, usize)> {
+    fn lines(&self, now: Duration) -> impl Iterator<Item = (GateId, &FlowKey, usize)> {
         let in_line = self.waiters.iter().filter_map(|(gate, line)| {
             let flows = line.iter().filter_map(|hash| self.flows.get(hash));
             let queued = flows.map(|flow| flow.queue.len()).sum();
@@ -71,8 +74,12 @@ impl Flows {
         let mut ready: BTreeMap<GateId, (&FlowKey, usize)> = BTreeMap::new();
         if let Some(kind) = self.exhausted_node_limit() {
             let hashes = self.apps.values().flat_map(|app| &app.ring);
-            for flow in hashes.filter_map(|hash| self.flows.get(hash)) {
-                let gate = flow.key.origin().gate(kind);
+            let flows = hashes.filter_map(|hash| self.flows.get(hash));
+            for flow in flows.filter(|flow| !self.is_paused(&flow.key)) {
+                let controlled = self.gates.controller_gates(&flow.key, &self.limits, now);
+                let gate = controlled
+                    .first()
+                    .map_or(flow.key.origin().gate(kind), |gate| gate.id);
                 let (_, queued) = ready.entry(gate).or_insert((&flow.key, 0));
                 *queued += flow.queue.len();
             }
@@ -106,7 +113,7 @@ impl Flows {
 
     fn describe(&self, gate: GateId, key: &FlowKey, queued: usize, now: Duration) -> DeliveryHold {
         let scope = self.gates.scopes.get(&gate.scope);
-        let in_flight = scope.map_or(0, |scope| scope.in_flight);
+        let in_flight = scope.map_or(0, |scope| scope.slots.held as usize);
         let failures = scope.map_or(0, |scope| scope.controller.breaker.failures_in_a_row());
         let allowance = scope.and_then(|scope| scope.controller.throttle.allowance(now));
         let slots = Pool::of(key, &self.limits).size;

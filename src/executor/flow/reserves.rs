@@ -11,6 +11,10 @@ use super::gates::Gates;
 use super::key::{GateId, GateKind, Tenure};
 use super::slots::{Pool, SlotUsage, are_few, below_share};
 use super::target_feedback::SLOW;
+use crate::bugs::{self, Bug};
+
+/// Untried scopes with many siblings stop going ahead of others when long jobs leave only this fraction free.
+const KEPT_FROM_UNTRIED_DIVISOR: u32 = 4;
 
 impl Gates {
     /// Returns how many slots only quick deliveries may take. There are none until the origin has had one.
@@ -27,6 +31,27 @@ impl Gates {
         !self
             .slots_of(pool.scopes[0])
             .is_some_and(SlotUsage::has_history)
+    }
+
+    /// Counts the start (1) or the end (-1) of a delivery, if it is a long job.
+    pub fn count_long_job(&mut self, pool: &Pool<'_>, tenure: Tenure, change: i32) {
+        let (Tenure::Long, [narrowest, .., widest]) = (tenure, pool.scopes) else {
+            return;
+        };
+        let Some(narrowest) = self.scopes.get_mut(narrowest) else {
+            return;
+        };
+
+        let jobs = &mut narrowest.slots.own_long_jobs;
+        let had_jobs = *jobs > 0;
+        *jobs = jobs.saturating_add_signed(change);
+
+        if had_jobs != (*jobs > 0)
+            && let Some(widest) = self.scopes.get_mut(widest)
+        {
+            let scopes = &mut widest.slots.scopes_with_long_jobs;
+            *scopes = scopes.saturating_add_signed(change);
+        }
     }
 
     /// Calls `visit` with each of these limits that applies to a flow with this pool and tenure.
@@ -57,8 +82,17 @@ impl Gates {
                 return;
             }
 
+            // One application's long jobs must not keep another from trying a path.
+            let application = inside.last().and_then(|id| self.slots_of(*id));
+            if self.is_untried(pool) && application.is_none_or(|slots| slots.held == 0) {
+                return;
+            }
+
             // Only a response shows whether a new scope has long jobs at all.
-            let has_room = all.held_at_least(Tenure::Long) < pool.size - pool.size / 4;
+            let long_jobs = all.held_at_least(Tenure::Long);
+            let has_room = long_jobs < pool.size - pool.size / KEPT_FROM_UNTRIED_DIVISOR
+                && (are_few(all.scopes_with_long_jobs, pool.size)
+                    || bugs::on(Bug::SlowPathsFillShare));
             if has_few_siblings || (self.is_untried(pool) && tenure == Tenure::Long && has_room) {
                 let admission = below_share(slow, pool.size - self.kept_for_quick(pool), now);
                 return visit(origin.gate(GateKind::FirstSlot), admission);

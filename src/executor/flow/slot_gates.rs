@@ -64,6 +64,10 @@ impl Gates {
             0
         };
 
+        let is_beside_long_jobs = pool.headroom > 0
+            && tenure < Tenure::Long
+            && slots.held_at_least(Tenure::Long) > pool.size / 4;
+
         // Each scope's fair share is an equal part of that of the scope around it. A wider scope
         // leaves less headroom than its members, so that a new member finds some too.
         let usage = slots.as_pool(pool.headroom > 0, now);
@@ -86,9 +90,15 @@ impl Gates {
                 _ => pool.headroom >> depth,
             };
             let available = pool.size - headroom;
-            let share = available
+            let mut share = available
                 .div_ceil(ways.max(2))
                 .max(available.saturating_sub(others));
+
+            // Long jobs reach into the headroom, which must not cost a scope the slots reserved for it.
+            if is_beside_long_jobs {
+                let free = (pool.size - pool.headroom / 2).saturating_sub(others);
+                share = share.max(slots.reserved_below(Tenure::Long, pool.size, now).min(free));
+            }
 
             // An idle member must not wait for a few others, whatever was expected of them.
             let may_exceed = depth > 0 && pool.headroom > 0 && !bugs::on(Bug::SlowPathsFillShare);

@@ -64,6 +64,10 @@ pub(super) struct SlotUsage {
     by_tenure: [u32; Tenure::Suspect as usize + 1],
     /// The number of members that hold a slot.
     pub active_members: u32,
+    /// The number of long jobs whose narrowest scope this is.
+    pub own_long_jobs: u32,
+    /// The number of an origin's scopes that have some.
+    pub scopes_with_long_jobs: u32,
     /// The peaks of the tenures below [`Tenure::Long`].
     peak_by_tenure: [Recent; Tenure::Long as usize],
     /// These two leave out the slots that are held briefly.

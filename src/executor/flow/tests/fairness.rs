@@ -140,7 +140,10 @@ fn attempts_that_wait_for_a_node_wide_limit_are_counted() {
         }
         assert!(dequeue_all(&mut flows).is_empty());
 
-        assert_eq!(Vec::from_iter(flows.held_counts()), [("origin", cause, 3)]);
+        assert_eq!(
+            Vec::from_iter(flows.held_counts(NOW.1)),
+            [("origin", cause, 3)]
+        );
         assert_eq!(flows.holds(10, NOW.1)[0].subject, "waiting");
     }
 }
@@ -181,4 +184,50 @@ fn path_has_long_jobs_from_ten_seconds_until_below_five() {
     assert_eq!(tenure_after(9_999, 9_999), key::Tenure::Slow);
     assert_eq!(tenure_after(10_000, 5_000), key::Tenure::Long);
     assert_eq!(tenure_after(10_000, 4_999), key::Tenure::Slow);
+}
+
+#[test]
+fn node_wide_limit_is_not_blamed_for_a_pause_or_an_outage() {
+    let mut flows = flows(64, 1, 1_000);
+    let down = key("shop", "down");
+    for seq in 0..4 {
+        let permit = flows.try_acquire(&down, reference(seq), NOW.1).unwrap();
+        flows.release_permit(&down, permit, FAILURE, NOW);
+    }
+    assert!(
+        flows
+            .try_acquire(&key("shop", "busy"), reference(4), NOW.1)
+            .is_some()
+    );
+
+    assert!(flows.push(&down, reference(5)));
+    assert!(flows.push(&key("mail", "t"), reference(6)));
+    set_paused(&mut flows, &BTreeSet::from(["mail".into()]));
+
+    assert_eq!(
+        Vec::from_iter(flows.held_counts(NOW.1)),
+        [("path", "outage", 1)]
+    );
+}
+
+#[test]
+fn long_jobs_of_one_application_leave_a_slot_for_the_new_path_of_another() {
+    let mut flows = flows(64, 4_096, 1_000);
+    let path =
+        |app: &str, class| FlowKey::new(app.into(), ("t".into(), class), None, AttemptKind::First);
+    (0..80).for_each(|seq| assert!(flows.push(&path("exports", 0), reference(seq))));
+    assert_eq!(dequeue_all(&mut flows).len(), 60);
+
+    let permit = flows
+        .try_acquire(&path("shop", 0), reference(100), NOW.1)
+        .unwrap();
+    flows.release_permit(&path("shop", 0), permit, SUCCESS, NOW);
+    for class in 1..=4 {
+        assert!(flows.push(&path("exports", class), reference(100 + class)));
+        dequeue_all(&mut flows);
+    }
+    assert_eq!(flows.in_flight(), 63);
+
+    assert!(flows.push(&path("shop", 1), reference(200)));
+    assert_eq!(seqs(&dequeue_all(&mut flows)), [200]);
 }
