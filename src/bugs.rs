@@ -336,6 +336,14 @@ bugs! {
     SlowPathsTakeAllSlots = "slow-paths-take-all-slots",
     /// Seeded bug: a quick path waits while slow ones fill their application's share.
     SlowPathsFillShare = "slow-paths-fill-share",
+    /// Seeded bug: any number of untried paths may take the slots that are reserved for others.
+    UntriedPathsPassReserve = "untried-paths-pass-reserve",
+    /// Seeded bug: long jobs that reach into the headroom shrink the share of a quick path.
+    LongJobsShrinkShare = "long-jobs-shrink-share",
+    /// Seeded bug: the long jobs of several applications take the slot that is kept for quick paths.
+    ApplicationsTakeLastSlot = "applications-take-last-slot",
+    /// Seeded bug: first attempts are throttled although a third of the backends work.
+    BrokenBackendsThrottle = "broken-backends-throttle",
     /// Seeded bug: a path takes the slots of its own long jobs for the demand of others.
     OwnSlotsTakenForDemand = "own-slots-taken-for-demand",
     /// Seeded bug: a concurrency limit lasts for minutes although nothing waits.

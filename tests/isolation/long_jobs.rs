@@ -283,9 +283,34 @@ pub fn check_long_jobs_on_many_paths(case: &mut Case) -> Verdict {
     jobs.latency = Latency::Fixed(2 * MINUTE);
     jobs.timeout = 3 * MINUTE;
 
+    require_first_stream_on_time(case, vec![busy, jobs])
+}
+
+/// Lets one application after another start long jobs beside a quick path.
+pub fn check_long_jobs_of_many_applications(case: &mut Case) -> Verdict {
+    let mut quick = Stream::healthy(SECOND..50 * SECOND);
+    quick.interval = case.pick(&[200, 3 * SECOND]);
+
+    let mut streams = vec![quick];
+    for app in 1..=case.pick(&[8, 12]) {
+        let start = 5 * SECOND + app * 2 * SECOND + case.below(SECOND);
+        let mut jobs = Stream::healthy(start..start + SECOND);
+        jobs.app = app;
+        jobs.paths = 1..2;
+        jobs.batch = if app == 1 { 80 } else { case.pick(&[1, 20]) };
+        jobs.latency = Latency::Fixed(2 * MINUTE);
+        jobs.timeout = 3 * MINUTE;
+        streams.push(jobs);
+    }
+
+    require_first_stream_on_time(case, streams)
+}
+
+/// Runs the streams on one node for a minute.
+fn require_first_stream_on_time(case: &mut Case, streams: Vec<Stream>) -> Verdict {
     let workload = Workload {
         nodes: 1,
-        streams: vec![busy, jobs],
+        streams,
         endpoint: None,
         duration: MINUTE,
     };
@@ -297,6 +322,6 @@ pub fn check_long_jobs_on_many_paths(case: &mut Case) -> Verdict {
             .is_some_and(|first| first.start <= task.due + SECOND)
     });
     let late = tasks.len() - on_time.count();
-    require!(late == 0, "{late} tasks of the busy path were late");
+    require!(late == 0, "{late} tasks of the quick path were late");
     Ok(())
 }

@@ -292,3 +292,8 @@ fn failover_during_an_outage_spares_last_retries() {
 fn long_jobs_on_many_paths_leave_a_busy_path_its_slots() {
     check_seeds(3, long_jobs::check_long_jobs_on_many_paths);
 }
+
+#[test]
+fn long_jobs_of_many_applications_leave_a_quick_path_a_slot() {
+    check_seeds(3, long_jobs::check_long_jobs_of_many_applications);
+}

@@ -189,6 +189,10 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::LightPathBlamed
         | Bug::SlowPathsTakeAllSlots
         | Bug::SlowPathsFillShare
+        | Bug::UntriedPathsPassReserve
+        | Bug::LongJobsShrinkShare
+        | Bug::ApplicationsTakeLastSlot
+        | Bug::BrokenBackendsThrottle
         | Bug::OwnSlotsTakenForDemand
         | Bug::IdleThrottleKept
         | Bug::LongJobFillsWindow

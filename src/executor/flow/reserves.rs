@@ -82,9 +82,12 @@ impl Gates {
                 return;
             }
 
-            // One application's long jobs must not keep another from trying a path.
+            // One application's long jobs must not keep another from trying a path. Once several
+            // have long jobs, the next probably has them too, and would stop all quick paths.
             let application = inside.last().and_then(|id| self.slots_of(*id));
-            if self.is_untried(pool) && application.is_none_or(|slots| slots.held == 0) {
+            let is_second_application = application.is_none_or(|slots| slots.held == 0)
+                && (all.active_members <= 1 || bugs::on(Bug::ApplicationsTakeLastSlot));
+            if self.is_untried(pool) && is_second_application {
                 return;
             }
 
@@ -92,7 +95,7 @@ impl Gates {
             let long_jobs = all.held_at_least(Tenure::Long);
             let has_room = long_jobs < pool.size - pool.size / KEPT_FROM_UNTRIED_DIVISOR
                 && (are_few(all.scopes_with_long_jobs, pool.size)
-                    || bugs::on(Bug::SlowPathsFillShare));
+                    || bugs::on(Bug::UntriedPathsPassReserve));
             if has_few_siblings || (self.is_untried(pool) && tenure == Tenure::Long && has_room) {
                 let admission = below_share(slow, pool.size - self.kept_for_quick(pool), now);
                 return visit(origin.gate(GateKind::FirstSlot), admission);

@@ -9,6 +9,9 @@ use super::slots::{Pool, SlotUsage, are_few, below_share};
 use super::{FlowKey, FlowLimits};
 use crate::bugs::{self, Bug};
 
+/// Once long jobs hold this fraction of the slots, a quicker scope's share covers its recent demand.
+const MANY_LONG_JOBS_DIVISOR: u32 = 4;
+
 impl Gates {
     /// Calls `visit` with each of these gates that applies to the flow.
     pub fn visit_slot_gates(
@@ -66,7 +69,8 @@ impl Gates {
 
         let is_beside_long_jobs = pool.headroom > 0
             && tenure < Tenure::Long
-            && slots.held_at_least(Tenure::Long) > pool.size / 4;
+            && slots.held_at_least(Tenure::Long) > pool.size / MANY_LONG_JOBS_DIVISOR
+            && !bugs::on(Bug::LongJobsShrinkShare);
 
         // Each scope's fair share is an equal part of that of the scope around it. A wider scope
         // leaves less headroom than its members, so that a new member finds some too.

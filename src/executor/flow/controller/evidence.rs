@@ -133,7 +133,9 @@ impl Evidence {
         *excess = needed.min(*excess + TOLERATED_WEIGHT);
 
         // For a task with a single attempt, waiting is better than the risk.
-        let is_severe = *excess >= needed || seen.standing.kind == AttemptKind::Only;
+        let is_severe = *excess >= needed
+            || seen.standing.kind == AttemptKind::Only
+            || bugs::on(Bug::BrokenBackendsThrottle);
 
         self.unavailable.increment(COUNT_PERIOD, seen.now);
         let are_many = self.unavailable.sum(COUNT_PERIOD, seen.now) > UNAVAILABLE_TOLERATED;
