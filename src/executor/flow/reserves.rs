@@ -82,12 +82,14 @@ impl Gates {
                 return;
             }
 
-            // One application's long jobs must not keep another from trying a path. Once several
-            // have long jobs, the next probably has them too, and would stop all quick paths.
+            // One application's long jobs must not keep another from trying a path. But that may
+            // have long jobs too, so it cannot have the last slot while quicker paths are using it.
             let application = inside.last().and_then(|id| self.slots_of(*id));
-            let is_second_application = application.is_none_or(|slots| slots.held == 0)
-                && (all.active_members <= 1 || bugs::on(Bug::ApplicationsTakeLastSlot));
-            if self.is_untried(pool) && is_second_application {
+            let is_idle = application.is_none_or(|slots| slots.held == 0);
+            let is_spare = (all.active_members <= 1
+                && all.reserved_below(Tenure::Slow, pool.size, now) == 0)
+                || bugs::on(Bug::ApplicationsTakeLastSlot);
+            if self.is_untried(pool) && is_idle && is_spare {
                 return;
             }
 
