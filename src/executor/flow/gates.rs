@@ -10,7 +10,7 @@ use super::accept_queue::AcceptQueue;
 use super::controller::{
     Admission, BreakerState, Controller, Observation, Standing, Throttle, Ticket,
 };
-use super::key::{GateId, GateKind, SCOPES_MAX, ScopeId, Tenure};
+use super::key::{AttemptKind, GateId, GateKind, SCOPES_MAX, ScopeId, Tenure};
 use super::rate_limiter::{RateLimiter, RateSpacing};
 use super::slots::{HEADROOM_DIVISOR, Pool, SlotUsage};
 use super::target_feedback::Signal;
@@ -240,14 +240,33 @@ impl Gates {
         })
     }
 
-    /// Returns whether a circuit breaker holds the flow.
-    pub fn is_tripped(&self, key: &FlowKey, limits: &FlowLimits, now: Duration) -> bool {
-        let gates = self.controller_gates(key, limits, now);
-        gates.iter().any(|gate| gate.id.kind != GateKind::Throttle)
+    /// Returns whether the flow has last retries whose failures this node has not seen.
+    pub fn is_taking_over(&self, key: &FlowKey) -> bool {
+        let narrowest = self.scopes.get(&key.scopes()[0]);
+        key.kind == AttemptKind::LastRetry
+            && narrowest.is_some_and(|scope| scope.controller.breaker.is_taking_over())
     }
 
-    /// Returns whether the flow is held because most of its attempts fail or time out.
-    pub fn is_mostly_failing(&self, key: &FlowKey, limits: &FlowLimits, now: Duration) -> bool {
+    /// Returns whether a circuit breaker holds the flow because it has opened.
+    pub fn is_tripped(&self, key: &FlowKey, limits: &FlowLimits, now: Duration) -> bool {
+        let taking_over = self.is_taking_over(key).then(|| key.scopes()[0]);
+        let gates = self.controller_gates(key, limits, now);
+        gates
+            .iter()
+            .any(|gate| gate.id.kind != GateKind::Throttle && Some(gate.id.scope) != taking_over)
+    }
+
+    /// Returns whether the flow is held for failures that only its oldest tasks may share.
+    pub fn may_hide_healthy_tasks(
+        &self,
+        key: &FlowKey,
+        limits: &FlowLimits,
+        now: Duration,
+    ) -> bool {
+        if key.kind.is_retry() {
+            return self.is_taking_over(key);
+        }
+
         let narrowest = self.scopes.get(&key.scopes()[0]);
         narrowest.is_some_and(|scope| scope.controller.throttle.may_be_due_to_tasks(now))
             || self.is_suspect(key)

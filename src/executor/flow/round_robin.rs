@@ -44,8 +44,7 @@ impl Flows {
             let key = flow.key.clone();
             let takes_newest = flow.probes_newest
                 && !bugs::on(Bug::OnlyOldestProbe)
-                && !key.kind.is_retry()
-                && self.gates.is_mostly_failing(&key, &self.limits, now);
+                && self.gates.may_hide_healthy_tasks(&key, &self.limits, now);
             let index = if takes_newest {
                 flow.queue.len().saturating_sub(1)
             } else {

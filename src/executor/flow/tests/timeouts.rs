@@ -129,3 +129,40 @@ fn inherited_last_retries_wait_a_second_for_a_response_and_longer_after_failures
     assert_eq!(starts(None), [0, 1, 1, 1, 1, 1, 1, 1]);
     assert_eq!(starts(Some(FAILURE)), [0, 1, 2, 4, 8, 16, 31, 46]);
 }
+
+/// Queues eight last retries that are past their `max_age`, on a node that knows nothing of their path.
+fn inherited_last_retries() -> Flows {
+    let mut flows = flows(64, 4_096, 1_000);
+    let key = FlowKey::new("shop".into(), ("t".into(), 0), None, AttemptKind::LastRetry);
+    for seq in 0..8 {
+        let retry = AttemptRef {
+            deadline: Some(Time(50)),
+            ..reference(seq)
+        };
+        assert!(flows.push(&key, retry));
+    }
+    flows
+}
+
+#[test]
+fn inherited_last_retries_do_not_expire_behind_their_probe() {
+    let mut flows = inherited_last_retries();
+    assert_eq!(seqs(&dequeue_all(&mut flows)), [0]);
+
+    assert_eq!(flows.dequeue_overdue((Time(60), NOW.1), 9).len(), 0);
+}
+
+#[test]
+fn inherited_last_retries_do_not_wait_for_older_ones_that_always_fail() {
+    let mut flows = inherited_last_retries();
+
+    let mut started = 0;
+    for now in [NOW.1, NOW.1 + Duration::from_secs(1)] {
+        while let Some((key, retry, permit)) = flows.dequeue(now) {
+            let feedback = if retry.id.0.0 < 3 { FAILURE } else { SUCCESS };
+            flows.release_permit(&key, permit, feedback, (NOW.0, now));
+            started += 1;
+        }
+    }
+    assert_eq!(started, 8);
+}
