@@ -344,6 +344,10 @@ bugs! {
     ApplicationsTakeLastSlot = "applications-take-last-slot",
     /// Seeded bug: first attempts are throttled although a third of the backends work.
     BrokenBackendsThrottle = "broken-backends-throttle",
+    /// Seeded bug: retries are throttled although a third of the backends work.
+    BrokenBackendsHoldRetries = "broken-backends-hold-retries",
+    /// Seeded bug: first attempts stay throttled after some of the backends have come back.
+    PartialRecoveryIgnored = "partial-recovery-ignored",
     /// Seeded bug: a path takes the slots of its own long jobs for the demand of others.
     OwnSlotsTakenForDemand = "own-slots-taken-for-demand",
     /// Seeded bug: a concurrency limit lasts for minutes although nothing waits.

@@ -279,7 +279,7 @@ fn random_errors_do_not_wear_the_rate_down() {
 }
 
 #[test]
-fn random_errors_do_not_hold_first_attempts() {
+fn random_errors_do_not_hold_first_attempts_or_retries() {
     check_seeds(2, random_errors::check_many_paths);
 }
 
@@ -296,4 +296,9 @@ fn long_jobs_on_many_paths_leave_a_busy_path_its_slots() {
 #[test]
 fn long_jobs_of_many_applications_leave_a_quick_path_a_slot() {
     check_seeds(3, long_jobs::check_long_jobs_of_many_applications);
+}
+
+#[test]
+fn partial_recovery_releases_first_attempts() {
+    check_seeds(2, random_errors::check_partial_recovery);
 }

@@ -4,15 +4,18 @@ use crate::case::{Case, Verdict, require};
 use crate::cluster::TaskReport;
 use crate::workload::*;
 
+/// An upper bound for the back-off before the first retry.
+const FIRST_BACKOFF_MAX: u64 = 2 * SECOND;
+
 /// Fails a share of the requests to a busy receiver, which is throttled to spare tasks with a single attempt.
 pub fn check_busy_path(case: &mut Case) -> Verdict {
     let mut stream = Stream::healthy(SECOND..100 * SECOND);
     stream.interval = case.pick(&[15, 20]);
     stream.attempts = 1;
-    let percent = case.pick(&[60, 67]);
+    let affects = Affected::Requests(case.pick(&[60, 67]));
 
     // The share of errors is estimated from small samples, so an unlucky run stays slow for a minute.
-    let has_kept_up = (0..3).any(|_| longest_wait(case, stream.clone(), percent) <= 40 * SECOND);
+    let has_kept_up = (0..3).any(|_| longest_wait(case, stream.clone(), affects) <= 40 * SECOND);
     require!(
         has_kept_up,
         "first attempts waited for over 40 s in each of three runs"
@@ -26,19 +29,36 @@ pub fn check_many_paths(case: &mut Case) -> Verdict {
     stream.interval = case.pick(&[20, 40, 100, 150]);
     stream.latency = Latency::Uniform(case.pick(&[20, 500]));
     stream.paths = 0..case.pick(&[1, 2, 5, 20]);
-    let percent = case.pick(&[50, 60, 67]);
+    let affects = Affected::Requests(case.pick(&[50, 60, 67]));
 
-    let wait = longest_wait(case, stream, percent);
-    require!(wait <= SECOND, "a first attempt waited for {wait} ms");
+    let wait = longest_wait(case, stream, affects);
+    require!(wait <= SECOND, "an attempt waited for {wait} ms");
     Ok(())
 }
 
-/// Fails `percent` of the stream's requests, and returns the longest wait for a first attempt.
-fn longest_wait(case: &mut Case, mut stream: Stream, percent: u64) -> u64 {
+/// Breaks nearly all backends for a few seconds, which justifies a throttle, and then repairs only some.
+pub fn check_partial_recovery(case: &mut Case) -> Verdict {
+    let mut stream = Stream::healthy(case.pick(&[SECOND, 10 * SECOND])..100 * SECOND);
+    stream.interval = case.pick(&[12, 25]);
+    stream.paths = 0..case.pick(&[1, 1, 5]);
+    let affects = Affected::RequestsAfterSpike {
+        peak: case.pick(&[92, 100]),
+        until: 14 * SECOND,
+        percent: case.pick(&[50, 67]),
+    };
+
+    let wait = longest_wait(case, stream, affects);
+    require!(wait <= 40 * SECOND, "an attempt waited for {wait} ms");
+    Ok(())
+}
+
+/// Fails some of the stream's requests, and returns the longest wait for a first or second attempt.
+fn longest_wait(case: &mut Case, mut stream: Stream, affects: Affected) -> u64 {
     let duration = stream.period.end;
+    let has_retries = stream.attempts > 1;
     stream.fault = Some(Fault {
         failure: Failure::Status(case.pick(&[502, 503])),
-        affects: Affected::Requests(percent),
+        affects,
         period: case.below(10 * SECOND)..u64::MAX,
     });
     let workload = Workload {
@@ -49,7 +69,14 @@ fn longest_wait(case: &mut Case, mut stream: Stream, percent: u64) -> u64 {
     };
     let tasks = case.run(&workload).remove(0);
 
-    let wait =
-        |task: &TaskReport| task.requests.first().map_or(duration, |first| first.start) - task.due;
+    let wait = |task: &TaskReport| match task.requests.as_slice() {
+        [] => duration - task.due,
+        [first, ..] if first.succeeded || !has_retries => first.start - task.due,
+        [first, later @ ..] => {
+            let retried = later.first().map_or(duration, |retry| retry.start);
+            let retry_wait = retried.saturating_sub(first.end + FIRST_BACKOFF_MAX);
+            retry_wait.max(first.start - task.due)
+        }
+    };
     tasks.iter().map(wait).max().unwrap()
 }

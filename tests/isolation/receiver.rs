@@ -156,6 +156,11 @@ impl Receiver {
                 Affected::All => true,
                 Affected::FirstAttempts => self.requests[task].is_empty(),
                 Affected::Requests(percent) => of_request.below(100) < percent,
+                Affected::RequestsAfterSpike {
+                    peak,
+                    until,
+                    percent,
+                } => of_request.below(100) < if now < until { peak } else { percent },
                 Affected::Tasks(percent) => of_task.below(100) < percent,
                 Affected::Node(refused) => node == refused,
             };

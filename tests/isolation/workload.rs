@@ -170,6 +170,12 @@ pub enum Affected {
     FirstAttempts,
     /// This percentage of the requests.
     Requests(u64),
+    /// `peak` percent of the requests until the given time, and then `percent`.
+    RequestsAfterSpike {
+        peak: u64,
+        until: u64,
+        percent: u64,
+    },
     /// Every request of this percentage of the tasks.
     Tasks(u64),
     /// Every request from this node.

@@ -193,6 +193,8 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::LongJobsShrinkShare
         | Bug::ApplicationsTakeLastSlot
         | Bug::BrokenBackendsThrottle
+        | Bug::BrokenBackendsHoldRetries
+        | Bug::PartialRecoveryIgnored
         | Bug::OwnSlotsTakenForDemand
         | Bug::IdleThrottleKept
         | Bug::LongJobFillsWindow

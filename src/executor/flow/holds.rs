@@ -134,9 +134,9 @@ impl Flows {
             ),
             (GateKind::Throttle, Some(Allowance::PerSecond(rate))) => (
                 format!(
-                    "the receiver has turned many requests away, so it gets {rate:.0} a second"
+                    "the receiver has turned many requests away, so these attempts get {rate:.0} a second"
                 ),
-                "Raise the receiver's limit, or stay below it with `horolog endpoint set --rate`.",
+                "Repair the receiver's backends, raise its limit, or stay below that with `horolog endpoint set --rate`.",
             ),
             (GateKind::Throttle, Some(Allowance::InFlight(limit))) => (
                 format!("most requests timed out, so the receiver gets {limit} at a time"),

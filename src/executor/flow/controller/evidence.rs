@@ -68,6 +68,8 @@ pub(super) struct Evidence {
     pub by_class: [Tally; 3],
     /// The excess among the first attempts of overloaded members.
     pub first_attempts_excess: f64,
+    /// The weighted excess of errors among retries.
+    retries_excess: f64,
     members: Members,
     /// How often first attempts, or members that were not overloaded, have found the receiver unavailable.
     unavailable: Recent,
@@ -85,11 +87,9 @@ impl Evidence {
         if now > self.last_seen + MEMORY + seen.took {
             for tally in &mut self.by_class {
                 tally.excess = 0;
-                tally.errors_excess = 0.0;
             }
-            self.first_attempts_excess = 0.0;
             self.members = Members::default();
-            self.is_past_tolerance = false;
+            self.renew_tolerance();
         }
         self.last_seen = now;
         self.members.insert(seen.member);
@@ -112,6 +112,10 @@ impl Evidence {
         if class == Class::Overloaded && is_first_attempt {
             self.first_attempts_excess += if is_tolerated { TOLERATED_WEIGHT } else { 1.0 };
         }
+        if class == Class::Overloaded && !is_first_attempt {
+            let most = ERRORS_EXCESS + f64::from(overtaken);
+            self.retries_excess = most.min(self.retries_excess + TOLERATED_WEIGHT);
+        }
 
         let can_justify_limit = !is_tolerated && self.members.len() >= Members::ENOUGH;
         can_justify_limit.then_some(self.by_class[class as usize].excess)
@@ -123,6 +127,25 @@ impl Evidence {
             let excess = &mut self.by_class[class as usize].errors_excess;
             *excess = (*excess - 1.0).max(0.0);
         }
+        if seen.standing.kind.is_retry() && class == Class::Overloaded {
+            self.retries_excess = (self.retries_excess - 1.0).max(0.0);
+        }
+    }
+
+    /// Returns whether over 80 % of the retries fail, if the `overtaken` deliveries succeed.
+    pub fn do_retries_mostly_fail(&self, overtaken: u32) -> bool {
+        self.retries_excess >= ERRORS_EXCESS + f64::from(overtaken)
+            || bugs::on(Bug::BrokenBackendsHoldRetries)
+    }
+
+    /// Forgets the errors that have counted against the tolerance.
+    pub fn renew_tolerance(&mut self) {
+        for tally in &mut self.by_class {
+            tally.errors_excess = 0.0;
+        }
+        self.first_attempts_excess = 0.0;
+        self.retries_excess = 0.0;
+        self.is_past_tolerance = false;
     }
 
     /// Counts an error against the tolerance, and returns whether that still holds. The `overtaken`

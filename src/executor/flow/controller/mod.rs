@@ -8,6 +8,7 @@
 
 mod breaker;
 mod chance;
+mod coverage;
 mod evidence;
 mod pace;
 mod takeover;

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use super::coverage::Coverage;
 use super::evidence::{Class, Evidence, MEMBER_EXCESS, MEMORY, Tally};
 use super::pace::Pace;
 use super::window::{Baseline, Window};
@@ -24,6 +25,8 @@ const END_AFTER: Duration = Duration::from_secs(30);
 const UNANSWERED_END_AFTER: Duration = Duration::from_secs(600);
 /// A class is released from a limit at most this often, because a mistake costs a burst of requests.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(120);
+/// Errors that go on below this many requests a second are probably not caused by load.
+const LOW_RATE: f64 = 10.0;
 /// The period over which the rate before a limit is measured.
 const STEADY_PERIOD: Duration = Duration::from_secs(10);
 const SECOND: Duration = Duration::from_secs(1);
@@ -60,8 +63,9 @@ pub(in crate::executor::flow) struct Throttle {
 struct Limit {
     kind: LimitKind,
     covers_class: [bool; 3],
-    /// A member can seem overloaded by chance, so failing retries are no reason to hold its first attempts.
-    covers_first_attempts: bool,
+    coverage: Coverage,
+    /// When the coverage may next be reduced.
+    next_release: Duration,
     since: Duration,
     last_reached: Duration,
     /// The successes per second before the limit, until that rate is restored.
@@ -118,7 +122,7 @@ impl Throttle {
         let class = self.class_of(standing, now);
         let applies = limit.covers_class[class as usize]
             && class != Class::Healthy
-            && (limit.covers_first_attempts || standing.kind.is_retry());
+            && limit.coverage.includes(standing.kind);
         applies.then(|| match &limit.kind {
             LimitKind::Rate(pace) => pace.admission(now),
             LimitKind::Concurrency(window) => {
@@ -298,6 +302,25 @@ impl Throttle {
         } else if seen.signal.is_overload() {
             self.on_overload(seen, overtaken);
         }
+        if was_limited {
+            self.release_if_useless(seen);
+        }
+    }
+
+    /// Releases the tasks with attempts to spare if even a low rate does not end the errors.
+    fn release_if_useless(&mut self, seen: &Observation) {
+        let (Some(limit), Some(evidence)) = (&mut self.limit, &mut self.evidence) else {
+            return;
+        };
+        limit.coverage.record(seen.signal);
+
+        let is_slow = matches!(&limit.kind, LimitKind::Rate(pace) if pace.rate() < LOW_RATE);
+        if is_slow && limit.coverage.holds_in_vain() && seen.now >= limit.next_release {
+            // A mistake costs a burst of requests, so the intervals grow with the age of the limit.
+            limit.next_release = seen.now + 2 * seen.now.saturating_sub(limit.since);
+            limit.coverage.keep_last_attempts();
+            evidence.renew_tolerance();
+        }
     }
 
     fn on_success(&mut self, was_limited: bool, seen: &Observation) {
@@ -410,7 +433,8 @@ impl Throttle {
             Box::new(Limit {
                 kind,
                 covers_class: [false; 3],
-                covers_first_attempts: is_timeout || bugs::on(Bug::RetriesThrottleFirstAttempts),
+                coverage: Coverage::default(),
+                next_release: now,
                 since: now,
                 last_reached: now,
                 earlier_rate: Some(f64::from(earlier_successes) / STEADY_PERIOD.as_secs_f64()),
@@ -418,8 +442,17 @@ impl Throttle {
         });
         limit.covers_class[class as usize] = true;
         limit.covers_class[Class::Overloaded as usize] = true;
-        limit.covers_first_attempts |=
-            class != Class::Overloaded || evidence.first_attempts_excess >= f64::from(START_EXCESS);
+
+        // A member can seem overloaded by chance, so failing retries are no reason to hold its first attempts.
+        if matches!(limit.kind, LimitKind::Concurrency(_))
+            || class != Class::Overloaded
+            || evidence.first_attempts_excess >= f64::from(START_EXCESS)
+            || bugs::on(Bug::RetriesThrottleFirstAttempts)
+        {
+            limit.coverage.add_all();
+        } else if seen.signal != Signal::Unavailable || evidence.do_retries_mostly_fail(overtaken) {
+            limit.coverage.add_retries();
+        }
 
         // If the receiver has changed its way of failing, this limit must end to make way for another.
         if is_timeout == matches!(limit.kind, LimitKind::Concurrency(_)) {
