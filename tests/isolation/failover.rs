@@ -21,6 +21,10 @@ pub fn check_inherited_last_retries(case: &mut Case) -> Verdict {
         affects: Affected::All,
         period: 0..recovery,
     });
+    if stream.failure() == Some(Failure::Unreachable) {
+        stream.paths = 0..case.pick(&[1, 20, 100]);
+    }
+
     let workload = Workload {
         nodes: case.pick(&[1, 3]),
         streams: vec![stream],
@@ -30,9 +34,11 @@ pub fn check_inherited_last_retries(case: &mut Case) -> Verdict {
     let failovers = [2 * MINUTE + case.below(30 * SECOND), 3 * MINUTE];
     let tasks = case.run_with_failovers(&workload, &failovers).remove(0);
 
-    let last_requests = tasks.iter().filter_map(|task| task.requests.get(1));
-    let killed = last_requests
-        .filter(|request| !request.succeeded && request.start >= failovers[0])
+    let killed = tasks
+        .iter()
+        .filter(|task| task.stage == Stage::Dead)
+        .filter_map(|task| task.requests.last())
+        .filter(|request| request.start >= failovers[0])
         .count();
     require!(killed <= 20, "{killed} tasks died after the failovers");
 

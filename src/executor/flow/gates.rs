@@ -240,20 +240,19 @@ impl Gates {
         })
     }
 
-    /// Returns whether the flow has last retries whose failures this node has not seen.
-    pub fn is_taking_over(&self, key: &FlowKey) -> bool {
-        let narrowest = self.scopes.get(&key.scopes()[0]);
+    /// Returns whether the flow has last retries whose failures the scope has not seen.
+    fn is_taking_over(&self, key: &FlowKey, scope: ScopeId) -> bool {
+        let scope = self.scopes.get(&scope);
         key.kind == AttemptKind::LastRetry
-            && narrowest.is_some_and(|scope| scope.controller.breaker.is_taking_over())
+            && scope.is_some_and(|scope| scope.controller.breaker.is_taking_over())
     }
 
     /// Returns whether a circuit breaker holds the flow because it has opened.
     pub fn is_tripped(&self, key: &FlowKey, limits: &FlowLimits, now: Duration) -> bool {
-        let taking_over = self.is_taking_over(key).then(|| key.scopes()[0]);
         let gates = self.controller_gates(key, limits, now);
-        gates
-            .iter()
-            .any(|gate| gate.id.kind != GateKind::Throttle && Some(gate.id.scope) != taking_over)
+        gates.iter().any(|gate| {
+            gate.id.kind != GateKind::Throttle && !self.is_taking_over(key, gate.id.scope)
+        })
     }
 
     /// Returns whether the flow is held for failures that only its oldest tasks may share.
@@ -264,7 +263,7 @@ impl Gates {
         now: Duration,
     ) -> bool {
         if key.kind.is_retry() {
-            return self.is_taking_over(key);
+            return self.is_taking_over(key, key.scopes()[0]);
         }
 
         let narrowest = self.scopes.get(&key.scopes()[0]);
@@ -371,8 +370,7 @@ impl Gates {
                     others_overloaded_at.max(controller.throttle.mostly_overloaded_at());
             }
 
-            // A last retry kills its task whichever scope is to blame.
-            controller.breaker.takeover.on_end(signal);
+            controller.breaker.takeover.on_end(signal, depth == 0);
 
             // Only the origin explains a failure to connect, whereas a quota belongs to one client.
             let is_excused = if *id == scope.origin {

@@ -10,6 +10,8 @@ use crate::executor::flow::target_feedback::Signal;
 /// The bounds of the time between two inherited last retries. Within them, it doubles each time.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(15);
+/// Probes without a response may be long jobs, so their rate doubles every second, for this long.
+const RAMP_UP: Duration = Duration::from_secs(6);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::executor::flow) enum Takeover {
@@ -40,8 +42,7 @@ impl Takeover {
             return None;
         };
 
-        // A probe without a response may be a long job, for which the others must not wait.
-        (has_failed || now < since + PAUSE_MIN).then(|| Admission::from_time(next, now))
+        (has_failed || now < since + RAMP_UP).then(|| Admission::from_time(next, now))
     }
 
     pub fn on_last_retry(&mut self, now: Duration) {
@@ -53,19 +54,35 @@ impl Takeover {
                     has_failed: false,
                 };
             }
-            Takeover::Probing { since, next, .. } => {
-                *next = now + now.saturating_sub(*since).clamp(PAUSE_MIN, PAUSE_MAX);
+            Takeover::Probing {
+                since,
+                next,
+                has_failed,
+            } => {
+                let age = now.saturating_sub(*since);
+                let pause = if *has_failed {
+                    age.clamp(PAUSE_MIN, PAUSE_MAX)
+                } else {
+                    PAUSE_MIN / (1 << age.min(RAMP_UP).as_secs())
+                };
+                *next = now + pause;
             }
             Takeover::Over => {}
         }
     }
 
-    pub fn on_end(&mut self, signal: Signal) {
+    /// A last retry kills its task whichever scope is to blame, so every failure counts in the
+    /// narrowest scope. Only a failure to connect says something about the other paths and keys.
+    pub fn on_end(&mut self, signal: Signal, is_narrowest: bool) {
         if signal == Signal::Unsent {
             return;
         }
 
-        let is_failure = !matches!(signal, Signal::Success | Signal::Inconclusive);
+        let is_failure = match signal {
+            Signal::Success | Signal::Inconclusive => false,
+            Signal::Unreachable => true,
+            _ => is_narrowest,
+        };
         match self {
             Takeover::Probing { has_failed, .. } if is_failure => *has_failed = true,
             _ => *self = Takeover::Over,

@@ -23,7 +23,7 @@ const END_AFTER: Duration = Duration::from_secs(30);
 /// The same for a concurrency limit without a success since its last timeout, while its backlog waits at
 /// another gate. The backlog would flood the receiver when that opens.
 const UNANSWERED_END_AFTER: Duration = Duration::from_secs(600);
-/// A class is released from a limit at most this often, because a mistake costs a burst of requests.
+/// Attempts are released from a limit at most this often, because a mistake costs a burst of requests.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(120);
 /// Errors that go on below this many requests a second are probably not caused by load.
 const LOW_RATE: f64 = 10.0;
@@ -57,6 +57,8 @@ pub(in crate::executor::flow) struct Throttle {
     ended: u32,
     forgotten_at: Option<Duration>,
     next_release: [Duration; 3],
+    /// When the coverage of a limit may next be reduced.
+    next_reduction: Duration,
 }
 
 #[derive(Debug)]
@@ -64,8 +66,6 @@ struct Limit {
     kind: LimitKind,
     covers_class: [bool; 3],
     coverage: Coverage,
-    /// When the coverage may next be reduced.
-    next_release: Duration,
     since: Duration,
     last_reached: Duration,
     /// The successes per second before the limit, until that rate is restored.
@@ -315,9 +315,8 @@ impl Throttle {
         limit.coverage.record(seen.signal);
 
         let is_slow = matches!(&limit.kind, LimitKind::Rate(pace) if pace.rate() < LOW_RATE);
-        if is_slow && limit.coverage.holds_in_vain() && seen.now >= limit.next_release {
-            // A mistake costs a burst of requests, so the intervals grow with the age of the limit.
-            limit.next_release = seen.now + 2 * seen.now.saturating_sub(limit.since);
+        if is_slow && limit.coverage.holds_in_vain() && seen.now >= self.next_reduction {
+            self.next_reduction = seen.now + RELEASE_INTERVAL;
             limit.coverage.keep_last_attempts();
             evidence.renew_tolerance();
         }
@@ -434,7 +433,6 @@ impl Throttle {
                 kind,
                 covers_class: [false; 3],
                 coverage: Coverage::default(),
-                next_release: now,
                 since: now,
                 last_reached: now,
                 earlier_rate: Some(f64::from(earlier_successes) / STEADY_PERIOD.as_secs_f64()),

@@ -105,7 +105,7 @@ fn quick_path_is_blamed_once_it_times_out_after_a_success() {
 }
 
 #[test]
-fn inherited_last_retries_wait_a_second_for_a_response_and_longer_after_failures() {
+fn inherited_last_retries_speed_up_without_a_response_and_slow_down_after_failures() {
     let starts = |response: Option<TargetFeedback>| {
         let mut flows = flows(64, 4_096, 1_000);
         flows.limits.breaker = BreakerSettings::default();
@@ -113,10 +113,10 @@ fn inherited_last_retries_wait_a_second_for_a_response_and_longer_after_failures
         (0..8).for_each(|seq| assert!(flows.push(&key, reference(seq))));
 
         let mut starts = Vec::new();
-        for second in 0..60 {
-            let now = NOW.1 + Duration::from_secs(second);
+        for millis in (0..60_000).step_by(125) {
+            let now = NOW.1 + Duration::from_millis(millis);
             while let Some((key, _, permit)) = flows.dequeue(now) {
-                starts.push(second);
+                starts.push(millis / 1_000);
                 if let Some(feedback) = response {
                     flows.release_permit(&key, permit, feedback, (NOW.0, now));
                 }
@@ -126,7 +126,7 @@ fn inherited_last_retries_wait_a_second_for_a_response_and_longer_after_failures
     };
 
     assert_eq!(starts(Some(SUCCESS)), [0; 8]);
-    assert_eq!(starts(None), [0, 1, 1, 1, 1, 1, 1, 1]);
+    assert_eq!(starts(None), [0, 1, 1, 2, 2, 2, 2, 3]);
     assert_eq!(starts(Some(FAILURE)), [0, 1, 2, 4, 8, 16, 31, 46]);
 }
 
@@ -165,4 +165,25 @@ fn inherited_last_retries_do_not_wait_for_older_ones_that_always_fail() {
         }
     }
     assert_eq!(started, 8);
+}
+
+#[test]
+fn inherited_last_retries_all_start_after_six_seconds_without_a_response() {
+    let mut flows = inherited_last_retries();
+    assert_eq!(seqs(&dequeue_all(&mut flows)), [0]);
+
+    let later = NOW.1 + Duration::from_secs(6);
+    assert_eq!(std::iter::from_fn(|| flows.dequeue(later)).count(), 7);
+}
+
+#[test]
+fn inherited_last_retries_do_not_wait_for_a_failing_path_of_their_origin() {
+    let mut flows = inherited_last_retries();
+    let (failing, _, permit) = flows.dequeue(NOW.1).unwrap();
+    let other = FlowKey::new("shop".into(), ("t".into(), 1), None, AttemptKind::LastRetry);
+    assert!(flows.push(&other, reference(100)));
+    assert!(flows.dequeue(NOW.1).is_none());
+
+    flows.release_permit(&failing, permit, FAILURE, NOW);
+    assert_eq!(seqs(&dequeue_all(&mut flows)), [100]);
 }
