@@ -65,6 +65,8 @@ pub(super) struct Window {
     /// The latency without a queue, and when it was seen.
     fastest: Duration,
     fastest_at: Duration,
+    /// The same latency, had none of it been forgotten.
+    fastest_ever: Duration,
     last_cut: Duration,
     last_growth: Duration,
     /// The first of the latest series of latencies that have suggested a queue.
@@ -89,6 +91,7 @@ impl Window {
             awaits_success: true,
             fastest: took,
             fastest_at: now,
+            fastest_ever: took,
             last_cut: now,
             last_growth: now,
             first_queued: None,
@@ -136,6 +139,11 @@ impl Window {
             // Later deliveries have overtaken this one, so it was not stuck in a queue.
             self.size += u32::from(self.size <= in_flight + 1);
         } else if seen.signal == Signal::TimedOut && seen.started() >= self.last_cut {
+            // Growth has led to timeouts, so the higher latency was a standing queue after all.
+            if seen.started() < self.last_growth + self.timeout {
+                self.fastest = self.fastest_ever;
+            }
+
             // The deliveries that are in flight will report the same overload.
             self.size = self.size.div_ceil(2).max(Window::size_min(seen));
             self.timeout = seen.took;
@@ -150,6 +158,7 @@ impl Window {
         let forgotten = age / LATENCY_MEMORY_TIMEOUTS;
         self.fastest = seen.took.min(self.fastest + forgotten);
         self.fastest_at = seen.now;
+        self.fastest_ever = self.fastest_ever.min(seen.took);
 
         // The size doubles once more before its effect shows, so stop at an eighth.
         let is_queueing = seen.took - self.fastest > self.timeout.saturating_sub(self.fastest) / 8;
