@@ -18,6 +18,8 @@ const UNAVAILABLE_TOLERATED: u32 = 110;
 const TOLERATED_WEIGHT: f64 = 0.25;
 /// The weighted excess of errors that chance does not explain.
 const ERRORS_EXCESS: f64 = 12.0;
+/// What is left of that excess after a few lucky successes.
+const ERRORS_EXCESS_LASTING: f64 = 9.0;
 /// It takes this many successes in a row, each after a failure of the others, to leave their limit.
 const RECOVERY_SUCCESSES: u32 = 4;
 /// Signs of overload are forgotten after this long without another.
@@ -130,6 +132,11 @@ impl Evidence {
         if seen.standing.kind.is_retry() && class == Class::Overloaded {
             self.retries_excess = (self.retries_excess - 1.0).max(0.0);
         }
+    }
+
+    /// Returns whether over 80 % of the latest attempts of new members have failed with errors.
+    pub fn do_new_members_mostly_fail(&self) -> bool {
+        self.by_class[Class::New as usize].errors_excess >= ERRORS_EXCESS_LASTING
     }
 
     /// Returns whether over 80 % of the retries fail, if the `overtaken` deliveries succeed.

@@ -11,6 +11,7 @@ use super::pace::Pace;
 use super::window::{Baseline, Window};
 use super::{Admission, Observation, Standing, Ticket};
 use crate::bugs::{self, Bug};
+use crate::executor::flow::key::AttemptKind;
 use crate::executor::flow::recent::Recent;
 use crate::executor::flow::target_feedback::Signal;
 
@@ -314,6 +315,11 @@ impl Throttle {
         };
         limit.coverage.record(seen.signal);
 
+        // First attempts that are not held already show what would happen to the retries.
+        if !limit.coverage.includes(AttemptKind::First) && evidence.do_new_members_mostly_fail() {
+            return;
+        }
+
         let is_slow = matches!(&limit.kind, LimitKind::Rate(pace) if pace.rate() < LOW_RATE);
         if is_slow && limit.coverage.holds_in_vain() && seen.now >= self.next_reduction {
             self.next_reduction = seen.now + RELEASE_INTERVAL;
@@ -448,7 +454,10 @@ impl Throttle {
             || bugs::on(Bug::RetriesThrottleFirstAttempts)
         {
             limit.coverage.add_all();
-        } else if seen.signal != Signal::Unavailable || evidence.do_retries_mostly_fail(overtaken) {
+        } else if seen.signal != Signal::Unavailable
+            || evidence.do_retries_mostly_fail(overtaken)
+            || evidence.do_new_members_mostly_fail()
+        {
             limit.coverage.add_retries();
         }
 
