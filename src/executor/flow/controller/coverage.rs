@@ -13,7 +13,7 @@ use crate::executor::flow::target_feedback::Signal;
 /// The number of recent results that show whether a throttle helps.
 const SAMPLE_SIZE: u32 = u16::BITS;
 /// With this many successes among them, the receiver is neither down nor relieved.
-const MIXED_SUCCESSES: RangeInclusive<u32> = 5..=10;
+const MIXED_SUCCESSES: RangeInclusive<u32> = 4..=10;
 
 /// Last retries are always covered.
 #[derive(Debug, Default)]

@@ -24,8 +24,10 @@ const END_AFTER: Duration = Duration::from_secs(30);
 /// The same for a concurrency limit without a success since its last timeout, while its backlog waits at
 /// another gate. The backlog would flood the receiver when that opens.
 const UNANSWERED_END_AFTER: Duration = Duration::from_secs(600);
-/// Attempts are released from a limit at most this often, because a mistake costs a burst of requests.
+/// A class is released from a limit at most this often, because a mistake costs a burst of requests.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(120);
+/// The first release of the tasks with attempts to spare may come too early, so it is repeated sooner.
+const SECOND_RELEASE_AFTER: Duration = Duration::from_secs(30);
 /// Errors that go on below this many requests a second are probably not caused by load.
 const LOW_RATE: f64 = 10.0;
 /// The period over which the rate before a limit is measured.
@@ -59,7 +61,7 @@ pub(in crate::executor::flow) struct Throttle {
     forgotten_at: Option<Duration>,
     next_release: [Duration; 3],
     /// When the coverage of a limit may next be reduced.
-    next_reduction: Duration,
+    next_reduction: Option<Duration>,
 }
 
 #[derive(Debug)]
@@ -321,8 +323,17 @@ impl Throttle {
         }
 
         let is_slow = matches!(&limit.kind, LimitKind::Rate(pace) if pace.rate() < LOW_RATE);
-        if is_slow && limit.coverage.holds_in_vain() && seen.now >= self.next_reduction {
-            self.next_reduction = seen.now + RELEASE_INTERVAL;
+        if is_slow && limit.coverage.holds_in_vain() && Some(seen.now) >= self.next_reduction {
+            let is_repeated = self
+                .next_reduction
+                .is_some_and(|due| seen.now < due + RELEASE_INTERVAL);
+            let interval = if is_repeated {
+                RELEASE_INTERVAL
+            } else {
+                SECOND_RELEASE_AFTER
+            };
+            self.next_reduction = Some(seen.now + interval);
+
             limit.coverage.keep_last_attempts();
             evidence.renew_tolerance();
         }
