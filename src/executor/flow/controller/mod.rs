@@ -1,5 +1,5 @@
 //! The controller that every scope has: it learns from deliveries whether the scope is down
-//! (`breaker.rs`) or overloaded (`throttle.rs`).
+//! (`breaker.rs`) or overloaded (`throttle/`).
 //!
 //! A scope's *members* are the scopes directly inside it, and those of the narrowest are tasks. A
 //! controller judges each delivery by its member's [`Standing`]. It holds the members that have been

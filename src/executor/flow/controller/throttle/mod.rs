@@ -3,35 +3,28 @@
 //! A receiver that turns requests away limits their rate (`pace.rs`). One that queues them until they
 //! time out needs a limit on their number (`window.rs`), since any excess rate makes its queue grow.
 
+mod judgement;
+mod release_schedule;
+
 use std::time::Duration;
 
+use self::release_schedule::ReleaseSchedule;
 use super::coverage::Coverage;
-use super::evidence::{Class, Evidence, MEMBER_EXCESS, MEMORY, Tally};
+use super::evidence::{Class, Evidence, MEMORY};
 use super::pace::Pace;
 use super::window::{Baseline, Window};
 use super::{Admission, Observation, Standing, Ticket};
 use crate::bugs::{self, Bug};
-use crate::executor::flow::key::AttemptKind;
 use crate::executor::flow::recent::Recent;
 use crate::executor::flow::target_feedback::Signal;
 
 /// A limit starts when signs of overload outnumber successes by this many.
 const START_EXCESS: u32 = 20;
-/// Rejected first attempts must also outnumber the successful ones of about this many seconds.
-const CREDIT_SECONDS: u32 = 15;
 /// A limit ends when no delivery has reached it for this long, nor for twice the timeout that caused it.
 const END_AFTER: Duration = Duration::from_secs(30);
 /// The same for a concurrency limit without a success since its last timeout, while its backlog waits at
 /// another gate. The backlog would flood the receiver when that opens.
 const UNANSWERED_END_AFTER: Duration = Duration::from_secs(600);
-/// A class is released from a limit at most this often, because a mistake costs a burst of requests.
-const RELEASE_INTERVAL: Duration = Duration::from_secs(120);
-/// The first release of the tasks with attempts to spare may come too early, so it is repeated sooner.
-const SECOND_RELEASE_AFTER: Duration = Duration::from_secs(30);
-/// Errors that go on below this many requests a second are probably not caused by load.
-const LOW_RATE: f64 = 10.0;
-/// The period over which the rate before a limit is measured.
-const STEADY_PERIOD: Duration = Duration::from_secs(10);
 const SECOND: Duration = Duration::from_secs(1);
 
 /// What a throttle allows at the moment.
@@ -59,9 +52,7 @@ pub(in crate::executor::flow) struct Throttle {
     /// The number of deliveries that have ended, which wraps around.
     ended: u32,
     forgotten_at: Option<Duration>,
-    next_release: [Duration; 3],
-    /// When the coverage of a limit may next be reduced.
-    next_reduction: Option<Duration>,
+    releases: ReleaseSchedule,
 }
 
 #[derive(Debug)]
@@ -307,174 +298,6 @@ impl Throttle {
         }
         if was_limited {
             self.release_if_useless(seen);
-        }
-    }
-
-    /// Releases the tasks with attempts to spare if even a low rate does not end the errors.
-    fn release_if_useless(&mut self, seen: &Observation) {
-        let (Some(limit), Some(evidence)) = (&mut self.limit, &mut self.evidence) else {
-            return;
-        };
-        limit.coverage.record(seen.signal);
-
-        // First attempts that are not held already show what would happen to the retries.
-        if !limit.coverage.includes(AttemptKind::First) && evidence.do_new_members_mostly_fail() {
-            return;
-        }
-
-        let is_slow = matches!(&limit.kind, LimitKind::Rate(pace) if pace.rate() < LOW_RATE);
-        if is_slow && limit.coverage.holds_in_vain() && Some(seen.now) >= self.next_reduction {
-            let is_repeated = self
-                .next_reduction
-                .is_some_and(|due| seen.now < due + RELEASE_INTERVAL);
-            let interval = if is_repeated {
-                RELEASE_INTERVAL
-            } else {
-                SECOND_RELEASE_AFTER
-            };
-            self.next_reduction = Some(seen.now + interval);
-
-            limit.coverage.keep_last_attempts();
-            evidence.renew_tolerance();
-        }
-    }
-
-    fn on_success(&mut self, was_limited: bool, seen: &Observation) {
-        self.successes.increment(SECOND, seen.now);
-        self.steady_successes.increment(STEADY_PERIOD, seen.now);
-        let class = self.class_of(seen.standing, seen.now);
-        let excess = self
-            .evidence
-            .as_ref()
-            .map_or(0, |evidence| evidence.by_class[class as usize].excess);
-        let earns_credit =
-            seen.standing.is_task && class == Class::New && excess == 0 && !was_limited;
-        self.credit = self.credit.saturating_add(earns_credit.into());
-
-        let others_overloaded_at = self.mostly_overloaded_at();
-        let Some(evidence) = &mut self.evidence else {
-            return;
-        };
-
-        evidence.add_success(class, seen);
-        let tally = &mut evidence.by_class[class as usize];
-        if !bugs::on(Bug::MinorityThrottles) {
-            tally.excess = tally
-                .excess
-                .saturating_sub(1)
-                .min(START_EXCESS + self.in_flight);
-        }
-        if class == Class::Overloaded {
-            if !seen.standing.kind.is_retry() {
-                evidence.first_attempts_excess =
-                    (evidence.first_attempts_excess - 1.0).clamp(0.0, START_EXCESS.into());
-            }
-
-            // Beside this success, those of the other classes prove nothing.
-            for tally in &mut evidence.by_class {
-                tally.recovery.successes = 0;
-            }
-            return;
-        }
-
-        let mut may_release = |class: Class| {
-            let next = &mut self.next_release[class as usize];
-            let is_due = seen.now >= *next && !bugs::on(Bug::FirstAttemptsStayThrottled);
-            if is_due {
-                *next = seen.now + RELEASE_INTERVAL;
-            }
-            is_due
-        };
-
-        if let Some(limit) = &mut self.limit
-            && limit.covers_class[class as usize]
-        {
-            if tally.recovery.on_success(others_overloaded_at, seen.now) && may_release(class) {
-                limit.covers_class[class as usize] = false;
-                *tally = Tally::default();
-            }
-        } else if seen.standing.is_task && !was_limited && tally.excess < MEMBER_EXCESS {
-            // If first attempts succeed while retries fail, the fault lies with those tasks.
-            self.limit
-                .take_if(|_| others_overloaded_at.is_some() && may_release(Class::Overloaded));
-            if self.limit.is_none() {
-                evidence.by_class[Class::Overloaded as usize].excess = 0;
-            }
-        }
-    }
-
-    /// `overtaken` deliveries have started before this one, and are still in flight.
-    fn on_overload(&mut self, seen: &Observation, overtaken: u32) {
-        let now = seen.now;
-        let class = self.class_of(seen.standing, now);
-        let is_timeout = seen.signal == Signal::TimedOut;
-
-        self.credit = self
-            .credit
-            .min(CREDIT_SECONDS * self.successes.max(SECOND, now));
-        if self.credit > 0
-            && class == Class::New
-            && !is_timeout
-            && !bugs::on(Bug::EarlierSuccessesIgnored)
-        {
-            self.credit -= 1;
-            return;
-        }
-
-        // Rejections return before successes do, so the overtaken deliveries count as successes,
-        // unless the class has only just been given the benefit of the doubt.
-        let was_released = now < self.next_release[class as usize];
-        let presumed_successes = if is_timeout || was_released {
-            0
-        } else if bugs::on(Bug::LaterRequestsCountAsSuccesses) {
-            self.in_flight
-        } else {
-            overtaken
-        };
-        let needed = START_EXCESS + presumed_successes;
-
-        let evidence = self.evidence.get_or_insert_default();
-        let excess = evidence.add(class, seen, overtaken);
-        if excess < Some(needed) || bugs::on(Bug::OverloadIgnored) {
-            return;
-        }
-
-        let limit = self.limit.get_or_insert_with(|| {
-            let kind = if is_timeout {
-                LimitKind::Concurrency(Window::new(seen, self.baseline))
-            } else {
-                LimitKind::Rate(Pace::new(self.successes.max(SECOND, now), seen))
-            };
-            let earlier_successes = self.steady_successes.max(STEADY_PERIOD, now);
-            Box::new(Limit {
-                kind,
-                covers_class: [false; 3],
-                coverage: Coverage::default(),
-                since: now,
-                last_reached: now,
-                earlier_rate: Some(f64::from(earlier_successes) / STEADY_PERIOD.as_secs_f64()),
-            })
-        });
-        limit.covers_class[class as usize] = true;
-        limit.covers_class[Class::Overloaded as usize] = true;
-
-        // A member can seem overloaded by chance, so failing retries are no reason to hold its first attempts.
-        if matches!(limit.kind, LimitKind::Concurrency(_))
-            || class != Class::Overloaded
-            || evidence.first_attempts_excess >= f64::from(START_EXCESS)
-            || bugs::on(Bug::RetriesThrottleFirstAttempts)
-        {
-            limit.coverage.add_all();
-        } else if seen.signal != Signal::Unavailable
-            || evidence.do_retries_mostly_fail(overtaken)
-            || evidence.do_new_members_mostly_fail()
-        {
-            limit.coverage.add_retries();
-        }
-
-        // If the receiver has changed its way of failing, this limit must end to make way for another.
-        if is_timeout == matches!(limit.kind, LimitKind::Concurrency(_)) {
-            limit.last_reached = now;
         }
     }
 }

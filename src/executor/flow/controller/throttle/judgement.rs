@@ -1,0 +1,176 @@
+//! Decides from the results of deliveries when a limit starts, and whom it covers.
+
+use std::time::Duration;
+
+use super::{Limit, LimitKind, SECOND, START_EXCESS, Throttle};
+use crate::bugs::{self, Bug};
+use crate::executor::flow::controller::Observation;
+use crate::executor::flow::controller::coverage::Coverage;
+use crate::executor::flow::controller::evidence::{Class, MEMBER_EXCESS, Tally};
+use crate::executor::flow::controller::pace::Pace;
+use crate::executor::flow::controller::window::Window;
+use crate::executor::flow::key::AttemptKind;
+use crate::executor::flow::target_feedback::Signal;
+
+/// Rejected first attempts must also outnumber the successful ones of about this many seconds.
+const CREDIT_SECONDS: u32 = 15;
+/// Errors that go on below this many requests a second are probably not caused by load.
+const LOW_RATE: f64 = 10.0;
+/// The period over which the rate before a limit is measured.
+const STEADY_PERIOD: Duration = Duration::from_secs(10);
+
+impl Throttle {
+    /// Releases the tasks with attempts to spare if even a low rate does not end the errors.
+    pub(super) fn release_if_useless(&mut self, seen: &Observation) {
+        let (Some(limit), Some(evidence)) = (&mut self.limit, &mut self.evidence) else {
+            return;
+        };
+        limit.coverage.record(seen.signal);
+
+        // First attempts that are not held already show what would happen to the retries.
+        if !limit.coverage.includes(AttemptKind::First) && evidence.do_new_members_mostly_fail() {
+            return;
+        }
+
+        let is_slow = matches!(&limit.kind, LimitKind::Rate(pace) if pace.rate() < LOW_RATE);
+        if is_slow && limit.coverage.holds_in_vain() && self.releases.try_reduce_coverage(seen.now)
+        {
+            limit.coverage.keep_last_attempts();
+            evidence.renew_tolerance();
+        }
+    }
+
+    pub(super) fn on_success(&mut self, was_limited: bool, seen: &Observation) {
+        self.successes.increment(SECOND, seen.now);
+        self.steady_successes.increment(STEADY_PERIOD, seen.now);
+        let class = self.class_of(seen.standing, seen.now);
+        let excess = self
+            .evidence
+            .as_ref()
+            .map_or(0, |evidence| evidence.by_class[class as usize].excess);
+        let earns_credit =
+            seen.standing.is_task && class == Class::New && excess == 0 && !was_limited;
+        self.credit = self.credit.saturating_add(earns_credit.into());
+
+        let others_overloaded_at = self.mostly_overloaded_at();
+        let Some(evidence) = &mut self.evidence else {
+            return;
+        };
+
+        evidence.add_success(class, seen);
+        let tally = &mut evidence.by_class[class as usize];
+        if !bugs::on(Bug::MinorityThrottles) {
+            tally.excess = tally
+                .excess
+                .saturating_sub(1)
+                .min(START_EXCESS + self.in_flight);
+        }
+        if class == Class::Overloaded {
+            if !seen.standing.kind.is_retry() {
+                evidence.first_attempts_excess =
+                    (evidence.first_attempts_excess - 1.0).clamp(0.0, START_EXCESS.into());
+            }
+
+            // Beside this success, those of the other classes prove nothing.
+            for tally in &mut evidence.by_class {
+                tally.recovery.successes = 0;
+            }
+            return;
+        }
+
+        let mut may_release = |class: Class| {
+            !bugs::on(Bug::FirstAttemptsStayThrottled) && self.releases.try_release(class, seen.now)
+        };
+
+        if let Some(limit) = &mut self.limit
+            && limit.covers_class[class as usize]
+        {
+            if tally.recovery.on_success(others_overloaded_at, seen.now) && may_release(class) {
+                limit.covers_class[class as usize] = false;
+                *tally = Tally::default();
+            }
+        } else if seen.standing.is_task && !was_limited && tally.excess < MEMBER_EXCESS {
+            // If first attempts succeed while retries fail, the fault lies with those tasks.
+            self.limit
+                .take_if(|_| others_overloaded_at.is_some() && may_release(Class::Overloaded));
+            if self.limit.is_none() {
+                evidence.by_class[Class::Overloaded as usize].excess = 0;
+            }
+        }
+    }
+
+    /// `overtaken` deliveries have started before this one, and are still in flight.
+    pub(super) fn on_overload(&mut self, seen: &Observation, overtaken: u32) {
+        let now = seen.now;
+        let class = self.class_of(seen.standing, now);
+        let is_timeout = seen.signal == Signal::TimedOut;
+
+        self.credit = self
+            .credit
+            .min(CREDIT_SECONDS * self.successes.max(SECOND, now));
+        if self.credit > 0
+            && class == Class::New
+            && !is_timeout
+            && !bugs::on(Bug::EarlierSuccessesIgnored)
+        {
+            self.credit -= 1;
+            return;
+        }
+
+        // Rejections return before successes do, so the overtaken deliveries count as successes,
+        // unless the class has only just been given the benefit of the doubt.
+        let was_released = self.releases.was_released(class, now);
+        let presumed_successes = if is_timeout || was_released {
+            0
+        } else if bugs::on(Bug::LaterRequestsCountAsSuccesses) {
+            self.in_flight
+        } else {
+            overtaken
+        };
+        let needed = START_EXCESS + presumed_successes;
+
+        let evidence = self.evidence.get_or_insert_default();
+        let excess = evidence.add(class, seen, overtaken);
+        if excess < Some(needed) || bugs::on(Bug::OverloadIgnored) {
+            return;
+        }
+
+        let limit = self.limit.get_or_insert_with(|| {
+            let kind = if is_timeout {
+                LimitKind::Concurrency(Window::new(seen, self.baseline))
+            } else {
+                LimitKind::Rate(Pace::new(self.successes.max(SECOND, now), seen))
+            };
+            let earlier_successes = self.steady_successes.max(STEADY_PERIOD, now);
+            Box::new(Limit {
+                kind,
+                covers_class: [false; 3],
+                coverage: Coverage::default(),
+                since: now,
+                last_reached: now,
+                earlier_rate: Some(f64::from(earlier_successes) / STEADY_PERIOD.as_secs_f64()),
+            })
+        });
+        limit.covers_class[class as usize] = true;
+        limit.covers_class[Class::Overloaded as usize] = true;
+
+        // A member can seem overloaded by chance, so failing retries are no reason to hold its first attempts.
+        if matches!(limit.kind, LimitKind::Concurrency(_))
+            || class != Class::Overloaded
+            || evidence.first_attempts_excess >= f64::from(START_EXCESS)
+            || bugs::on(Bug::RetriesThrottleFirstAttempts)
+        {
+            limit.coverage.add_all();
+        } else if seen.signal != Signal::Unavailable
+            || evidence.do_retries_mostly_fail(overtaken)
+            || evidence.do_new_members_mostly_fail()
+        {
+            limit.coverage.add_retries();
+        }
+
+        // If the receiver has changed its way of failing, this limit must end to make way for another.
+        if is_timeout == matches!(limit.kind, LimitKind::Concurrency(_)) {
+            limit.last_reached = now;
+        }
+    }
+}
