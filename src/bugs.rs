@@ -360,6 +360,10 @@ bugs! {
     LastRetriesProbeOften = "last-retries-probe-often",
     /// Seeded bug: after a restart or failover, the last retries that an outage had held all start at once.
     InheritedRetriesRush = "inherited-retries-rush",
+    /// Seeded bug: each path of an unreachable origin spends its own inherited last retries on probes.
+    TakeoverProbesNotShared = "takeover-probes-not-shared",
+    /// Seeded bug: the latency of a standing queue is still taken for normal after it has caused timeouts.
+    StandingQueueAccepted = "standing-queue-accepted",
     /// Seeded bug: a concurrency limit keeps growing although the latency grows with it.
     QueueTakenForSlowTasks = "queue-taken-for-slow-tasks",
     /// Seeded bug: after a receiver has hung, its concurrency grows from one again.

@@ -201,6 +201,8 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::LongJobsFillConnections
         | Bug::LastRetriesProbeOften
         | Bug::InheritedRetriesRush
+        | Bug::TakeoverProbesNotShared
+        | Bug::StandingQueueAccepted
         | Bug::QueueTakenForSlowTasks
         | Bug::RefusalUnnoticed => &[Isolation],
         Bug::RemoteAttemptWithoutEpoch => &[Tests("executor::tests::remote_attempts"), SIMULATED],

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use super::Admission;
+use crate::bugs::{self, Bug};
 use crate::executor::flow::target_feedback::Signal;
 
 /// The bounds of the time between two inherited last retries. Within them, it doubles each time.
@@ -80,7 +81,7 @@ impl Takeover {
 
         let is_failure = match signal {
             Signal::Success | Signal::Inconclusive => false,
-            Signal::Unreachable => true,
+            Signal::Unreachable if !bugs::on(Bug::TakeoverProbesNotShared) => true,
             _ => is_narrowest,
         };
         match self {

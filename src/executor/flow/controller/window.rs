@@ -140,7 +140,9 @@ impl Window {
             self.size += u32::from(self.size <= in_flight + 1);
         } else if seen.signal == Signal::TimedOut && seen.started() >= self.last_cut {
             // Growth has led to timeouts, so the higher latency was a standing queue after all.
-            if seen.started() < self.last_growth + self.timeout {
+            if seen.started() < self.last_growth + self.timeout
+                && !bugs::on(Bug::StandingQueueAccepted)
+            {
                 self.fastest = self.fastest_ever;
             }
 
