@@ -78,6 +78,16 @@ fn overloaded_receiver_works_at_its_capacity() {
     check_seeds(10, protection::check_overload);
 }
 
+/// These seeds reach a mistaken release and a standing queue, which are too rare for a short run.
+#[test]
+fn rare_overloads_are_handled() {
+    for seed in [315, 541] {
+        if let Err(breach) = protection::check_overload(&mut Case::new(seed, false)) {
+            panic!("seed {seed}: {breach}");
+        }
+    }
+}
+
 #[test]
 fn throttle_ends_if_it_does_not_help() {
     check_seeds(5, protection::check_random_rejections);

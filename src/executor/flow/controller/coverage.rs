@@ -14,6 +14,10 @@ use crate::executor::flow::target_feedback::Signal;
 const SAMPLE_SIZE: u32 = u16::BITS;
 /// With this many successes among them, the receiver is neither down nor relieved.
 const MIXED_SUCCESSES: RangeInclusive<u32> = 4..=10;
+/// With this many, the throttle has helped. It is then trusted for the next few samples, in which a
+/// rate that swings around the receiver's limit would sooner or later look mixed.
+const RELIEVED_SUCCESSES: u32 = 13;
+const TRUSTED_RESULTS: u32 = 4 * SAMPLE_SIZE;
 
 /// Last retries are always covered.
 #[derive(Debug, Default)]
@@ -24,6 +28,8 @@ pub(super) struct Coverage {
     /// One bit for each recent result of a held attempt, which is set for a success.
     results: u16,
     result_count: u32,
+    /// For how many more results the throttle is trusted.
+    trusted_for: u32,
 }
 
 impl Coverage {
@@ -51,6 +57,14 @@ impl Coverage {
         if matches!(signal, Signal::Success | Signal::Unavailable) {
             self.results = (self.results << 1) | u16::from(signal == Signal::Success);
             self.result_count = SAMPLE_SIZE.min(self.result_count + 1);
+
+            let has_helped = self.results.count_ones() >= RELIEVED_SUCCESSES
+                && !bugs::on(Bug::HelpfulThrottleReleased);
+            self.trusted_for = if has_helped {
+                TRUSTED_RESULTS
+            } else {
+                self.trusted_for.saturating_sub(1)
+            };
         } else if signal.is_overload() {
             self.result_count = 0;
         }
@@ -60,6 +74,7 @@ impl Coverage {
     pub fn holds_in_vain(&self) -> bool {
         self.retries
             && self.result_count == SAMPLE_SIZE
+            && self.trusted_for == 0
             && MIXED_SUCCESSES.contains(&self.results.count_ones())
             && !bugs::on(Bug::PartialRecoveryIgnored)
     }
