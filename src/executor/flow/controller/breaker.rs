@@ -208,7 +208,7 @@ impl Breaker {
         now: Duration,
     ) -> Option<Admission> {
         if standing.kind == AttemptKind::LastRetry && self.is_taking_over() {
-            return self.takeover.admission(now);
+            return self.takeover.admission(standing.is_task, now);
         }
 
         // Probes that hang must not keep out those that are likely to succeed.

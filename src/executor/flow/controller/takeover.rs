@@ -13,6 +13,8 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(15);
 /// Probes without a response may be long jobs, so their rate doubles every second, for this long.
 const RAMP_UP: Duration = Duration::from_secs(6);
+/// A probe that has not been refused by then has probably connected, so other paths stop waiting for it.
+const REFUSED_WITHIN: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::executor::flow) enum Takeover {
@@ -23,6 +25,8 @@ pub(in crate::executor::flow) enum Takeover {
         since: Duration,
         next: Duration,
         has_failed: bool,
+        /// The start of the first probe since the last failure.
+        unanswered_since: Option<Duration>,
     },
     Over,
 }
@@ -33,15 +37,21 @@ impl Takeover {
     }
 
     /// Returns when a last retry may start, or `None` if they are not held.
-    pub fn admission(&self, now: Duration) -> Option<Admission> {
+    pub fn admission(&self, is_narrowest: bool, now: Duration) -> Option<Admission> {
         let Takeover::Probing {
             since,
             next,
             has_failed,
+            unanswered_since,
         } = *self
         else {
             return None;
         };
+
+        if !is_narrowest && let Some(started) = unanswered_since {
+            let until = started + REFUSED_WITHIN;
+            return (now < until).then(|| Admission::from_time(until, now));
+        }
 
         (has_failed || now < since + RAMP_UP).then(|| Admission::from_time(next, now))
     }
@@ -53,12 +63,14 @@ impl Takeover {
                     since: now,
                     next: now + PAUSE_MIN,
                     has_failed: false,
+                    unanswered_since: Some(now),
                 };
             }
             Takeover::Probing {
                 since,
                 next,
                 has_failed,
+                unanswered_since,
             } => {
                 let age = now.saturating_sub(*since);
                 let pause = if *has_failed {
@@ -67,6 +79,7 @@ impl Takeover {
                     PAUSE_MIN / (1 << age.min(RAMP_UP).as_secs())
                 };
                 *next = now + pause;
+                unanswered_since.get_or_insert(now);
             }
             Takeover::Over => {}
         }
@@ -85,7 +98,14 @@ impl Takeover {
             _ => is_narrowest,
         };
         match self {
-            Takeover::Probing { has_failed, .. } if is_failure => *has_failed = true,
+            Takeover::Probing {
+                has_failed,
+                unanswered_since,
+                ..
+            } if is_failure => {
+                *has_failed = true;
+                *unanswered_since = None;
+            }
             _ => *self = Takeover::Over,
         }
     }

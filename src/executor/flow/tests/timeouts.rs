@@ -187,3 +187,27 @@ fn inherited_last_retries_do_not_wait_for_a_failing_path_of_their_origin() {
     flows.release_permit(&failing, permit, FAILURE, NOW);
     assert_eq!(seqs(&dequeue_all(&mut flows)), [100]);
 }
+
+#[test]
+fn inherited_last_retries_wait_half_a_second_for_a_long_job_of_another_path() {
+    for was_refused in [false, true] {
+        let mut flows = inherited_last_retries();
+        if was_refused {
+            let (key, _, permit) = flows.dequeue(NOW.1).unwrap();
+            flows.release_permit(&key, permit, super::gates::UNREACHABLE, NOW);
+        }
+        let started = NOW.1 + Duration::from_secs(10);
+        let _long_job = flows.dequeue(started).unwrap();
+
+        let other = FlowKey::new("mail".into(), ("t".into(), 1), None, AttemptKind::LastRetry);
+        assert!(flows.push(&other, reference(100)));
+        assert!(
+            flows
+                .dequeue(started + Duration::from_millis(499))
+                .is_none()
+        );
+
+        let (key, ..) = flows.dequeue(started + Duration::from_millis(500)).unwrap();
+        assert_eq!(key.app, other.app);
+    }
+}
