@@ -65,8 +65,8 @@ pub(super) struct Window {
     /// The latency without a queue, and when it was seen.
     fastest: Duration,
     fastest_at: Duration,
-    /// The same latency, had none of it been forgotten.
-    fastest_ever: Duration,
+    /// The same latency, had none of it been forgotten while other deliveries were in flight.
+    fastest_proven: Duration,
     last_cut: Duration,
     last_growth: Duration,
     /// The first of the latest series of latencies that have suggested a queue.
@@ -91,7 +91,7 @@ impl Window {
             awaits_success: true,
             fastest: took,
             fastest_at: now,
-            fastest_ever: took,
+            fastest_proven: took,
             last_cut: now,
             last_growth: now,
             first_queued: None,
@@ -143,7 +143,7 @@ impl Window {
             if seen.started() < self.last_growth + self.timeout
                 && !bugs::on(Bug::StandingQueueAccepted)
             {
-                self.fastest = self.fastest_ever;
+                self.fastest = self.fastest_proven;
             }
 
             // The deliveries that are in flight will report the same overload.
@@ -160,7 +160,11 @@ impl Window {
         let forgotten = age / LATENCY_MEMORY_TIMEOUTS;
         self.fastest = seen.took.min(self.fastest + forgotten);
         self.fastest_at = seen.now;
-        self.fastest_ever = self.fastest_ever.min(seen.took);
+
+        // A delivery that runs alone has not queued behind any of this node's.
+        if in_flight == 0 || seen.took < self.fastest_proven {
+            self.fastest_proven = self.fastest;
+        }
 
         // The size doubles once more before its effect shows, so stop at an eighth.
         let is_queueing = seen.took - self.fastest > self.timeout.saturating_sub(self.fastest) / 8;
