@@ -364,6 +364,8 @@ bugs! {
     TakeoverProbesNotShared = "takeover-probes-not-shared",
     /// Seeded bug: the latency of a standing queue is still taken for normal after it has caused timeouts.
     StandingQueueAccepted = "standing-queue-accepted",
+    /// Seeded bug: one burst of failed first attempts keeps their retries throttled.
+    BriefErrorsRemembered = "brief-errors-remembered",
     /// Seeded bug: a throttle that has nearly ended the errors releases its tasks when a few return.
     HelpfulThrottleReleased = "helpful-throttle-released",
     /// Seeded bug: a concurrency limit keeps growing although the latency grows with it.

@@ -78,14 +78,19 @@ fn overloaded_receiver_works_at_its_capacity() {
     check_seeds(10, protection::check_overload);
 }
 
-/// These seeds reach a mistaken release and a standing queue, which are too rare for a short run.
+/// These seeds reach mistaken releases and a standing queue, which are too rare for a short run.
 #[test]
 fn rare_overloads_are_handled() {
-    for seed in [315, 541] {
+    for seed in [315, 541, 751] {
         if let Err(breach) = protection::check_overload(&mut Case::new(seed, false)) {
             panic!("seed {seed}: {breach}");
         }
     }
+}
+
+#[test]
+fn brief_spike_does_not_hold_the_retries_of_a_batch() {
+    check_seeds(4, random_errors::check_batch_after_spike);
 }
 
 #[test]

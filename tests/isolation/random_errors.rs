@@ -52,6 +52,43 @@ pub fn check_partial_recovery(case: &mut Case) -> Verdict {
     Ok(())
 }
 
+/// Fails nearly all first attempts of a batch, and fewer of its retries. No new task follows.
+pub fn check_batch_after_spike(case: &mut Case) -> Verdict {
+    let mut stream = Stream::healthy(SECOND..SECOND + 100);
+    (stream.interval, stream.batch) = (2, 2);
+    stream.latency = Latency::Fixed(case.pick(&[2, 5]));
+    stream.fault = Some(Fault {
+        failure: Failure::Status(case.pick(&[502, 503])),
+        affects: Affected::RequestsAfterSpike {
+            peak: 93,
+            until: SECOND + 300,
+            percent: case.pick(&[60, 66]),
+        },
+        period: 0..u64::MAX,
+    });
+    let workload = Workload {
+        nodes: 1,
+        streams: vec![stream],
+        endpoint: None,
+        duration: 10 * SECOND,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let waiting = tasks
+        .iter()
+        .filter(|task| matches!(task.requests.as_slice(), [first] if !first.succeeded))
+        .count();
+
+    // The spike may have opened the breaker, which rightly holds the retries until some succeed.
+    let retries = tasks.iter().flat_map(|task| task.requests.iter().skip(1));
+    let has_recovered = retries.filter(|retry| retry.succeeded).count() >= 3;
+    require!(
+        waiting == 0 || !has_recovered,
+        "{waiting} tasks have not been retried"
+    );
+    Ok(())
+}
+
 /// Fails some of the stream's requests, and returns the longest wait for a first or second attempt.
 fn longest_wait(case: &mut Case, mut stream: Stream, affects: Affected) -> u64 {
     let duration = stream.period.end;

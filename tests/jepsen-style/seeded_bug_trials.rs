@@ -203,6 +203,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::InheritedRetriesRush
         | Bug::TakeoverProbesNotShared
         | Bug::StandingQueueAccepted
+        | Bug::BriefErrorsRemembered
         | Bug::HelpfulThrottleReleased
         | Bug::QueueTakenForSlowTasks
         | Bug::RefusalUnnoticed => &[Isolation],

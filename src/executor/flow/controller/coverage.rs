@@ -5,6 +5,7 @@
 //! or if there are too many to be explained that way.
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use crate::bugs::{self, Bug};
 use crate::executor::flow::key::AttemptKind;
@@ -14,10 +15,10 @@ use crate::executor::flow::target_feedback::Signal;
 const SAMPLE_SIZE: u32 = u16::BITS;
 /// With this many successes among them, the receiver is neither down nor relieved.
 const MIXED_SUCCESSES: RangeInclusive<u32> = 4..=10;
-/// With this many, the throttle has helped. It is then trusted for the next few samples, in which a
-/// rate that swings around the receiver's limit would sooner or later look mixed.
+/// With this many, the throttle has helped. For a while, a release then takes more errors than successes,
+/// because a rate that swings around the receiver's limit would sooner or later look mixed.
 const RELIEVED_SUCCESSES: u32 = 13;
-const TRUSTED_RESULTS: u32 = 4 * SAMPLE_SIZE;
+const TRUSTED_FOR: Duration = Duration::from_secs(20);
 
 /// Last retries are always covered.
 #[derive(Debug, Default)]
@@ -28,8 +29,7 @@ pub(super) struct Coverage {
     /// One bit for each recent result of a held attempt, which is set for a success.
     results: u16,
     result_count: u32,
-    /// For how many more results the throttle is trusted.
-    trusted_for: u32,
+    trusted_until: Duration,
 }
 
 impl Coverage {
@@ -53,29 +53,30 @@ impl Coverage {
     }
 
     /// Records the result of a held attempt.
-    pub fn record(&mut self, signal: Signal) {
+    pub fn record(&mut self, signal: Signal, now: Duration) {
         if matches!(signal, Signal::Success | Signal::Unavailable) {
             self.results = (self.results << 1) | u16::from(signal == Signal::Success);
             self.result_count = SAMPLE_SIZE.min(self.result_count + 1);
 
             let has_helped = self.results.count_ones() >= RELIEVED_SUCCESSES
                 && !bugs::on(Bug::HelpfulThrottleReleased);
-            self.trusted_for = if has_helped {
-                TRUSTED_RESULTS
-            } else {
-                self.trusted_for.saturating_sub(1)
-            };
+            if has_helped {
+                self.trusted_until = now + TRUSTED_FOR;
+            }
         } else if signal.is_overload() {
             self.result_count = 0;
         }
     }
 
     /// Returns whether tasks with attempts to spare are held, although many fail all the same.
-    pub fn holds_in_vain(&self) -> bool {
+    pub fn holds_in_vain(&self, now: Duration) -> bool {
+        let successes = self.results.count_ones();
+        let is_trusted = now < self.trusted_until && successes >= SAMPLE_SIZE / 2;
+
         self.retries
             && self.result_count == SAMPLE_SIZE
-            && self.trusted_for == 0
-            && MIXED_SUCCESSES.contains(&self.results.count_ones())
+            && !is_trusted
+            && MIXED_SUCCESSES.contains(&successes)
             && !bugs::on(Bug::PartialRecoveryIgnored)
     }
 
@@ -85,5 +86,27 @@ impl Coverage {
             only_attempts: self.only_attempts,
             ..Coverage::default()
         };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the coverage of a throttle that has helped, and has then met `errors` in a row.
+    fn after_errors(errors: u32) -> Coverage {
+        let mut coverage = Coverage::default();
+        coverage.add_all();
+
+        (0..SAMPLE_SIZE).for_each(|_| coverage.record(Signal::Success, Duration::ZERO));
+        (0..errors).for_each(|_| coverage.record(Signal::Unavailable, Duration::ZERO));
+        coverage
+    }
+
+    #[test]
+    fn helpful_throttle_is_trusted_for_20_seconds_unless_most_requests_fail() {
+        assert!(!after_errors(8).holds_in_vain(Duration::from_secs(19)));
+        assert!(after_errors(8).holds_in_vain(Duration::from_secs(20)));
+        assert!(after_errors(9).holds_in_vain(Duration::ZERO));
     }
 }

@@ -1,5 +1,6 @@
 //! The signs of overload that a scope has seen, by the kind of member that met them.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use super::{Members, Observation};
@@ -20,6 +21,9 @@ const TOLERATED_WEIGHT: f64 = 0.25;
 const ERRORS_EXCESS: f64 = 12.0;
 /// What is left of that excess after a few lucky successes.
 const ERRORS_EXCESS_LASTING: f64 = 9.0;
+/// The errors of new members speak for the retries only if they outlast a spike, and only for a while.
+const SPIKE_MAX: Duration = Duration::from_secs(4);
+const NEW_ERRORS_BELIEVED_FOR: Duration = Duration::from_secs(120);
 /// It takes this many successes in a row, each after a failure of the others, to leave their limit.
 const RECOVERY_SUCCESSES: u32 = 4;
 /// Signs of overload are forgotten after this long without another.
@@ -72,6 +76,8 @@ pub(super) struct Evidence {
     pub first_attempts_excess: f64,
     /// The weighted excess of errors among retries.
     retries_excess: f64,
+    /// The period over which the new members have built up their excess of errors.
+    new_errors: Range<Duration>,
     members: Members,
     /// How often first attempts, or members that were not overloaded, have found the receiver unavailable.
     unavailable: Recent,
@@ -135,8 +141,12 @@ impl Evidence {
     }
 
     /// Returns whether over 80 % of the latest attempts of new members have failed with errors.
-    pub fn do_new_members_mostly_fail(&self) -> bool {
-        self.by_class[Class::New as usize].errors_excess >= ERRORS_EXCESS_LASTING
+    pub fn do_new_members_mostly_fail(&self, now: Duration) -> bool {
+        let Range { start, end } = self.new_errors;
+        let is_lasting = end >= start + SPIKE_MAX && now < end + NEW_ERRORS_BELIEVED_FOR;
+        let is_believed = is_lasting || bugs::on(Bug::BriefErrorsRemembered);
+
+        is_believed && self.by_class[Class::New as usize].errors_excess >= ERRORS_EXCESS_LASTING
     }
 
     /// Returns whether over 80 % of the retries fail, if the `overtaken` deliveries succeed.
@@ -161,6 +171,13 @@ impl Evidence {
         let needed = ERRORS_EXCESS + f64::from(overtaken);
         let excess = &mut self.by_class[class as usize].errors_excess;
         *excess = needed.min(*excess + TOLERATED_WEIGHT);
+
+        if class == Class::New {
+            if *excess <= TOLERATED_WEIGHT {
+                self.new_errors.start = seen.now;
+            }
+            self.new_errors.end = seen.now;
+        }
 
         // For a task with a single attempt, waiting is better than the risk.
         let is_severe = *excess >= needed

@@ -25,15 +25,19 @@ impl Throttle {
         let (Some(limit), Some(evidence)) = (&mut self.limit, &mut self.evidence) else {
             return;
         };
-        limit.coverage.record(seen.signal);
+        limit.coverage.record(seen.signal, seen.now);
 
         // First attempts that are not held already show what would happen to the retries.
-        if !limit.coverage.includes(AttemptKind::First) && evidence.do_new_members_mostly_fail() {
+        if !limit.coverage.includes(AttemptKind::First)
+            && evidence.do_new_members_mostly_fail(seen.now)
+        {
             return;
         }
 
         let is_slow = matches!(&limit.kind, LimitKind::Rate(pace) if pace.rate() < LOW_RATE);
-        if is_slow && limit.coverage.holds_in_vain() && self.releases.try_reduce_coverage(seen.now)
+        if is_slow
+            && limit.coverage.holds_in_vain(seen.now)
+            && self.releases.try_reduce_coverage(seen.now)
         {
             limit.coverage.keep_last_attempts();
             evidence.renew_tolerance();
@@ -163,7 +167,7 @@ impl Throttle {
             limit.coverage.add_all();
         } else if seen.signal != Signal::Unavailable
             || evidence.do_retries_mostly_fail(overtaken)
-            || evidence.do_new_members_mostly_fail()
+            || evidence.do_new_members_mostly_fail(seen.now)
         {
             limit.coverage.add_retries();
         }
