@@ -190,3 +190,24 @@ impl Evidence {
         !self.is_past_tolerance && !bugs::on(Bug::FewErrorsThrottle)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_of_new_members_are_believed_for_two_minutes_if_they_last_four_seconds() {
+        let is_believed = |lasted: u64, age: u64| {
+            let mut evidence = Evidence {
+                new_errors: Duration::ZERO..Duration::from_secs(lasted),
+                ..Evidence::default()
+            };
+            evidence.by_class[Class::New as usize].errors_excess = ERRORS_EXCESS;
+            evidence.do_new_members_mostly_fail(Duration::from_secs(lasted + age))
+        };
+
+        assert!(!is_believed(3, 0));
+        assert!(is_believed(4, 119));
+        assert!(!is_believed(4, 120));
+    }
+}
