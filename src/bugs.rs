@@ -362,6 +362,14 @@ bugs! {
     InheritedRetriesRush = "inherited-retries-rush",
     /// Seeded bug: each path of an unreachable origin spends its own inherited last retries on probes.
     TakeoverProbesNotShared = "takeover-probes-not-shared",
+    /// Seeded bug: the inherited last retries of other paths wait for a probe that has connected.
+    TakeoverProbeHoldsOrigin = "takeover-probe-holds-origin",
+    /// Seeded bug: after one failed probe, inherited long jobs start one by one until one of them ends.
+    LongProbesStaySpaced = "long-probes-stay-spaced",
+    /// Seeded bug: inherited last retries probe an origin that has just refused another attempt.
+    OnlyLastRetriesProbeTakeover = "only-last-retries-probe-takeover",
+    /// Seeded bug: one quick response stalls a concurrency limit whose tasks need over half their timeout.
+    FlatLatencyTakenForQueue = "flat-latency-taken-for-queue",
     /// Seeded bug: the latency of a standing queue is still taken for normal after it has caused timeouts.
     StandingQueueAccepted = "standing-queue-accepted",
     /// Seeded bug: one burst of failed first attempts keeps their retries throttled.

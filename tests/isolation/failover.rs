@@ -49,3 +49,92 @@ pub fn check_inherited_last_retries(case: &mut Case) -> Verdict {
     require!(waiting == 0, "{waiting} tasks still wait after the outage");
     Ok(())
 }
+
+/// Returns tasks with two attempts whose receiver refuses connections until `recovery`.
+fn refused_until(recovery: u64) -> Stream {
+    Stream {
+        batch: 100,
+        attempts: 2,
+        fault: Some(Fault {
+            failure: Failure::Unreachable,
+            affects: Affected::All,
+            period: 0..recovery,
+        }),
+        ..Stream::healthy(SECOND..2 * SECOND)
+    }
+}
+
+/// After the recovery, no probe ends for minutes, because each is a long job.
+pub fn check_inherited_long_jobs(case: &mut Case) -> Verdict {
+    let recovery = 90 * SECOND + case.below(30 * SECOND);
+    let jobs = Stream {
+        paths: 0..case.pick(&[1, 4]),
+        batch: case.pick(&[30, 40]),
+        timeout: 5 * MINUTE,
+        latency: Latency::Fixed(2 * MINUTE),
+        ..refused_until(recovery)
+    };
+    let paths = jobs.path_count() as usize;
+    let workload = Workload {
+        nodes: 1,
+        streams: vec![jobs],
+        endpoint: None,
+        duration: recovery + 35 * SECOND,
+    };
+    let tasks = case.run_with_failovers(&workload, &[MINUTE]).remove(0);
+
+    let spared = Vec::from_iter(tasks.iter().filter(|task| task.stage != Stage::Dead));
+    let requests = spared.iter().flat_map(|task| &task.requests);
+    let starts = Vec::from_iter(
+        requests
+            .map(|request| request.start)
+            .filter(|start| *start >= recovery),
+    );
+    let waiting = spared.len() - starts.len();
+    require!(waiting == 0, "{waiting} jobs still wait after the outage");
+
+    let first = starts.iter().min().ok_or("no job survived the outage")?;
+    let prompt = starts
+        .iter()
+        .filter(|start| **start <= first + SECOND)
+        .count();
+    require!(
+        prompt >= paths.min(2),
+        "other paths waited for the first job"
+    );
+    Ok(())
+}
+
+/// Tasks with attempts to spare keep showing the new node that the receiver is still down.
+pub fn check_cheaper_probes(case: &mut Case) -> Verdict {
+    let failover = MINUTE + case.below(30 * SECOND);
+    let end = failover + 40 * SECOND;
+    let inherited = Stream {
+        paths: 0..case.pick(&[1, 20]),
+        ..refused_until(u64::MAX)
+    };
+    let others = Stream {
+        period: failover + 500..end,
+        interval: 700,
+        batch: 1,
+        attempts: 10,
+        ..inherited.clone()
+    };
+    let workload = Workload {
+        nodes: case.pick(&[1, 3]),
+        streams: vec![inherited, others],
+        endpoint: None,
+        duration: end,
+    };
+    let tasks = case.run_with_failovers(&workload, &[failover]).remove(0);
+
+    let last_retries = tasks.iter().filter_map(|task| task.requests.last());
+    let killed = last_retries
+        .filter(|request| request.start >= failover)
+        .count();
+    require!(
+        (1..=3).contains(&killed),
+        "{killed} tasks died after the failover"
+    );
+    Ok(())
+}

@@ -317,3 +317,18 @@ fn long_jobs_of_many_applications_leave_a_quick_path_a_slot() {
 fn partial_recovery_releases_first_attempts() {
     check_seeds(2, random_errors::check_partial_recovery);
 }
+
+#[test]
+fn inherited_long_jobs_start_soon_after_an_outage() {
+    check_seeds(3, failover::check_inherited_long_jobs);
+}
+
+#[test]
+fn inherited_last_retries_let_other_attempts_probe() {
+    check_seeds(2, failover::check_cheaper_probes);
+}
+
+#[test]
+fn tasks_near_their_timeout_are_not_taken_for_a_queue() {
+    check_seeds(1, protection::check_tasks_near_timeout_after_hang);
+}

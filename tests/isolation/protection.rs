@@ -693,3 +693,32 @@ pub fn check_slower_tasks_after_hang(case: &mut Case) -> Verdict {
     require!(late == 0, "{late} tasks were still late after five minutes");
     Ok(())
 }
+
+/// After a hang, one response is quick, and all later ones need over half of the timeout.
+pub fn check_tasks_near_timeout_after_hang(case: &mut Case) -> Verdict {
+    let hung = Stream {
+        batch: 30 + case.below(30),
+        attempts: 1,
+        latency: Latency::Fixed(MINUTE),
+        ..Stream::healthy(SECOND..2 * SECOND)
+    };
+    let quick = Stream::healthy(15 * SECOND..16 * SECOND);
+    let slow = Stream {
+        latency: Latency::Fixed(6 * SECOND + case.below(3 * SECOND)),
+        ..Stream::healthy(16 * SECOND..4 * MINUTE)
+    };
+    let workload = Workload {
+        nodes: 1,
+        streams: vec![slow, hung, quick],
+        endpoint: None,
+        duration: 4 * MINUTE,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let waiting = tasks.iter().filter(|task| task.requests.is_empty()).count();
+    require!(
+        waiting == 0,
+        "{waiting} tasks still wait after four minutes"
+    );
+    Ok(())
+}

@@ -202,6 +202,10 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::LastRetriesProbeOften
         | Bug::InheritedRetriesRush
         | Bug::TakeoverProbesNotShared
+        | Bug::TakeoverProbeHoldsOrigin
+        | Bug::LongProbesStaySpaced
+        | Bug::OnlyLastRetriesProbeTakeover
+        | Bug::FlatLatencyTakenForQueue
         | Bug::StandingQueueAccepted
         | Bug::BriefErrorsRemembered
         | Bug::HelpfulThrottleReleased

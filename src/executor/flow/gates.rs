@@ -370,7 +370,7 @@ impl Gates {
                     others_overloaded_at.max(controller.throttle.mostly_overloaded_at());
             }
 
-            controller.breaker.takeover.on_end(signal, depth == 0);
+            controller.breaker.takeover.on_end(&seen, depth == 0);
 
             // Only the origin explains a failure to connect, whereas a quota belongs to one client.
             let is_excused = if *id == scope.origin {

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use super::Admission;
+use super::{Admission, Observation, PROBE_PATIENCE};
 use crate::bugs::{self, Bug};
 use crate::executor::flow::target_feedback::Signal;
 
@@ -15,71 +15,57 @@ const PAUSE_MAX: Duration = Duration::from_secs(15);
 const RAMP_UP: Duration = Duration::from_secs(6);
 /// A probe that has not been refused by then has probably connected, so other paths stop waiting for it.
 const REFUSED_WITHIN: Duration = Duration::from_millis(500);
+/// For this long, any attempt that fails to connect stands in for a probe. Without a limit, a steady
+/// stream of new tasks would keep the last retries from ever ending.
+const OTHERS_PROBE_FOR: Duration = Duration::from_secs(60);
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(in crate::executor::flow) enum Takeover {
     /// None of the scope's deliveries has ended, so a retry has had its earlier attempts elsewhere.
     #[default]
     Possible,
-    Probing {
-        since: Duration,
-        next: Duration,
-        has_failed: bool,
-        /// The start of the first probe since the last failure.
-        unanswered_since: Option<Duration>,
-    },
+    Probing(Box<Probes>),
     Over,
 }
 
 impl Takeover {
     pub fn is_probing(&self) -> bool {
-        matches!(self, Takeover::Probing { .. })
+        matches!(self, Takeover::Probing(_))
     }
 
     /// Returns when a last retry may start, or `None` if they are not held.
     pub fn admission(&self, is_narrowest: bool, now: Duration) -> Option<Admission> {
-        let Takeover::Probing {
-            since,
-            next,
-            has_failed,
-            unanswered_since,
-        } = *self
-        else {
+        let Takeover::Probing(probes) = self else {
             return None;
         };
 
-        if !is_narrowest && let Some(started) = unanswered_since {
+        if !is_narrowest
+            && let Some(started) = probes.unanswered_since
+            && !bugs::on(Bug::TakeoverProbeHoldsOrigin)
+        {
             let until = started + REFUSED_WITHIN;
             return (now < until).then(|| Admission::from_time(until, now));
         }
 
-        (has_failed || now < since + RAMP_UP).then(|| Admission::from_time(next, now))
+        let has_ramped_up = probes
+            .ramp_start()
+            .is_some_and(|start| now >= start + RAMP_UP);
+        (!has_ramped_up).then(|| Admission::from_time(probes.next_start(), now))
     }
 
     pub fn on_last_retry(&mut self, now: Duration) {
         match self {
             Takeover::Possible => {
-                *self = Takeover::Probing {
-                    since: now,
-                    next: now + PAUSE_MIN,
-                    has_failed: false,
+                *self = Takeover::Probing(Box::new(Probes {
+                    first_start: now,
+                    last_start: now,
                     unanswered_since: Some(now),
-                };
+                    patience: Duration::ZERO,
+                }));
             }
-            Takeover::Probing {
-                since,
-                next,
-                has_failed,
-                unanswered_since,
-            } => {
-                let age = now.saturating_sub(*since);
-                let pause = if *has_failed {
-                    age.clamp(PAUSE_MIN, PAUSE_MAX)
-                } else {
-                    PAUSE_MIN / (1 << age.min(RAMP_UP).as_secs())
-                };
-                *next = now + pause;
-                unanswered_since.get_or_insert(now);
+            Takeover::Probing(probes) => {
+                probes.last_start = now;
+                probes.unanswered_since.get_or_insert(now);
             }
             Takeover::Over => {}
         }
@@ -87,26 +73,60 @@ impl Takeover {
 
     /// A last retry kills its task whichever scope is to blame, so every failure counts in the
     /// narrowest scope. Only a failure to connect says something about the other paths and keys.
-    pub fn on_end(&mut self, signal: Signal, is_narrowest: bool) {
-        if signal == Signal::Unsent {
-            return;
-        }
-
-        let is_failure = match signal {
+    pub fn on_end(&mut self, seen: &Observation, is_narrowest: bool) {
+        let is_failure = match seen.signal {
+            Signal::Unsent => return,
             Signal::Success | Signal::Inconclusive => false,
             Signal::Unreachable if !bugs::on(Bug::TakeoverProbesNotShared) => true,
             _ => is_narrowest,
         };
+
         match self {
-            Takeover::Probing {
-                has_failed,
-                unanswered_since,
-                ..
-            } if is_failure => {
-                *has_failed = true;
-                *unanswered_since = None;
-            }
+            Takeover::Probing(probes) if is_failure => probes.on_failure(seen, is_narrowest),
             _ => *self = Takeover::Over,
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(in crate::executor::flow) struct Probes {
+    first_start: Duration,
+    last_start: Duration,
+    /// The start of the first probe since the last failure.
+    unanswered_since: Option<Duration>,
+    /// A probe that runs for this long is unlike those that have failed.
+    patience: Duration,
+}
+
+impl Probes {
+    /// Returns the time from which the probes in flight are taken for long jobs.
+    fn ramp_start(&self) -> Option<Duration> {
+        if bugs::on(Bug::LongProbesStaySpaced) && !self.patience.is_zero() {
+            return None;
+        }
+        Some(self.unanswered_since? + self.patience)
+    }
+
+    fn next_start(&self) -> Duration {
+        let age = self.last_start.saturating_sub(self.first_start);
+        let after_pause = self.last_start + age.clamp(PAUSE_MIN, PAUSE_MAX);
+        let Some(ramp_start) = self.ramp_start() else {
+            return after_pause;
+        };
+
+        match self.last_start.checked_sub(ramp_start) {
+            Some(ramped) => self.last_start + PAUSE_MIN / (1 << ramped.min(RAMP_UP).as_secs()),
+            None => after_pause.min(ramp_start),
+        }
+    }
+
+    fn on_failure(&mut self, seen: &Observation, is_narrowest: bool) {
+        self.unanswered_since = None;
+        self.patience = self.patience.max(PROBE_PATIENCE).max(2 * seen.took);
+
+        let stands_in = !is_narrowest && seen.started() < self.first_start + OTHERS_PROBE_FOR;
+        if stands_in && !bugs::on(Bug::OnlyLastRetriesProbeTakeover) {
+            self.last_start = self.last_start.max(seen.started());
         }
     }
 }

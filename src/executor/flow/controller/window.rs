@@ -71,6 +71,8 @@ pub(super) struct Window {
     last_growth: Duration,
     /// The first of the latest series of latencies that have suggested a queue.
     first_queued: Option<Duration>,
+    /// The lowest latency of that series.
+    lowest_queued: Option<Duration>,
     /// Whether the path's requests were so quick that a queue is probably due to another path. A timeout
     /// after a success disproves that.
     is_light: bool,
@@ -95,6 +97,7 @@ impl Window {
             last_cut: now,
             last_growth: now,
             first_queued: None,
+            lowest_queued: None,
             is_light: timed_out.standing.is_task
                 && baseline.light_successes > baseline.successes / 2.0
                 && !bugs::on(Bug::LightPathBlamed),
@@ -155,6 +158,12 @@ impl Window {
         }
     }
 
+    /// The size doubles once more before its effect shows, so a queue may use only an eighth of the
+    /// time that is left until the timeout.
+    fn suggests_queue(&self, took: Duration, normal: Duration) -> bool {
+        took.saturating_sub(normal) > self.timeout.saturating_sub(normal) / 8
+    }
+
     fn on_success(&mut self, seen: &Observation, in_flight: u32) {
         let age = seen.now.saturating_sub(self.fastest_at);
         let forgotten = age / LATENCY_MEMORY_TIMEOUTS;
@@ -166,16 +175,19 @@ impl Window {
             self.fastest_proven = self.fastest;
         }
 
-        // The size doubles once more before its effect shows, so stop at an eighth.
-        let is_queueing = seen.took - self.fastest > self.timeout.saturating_sub(self.fastest) / 8;
+        let is_queueing = self.suggests_queue(seen.took, self.fastest);
+        let first_queued = self.first_queued.unwrap_or(seen.took);
+        let lowest_queued = seen.took.min(self.lowest_queued.unwrap_or(seen.took));
+        self.first_queued = is_queueing.then_some(first_queued);
+        self.lowest_queued = is_queueing.then_some(lowest_queued);
 
         // The tasks may simply have become slower. One more per round trip finds that out safely,
-        // because only a queue makes the latency grow further.
-        let first_queued = self.first_queued.unwrap_or(seen.took);
-        self.first_queued = is_queueing.then_some(first_queued);
+        // because only a queue makes the latency grow further. Near the timeout, it must hardly grow at all.
         let is_steady = seen.took < first_queued * 3 / 2 || bugs::on(Bug::QueueTakenForSlowTasks);
+        let is_flat = !self.suggests_queue(seen.took, lowest_queued)
+            && !bugs::on(Bug::FlatLatencyTakenForQueue);
         let is_step_due = is_steady
-            && seen.took < self.timeout / 2
+            && (seen.took < self.timeout / 2 || is_flat)
             && seen.started() >= self.last_growth
             && !bugs::on(Bug::SlowTasksTakenForQueue);
         let is_blameless = self.is_light && seen.has_neighbours;

@@ -211,3 +211,66 @@ fn inherited_last_retries_wait_half_a_second_for_a_long_job_of_another_path() {
         assert_eq!(key.app, other.app);
     }
 }
+
+#[test]
+fn refused_first_attempts_stand_in_for_inherited_last_retries_for_one_minute() {
+    let mut flows = inherited_last_retries();
+    flows.limits.breaker.least = 1_000;
+
+    let mut last_retries = Vec::new();
+    for millis in (0..80_000).step_by(500) {
+        let now = NOW.1 + Duration::from_millis(millis);
+        while let Some((key, _, permit)) = flows.dequeue(now) {
+            if key.kind == AttemptKind::LastRetry {
+                last_retries.push(millis / 1_000);
+            }
+            flows.release_permit(&key, permit, super::gates::UNREACHABLE, (NOW.0, now));
+        }
+        assert!(flows.push(&key("shop", "t"), reference(100 + millis)));
+    }
+    assert_eq!(last_retries, [0, 75]);
+}
+
+#[test]
+fn inherited_last_retries_speed_up_once_a_probe_outlasts_the_failures() {
+    for (failed_after, patience) in [(0, 10), (30, 60)] {
+        let mut flows = inherited_last_retries();
+        let (key, _, permit) = flows.dequeue(NOW.1).unwrap();
+        let took = Duration::from_secs(failed_after);
+        let failure = TargetFeedback { took, ..FAILURE };
+        flows.release_permit(&key, permit, failure, (NOW.0, NOW.1 + took));
+
+        let mut starts_after = |seconds: u64| {
+            let now = NOW.1 + Duration::from_secs(100 + seconds);
+            std::iter::from_fn(|| flows.dequeue(now)).count()
+        };
+        assert_eq!(starts_after(0), 1);
+        assert_eq!(starts_after(patience + 5), 1);
+        assert_eq!(starts_after(patience + 6), 5);
+    }
+}
+
+#[test]
+fn timeout_does_not_restore_a_latency_that_lone_deliveries_have_disproved() {
+    let mut path = Path::after_timeouts(Duration::from_secs(1));
+    path.succeed(MILLISECOND);
+    for _ in 0..130 {
+        path.succeed(QUEUED);
+        path.deliver(1, TIMED_OUT);
+        path.flows
+            .gates
+            .for_each_throttle(&path.key, |throttle| throttle.add_backlog(path.now));
+    }
+    path.succeed(QUEUED);
+    let slow = TargetFeedback {
+        took: QUEUED,
+        ..SUCCESS
+    };
+    path.deliver(2, slow);
+    path.deliver(1, TIMED_OUT);
+
+    // Each success adds one, and not only the first of a round trip.
+    let limit = path.limit_after(0).unwrap();
+    path.deliver(limit.into(), slow);
+    assert!(path.limit_after(0).unwrap() > limit + 1);
+}
