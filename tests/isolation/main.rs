@@ -88,6 +88,15 @@ fn rare_overloads_are_handled() {
     }
 }
 
+/// In this seed, the nodes take a shared queue of over half the timeout for slow tasks most easily.
+#[test]
+fn standing_queue_is_not_taken_for_slow_tasks() {
+    assert_eq!(
+        event_loop::check_blocked_thread(&mut Case::new(86, false)),
+        Ok(())
+    );
+}
+
 #[test]
 fn brief_spike_does_not_hold_the_retries_of_a_batch() {
     check_seeds(4, random_errors::check_batch_after_spike);

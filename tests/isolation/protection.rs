@@ -702,7 +702,10 @@ pub fn check_tasks_near_timeout_after_hang(case: &mut Case) -> Verdict {
         latency: Latency::Fixed(MINUTE),
         ..Stream::healthy(SECOND..2 * SECOND)
     };
-    let quick = Stream::healthy(15 * SECOND..16 * SECOND);
+    let quick = Stream {
+        latency: Latency::Fixed(case.pick(&[10, 1_900])),
+        ..Stream::healthy(15 * SECOND..16 * SECOND)
+    };
     let slow = Stream {
         latency: Latency::Fixed(6 * SECOND + case.below(3 * SECOND)),
         ..Stream::healthy(16 * SECOND..4 * MINUTE)

@@ -17,6 +17,8 @@ const BASELINE_DECAY: f64 = 0.95;
 const NORMAL_LATENCY_FACTOR: f64 = 2.5;
 /// A success that took this share of the timeout shows that a queue was building up.
 const NEAR_TIMEOUT: f64 = 0.8;
+/// A window's own queue at most doubles in a round trip, so it cannot raise the latency this abruptly.
+const JUMP_FACTOR: u32 = 3;
 /// Requests that are this quick cannot make a long queue, even if they take all of the slots.
 const LIGHT: Duration = Duration::from_millis(25);
 /// Growing to this size would take them many round trips through the queue of another path.
@@ -71,8 +73,8 @@ pub(super) struct Window {
     last_growth: Duration,
     /// The first of the latest series of latencies that have suggested a queue.
     first_queued: Option<Duration>,
-    /// The lowest latency of that series.
-    lowest_queued: Option<Duration>,
+    /// The lowest latency of that series, if it has jumped by [`JUMP_FACTOR`].
+    plateau: Option<Duration>,
     /// Whether the path's requests were so quick that a queue is probably due to another path. A timeout
     /// after a success disproves that.
     is_light: bool,
@@ -97,7 +99,7 @@ impl Window {
             last_cut: now,
             last_growth: now,
             first_queued: None,
-            lowest_queued: None,
+            plateau: None,
             is_light: timed_out.standing.is_task
                 && baseline.light_successes > baseline.successes / 2.0
                 && !bugs::on(Bug::LightPathBlamed),
@@ -177,14 +179,16 @@ impl Window {
 
         let is_queueing = self.suggests_queue(seen.took, self.fastest);
         let first_queued = self.first_queued.unwrap_or(seen.took);
-        let lowest_queued = seen.took.min(self.lowest_queued.unwrap_or(seen.took));
         self.first_queued = is_queueing.then_some(first_queued);
-        self.lowest_queued = is_queueing.then_some(lowest_queued);
+
+        let jump = (first_queued > JUMP_FACTOR * self.fastest).then_some(first_queued);
+        let plateau = self.plateau.or(jump).filter(|_| is_queueing);
+        self.plateau = plateau.map(|lowest| lowest.min(seen.took));
 
         // The tasks may simply have become slower. One more per round trip finds that out safely,
         // because only a queue makes the latency grow further. Near the timeout, it must hardly grow at all.
         let is_steady = seen.took < first_queued * 3 / 2 || bugs::on(Bug::QueueTakenForSlowTasks);
-        let is_flat = !self.suggests_queue(seen.took, lowest_queued)
+        let is_flat = plateau.is_some_and(|lowest| !self.suggests_queue(seen.took, lowest))
             && !bugs::on(Bug::FlatLatencyTakenForQueue);
         let is_step_due = is_steady
             && (seen.took < self.timeout / 2 || is_flat)
