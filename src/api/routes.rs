@@ -14,7 +14,7 @@ use utoipa_axum::routes;
 use super::request::auth::Principal;
 use super::request::auth::revocation::RevocationBarrier;
 use super::request::query_validation::{self, AllowedQueryParams};
-use super::request::{access_log, auth};
+use super::request::{access_log, auth, first_level};
 use super::types::problem::{Kind, Problem};
 use super::{
     app_settings, apps, bridges, cluster, endpoints, feed, legacy, notifications, openapi, queues,
@@ -47,7 +47,17 @@ async fn middleware(
 ) -> Response {
     let log_entry = access_log::begin(&api, &request);
     let is_legacy = legacy::envelope::is_legacy_route(request.uri().path());
-    let mut response = match auth::authenticate(&api, &mut request).await {
+
+    let mut admitted = auth::authenticate(&api, &mut request).await;
+    if let Some(cluster) = first_level::awaited_by(&api, &request)
+        && admitted.is_ok()
+    {
+        // Boxing keeps this rare wait from enlarging the future of every request.
+        let learned = Box::pin(cluster.wait_for_level()).await;
+        admitted = learned.map_err(Problem::from).and(admitted);
+    }
+
+    let mut response = match admitted {
         Ok((principal, grant)) => {
             let barrier = RevocationBarrier::for_route(request.method(), request.uri().path());
             let handler = pin!(query_validation::validate(&queries, &mut request, next));

@@ -102,6 +102,23 @@ impl Cluster {
         self.0.replica.apply_ctx.levels.allows(level)
     }
 
+    /// Returns whether this node has learned the feature level, which a cluster's first leader sets.
+    pub(crate) fn has_level(&self) -> bool {
+        self.0.replica.apply_ctx.levels.current() != Level::default()
+    }
+
+    /// Waits for a leader as any write does, and then for the feature level that it commits first.
+    pub(crate) async fn wait_for_level(&self) -> Result<(), Busy> {
+        self.barrier().await?;
+
+        let mut applied = self.0.replica.apply_ctx.applied.subscribe();
+        let learned = applied.wait_for(|_| self.has_level());
+        match tokio::time::timeout(self.0.replica.leader_timeout(), learned).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(Busy::NoLeader),
+        }
+    }
+
     /// Returns the number of shards. Takes the state lock only the first time.
     pub fn shard_total(&self) -> u16 {
         let read = || self.state().read(State::shard_total);

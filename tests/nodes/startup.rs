@@ -238,3 +238,22 @@ fn node_avoids_huge_pages_unless_allowed() {
     let allowed = Node::single(&[("MIMALLOC_ALLOW_THP", "1")]);
     assert_eq!(huge_pages(allowed.pid()), inherited);
 }
+
+#[test]
+fn tasks_submitted_during_the_first_election_get_the_current_defaults() {
+    let mut cluster = Cluster::new(3);
+    let clients = Vec::from_iter(cluster.nodes.iter().map(Node::client));
+
+    std::thread::scope(|scope| {
+        for (index, mut client) in clients.into_iter().enumerate() {
+            scope.spawn(move || {
+                let id = format!("early-{index}");
+                let task = task(&id, now_ms() + 3_600_000, "http://127.0.0.1:1/");
+
+                let stored = submit_until_acked(&mut client, &task).json();
+                assert_eq!(stored["retry"]["attempts"], 10, "{stored}");
+            });
+        }
+        cluster.nodes.iter_mut().for_each(Node::start);
+    });
+}

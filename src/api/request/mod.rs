@@ -6,6 +6,7 @@ mod admission;
 pub(crate) mod auth;
 pub(crate) mod compat;
 pub(super) mod credential;
+pub(super) mod first_level;
 mod memo_limits;
 pub(crate) mod memo_write;
 pub(crate) mod outcome;
