@@ -364,7 +364,7 @@ bugs! {
     TakeoverProbesNotShared = "takeover-probes-not-shared",
     /// Seeded bug: the inherited last retries of other paths wait for a probe that has connected.
     TakeoverProbeHoldsOrigin = "takeover-probe-holds-origin",
-    /// Seeded bug: after one failed probe, inherited long jobs start one by one until one of them ends.
+    /// Seeded bug: after an outage, long jobs start one by one until one of them ends.
     LongProbesStaySpaced = "long-probes-stay-spaced",
     /// Seeded bug: inherited last retries probe an origin that has just refused another attempt.
     OnlyLastRetriesProbeTakeover = "only-last-retries-probe-takeover",

@@ -325,3 +325,38 @@ fn require_first_stream_on_time(case: &mut Case, streams: Vec<Stream>) -> Verdic
     require!(late == 0, "{late} tasks of the quick path were late");
     Ok(())
 }
+
+/// A receiver of long jobs is back, but cannot say so until one of them ends.
+pub fn check_long_jobs_after_outage(case: &mut Case) -> Verdict {
+    let recovery = 80 * SECOND + case.below(20 * SECOND);
+    let jobs = Stream {
+        interval: 2 * SECOND,
+        timeout: 5 * MINUTE,
+        latency: Latency::Fixed(2 * MINUTE),
+        fault: Some(Fault {
+            failure: case.pick(&[Failure::Status(503), Failure::Unreachable]),
+            affects: Affected::All,
+            period: 0..recovery,
+        }),
+        ..Stream::healthy(SECOND..recovery + MINUTE)
+    };
+    let workload = Workload {
+        nodes: case.pick(&[1, 3]),
+        streams: vec![jobs],
+        endpoint: None,
+        duration: recovery + 62 * SECOND,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let late = tasks
+        .iter()
+        .filter(|task| task.due > recovery + 20 * SECOND)
+        .filter(|task| {
+            task.requests
+                .first()
+                .is_none_or(|first| first.start > task.due + SECOND)
+        })
+        .count();
+    require!(late == 0, "{late} new jobs were late after the recovery");
+    Ok(())
+}

@@ -341,3 +341,8 @@ fn inherited_last_retries_let_other_attempts_probe() {
 fn tasks_near_their_timeout_are_not_taken_for_a_queue() {
     check_seeds(1, protection::check_tasks_near_timeout_after_hang);
 }
+
+#[test]
+fn new_long_jobs_start_on_time_after_an_outage() {
+    check_seeds(3, long_jobs::check_long_jobs_after_outage);
+}

@@ -44,6 +44,12 @@ impl Flows {
         let flow = self.flows.get(&key.hash);
         let controlled = self.gates.controller_gates(key, &self.limits, now);
         let gate = match (controlled.first(), flow.map(|flow| flow.state)) {
+            // A throttle that has grown past another limit is no longer the cause.
+            (Some(first), Some(FlowState::Waiting(gate)))
+                if first.id.kind == GateKind::Throttle =>
+            {
+                gate
+            }
             (Some(gate), _) => gate.id,
             (None, Some(FlowState::Waiting(gate))) => gate,
             (None, Some(_)) => key.origin().gate(self.exhausted_node_limit()?),
@@ -118,15 +124,21 @@ impl Flows {
         let allowance = scope.and_then(|scope| scope.controller.throttle.allowance(now));
         let slots = Pool::of(key, &self.limits).size;
         let is_taking_over = scope.is_some_and(|scope| scope.controller.breaker.is_taking_over());
+        let awaits_long_jobs =
+            scope.is_some_and(|scope| scope.controller.breaker.awaits_long_jobs(now));
 
         let (evidence, remedy) = match (gate.kind, allowance) {
             (GateKind::Breaker(_), _) if is_taking_over => (
-                "they have one attempt left, and no delivery has succeeded since this node took them over".to_owned(),
+                "the tasks have one attempt left, and no delivery has succeeded since this node took them over".to_owned(),
                 "Repair the receiver; the tasks continue when a probe succeeds.",
             ),
             (GateKind::Breaker(_), _) if failures < self.limits.breaker.least => (
                 "few deliveries have succeeded since many failed in a row".to_owned(),
                 "They continue after a few more successes.",
+            ),
+            (GateKind::Breaker(_), _) if awaits_long_jobs => (
+                format!("{failures} deliveries in a row have failed, and the later ones are still running"),
+                "The receiver may have recovered; all tasks continue when one of those succeeds.",
             ),
             (GateKind::Breaker(_), _) => (
                 format!("{failures} deliveries in a row have failed"),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::controller::{Allowance, BreakerState};
+use super::controller::{Admission, Allowance, BreakerState};
 use super::gates::Scope;
 use super::key::{FlowHash, ScopeId};
 use super::{AttemptRef, DeliveryPermit, Flow, FlowKey, Flows};
@@ -65,6 +65,12 @@ impl Flows {
                 .or_insert_with(|| idle(&scope.target));
             let breaker = &scope.controller.breaker;
             view.breaker = std::cmp::max_by_key(breaker.state(), view.breaker, severity);
+            if let Some(Admission::At(until)) = breaker.takeover.admission(true, now)
+                && self.waiters.range(id.gates()).next().is_some()
+            {
+                view.breaker =
+                    std::cmp::max_by_key(BreakerState::Open { until }, view.breaker, severity);
+            }
             if let Some(Allowance::InFlight(limit)) = scope.controller.throttle.allowance(now) {
                 view.concurrency_limit = view.concurrency_limit.min(limit as usize);
             }

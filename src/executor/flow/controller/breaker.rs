@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use super::takeover::Takeover;
+use super::unanswered::Unanswered;
 use super::{Admission, Members, Observation, PROBE_PATIENCE, Standing};
 use crate::bugs::{self, Bug};
 use crate::executor::flow::key::AttemptKind;
@@ -89,6 +90,7 @@ struct Streak {
     /// How many members have begun to fail, among those that have never succeeded and those that have.
     new_members: u32,
     healthy_members: u32,
+    unanswered: Unanswered,
     outage: Option<Outage>,
 }
 
@@ -200,6 +202,16 @@ impl Breaker {
         self.takeover.is_probing() && self.outage().is_none()
     }
 
+    /// Returns the time from which the probes in flight no longer keep others from starting.
+    fn long_jobs_from(&self) -> Option<Duration> {
+        self.streak.as_ref()?.unanswered.long_jobs_from()
+    }
+
+    /// Returns whether the probes in flight have outlasted the failures.
+    pub fn awaits_long_jobs(&self, now: Duration) -> bool {
+        self.probes_in_flight > 0 && self.long_jobs_from().is_some_and(|from| from <= now)
+    }
+
     /// Returns when a delivery may start as a probe, or `None` if the breaker does not hold it.
     pub fn admission(
         &self,
@@ -216,7 +228,8 @@ impl Breaker {
             .probes
             .saturating_mul(1 + u32::from(standing.is_bystander()));
         let concurrency = Admission::below_limit(self.probes_in_flight, probes).at_the_latest(
-            self.patient_until,
+            self.long_jobs_from()
+                .map_or(self.patient_until, |from| from.min(self.patient_until)),
             standing,
             now,
         );
@@ -250,6 +263,14 @@ impl Breaker {
     ) -> bool {
         let is_probe = self.admission(standing, settings, now).is_some();
         if is_probe {
+            if let Some(streak) = &mut self.streak {
+                // Earlier probes may have ended without a verdict.
+                streak
+                    .unanswered
+                    .since
+                    .take_if(|_| self.probes_in_flight == 0);
+                streak.unanswered.on_start(now);
+            }
             self.probes_in_flight += 1;
             self.patient_until = now + PROBE_PATIENCE;
         }
@@ -350,6 +371,7 @@ impl Breaker {
 
         streak.failures = streak.failures.saturating_add(1);
         streak.members.insert(seen.member);
+        streak.unanswered.on_failure(seen.took);
         if seen.signal == Signal::RateLimited {
             streak.rate_limited = streak.rate_limited.saturating_add(1);
         }

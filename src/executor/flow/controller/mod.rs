@@ -13,6 +13,7 @@ mod evidence;
 mod pace;
 mod takeover;
 mod throttle;
+mod unanswered;
 mod window;
 
 use std::time::Duration;

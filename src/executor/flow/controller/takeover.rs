@@ -4,7 +4,8 @@
 
 use std::time::Duration;
 
-use super::{Admission, Observation, PROBE_PATIENCE};
+use super::unanswered::Unanswered;
+use super::{Admission, Observation};
 use crate::bugs::{self, Bug};
 use crate::executor::flow::target_feedback::Signal;
 
@@ -40,7 +41,7 @@ impl Takeover {
         };
 
         if !is_narrowest
-            && let Some(started) = probes.unanswered_since
+            && let Some(started) = probes.unanswered.since
             && !bugs::on(Bug::TakeoverProbeHoldsOrigin)
         {
             let until = started + REFUSED_WITHIN;
@@ -48,26 +49,24 @@ impl Takeover {
         }
 
         let has_ramped_up = probes
-            .ramp_start()
+            .unanswered
+            .long_jobs_from()
             .is_some_and(|start| now >= start + RAMP_UP);
         (!has_ramped_up).then(|| Admission::from_time(probes.next_start(), now))
     }
 
     pub fn on_last_retry(&mut self, now: Duration) {
-        match self {
-            Takeover::Possible => {
-                *self = Takeover::Probing(Box::new(Probes {
-                    first_start: now,
-                    last_start: now,
-                    unanswered_since: Some(now),
-                    patience: Duration::ZERO,
-                }));
-            }
-            Takeover::Probing(probes) => {
-                probes.last_start = now;
-                probes.unanswered_since.get_or_insert(now);
-            }
-            Takeover::Over => {}
+        if matches!(self, Takeover::Possible) {
+            *self = Takeover::Probing(Box::new(Probes {
+                first_start: now,
+                last_start: now,
+                unanswered: Unanswered::default(),
+            }));
+        }
+
+        if let Takeover::Probing(probes) = self {
+            probes.last_start = now;
+            probes.unanswered.on_start(now);
         }
     }
 
@@ -92,25 +91,14 @@ impl Takeover {
 pub(in crate::executor::flow) struct Probes {
     first_start: Duration,
     last_start: Duration,
-    /// The start of the first probe since the last failure.
-    unanswered_since: Option<Duration>,
-    /// A probe that runs for this long is unlike those that have failed.
-    patience: Duration,
+    unanswered: Unanswered,
 }
 
 impl Probes {
-    /// Returns the time from which the probes in flight are taken for long jobs.
-    fn ramp_start(&self) -> Option<Duration> {
-        if bugs::on(Bug::LongProbesStaySpaced) && !self.patience.is_zero() {
-            return None;
-        }
-        Some(self.unanswered_since? + self.patience)
-    }
-
     fn next_start(&self) -> Duration {
         let age = self.last_start.saturating_sub(self.first_start);
         let after_pause = self.last_start + age.clamp(PAUSE_MIN, PAUSE_MAX);
-        let Some(ramp_start) = self.ramp_start() else {
+        let Some(ramp_start) = self.unanswered.long_jobs_from() else {
             return after_pause;
         };
 
@@ -121,8 +109,7 @@ impl Probes {
     }
 
     fn on_failure(&mut self, seen: &Observation, is_narrowest: bool) {
-        self.unanswered_since = None;
-        self.patience = self.patience.max(PROBE_PATIENCE).max(2 * seen.took);
+        self.unanswered.on_failure(seen.took);
 
         let stands_in = !is_narrowest && seen.started() < self.first_start + OTHERS_PROBE_FOR;
         if stands_in && !bugs::on(Bug::OnlyLastRetriesProbeTakeover) {

@@ -22,7 +22,7 @@ fn breaker_opens_probes_and_closes() {
     let mut now = NOW.1;
     while flows.dequeue(now).is_none()
         && let Some(next) = flows.next_timer()
-        && next < now + Duration::from_secs(10)
+        && next < NOW.1 + Duration::from_secs(10)
     {
         now = next;
         probes.extend(flows.dequeue(now));
@@ -31,6 +31,12 @@ fn breaker_opens_probes_and_closes() {
         Vec::from_iter(probes.iter().map(|probe| probe.1.id.0.0)),
         [30, 59, 31]
     );
+
+    // A fourth starts only when the first has run for long enough to be taken for a long job.
+    let outlasted = NOW.1 + Duration::from_secs(10);
+    assert_eq!(flows.next_timer(), Some(outlasted));
+    let hold = flows.hold_of(&failing, outlasted).unwrap();
+    assert!(hold.evidence.contains("still running"), "{hold:?}");
 
     for ((key, _, permit), expected) in probes.into_iter().zip(["half_open", "half_open", "closed"])
     {

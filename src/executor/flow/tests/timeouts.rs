@@ -274,3 +274,11 @@ fn timeout_does_not_restore_a_latency_that_lone_deliveries_have_disproved() {
     path.deliver(limit.into(), slow);
     assert!(path.limit_after(0).unwrap() > limit + 1);
 }
+
+#[test]
+fn target_shows_an_open_breaker_while_inherited_last_retries_wait() {
+    let mut flows = inherited_last_retries();
+    assert_eq!(seqs(&dequeue_all(&mut flows)), [0]);
+
+    assert_eq!(flows.target_views(NOW.1)[0].breaker.name(), "open");
+}
