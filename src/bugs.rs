@@ -370,6 +370,8 @@ bugs! {
     OnlyLastRetriesProbeTakeover = "only-last-retries-probe-takeover",
     /// Seeded bug: one quick response stalls a concurrency limit whose tasks need over half their timeout.
     FlatLatencyTakenForQueue = "flat-latency-taken-for-queue",
+    /// Seeded bug: a receiver that fails and then hangs gets all of its inherited last retries.
+    HungLastRetriesRampUp = "hung-last-retries-ramp-up",
     /// Seeded bug: the latency of a standing queue is still taken for normal after it has caused timeouts.
     StandingQueueAccepted = "standing-queue-accepted",
     /// Seeded bug: one burst of failed first attempts keeps their retries throttled.

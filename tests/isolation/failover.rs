@@ -69,7 +69,7 @@ pub fn check_inherited_long_jobs(case: &mut Case) -> Verdict {
     let recovery = 90 * SECOND + case.below(30 * SECOND);
     let jobs = Stream {
         paths: 0..case.pick(&[1, 4]),
-        batch: case.pick(&[30, 40]),
+        batch: case.pick(&[25, 30]),
         timeout: 5 * MINUTE,
         latency: Latency::Fixed(2 * MINUTE),
         ..refused_until(recovery)
@@ -136,5 +136,29 @@ pub fn check_cheaper_probes(case: &mut Case) -> Verdict {
         (1..=3).contains(&killed),
         "{killed} tasks died after the failover"
     );
+    Ok(())
+}
+
+/// The receiver accepts connections again, but its requests hang, which looks just like long jobs.
+pub fn check_hang_after_failover(case: &mut Case) -> Verdict {
+    let hangs_from = 65 * SECOND + case.below(20 * SECOND);
+    let stream = Stream {
+        timeout: case.pick(&[30 * SECOND, MINUTE]),
+        latency: Latency::Fixed(5 * MINUTE),
+        ..refused_until(hangs_from)
+    };
+    let workload = Workload {
+        nodes: case.pick(&[1, 3]),
+        streams: vec![stream],
+        endpoint: None,
+        duration: hangs_from + 35 * SECOND,
+    };
+    let tasks = case.run_with_failovers(&workload, &[MINUTE]).remove(0);
+
+    let requests = tasks.iter().flat_map(|task| &task.requests);
+    let spent = requests
+        .filter(|request| request.start >= hangs_from)
+        .count();
+    require!((1..=30).contains(&spent), "{spent} last retries hung");
     Ok(())
 }

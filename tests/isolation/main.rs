@@ -346,3 +346,8 @@ fn tasks_near_their_timeout_are_not_taken_for_a_queue() {
 fn new_long_jobs_start_on_time_after_an_outage() {
     check_seeds(3, long_jobs::check_long_jobs_after_outage);
 }
+
+#[test]
+fn inherited_last_retries_are_not_all_spent_on_a_hang() {
+    check_seeds(2, failover::check_hang_after_failover);
+}

@@ -703,7 +703,7 @@ pub fn check_tasks_near_timeout_after_hang(case: &mut Case) -> Verdict {
         ..Stream::healthy(SECOND..2 * SECOND)
     };
     let quick = Stream {
-        latency: Latency::Fixed(case.pick(&[10, 1_900])),
+        latency: Latency::Fixed(case.pick(&[10, 1_900, 4_000])),
         ..Stream::healthy(15 * SECOND..16 * SECOND)
     };
     let slow = Stream {

@@ -206,6 +206,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::LongProbesStaySpaced
         | Bug::OnlyLastRetriesProbeTakeover
         | Bug::FlatLatencyTakenForQueue
+        | Bug::HungLastRetriesRampUp
         | Bug::StandingQueueAccepted
         | Bug::BriefErrorsRemembered
         | Bug::HelpfulThrottleReleased

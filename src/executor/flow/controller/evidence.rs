@@ -142,11 +142,14 @@ impl Evidence {
 
     /// Returns whether over 80 % of the latest attempts of new members have failed with errors.
     pub fn do_new_members_mostly_fail(&self, now: Duration) -> bool {
-        let Range { start, end } = self.new_errors;
-        let is_lasting = end >= start + SPIKE_MAX && now < end + NEW_ERRORS_BELIEVED_FOR;
-        let is_believed = is_lasting || bugs::on(Bug::BriefErrorsRemembered);
+        let is_believed = self.has_lasting_errors(now) || bugs::on(Bug::BriefErrorsRemembered);
 
         is_believed && self.by_class[Class::New as usize].errors_excess >= ERRORS_EXCESS_LASTING
+    }
+
+    fn has_lasting_errors(&self, now: Duration) -> bool {
+        let Range { start, end } = self.new_errors;
+        end >= start + SPIKE_MAX && now < end + NEW_ERRORS_BELIEVED_FOR
     }
 
     /// Returns whether over 80 % of the retries fail, if the `overtaken` deliveries succeed.
@@ -171,16 +174,19 @@ impl Evidence {
         let needed = ERRORS_EXCESS + f64::from(overtaken);
         let excess = &mut self.by_class[class as usize].errors_excess;
         *excess = needed.min(*excess + TOLERATED_WEIGHT);
+        let excess = *excess;
 
         if class == Class::New {
-            if *excess <= TOLERATED_WEIGHT {
+            let is_new_spike =
+                seen.now > self.new_errors.end + SPIKE_MAX && !self.has_lasting_errors(seen.now);
+            if excess <= TOLERATED_WEIGHT || is_new_spike {
                 self.new_errors.start = seen.now;
             }
             self.new_errors.end = seen.now;
         }
 
         // For a task with a single attempt, waiting is better than the risk.
-        let is_severe = *excess >= needed
+        let is_severe = excess >= needed
             || seen.standing.kind == AttemptKind::Only
             || bugs::on(Bug::BrokenBackendsThrottle);
 
@@ -194,6 +200,29 @@ impl Evidence {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn separate_spikes_are_not_lasting_errors() {
+        let are_lasting = |seconds: &[u64]| {
+            let mut evidence = Evidence::default();
+            for second in seconds {
+                let seen = Observation {
+                    member: *second,
+                    standing: super::super::Standing::of_task(AttemptKind::First),
+                    signal: Signal::Unavailable,
+                    has_neighbours: false,
+                    took: Duration::ZERO,
+                    now: Duration::from_secs(*second),
+                    wall: crate::model::Time(0),
+                };
+                evidence.add(Class::New, &seen, 0);
+            }
+            evidence.has_lasting_errors(evidence.last_seen)
+        };
+
+        assert!(are_lasting(&[0, 3, 6]));
+        assert!(!are_lasting(&[0, 5, 6]));
+    }
 
     #[test]
     fn errors_of_new_members_are_believed_for_two_minutes_if_they_last_four_seconds() {

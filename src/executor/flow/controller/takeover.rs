@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::unanswered::Unanswered;
 use super::{Admission, Observation};
 use crate::bugs::{self, Bug};
+use crate::executor::flow::key::AttemptKind;
 use crate::executor::flow::target_feedback::Signal;
 
 /// The bounds of the time between two inherited last retries. Within them, it doubles each time.
@@ -14,6 +15,8 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(15);
 /// Probes without a response may be long jobs, so their rate doubles every second, for this long.
 const RAMP_UP: Duration = Duration::from_secs(6);
+/// A receiver that has failed may hang now, so the rate rises only until this many are at stake.
+const RISKED_MAX: u32 = 30;
 /// A probe that has not been refused by then has probably connected, so other paths stop waiting for it.
 const REFUSED_WITHIN: Duration = Duration::from_millis(500);
 /// For this long, any attempt that fails to connect stands in for a probe. Without a limit, a steady
@@ -49,8 +52,7 @@ impl Takeover {
         }
 
         let has_ramped_up = probes
-            .unanswered
-            .long_jobs_from()
+            .ramp_start()
             .is_some_and(|start| now >= start + RAMP_UP);
         (!has_ramped_up).then(|| Admission::from_time(probes.next_start(), now))
     }
@@ -61,12 +63,14 @@ impl Takeover {
                 first_start: now,
                 last_start: now,
                 unanswered: Unanswered::default(),
+                risked: 0,
             }));
         }
 
         if let Takeover::Probing(probes) = self {
             probes.last_start = now;
             probes.unanswered.on_start(now);
+            probes.risked += u32::from(probes.unanswered.follows_failure());
         }
     }
 
@@ -92,13 +96,21 @@ pub(in crate::executor::flow) struct Probes {
     first_start: Duration,
     last_start: Duration,
     unanswered: Unanswered,
+    /// How many have started since the first failure.
+    risked: u32,
 }
 
 impl Probes {
+    /// Returns the time from which the rate of the probes rises.
+    fn ramp_start(&self) -> Option<Duration> {
+        let may_risk_more = self.risked < RISKED_MAX || bugs::on(Bug::HungLastRetriesRampUp);
+        self.unanswered.long_jobs_from().filter(|_| may_risk_more)
+    }
+
     fn next_start(&self) -> Duration {
         let age = self.last_start.saturating_sub(self.first_start);
         let after_pause = self.last_start + age.clamp(PAUSE_MIN, PAUSE_MAX);
-        let Some(ramp_start) = self.unanswered.long_jobs_from() else {
+        let Some(ramp_start) = self.ramp_start() else {
             return after_pause;
         };
 
@@ -109,7 +121,11 @@ impl Probes {
     }
 
     fn on_failure(&mut self, seen: &Observation, is_narrowest: bool) {
+        // That another task of the path fails says nothing about the probes that are still running.
+        let is_other_task = is_narrowest && seen.standing.kind != AttemptKind::LastRetry;
+        let still_running = self.unanswered.since.filter(|_| is_other_task);
         self.unanswered.on_failure(seen.took);
+        self.unanswered.since = still_running;
 
         let stands_in = !is_narrowest && seen.started() < self.first_start + OTHERS_PROBE_FOR;
         if stands_in && !bugs::on(Bug::OnlyLastRetriesProbeTakeover) {

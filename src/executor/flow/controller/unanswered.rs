@@ -27,9 +27,13 @@ impl Unanswered {
         self.patience = self.patience.max(PROBE_PATIENCE).max(2 * took);
     }
 
+    pub fn follows_failure(self) -> bool {
+        !self.patience.is_zero()
+    }
+
     /// Returns the time from which they are taken for long jobs.
     pub fn long_jobs_from(self) -> Option<Duration> {
-        if bugs::on(Bug::LongProbesStaySpaced) && !self.patience.is_zero() {
+        if bugs::on(Bug::LongProbesStaySpaced) && self.follows_failure() {
             return None;
         }
         Some(self.since? + self.patience)

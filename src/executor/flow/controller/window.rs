@@ -73,7 +73,7 @@ pub(super) struct Window {
     last_growth: Duration,
     /// The first of the latest series of latencies that have suggested a queue.
     first_queued: Option<Duration>,
-    /// The lowest latency of that series, if it has jumped by [`JUMP_FACTOR`].
+    /// The lowest latency of that series, if the window's own growth cannot explain it.
     plateau: Option<Duration>,
     /// Whether the path's requests were so quick that a queue is probably due to another path. A timeout
     /// after a success disproves that.
@@ -181,7 +181,9 @@ impl Window {
         let first_queued = self.first_queued.unwrap_or(seen.took);
         self.first_queued = is_queueing.then_some(first_queued);
 
-        let jump = (first_queued > JUMP_FACTOR * self.fastest).then_some(first_queued);
+        // A window of two has not built the queue either, and would otherwise crawl for a long time.
+        let has_jumped = first_queued > JUMP_FACTOR * self.fastest;
+        let jump = (has_jumped || self.size <= 2).then_some(first_queued);
         let plateau = self.plateau.or(jump).filter(|_| is_queueing);
         self.plateau = plateau.map(|lowest| lowest.min(seen.took));
 

@@ -282,3 +282,22 @@ fn target_shows_an_open_breaker_while_inherited_last_retries_wait() {
 
     assert_eq!(flows.target_views(NOW.1)[0].breaker.name(), "open");
 }
+
+#[test]
+fn inherited_long_jobs_start_although_other_tasks_of_their_path_fail() {
+    let mut flows = inherited_last_retries();
+    flows.limits.breaker = BreakerSettings::default();
+
+    let mut jobs = 0;
+    for second in 0..=16 {
+        let now = NOW.1 + Duration::from_secs(second);
+        while let Some((key, _, permit)) = flows.dequeue(now) {
+            match key.kind {
+                AttemptKind::LastRetry => jobs += 1,
+                _ => flows.release_permit(&key, permit, FAILURE, (NOW.0, now)),
+            }
+        }
+        assert!(flows.push(&key("shop", "t"), reference(100 + second)));
+    }
+    assert_eq!(jobs, 8);
+}
