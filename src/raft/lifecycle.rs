@@ -127,7 +127,7 @@ pub(crate) async fn start(
     tasks.spawn(essential("the peer listener", server));
 
     // Measure free space before replay, so that checkpoints during replay are sized to fit.
-    disk.check_space();
+    disk.measure_space().await;
     let mut initial_members = None;
     if is_fresh {
         let cluster = match members.bootstrap(&origin).await? {

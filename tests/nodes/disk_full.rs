@@ -7,7 +7,7 @@ use crate::support::cluster::Cluster;
 use crate::support::http_client::{Client, HttpResponse};
 use crate::support::node_process::{Node, binary};
 use crate::support::ports::closed_url;
-use crate::support::task_helpers::{APP, read, submit, submit_all, task};
+use crate::support::task_helpers::{APP, metric, read, submit, submit_all, task};
 use crate::support::{now_ms, skip, wait_for};
 use serde_json::{Value, json};
 use std::fs::{self, File};
@@ -239,6 +239,56 @@ fn full_disk_recovers_after_cancel_and_purge() {
     assert_eq!(read(&mut client, "again").json()["stage"], "scheduled");
     try_submit(&mut client, "after-a-start").unwrap_or_else(|| panic!("{}", node.logs()));
     assert!(!node.logs().contains("cannot go on"), "{}", node.logs());
+}
+
+#[test]
+fn free_pages_count_as_space_right_after_a_restart() {
+    let Some(disk) = LoopDisk::create(160) else {
+        return;
+    };
+    let mut node = disk.node();
+    for name in ["HOROLOG_RETENTION_DONE", "HOROLOG_HISTORY_RETENTION"] {
+        node.env.push((name.into(), "1s".into()));
+    }
+    node.start();
+    wait_ready(&node);
+    let mut client = node.client();
+
+    // The tasks of the other application keep the store from shrinking when these are purged.
+    for (batch, app) in [APP, APP, "kept"].repeat(20).into_iter().enumerate() {
+        let tasks = (batch * 200..).take(200).map(|n| {
+            let mut task = task(&n.to_string(), now_ms() + DAY_MS, closed_url());
+            task["app"] = json!(app);
+            task["target"]["http"]["body"] = json!(incompressible(n as u64, 3_000));
+            task
+        });
+        submit_all(&mut client, &Vec::from_iter(tasks));
+    }
+    run_job(&node, "checkpoint");
+    cancel_all(&mut client);
+
+    // Leave a little less than the threshold, which is a tenth of the disk.
+    node.kill();
+    disk.fill_leaving(14 << 20);
+    node.start();
+    wait_ready(&node);
+    let mut client = node.client();
+    wait_for("free pages in the store", || {
+        run_job(&node, "retire");
+        run_job(&node, "checkpoint");
+        (metric(&mut client, "horolog_disk_reusable_bytes") > 8 << 20).then_some(())
+    });
+    run_job(&node, "checkpoint");
+
+    node.kill();
+    let alarms = |node: &Node| node.logs().matches("the disk is nearly full").count();
+    let alarms_before = alarms(&node);
+    node.start();
+    wait_ready(&node);
+
+    let accepted = try_submit(&mut node.client(), "after-a-start");
+    assert!(accepted.is_some(), "{}", node.logs());
+    assert_eq!(alarms(&node), alarms_before, "{}", node.logs());
 }
 
 #[test]

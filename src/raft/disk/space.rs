@@ -8,7 +8,7 @@
 //!
 //! The log and store files shrink only when mostly empty. Deleted data leaves free pages, which are reused first
 //! and so count as available space. Counting them requires reading the files, so it is done only
-//! while the file system itself is short of space.
+//! while the file system itself is short of space, or about to be.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -36,6 +36,8 @@ const CHECK_BYTES_MIN: u64 = 256 << 10;
 /// Counting the database files' free pages may take at most `1 / COUNT_TIME_DIVISOR` of the elapsed
 /// time.
 const COUNT_TIME_DIVISOR: u32 = 20;
+/// How long a node that starts on a nearly full disk waits for its free pages to be counted.
+const FIRST_COUNT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Upper bound on the bytes written to log and store per byte of events. Used to estimate the space
 /// consumed since the last measurement.
 const WRITE_AMPLIFICATION: u64 = 4;
@@ -85,7 +87,7 @@ impl DiskSpace {
     /// Estimates how many more bytes fit into the store's free pages without growing its file.
     /// `applied_bytes` is the running total of event bytes applied. The estimate is lowered if the
     /// Raft log would run out of space first. Returns 0 while the file system has enough space,
-    /// because free pages are not counted then.
+    /// because the count may be out of date then.
     fn reusable(&self, applied_bytes: u64) -> u64 {
         if !self.is_scarce() {
             return 0;
@@ -133,11 +135,21 @@ impl DiskManager {
         Some(self.space.measured_free()?.saturating_sub(reserve))
     }
 
+    /// Takes the first measurement. It includes the free pages, or a node that depends on them would
+    /// reject submits after each restart.
+    pub(crate) async fn measure_space(&self) {
+        if self.needs_page_count() {
+            // The monitor counts again, so a large store need not delay the start any longer.
+            let _ = tokio::time::timeout(FIRST_COUNT_TIMEOUT, self.count_free_pages()).await;
+        }
+        self.check_space();
+    }
+
     /// Monitors disk space until shutdown.
     pub(crate) async fn monitor_space(self: Arc<Self>) {
         tokio::join!(
             self.poll_free_space(),
-            self.count_free_pages(),
+            self.poll_free_pages(),
             self.monitor_submit_rate()
         );
     }
@@ -173,8 +185,8 @@ impl DiskManager {
         (mark / WRITE_AMPLIFICATION / 2).max(CHECK_BYTES_MIN)
     }
 
-    /// Periodically counts free pages while the file system is short of space.
-    async fn count_free_pages(&self) {
+    /// Periodically counts free pages, while they matter.
+    async fn poll_free_pages(&self) {
         let mut delay = CHECK_INTERVAL;
         loop {
             #[allow(clippy::disallowed_methods)] // Throttles the counting.
@@ -182,34 +194,44 @@ impl DiskManager {
             if self.ctx.stop.run_until_cancelled(sleep).await.is_none() {
                 return;
             }
-            delay = CHECK_INTERVAL;
-            if !self.space.is_scarce() {
-                continue;
-            }
+
             let started = tokio::time::Instant::now();
-            let applied_bytes = self.replica.apply_ctx.dirty.bytes();
-            let log = self.replica.log.clone();
-            let state = self.replica.state.clone();
-            let counted = blocking(&*self.ctx.runner, "counting free pages", move || {
-                let image = state.read(|state| state.image()).ok()??.0;
-                // Ignore read errors: whichever operation needs the data will report them.
-                Some((image.bytes_free().ok()?, log.bytes_free().ok()?))
-            });
-            if let Ok(counted) = counted.await {
-                let (pages, log_pages) = counted.unwrap_or_default();
-                self.space.pages.store(pages, Ordering::Relaxed);
-                self.space.log_pages.store(log_pages, Ordering::Relaxed);
-                self.space
-                    .counted_at
-                    .store(applied_bytes, Ordering::Relaxed);
+            if self.needs_page_count() {
+                self.count_free_pages().await;
             }
-            delay = delay.max(started.elapsed() * COUNT_TIME_DIVISOR);
+            delay = CHECK_INTERVAL.max(started.elapsed() * COUNT_TIME_DIVISOR);
+        }
+    }
+
+    /// Counting starts just above the threshold, so that the result is ready when that is reached.
+    fn needs_page_count(&self) -> bool {
+        let is_close = |(free, total)| self.watermark.is_low(free, total, true);
+        self.space.is_scarce() || file_system_space(&self.ctx.dir).is_ok_and(is_close)
+    }
+
+    async fn count_free_pages(&self) {
+        let applied_bytes = self.replica.apply_ctx.dirty.bytes();
+        let log = self.replica.log.clone();
+        let state = self.replica.state.clone();
+        let counted = blocking(&*self.ctx.runner, "counting free pages", move || {
+            let image = state.read(|state| state.image()).ok()??.0;
+            // Ignore read errors: whichever operation needs the data will report them.
+            Some((image.bytes_free().ok()?, log.bytes_free().ok()?))
+        });
+
+        if let Ok(counted) = counted.await {
+            let (pages, log_pages) = counted.unwrap_or_default();
+            self.space.pages.store(pages, Ordering::Relaxed);
+            self.space.log_pages.store(log_pages, Ordering::Relaxed);
+            self.space
+                .counted_at
+                .store(applied_bytes, Ordering::Relaxed);
         }
     }
 
     /// Measures free space and updates the low-disk flag. Returns whether space is near the
     /// low-space threshold.
-    pub(crate) fn check_space(&self) -> bool {
+    fn check_space(&self) -> bool {
         // Ignore a failure to measure free space: if the file system is broken, the next Raft log
         // write will report it.
         let Ok((free, total)) = file_system_space(&self.ctx.dir) else {
