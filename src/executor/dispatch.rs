@@ -8,6 +8,8 @@
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
+use smallvec::SmallVec;
+
 use super::context::{ExecutorContext, LOOKUP_BATCH_SIZE};
 use super::core::{Core, PlacementChoice};
 use super::flow::{AttemptRef, DeliveryPermit, FlowKey, TargetFeedback};
@@ -22,6 +24,9 @@ const OFFLOAD_AFTER: Duration = Duration::from_secs(1);
 /// Minimum interval between checks whether queued attempts should move to other nodes. Each check
 /// scans all targets.
 const OFFLOAD_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The end of a delivery usually starts just one other, which is not worth an allocation.
+type Batch<T> = SmallVec<[T; 2]>;
 
 impl ExecutorContext {
     /// Reads the due attempts from the replicated state. Starts those for which a concurrency
@@ -86,10 +91,10 @@ impl ExecutorContext {
         }
         let wake = core.needs_reload() | core.flows.take_earlier_timer();
         let mut has_more = core.flows.is_ready() || was_overdue;
-        let cached = taken
-            .iter()
-            .map(|(_, r, _)| core.prepared.take(r.id))
-            .collect();
+        let mut cached = Batch::new();
+        for (_, reference, _) in &taken {
+            cached.push(core.prepared.take(reference.id));
+        }
         drop(core);
 
         if wake {
@@ -99,8 +104,7 @@ impl ExecutorContext {
             return false;
         }
 
-        let permits: Vec<DeliveryPermit> = taken.iter().map(|(_, _, permit)| *permit).collect();
-        let found = self.prepare_dequeued(taken, cached);
+        let found = self.prepare_dequeued(&taken, &mut cached);
         // Two kinds of attempt skip node selection. An `offloadable` attempt would go to
         // another node only under overload; it has a local permit, so it runs here. An
         // `overdue` attempt has expired and is not delivered at all.
@@ -113,7 +117,7 @@ impl ExecutorContext {
             .then(|| self.cluster_view_for(placed))
             .flatten();
 
-        for (found, permit) in found.into_iter().zip(permits) {
+        for (found, (_, _, permit)) in found.into_iter().zip(taken) {
             match found {
                 Ok(prepared) => {
                     let placed = if runs_locally(&prepared.reference) {
@@ -145,12 +149,12 @@ impl ExecutorContext {
     /// Completes dequeued attempts with their `cached` tasks, and reads the other tasks.
     fn prepare_dequeued(
         &self,
-        taken: Vec<(Arc<FlowKey>, AttemptRef, DeliveryPermit)>,
-        cached: Vec<Option<Box<PreparedAttempt>>>,
-    ) -> Vec<Lookup> {
+        taken: &[(Arc<FlowKey>, AttemptRef, DeliveryPermit)],
+        cached: &mut [Option<Box<PreparedAttempt>>],
+    ) -> Batch<Lookup> {
         let missing = taken
             .iter()
-            .zip(&cached)
+            .zip(&*cached)
             .filter(|(_, cached)| cached.is_none());
         let missing: Vec<LookupRequest> = missing
             .map(|((key, r, _), _)| (Some(key.clone()), *r))
@@ -160,17 +164,20 @@ impl ExecutorContext {
         } else {
             self.prepare(missing).into_iter()
         };
-        let complete =
-            |((key, reference, _), cached): (_, Option<Box<PreparedAttempt>>)| match cached {
+
+        let mut found = Batch::new();
+        for ((key, reference, _), cached) in taken.iter().zip(cached) {
+            found.push(match cached.take() {
                 Some(mut prepared) => {
-                    prepared.reference = reference;
+                    prepared.reference = *reference;
                     Ok(prepared)
                 }
                 None => read
                     .next()
-                    .unwrap_or_else(|| Err(Box::new((Some(key), reference)))),
-            };
-        taken.into_iter().zip(cached).map(complete).collect()
+                    .unwrap_or_else(|| Err(Box::new((Some(key.clone()), *reference)))),
+            });
+        }
+        found
     }
 
     /// Returns the live nodes and their load, if any of these attempts might run on another node.

@@ -51,8 +51,14 @@ impl ExecutorContext {
                     self.metrics.count(AttemptResult::Stale);
                     return Err(Box::new((key, reference)));
                 };
-                let spec = Spec::decode(&dispatch.spec);
+                let mut spec = Spec::decode(&dispatch.spec);
                 let key = key.unwrap_or_else(|| share(flow_of_attempt(&dispatch, &spec)));
+
+                // Decoded labels take more memory than the rest of a small task, and only the key needs them.
+                if let Ok(spec) = &mut spec {
+                    spec.labels.clear();
+                }
+
                 let expires_at = spec.as_ref().ok().and_then(|spec| spec.expires_at);
                 let reference = AttemptRef {
                     bytes: dispatch.spec.len(),

@@ -11,6 +11,7 @@ pub(super) struct PreparedAttempt {
     pub key: Arc<FlowKey>,
     pub reference: AttemptRef,
     pub dispatch: Dispatch,
+    /// The definition without its labels.
     pub spec: Result<Spec, CodecError>,
 }
 

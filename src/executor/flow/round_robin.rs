@@ -8,6 +8,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use smallvec::SmallVec;
+
 use super::controller::Admission;
 use super::gates::Gate;
 use super::key::{FlowHash, GateId};
@@ -190,7 +192,8 @@ impl Flows {
             .chain(&key.limited_endpoint)
             .chain(&key.limited_key);
         let lines = scopes.flat_map(|scope| self.waiters.range(scope.gates()));
-        for gate in Vec::from_iter(lines.map(|(gate, _)| *gate)) {
+        let gates: SmallVec<[GateId; 2]> = lines.map(|(gate, _)| *gate).collect();
+        for gate in gates {
             self.wake(gate);
         }
     }
