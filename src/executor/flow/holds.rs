@@ -140,6 +140,10 @@ impl Flows {
                 format!("{failures} deliveries in a row have failed, and the later ones are still running"),
                 "The receiver may have recovered; all tasks continue when one of those succeeds.",
             ),
+            (GateKind::Breaker(_), Some(Allowance::InFlight(_))) => (
+                format!("{failures} deliveries in a row have failed, and many have timed out"),
+                "Repair the receiver. If it has too few workers, limit it with `horolog endpoint set --concurrency`.",
+            ),
             (GateKind::Breaker(_), _) => (
                 format!("{failures} deliveries in a row have failed"),
                 "Repair the receiver; the tasks continue when a probe succeeds.",

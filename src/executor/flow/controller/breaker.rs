@@ -27,6 +27,8 @@ const MOMENT: Duration = Duration::from_millis(300);
 const RATE_LIMITED_FOR: Duration = Duration::from_secs(120);
 /// For this long, an outage is not probed with a task's last retry while others can probe it.
 const LAST_RETRY_SPARED_FOR: Duration = Duration::from_secs(3_600);
+/// Probes that seem to be long jobs may hang instead, so they leave some of the usual slots to later ones.
+const LONG_PROBES_MAX: u32 = 45;
 
 /// Circuit breaker thresholds and timings.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -91,7 +93,25 @@ struct Streak {
     new_members: u32,
     healthy_members: u32,
     unanswered: Unanswered,
+    /// Whether a delivery has both started and failed within the streak.
+    has_fresh_failure: bool,
     outage: Option<Outage>,
+}
+
+impl Streak {
+    /// Updates the time that probes must outlast to be taken for long jobs.
+    fn time_failure(&mut self, seen: &Observation) {
+        if self.unanswered.outlasts(seen) {
+            return;
+        }
+
+        // The earlier failures may be jobs that were killed after running for a long time.
+        if !self.has_fresh_failure && seen.started() >= self.since {
+            self.has_fresh_failure = true;
+            self.unanswered = Unanswered::default();
+        }
+        self.unanswered.on_failure(seen.took);
+    }
 }
 
 #[derive(Debug)]
@@ -204,12 +224,17 @@ impl Breaker {
 
     /// Returns the time from which the probes in flight no longer keep others from starting.
     fn long_jobs_from(&self) -> Option<Duration> {
-        self.streak.as_ref()?.unanswered.long_jobs_from()
+        let from = self.streak.as_ref()?.unanswered.long_jobs_from();
+        from.filter(|_| self.probes_in_flight < LONG_PROBES_MAX)
     }
 
     /// Returns whether the probes in flight have outlasted the failures.
     pub fn awaits_long_jobs(&self, now: Duration) -> bool {
-        self.probes_in_flight > 0 && self.long_jobs_from().is_some_and(|from| from <= now)
+        let from = self
+            .streak
+            .as_ref()
+            .and_then(|streak| streak.unanswered.long_jobs_from());
+        self.probes_in_flight > 0 && from.is_some_and(|from| from <= now)
     }
 
     /// Returns when a delivery may start as a probe, or `None` if the breaker does not hold it.
@@ -371,7 +396,7 @@ impl Breaker {
 
         streak.failures = streak.failures.saturating_add(1);
         streak.members.insert(seen.member);
-        streak.unanswered.on_failure(seen.took);
+        streak.time_failure(seen);
         if seen.signal == Signal::RateLimited {
             streak.rate_limited = streak.rate_limited.saturating_add(1);
         }

@@ -17,6 +17,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(15);
 const RAMP_UP: Duration = Duration::from_secs(6);
 /// A receiver that has failed may hang now, so the rate rises only until this many are at stake.
 const RISKED_MAX: u32 = 30;
+/// That limit applies only after this many failures, because fewer may be the fault of their tasks.
+const FAILURES_MIN: u32 = 3;
 /// A probe that has not been refused by then has probably connected, so other paths stop waiting for it.
 const REFUSED_WITHIN: Duration = Duration::from_millis(500);
 /// For this long, any attempt that fails to connect stands in for a probe. Without a limit, a steady
@@ -64,6 +66,7 @@ impl Takeover {
                 last_start: now,
                 unanswered: Unanswered::default(),
                 risked: 0,
+                failures: 0,
             }));
         }
 
@@ -98,12 +101,15 @@ pub(in crate::executor::flow) struct Probes {
     unanswered: Unanswered,
     /// How many have started since the first failure.
     risked: u32,
+    failures: u32,
 }
 
 impl Probes {
     /// Returns the time from which the rate of the probes rises.
     fn ramp_start(&self) -> Option<Duration> {
-        let may_risk_more = self.risked < RISKED_MAX || bugs::on(Bug::HungLastRetriesRampUp);
+        let may_risk_more = self.failures < FAILURES_MIN
+            || self.risked < RISKED_MAX
+            || bugs::on(Bug::HungLastRetriesRampUp);
         self.unanswered.long_jobs_from().filter(|_| may_risk_more)
     }
 
@@ -126,6 +132,7 @@ impl Probes {
         let still_running = self.unanswered.since.filter(|_| is_other_task);
         self.unanswered.on_failure(seen.took);
         self.unanswered.since = still_running;
+        self.failures = self.failures.saturating_add(1);
 
         let stands_in = !is_narrowest && seen.started() < self.first_start + OTHERS_PROBE_FOR;
         if stands_in && !bugs::on(Bug::OnlyLastRetriesProbeTakeover) {

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::PROBE_PATIENCE;
+use super::{Observation, PROBE_PATIENCE};
 use crate::bugs::{self, Bug};
 
 /// The probes that have started since the last failure.
@@ -25,6 +25,14 @@ impl Unanswered {
     pub fn on_failure(&mut self, took: Duration) {
         self.since = None;
         self.patience = self.patience.max(PROBE_PATIENCE).max(2 * took);
+    }
+
+    /// Returns whether they are already taken for long jobs, and this failure was too quick to be one.
+    pub fn outlasts(self, failure: &Observation) -> bool {
+        2 * failure.took < self.patience
+            && self
+                .long_jobs_from()
+                .is_some_and(|from| from <= failure.now)
     }
 
     pub fn follows_failure(self) -> bool {

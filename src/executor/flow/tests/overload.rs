@@ -257,3 +257,25 @@ fn hold_for_a_rate_limit_names_its_remedy() {
     assert_eq!((&*hold.scope, &*hold.cause), ("path", "overload"));
     assert!(hold.remedy.contains("endpoint set --rate"), "{hold:?}");
 }
+
+#[test]
+fn hold_names_the_slots_while_the_throttle_would_admit_a_delivery() {
+    let mut flows = flows(1, 64, 1_000);
+    let limited = key("a", "t");
+    let rejected = TargetFeedback {
+        status: 429,
+        ..super::gates::THROTTLED
+    };
+
+    (0..100).for_each(|n| assert!(flows.push(&limited, reference(n))));
+    while let Some((key, _, permit)) = flows.dequeue(NOW.1) {
+        flows.release_permit(&key, permit, rejected, NOW);
+    }
+    assert!(flows.push(&key("b", "t"), reference(100)));
+    assert_eq!(seqs(&dequeue_all(&mut flows)), [100]);
+    assert_eq!(flows.hold_of(&limited, NOW.1).unwrap().cause, "overload");
+
+    let later = NOW.1 + Duration::from_secs(10);
+    assert!(flows.dequeue(later).is_none());
+    assert_eq!(flows.hold_of(&limited, later).unwrap().cause, "per_target");
+}
