@@ -16,6 +16,7 @@ mod neighbours;
 mod protection;
 mod random_errors;
 mod receiver;
+mod slow_pool;
 mod workload;
 
 use case::{Case, Verdict};
@@ -350,4 +351,14 @@ fn new_long_jobs_start_on_time_after_an_outage() {
 #[test]
 fn inherited_last_retries_are_not_all_spent_on_a_hang() {
     check_seeds(2, failover::check_hang_after_failover);
+}
+
+#[test]
+fn slow_pool_works_near_its_capacity() {
+    check_seeds(6, slow_pool::check_capacity);
+}
+
+#[test]
+fn random_hangs_are_not_taken_for_a_full_pool() {
+    check_seeds(4, slow_pool::check_random_hangs);
 }

@@ -1,4 +1,4 @@
-//! Mutation testing: enables each seeded bug of `src/bugs.rs` and verifies that a test catches it.
+//! Mutation testing: enables each seeded bug of `src/bugs` and verifies that a test catches it.
 //!
 //! A finding counts only if the same command, with the same seed, does not report it without the
 //! bug. That baseline run must report nothing at all, or the trial fails at the end. Each bug lists
@@ -206,6 +206,8 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::LongProbesStaySpaced
         | Bug::OnlyLastRetriesProbeTakeover
         | Bug::FlatLatencyTakenForQueue
+        | Bug::PoolSizeForgotten
+        | Bug::HangsTakenForFullPool
         | Bug::HungLastRetriesRampUp
         | Bug::StandingQueueAccepted
         | Bug::BriefErrorsRemembered
@@ -643,7 +645,7 @@ fn every_bug_has_a_detector() {
 fn seeded_bugs_are_opt_in_and_debug_only() {
     let manifest = std::fs::read_to_string("Cargo.toml").unwrap();
     assert!(manifest.contains("\ndefault = []\n") && manifest.contains("\nseeded-bugs = []\n"));
-    let source = std::fs::read_to_string("src/bugs.rs").unwrap();
+    let source = std::fs::read_to_string("src/bugs/mod.rs").unwrap();
     assert!(source.contains(
         "#[cfg(all(feature = \"seeded-bugs\", not(debug_assertions)))]\ncompile_error!("
     ));

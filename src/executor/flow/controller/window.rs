@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::ceiling::Ceiling;
 use super::{Admission, Observation, PROBE_PATIENCE, Standing};
 use crate::bugs::{self, Bug};
 use crate::executor::flow::target_feedback::Signal;
@@ -19,6 +20,8 @@ const NORMAL_LATENCY_FACTOR: f64 = 2.5;
 const NEAR_TIMEOUT: f64 = 0.8;
 /// A window's own queue at most doubles in a round trip, so it cannot raise the latency this abruptly.
 const JUMP_FACTOR: u32 = 3;
+/// Jobs that take more than the timeout divided by this are subject to the [`Ceiling`].
+const SLOW_JOB_DIVISOR: u32 = 4;
 /// Requests that are this quick cannot make a long queue, even if they take all of the slots.
 const LIGHT: Duration = Duration::from_millis(25);
 /// Growing to this size would take them many round trips through the queue of another path.
@@ -69,6 +72,7 @@ pub(super) struct Window {
     fastest_at: Duration,
     /// The same latency, had none of it been forgotten while other deliveries were in flight.
     fastest_proven: Duration,
+    ceiling: Ceiling,
     last_cut: Duration,
     last_growth: Duration,
     /// The first of the latest series of latencies that have suggested a queue.
@@ -96,6 +100,7 @@ impl Window {
             fastest: took,
             fastest_at: now,
             fastest_proven: took,
+            ceiling: Ceiling::default(),
             last_cut: now,
             last_growth: now,
             first_queued: None,
@@ -137,7 +142,12 @@ impl Window {
     }
 
     pub fn on_end(&mut self, seen: &Observation, in_flight: u32) {
+        if seen.signal == Signal::TimedOut {
+            self.ceiling.on_timeout(seen, self.size);
+        }
+
         if seen.signal == Signal::Success {
+            self.ceiling.on_success(seen);
             self.awaits_success = false;
             self.on_success(seen, in_flight);
         } else if seen.signal == Signal::Inconclusive && seen.took >= self.timeout / 2 {
@@ -164,6 +174,15 @@ impl Window {
     /// time that is left until the timeout.
     fn suggests_queue(&self, took: Duration, normal: Duration) -> bool {
         took.saturating_sub(normal) > self.timeout.saturating_sub(normal) / 8
+    }
+
+    fn size_max(&self) -> u32 {
+        let are_jobs_slow = self.fastest > self.timeout / SLOW_JOB_DIVISOR;
+        if are_jobs_slow && !bugs::on(Bug::PoolSizeForgotten) {
+            self.ceiling.size_max()
+        } else {
+            u32::MAX
+        }
     }
 
     fn on_success(&mut self, seen: &Observation, in_flight: u32) {
@@ -199,8 +218,10 @@ impl Window {
         let is_blameless = self.is_light && seen.has_neighbours;
         let may_grow =
             !is_queueing || is_blameless || is_step_due || bugs::on(Bug::QueueingIgnored);
-        if self.size <= 4 * (in_flight + 1) && may_grow {
-            self.size = self.size.max(in_flight + 1) + 1;
+
+        let size_max = self.size_max();
+        if self.size <= 4 * (in_flight + 1) && self.size < size_max && may_grow {
+            self.size = size_max.min(self.size.max(in_flight + 1) + 1);
             self.last_growth = seen.now;
         }
 

@@ -1,0 +1,85 @@
+//! Checks for a pool of workers whose jobs take so much of the timeout that any queue is too long.
+
+use crate::case::{Case, Verdict, require};
+use crate::workload::*;
+
+/// The latency gives no warning here: a request either finds a free worker, or times out.
+pub fn check_capacity(case: &mut Case) -> Verdict {
+    let workers = case.pick(&[4, 8, 20]);
+    let latency = case.pick(&[3, 4, 6, 8]) * SECOND + case.below(SECOND / 2);
+    let nodes = case.pick(&[1, 3]);
+
+    // The pool first has to work off the requests that were sent before any timed out.
+    let settled = 3 * nodes * PER_TARGET * latency / workers + MINUTE;
+    let measured = settled..settled + 100 * latency;
+
+    let stream = Stream {
+        interval: latency,
+        batch: 10 * workers,
+        latency: Latency::Fixed(latency),
+        capacity: Some(Capacity::Pool {
+            workers,
+            queue: u64::MAX,
+        }),
+        ..Stream::healthy(SECOND..measured.end / 8)
+    };
+    let workload = Workload {
+        nodes,
+        streams: vec![stream],
+        endpoint: None,
+        duration: measured.end,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let requests = tasks.iter().flat_map(|task| &task.requests);
+    let completed = requests.filter(|request| request.succeeded && measured.contains(&request.end));
+    let percent = completed.count() as u64 / workers;
+
+    // Nodes do not coordinate, so each one's search for a higher limit costs the others timeouts too.
+    let required = match nodes {
+        1 => 90,
+        _ if latency < 5 * SECOND => 75,
+        _ => 55,
+    };
+    require!(
+        percent >= required,
+        "the pool worked at {percent} % of its capacity"
+    );
+    Ok(())
+}
+
+/// After an outage, a few of the slow jobs keep hanging, although the receiver has no limit.
+pub fn check_random_hangs(case: &mut Case) -> Verdict {
+    let percent = case.pick(&[2, 5, 10]);
+    let peak = case.pick(&[80, 100]);
+    let stream = Stream {
+        interval: 250,
+        latency: Latency::Fixed(3 * SECOND + case.below(4 * SECOND)),
+        fault: Some(Fault {
+            failure: Failure::Hang,
+            affects: Affected::RequestsAfterSpike {
+                peak,
+                until: MINUTE,
+                percent,
+            },
+            period: FOREVER,
+        }),
+        ..Stream::healthy(SECOND..6 * MINUTE)
+    };
+    let workload = Workload {
+        nodes: 1,
+        streams: vec![stream],
+        endpoint: None,
+        duration: 6 * MINUTE,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let tried = tasks
+        .iter()
+        .filter(|task| !task.requests.is_empty())
+        .count()
+        * 100
+        / tasks.len();
+    require!(tried >= 60, "only {tried} % of the tasks were tried");
+    Ok(())
+}
