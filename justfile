@@ -91,6 +91,11 @@ upgrade-unsigned:
 isolation seeds="10000":
     TEST_TIMEOUT_SCALE=20 ISOLATION_SEEDS={{seeds}} tests/all --test isolation
 
+# Measures real nodes against failing and overloaded receivers: `just receivers path-429`.
+receivers cases="":
+    cargo build --release
+    benches/receivers/run target/release/horolog --only {{quote(cases)}}
+
 # Checks the progress guarantee with one node broken for good: `just progress`, `just progress leader_disk`. Needs root.
 progress prefix="":
     tests/all --test nodes progress::cases::soak_{{prefix}} -- --ignored --nocapture

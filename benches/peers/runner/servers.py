@@ -66,10 +66,13 @@ def free_ports(count: int) -> list[str]:
 
 
 @contextmanager
-def running(command: list[str], log: Path, user: str | None = None) -> Iterator[int]:
+def running(
+    command: list[str], log: Path, user: str | None = None, settings: dict[str, str] | None = None
+) -> Iterator[int]:
+    env = CLEAN_ENV | (settings or {})
     with (
         log.open("a") as file,
-        subprocess.Popen(command, env=CLEAN_ENV, user=user, cwd="/", stdout=file, stderr=file) as process,
+        subprocess.Popen(command, env=env, user=user, cwd="/", stdout=file, stderr=file) as process,
     ):
         try:
             yield process.pid
@@ -97,7 +100,7 @@ def listed(settings: dict[str, str]) -> str:
 
 
 @contextmanager
-def horolog(directory: Path, binary: Path, nodes: int) -> Iterator[Server]:
+def horolog(directory: Path, binary: Path, nodes: int, settings: dict[str, str] | None = None) -> Iterator[Server]:
     addresses = [f"127.0.0.1:{port}" for port in free_ports(2 * nodes)]
     urls = [f"http://{address}" for address in addresses[:nodes]]
     peers = dict(enumerate(addresses[nodes:], 1))
@@ -121,7 +124,7 @@ def horolog(directory: Path, binary: Path, nodes: int) -> Iterator[Server]:
         for node, peer in peers.items():
             command = [str(binary), "serve", "--id", str(node), "--dir", f"{directory}/{node}", *cluster]
             command += ["--http", addresses[node - 1], "--peer", peer, "--cluster-secret-file", str(secret)]
-            pids.append(stack.enter_context(running(command, log)))
+            pids.append(stack.enter_context(running(command, log, settings=settings)))
         await_ready(lambda: [get(f"{url}/readyz") for url in urls], log)
         yield Server(f"{output(binary, '--version')}: defaults", {"HOROLOG_SERVER": ",".join(urls)}, pids, unfinished)
 

@@ -1,0 +1,1 @@
+"""Measures real nodes against failing and overloaded receivers."""

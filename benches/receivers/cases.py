@@ -1,0 +1,128 @@
+"""The workloads, their receivers, and the goals that they must meet."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+from enum import Enum
+
+#: A response time that no task waits for, in milliseconds.
+HANG = 3_600_000
+
+
+class Server(Enum):
+    NODE_H1 = "node-h1"
+    NODE_H2 = "node-h2"
+    NGINX_H1 = "nginx-h1"
+    NGINX_H2 = "nginx-h2"
+
+    @property
+    def is_nginx(self) -> bool:
+        return self in (Server.NGINX_H1, Server.NGINX_H2)
+
+    @property
+    def is_http2(self) -> bool:
+        return self in (Server.NODE_H2, Server.NGINX_H2)
+
+
+class Goal(Enum):
+    """No task of a stream with a goal may die."""
+
+    ON_TIME = "at most 1 s late"
+    STARTED = "at most 60 s late"
+    CAPACITY = "90 % of the capacity, once it is known"
+    SPARED = "at most 10 requests a second, and caught up within 20 s"
+    DONE = "all done"
+
+
+@dataclass(frozen=True)
+class Stream:
+    """Tasks that fall due at a fixed rate."""
+
+    path: str
+    rate: float
+    goal: Goal | None = None
+    app: str = "shop"
+    status: int = 200
+    latency_ms: int = 0
+    #: Limits the number of tasks.
+    count: int | None = None
+    attempts: int | None = None
+    #: The tasks take turns with these values of the label `tenant`.
+    tenants: tuple[str, ...] = ("a",)
+
+
+@dataclass(frozen=True)
+class Behaviour:
+    """What an origin does besides responding as its streams say. Zero turns each off."""
+
+    #: Requests beyond this many a second get 429.
+    rate: int = 0
+    workers: int = 0
+    #: Everything gets 502 for this many seconds after the first request.
+    down_for: int = 0
+    #: Requests from this node get 403.
+    refused_node: int = 0
+
+
+@dataclass(frozen=True)
+class Case:
+    kind: str
+    streams: list[Stream]
+    behaviour: Behaviour = field(default_factory=Behaviour)
+    endpoint: dict[str, object] | None = None
+    #: Overrides the length of the run, in seconds.
+    seconds: int | None = None
+    server: Server = Server.NODE_H1
+    nodes: int = 1
+
+    @property
+    def name(self) -> str:
+        return f"{self.kind}.{self.server.value}.{self.nodes}"
+
+
+ORDERS = Stream("/orders", 20, Goal.ON_TIME, latency_ms=1_000)
+
+#: These run against every server.
+NEIGHBOURS = [
+    Case("path-429", [ORDERS, Stream("/invoices", 1, app="billing", status=429)]),
+    Case("path-503", [ORDERS, Stream("/invoices", 1, app="billing", status=503)]),
+    Case(
+        "tenant-429",
+        [
+            Stream("/hooks", 5, Goal.ON_TIME, tenants=("a", "b", "c", "d", "e")),
+            Stream("/hooks", 5, status=429, count=10, tenants=("limited",)),
+        ],
+        endpoint={"per_key": {"label": "tenant", "rate": "5/s"}},
+    ),
+    Case("bad-tasks", [Stream("/orders", 0.2, Goal.STARTED), Stream("/orders", 5, status=500)]),
+    Case(
+        "hanging-tasks",
+        [Stream("/orders", 10, Goal.ON_TIME, latency_ms=50), Stream("/orders", 0.5, latency_ms=HANG)],
+    ),
+]
+
+OTHERS = [
+    Case("rate-limit", [Stream("/orders", 100, Goal.CAPACITY)], Behaviour(rate=10)),
+    Case("quick-pool", [Stream("/orders", 100, Goal.CAPACITY, latency_ms=200)], Behaviour(workers=2)),
+    Case("slow-pool", [Stream("/orders", 50, Goal.CAPACITY, latency_ms=800)], Behaviour(workers=4)),
+    Case("down", [Stream("/orders", 20, Goal.SPARED)], Behaviour(down_for=180), seconds=240),
+    Case(
+        "few-streams",
+        [Stream("/orders", 50, Goal.DONE, latency_ms=6_000, count=1_000, attempts=1)],
+        endpoint={"rate": "50/s"},
+        server=Server.NGINX_H2,
+    ),
+    Case("outage-sparse", [Stream("/orders", 0.1, Goal.DONE, count=72)], Behaviour(down_for=720), seconds=1_020),
+    Case("outage-busy", [Stream("/orders", 3, Goal.DONE, count=2_160)], Behaviour(down_for=720), seconds=1_020),
+]
+
+REFUSED_NODE = Case(
+    "refused-node", [Stream("/orders", 10, Goal.DONE, count=1_000, attempts=3)], Behaviour(refused_node=3), nodes=3
+)
+
+
+def all_cases() -> Iterator[Case]:
+    for nodes in (1, 3):
+        for case in NEIGHBOURS:
+            yield from (replace(case, server=server, nodes=nodes) for server in Server)
+        yield from (replace(case, nodes=nodes) for case in OTHERS)
+    yield REFUSED_NODE
