@@ -82,13 +82,24 @@ async fn middleware(
 pub fn internal_router(api: Arc<ApiState>, by: &str) -> Router {
     let (routes, mut document) = routes_with_openapi();
     let queries = Arc::new(openapi::allowed_query_params(&mut document));
-    let read = |State(queries): State<Arc<AllowedQueryParams>>, mut request, next| async move {
-        query_validation::validate(&queries, &mut request, next).await
-    };
     routes
-        .layer(from_fn_with_state(queries, read))
+        .layer(from_fn_with_state((api.clone(), queries), admit_internal))
         .layer(Extension(Principal(by.into())))
         .with_state(api)
+}
+
+async fn admit_internal(
+    State((api, queries)): State<(Arc<ApiState>, Arc<AllowedQueryParams>)>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    if let Some(cluster) = first_level::awaited_by(&api, &request)
+        && let Err(error) = Box::pin(cluster.wait_for_level()).await
+    {
+        return Problem::from(error).into_response();
+    }
+
+    query_validation::validate(&queries, &mut request, next).await
 }
 
 /// Builds the forecast route, the only route with a cache of its own.

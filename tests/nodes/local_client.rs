@@ -3,20 +3,26 @@
 use horolog::node::settings::Settings;
 use horolog::node::{Config, Handlers, Node, SubmitError};
 use serde_json::json;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
 use crate::support::deadline;
+use crate::support::http_client::Client;
 use crate::support::ports::free_address;
 
-async fn start(dir: &Path, handlers: Handlers) -> Node {
+/// Starts node `id` of a cluster whose nodes have the addresses `peers`.
+async fn start(dir: &Path, id: usize, peers: &[SocketAddr], handlers: Handlers) -> Node {
+    let members = (1..).zip(peers).map(|(id, peer)| format!("{id}={peer}"));
     let flags = vec![
-        ("node.id", "1".to_owned()),
+        ("node.id", id.to_string()),
         ("node.dir", dir.display().to_string()),
         ("http", free_address().to_string()),
-        ("peer", free_address().to_string()),
+        ("peer", peers[id - 1].to_string()),
+        ("cluster.nodes", Vec::from_iter(members).join(",")),
     ];
+
     let (settings, options) = Settings::read_with_options(None, flags).unwrap();
     let mut config = Config::new(&settings).unwrap();
     config.handlers = handlers;
@@ -36,7 +42,7 @@ async fn local_client_submits_until_the_node_stops() {
             Ok(String::new())
         }
     });
-    let node = start(dir.path(), handlers.unwrap()).await;
+    let node = start(dir.path(), 1, &[free_address()], handlers.unwrap()).await;
     let client = node.client();
 
     let mut task = json!({ "app": "shop", "target": { "invoke": "stock.take(3)" } });
@@ -62,4 +68,27 @@ async fn local_client_submits_until_the_node_stops() {
     node.stop().await;
     let error = client.submit(&task).await.unwrap_err();
     assert!(matches!(error, SubmitError::Unavailable(_)), "{error:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tasks_submitted_right_after_the_first_start_get_the_current_defaults() {
+    let dir = tempfile::tempdir().unwrap();
+    let peers = [free_address(), free_address(), free_address()];
+
+    let start_and_submit = async |id: usize| {
+        let dir = dir.path().join(id.to_string());
+        let node = start(&dir, id, &peers, Handlers::default()).await;
+
+        let task = json!({ "app": "shop", "delay": "1h", "target": { "invoke": "stock.take(3)" } });
+        let submitted = node.client().submit(&task).await.unwrap();
+        (node, submitted.id)
+    };
+    let started = futures::future::join_all([1, 2, 3].map(start_and_submit)).await;
+
+    for (node, id) in &started {
+        let path = format!("/v1/tasks/shop/{id}");
+        let stored = Client::new(node.http()).query(&path).json();
+        assert_eq!(stored["retry"]["attempts"], 10, "{stored}");
+    }
+    futures::future::join_all(started.into_iter().map(|(node, _)| node.stop())).await;
 }
