@@ -358,6 +358,12 @@ bugs! {
     PoolSizeForgotten = "pool-size-forgotten",
     /// Seeded bug: a slow job that hangs while later ones succeed keeps the concurrency limit from growing.
     HangsTakenForFullPool = "hangs-taken-for-full-pool",
+    /// Seeded bug: slow jobs of different lengths are undercounted, so their concurrency limit stops growing.
+    RoundsEndEarly = "rounds-end-early",
+    /// Seeded bug: the long jobs that a deploy kills count as timeouts, and start a concurrency limit.
+    KilledJobsTakenForTimeouts = "killed-jobs-taken-for-timeouts",
+    /// Seeded bug: after a deploy, new jobs wait until the probes have outlasted the killed ones.
+    KilledJobsDelayProbes = "killed-jobs-delay-probes",
     /// Seeded bug: a receiver that fails and then hangs gets all of its inherited last retries.
     HungLastRetriesRampUp = "hung-last-retries-ramp-up",
     /// Seeded bug: the latency of a standing queue is still taken for normal after it has caused timeouts.

@@ -123,6 +123,7 @@ pub(super) fn feedback(
         status: delivered.status,
         connection: delivered.connection,
         unreachable: kind == Some(FailureKind::Connect),
+        timed_out: kind == Some(FailureKind::Timeout),
         ..TargetFeedback::new(health, took)
     }
 }

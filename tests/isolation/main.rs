@@ -8,6 +8,7 @@
 
 mod case;
 mod cluster;
+mod deploys;
 mod event_loop;
 mod failover;
 mod host;
@@ -361,4 +362,14 @@ fn slow_pool_works_near_its_capacity() {
 #[test]
 fn random_hangs_are_not_taken_for_a_full_pool() {
     check_seeds(4, slow_pool::check_random_hangs);
+}
+
+#[test]
+fn slow_jobs_of_different_lengths_regain_their_concurrency() {
+    check_seeds(2, slow_pool::check_second_hang);
+}
+
+#[test]
+fn long_jobs_catch_up_after_a_deploy_has_killed_them() {
+    check_seeds(6, deploys::check_killed_jobs);
 }

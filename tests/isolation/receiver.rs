@@ -88,6 +88,16 @@ impl Delivery for Receivers {
 
         let mut receiver = self.by_stream[stream].lock().unwrap();
         let (mut took, mut result) = receiver.respond(task, call.node, now);
+        if let Some(fault) = &receiver.stream.fault
+            && let Failure::Deploy(status) = fault.failure
+            && (now..now + took).contains(&fault.period.start)
+        {
+            took = fault.period.start - now;
+            result = match status {
+                Some(status) => DeliveryResult::status(status),
+                None => DeliveryResult::failed(FailureKind::Broken, "connection reset"),
+            };
+        }
         if took >= call.timeout.0 {
             took = call.timeout.0;
             result = DeliveryResult::failed(FailureKind::Timeout, "timed out");
@@ -146,6 +156,9 @@ impl Receiver {
         let latency = match self.stream.latency {
             Latency::Fixed(latency) => latency,
             Latency::Uniform(longest) => 1 + of_request.below(longest),
+            Latency::Between { shortest, longest } => {
+                shortest + of_request.below(longest - shortest)
+            }
             Latency::HeavyTailed(longest) => longest.div_ceil(1 + of_request.below(100)),
             Latency::Degrading { from, longest } if now >= from => longest,
             Latency::Degrading { .. } => 50,
@@ -154,6 +167,7 @@ impl Receiver {
         let fault = self.stream.fault.as_ref().filter(|fault| {
             let is_affected = match fault.affects {
                 Affected::All => true,
+                Affected::AllExcept { from, until } => !(from..until).contains(&now),
                 Affected::FirstAttempts => self.requests[task].is_empty(),
                 Affected::Requests(percent) => of_request.below(100) < percent,
                 Affected::RequestsAfterSpike {
@@ -172,10 +186,14 @@ impl Receiver {
             Some(Failure::Status(status @ (500 | 502))) => {
                 (latency, DeliveryResult::status(status))
             }
-            Some(Failure::Status(status)) => (REJECTION_LATENCY, DeliveryResult::status(status)),
+            Some(Failure::Status(status) | Failure::Deploy(Some(status))) => {
+                (REJECTION_LATENCY, DeliveryResult::status(status))
+            }
             Some(Failure::Reset) => (latency, failed(FailureKind::Broken)),
             Some(Failure::Hang) => (u64::MAX, failed(FailureKind::Timeout)),
-            Some(Failure::Unreachable) => (REJECTION_LATENCY, failed(FailureKind::Connect)),
+            Some(Failure::Unreachable | Failure::Deploy(None)) => {
+                (REJECTION_LATENCY, failed(FailureKind::Connect))
+            }
             None => match self.admit(latency, now) {
                 Ok(wait) => (wait + latency, DeliveryResult::status(200)),
                 Err(status) => (REJECTION_LATENCY, DeliveryResult::status(status)),

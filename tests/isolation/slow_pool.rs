@@ -83,3 +83,45 @@ pub fn check_random_hangs(case: &mut Case) -> Verdict {
     require!(tried >= 60, "only {tried} % of the tasks were tried");
     Ok(())
 }
+
+/// A receiver without a limit hangs again while its concurrency is rising, which looks like a full pool.
+pub fn check_second_hang(case: &mut Case) -> Verdict {
+    const HANG: u64 = 12 * SECOND;
+    let shortest = 3 * SECOND;
+    let longest = case.pick(&[5, 7, 8]) * SECOND;
+    let second_hang = MINUTE + case.below(MINUTE);
+    let measured = 8 * MINUTE..10 * MINUTE;
+
+    let stream = Stream {
+        batch: 20,
+        latency: Latency::Between { shortest, longest },
+        fault: Some(Fault {
+            failure: Failure::Hang,
+            affects: Affected::AllExcept {
+                from: HANG,
+                until: second_hang,
+            },
+            period: 0..second_hang + HANG,
+        }),
+        ..Stream::healthy(SECOND..measured.end)
+    };
+    let workload = Workload {
+        nodes: 1,
+        streams: vec![stream],
+        endpoint: None,
+        duration: measured.end,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let requests = tasks.iter().flat_map(|task| &task.requests);
+    let busy_time: u64 = requests
+        .filter(|request| measured.contains(&request.start))
+        .map(|request| request.end - request.start)
+        .sum();
+    let concurrency = busy_time / (measured.end - measured.start);
+    require!(
+        concurrency >= PER_TARGET * 3 / 4,
+        "only {concurrency} jobs ran at once"
+    );
+    Ok(())
+}

@@ -108,6 +108,7 @@ impl Stream {
         match (self.failure(), self.latency) {
             (Some(Failure::Hang), _) => self.timeout,
             (_, Latency::Fixed(longest) | Latency::Uniform(longest)) => longest,
+            (_, Latency::Between { longest, .. }) => longest,
             (_, Latency::HeavyTailed(longest) | Latency::Degrading { longest, .. }) => longest,
         }
     }
@@ -123,6 +124,10 @@ impl Stream {
 pub enum Latency {
     Fixed(u64),
     Uniform(u64),
+    Between {
+        shortest: u64,
+        longest: u64,
+    },
     HeavyTailed(u64),
     /// 50 ms at first, and `longest` for the requests that start at `from` or later.
     Degrading {
@@ -161,12 +166,20 @@ pub enum Failure {
     Hang,
     /// The host name does not resolve, or the connection is refused.
     Unreachable,
+    /// The same, but the requests that are running when it begins also end then. They get this
+    /// status from a proxy, or else a broken connection.
+    Deploy(Option<u16>),
 }
 
 /// The requests that a fault affects.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Affected {
     All,
+    /// Every request, apart from those in this break.
+    AllExcept {
+        from: u64,
+        until: u64,
+    },
     FirstAttempts,
     /// This percentage of the requests.
     Requests(u64),

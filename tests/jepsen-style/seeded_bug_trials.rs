@@ -208,6 +208,9 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::FlatLatencyTakenForQueue
         | Bug::PoolSizeForgotten
         | Bug::HangsTakenForFullPool
+        | Bug::RoundsEndEarly
+        | Bug::KilledJobsTakenForTimeouts
+        | Bug::KilledJobsDelayProbes
         | Bug::HungLastRetriesRampUp
         | Bug::StandingQueueAccepted
         | Bug::BriefErrorsRemembered

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use crate::bugs::{self, Bug};
 use crate::executor::ConnectionAge;
 use crate::raft::TargetHealth;
 
-/// A delivery that takes this long ties up its slot. If it fails for lack of capacity, it has waited
-/// in the receiver's queue instead of being turned away.
+/// A delivery that takes this long ties up its slot. If it times out, it may have waited in the
+/// receiver's queue.
 pub(super) const SLOW: Duration = Duration::from_secs(1);
 
 /// What a delivery's result means to a controller.
@@ -20,9 +21,9 @@ pub(super) enum Signal {
     /// A 5xx that does not suggest overload.
     Error,
     RateLimited,
-    /// A 502 or 503, or a quick 504 or broken connection.
+    /// A 502 or 503, a broken connection, or a quick 504.
     Unavailable,
-    /// A timeout, or a 504 or broken connection after a long wait.
+    /// A timeout, or a 504 or lost request after a long wait.
     TimedOut,
     Unreachable,
 }
@@ -45,6 +46,8 @@ pub(in crate::executor) struct TargetFeedback {
     pub unreachable: bool,
     /// The request was written, but probably did not reach the receiver.
     pub lost: bool,
+    /// If the delivery has failed without a complete response, whether its timeout was the cause.
+    pub timed_out: bool,
     /// The HTTP status, or 0 if it is not known.
     pub status: u16,
     pub connection: ConnectionAge,
@@ -67,6 +70,7 @@ impl TargetFeedback {
             took,
             unreachable: false,
             lost: false,
+            timed_out: false,
             status: 0,
             connection: ConnectionAge::Unknown,
         }
@@ -96,8 +100,12 @@ impl TargetFeedback {
         }
     }
 
-    /// The inverse of [`TargetFeedback::to_remote`].
-    pub fn from_remote(mut health: TargetHealth, took: Duration) -> TargetFeedback {
+    /// The inverse of [`TargetFeedback::to_remote`], for an attempt with this timeout.
+    pub fn from_remote(
+        mut health: TargetHealth,
+        took: Duration,
+        timeout: Duration,
+    ) -> TargetFeedback {
         let unreachable = health == Self::UNREACHABLE;
         let lost = health == Self::LOST;
         if unreachable || lost {
@@ -107,6 +115,8 @@ impl TargetFeedback {
         TargetFeedback {
             unreachable,
             lost,
+            // The other node's clock may run slightly faster.
+            timed_out: took >= timeout - timeout / 100,
             ..TargetFeedback::new(health, took)
         }
     }
@@ -117,17 +127,48 @@ impl TargetFeedback {
             (None, _) => Signal::Unsent,
             (Some(true), Some(false)) => Signal::RateLimited,
             (Some(true), _) => Signal::Success,
-            (Some(false), Some(false))
-                if self.took >= SLOW && !matches!(self.status, 502 | 503) =>
-            {
-                Signal::TimedOut
-            }
+            (Some(false), Some(false)) if self.may_have_queued() => Signal::TimedOut,
             (Some(false), Some(false)) => Signal::Unavailable,
             (Some(false), _) => Signal::Error,
         }
     }
 
+    /// A connection that breaks suggests no queue however long it has lasted, because a deploy
+    /// breaks those of all running jobs.
+    fn may_have_queued(&self) -> bool {
+        let was_given_up = match self.status {
+            502 | 503 => false,
+            504 => true,
+            _ => self.timed_out || self.lost || bugs::on(Bug::KilledJobsTakenForTimeouts),
+        };
+        was_given_up && self.took >= SLOW
+    }
+
     pub fn was_sent(&self) -> bool {
         self.health != TargetHealth::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn remote_failure_is_a_timeout_only_if_it_took_that_long() {
+        let health = TargetHealth {
+            succeeded: Some(false),
+            has_capacity: Some(false),
+        };
+        let signal = |millis, status| {
+            let took = Duration::from_millis(millis);
+            let feedback = TargetFeedback::from_remote(health, took, Duration::from_secs(60));
+            TargetFeedback { status, ..feedback }.signal()
+        };
+
+        assert_eq!(signal(20_000, 0), Signal::Unavailable);
+        assert_eq!(signal(59_990, 0), Signal::TimedOut);
+        assert_eq!(signal(20_000, 504), Signal::TimedOut);
+        assert_eq!(signal(20, 504), Signal::Unavailable);
+        assert_eq!(signal(59_990, 502), Signal::Unavailable);
     }
 }

@@ -125,7 +125,8 @@ impl ExecutorContext {
             RemoteResult::Finished(outcome) => {
                 self.metrics.count(AttemptResult::Remote);
                 let took = self.clock.steady().saturating_sub(sent_at);
-                let mut feedback = TargetFeedback::from_remote(outcome.health, took);
+                let mut feedback =
+                    TargetFeedback::from_remote(outcome.health, took, attempt.timeout.std());
                 if let LogEvent::Failed(failed) = &outcome.event {
                     feedback.status = failed.end.status;
                 }
@@ -209,7 +210,7 @@ impl ExecutorContext {
         let took = self.clock.steady().saturating_sub(sent_at);
         let worst = healths
             .into_iter()
-            .map(|health| TargetFeedback::from_remote(health, took))
+            .map(|health| TargetFeedback::from_remote(health, took, attempt.timeout.std()))
             .min_by_key(|feedback| feedback.health.succeeded.map_or(2, u8::from));
         (event, worst.unwrap_or(TargetFeedback::NONE))
     }

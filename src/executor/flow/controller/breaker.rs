@@ -105,12 +105,22 @@ impl Streak {
             return;
         }
 
-        // The earlier failures may be jobs that were killed after running for a long time.
+        // The earlier failures may be long jobs that were already running when the fault began.
         if !self.has_fresh_failure && seen.started() >= self.since {
             self.has_fresh_failure = true;
             self.unanswered = Unanswered::default();
         }
-        self.unanswered.on_failure(seen.took);
+
+        // How long a job had run when it was killed says nothing about the next failure.
+        let was_killed = seen.started() < self.since
+            && seen.signal == Signal::Unavailable
+            && !bugs::on(Bug::KilledJobsDelayProbes);
+        let took = if was_killed {
+            Duration::ZERO
+        } else {
+            seen.took
+        };
+        self.unanswered.on_failure(took);
     }
 }
 

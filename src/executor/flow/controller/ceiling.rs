@@ -20,15 +20,21 @@ const REORDERING_DIVISOR: u32 = 100;
 pub(super) struct Ceiling {
     /// The concurrency above which deliveries have timed out, or zero.
     level: u32,
-    /// The most deliveries that were in flight together and succeeded, since the level was set.
+    /// The most deliveries that were in flight together and were answered, since the level was set.
     peak: u32,
     /// A round consists of the deliveries that were in flight at this time.
     round_at: Duration,
-    round_successes: u32,
+    round_responses: u32,
+    /// The longest time that a success has taken in this round, and in the one before.
+    round_longest: Duration,
+    previous_longest: Duration,
     /// The length of the latest hold, and what is left of it.
     hold: u32,
     rounds_to_hold: u32,
+    /// Only a delivery that starts after the last of them ends the series. A pool that is a little
+    /// overloaded still completes some of the others in between.
     timeouts_in_a_row: u32,
+    last_timeout: Duration,
     /// The requests that have timed out still occupy the receiver until about then.
     drained_at: Duration,
     latest_success_start: Duration,
@@ -44,16 +50,34 @@ impl Ceiling {
     }
 
     pub fn on_success(&mut self, seen: &Observation) {
-        if seen.started() >= self.round_at {
+        if self.is_round_over(seen) {
             self.round_at = seen.now;
-            self.round_successes = 0;
+            self.round_responses = 0;
+            self.previous_longest = std::mem::take(&mut self.round_longest);
             self.rounds_to_hold = self.rounds_to_hold.saturating_sub(1);
         }
 
-        self.round_successes += 1;
-        self.peak = self.peak.max(self.round_successes);
+        self.on_response(seen);
+        self.round_longest = self.round_longest.max(seen.took);
         self.latest_success_start = self.latest_success_start.max(seen.started());
-        self.timeouts_in_a_row = 0;
+        if seen.started() >= self.last_timeout {
+            self.timeouts_in_a_row = 0;
+        }
+    }
+
+    /// Records a delivery that has had a worker, whatever its result.
+    pub fn on_response(&mut self, seen: &Observation) {
+        if seen.started() < self.round_at {
+            self.round_responses += 1;
+            self.peak = self.peak.max(self.round_responses);
+        }
+    }
+
+    /// A round must wait for its slowest jobs, or it would count fewer than were in flight.
+    fn is_round_over(&self, seen: &Observation) -> bool {
+        let longest = self.round_longest.max(self.previous_longest);
+        let have_all_ended = seen.now >= self.round_at + longest || bugs::on(Bug::RoundsEndEarly);
+        seen.started() >= self.round_at && have_all_ended
     }
 
     pub fn on_timeout(&mut self, seen: &Observation, size: u32) {
@@ -69,6 +93,7 @@ impl Ceiling {
         }
 
         self.timeouts_in_a_row += 1;
+        self.last_timeout = seen.now;
         let is_flood = self.peak > 1 && self.timeouts_in_a_row >= TIMEOUTS_MIN.max(self.peak / 4);
         let has_stopped_growing = self.level > 0 && self.peak <= self.level + 1;
 
@@ -91,7 +116,7 @@ impl Ceiling {
     fn set_level(&mut self, level: u32, timed_out: &Observation) {
         self.level = level.max(1);
         self.peak = 0;
-        self.round_successes = 0;
+        self.round_responses = 0;
         self.timeouts_in_a_row = 0;
         self.drained_at = timed_out.now + timed_out.took;
     }
@@ -99,6 +124,7 @@ impl Ceiling {
     fn lift(&mut self) {
         self.peak = self.peak.max(self.level);
         self.level = 0;
+        self.timeouts_in_a_row = 0;
         self.rounds_to_hold = 0;
     }
 }

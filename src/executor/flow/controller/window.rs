@@ -142,12 +142,14 @@ impl Window {
     }
 
     pub fn on_end(&mut self, seen: &Observation, in_flight: u32) {
-        if seen.signal == Signal::TimedOut {
-            self.ceiling.on_timeout(seen, self.size);
+        match seen.signal {
+            Signal::Success => self.ceiling.on_success(seen),
+            Signal::Error => self.ceiling.on_response(seen),
+            Signal::TimedOut => self.ceiling.on_timeout(seen, self.size),
+            _ => {}
         }
 
         if seen.signal == Signal::Success {
-            self.ceiling.on_success(seen);
             self.awaits_success = false;
             self.on_success(seen, in_flight);
         } else if seen.signal == Signal::Inconclusive && seen.took >= self.timeout / 2 {

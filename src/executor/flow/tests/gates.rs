@@ -11,13 +11,15 @@ pub(super) const THROTTLED: TargetFeedback = TargetFeedback {
     },
     ..SUCCESS
 };
-pub(super) const TIMED_OUT: TargetFeedback = TargetFeedback::new(
-    TargetHealth {
+pub(super) const TIMED_OUT: TargetFeedback = TargetFeedback {
+    health: TargetHealth {
         succeeded: Some(false),
         has_capacity: Some(false),
     },
-    Duration::from_secs(10),
-);
+    took: Duration::from_secs(10),
+    timed_out: true,
+    ..FAILURE
+};
 pub(super) const UNREACHABLE: TargetFeedback = TargetFeedback {
     unreachable: true,
     ..FAILURE

@@ -26,6 +26,7 @@ const SUCCESS: TargetFeedback = TargetFeedback {
     took: Duration::from_millis(5),
     unreachable: false,
     lost: false,
+    timed_out: false,
     status: 0,
     connection: ConnectionAge::Unknown,
 };
@@ -37,6 +38,7 @@ const FAILURE: TargetFeedback = TargetFeedback {
     took: Duration::from_millis(5),
     unreachable: false,
     lost: false,
+    timed_out: false,
     status: 0,
     connection: ConnectionAge::Unknown,
 };
