@@ -73,6 +73,21 @@ impl LoopDisk {
         path
     }
 
+    /// Uses up whatever is free beyond `free_bytes`, without ever filling the disk.
+    fn limit_free_space(&self, free_bytes: u64) {
+        let stat = rustix::fs::statvfs(&self.dir).unwrap();
+        let excess = (stat.f_bavail * stat.f_frsize).saturating_sub(free_bytes);
+
+        let path = self.dir.join("filler");
+        let mut file = File::options()
+            .create(true)
+            .append(true)
+            .open(path)
+            .unwrap();
+        file.write_all(&vec![7; excess as usize]).unwrap();
+        file.sync_data().unwrap();
+    }
+
     /// Fills the disk completely. Returns the filler file's path.
     pub fn fill(&self) -> PathBuf {
         let path = self.dir.join("somebody-elses");
@@ -267,20 +282,19 @@ fn free_pages_count_as_space_right_after_a_restart() {
     run_job(&node, "checkpoint");
     cancel_all(&mut client);
 
-    // Leave a little less than the threshold, which is a tenth of the disk.
-    node.kill();
-    disk.fill_leaving(14 << 20);
-    node.start();
-    wait_ready(&node);
-    let mut client = node.client();
+    // Leave a little less than the threshold, which is a tenth of the disk. The node gives some
+    // space back when it purges its log, so that has to be taken again.
+    let free_bytes = 14 << 20;
     wait_for("free pages in the store", || {
         run_job(&node, "retire");
         run_job(&node, "checkpoint");
+        disk.limit_free_space(free_bytes);
         (metric(&mut client, "horolog_disk_reusable_bytes") > 8 << 20).then_some(())
     });
     run_job(&node, "checkpoint");
 
     node.kill();
+    disk.limit_free_space(free_bytes);
     let alarms = |node: &Node| node.logs().matches("the disk is nearly full").count();
     let alarms_before = alarms(&node);
     node.start();
