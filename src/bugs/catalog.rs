@@ -364,6 +364,8 @@ bugs! {
     KilledJobsTakenForTimeouts = "killed-jobs-taken-for-timeouts",
     /// Seeded bug: after a deploy, new jobs wait until the probes have outlasted the killed ones.
     KilledJobsDelayProbes = "killed-jobs-delay-probes",
+    /// Seeded bug: a receiver that closes the connections of its queue gets no concurrency limit.
+    DroppedQueueIgnored = "dropped-queue-ignored",
     /// Seeded bug: a receiver that fails and then hangs gets all of its inherited last retries.
     HungLastRetriesRampUp = "hung-last-retries-ramp-up",
     /// Seeded bug: the latency of a standing queue is still taken for normal after it has caused timeouts.

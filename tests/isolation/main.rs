@@ -6,9 +6,9 @@
 // The models run on tokio's simulated clock, and the seeds come from the environment.
 #![allow(clippy::disallowed_methods)]
 
+mod broken_connections;
 mod case;
 mod cluster;
-mod deploys;
 mod event_loop;
 mod failover;
 mod host;
@@ -371,5 +371,10 @@ fn slow_jobs_of_different_lengths_regain_their_concurrency() {
 
 #[test]
 fn long_jobs_catch_up_after_a_deploy_has_killed_them() {
-    check_seeds(6, deploys::check_killed_jobs);
+    check_seeds(6, broken_connections::check_killed_jobs);
+}
+
+#[test]
+fn receiver_that_drops_its_queue_is_throttled() {
+    check_seeds(4, broken_connections::check_dropped_queue);
 }

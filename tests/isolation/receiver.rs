@@ -182,6 +182,10 @@ impl Receiver {
         });
 
         let failed = |kind| DeliveryResult::failed(kind, "failed");
+        if let Some(wait) = self.dropped_after(now) {
+            return (wait, failed(FailureKind::Broken));
+        }
+
         match fault.map(|fault| fault.failure) {
             Some(Failure::Status(status @ (500 | 502))) => {
                 (latency, DeliveryResult::status(status))
@@ -201,12 +205,26 @@ impl Receiver {
         }
     }
 
+    /// Returns how long a request waits until its connection is closed, unless it gets a worker.
+    fn dropped_after(&self, now: u64) -> Option<u64> {
+        let Some(Capacity::DroppingPool { workers, patience }) = self.stream.capacity else {
+            return None;
+        };
+
+        let Reverse(first_free) = *self.workers.peek()?;
+        let is_full = self.workers.len() as u64 == workers && first_free > now + patience;
+        is_full.then_some(patience)
+    }
+
     /// Returns how long a request waits for a worker, or the status with which it is rejected.
     fn admit(&mut self, latency: u64, now: u64) -> Result<u64, u16> {
         let (limit, status) = match self.stream.capacity {
             None | Some(Capacity::EventLoop | Capacity::Thread) => return Ok(0),
             Some(Capacity::Pool { workers, queue }) => {
                 return self.wait_for_worker(workers, queue, latency, now);
+            }
+            Some(Capacity::DroppingPool { workers, .. }) => {
+                return self.wait_for_worker(workers, u64::MAX, latency, now);
             }
             Some(Capacity::Rate { per_second, status }) => {
                 let refill = ((now - self.used_at) * per_second) as f64 / SECOND as f64;

@@ -146,6 +146,8 @@ pub enum Capacity {
     /// Workers that also process the requests whose caller has given up. A request that finds
     /// `queue` others waiting gets 503.
     Pool { workers: u64, queue: u64 },
+    /// Workers whose server closes the connection of a request that has waited for `patience`.
+    DroppingPool { workers: u64, patience: u64 },
     /// One thread that each request blocks. The streams of one host share it.
     EventLoop,
     /// The same, but it accepts all connections at once, and so serves the requests in order.

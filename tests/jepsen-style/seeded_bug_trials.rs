@@ -211,6 +211,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::RoundsEndEarly
         | Bug::KilledJobsTakenForTimeouts
         | Bug::KilledJobsDelayProbes
+        | Bug::DroppedQueueIgnored
         | Bug::HungLastRetriesRampUp
         | Bug::StandingQueueAccepted
         | Bug::BriefErrorsRemembered

@@ -10,6 +10,7 @@ use super::accept_queue::AcceptQueue;
 use super::controller::{
     Admission, BreakerState, Controller, Observation, Standing, Throttle, Ticket,
 };
+use super::drops::Drops;
 use super::key::{AttemptKind, GateId, GateKind, SCOPES_MAX, ScopeId, Tenure};
 use super::rate_limiter::{RateLimiter, RateSpacing};
 use super::slots::{HEADROOM_DIVISOR, Pool, SlotUsage};
@@ -47,6 +48,8 @@ pub(super) struct Scope {
     pub slots: SlotUsage,
     /// Only an origin has one.
     pub accept_queue: Option<Box<AcceptQueue>>,
+    /// Only an origin's is used.
+    drops: Drops,
     /// The total size of an origin's large tasks in flight.
     pub large_bytes: usize,
     /// Wall-clock time at which the circuit breaker last held deliveries.
@@ -315,7 +318,7 @@ impl Gates {
     pub fn leave(
         &mut self,
         (key, seq, pass): (&FlowKey, Seq, GatePass),
-        feedback: TargetFeedback,
+        mut feedback: TargetFeedback,
         limits: &FlowLimits,
         (wall, now): (Time, Duration),
     ) {
@@ -327,6 +330,11 @@ impl Gates {
             }
         }
 
+        if feedback.was_dropped_late()
+            && let Some(origin) = self.scopes.get_mut(&key.origin())
+        {
+            feedback.timed_out = origin.drops.record(feedback.took, now);
+        }
         self.update_accept_queue(key, limits, pass.started, &feedback, now);
 
         let pool = Pool::of(key, limits);

@@ -23,6 +23,7 @@ mod accept_queue;
 mod attempt_ref;
 mod connection_gate;
 mod controller;
+mod drops;
 mod gates;
 mod holds;
 mod key;

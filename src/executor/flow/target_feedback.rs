@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use crate::bugs::{self, Bug};
 use crate::executor::ConnectionAge;
 use crate::raft::TargetHealth;
 
@@ -46,7 +45,7 @@ pub(in crate::executor) struct TargetFeedback {
     pub unreachable: bool,
     /// The request was written, but probably did not reach the receiver.
     pub lost: bool,
-    /// If the delivery has failed without a complete response, whether its timeout was the cause.
+    /// If the delivery has failed without a complete response, whether a timeout was the cause.
     pub timed_out: bool,
     /// The HTTP status, or 0 if it is not known.
     pub status: u16,
@@ -133,13 +132,18 @@ impl TargetFeedback {
         }
     }
 
-    /// A connection that breaks suggests no queue however long it has lasted, because a deploy
-    /// breaks those of all running jobs.
+    /// Returns whether the connection broke after a wait, which only `drops.rs` can interpret.
+    pub(super) fn was_dropped_late(&self) -> bool {
+        self.took >= SLOW
+            && self.signal() == Signal::Unavailable
+            && !matches!(self.status, 502 | 503)
+    }
+
     fn may_have_queued(&self) -> bool {
         let was_given_up = match self.status {
             502 | 503 => false,
             504 => true,
-            _ => self.timed_out || self.lost || bugs::on(Bug::KilledJobsTakenForTimeouts),
+            _ => self.timed_out || self.lost,
         };
         was_given_up && self.took >= SLOW
     }

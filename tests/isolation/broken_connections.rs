@@ -1,4 +1,4 @@
-//! Checks for a receiver whose deploy kills the long jobs that are running.
+//! Checks for connections that break after a long time, in a deploy or to shed load.
 
 use crate::case::{Case, Verdict, require};
 use crate::cluster::TaskReport;
@@ -51,6 +51,47 @@ pub fn check_killed_jobs(case: &mut Case) -> Verdict {
     require!(
         late == 0,
         "{late} jobs were still late long after the deploy"
+    );
+    Ok(())
+}
+
+pub fn check_dropped_queue(case: &mut Case) -> Verdict {
+    let workers = case.pick(&[4, 8]);
+    let offered_percent = case.pick(&[150, 300, 1_000]);
+    let measured = 3 * MINUTE..6 * MINUTE;
+
+    let mean_latency = 2 * SECOND;
+    let jobs = Stream {
+        interval: 100 * mean_latency / workers / offered_percent,
+        timeout: 30 * SECOND,
+        latency: Latency::Between {
+            shortest: mean_latency - SECOND,
+            longest: mean_latency + SECOND,
+        },
+        capacity: Some(Capacity::DroppingPool {
+            workers,
+            patience: case.pick(&[6, 10]) * SECOND,
+        }),
+        ..Stream::healthy(SECOND..measured.end)
+    };
+    let workload = Workload {
+        nodes: case.pick(&[1, 3]),
+        streams: vec![jobs],
+        endpoint: None,
+        duration: measured.end,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let requests = tasks.iter().flat_map(|task| &task.requests);
+    let sent = Vec::from_iter(requests.filter(|request| measured.contains(&request.start)));
+    let succeeded = sent.iter().filter(|request| request.succeeded).count() as u64;
+    let capacity = workers * (measured.end - measured.start) / mean_latency;
+
+    // A mild overload is throttled only while its failures outnumber the successes.
+    require!(
+        10 * succeeded >= 9 * capacity && 2 * sent.len() as u64 <= 5 * capacity,
+        "{succeeded} of {} requests succeeded, and the capacity is {capacity}",
+        sent.len()
     );
     Ok(())
 }
