@@ -6,6 +6,7 @@ use super::external_servers;
 use super::kafka::create_topics;
 use super::sql::Database;
 use crate::support::node_process::binary;
+use crate::support::wait_for;
 
 #[test]
 fn documented_examples_work() {
@@ -51,7 +52,13 @@ fn documented_examples_work() {
         let file = dir.path().join(format!("{n}.toml"));
         std::fs::write(&file, example).unwrap();
         for verb in ["create", "check"] {
-            let output = binary().args(["bridge", verb]).arg(&file).output().unwrap();
+            // A new broker loads the coordinator of a consumer group only once it is asked for.
+            let output = wait_for("Kafka's group coordinator", || {
+                let output = binary().args(["bridge", verb]).arg(&file).output().unwrap();
+                let is_loading = String::from_utf8_lossy(&output.stdout).contains("Coordinator");
+                (!is_loading).then_some(output)
+            });
+
             let stdout = String::from_utf8_lossy(&output.stdout);
             let stderr = String::from_utf8_lossy(&output.stderr);
             assert!(output.status.success(), "{verb} {n}: {stdout}{stderr}");
