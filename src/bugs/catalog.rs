@@ -366,6 +366,18 @@ bugs! {
     KilledJobsDelayProbes = "killed-jobs-delay-probes",
     /// Seeded bug: a receiver that closes the connections of its queue gets no concurrency limit.
     DroppedQueueIgnored = "dropped-queue-ignored",
+    /// Seeded bug: a receiver whose queue is full is not throttled while it serves most requests.
+    FullQueueIgnored = "full-queue-ignored",
+    /// Seeded bug: errors count as a full queue although the successes are as quick as ever.
+    ErrorsTakenForFullQueue = "errors-taken-for-full-queue",
+    /// Seeded bug: a few errors of a receiver that has slowed down count as a full queue.
+    RareErrorsTakenForFullQueue = "rare-errors-taken-for-full-queue",
+    /// Seeded bug: the limit for a full queue stays although it does not end the errors.
+    UselessQueueBoundKept = "useless-queue-bound-kept",
+    /// Seeded bug: jobs that are slow at any concurrency are taken for a queue.
+    SlowdownTakenForFullQueue = "slowdown-taken-for-full-queue",
+    /// Seeded bug: last retries are spent on a full queue before it has been recognised.
+    LastRetriesMeetFullQueue = "last-retries-meet-full-queue",
     /// Seeded bug: a receiver that fails and then hangs gets all of its inherited last retries.
     HungLastRetriesRampUp = "hung-last-retries-ramp-up",
     /// Seeded bug: the latency of a standing queue is still taken for normal after it has caused timeouts.

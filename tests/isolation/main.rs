@@ -11,6 +11,7 @@ mod case;
 mod cluster;
 mod event_loop;
 mod failover;
+mod full_queue;
 mod host;
 mod long_jobs;
 mod neighbours;
@@ -377,4 +378,24 @@ fn long_jobs_catch_up_after_a_deploy_has_killed_them() {
 #[test]
 fn receiver_that_drops_its_queue_is_throttled() {
     check_seeds(4, broken_connections::check_dropped_queue);
+}
+
+#[test]
+fn full_queue_is_throttled_before_tasks_die() {
+    check_seeds(4, full_queue::check_mild_overload);
+}
+
+#[test]
+fn broken_backends_are_not_taken_for_a_full_queue() {
+    check_seeds(4, full_queue::check_broken_backends);
+}
+
+#[test]
+fn rare_errors_after_a_slowdown_are_not_taken_for_a_full_queue() {
+    check_seeds(2, full_queue::check_slowdown_with_rare_errors);
+}
+
+#[test]
+fn limit_for_a_full_queue_ends_if_it_does_not_help() {
+    check_seeds(4, full_queue::check_slowdown_with_many_errors);
 }

@@ -212,6 +212,12 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::KilledJobsTakenForTimeouts
         | Bug::KilledJobsDelayProbes
         | Bug::DroppedQueueIgnored
+        | Bug::FullQueueIgnored
+        | Bug::ErrorsTakenForFullQueue
+        | Bug::RareErrorsTakenForFullQueue
+        | Bug::UselessQueueBoundKept
+        | Bug::SlowdownTakenForFullQueue
+        | Bug::LastRetriesMeetFullQueue
         | Bug::HungLastRetriesRampUp
         | Bug::StandingQueueAccepted
         | Bug::BriefErrorsRemembered

@@ -196,6 +196,15 @@ impl Gates {
                         admission,
                     });
                 }
+                if key.kind == AttemptKind::LastRetry
+                    && *id == key.scopes()[0]
+                    && let Some(admission) = throttle.last_retry_admission(now)
+                {
+                    gates.push(Gate {
+                        id: gate(GateKind::LastRetries),
+                        admission,
+                    });
+                }
             }
             standing = standing.widen(controller, &limits.breaker);
         }
@@ -254,7 +263,7 @@ impl Gates {
     pub fn is_tripped(&self, key: &FlowKey, limits: &FlowLimits, now: Duration) -> bool {
         let gates = self.controller_gates(key, limits, now);
         gates.iter().any(|gate| {
-            gate.id.kind != GateKind::Throttle && !self.is_taking_over(key, gate.id.scope)
+            matches!(gate.id.kind, GateKind::Breaker(_)) && !self.is_taking_over(key, gate.id.scope)
         })
     }
 

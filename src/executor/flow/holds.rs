@@ -158,6 +158,14 @@ impl Flows {
                 format!("most requests timed out, so the receiver gets {limit} at a time"),
                 "Repair the receiver, give it more capacity, or limit its slow path with `horolog endpoint set --concurrency`.",
             ),
+            (GateKind::Throttle, Some(Allowance::QueuePlaces(limit))) => (
+                format!("the receiver has slowed down and turned many requests away, so it gets {limit} at a time"),
+                "Give the receiver more workers, or limit it with `horolog endpoint set --concurrency`.",
+            ),
+            (GateKind::LastRetries, _) => (
+                "the receiver has begun to turn many requests away, and the tasks have one attempt left".to_owned(),
+                "They continue within 30 seconds.",
+            ),
             (GateKind::Connections, _) => (
                 format!(
                     "the receiver is too busy to accept new connections, so requests like these go {} at a time",
@@ -224,7 +232,9 @@ fn has_own_limits(key: &FlowKey) -> bool {
 fn cause_name(gate: GateId, key: &FlowKey) -> &'static str {
     match gate.kind {
         GateKind::Breaker(_) => DeliveryHold::OUTAGE,
-        GateKind::Throttle | GateKind::Connections => DeliveryHold::OVERLOAD,
+        GateKind::Throttle | GateKind::LastRetries | GateKind::Connections => {
+            DeliveryHold::OVERLOAD
+        }
         GateKind::SuspectSlots => "hanging",
         GateKind::Bytes => "max_bytes",
         GateKind::Permits => "total",

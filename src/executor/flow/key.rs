@@ -58,6 +58,8 @@ pub(super) enum GateKind {
     Configured,
     Breaker(AttemptKind),
     Throttle,
+    /// The wait of last retries while new errors may turn out to come from a full queue.
+    LastRetries,
     /// `callbacks.per_target`.
     Slots,
     /// The part of the slots that attempts may hold if they will probably hang.

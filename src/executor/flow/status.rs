@@ -71,7 +71,9 @@ impl Flows {
                 view.breaker =
                     std::cmp::max_by_key(BreakerState::Open { until }, view.breaker, severity);
             }
-            if let Some(Allowance::InFlight(limit)) = scope.controller.throttle.allowance(now) {
+            if let Some(Allowance::InFlight(limit) | Allowance::QueuePlaces(limit)) =
+                scope.controller.throttle.allowance(now)
+            {
                 view.concurrency_limit = view.concurrency_limit.min(limit as usize);
             }
             if *id == scope.origin {

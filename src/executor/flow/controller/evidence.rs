@@ -125,8 +125,13 @@ impl Evidence {
             self.retries_excess = most.min(self.retries_excess + TOLERATED_WEIGHT);
         }
 
-        let can_justify_limit = !is_tolerated && self.members.len() >= Members::ENOUGH;
+        let can_justify_limit = !is_tolerated && self.has_enough_members();
         can_justify_limit.then_some(self.by_class[class as usize].excess)
+    }
+
+    /// Returns whether so many members have met overload that none of them explains it.
+    pub fn has_enough_members(&self) -> bool {
+        self.members.len() >= Members::ENOUGH
     }
 
     /// Offsets the errors that have counted against the tolerance.

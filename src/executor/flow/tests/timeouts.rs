@@ -51,7 +51,7 @@ impl Path {
         let now = self.now + Duration::from_secs(seconds);
         match controller.throttle.allowance(now)? {
             Allowance::InFlight(limit) => Some(limit),
-            Allowance::PerSecond(_) => panic!("timeouts must not limit the rate"),
+            other => panic!("timeouts have led to {other:?}"),
         }
     }
 

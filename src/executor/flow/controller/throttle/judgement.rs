@@ -6,8 +6,10 @@ use super::{Limit, LimitKind, SECOND, START_EXCESS, Throttle};
 use crate::bugs::{self, Bug};
 use crate::executor::flow::controller::Observation;
 use crate::executor::flow::controller::coverage::Coverage;
-use crate::executor::flow::controller::evidence::{Class, MEMBER_EXCESS, Tally};
+use crate::executor::flow::controller::evidence::{Class, Evidence, MEMBER_EXCESS, Tally};
+use crate::executor::flow::controller::full_queue::Concurrency;
 use crate::executor::flow::controller::pace::Pace;
+use crate::executor::flow::controller::queue_bound::QueueBound;
 use crate::executor::flow::controller::window::Window;
 use crate::executor::flow::key::AttemptKind;
 use crate::executor::flow::target_feedback::Signal;
@@ -42,6 +44,56 @@ impl Throttle {
             limit.coverage.keep_last_attempts();
             evidence.renew_tolerance();
         }
+    }
+
+    /// Starts a limit if the receiver's queue is full, and ends it if the errors have another cause.
+    pub(super) fn judge_queue(&mut self, seen: &Observation, concurrency: Concurrency) {
+        let now = seen.now;
+        if let Some(limit) = &mut self.limit
+            && let LimitKind::Queue(bound) = &mut limit.kind
+        {
+            if seen.signal == Signal::Success {
+                self.queue.on_success(seen);
+            }
+            bound.on_end(seen, concurrency.at_end, self.queue.has_waits());
+
+            // If a limit has helped before, the queue is real, and may justify a new one at once.
+            if bound.is_useless && !bound.has_ever_helped {
+                self.queue.accept_latency();
+            }
+            if bound.is_useless {
+                self.limit = None;
+            }
+            return;
+        }
+
+        let Some(latency) = self.queue.record(seen, concurrency) else {
+            return;
+        };
+        let has_window = self.limit.as_ref().is_some_and(|limit| {
+            matches!(limit.kind, LimitKind::Concurrency(_))
+                && limit.covers_class[Class::New as usize]
+        });
+        let has_enough_members = self
+            .evidence
+            .as_deref()
+            .is_some_and(Evidence::has_enough_members);
+        if has_window || !has_enough_members {
+            return;
+        }
+
+        let mut limit = Limit {
+            kind: LimitKind::Queue(QueueBound::new(concurrency.at_end, latency, now)),
+            covers_class: [false; 3],
+            coverage: Coverage::default(),
+            since: now,
+            last_reached: now,
+            earlier_rate: None,
+        };
+        limit.covers_class[self.class_of(seen.standing, now) as usize] = true;
+        limit.covers_class[Class::Overloaded as usize] = true;
+        limit.coverage.add_all();
+        self.limit = Some(Box::new(limit));
     }
 
     pub(super) fn on_success(&mut self, was_limited: bool, seen: &Observation) {

@@ -2,6 +2,7 @@
 //!
 //! A receiver that turns requests away limits their rate (`pace.rs`). One that queues them until they
 //! time out needs a limit on their number (`window.rs`), since any excess rate makes its queue grow.
+//! So does one that turns them away when its queue is full (`queue_bound.rs`).
 
 mod judgement;
 mod release_schedule;
@@ -11,7 +12,9 @@ use std::time::Duration;
 use self::release_schedule::ReleaseSchedule;
 use super::coverage::Coverage;
 use super::evidence::{Class, Evidence, MEMORY};
+use super::full_queue::{Concurrency, QueueDetector};
 use super::pace::Pace;
+use super::queue_bound::QueueBound;
 use super::window::{Baseline, Window};
 use super::{Admission, Observation, Standing, Ticket};
 use crate::bugs::{self, Bug};
@@ -32,6 +35,8 @@ const SECOND: Duration = Duration::from_secs(1);
 pub(in crate::executor::flow) enum Allowance {
     PerSecond(f64),
     InFlight(u32),
+    /// As many at once as the receiver's queue holds.
+    QueuePlaces(u32),
 }
 
 #[derive(Debug, Default)]
@@ -43,6 +48,7 @@ pub(in crate::executor::flow) struct Throttle {
     successes: Recent,
     steady_successes: Recent,
     baseline: Baseline,
+    queue: QueueDetector,
     /// How many first attempts may be rejected before they count.
     credit: u32,
     in_flight: u32,
@@ -70,6 +76,7 @@ struct Limit {
 enum LimitKind {
     Rate(Pace),
     Concurrency(Window),
+    Queue(QueueBound),
 }
 
 impl Throttle {
@@ -87,6 +94,9 @@ impl Throttle {
                 self.limited_in_flight >= window.size
                     || now < limit.last_reached + end_after.max(2 * window.timeout)
             }
+            LimitKind::Queue(bound) => {
+                self.limited_in_flight >= bound.size || now < limit.last_reached + END_AFTER
+            }
             LimitKind::Rate(_) => now < limit.last_reached + END_AFTER,
         };
         self.limit.as_deref().filter(is_needed)
@@ -94,7 +104,7 @@ impl Throttle {
 
     #[inline]
     pub(super) fn admits_all(&self) -> bool {
-        self.limit.is_none()
+        self.limit.is_none() && self.queue.undecided_until().is_none()
     }
 
     fn awaits_success(&self) -> bool {
@@ -106,6 +116,7 @@ impl Throttle {
         Some(match &self.active_limit(now)?.kind {
             LimitKind::Rate(pace) => Allowance::PerSecond(pace.rate()),
             LimitKind::Concurrency(window) => Allowance::InFlight(window.size),
+            LimitKind::Queue(bound) => Allowance::QueuePlaces(bound.size),
         })
     }
 
@@ -122,7 +133,20 @@ impl Throttle {
             LimitKind::Concurrency(window) => {
                 window.admission(standing, self.limited_in_flight, now)
             }
+            // The deliveries from before the limit have places in the queue too.
+            LimitKind::Queue(bound) => bound.admission(self.in_flight, now),
         })
+    }
+
+    /// Returns when last retries may start, if they have to wait. Slow jobs reveal a full queue only
+    /// after the first tasks have used up their other attempts.
+    pub fn last_retry_admission(&self, now: Duration) -> Option<Admission> {
+        let until = self.queue.undecided_until().filter(|until| now < *until)?;
+        let is_recognised = matches!(self.allowance(now), Some(Allowance::QueuePlaces(_)));
+        if is_recognised || bugs::on(Bug::LastRetriesMeetFullQueue) {
+            return None;
+        }
+        Some(Admission::At(until))
     }
 
     /// Returns whether there is a limit that a run of bad tasks could have caused just as well as load.
@@ -131,6 +155,7 @@ impl Throttle {
             .is_some_and(|limit| match &limit.kind {
                 LimitKind::Rate(pace) => pace.is_near_minimum(),
                 LimitKind::Concurrency(_) => true,
+                LimitKind::Queue(_) => false,
             })
     }
 
@@ -258,6 +283,7 @@ impl Throttle {
         match self.limit.as_deref_mut().map(|limit| &mut limit.kind) {
             Some(LimitKind::Rate(pace)) if is_limited => pace.on_start(now),
             Some(LimitKind::Concurrency(window)) if is_limited => window.on_start(now),
+            Some(LimitKind::Queue(bound)) if is_limited => bound.on_start(now),
             _ => {}
         }
         ticket
@@ -287,8 +313,14 @@ impl Throttle {
             Some(LimitKind::Concurrency(window)) => {
                 window.awaits_success &= seen.signal != Signal::Success
             }
-            None => {}
+            Some(LimitKind::Queue(_)) | None => {}
         }
+
+        let concurrency = Concurrency {
+            at_start: ticket.ahead + 1,
+            at_end: self.in_flight + 1,
+        };
+        self.judge_queue(seen, concurrency);
 
         if seen.signal == Signal::Success {
             self.baseline.record(ticket.concurrency, seen.took);

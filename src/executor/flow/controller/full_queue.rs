@@ -1,0 +1,330 @@
+//! Recognises a receiver whose queue is full.
+//!
+//! Such a receiver may serve most requests, so its errors alone look like those of broken backends.
+//! But every request that it does serve has had to wait.
+
+use std::time::Duration;
+
+use super::Observation;
+use crate::bugs::{self, Bug};
+use crate::executor::flow::target_feedback::Signal;
+
+/// The weight that the earlier successes keep in the typical latency when another is added.
+const LATENCY_DECAY: f64 = 0.95;
+/// Fewer successes do not show the typical latency.
+const SUCCESSES_MIN: u32 = 4;
+/// Until there are this many, it is probably too low, since the quickest jobs end first.
+const HISTORY_SUCCESSES: u32 = 60;
+/// The normal latency follows a higher one over about this time.
+const LATENCY_MEMORY: Duration = Duration::from_secs(600);
+/// A request cannot have queued for long if the concurrency has grown by this factor since its start.
+const SURGE_FACTOR: u32 = 3;
+/// Given a history, the normal latency rises only to this share of such a request's.
+const SURGE_WEIGHT: f64 = 0.75;
+
+/// A success suggests a queue if it took this multiple of the normal latency, plus the margin.
+const WAIT_FACTOR: f64 = 1.5;
+const WAIT_MARGIN: Duration = Duration::from_millis(25);
+/// One that took at most this multiple rules a queue out.
+const NO_WAIT_FACTOR: f64 = 1.1;
+/// Each success adds the excess over that factor to the evidence, up to this much.
+const EVIDENCE_PER_SUCCESS_MAX: f64 = 0.5;
+/// A queue is standing when it has this much evidence, and has lasted this long.
+const STANDING_EVIDENCE: f64 = 2.0;
+const STANDING_TIME: Duration = Duration::from_secs(1);
+/// Fewer deliveries have not filled a queue.
+const IN_FLIGHT_MIN: u32 = 4;
+
+/// The excess of rejections that rare errors do not reach by chance.
+pub(super) const MANY_REJECTIONS: u32 = 6;
+/// This many successes make up for one rejection, so an excess builds up if over a fifth fail.
+const SUCCESSES_PER_REJECTION: u32 = 4;
+/// When rejections begin, it can take this multiple of the normal latency to recognise a queue.
+const RECOGNITION_ROUNDS: f64 = 8.0;
+const RECOGNITION_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// Counts the rejected first attempts that the successful ones have not made up for.
+#[derive(Debug, Default)]
+pub(super) struct RejectionExcess {
+    successes_owed: u32,
+}
+
+impl RejectionExcess {
+    /// Records a result, and returns whether it is a rejection that takes the excess to `threshold`.
+    pub fn reaches(&mut self, threshold: u32, seen: &Observation) -> bool {
+        if seen.standing.kind.is_retry() {
+            return false;
+        }
+        if seen.signal == Signal::Success {
+            self.successes_owed = self.successes_owed.saturating_sub(1);
+        }
+        if !seen.signal.is_overload() || seen.standing.has_failed {
+            return false;
+        }
+
+        let most = threshold * SUCCESSES_PER_REJECTION;
+        self.successes_owed = most.min(self.successes_owed + SUCCESSES_PER_REJECTION);
+        self.successes_owed == most || bugs::on(Bug::RareErrorsTakenForFullQueue)
+    }
+}
+
+/// How many of a scope's deliveries were in flight, including the one that has just ended.
+#[derive(Clone, Copy)]
+pub(super) struct Concurrency {
+    pub at_start: u32,
+    pub at_end: u32,
+}
+
+/// A series of successes that have mostly waited.
+#[derive(Debug)]
+struct Waits {
+    since: Duration,
+    evidence: f64,
+    longest: Duration,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct QueueDetector {
+    /// Weighted sums of the latencies and of their squares.
+    seconds: f64,
+    squares: f64,
+    successes: u32,
+    last_success: Duration,
+    /// The latency without a queue, in seconds.
+    normal: f64,
+    waits: Option<Waits>,
+    rejections: RejectionExcess,
+    /// When the current series of rejections will have shown whether a queue causes it.
+    undecided_until: Option<Duration>,
+}
+
+impl QueueDetector {
+    /// Records a result. If it shows that the queue is full, returns how long a success now takes.
+    pub fn record(&mut self, seen: &Observation, concurrency: Concurrency) -> Option<Duration> {
+        if seen.signal == Signal::Success {
+            self.forget_gradually(seen.now);
+            self.on_success(seen);
+        }
+        self.correct_normal(seen, concurrency);
+
+        let are_many_rejected = self.rejections.reaches(MANY_REJECTIONS, seen);
+        if self.rejections.successes_owed == 0 {
+            self.undecided_until = None;
+        }
+        if !are_many_rejected || concurrency.at_end < IN_FLIGHT_MIN {
+            return None;
+        }
+
+        let longest = self.waits.as_ref().map(|waits| waits.longest);
+        // A request that outlasts the successes is still in the queue when it times out.
+        let was_turned_away = seen.signal == Signal::Unavailable
+            || (seen.signal == Signal::TimedOut && Some(seen.took) < longest);
+        if !was_turned_away || bugs::on(Bug::FullQueueIgnored) {
+            return None;
+        }
+
+        let recognition = Duration::from_secs_f64(RECOGNITION_ROUNDS * self.normal);
+        self.undecided_until
+            .get_or_insert(seen.now + recognition.min(RECOGNITION_TIME_MAX));
+        longest.filter(|_| self.is_standing())
+    }
+
+    /// Records a success without raising the normal latency. A limit keeps the queue short, not empty.
+    pub fn on_success(&mut self, seen: &Observation) {
+        if self.successes >= SUCCESSES_MIN {
+            self.weigh_wait(seen);
+        }
+
+        let took = seen.took.as_secs_f64();
+        self.seconds = self.seconds * LATENCY_DECAY + took;
+        self.squares = self.squares * LATENCY_DECAY + took * took;
+        self.successes = self.successes.saturating_add(1);
+        self.last_success = seen.now;
+
+        // A success that has not waited shows that the slower ones before it were normal too.
+        let is_estimate_revised = self.successes <= SUCCESSES_MIN
+            || (self.successes < HISTORY_SUCCESSES && took <= NO_WAIT_FACTOR * self.normal);
+        let typical = self.typical();
+        if is_estimate_revised || typical < self.normal {
+            self.normal = typical;
+        }
+    }
+
+    /// Returns the time until which a new series of rejections may turn out to be due to a queue.
+    pub fn undecided_until(&self) -> Option<Duration> {
+        self.undecided_until
+    }
+
+    pub fn has_waits(&self) -> bool {
+        self.waits.is_some()
+    }
+
+    /// Takes the current latency for normal.
+    pub fn accept_latency(&mut self) {
+        self.normal = self.typical();
+        self.waits = None;
+    }
+
+    /// Each latency is weighted by itself, so that a mix of quick and slow tasks counts as slow.
+    fn typical(&self) -> f64 {
+        self.squares / self.seconds.max(f64::MIN_POSITIVE)
+    }
+
+    fn is_standing(&self) -> bool {
+        self.waits.as_ref().is_some_and(|waits| {
+            waits.evidence >= STANDING_EVIDENCE && self.last_success >= waits.since + STANDING_TIME
+        })
+    }
+
+    fn weigh_wait(&mut self, seen: &Observation) {
+        let took = seen.took.saturating_sub(WAIT_MARGIN).as_secs_f64();
+        let mut evidence = took / self.normal.max(f64::MIN_POSITIVE) - WAIT_FACTOR;
+        if bugs::on(Bug::ErrorsTakenForFullQueue) {
+            evidence = EVIDENCE_PER_SUCCESS_MAX;
+        }
+
+        let waits = self.waits.get_or_insert(Waits {
+            since: seen.now,
+            evidence: 0.0,
+            longest: seen.took,
+        });
+        waits.evidence += evidence.min(EVIDENCE_PER_SUCCESS_MAX);
+        waits.evidence = waits.evidence.min(2.0 * STANDING_EVIDENCE);
+        waits.longest = waits.longest.max(seen.took);
+        self.waits.take_if(|waits| waits.evidence <= 0.0);
+    }
+
+    fn forget_gradually(&mut self, now: Duration) {
+        let age = now.saturating_sub(self.last_success);
+        let forgotten = age.div_duration_f64(LATENCY_MEMORY).min(1.0);
+        self.normal += forgotten * (self.typical() - self.normal);
+    }
+
+    /// The quickest jobs of a burst end first, and a receiver can become slower without any queue. In
+    /// both cases, the requests at the front of the surge are slow too.
+    fn correct_normal(&mut self, seen: &Observation, concurrency: Concurrency) {
+        let is_before_waits = |waits: &Waits| seen.started() <= waits.since;
+        let is_at_front = SURGE_FACTOR * concurrency.at_start <= concurrency.at_end
+            && self.waits.as_ref().is_none_or(is_before_waits)
+            && !bugs::on(Bug::SlowdownTakenForFullQueue);
+
+        // A long history outweighs one slow job, which a first estimate does not.
+        let weight = if self.successes < HISTORY_SUCCESSES {
+            1.0
+        } else {
+            SURGE_WEIGHT
+        };
+        let took = weight * seen.took.as_secs_f64();
+        if is_at_front && seen.signal != Signal::TimedOut && took > self.normal {
+            self.normal = took;
+            self.squares = self.squares.max(self.seconds * took);
+            self.waits = None;
+        }
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+    use crate::executor::flow::controller::Standing;
+    use crate::executor::flow::key::AttemptKind;
+
+    /// Returns the result of a first attempt. Times are in milliseconds.
+    pub fn result(signal: Signal, took: u64, now: u64) -> Observation {
+        Observation {
+            member: now,
+            standing: Standing::of_task(AttemptKind::First),
+            signal,
+            has_neighbours: false,
+            took: Duration::from_millis(took),
+            now: Duration::from_millis(now),
+            wall: crate::model::Time(now),
+        }
+    }
+
+    /// A receiver that used to take `usual`, and now takes `latency` for the time `lasted`.
+    #[derive(Clone, Copy)]
+    struct Incident {
+        usual: u64,
+        latency: u64,
+        lasted: u64,
+        errors: u32,
+        in_flight: u32,
+    }
+
+    const FULL: Incident = Incident {
+        usual: 100,
+        latency: 200,
+        lasted: 1_000,
+        errors: 6,
+        in_flight: 4,
+    };
+    const ERRORS_AT: u64 = 100_000;
+
+    impl Incident {
+        /// Returns the detector afterwards, and whether it has found the queue full.
+        fn replay(self) -> (QueueDetector, bool) {
+            let concurrency = Concurrency {
+                at_start: self.in_flight,
+                at_end: self.in_flight,
+            };
+            let mut detector = QueueDetector::default();
+            let mut record = |signal, took, now| {
+                detector
+                    .record(&result(signal, took, now), concurrency)
+                    .is_some()
+            };
+
+            let start = ERRORS_AT - self.lasted;
+            for _ in 0..30 {
+                record(Signal::Success, self.usual, start);
+            }
+            for step in 0..=10 {
+                record(
+                    Signal::Success,
+                    self.latency,
+                    start + self.lasted * step / 10,
+                );
+            }
+            let is_full = (0..self.errors).any(|_| record(Signal::Unavailable, 1, ERRORS_AT));
+            (detector, is_full)
+        }
+    }
+
+    #[test]
+    fn full_queue_needs_all_of_its_signs() {
+        let is_full = |incident: Incident| incident.replay().1;
+
+        assert!(is_full(FULL));
+        assert!(!is_full(Incident { errors: 5, ..FULL }));
+        assert!(!is_full(Incident {
+            in_flight: 3,
+            ..FULL
+        }));
+        assert!(!is_full(Incident {
+            lasted: 990,
+            ..FULL
+        }));
+        assert!(!is_full(Incident {
+            latency: 174,
+            ..FULL
+        }));
+    }
+
+    #[test]
+    fn errors_stay_undecided_for_eight_latencies_up_to_30_seconds() {
+        let undecided_for = |usual| {
+            let (detector, _) = Incident {
+                usual,
+                latency: usual,
+                ..FULL
+            }
+            .replay();
+            let wait = detector.undecided_until().unwrap() - Duration::from_millis(ERRORS_AT);
+            wait.as_secs_f64().round()
+        };
+
+        assert_eq!(undecided_for(2_000), 16.0);
+        assert_eq!(undecided_for(5_000), 30.0);
+    }
+}

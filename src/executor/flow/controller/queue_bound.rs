@@ -1,0 +1,164 @@
+//! Keeps the concurrency below the point at which a receiver's queue overflows.
+//!
+//! Each cut is a trial: if the queue was the cause, the rejections stop.
+
+use std::time::Duration;
+
+use super::full_queue::{MANY_REJECTIONS, RejectionExcess};
+use super::{Admission, Observation, PROBE_PATIENCE};
+use crate::bugs::{self, Bug};
+use crate::executor::flow::target_feedback::Signal;
+
+/// While there is a queue, this excess of rejections means that it has overflowed.
+const OVERFLOW_REJECTIONS: u32 = 2;
+/// A cut has helped when this many first attempts in a row have succeeded.
+const PROOF_SUCCESSES: u32 = 12;
+/// It has this many round trips for that, and at least this long, because other nodes may cut later.
+const TRIAL_ROUNDS: u32 = 4;
+const TRIAL_TIME_MIN: Duration = Duration::from_secs(3);
+/// After a cut, the size stays for this many round trips.
+const HOLD_ROUNDS: u32 = 8;
+
+#[derive(Debug, Default)]
+pub(super) struct QueueBound {
+    pub size: u32,
+    size_after_cut: u32,
+    /// The mean latency of the latest successes.
+    round_trip: Duration,
+    rejections: RejectionExcess,
+    /// The successful first attempts in a row since the last cut, until they prove it.
+    successes: u32,
+    pub has_ever_helped: bool,
+    /// Whether the rejections have outlasted the trial of the last cut.
+    pub is_useless: bool,
+    last_cut: Duration,
+    next_growth: Duration,
+    paused_until: Duration,
+    last_start: Duration,
+}
+
+impl QueueBound {
+    /// `in_flight` deliveries have filled the queue, and each success takes up to `latency`.
+    pub fn new(in_flight: u32, latency: Duration, now: Duration) -> QueueBound {
+        let mut bound = QueueBound {
+            round_trip: latency,
+            last_start: now,
+            ..QueueBound::default()
+        };
+        bound.cut_below(in_flight, now);
+        bound
+    }
+
+    pub fn admission(&self, in_flight: u32, now: Duration) -> Admission {
+        if in_flight < self.size {
+            return Admission::from_time(self.paused_until, now);
+        }
+
+        // Whatever still runs by then is a longer job. Whole seconds need fewer timers.
+        let outlasted = self.last_start + PROBE_PATIENCE.max(2 * self.round_trip);
+        Admission::from_time(Duration::from_secs(outlasted.as_secs()), now)
+    }
+
+    pub fn on_start(&mut self, now: Duration) {
+        self.last_start = now;
+    }
+
+    /// `in_flight` includes the delivery that has ended.
+    pub fn on_end(&mut self, seen: &Observation, in_flight: u32, has_queue: bool) {
+        if seen.signal == Signal::Success {
+            self.round_trip = (3 * self.round_trip + seen.took) / 4;
+            self.grow(in_flight, seen.now);
+        }
+
+        // The deliveries from before a cut report the overload that has led to it.
+        if seen.started() < self.last_cut || seen.standing.kind.is_retry() {
+            return;
+        }
+
+        if self.is_on_trial() && seen.signal == Signal::Success {
+            self.successes += 1;
+            self.has_ever_helped |= !self.is_on_trial();
+        } else if self.is_on_trial() && seen.signal.is_overload() {
+            self.successes = 0;
+        }
+
+        // Without a queue, a few errors are probably the fault of their tasks.
+        let threshold = if has_queue || self.is_on_trial() {
+            OVERFLOW_REJECTIONS
+        } else {
+            MANY_REJECTIONS
+        };
+        if self.rejections.reaches(threshold, seen) {
+            self.on_overflow(in_flight, seen.now);
+        }
+    }
+
+    fn is_on_trial(&self) -> bool {
+        self.successes < PROOF_SUCCESSES
+    }
+
+    /// The excess over the size after the last cut doubles in each round trip, if the slots are used.
+    fn grow(&mut self, in_flight: u32, now: Duration) {
+        if now >= self.next_growth && 2 * in_flight >= self.size {
+            self.size += (self.size - self.size_after_cut).max(1);
+            self.next_growth = now + self.round_trip;
+        }
+    }
+
+    fn on_overflow(&mut self, in_flight: u32, now: Duration) {
+        let trial_end = self.last_cut + TRIAL_TIME_MIN.max(TRIAL_ROUNDS * self.round_trip);
+        if !self.is_on_trial() {
+            self.cut_below(self.size.min(in_flight), now);
+        } else if now >= trial_end {
+            self.is_useless = !bugs::on(Bug::UselessQueueBoundKept);
+        }
+
+        // A rejection frees its slot at once, long before a place in the queue becomes free.
+        self.paused_until = now + self.round_trip / self.size;
+    }
+
+    fn cut_below(&mut self, in_flight: u32, now: Duration) {
+        self.size = (2 * in_flight / 3).max(1);
+        self.size_after_cut = self.size;
+        self.last_cut = now;
+        self.next_growth = now + HOLD_ROUNDS * self.round_trip;
+
+        self.rejections = RejectionExcess::default();
+        self.successes = 0;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::full_queue::tests::result;
+    use super::*;
+
+    #[test]
+    fn errors_must_end_within_four_round_trips_or_three_seconds() {
+        let given_up_at = |round_trip| {
+            let mut bound = QueueBound::new(12, Duration::from_millis(round_trip), Duration::ZERO);
+            (100..10_000).step_by(100).find(|now| {
+                bound.on_end(&result(Signal::Unavailable, 1, *now), 8, true);
+                bound.is_useless
+            })
+        };
+
+        assert_eq!(given_up_at(100), Some(3_000));
+        assert_eq!(given_up_at(2_000), Some(8_000));
+    }
+
+    #[test]
+    fn size_grows_ever_faster_after_eight_round_trips() {
+        let mut bound = QueueBound::new(12, Duration::from_secs(1), Duration::ZERO);
+
+        let sizes = Vec::from_iter((7..13).map(|second| {
+            bound.on_end(
+                &result(Signal::Success, 1_000, 1_000 * second),
+                bound.size,
+                false,
+            );
+            bound.size
+        }));
+        assert_eq!(sizes, [8, 9, 10, 12, 16, 24]);
+    }
+}
