@@ -374,6 +374,10 @@ bugs! {
     RareErrorsTakenForFullQueue = "rare-errors-taken-for-full-queue",
     /// Seeded bug: the limit for a full queue stays although it does not end the errors.
     UselessQueueBoundKept = "useless-queue-bound-kept",
+    /// Seeded bug: a concurrency limit grows far beyond its use, and floods the receiver when another limit rises.
+    UnusedWindowGrows = "unused-window-grows",
+    /// Seeded bug: errors that occur at any concurrency keep cutting the limit for a full queue.
+    OtherErrorsCutQueueBound = "other-errors-cut-queue-bound",
     /// Seeded bug: jobs that are slow at any concurrency are taken for a queue.
     SlowdownTakenForFullQueue = "slowdown-taken-for-full-queue",
     /// Seeded bug: last retries are spent on a full queue before it has been recognised.

@@ -10,7 +10,7 @@ use crate::workload::*;
 pub fn check_mild_overload(case: &mut Case) -> Verdict {
     let nodes = case.pick(&[1, 3]);
     let workers = nodes * case.pick(&[4, 6]);
-    let latency = case.pick(&[400, 2 * SECOND]);
+    let latency = case.pick(&[400, 2 * SECOND, MINUTE]);
     let offered_percent = case.pick(&[120, 150]);
     let round_trips = 150;
 
@@ -18,7 +18,7 @@ pub fn check_mild_overload(case: &mut Case) -> Verdict {
         period: SECOND..round_trips * latency,
         interval: 100 * latency / workers / offered_percent,
         attempts: 3,
-        timeout: 30 * SECOND,
+        timeout: 15 * latency,
         latency: Latency::Between {
             shortest: latency / 2,
             longest: 3 * latency / 2,
@@ -35,7 +35,7 @@ pub fn check_mild_overload(case: &mut Case) -> Verdict {
         ])),
         ..Stream::healthy(FOREVER)
     };
-    let tasks = run(case, nodes, jobs);
+    let tasks = run(case, nodes, vec![jobs]);
 
     let capacity = workers * round_trips;
     let count = |stage| tasks.iter().filter(|task| task.stage == stage).count() as u64;
@@ -49,79 +49,149 @@ pub fn check_mild_overload(case: &mut Case) -> Verdict {
     Ok(())
 }
 
-/// Breaks some backends of a receiver whose jobs vary in length.
-pub fn check_broken_backends(case: &mut Case) -> Verdict {
-    let longest = case.pick(&[200, 3 * SECOND]);
-    let latency = case.pick(&[
-        Latency::Uniform(longest),
-        Latency::HeavyTailed(longest),
-        Latency::Between {
-            shortest: longest / 3,
-            longest,
-        },
-    ]);
-    let percent = case.pick(&[30, 50]);
+/// Floods a pool with slow jobs, whose first tasks could use up their attempts within one round trip.
+pub fn check_sudden_overload(case: &mut Case) -> Verdict {
+    let workers = case.pick(&[6, 10]);
+    let surge = 150 * SECOND + case.below(10 * SECOND);
 
-    let wait = longest_wait_beside_errors(case, latency, percent);
-    require!(wait <= SECOND, "a first attempt waited for {wait} ms");
+    let calm = Stream {
+        interval: 15 * SECOND / workers,
+        attempts: 3,
+        timeout: MINUTE,
+        latency: Latency::Between {
+            shortest: 3 * SECOND,
+            longest: 9 * SECOND,
+        },
+        ..Stream::healthy(SECOND..surge)
+    };
+    let flood = Stream {
+        period: surge..surge + 100 * SECOND,
+        interval: calm.interval / case.pick(&[7, 8]),
+        capacity: Some(Capacity::Pool {
+            workers,
+            queue: 3 * workers,
+        }),
+        ..calm.clone()
+    };
+    let tasks = run(case, 1, vec![calm, flood]);
+
+    let dead = tasks
+        .iter()
+        .filter(|task| task.stage == Stage::Dead)
+        .count() as u64;
+    require!(dead <= workers, "{dead} tasks died");
     Ok(())
 }
 
-/// Slows down a receiver that has no queue, and fails a few of its requests.
-pub fn check_slowdown_with_rare_errors(case: &mut Case) -> Verdict {
-    let latency = slowdown(case);
-    let percent = case.pick(&[2, 5]);
+/// Breaks some backends of a receiver whose jobs vary in length.
+pub fn check_broken_backends(case: &mut Case) -> Verdict {
+    let longest = case.pick(&[200, 3 * SECOND]);
+    let stream = Stream {
+        interval: case.pick(&[100, 250]),
+        paths: 0..case.pick(&[1, 1, 5]),
+        latency: case.pick(&[
+            Latency::Uniform(longest),
+            Latency::HeavyTailed(longest),
+            Latency::Between {
+                shortest: longest / 3,
+                longest,
+            },
+        ]),
+        fault: random_errors(case, &[30, 50]),
+        ..Stream::healthy(SECOND..2 * MINUTE)
+    };
+    let nodes = case.pick(&[1, 3]);
 
-    let wait = longest_wait_beside_errors(case, latency, percent);
-    require!(wait <= SECOND, "a first attempt waited for {wait} ms");
-    Ok(())
+    require_wait_below(SECOND, case, nodes, vec![stream])
+}
+
+/// Makes a receiver with broken backends many times slower at once, which no queue can do.
+pub fn check_sudden_slowdown(case: &mut Case) -> Verdict {
+    let streams = slowdown(case, 50, &[30, 50]);
+    require_wait_below(1_500, case, 1, streams)
+}
+
+/// Makes a receiver that fails a few requests twice as slow.
+pub fn check_slowdown_with_rare_errors(case: &mut Case) -> Verdict {
+    let streams = slowdown(case, 500, &[2, 3]);
+    require_wait_below(100, case, 1, streams)
 }
 
 /// The same with so many errors that only sending less can tell it from a full queue.
 pub fn check_slowdown_with_many_errors(case: &mut Case) -> Verdict {
-    let latency = slowdown(case);
-    let percent = case.pick(&[15, 30, 50]);
+    let streams = slowdown(case, 500, &[40, 50]);
+    require_wait_below(4 * SECOND, case, 1, streams)
+}
 
-    let wait = longest_wait_beside_errors(case, latency, percent);
-    require!(wait <= 15 * SECOND, "a first attempt waited for {wait} ms");
+/// The same with many errors at first, and then so few that a dozen requests in a row often succeed.
+pub fn check_slowdown_with_lasting_errors(case: &mut Case) -> Verdict {
+    let mut streams = slowdown(case, 500, &[0]);
+    streams[1].fault = Some(Fault {
+        failure: Failure::Status(503),
+        affects: Affected::RequestsAfterSpike {
+            peak: 40,
+            until: streams[1].period.start + 6 * SECOND,
+            percent: case.pick(&[8, 15]),
+        },
+        period: FOREVER,
+    });
+    require_wait_below(15 * SECOND, case, 1, streams)
+}
+
+/// Returns the tasks of one path before and after its latency has risen from `before` to a second.
+fn slowdown(case: &mut Case, before: u64, error_percents: &[u64]) -> Vec<Stream> {
+    let change = 30 * SECOND + case.below(10 * SECOND);
+    let quick = Stream {
+        interval: case.pick(&[60, 80]),
+        latency: Latency::Fixed(before),
+        fault: random_errors(case, error_percents),
+        ..Stream::healthy(SECOND..change)
+    };
+    let slow = Stream {
+        period: change..100 * SECOND,
+        latency: Latency::Fixed(SECOND),
+        ..quick.clone()
+    };
+    vec![quick, slow]
+}
+
+fn random_errors(case: &mut Case, percents: &[u64]) -> Option<Fault> {
+    Some(Fault {
+        failure: Failure::Status(case.pick(&[502, 503])),
+        affects: Affected::Requests(case.pick(percents)),
+        period: case.below(30 * SECOND)..u64::MAX,
+    })
+}
+
+/// Runs the streams, and checks how long their first attempts have waited.
+fn require_wait_below(bound: u64, case: &mut Case, nodes: u64, streams: Vec<Stream>) -> Verdict {
+    let end = end_of(&streams);
+    let tasks = run(case, nodes, streams);
+
+    let start = |task: &TaskReport| task.requests.first().map_or(end, |first| first.start);
+    let wait = tasks
+        .iter()
+        .map(|task| start(task) - task.due)
+        .max()
+        .unwrap();
+    require!(wait <= bound, "a first attempt waited for {wait} ms");
     Ok(())
 }
 
-fn slowdown(case: &mut Case) -> Latency {
-    Latency::Degrading {
-        from: 20 * SECOND + case.below(10 * SECOND),
-        longest: case.pick(&[300, SECOND]),
-    }
-}
-
-/// Fails `percent` of the requests at random, and returns the longest wait for a first attempt.
-fn longest_wait_beside_errors(case: &mut Case, latency: Latency, percent: u64) -> u64 {
-    let end = 2 * MINUTE;
-    let stream = Stream {
-        interval: case.pick(&[100, 250]),
-        paths: 0..case.pick(&[1, 1, 5]),
-        latency,
-        fault: Some(Fault {
-            failure: Failure::Status(case.pick(&[502, 503])),
-            affects: Affected::Requests(percent),
-            period: case.below(30 * SECOND)..u64::MAX,
-        }),
-        ..Stream::healthy(SECOND..end)
-    };
-    let nodes = case.pick(&[1, 3]);
-    let tasks = run(case, nodes, stream);
-
-    let wait =
-        |task: &TaskReport| task.requests.first().map_or(end, |first| first.start) - task.due;
-    tasks.iter().map(wait).max().unwrap()
-}
-
-fn run(case: &mut Case, nodes: u64, stream: Stream) -> Vec<TaskReport> {
+fn run(case: &mut Case, nodes: u64, streams: Vec<Stream>) -> Vec<TaskReport> {
     let workload = Workload {
         nodes,
-        duration: stream.period.end,
-        streams: vec![stream],
+        duration: end_of(&streams),
+        streams,
         endpoint: None,
     };
-    case.run(&workload).remove(0)
+    case.run(&workload).into_iter().flatten().collect()
+}
+
+fn end_of(streams: &[Stream]) -> u64 {
+    streams
+        .iter()
+        .map(|stream| stream.period.end)
+        .max()
+        .unwrap()
 }

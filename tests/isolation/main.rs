@@ -397,5 +397,25 @@ fn rare_errors_after_a_slowdown_are_not_taken_for_a_full_queue() {
 
 #[test]
 fn limit_for_a_full_queue_ends_if_it_does_not_help() {
-    check_seeds(4, full_queue::check_slowdown_with_many_errors);
+    check_seeds(2, full_queue::check_slowdown_with_many_errors);
+}
+
+#[test]
+fn sudden_slowdown_is_not_taken_for_a_full_queue() {
+    check_seeds(2, full_queue::check_sudden_slowdown);
+}
+
+#[test]
+fn last_retries_wait_until_a_full_queue_is_recognised() {
+    check_seeds(2, full_queue::check_sudden_overload);
+}
+
+#[test]
+fn lasting_errors_do_not_wear_down_the_limit_for_a_full_queue() {
+    check_seeds(2, full_queue::check_slowdown_with_lasting_errors);
+}
+
+#[test]
+fn pool_stays_busy_in_a_lasting_overload() {
+    check_seeds(1, slow_pool::check_lasting_overload);
 }

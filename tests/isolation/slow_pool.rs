@@ -125,3 +125,39 @@ pub fn check_second_hang(case: &mut Case) -> Verdict {
     );
     Ok(())
 }
+
+/// Overloads a pool with an endless queue for so long that its latency without a queue is forgotten.
+pub fn check_lasting_overload(case: &mut Case) -> Verdict {
+    let workers = 5;
+    let measured = 4 * MINUTE..10 * MINUTE;
+
+    let jobs = Stream {
+        interval: 120 + case.below(20),
+        timeout: 5 * SECOND,
+        latency: Latency::Fixed(SECOND),
+        capacity: Some(Capacity::Pool {
+            workers,
+            queue: u64::MAX,
+        }),
+        ..Stream::healthy(SECOND + case.below(10 * SECOND)..measured.end)
+    };
+    let workload = Workload {
+        nodes: 1,
+        streams: vec![jobs],
+        endpoint: None,
+        duration: measured.end,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let requests = tasks.iter().flat_map(|task| &task.requests);
+    let completed = requests.filter(|request| request.succeeded && measured.contains(&request.end));
+    let capacity = workers * (measured.end - measured.start) / SECOND;
+    let percent = 100 * completed.count() as u64 / capacity;
+
+    // The forgotten latency still leads to a round of timeouts every few minutes.
+    require!(
+        percent >= 85,
+        "the pool worked at {percent} % of its capacity"
+    );
+    Ok(())
+}

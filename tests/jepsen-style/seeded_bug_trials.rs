@@ -216,6 +216,8 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::ErrorsTakenForFullQueue
         | Bug::RareErrorsTakenForFullQueue
         | Bug::UselessQueueBoundKept
+        | Bug::UnusedWindowGrows
+        | Bug::OtherErrorsCutQueueBound
         | Bug::SlowdownTakenForFullQueue
         | Bug::LastRetriesMeetFullQueue
         | Bug::HungLastRetriesRampUp

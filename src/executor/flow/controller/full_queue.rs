@@ -15,8 +15,9 @@ const LATENCY_DECAY: f64 = 0.95;
 const SUCCESSES_MIN: u32 = 4;
 /// Until there are this many, it is probably too low, since the quickest jobs end first.
 const HISTORY_SUCCESSES: u32 = 60;
-/// The normal latency follows a higher one over about this time.
+/// The normal latency follows a higher one over about this time, or this many round trips if that is longer.
 const LATENCY_MEMORY: Duration = Duration::from_secs(600);
+const LATENCY_MEMORY_ROUNDS: f64 = 300.0;
 /// A request cannot have queued for long if the concurrency has grown by this factor since its start.
 const SURGE_FACTOR: u32 = 3;
 /// Given a history, the normal latency rises only to this share of such a request's.
@@ -33,7 +34,7 @@ const EVIDENCE_PER_SUCCESS_MAX: f64 = 0.5;
 const STANDING_EVIDENCE: f64 = 2.0;
 const STANDING_TIME: Duration = Duration::from_secs(1);
 /// Fewer deliveries have not filled a queue.
-const IN_FLIGHT_MIN: u32 = 4;
+const IN_FLIGHT_MIN: u32 = 3;
 
 /// The excess of rejections that rare errors do not reach by chance.
 pub(super) const MANY_REJECTIONS: u32 = 6;
@@ -155,10 +156,6 @@ impl QueueDetector {
         self.undecided_until
     }
 
-    pub fn has_waits(&self) -> bool {
-        self.waits.is_some()
-    }
-
     /// Takes the current latency for normal.
     pub fn accept_latency(&mut self) {
         self.normal = self.typical();
@@ -196,7 +193,10 @@ impl QueueDetector {
 
     fn forget_gradually(&mut self, now: Duration) {
         let age = now.saturating_sub(self.last_success);
-        let forgotten = age.div_duration_f64(LATENCY_MEMORY).min(1.0);
+        let memory = LATENCY_MEMORY
+            .as_secs_f64()
+            .max(LATENCY_MEMORY_ROUNDS * self.normal);
+        let forgotten = (age.as_secs_f64() / memory).min(1.0);
         self.normal += forgotten * (self.typical() - self.normal);
     }
 
@@ -257,7 +257,7 @@ pub(super) mod tests {
         latency: 200,
         lasted: 1_000,
         errors: 6,
-        in_flight: 4,
+        in_flight: 3,
     };
     const ERRORS_AT: u64 = 100_000;
 
@@ -298,7 +298,7 @@ pub(super) mod tests {
         assert!(is_full(FULL));
         assert!(!is_full(Incident { errors: 5, ..FULL }));
         assert!(!is_full(Incident {
-            in_flight: 3,
+            in_flight: 2,
             ..FULL
         }));
         assert!(!is_full(Incident {

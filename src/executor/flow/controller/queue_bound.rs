@@ -9,7 +9,7 @@ use super::{Admission, Observation, PROBE_PATIENCE};
 use crate::bugs::{self, Bug};
 use crate::executor::flow::target_feedback::Signal;
 
-/// While there is a queue, this excess of rejections means that it has overflowed.
+/// Unless there are other errors, this excess of rejections means that the queue has overflowed.
 const OVERFLOW_REJECTIONS: u32 = 2;
 /// A cut has helped when this many first attempts in a row have succeeded.
 const PROOF_SUCCESSES: u32 = 12;
@@ -28,11 +28,13 @@ pub(super) struct QueueBound {
     rejections: RejectionExcess,
     /// The successful first attempts in a row since the last cut, until they prove it.
     successes: u32,
+    /// Whether requests have failed after that proof, although the size had not grown.
+    has_other_errors: bool,
     pub has_ever_helped: bool,
     /// Whether the rejections have outlasted the trial of the last cut.
     pub is_useless: bool,
     last_cut: Duration,
-    next_growth: Duration,
+    last_growth: Duration,
     paused_until: Duration,
     last_start: Duration,
 }
@@ -55,7 +57,7 @@ impl QueueBound {
         }
 
         // Whatever still runs by then is a longer job. Whole seconds need fewer timers.
-        let outlasted = self.last_start + PROBE_PATIENCE.max(2 * self.round_trip);
+        let outlasted = self.last_start + PROBE_PATIENCE.max(self.longest_wait());
         Admission::from_time(Duration::from_secs(outlasted.as_secs()), now)
     }
 
@@ -63,8 +65,13 @@ impl QueueBound {
         self.last_start = now;
     }
 
+    /// Returns the time after which a delivery has most likely ended.
+    pub fn longest_wait(&self) -> Duration {
+        2 * self.round_trip
+    }
+
     /// `in_flight` includes the delivery that has ended.
-    pub fn on_end(&mut self, seen: &Observation, in_flight: u32, has_queue: bool) {
+    pub fn on_end(&mut self, seen: &Observation, in_flight: u32) {
         if seen.signal == Signal::Success {
             self.round_trip = (3 * self.round_trip + seen.took) / 4;
             self.grow(in_flight, seen.now);
@@ -75,18 +82,16 @@ impl QueueBound {
             return;
         }
 
-        if self.is_on_trial() && seen.signal == Signal::Success {
+        if seen.signal.is_overload() {
+            self.on_rejection(seen.now);
+        } else if seen.signal == Signal::Success && self.is_on_trial() {
             self.successes += 1;
-            self.has_ever_helped |= !self.is_on_trial();
-        } else if self.is_on_trial() && seen.signal.is_overload() {
-            self.successes = 0;
         }
 
-        // Without a queue, a few errors are probably the fault of their tasks.
-        let threshold = if has_queue || self.is_on_trial() {
-            OVERFLOW_REJECTIONS
-        } else {
+        let threshold = if self.has_other_errors {
             MANY_REJECTIONS
+        } else {
+            OVERFLOW_REJECTIONS
         };
         if self.rejections.reaches(threshold, seen) {
             self.on_overflow(in_flight, seen.now);
@@ -97,34 +102,52 @@ impl QueueBound {
         self.successes < PROOF_SUCCESSES
     }
 
+    /// Returns whether a lower size has ended all errors, so that only growth can bring them back.
+    fn has_ended_errors(&self) -> bool {
+        !self.is_on_trial() && !self.has_other_errors
+    }
+
     /// The excess over the size after the last cut doubles in each round trip, if the slots are used.
     fn grow(&mut self, in_flight: u32, now: Duration) {
-        if now >= self.next_growth && 2 * in_flight >= self.size {
+        let is_due = now >= self.last_cut + HOLD_ROUNDS * self.round_trip
+            && now >= self.last_growth + self.round_trip;
+        if is_due && 2 * in_flight >= self.size {
+            self.has_ever_helped |= self.has_ended_errors();
             self.size += (self.size - self.size_after_cut).max(1);
-            self.next_growth = now + self.round_trip;
+            self.last_growth = now;
         }
     }
 
-    fn on_overflow(&mut self, in_flight: u32, now: Duration) {
-        let trial_end = self.last_cut + TRIAL_TIME_MIN.max(TRIAL_ROUNDS * self.round_trip);
-        if !self.is_on_trial() {
-            self.cut_below(self.size.min(in_flight), now);
-        } else if now >= trial_end {
-            self.is_useless = !bugs::on(Bug::UselessQueueBoundKept);
+    fn on_rejection(&mut self, now: Duration) {
+        if self.is_on_trial() {
+            self.successes = 0;
+        } else if self.size == self.size_after_cut {
+            self.has_other_errors = !bugs::on(Bug::OtherErrorsCutQueueBound);
         }
 
         // A rejection frees its slot at once, long before a place in the queue becomes free.
         self.paused_until = now + self.round_trip / self.size;
     }
 
+    fn on_overflow(&mut self, in_flight: u32, now: Duration) {
+        let has_grown = 4 * self.size >= 5 * self.size_after_cut;
+        let trial_end = self.last_cut + TRIAL_TIME_MIN.max(TRIAL_ROUNDS * self.round_trip);
+
+        if self.has_ended_errors() || (has_grown && !self.is_on_trial()) {
+            self.cut_below(self.size.min(in_flight), now);
+        } else if now >= trial_end {
+            self.is_useless = !bugs::on(Bug::UselessQueueBoundKept);
+        }
+    }
+
     fn cut_below(&mut self, in_flight: u32, now: Duration) {
         self.size = (2 * in_flight / 3).max(1);
         self.size_after_cut = self.size;
         self.last_cut = now;
-        self.next_growth = now + HOLD_ROUNDS * self.round_trip;
 
         self.rejections = RejectionExcess::default();
         self.successes = 0;
+        self.has_other_errors = false;
     }
 }
 
@@ -138,7 +161,7 @@ mod tests {
         let given_up_at = |round_trip| {
             let mut bound = QueueBound::new(12, Duration::from_millis(round_trip), Duration::ZERO);
             (100..10_000).step_by(100).find(|now| {
-                bound.on_end(&result(Signal::Unavailable, 1, *now), 8, true);
+                bound.on_end(&result(Signal::Unavailable, 1, *now), 8);
                 bound.is_useless
             })
         };
@@ -152,11 +175,7 @@ mod tests {
         let mut bound = QueueBound::new(12, Duration::from_secs(1), Duration::ZERO);
 
         let sizes = Vec::from_iter((7..13).map(|second| {
-            bound.on_end(
-                &result(Signal::Success, 1_000, 1_000 * second),
-                bound.size,
-                false,
-            );
+            bound.on_end(&result(Signal::Success, 1_000, 1_000 * second), bound.size);
             bound.size
         }));
         assert_eq!(sizes, [8, 9, 10, 12, 16, 24]);

@@ -221,8 +221,16 @@ impl Window {
         let may_grow =
             !is_queueing || is_blameless || is_step_due || bugs::on(Bug::QueueingIgnored);
 
+        // If another limit keeps the slots unused, the latency says nothing about a larger size.
+        let headroom = if bugs::on(Bug::UnusedWindowGrows) {
+            4
+        } else {
+            2
+        };
+        let is_used = self.size <= headroom * (in_flight + 1);
+
         let size_max = self.size_max();
-        if self.size <= 4 * (in_flight + 1) && self.size < size_max && may_grow {
+        if is_used && self.size < size_max && may_grow {
             self.size = size_max.min(self.size.max(in_flight + 1) + 1);
             self.last_growth = seen.now;
         }

@@ -55,7 +55,7 @@ impl Throttle {
             if seen.signal == Signal::Success {
                 self.queue.on_success(seen);
             }
-            bound.on_end(seen, concurrency.at_end, self.queue.has_waits());
+            bound.on_end(seen, concurrency.at_end);
 
             // If a limit has helped before, the queue is real, and may justify a new one at once.
             if bound.is_useless && !bound.has_ever_helped {

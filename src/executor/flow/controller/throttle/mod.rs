@@ -95,7 +95,8 @@ impl Throttle {
                     || now < limit.last_reached + end_after.max(2 * window.timeout)
             }
             LimitKind::Queue(bound) => {
-                self.limited_in_flight >= bound.size || now < limit.last_reached + END_AFTER
+                let end_after = END_AFTER.max(bound.longest_wait());
+                self.in_flight >= bound.size || now < limit.last_reached + end_after
             }
             LimitKind::Rate(_) => now < limit.last_reached + END_AFTER,
         };
