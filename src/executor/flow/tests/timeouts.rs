@@ -271,7 +271,17 @@ fn timeout_does_not_restore_a_latency_that_lone_deliveries_have_disproved() {
 
     // Each success adds one, and not only the first of a round trip.
     let limit = path.limit_after(0).unwrap();
-    path.deliver(limit.into(), slow);
+    let start = |seq| path.flows.try_acquire(&path.key, reference(seq), path.now);
+    let permits = Vec::from_iter((0..limit.into()).map(start));
+
+    // A limit grows only while it is used, so another delivery follows each one.
+    path.now += slow.took;
+    for (seq, permit) in (100..).zip(permits) {
+        path.flows
+            .release_permit(&path.key, permit.unwrap(), slow, (NOW.0, path.now));
+        let next = path.flows.try_acquire(&path.key, reference(seq), path.now);
+        assert!(next.is_some());
+    }
     assert!(path.limit_after(0).unwrap() > limit + 1);
 }
 
