@@ -384,8 +384,6 @@ bugs! {
     LastRetriesMeetFullQueue = "last-retries-meet-full-queue",
     /// Seeded bug: a receiver that fails and then hangs gets all of its inherited last retries.
     HungLastRetriesRampUp = "hung-last-retries-ramp-up",
-    /// Seeded bug: the latency of a standing queue is still taken for normal after it has caused timeouts.
-    StandingQueueAccepted = "standing-queue-accepted",
     /// Seeded bug: one burst of failed first attempts keeps their retries throttled.
     BriefErrorsRemembered = "brief-errors-remembered",
     /// Seeded bug: a throttle that has nearly ended the errors releases its tasks when a few return.

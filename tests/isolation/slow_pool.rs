@@ -154,9 +154,8 @@ pub fn check_lasting_overload(case: &mut Case) -> Verdict {
     let capacity = workers * (measured.end - measured.start) / SECOND;
     let percent = 100 * completed.count() as u64 / capacity;
 
-    // The forgotten latency still leads to a round of timeouts every few minutes.
     require!(
-        percent >= 85,
+        percent >= 90,
         "the pool worked at {percent} % of its capacity"
     );
     Ok(())

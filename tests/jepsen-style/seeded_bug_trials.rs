@@ -221,7 +221,6 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::SlowdownTakenForFullQueue
         | Bug::LastRetriesMeetFullQueue
         | Bug::HungLastRetriesRampUp
-        | Bug::StandingQueueAccepted
         | Bug::BriefErrorsRemembered
         | Bug::HelpfulThrottleReleased
         | Bug::QueueTakenForSlowTasks

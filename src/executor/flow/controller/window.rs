@@ -70,8 +70,6 @@ pub(super) struct Window {
     /// The latency without a queue, and when it was seen.
     fastest: Duration,
     fastest_at: Duration,
-    /// The same latency, had none of it been forgotten while other deliveries were in flight.
-    fastest_proven: Duration,
     ceiling: Ceiling,
     last_cut: Duration,
     last_growth: Duration,
@@ -99,7 +97,6 @@ impl Window {
             awaits_success: true,
             fastest: took,
             fastest_at: now,
-            fastest_proven: took,
             ceiling: Ceiling::default(),
             last_cut: now,
             last_growth: now,
@@ -156,13 +153,6 @@ impl Window {
             // Later deliveries have overtaken this one, so it was not stuck in a queue.
             self.size += u32::from(self.size <= in_flight + 1);
         } else if seen.signal == Signal::TimedOut && seen.started() >= self.last_cut {
-            // Growth has led to timeouts, so the higher latency was a standing queue after all.
-            if seen.started() < self.last_growth + self.timeout
-                && !bugs::on(Bug::StandingQueueAccepted)
-            {
-                self.fastest = self.fastest_proven;
-            }
-
             // The deliveries that are in flight will report the same overload.
             self.size = self.size.div_ceil(2).max(Window::size_min(seen));
             self.timeout = seen.took;
@@ -193,11 +183,6 @@ impl Window {
         self.fastest = seen.took.min(self.fastest + forgotten);
         self.fastest_at = seen.now;
 
-        // A delivery that runs alone has not queued behind any of this node's.
-        if in_flight == 0 || seen.took < self.fastest_proven {
-            self.fastest_proven = self.fastest;
-        }
-
         let is_queueing = self.suggests_queue(seen.took, self.fastest);
         let first_queued = self.first_queued.unwrap_or(seen.took);
         self.first_queued = is_queueing.then_some(first_queued);
@@ -222,12 +207,12 @@ impl Window {
             !is_queueing || is_blameless || is_step_due || bugs::on(Bug::QueueingIgnored);
 
         // If another limit keeps the slots unused, the latency says nothing about a larger size.
-        let headroom = if bugs::on(Bug::UnusedWindowGrows) {
-            4
+        let used = in_flight + 1;
+        let is_used = if bugs::on(Bug::UnusedWindowGrows) {
+            self.size <= 4 * used
         } else {
-            2
+            self.size <= used + used.div_ceil(2)
         };
-        let is_used = self.size <= headroom * (in_flight + 1);
 
         let size_max = self.size_max();
         if is_used && self.size < size_max && may_grow {

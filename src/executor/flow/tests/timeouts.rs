@@ -251,41 +251,6 @@ fn inherited_last_retries_speed_up_once_a_probe_outlasts_the_failures() {
 }
 
 #[test]
-fn timeout_does_not_restore_a_latency_that_lone_deliveries_have_disproved() {
-    let mut path = Path::after_timeouts(Duration::from_secs(1));
-    path.succeed(MILLISECOND);
-    for _ in 0..130 {
-        path.succeed(QUEUED);
-        path.deliver(1, TIMED_OUT);
-        path.flows
-            .gates
-            .for_each_throttle(&path.key, |throttle| throttle.add_backlog(path.now));
-    }
-    path.succeed(QUEUED);
-    let slow = TargetFeedback {
-        took: QUEUED,
-        ..SUCCESS
-    };
-    path.deliver(2, slow);
-    path.deliver(1, TIMED_OUT);
-
-    // Each success adds one, and not only the first of a round trip.
-    let limit = path.limit_after(0).unwrap();
-    let start = |seq| path.flows.try_acquire(&path.key, reference(seq), path.now);
-    let permits = Vec::from_iter((0..limit.into()).map(start));
-
-    // A limit grows only while it is used, so another delivery follows each one.
-    path.now += slow.took;
-    for (seq, permit) in (100..).zip(permits) {
-        path.flows
-            .release_permit(&path.key, permit.unwrap(), slow, (NOW.0, path.now));
-        let next = path.flows.try_acquire(&path.key, reference(seq), path.now);
-        assert!(next.is_some());
-    }
-    assert!(path.limit_after(0).unwrap() > limit + 1);
-}
-
-#[test]
 fn target_shows_an_open_breaker_while_inherited_last_retries_wait() {
     let mut flows = inherited_last_retries();
     assert_eq!(seqs(&dequeue_all(&mut flows)), [0]);
