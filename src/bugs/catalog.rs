@@ -382,6 +382,18 @@ bugs! {
     SlowdownTakenForFullQueue = "slowdown-taken-for-full-queue",
     /// Seeded bug: last retries are spent on a full queue before it has been recognised.
     LastRetriesMeetFullQueue = "last-retries-meet-full-queue",
+    /// Seeded bug: a queue that has been full from the start is never recognised, although tasks die.
+    QueueFullFromStartIgnored = "queue-full-from-start-ignored",
+    /// Seeded bug: a lower concurrency is tried although most first attempts succeed.
+    MinorityStartsTrial = "minority-starts-trial",
+    /// Seeded bug: a limit for a full queue counts the requests that are about to be rejected as queued.
+    RejectedRequestsCountAsQueued = "rejected-requests-count-as-queued",
+    /// Seeded bug: a lower concurrency is tried although no task is about to die.
+    HarmlessErrorsStartTrial = "harmless-errors-start-trial",
+    /// Seeded bug: a lower concurrency is tried although only particular tasks fail.
+    BadTasksStartTrial = "bad-tasks-start-trial",
+    /// Seeded bug: a lower concurrency is tried again as soon as it has failed to help.
+    FailedTrialRepeated = "failed-trial-repeated",
     /// Seeded bug: a receiver that fails and then hangs gets all of its inherited last retries.
     HungLastRetriesRampUp = "hung-last-retries-ramp-up",
     /// Seeded bug: one burst of failed first attempts keeps their retries throttled.

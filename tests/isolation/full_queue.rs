@@ -38,8 +38,7 @@ pub fn check_mild_overload(case: &mut Case) -> Verdict {
     let tasks = run(case, nodes, vec![jobs]);
 
     let capacity = workers * round_trips;
-    let count = |stage| tasks.iter().filter(|task| task.stage == stage).count() as u64;
-    let (done, dead) = (count(Stage::Done), count(Stage::Dead));
+    let (done, dead) = (count(&tasks, Stage::Done), count(&tasks, Stage::Dead));
     let sent: u64 = tasks.iter().map(|task| task.requests.len() as u64).sum();
     require!(
         10 * done >= 9 * capacity && 10 * sent <= 16 * capacity,
@@ -75,12 +74,116 @@ pub fn check_sudden_overload(case: &mut Case) -> Verdict {
     };
     let tasks = run(case, 1, vec![calm, flood]);
 
-    let dead = tasks
-        .iter()
-        .filter(|task| task.stage == Stage::Dead)
-        .count() as u64;
+    let dead = count(&tasks, Stage::Dead);
     require!(dead <= workers, "{dead} tasks died");
     Ok(())
+}
+
+/// Overloads a pool with a short queue from the first task on, so that no node sees it without a queue.
+pub fn check_overload_from_the_start(case: &mut Case) -> Verdict {
+    let nodes = case.pick(&[1, 3]);
+    let (workers, queue, latency) = case.pick(&[(2, 6, 800), (10, 10, 1_000), (4, 12, 200)]);
+    let offered_percent = case.pick(&[200, 300]);
+    let duration = 2 * MINUTE;
+
+    let jobs = Stream {
+        interval: 100 * latency / workers / offered_percent,
+        attempts: 5,
+        latency: Latency::Between {
+            shortest: 3 * latency / 4,
+            longest: 5 * latency / 4,
+        },
+        capacity: Some(Capacity::Pool { workers, queue }),
+        ..Stream::healthy(SECOND..duration)
+    };
+    let tasks = run(case, nodes, vec![jobs]);
+
+    let capacity = workers * duration / latency;
+    let (done, dead) = (count(&tasks, Stage::Done), count(&tasks, Stage::Dead));
+    require!(
+        10 * done >= 9 * capacity,
+        "{done} tasks are done, and the capacity is {capacity}"
+    );
+
+    let offered = tasks.len() as u64;
+    require!(20 * dead <= offered, "{dead} of {offered} tasks died");
+    Ok(())
+}
+
+/// Sends a pool a mailing, whose requests take all of the nodes' slots until they are rejected.
+pub fn check_mailing(case: &mut Case) -> Verdict {
+    let workers = 8;
+    let mailing = Stream {
+        interval: 2,
+        attempts: 5,
+        latency: Latency::Between {
+            shortest: 200,
+            longest: 400,
+        },
+        capacity: Some(Capacity::Pool {
+            workers,
+            queue: 2 * workers,
+        }),
+        ..Stream::healthy(SECOND..case.pick(&[4, 5]) * SECOND)
+    };
+    let workload = Workload {
+        nodes: 3,
+        streams: vec![mailing],
+        endpoint: None,
+        duration: 2 * MINUTE,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let (done, offered) = (count(&tasks, Stage::Done), tasks.len() as u64);
+    require!(
+        100 * done >= 99 * offered,
+        "{done} of {offered} tasks are done"
+    );
+    Ok(())
+}
+
+/// Fails so many requests that a lower concurrency might help, but lacks one of the reasons to try it.
+pub fn check_errors_without_a_trial(case: &mut Case) -> Verdict {
+    let (affects, attempts) = case.pick(&[
+        (Affected::Requests(25), 3),
+        (Affected::Requests(60), 10),
+        (Affected::Tasks(60), 3),
+    ]);
+    let stream = failing_jobs(affects, attempts, MINUTE);
+
+    require_wait_below(SECOND, case, 1, vec![stream])
+}
+
+/// Fails most requests at any concurrency, while tasks die of it.
+pub fn check_futile_trials(case: &mut Case) -> Verdict {
+    let affects = Affected::Requests(case.pick(&[65, 75]));
+    let nodes = case.pick(&[1, 3]);
+    let tasks = run(case, nodes, vec![failing_jobs(affects, 3, 8 * MINUTE)]);
+
+    let is_late = |task: &&TaskReport| {
+        let first = task.requests.first();
+        first.is_none_or(|request| request.start > task.due + SECOND)
+    };
+    let (late, offered) = (tasks.iter().filter(is_late).count(), tasks.len());
+    require!(5 * late <= offered, "{late} of {offered} tasks were late");
+    Ok(())
+}
+
+fn failing_jobs(affects: Affected, attempts: u32, duration: u64) -> Stream {
+    Stream {
+        interval: 125,
+        attempts,
+        latency: Latency::Between {
+            shortest: 1_500,
+            longest: 2_500,
+        },
+        fault: Some(Fault {
+            failure: Failure::Status(503),
+            affects,
+            period: FOREVER,
+        }),
+        ..Stream::healthy(SECOND..duration)
+    }
 }
 
 /// Breaks some backends of a receiver whose jobs vary in length.
@@ -186,6 +289,10 @@ fn run(case: &mut Case, nodes: u64, streams: Vec<Stream>) -> Vec<TaskReport> {
         endpoint: None,
     };
     case.run(&workload).into_iter().flatten().collect()
+}
+
+fn count(tasks: &[TaskReport], stage: Stage) -> u64 {
+    tasks.iter().filter(|task| task.stage == stage).count() as u64
 }
 
 fn end_of(streams: &[Stream]) -> u64 {

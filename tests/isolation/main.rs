@@ -419,3 +419,23 @@ fn lasting_errors_do_not_wear_down_the_limit_for_a_full_queue() {
 fn pool_stays_busy_in_a_lasting_overload() {
     check_seeds(1, slow_pool::check_lasting_overload);
 }
+
+#[test]
+fn queue_that_is_full_from_the_start_is_throttled() {
+    check_seeds(4, full_queue::check_overload_from_the_start);
+}
+
+#[test]
+fn mailing_to_a_pool_with_a_queue_is_delivered() {
+    check_seeds(2, full_queue::check_mailing);
+}
+
+#[test]
+fn lower_concurrency_is_tried_only_if_it_may_save_tasks() {
+    check_seeds(4, full_queue::check_errors_without_a_trial);
+}
+
+#[test]
+fn futile_trials_of_a_lower_concurrency_become_rare() {
+    check_seeds(1, full_queue::check_futile_trials);
+}

@@ -220,6 +220,12 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::OtherErrorsCutQueueBound
         | Bug::SlowdownTakenForFullQueue
         | Bug::LastRetriesMeetFullQueue
+        | Bug::QueueFullFromStartIgnored
+        | Bug::MinorityStartsTrial
+        | Bug::RejectedRequestsCountAsQueued
+        | Bug::HarmlessErrorsStartTrial
+        | Bug::BadTasksStartTrial
+        | Bug::FailedTrialRepeated
         | Bug::HungLastRetriesRampUp
         | Bug::BriefErrorsRemembered
         | Bug::HelpfulThrottleReleased

@@ -221,10 +221,14 @@ impl Gates {
 
     /// Takes note that a flow has to wait at `gate`.
     pub fn on_wait(&mut self, gate: GateId, now: Duration) {
-        if gate.kind == GateKind::Throttle
-            && let Some(scope) = self.scopes.get_mut(&gate.scope)
-        {
-            scope.controller.throttle.on_reached(now);
+        let Some(scope) = self.scopes.get_mut(&gate.scope) else {
+            return;
+        };
+
+        match gate.kind {
+            GateKind::Throttle => scope.controller.throttle.on_reached(now),
+            GateKind::LastRetries => scope.controller.throttle.on_last_retry_held(),
+            _ => {}
         }
     }
 

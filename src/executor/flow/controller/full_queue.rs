@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use super::Observation;
+use super::queue_trials::QueueTrials;
 use crate::bugs::{self, Bug};
 use crate::executor::flow::target_feedback::Signal;
 
@@ -74,6 +75,8 @@ impl RejectionExcess {
 pub(super) struct Concurrency {
     pub at_start: u32,
     pub at_end: u32,
+    /// Those at the end that had started before it.
+    pub overtaken: u32,
 }
 
 /// A series of successes that have mostly waited.
@@ -97,6 +100,7 @@ pub(super) struct QueueDetector {
     rejections: RejectionExcess,
     /// When the current series of rejections will have shown whether a queue causes it.
     undecided_until: Option<Duration>,
+    pub trials: QueueTrials,
 }
 
 impl QueueDetector {
@@ -107,6 +111,7 @@ impl QueueDetector {
             self.on_success(seen);
         }
         self.correct_normal(seen, concurrency);
+        self.trials.record(seen);
 
         let are_many_rejected = self.rejections.reaches(MANY_REJECTIONS, seen);
         if self.rejections.successes_owed == 0 {
@@ -127,7 +132,14 @@ impl QueueDetector {
         let recognition = Duration::from_secs_f64(RECOGNITION_ROUNDS * self.normal);
         self.undecided_until
             .get_or_insert(seen.now + recognition.min(RECOGNITION_TIME_MAX));
-        longest.filter(|_| self.is_standing())
+        if self.is_standing() {
+            return longest;
+        }
+
+        // A receiver that serves nothing is down.
+        let round_trip = Duration::from_secs_f64(self.typical());
+        let is_serving = seen.now <= self.last_success + round_trip.max(STANDING_TIME);
+        (is_serving && self.trials.is_due(round_trip, seen.now)).then_some(round_trip)
     }
 
     /// Records a success without raising the normal latency. A limit keeps the queue short, not empty.
@@ -156,10 +168,12 @@ impl QueueDetector {
         self.undecided_until
     }
 
-    /// Takes the current latency for normal.
-    pub fn accept_latency(&mut self) {
+    /// Takes the current latency for normal, because a lower concurrency has not ended the rejections.
+    pub fn accept_latency(&mut self, now: Duration) {
         self.normal = self.typical();
         self.waits = None;
+        self.trials
+            .on_failure(Duration::from_secs_f64(self.normal), now);
     }
 
     /// Each latency is weighted by itself, so that a mix of quick and slow tasks counts as slow.
@@ -267,6 +281,7 @@ pub(super) mod tests {
             let concurrency = Concurrency {
                 at_start: self.in_flight,
                 at_end: self.in_flight,
+                overtaken: self.in_flight - 1,
             };
             let mut detector = QueueDetector::default();
             let mut record = |signal, took, now| {

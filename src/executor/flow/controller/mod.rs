@@ -14,6 +14,7 @@ mod evidence;
 mod full_queue;
 mod pace;
 mod queue_bound;
+mod queue_trials;
 mod takeover;
 mod throttle;
 mod unanswered;

@@ -11,8 +11,9 @@ use crate::executor::flow::target_feedback::Signal;
 
 /// Unless there are other errors, this excess of rejections means that the queue has overflowed.
 const OVERFLOW_REJECTIONS: u32 = 2;
-/// A cut has helped when this many first attempts in a row have succeeded.
+/// A cut has helped after this many successes, and this many round trips, without a rejected first attempt.
 const PROOF_SUCCESSES: u32 = 12;
+const PROOF_ROUNDS: u32 = 2;
 /// It has this many round trips for that, and at least this long, because other nodes may cut later.
 const TRIAL_ROUNDS: u32 = 4;
 const TRIAL_TIME_MIN: Duration = Duration::from_secs(3);
@@ -26,8 +27,8 @@ pub(super) struct QueueBound {
     /// The mean latency of the latest successes.
     round_trip: Duration,
     rejections: RejectionExcess,
-    /// The successful first attempts in a row since the last cut, until they prove it.
-    successes: u32,
+    /// `None` once the last cut has been proved.
+    trial: Option<Streak>,
     /// Whether requests have failed after that proof, although the size had not grown.
     has_other_errors: bool,
     pub has_ever_helped: bool,
@@ -37,6 +38,22 @@ pub(super) struct QueueBound {
     last_growth: Duration,
     paused_until: Duration,
     last_start: Duration,
+}
+
+/// The successes since a cut, or since the last rejection after it.
+#[derive(Debug)]
+struct Streak {
+    since: Duration,
+    successes: u32,
+}
+
+impl Streak {
+    fn new(since: Duration) -> Streak {
+        Streak {
+            since,
+            successes: 0,
+        }
+    }
 }
 
 impl QueueBound {
@@ -78,14 +95,14 @@ impl QueueBound {
         }
 
         // The deliveries from before a cut report the overload that has led to it.
-        if seen.started() < self.last_cut || seen.standing.kind.is_retry() {
+        if seen.started() < self.last_cut {
             return;
         }
 
-        if seen.signal.is_overload() {
-            self.on_rejection(seen.now);
-        } else if seen.signal == Signal::Success && self.is_on_trial() {
-            self.successes += 1;
+        if seen.signal == Signal::Success {
+            self.extend_streak(seen.now);
+        } else if seen.signal.is_overload() {
+            self.on_rejection(seen);
         }
 
         let threshold = if self.has_other_errors {
@@ -99,7 +116,20 @@ impl QueueBound {
     }
 
     fn is_on_trial(&self) -> bool {
-        self.successes < PROOF_SUCCESSES
+        self.trial.is_some()
+    }
+
+    fn extend_streak(&mut self, now: Duration) {
+        let Some(streak) = &mut self.trial else {
+            return;
+        };
+
+        streak.successes += 1;
+        if streak.successes >= PROOF_SUCCESSES
+            && now >= streak.since + PROOF_ROUNDS * self.round_trip
+        {
+            self.trial = None;
+        }
     }
 
     /// Returns whether a lower size has ended all errors, so that only growth can bring them back.
@@ -118,15 +148,20 @@ impl QueueBound {
         }
     }
 
-    fn on_rejection(&mut self, now: Duration) {
+    fn on_rejection(&mut self, seen: &Observation) {
+        // A rejection frees its slot at once, long before a place in the queue becomes free.
+        self.paused_until = seen.now + self.round_trip / self.size;
+
+        // A retry may fail through its task's own fault.
+        if seen.standing.kind.is_retry() {
+            return;
+        }
+
         if self.is_on_trial() {
-            self.successes = 0;
+            self.trial = Some(Streak::new(seen.now));
         } else if self.size == self.size_after_cut {
             self.has_other_errors = !bugs::on(Bug::OtherErrorsCutQueueBound);
         }
-
-        // A rejection frees its slot at once, long before a place in the queue becomes free.
-        self.paused_until = now + self.round_trip / self.size;
     }
 
     fn on_overflow(&mut self, in_flight: u32, now: Duration) {
@@ -146,7 +181,7 @@ impl QueueBound {
         self.last_cut = now;
 
         self.rejections = RejectionExcess::default();
-        self.successes = 0;
+        self.trial = Some(Streak::new(now));
         self.has_other_errors = false;
     }
 }

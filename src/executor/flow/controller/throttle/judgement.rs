@@ -49,6 +49,11 @@ impl Throttle {
     /// Starts a limit if the receiver's queue is full, and ends it if the errors have another cause.
     pub(super) fn judge_queue(&mut self, seen: &Observation, concurrency: Concurrency) {
         let now = seen.now;
+        let holds_first_attempts = |limit: &Limit| limit.coverage.includes(AttemptKind::First);
+        if self.limit.as_deref().is_some_and(holds_first_attempts) {
+            self.queue.trials.on_limited();
+        }
+
         if let Some(limit) = &mut self.limit
             && let LimitKind::Queue(bound) = &mut limit.kind
         {
@@ -59,7 +64,7 @@ impl Throttle {
 
             // If a limit has helped before, the queue is real, and may justify a new one at once.
             if bound.is_useless && !bound.has_ever_helped {
-                self.queue.accept_latency();
+                self.queue.accept_latency(now);
             }
             if bound.is_useless {
                 self.limit = None;
@@ -82,8 +87,16 @@ impl Throttle {
             return;
         }
 
+        // If a rejection is quick, so will be those of the deliveries that have started after it.
+        let is_quick = seen.took < latency / 4 && !bugs::on(Bug::RejectedRequestsCountAsQueued);
+        let in_flight = if is_quick {
+            concurrency.overtaken + 1
+        } else {
+            concurrency.at_end
+        };
+
         let mut limit = Limit {
-            kind: LimitKind::Queue(QueueBound::new(concurrency.at_end, latency, now)),
+            kind: LimitKind::Queue(QueueBound::new(in_flight, latency, now)),
             covers_class: [false; 3],
             coverage: Coverage::default(),
             since: now,

@@ -167,6 +167,10 @@ impl Throttle {
         }
     }
 
+    pub fn on_last_retry_held(&mut self) {
+        self.queue.trials.on_last_retry_held();
+    }
+
     pub fn add_backlog(&mut self, now: Duration) {
         if self.active_limit(now).is_none() {
             self.limit = None;
@@ -320,6 +324,7 @@ impl Throttle {
         let concurrency = Concurrency {
             at_start: ticket.ahead + 1,
             at_end: self.in_flight + 1,
+            overtaken,
         };
         self.judge_queue(seen, concurrency);
 
