@@ -388,6 +388,10 @@ bugs! {
     MinorityStartsTrial = "minority-starts-trial",
     /// Seeded bug: a limit for a full queue counts the requests that are about to be rejected as queued.
     RejectedRequestsCountAsQueued = "rejected-requests-count-as-queued",
+    /// Seeded bug: a lower concurrency is tried although many requests are too quick to have queued.
+    MixedLatenciesStartTrial = "mixed-latencies-start-trial",
+    /// Seeded bug: when a lower concurrency has not helped, the retries that were held before all go at once.
+    FailedTrialReleasesRetries = "failed-trial-releases-retries",
     /// Seeded bug: a lower concurrency is tried although no task is about to die.
     HarmlessErrorsStartTrial = "harmless-errors-start-trial",
     /// Seeded bug: a lower concurrency is tried although only particular tasks fail.

@@ -145,18 +145,57 @@ pub fn check_mailing(case: &mut Case) -> Verdict {
 /// Fails so many requests that a lower concurrency might help, but lacks one of the reasons to try it.
 pub fn check_errors_without_a_trial(case: &mut Case) -> Verdict {
     let (affects, attempts) = case.pick(&[
-        (Affected::Requests(25), 3),
-        (Affected::Requests(60), 10),
-        (Affected::Tasks(60), 3),
+        (Affected::Requests(35), 3),
+        (Affected::Requests(70), 10),
+        (Affected::Tasks(70), 3),
     ]);
     let stream = failing_jobs(affects, attempts, MINUTE);
 
     require_wait_below(SECOND, case, 1, vec![stream])
 }
 
+/// Fails most requests of a path whose tasks are quick, apart from a few long jobs.
+pub fn check_errors_among_mixed_jobs(case: &mut Case) -> Verdict {
+    let failing = failing_jobs(Affected::Requests(case.pick(&[65, 70])), 3, 3 * MINUTE);
+    let long = Stream {
+        interval: 2 * SECOND,
+        timeout: MINUTE,
+        latency: Latency::Fixed(case.pick(&[20, 30]) * SECOND),
+        ..failing.clone()
+    };
+    let quick = Stream {
+        interval: 200,
+        latency: Latency::Fixed(75),
+        ..failing
+    };
+
+    require_wait_below(SECOND, case, 1, vec![long, quick])
+}
+
+/// Fails nearly all requests for a minute, as a bad deploy does, so that the retries are throttled.
+pub fn check_trial_during_a_bad_deploy(case: &mut Case) -> Verdict {
+    let start = 20 * SECOND + case.below(5 * SECOND);
+    let jobs = Stream {
+        interval: 100,
+        attempts: 5,
+        latency: Latency::Fixed(case.pick(&[800, SECOND])),
+        fault: Some(Fault {
+            failure: Failure::Status(503),
+            affects: Affected::Requests(85),
+            period: start..start + MINUTE,
+        }),
+        ..Stream::healthy(SECOND..2 * MINUTE)
+    };
+    let tasks = run(case, 1, vec![jobs]);
+
+    let dead = count(&tasks, Stage::Dead);
+    require!(dead <= 75, "{dead} tasks died");
+    Ok(())
+}
+
 /// Fails most requests at any concurrency, while tasks die of it.
 pub fn check_futile_trials(case: &mut Case) -> Verdict {
-    let affects = Affected::Requests(case.pick(&[65, 75]));
+    let affects = Affected::Requests(case.pick(&[70, 75]));
     let nodes = case.pick(&[1, 3]);
     let tasks = run(case, nodes, vec![failing_jobs(affects, 3, 8 * MINUTE)]);
 

@@ -439,3 +439,13 @@ fn lower_concurrency_is_tried_only_if_it_may_save_tasks() {
 fn futile_trials_of_a_lower_concurrency_become_rare() {
     check_seeds(1, full_queue::check_futile_trials);
 }
+
+#[test]
+fn quick_tasks_beside_long_jobs_are_not_taken_for_a_full_queue() {
+    check_seeds(2, full_queue::check_errors_among_mixed_jobs);
+}
+
+#[test]
+fn retries_stay_throttled_after_a_futile_trial() {
+    check_seeds(3, full_queue::check_trial_during_a_bad_deploy);
+}

@@ -223,6 +223,8 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::QueueFullFromStartIgnored
         | Bug::MinorityStartsTrial
         | Bug::RejectedRequestsCountAsQueued
+        | Bug::MixedLatenciesStartTrial
+        | Bug::FailedTrialReleasesRetries
         | Bug::HarmlessErrorsStartTrial
         | Bug::BadTasksStartTrial
         | Bug::FailedTrialRepeated

@@ -3,6 +3,7 @@
 //! Such a receiver may serve most requests, so its errors alone look like those of broken backends.
 //! But every request that it does serve has had to wait.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use super::Observation;
@@ -34,6 +35,8 @@ const EVIDENCE_PER_SUCCESS_MAX: f64 = 0.5;
 /// A queue is standing when it has this much evidence, and has lasted this long.
 const STANDING_EVIDENCE: f64 = 2.0;
 const STANDING_TIME: Duration = Duration::from_secs(1);
+/// Latencies are even if their mean is at least this share of the typical one.
+const EVEN_LATENCY_SHARE: f64 = 2.0 / 3.0;
 /// Fewer deliveries have not filled a queue.
 const IN_FLIGHT_MIN: u32 = 3;
 
@@ -89,7 +92,8 @@ struct Waits {
 
 #[derive(Debug, Default)]
 pub(super) struct QueueDetector {
-    /// Weighted sums of the latencies and of their squares.
+    /// Weighted sums of the successes, of their latencies and of the squares of those.
+    weights: f64,
     seconds: f64,
     squares: f64,
     successes: u32,
@@ -139,7 +143,8 @@ impl QueueDetector {
         // A receiver that serves nothing is down.
         let round_trip = Duration::from_secs_f64(self.typical());
         let is_serving = seen.now <= self.last_success + round_trip.max(STANDING_TIME);
-        (is_serving && self.trials.is_due(round_trip, seen.now)).then_some(round_trip)
+        let is_plausible = is_serving && self.could_all_have_waited();
+        (is_plausible && self.trials.is_due(round_trip, seen.now)).then_some(round_trip)
     }
 
     /// Records a success without raising the normal latency. A limit keeps the queue short, not empty.
@@ -149,6 +154,7 @@ impl QueueDetector {
         }
 
         let took = seen.took.as_secs_f64();
+        self.weights = self.weights * LATENCY_DECAY + 1.0;
         self.seconds = self.seconds * LATENCY_DECAY + took;
         self.squares = self.squares * LATENCY_DECAY + took * took;
         self.successes = self.successes.saturating_add(1);
@@ -168,17 +174,23 @@ impl QueueDetector {
         self.undecided_until
     }
 
-    /// Takes the current latency for normal, because a lower concurrency has not ended the rejections.
-    pub fn accept_latency(&mut self, now: Duration) {
+    /// Takes the current latency for normal, because the rejections have outlasted a `trial`.
+    pub fn accept_latency(&mut self, trial: Range<Duration>) {
         self.normal = self.typical();
         self.waits = None;
         self.trials
-            .on_failure(Duration::from_secs_f64(self.normal), now);
+            .on_failure(Duration::from_secs_f64(self.normal), trial);
     }
 
     /// Each latency is weighted by itself, so that a mix of quick and slow tasks counts as slow.
     fn typical(&self) -> f64 {
         self.squares / self.seconds.max(f64::MIN_POSITIVE)
+    }
+
+    /// A full queue delays every request, so it cannot explain a mix of quick and slow ones.
+    fn could_all_have_waited(&self) -> bool {
+        self.seconds >= EVEN_LATENCY_SHARE * self.weights * self.typical()
+            || bugs::on(Bug::MixedLatenciesStartTrial)
     }
 
     fn is_standing(&self) -> bool {

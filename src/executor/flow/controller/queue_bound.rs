@@ -11,9 +11,8 @@ use crate::executor::flow::target_feedback::Signal;
 
 /// Unless there are other errors, this excess of rejections means that the queue has overflowed.
 const OVERFLOW_REJECTIONS: u32 = 2;
-/// A cut has helped after this many successes, and this many round trips, without a rejected first attempt.
+/// A cut has helped after this many successes without a rejected first attempt.
 const PROOF_SUCCESSES: u32 = 12;
-const PROOF_ROUNDS: u32 = 2;
 /// It has this many round trips for that, and at least this long, because other nodes may cut later.
 const TRIAL_ROUNDS: u32 = 4;
 const TRIAL_TIME_MIN: Duration = Duration::from_secs(3);
@@ -27,8 +26,8 @@ pub(super) struct QueueBound {
     /// The mean latency of the latest successes.
     round_trip: Duration,
     rejections: RejectionExcess,
-    /// `None` once the last cut has been proved.
-    trial: Option<Streak>,
+    /// The successes since the last cut or rejected first attempt, until they prove the cut.
+    successes: u32,
     /// Whether requests have failed after that proof, although the size had not grown.
     has_other_errors: bool,
     pub has_ever_helped: bool,
@@ -38,22 +37,6 @@ pub(super) struct QueueBound {
     last_growth: Duration,
     paused_until: Duration,
     last_start: Duration,
-}
-
-/// The successes since a cut, or since the last rejection after it.
-#[derive(Debug)]
-struct Streak {
-    since: Duration,
-    successes: u32,
-}
-
-impl Streak {
-    fn new(since: Duration) -> Streak {
-        Streak {
-            since,
-            successes: 0,
-        }
-    }
 }
 
 impl QueueBound {
@@ -99,10 +82,10 @@ impl QueueBound {
             return;
         }
 
-        if seen.signal == Signal::Success {
-            self.extend_streak(seen.now);
-        } else if seen.signal.is_overload() {
+        if seen.signal.is_overload() {
             self.on_rejection(seen);
+        } else if seen.signal == Signal::Success && self.is_on_trial() {
+            self.successes += 1;
         }
 
         let threshold = if self.has_other_errors {
@@ -115,21 +98,8 @@ impl QueueBound {
         }
     }
 
-    fn is_on_trial(&self) -> bool {
-        self.trial.is_some()
-    }
-
-    fn extend_streak(&mut self, now: Duration) {
-        let Some(streak) = &mut self.trial else {
-            return;
-        };
-
-        streak.successes += 1;
-        if streak.successes >= PROOF_SUCCESSES
-            && now >= streak.since + PROOF_ROUNDS * self.round_trip
-        {
-            self.trial = None;
-        }
+    pub fn is_on_trial(&self) -> bool {
+        self.successes < PROOF_SUCCESSES
     }
 
     /// Returns whether a lower size has ended all errors, so that only growth can bring them back.
@@ -158,7 +128,7 @@ impl QueueBound {
         }
 
         if self.is_on_trial() {
-            self.trial = Some(Streak::new(seen.now));
+            self.successes = 0;
         } else if self.size == self.size_after_cut {
             self.has_other_errors = !bugs::on(Bug::OtherErrorsCutQueueBound);
         }
@@ -181,7 +151,7 @@ impl QueueBound {
         self.last_cut = now;
 
         self.rejections = RejectionExcess::default();
-        self.trial = Some(Streak::new(now));
+        self.successes = 0;
         self.has_other_errors = false;
     }
 }

@@ -4,6 +4,7 @@
 //! backends. Only sending less tells them apart. That delays healthy tasks for a few round trips, which
 //! is justified once most of them fail, and others are about to die.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use super::Observation;
@@ -11,8 +12,11 @@ use crate::bugs::{self, Bug};
 use crate::executor::flow::key::AttemptKind;
 use crate::executor::flow::target_feedback::Signal;
 
-/// Rejected first attempts must outnumber the successful ones by this many.
-const REJECTIONS_EXCESS: u32 = 12;
+/// With these weights, rejections build up an excess if they are over 60 % of the first attempts.
+const REJECTION_WEIGHT: u32 = 2;
+const SUCCESS_WEIGHT: u32 = 3;
+/// The excess that a minority hardly ever reaches by chance.
+const REJECTIONS_EXCESS: u32 = 12 * REJECTION_WEIGHT;
 /// They must have been the majority for this long, or for this many round trips if that is longer.
 const MAJORITY_TIME_MIN: Duration = Duration::from_secs(3);
 const MAJORITY_ROUNDS: u32 = 2;
@@ -21,7 +25,7 @@ const PAUSE_MIN: Duration = Duration::from_secs(10);
 const PAUSE_ROUNDS: u32 = 4;
 /// Each further failure doubles that pause, at most this many times.
 const DOUBLINGS_MAX: u32 = 6;
-/// Failed trials are forgotten this long after the pause has ended.
+/// Failed trials are forgotten if no other starts for this long after the pause.
 const MEMORY: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Default)]
@@ -50,7 +54,7 @@ impl QueueTrials {
                 since: seen.now,
                 ..Majority::default()
             });
-            majority.excess = (majority.excess + 1).min(2 * REJECTIONS_EXCESS);
+            majority.excess = (majority.excess + REJECTION_WEIGHT).min(2 * REJECTIONS_EXCESS);
         }
 
         let Some(majority) = &mut self.majority else {
@@ -61,7 +65,7 @@ impl QueueTrials {
         if seen.signal == Signal::Success && kind.is_retry() {
             majority.has_retry_succeeded = true;
         } else if seen.signal == Signal::Success && !bugs::on(Bug::MinorityStartsTrial) {
-            majority.excess -= 1;
+            majority.excess = majority.excess.saturating_sub(SUCCESS_WEIGHT);
             self.majority.take_if(|majority| majority.excess == 0);
         }
     }
@@ -94,15 +98,15 @@ impl QueueTrials {
             && !bugs::on(Bug::QueueFullFromStartIgnored)
     }
 
-    /// Takes note that a lower concurrency has not ended the rejections.
-    pub fn on_failure(&mut self, round_trip: Duration, now: Duration) {
-        if now >= self.paused_until + MEMORY {
+    /// Takes note that a lower concurrency, in force during `trial`, has not ended the rejections.
+    pub fn on_failure(&mut self, round_trip: Duration, trial: Range<Duration>) {
+        if trial.start >= self.paused_until + MEMORY {
             self.failures = 0;
         }
 
         let pause = PAUSE_MIN.max(PAUSE_ROUNDS * round_trip) * 2u32.pow(self.failures);
         if !bugs::on(Bug::FailedTrialRepeated) {
-            self.paused_until = now + pause;
+            self.paused_until = trial.end + pause;
         }
         self.failures = DOUBLINGS_MAX.min(self.failures + 1);
     }
@@ -147,10 +151,11 @@ mod tests {
         let mut trials = after_rejections(12);
         let mut now = 0;
         let mut pause_after_failure = |delay: u64, round_trip: u64| {
-            let failed_at = now + delay;
+            let started = Duration::from_secs(now + delay);
+            let failed_at = now + delay + 700;
             trials.on_failure(
                 Duration::from_secs(round_trip),
-                Duration::from_secs(failed_at),
+                started..Duration::from_secs(failed_at),
             );
             now = due_at(&trials, round_trip, failed_at).unwrap();
             now - failed_at

@@ -64,10 +64,11 @@ impl Throttle {
 
             // If a limit has helped before, the queue is real, and may justify a new one at once.
             if bound.is_useless && !bound.has_ever_helped {
-                self.queue.accept_latency(now);
+                self.queue.accept_latency(limit.since..now);
             }
             if bound.is_useless {
-                self.limit = None;
+                self.limit = limit.replaced.take();
+                self.on_reached(now);
             }
             return;
         }
@@ -102,6 +103,9 @@ impl Throttle {
             since: now,
             last_reached: now,
             earlier_rate: None,
+            replaced: self
+                .limit
+                .take_if(|_| !bugs::on(Bug::FailedTrialReleasesRetries)),
         };
         limit.covers_class[self.class_of(seen.standing, now) as usize] = true;
         limit.covers_class[Class::Overloaded as usize] = true;
@@ -218,6 +222,7 @@ impl Throttle {
                 since: now,
                 last_reached: now,
                 earlier_rate: Some(f64::from(earlier_successes) / STEADY_PERIOD.as_secs_f64()),
+                replaced: None,
             })
         });
         limit.covers_class[class as usize] = true;

@@ -70,6 +70,8 @@ struct Limit {
     last_reached: Duration,
     /// The successes per second before the limit, until that rate is restored.
     earlier_rate: Option<f64>,
+    /// The limit that returns if this one does not help. The retries that it held must not all go at once.
+    replaced: Option<Box<Limit>>,
 }
 
 #[derive(Debug)]
@@ -143,7 +145,8 @@ impl Throttle {
     /// after the first tasks have used up their other attempts.
     pub fn last_retry_admission(&self, now: Duration) -> Option<Admission> {
         let until = self.queue.undecided_until().filter(|until| now < *until)?;
-        let is_recognised = matches!(self.allowance(now), Some(Allowance::QueuePlaces(_)));
+        let kind = self.active_limit(now).map(|limit| &limit.kind);
+        let is_recognised = matches!(kind, Some(LimitKind::Queue(bound)) if !bound.is_on_trial());
         if is_recognised || bugs::on(Bug::LastRetriesMeetFullQueue) {
             return None;
         }
