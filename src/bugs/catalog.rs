@@ -392,6 +392,10 @@ bugs! {
     MixedLatenciesStartTrial = "mixed-latencies-start-trial",
     /// Seeded bug: when a lower concurrency has not helped, the retries that were held before all go at once.
     FailedTrialReleasesRetries = "failed-trial-releases-retries",
+    /// Seeded bug: the first success of a burst that has filled a queue releases all of its other tasks.
+    BurstFloodsFullQueue = "burst-floods-full-queue",
+    /// Seeded bug: the limit for a full queue grows without bound once only retries are left.
+    RetriesOverflowQueue = "retries-overflow-queue",
     /// Seeded bug: a lower concurrency is tried although no task is about to die.
     HarmlessErrorsStartTrial = "harmless-errors-start-trial",
     /// Seeded bug: a lower concurrency is tried although only particular tasks fail.

@@ -142,6 +142,36 @@ pub fn check_mailing(case: &mut Case) -> Verdict {
     Ok(())
 }
 
+/// Sends a mailing of slow jobs with few attempts, all at once, to a pool that holds a few dozen.
+pub fn check_slow_mailing(case: &mut Case) -> Verdict {
+    let (workers, queue, latency) = case.pick(&[(6, 10, 2), (20, 20, 5), (10, 30, 10)]);
+    let mailing = Stream {
+        batch: case.pick(&[300, 450]),
+        attempts: case.pick(&[2, 3]),
+        timeout: 2 * MINUTE,
+        latency: Latency::Between {
+            shortest: 700 * latency,
+            longest: 1_300 * latency,
+        },
+        capacity: Some(Capacity::Pool { workers, queue }),
+        ..Stream::healthy(SECOND..2 * SECOND)
+    };
+    let workload = Workload {
+        nodes: 1,
+        duration: mailing.batch * latency * SECOND / workers * 5 / 4,
+        streams: vec![mailing],
+        endpoint: None,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let (done, offered) = (count(&tasks, Stage::Done), tasks.len() as u64);
+    require!(
+        100 * done >= 98 * offered,
+        "{done} of {offered} tasks are done"
+    );
+    Ok(())
+}
+
 /// Fails so many requests that a lower concurrency might help, but lacks one of the reasons to try it.
 pub fn check_errors_without_a_trial(case: &mut Case) -> Verdict {
     let (affects, attempts) = case.pick(&[
@@ -156,7 +186,9 @@ pub fn check_errors_without_a_trial(case: &mut Case) -> Verdict {
 
 /// Fails most requests of a path whose tasks are quick, apart from a few long jobs.
 pub fn check_errors_among_mixed_jobs(case: &mut Case) -> Verdict {
-    let failing = failing_jobs(Affected::Requests(case.pick(&[65, 70])), 3, 3 * MINUTE);
+    let mut failing = failing_jobs(Affected::Requests(case.pick(&[65, 70])), 3, 3 * MINUTE);
+    failing.fault.as_mut().unwrap().period = 40 * SECOND..u64::MAX;
+
     let long = Stream {
         interval: 2 * SECOND,
         timeout: MINUTE,

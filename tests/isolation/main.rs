@@ -449,3 +449,8 @@ fn quick_tasks_beside_long_jobs_are_not_taken_for_a_full_queue() {
 fn retries_stay_throttled_after_a_futile_trial() {
     check_seeds(3, full_queue::check_trial_during_a_bad_deploy);
 }
+
+#[test]
+fn mailing_of_slow_jobs_does_not_spend_its_attempts_on_a_full_queue() {
+    check_seeds(4, full_queue::check_slow_mailing);
+}

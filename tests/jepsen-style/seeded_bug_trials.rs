@@ -225,6 +225,8 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::RejectedRequestsCountAsQueued
         | Bug::MixedLatenciesStartTrial
         | Bug::FailedTrialReleasesRetries
+        | Bug::BurstFloodsFullQueue
+        | Bug::RetriesOverflowQueue
         | Bug::HarmlessErrorsStartTrial
         | Bug::BadTasksStartTrial
         | Bug::FailedTrialRepeated

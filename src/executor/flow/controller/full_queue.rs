@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::Observation;
+use super::burst::BurstDetector;
 use super::queue_trials::QueueTrials;
 use crate::bugs::{self, Bug};
 use crate::executor::flow::target_feedback::Signal;
@@ -38,7 +39,7 @@ const STANDING_TIME: Duration = Duration::from_secs(1);
 /// Latencies are even if their mean is at least this share of the typical one.
 const EVEN_LATENCY_SHARE: f64 = 2.0 / 3.0;
 /// Fewer deliveries have not filled a queue.
-const IN_FLIGHT_MIN: u32 = 3;
+pub(super) const IN_FLIGHT_MIN: u32 = 3;
 
 /// The excess of rejections that rare errors do not reach by chance.
 pub(super) const MANY_REJECTIONS: u32 = 6;
@@ -48,7 +49,7 @@ const SUCCESSES_PER_REJECTION: u32 = 4;
 const RECOGNITION_ROUNDS: f64 = 8.0;
 const RECOGNITION_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Counts the rejected first attempts that the successful ones have not made up for.
+/// Counts the rejections that the successes have not made up for.
 #[derive(Debug, Default)]
 pub(super) struct RejectionExcess {
     successes_owed: u32,
@@ -57,13 +58,13 @@ pub(super) struct RejectionExcess {
 impl RejectionExcess {
     /// Records a result, and returns whether it is a rejection that takes the excess to `threshold`.
     pub fn reaches(&mut self, threshold: u32, seen: &Observation) -> bool {
-        if seen.standing.kind.is_retry() {
-            return false;
-        }
         if seen.signal == Signal::Success {
             self.successes_owed = self.successes_owed.saturating_sub(1);
         }
-        if !seen.signal.is_overload() || seen.standing.has_failed {
+
+        // A member that keeps failing counts once, unless it is a task.
+        let is_news = seen.standing.is_task || !seen.standing.has_failed;
+        if !seen.signal.is_overload() || !is_news {
             return false;
         }
 
@@ -104,7 +105,8 @@ pub(super) struct QueueDetector {
     rejections: RejectionExcess,
     /// When the current series of rejections will have shown whether a queue causes it.
     undecided_until: Option<Duration>,
-    pub trials: QueueTrials,
+    trials: QueueTrials,
+    burst: BurstDetector,
 }
 
 impl QueueDetector {
@@ -117,9 +119,16 @@ impl QueueDetector {
         self.correct_normal(seen, concurrency);
         self.trials.record(seen);
 
-        let are_many_rejected = self.rejections.reaches(MANY_REJECTIONS, seen);
+        let are_many_rejected =
+            !seen.standing.kind.is_retry() && self.rejections.reaches(MANY_REJECTIONS, seen);
         if self.rejections.successes_owed == 0 {
             self.undecided_until = None;
+        }
+
+        let has_burst_overflowed = self.burst.record(seen, concurrency);
+        if has_burst_overflowed && self.could_all_have_waited() && !self.trials.is_paused(seen.now)
+        {
+            return Some(seen.took);
         }
         if !are_many_rejected || concurrency.at_end < IN_FLIGHT_MIN {
             return None;
@@ -167,6 +176,15 @@ impl QueueDetector {
         if is_estimate_revised || typical < self.normal {
             self.normal = typical;
         }
+    }
+
+    /// Takes note that a limit holds the first attempts.
+    pub fn on_limited(&mut self) {
+        self.trials.on_limited();
+    }
+
+    pub fn on_last_retry_held(&mut self) {
+        self.trials.on_last_retry_held();
     }
 
     /// Returns the time until which a new series of rejections may turn out to be due to a queue.

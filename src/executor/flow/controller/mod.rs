@@ -7,6 +7,7 @@
 //! narrowest scope that explains the failures.
 
 mod breaker;
+mod burst;
 mod ceiling;
 mod chance;
 mod coverage;

@@ -28,15 +28,19 @@ pub(super) struct QueueBound {
     rejections: RejectionExcess,
     /// The successes since the last cut or rejected first attempt, until they prove the cut.
     successes: u32,
+    was_ever_proved: bool,
     /// Whether requests have failed after that proof, although the size had not grown.
     has_other_errors: bool,
-    pub has_ever_helped: bool,
+    /// Whether a cut has ended the errors for good, which earns the limit one failed trial.
+    has_helped: bool,
     /// Whether the rejections have outlasted the trial of the last cut.
     pub is_useless: bool,
     last_cut: Duration,
     last_growth: Duration,
     paused_until: Duration,
     last_start: Duration,
+    /// When a first attempt last ended.
+    last_first_attempt: Duration,
 }
 
 impl QueueBound {
@@ -45,6 +49,7 @@ impl QueueBound {
         let mut bound = QueueBound {
             round_trip: latency,
             last_start: now,
+            last_first_attempt: now,
             ..QueueBound::default()
         };
         bound.cut_below(in_flight, now);
@@ -77,15 +82,33 @@ impl QueueBound {
             self.grow(in_flight, seen.now);
         }
 
+        let is_retry = seen.standing.kind.is_retry();
+        if !is_retry {
+            self.last_first_attempt = seen.now;
+        }
+
         // The deliveries from before a cut report the overload that has led to it.
         if seen.started() < self.last_cut {
             return;
         }
 
+        // A rejection frees its slot at once, long before a place in the queue becomes free.
         if seen.signal.is_overload() {
-            self.on_rejection(seen);
+            self.paused_until = seen.now + self.round_trip / self.size;
         } else if seen.signal == Signal::Success && self.is_on_trial() {
             self.successes += 1;
+            self.was_ever_proved |= !self.is_on_trial();
+        }
+
+        // A retry may fail through its task's own fault, so it is judged only if nothing else is left.
+        let are_only_retries_left = seen.now > self.last_first_attempt + self.round_trip
+            && !bugs::on(Bug::RetriesOverflowQueue);
+        if is_retry && !are_only_retries_left {
+            return;
+        }
+
+        if seen.signal.is_overload() {
+            self.on_rejection();
         }
 
         let threshold = if self.has_other_errors {
@@ -94,7 +117,7 @@ impl QueueBound {
             OVERFLOW_REJECTIONS
         };
         if self.rejections.reaches(threshold, seen) {
-            self.on_overflow(in_flight, seen.now);
+            self.on_overflow(in_flight, seen);
         }
     }
 
@@ -112,21 +135,13 @@ impl QueueBound {
         let is_due = now >= self.last_cut + HOLD_ROUNDS * self.round_trip
             && now >= self.last_growth + self.round_trip;
         if is_due && 2 * in_flight >= self.size {
-            self.has_ever_helped |= self.has_ended_errors();
+            self.has_helped |= self.has_ended_errors();
             self.size += (self.size - self.size_after_cut).max(1);
             self.last_growth = now;
         }
     }
 
-    fn on_rejection(&mut self, seen: &Observation) {
-        // A rejection frees its slot at once, long before a place in the queue becomes free.
-        self.paused_until = seen.now + self.round_trip / self.size;
-
-        // A retry may fail through its task's own fault.
-        if seen.standing.kind.is_retry() {
-            return;
-        }
-
+    fn on_rejection(&mut self) {
         if self.is_on_trial() {
             self.successes = 0;
         } else if self.size == self.size_after_cut {
@@ -134,13 +149,24 @@ impl QueueBound {
         }
     }
 
-    fn on_overflow(&mut self, in_flight: u32, now: Duration) {
+    fn on_overflow(&mut self, in_flight: u32, seen: &Observation) {
+        let now = seen.now;
         let has_grown = 4 * self.size >= 5 * self.size_after_cut;
         let trial_end = self.last_cut + TRIAL_TIME_MIN.max(TRIAL_ROUNDS * self.round_trip);
 
-        if self.has_ended_errors() || (has_grown && !self.is_on_trial()) {
+        // Retries lose more by failing than by waiting, so they end only a limit that has never worked.
+        let is_kept = seen.standing.kind.is_retry() && self.was_ever_proved;
+        if self.has_ended_errors() || (has_grown && (is_kept || !self.is_on_trial())) {
             self.cut_below(self.size.min(in_flight), now);
-        } else if now >= trial_end {
+        } else if now >= trial_end && !is_kept {
+            self.on_failed_trial(in_flight, now);
+        }
+    }
+
+    fn on_failed_trial(&mut self, in_flight: u32, now: Duration) {
+        if std::mem::take(&mut self.has_helped) {
+            self.cut_below(self.size.min(in_flight), now);
+        } else {
             self.is_useless = !bugs::on(Bug::UselessQueueBoundKept);
         }
     }

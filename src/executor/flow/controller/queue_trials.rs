@@ -94,8 +94,12 @@ impl QueueTrials {
         has_lasted
             && is_justified
             && may_be_load
-            && now >= self.paused_until
+            && !self.is_paused(now)
             && !bugs::on(Bug::QueueFullFromStartIgnored)
+    }
+
+    pub fn is_paused(&self, now: Duration) -> bool {
+        now < self.paused_until
     }
 
     /// Takes note that a lower concurrency, in force during `trial`, has not ended the rejections.

@@ -51,7 +51,7 @@ impl Throttle {
         let now = seen.now;
         let holds_first_attempts = |limit: &Limit| limit.coverage.includes(AttemptKind::First);
         if self.limit.as_deref().is_some_and(holds_first_attempts) {
-            self.queue.trials.on_limited();
+            self.queue.on_limited();
         }
 
         if let Some(limit) = &mut self.limit
@@ -62,11 +62,8 @@ impl Throttle {
             }
             bound.on_end(seen, concurrency.at_end);
 
-            // If a limit has helped before, the queue is real, and may justify a new one at once.
-            if bound.is_useless && !bound.has_ever_helped {
-                self.queue.accept_latency(limit.since..now);
-            }
             if bound.is_useless {
+                self.queue.accept_latency(limit.since..now);
                 self.limit = limit.replaced.take();
                 self.on_reached(now);
             }

@@ -171,7 +171,7 @@ impl Throttle {
     }
 
     pub fn on_last_retry_held(&mut self) {
-        self.queue.trials.on_last_retry_held();
+        self.queue.on_last_retry_held();
     }
 
     pub fn add_backlog(&mut self, now: Duration) {
