@@ -172,6 +172,38 @@ pub fn check_slow_mailing(case: &mut Case) -> Verdict {
     Ok(())
 }
 
+/// Sends a mailing so small that most of it is rejected at once, and soon only last retries are left.
+pub fn check_small_mailing(case: &mut Case) -> Verdict {
+    let workers = case.pick(&[2, 4]);
+    let mailing = Stream {
+        batch: case.pick(&[90, 100]),
+        attempts: 2,
+        latency: Latency::Between {
+            shortest: 1_400,
+            longest: 2_600,
+        },
+        capacity: Some(Capacity::Pool {
+            workers,
+            queue: 8 - workers,
+        }),
+        ..Stream::healthy(SECOND..2 * SECOND)
+    };
+    let workload = Workload {
+        nodes: 1,
+        streams: vec![mailing],
+        endpoint: None,
+        duration: 3 * MINUTE,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let (done, offered) = (count(&tasks, Stage::Done), tasks.len() as u64);
+    require!(
+        10 * done >= 9 * offered,
+        "{done} of {offered} tasks are done"
+    );
+    Ok(())
+}
+
 /// Fails so many requests that a lower concurrency might help, but lacks one of the reasons to try it.
 pub fn check_errors_without_a_trial(case: &mut Case) -> Verdict {
     let (affects, attempts) = case.pick(&[

@@ -454,3 +454,8 @@ fn retries_stay_throttled_after_a_futile_trial() {
 fn mailing_of_slow_jobs_does_not_spend_its_attempts_on_a_full_queue() {
     check_seeds(4, full_queue::check_slow_mailing);
 }
+
+#[test]
+fn retries_keep_the_limit_for_a_full_queue_from_growing() {
+    check_seeds(2, full_queue::check_small_mailing);
+}
