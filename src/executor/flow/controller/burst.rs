@@ -5,8 +5,7 @@
 
 use std::time::Duration;
 
-use super::Observation;
-use super::full_queue::{Concurrency, IN_FLIGHT_MIN};
+use super::{Concurrency, Observation};
 use crate::bugs::{self, Bug};
 use crate::executor::flow::target_feedback::Signal;
 
@@ -44,7 +43,8 @@ impl BurstDetector {
             && seen.started() <= rejections.last_start;
 
         // A receiver that is shutting down finishes its jobs too, but their number only falls.
-        let has_surged = concurrency.at_end >= IN_FLIGHT_MIN.max(concurrency.at_start + 1);
+        let has_surged =
+            concurrency.at_end > concurrency.at_start && concurrency.could_fill_queue();
 
         was_full
             && has_surged

@@ -6,9 +6,9 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use super::Observation;
 use super::burst::BurstDetector;
 use super::queue_trials::QueueTrials;
+use super::{Concurrency, Observation};
 use crate::bugs::{self, Bug};
 use crate::executor::flow::target_feedback::Signal;
 
@@ -38,8 +38,6 @@ const STANDING_EVIDENCE: f64 = 2.0;
 const STANDING_TIME: Duration = Duration::from_secs(1);
 /// Latencies are even if their mean is at least this share of the typical one.
 const EVEN_LATENCY_SHARE: f64 = 2.0 / 3.0;
-/// Fewer deliveries have not filled a queue.
-pub(super) const IN_FLIGHT_MIN: u32 = 3;
 
 /// The excess of rejections that rare errors do not reach by chance.
 pub(super) const MANY_REJECTIONS: u32 = 6;
@@ -72,15 +70,6 @@ impl RejectionExcess {
         self.successes_owed = most.min(self.successes_owed + SUCCESSES_PER_REJECTION);
         self.successes_owed == most || bugs::on(Bug::RareErrorsTakenForFullQueue)
     }
-}
-
-/// How many of a scope's deliveries were in flight, including the one that has just ended.
-#[derive(Clone, Copy)]
-pub(super) struct Concurrency {
-    pub at_start: u32,
-    pub at_end: u32,
-    /// Those at the end that had started before it.
-    pub overtaken: u32,
 }
 
 /// A series of successes that have mostly waited.
@@ -130,7 +119,7 @@ impl QueueDetector {
         {
             return Some(seen.took);
         }
-        if !are_many_rejected || concurrency.at_end < IN_FLIGHT_MIN {
+        if !are_many_rejected || !concurrency.could_fill_queue() {
             return None;
         }
 

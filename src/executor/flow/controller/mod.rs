@@ -164,6 +164,24 @@ impl Observation {
     }
 }
 
+/// How many of a scope's deliveries were in flight, including the one that has just ended.
+#[derive(Clone, Copy)]
+struct Concurrency {
+    at_start: u32,
+    at_end: u32,
+    /// Those at the end that had started before it.
+    overtaken: u32,
+}
+
+impl Concurrency {
+    /// Fewer deliveries have not filled a queue.
+    const QUEUE_MIN: u32 = 3;
+
+    fn could_fill_queue(self) -> bool {
+        self.at_end >= Concurrency::QUEUE_MIN
+    }
+}
+
 /// Counts different members, up to the few that it takes to blame their scope.
 #[derive(Clone, Debug, Default)]
 struct Members(Vec<u64>);

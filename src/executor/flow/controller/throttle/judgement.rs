@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use super::{Limit, LimitKind, SECOND, START_EXCESS, Throttle};
 use crate::bugs::{self, Bug};
-use crate::executor::flow::controller::Observation;
 use crate::executor::flow::controller::coverage::Coverage;
 use crate::executor::flow::controller::evidence::{Class, Evidence, MEMBER_EXCESS, Tally};
-use crate::executor::flow::controller::full_queue::Concurrency;
 use crate::executor::flow::controller::pace::Pace;
 use crate::executor::flow::controller::queue_bound::QueueBound;
 use crate::executor::flow::controller::window::Window;
+use crate::executor::flow::controller::{Concurrency, Observation};
 use crate::executor::flow::key::AttemptKind;
 use crate::executor::flow::target_feedback::Signal;
 
