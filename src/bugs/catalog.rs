@@ -396,6 +396,16 @@ bugs! {
     BurstFloodsFullQueue = "burst-floods-full-queue",
     /// Seeded bug: the limit for a full queue grows without bound once only retries are left.
     RetriesOverflowQueue = "retries-overflow-queue",
+    /// Seeded bug: last retries stop being spaced out after a fixed time, although it has helped.
+    HelpfulSpacingExpires = "helpful-spacing-expires",
+    /// Seeded bug: last retries all start at once after a flood of rejections.
+    LastRetriesFollowFlood = "last-retries-follow-flood",
+    /// Seeded bug: the time between last retries does not grow when they are rejected.
+    LastRetriesKeepTheirPace = "last-retries-keep-their-pace",
+    /// Seeded bug: last retries do not wait for a queue that has just overflowed to drain.
+    LastRetriesMeetOverflow = "last-retries-meet-overflow",
+    /// Seeded bug: the errors of a burst count as a flood, although the receiver accepts many requests.
+    BrokenBackendsTakenForFlood = "broken-backends-taken-for-flood",
     /// Seeded bug: a lower concurrency is tried although no task is about to die.
     HarmlessErrorsStartTrial = "harmless-errors-start-trial",
     /// Seeded bug: a lower concurrency is tried although only particular tasks fail.

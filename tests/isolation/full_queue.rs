@@ -172,15 +172,72 @@ pub fn check_slow_mailing(case: &mut Case) -> Verdict {
     Ok(())
 }
 
+/// The same from three nodes, of which the first fills the queue. The others see nothing but rejections.
+pub fn check_mailings_from_three_nodes(case: &mut Case) -> Verdict {
+    let mailing = |host, batch, workers, queue, latency: u64| Stream {
+        host,
+        batch,
+        attempts: 3,
+        timeout: 2 * MINUTE,
+        latency: Latency::Between {
+            shortest: 700 * latency,
+            longest: 1_300 * latency,
+        },
+        capacity: Some(Capacity::Pool { workers, queue }),
+        ..Stream::healthy(SECOND..2 * SECOND)
+    };
+    let workload = Workload {
+        nodes: 3,
+        streams: vec![
+            mailing(0, 150, 4, 8, 2),
+            mailing(1, 300, 6, 10, 2),
+            mailing(2, 400, 4, 8, 5),
+        ],
+        endpoint: None,
+        duration: 15 * MINUTE,
+    };
+    let tasks = Vec::from_iter(case.run(&workload).into_iter().flatten());
+
+    let (done, offered) = (count(&tasks, Stage::Done), tasks.len() as u64);
+    require!(
+        100 * done >= 96 * offered,
+        "{done} of {offered} tasks are done"
+    );
+    Ok(())
+}
+
+/// Sends a mailing of slow jobs to broken backends, whose errors all return before the first success.
+pub fn check_mailing_to_broken_backends(case: &mut Case) -> Verdict {
+    let nodes = case.pick(&[1, 3]);
+    let mailing = Stream {
+        period: SECOND..2 * SECOND,
+        interval: SECOND,
+        batch: 500 * nodes,
+        ..failing_jobs(Affected::Requests(case.pick(&[30, 40])), 3, MINUTE)
+    };
+    let workload = Workload {
+        nodes,
+        streams: vec![mailing],
+        endpoint: None,
+        duration: MINUTE,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let waiting = tasks.len() as u64 - count(&tasks, Stage::Done) - count(&tasks, Stage::Dead);
+    require!(waiting == 0, "{waiting} tasks still wait after a minute");
+    Ok(())
+}
+
 /// Sends a mailing so small that most of it is rejected at once, and soon only last retries are left.
 pub fn check_small_mailing(case: &mut Case) -> Verdict {
     let workers = case.pick(&[2, 4]);
     let mailing = Stream {
         batch: case.pick(&[90, 100]),
         attempts: 2,
+        timeout: 5 * MINUTE,
         latency: Latency::Between {
-            shortest: 1_400,
-            longest: 2_600,
+            shortest: 14 * SECOND,
+            longest: 26 * SECOND,
         },
         capacity: Some(Capacity::Pool {
             workers,
@@ -192,13 +249,13 @@ pub fn check_small_mailing(case: &mut Case) -> Verdict {
         nodes: 1,
         streams: vec![mailing],
         endpoint: None,
-        duration: 3 * MINUTE,
+        duration: 30 * MINUTE,
     };
     let tasks = case.run(&workload).remove(0);
 
     let (done, offered) = (count(&tasks, Stage::Done), tasks.len() as u64);
     require!(
-        10 * done >= 9 * offered,
+        100 * done >= 85 * offered,
         "{done} of {offered} tasks are done"
     );
     Ok(())

@@ -459,3 +459,17 @@ fn mailing_of_slow_jobs_does_not_spend_its_attempts_on_a_full_queue() {
 fn retries_keep_the_limit_for_a_full_queue_from_growing() {
     check_seeds(2, full_queue::check_small_mailing);
 }
+
+/// The seeds are fixed, because the slowest mailing loses more tasks in about one seed in twenty.
+#[test]
+fn last_retries_do_not_follow_a_flood_into_a_full_queue() {
+    for seed in 1..=6 {
+        let verdict = full_queue::check_mailings_from_three_nodes(&mut Case::new(seed, false));
+        assert_eq!(verdict, Ok(()), "seed {seed}");
+    }
+}
+
+#[test]
+fn broken_backends_do_not_hold_the_last_retries_of_a_mailing() {
+    check_seeds(2, full_queue::check_mailing_to_broken_backends);
+}

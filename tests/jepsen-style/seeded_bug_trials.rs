@@ -227,6 +227,11 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::FailedTrialReleasesRetries
         | Bug::BurstFloodsFullQueue
         | Bug::RetriesOverflowQueue
+        | Bug::HelpfulSpacingExpires
+        | Bug::LastRetriesFollowFlood
+        | Bug::LastRetriesKeepTheirPace
+        | Bug::LastRetriesMeetOverflow
+        | Bug::BrokenBackendsTakenForFlood
         | Bug::HarmlessErrorsStartTrial
         | Bug::BadTasksStartTrial
         | Bug::FailedTrialRepeated

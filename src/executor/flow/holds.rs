@@ -159,12 +159,12 @@ impl Flows {
                 "Repair the receiver, give it more capacity, or limit its slow path with `horolog endpoint set --concurrency`.",
             ),
             (GateKind::Throttle, Some(Allowance::QueuePlaces(limit))) => (
-                format!("the receiver has slowed down and turned many requests away, so it gets {limit} at a time"),
+                format!("the receiver has turned many requests away and its queue seems to be full, so it gets {limit} at a time"),
                 "Give the receiver more workers, or limit it with `horolog endpoint set --concurrency`.",
             ),
             (GateKind::LastRetries, _) => (
-                "the receiver has begun to turn many requests away, and the tasks have one attempt left".to_owned(),
-                "They continue within 30 seconds.",
+                "the receiver has lately turned many requests away, and the tasks have only one attempt left".to_owned(),
+                "They continue as the receiver accepts more. If it has too few workers, limit it with `horolog endpoint set --concurrency`.",
             ),
             (GateKind::Connections, _) => (
                 format!(

@@ -139,7 +139,7 @@ impl QueueDetector {
         }
 
         // A receiver that serves nothing is down.
-        let round_trip = Duration::from_secs_f64(self.typical());
+        let round_trip = self.round_trip();
         let is_serving = seen.now <= self.last_success + round_trip.max(STANDING_TIME);
         let is_plausible = is_serving && self.could_all_have_waited();
         (is_plausible && self.trials.is_due(round_trip, seen.now)).then_some(round_trip)
@@ -187,6 +187,11 @@ impl QueueDetector {
         self.waits = None;
         self.trials
             .on_failure(Duration::from_secs_f64(self.normal), trial);
+    }
+
+    /// Returns how long a success typically takes, or zero before the first.
+    pub fn round_trip(&self) -> Duration {
+        Duration::from_secs_f64(self.typical())
     }
 
     /// Each latency is weighted by itself, so that a mix of quick and slow tasks counts as slow.

@@ -13,6 +13,7 @@ mod chance;
 mod coverage;
 mod evidence;
 mod full_queue;
+mod last_retries;
 mod pace;
 mod queue_bound;
 mod queue_trials;

@@ -28,11 +28,8 @@ pub(super) struct QueueBound {
     rejections: RejectionExcess,
     /// The successes since the last cut or rejected first attempt, until they prove the cut.
     successes: u32,
-    was_ever_proved: bool,
     /// Whether requests have failed after that proof, although the size had not grown.
     has_other_errors: bool,
-    /// Whether a cut has ended the errors for good, which earns the limit one failed trial.
-    has_helped: bool,
     /// Whether the rejections have outlasted the trial of the last cut.
     pub is_useless: bool,
     last_cut: Duration,
@@ -97,7 +94,6 @@ impl QueueBound {
             self.paused_until = seen.now + self.round_trip / self.size;
         } else if seen.signal == Signal::Success && self.is_on_trial() {
             self.successes += 1;
-            self.was_ever_proved |= !self.is_on_trial();
         }
 
         // A retry may fail through its task's own fault, so it is judged only if nothing else is left.
@@ -121,7 +117,7 @@ impl QueueBound {
         }
     }
 
-    pub fn is_on_trial(&self) -> bool {
+    fn is_on_trial(&self) -> bool {
         self.successes < PROOF_SUCCESSES
     }
 
@@ -135,7 +131,6 @@ impl QueueBound {
         let is_due = now >= self.last_cut + HOLD_ROUNDS * self.round_trip
             && now >= self.last_growth + self.round_trip;
         if is_due && 2 * in_flight >= self.size {
-            self.has_helped |= self.has_ended_errors();
             self.size += (self.size - self.size_after_cut).max(1);
             self.last_growth = now;
         }
@@ -154,19 +149,9 @@ impl QueueBound {
         let has_grown = 4 * self.size >= 5 * self.size_after_cut;
         let trial_end = self.last_cut + TRIAL_TIME_MIN.max(TRIAL_ROUNDS * self.round_trip);
 
-        // Retries lose more by failing than by waiting, so they end only a limit that has never worked.
-        let is_kept = seen.standing.kind.is_retry() && self.was_ever_proved;
-        if self.has_ended_errors() || (has_grown && (is_kept || !self.is_on_trial())) {
+        if self.has_ended_errors() || (has_grown && !self.is_on_trial()) {
             self.cut_below(self.size.min(in_flight), now);
-        } else if now >= trial_end && !is_kept {
-            self.on_failed_trial(in_flight, now);
-        }
-    }
-
-    fn on_failed_trial(&mut self, in_flight: u32, now: Duration) {
-        if std::mem::take(&mut self.has_helped) {
-            self.cut_below(self.size.min(in_flight), now);
-        } else {
+        } else if now >= trial_end {
             self.is_useless = !bugs::on(Bug::UselessQueueBoundKept);
         }
     }

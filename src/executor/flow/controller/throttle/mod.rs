@@ -13,11 +13,13 @@ use self::release_schedule::ReleaseSchedule;
 use super::coverage::Coverage;
 use super::evidence::{Class, Evidence, MEMORY};
 use super::full_queue::QueueDetector;
+use super::last_retries::LastRetrySpacing;
 use super::pace::Pace;
 use super::queue_bound::QueueBound;
 use super::window::{Baseline, Window};
 use super::{Admission, Concurrency, Observation, Standing, Ticket};
 use crate::bugs::{self, Bug};
+use crate::executor::flow::key::AttemptKind;
 use crate::executor::flow::recent::Recent;
 use crate::executor::flow::target_feedback::Signal;
 
@@ -49,6 +51,7 @@ pub(in crate::executor::flow) struct Throttle {
     steady_successes: Recent,
     baseline: Baseline,
     queue: QueueDetector,
+    last_retries: LastRetrySpacing,
     /// How many first attempts may be rejected before they count.
     credit: u32,
     in_flight: u32,
@@ -107,7 +110,9 @@ impl Throttle {
 
     #[inline]
     pub(super) fn admits_all(&self) -> bool {
-        self.limit.is_none() && self.queue.undecided_until().is_none()
+        self.limit.is_none()
+            && self.queue.undecided_until().is_none()
+            && self.last_retries.next_start().is_none()
     }
 
     fn awaits_success(&self) -> bool {
@@ -141,16 +146,23 @@ impl Throttle {
         })
     }
 
-    /// Returns when last retries may start, if they have to wait. Slow jobs reveal a full queue only
-    /// after the first tasks have used up their other attempts.
+    /// Returns when a last retry may start, if it has to wait.
     pub fn last_retry_admission(&self, now: Duration) -> Option<Admission> {
+        let time = self
+            .undecided_until(now)
+            .max(self.last_retries.next_start())?;
+        (time > now).then_some(Admission::At(time))
+    }
+
+    /// Slow jobs reveal a full queue only after the first tasks have used up their other attempts.
+    fn undecided_until(&self, now: Duration) -> Option<Duration> {
         let until = self.queue.undecided_until().filter(|until| now < *until)?;
         let kind = self.active_limit(now).map(|limit| &limit.kind);
-        let is_recognised = matches!(kind, Some(LimitKind::Queue(bound)) if !bound.is_on_trial());
+        let is_recognised = matches!(kind, Some(LimitKind::Queue(_)));
         if is_recognised || bugs::on(Bug::LastRetriesMeetFullQueue) {
             return None;
         }
-        Some(Admission::At(until))
+        Some(until)
     }
 
     /// Returns whether there is a limit that a run of bad tasks could have caused just as well as load.
@@ -286,6 +298,9 @@ impl Throttle {
             concurrency: self.baseline.provable(self.in_flight + 1),
         };
         self.in_flight += 1;
+        if standing.is_task && standing.kind == AttemptKind::LastRetry {
+            self.last_retries.on_start(now);
+        }
         self.limited_in_flight += u32::from(is_limited);
 
         match self.limit.as_deref_mut().map(|limit| &mut limit.kind) {
@@ -330,6 +345,10 @@ impl Throttle {
             overtaken,
         };
         self.judge_queue(seen, concurrency);
+        if seen.standing.is_task {
+            self.last_retries
+                .on_end(seen, overtaken, self.queue.round_trip());
+        }
 
         if seen.signal == Signal::Success {
             self.baseline.record(ticket.concurrency, seen.took);
