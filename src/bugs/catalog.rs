@@ -398,6 +398,18 @@ bugs! {
     RetriesOverflowQueue = "retries-overflow-queue",
     /// Seeded bug: last retries stop being spaced out after a fixed time, although it has helped.
     HelpfulSpacingExpires = "helpful-spacing-expires",
+    /// Seeded bug: last retries stay spaced out, although they fail while first attempts succeed.
+    SpacingOutlastsRecovery = "spacing-outlasts-recovery",
+    /// Seeded bug: rejections in a row count as a flood, however far apart their requests have started.
+    ChanceTakenForFlood = "chance-taken-for-flood",
+    /// Seeded bug: the concurrency falls by a third at each overflow, although the latency shows no queue.
+    RateLimitCutLikeQueue = "rate-limit-cut-like-queue",
+    /// Seeded bug: a backlog that floods the receiver a second time does not start a limit.
+    RepeatedFloodIgnored = "repeated-flood-ignored",
+    /// Seeded bug: the last retries that an outage has held all start when it ends.
+    OutageReleasesLastRetries = "outage-releases-last-retries",
+    /// Seeded bug: errors at the start of a burst count as a full queue, although later requests were accepted.
+    BriefErrorsTakenForBurst = "brief-errors-taken-for-burst",
     /// Seeded bug: last retries all start at once after a flood of rejections.
     LastRetriesFollowFlood = "last-retries-follow-flood",
     /// Seeded bug: the time between last retries does not grow when they are rejected.

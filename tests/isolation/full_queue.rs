@@ -172,60 +172,28 @@ pub fn check_slow_mailing(case: &mut Case) -> Verdict {
     Ok(())
 }
 
-/// The same from three nodes, of which the first fills the queue. The others see nothing but rejections.
-pub fn check_mailings_from_three_nodes(case: &mut Case) -> Verdict {
-    let mailing = |host, batch, workers, queue, latency: u64| Stream {
-        host,
-        batch,
-        attempts: 3,
-        timeout: 2 * MINUTE,
-        latency: Latency::Between {
-            shortest: 700 * latency,
-            longest: 1_300 * latency,
-        },
-        capacity: Some(Capacity::Pool { workers, queue }),
-        ..Stream::healthy(SECOND..2 * SECOND)
-    };
-    let workload = Workload {
-        nodes: 3,
-        streams: vec![
-            mailing(0, 150, 4, 8, 2),
-            mailing(1, 300, 6, 10, 2),
-            mailing(2, 400, 4, 8, 5),
-        ],
-        endpoint: None,
-        duration: 15 * MINUTE,
-    };
-    let tasks = Vec::from_iter(case.run(&workload).into_iter().flatten());
-
-    let (done, offered) = (count(&tasks, Stage::Done), tasks.len() as u64);
-    require!(
-        100 * done >= 96 * offered,
-        "{done} of {offered} tasks are done"
-    );
-    Ok(())
-}
-
-/// Sends a mailing of slow jobs to broken backends, whose errors all return before the first success.
-pub fn check_mailing_to_broken_backends(case: &mut Case) -> Verdict {
+/// Rejects a batch for one second, just after a receiver of slow jobs has accepted its first few.
+pub fn check_errors_at_a_cold_start(case: &mut Case) -> Verdict {
     let nodes = case.pick(&[1, 3]);
-    let mailing = Stream {
-        period: SECOND..2 * SECOND,
+    let jobs = Stream {
+        interval: 250 / nodes,
+        timeout: MINUTE,
+        latency: Latency::Fixed(case.pick(&[8, 10]) * SECOND),
+        ..Stream::healthy(SECOND..3 * MINUTE)
+    };
+    let batch = Stream {
+        period: 3 * SECOND..4 * SECOND,
         interval: SECOND,
-        batch: 500 * nodes,
-        ..failing_jobs(Affected::Requests(case.pick(&[30, 40])), 3, MINUTE)
+        batch: 40 * nodes,
+        fault: Some(Fault {
+            failure: Failure::Status(503),
+            affects: Affected::All,
+            period: 3 * SECOND..4 * SECOND,
+        }),
+        ..jobs.clone()
     };
-    let workload = Workload {
-        nodes,
-        streams: vec![mailing],
-        endpoint: None,
-        duration: MINUTE,
-    };
-    let tasks = case.run(&workload).remove(0);
 
-    let waiting = tasks.len() as u64 - count(&tasks, Stage::Done) - count(&tasks, Stage::Dead);
-    require!(waiting == 0, "{waiting} tasks still wait after a minute");
-    Ok(())
+    require_wait_below(15 * SECOND, case, nodes, vec![jobs, batch])
 }
 
 /// Sends a mailing so small that most of it is rejected at once, and soon only last retries are left.
@@ -329,7 +297,7 @@ pub fn check_futile_trials(case: &mut Case) -> Verdict {
     Ok(())
 }
 
-fn failing_jobs(affects: Affected, attempts: u32, duration: u64) -> Stream {
+pub fn failing_jobs(affects: Affected, attempts: u32, duration: u64) -> Stream {
     Stream {
         interval: 125,
         attempts,
@@ -427,7 +395,12 @@ fn random_errors(case: &mut Case, percents: &[u64]) -> Option<Fault> {
 }
 
 /// Runs the streams, and checks how long their first attempts have waited.
-fn require_wait_below(bound: u64, case: &mut Case, nodes: u64, streams: Vec<Stream>) -> Verdict {
+pub fn require_wait_below(
+    bound: u64,
+    case: &mut Case,
+    nodes: u64,
+    streams: Vec<Stream>,
+) -> Verdict {
     let end = end_of(&streams);
     let tasks = run(case, nodes, streams);
 
@@ -441,7 +414,7 @@ fn require_wait_below(bound: u64, case: &mut Case, nodes: u64, streams: Vec<Stre
     Ok(())
 }
 
-fn run(case: &mut Case, nodes: u64, streams: Vec<Stream>) -> Vec<TaskReport> {
+pub fn run(case: &mut Case, nodes: u64, streams: Vec<Stream>) -> Vec<TaskReport> {
     let workload = Workload {
         nodes,
         duration: end_of(&streams),
@@ -451,7 +424,7 @@ fn run(case: &mut Case, nodes: u64, streams: Vec<Stream>) -> Vec<TaskReport> {
     case.run(&workload).into_iter().flatten().collect()
 }
 
-fn count(tasks: &[TaskReport], stage: Stage) -> u64 {
+pub fn count(tasks: &[TaskReport], stage: Stage) -> u64 {
     tasks.iter().filter(|task| task.stage == stage).count() as u64
 }
 

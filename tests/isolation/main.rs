@@ -11,6 +11,7 @@ mod case;
 mod cluster;
 mod event_loop;
 mod failover;
+mod floods;
 mod full_queue;
 mod host;
 mod long_jobs;
@@ -81,10 +82,11 @@ fn overloaded_receiver_works_at_its_capacity() {
     check_seeds(10, protection::check_overload);
 }
 
-/// These seeds reach mistaken releases and a standing queue, which are too rare for a short run.
+/// These seeds reach a rate limit that looks like a queue, mistaken releases and a standing queue, which
+/// are too rare for a short run.
 #[test]
 fn rare_overloads_are_handled() {
-    for seed in [315, 541, 751] {
+    for seed in [36, 315, 541, 751] {
         if let Err(breach) = protection::check_overload(&mut Case::new(seed, false)) {
             panic!("seed {seed}: {breach}");
         }
@@ -460,16 +462,42 @@ fn retries_keep_the_limit_for_a_full_queue_from_growing() {
     check_seeds(2, full_queue::check_small_mailing);
 }
 
-/// The seeds are fixed, because the slowest mailing loses more tasks in about one seed in twenty.
+#[test]
+fn repeated_flood_reveals_a_full_queue() {
+    check_seeds(2, floods::check_mailing_from_three_nodes);
+}
+
 #[test]
 fn last_retries_do_not_follow_a_flood_into_a_full_queue() {
-    for seed in 1..=6 {
-        let verdict = full_queue::check_mailings_from_three_nodes(&mut Case::new(seed, false));
-        assert_eq!(verdict, Ok(()), "seed {seed}");
-    }
+    check_seeds(2, floods::check_mailing_with_two_attempts);
+}
+
+#[test]
+fn last_retries_stay_spaced_out_while_that_helps() {
+    check_seeds(2, floods::check_long_tail_of_a_mailing);
 }
 
 #[test]
 fn broken_backends_do_not_hold_the_last_retries_of_a_mailing() {
-    check_seeds(2, full_queue::check_mailing_to_broken_backends);
+    check_seeds(2, floods::check_mailing_to_broken_backends);
+}
+
+#[test]
+fn bad_tasks_do_not_keep_the_last_retries_of_a_busy_path_waiting() {
+    check_seeds(3, floods::check_last_retries_among_bad_tasks);
+}
+
+#[test]
+fn brief_errors_at_a_cold_start_are_not_taken_for_a_full_queue() {
+    check_seeds(2, full_queue::check_errors_at_a_cold_start);
+}
+
+#[test]
+fn backlog_of_an_outage_does_not_die_in_a_full_queue() {
+    check_seeds(4, floods::check_restart_of_a_pool);
+}
+
+#[test]
+fn batches_to_broken_backends_are_not_taken_for_floods() {
+    check_seeds(2, floods::check_batches_to_broken_backends);
 }

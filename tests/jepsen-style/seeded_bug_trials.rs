@@ -227,6 +227,12 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::FailedTrialReleasesRetries
         | Bug::BurstFloodsFullQueue
         | Bug::RetriesOverflowQueue
+        | Bug::SpacingOutlastsRecovery
+        | Bug::RepeatedFloodIgnored
+        | Bug::RateLimitCutLikeQueue
+        | Bug::ChanceTakenForFlood
+        | Bug::OutageReleasesLastRetries
+        | Bug::BriefErrorsTakenForBurst
         | Bug::HelpfulSpacingExpires
         | Bug::LastRetriesFollowFlood
         | Bug::LastRetriesKeepTheirPace

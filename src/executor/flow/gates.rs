@@ -367,6 +367,7 @@ impl Gates {
         };
         let mut has_lost_member = false;
         let mut others_overloaded_at = None;
+        let mut is_down = false;
         for (depth, id) in key.scopes().iter().enumerate() {
             let Some(scope) = self.scopes.get_mut(id) else {
                 continue;
@@ -386,6 +387,7 @@ impl Gates {
             if controller.breaker.state() != BreakerState::Closed {
                 scope.last_tripped = Some(wall);
             }
+            is_down |= controller.breaker.open_for(now).is_some();
             if depth > 0 && pass.tickets[depth].is_throttled {
                 others_overloaded_at =
                     others_overloaded_at.max(controller.throttle.mostly_overloaded_at());
@@ -416,14 +418,18 @@ impl Gates {
             };
         }
 
-        if signal == Signal::Success
-            && others_overloaded_at.is_some()
+        let is_refused = matches!(signal, Signal::Unavailable | Signal::Unreachable);
+        let confirms_outage = is_down && is_refused && !key.kind.is_retry();
+        let outdoes_others = signal == Signal::Success && others_overloaded_at.is_some();
+        if (confirms_outage || outdoes_others)
             && let Some(narrowest) = self.scopes.get_mut(&key.scopes()[0])
         {
-            narrowest
-                .controller
-                .throttle
-                .on_success_among_others(others_overloaded_at, now);
+            let throttle = &mut narrowest.controller.throttle;
+            if confirms_outage {
+                throttle.on_outage(now);
+            } else {
+                throttle.on_success_among_others(others_overloaded_at, now);
+            }
         }
         self.sweep(now);
     }

@@ -25,13 +25,15 @@ pub(super) struct BurstDetector {
     has_accepted_more: bool,
     /// When the latest of them had started.
     last_start: Duration,
+    /// How many deliveries were in flight when it ended, including itself.
+    last_in_flight: u32,
 }
 
 impl BurstDetector {
     /// Records a result, and returns whether it is the first success of such a burst.
     pub fn record(&mut self, seen: &Observation, concurrency: Concurrency) -> bool {
         if seen.signal == Signal::Unavailable && !seen.standing.kind.is_retry() {
-            self.on_rejection(seen, concurrency.overtaken);
+            self.on_rejection(seen, concurrency);
         }
         if seen.signal != Signal::Success {
             return false;
@@ -46,14 +48,21 @@ impl BurstDetector {
         let has_surged =
             concurrency.at_end > concurrency.at_start && concurrency.could_fill_queue();
 
+        // No place in a full queue becomes free before the first success.
+        let have_errors_ended = concurrency.at_end > rejections.last_in_flight
+            && !bugs::on(Bug::BriefErrorsTakenForBurst);
+
         was_full
+            && !have_errors_ended
             && has_surged
             && seen.took >= LATENCY_MIN
             && seen.standing.is_task
             && !bugs::on(Bug::BurstFloodsFullQueue)
     }
 
-    fn on_rejection(&mut self, seen: &Observation, overtaken: u32) {
+    fn on_rejection(&mut self, seen: &Observation, concurrency: Concurrency) {
+        let overtaken = concurrency.overtaken;
+
         // Broken backends accept a request now and then, which shows long before it succeeds.
         if self.in_a_row < UNORDERED_REJECTIONS {
             self.accepted = self.accepted.max(overtaken);
@@ -63,6 +72,7 @@ impl BurstDetector {
 
         self.in_a_row = REJECTIONS_MIN.min(self.in_a_row + 1);
         self.last_start = seen.started();
+        self.last_in_flight = concurrency.at_end;
     }
 }
 
@@ -94,6 +104,26 @@ mod tests {
         assert!(!is_full(&[3; 30], 499, 2, 3));
         assert!(!is_full(&[2; 30], 500, 1, 2));
         assert!(!is_full(&[3; 30], 500, 3, 3));
+    }
+
+    #[test]
+    fn requests_accepted_before_the_first_success_rule_out_a_full_queue() {
+        let is_full_with = |at_end| {
+            let concurrency = |at_end| Concurrency {
+                at_start: 1,
+                at_end,
+                overtaken: 3,
+            };
+
+            let mut detector = BurstDetector::default();
+            for _ in 0..30 {
+                detector.record(&result(Signal::Unavailable, 1, 10), concurrency(4));
+            }
+            detector.record(&result(Signal::Success, 500, 500), concurrency(at_end))
+        };
+
+        assert!(is_full_with(4));
+        assert!(!is_full_with(5));
     }
 
     #[test]

@@ -38,6 +38,8 @@ const STANDING_EVIDENCE: f64 = 2.0;
 const STANDING_TIME: Duration = Duration::from_secs(1);
 /// Latencies are even if their mean is at least this share of the typical one.
 const EVEN_LATENCY_SHARE: f64 = 2.0 / 3.0;
+/// A repeated flood of quicker requests is left to a rate limit.
+const FLOOD_LATENCY_MIN: Duration = Duration::from_millis(100);
 
 /// The excess of rejections that rare errors do not reach by chance.
 pub(super) const MANY_REJECTIONS: u32 = 6;
@@ -100,7 +102,12 @@ pub(super) struct QueueDetector {
 
 impl QueueDetector {
     /// Records a result. If it shows that the queue is full, returns how long a success now takes.
-    pub fn record(&mut self, seen: &Observation, concurrency: Concurrency) -> Option<Duration> {
+    pub fn record(
+        &mut self,
+        seen: &Observation,
+        concurrency: Concurrency,
+        is_flood_repeated: bool,
+    ) -> Option<Duration> {
         if seen.signal == Signal::Success {
             self.forget_gradually(seen.now);
             self.on_success(seen);
@@ -115,9 +122,12 @@ impl QueueDetector {
         }
 
         let has_burst_overflowed = self.burst.record(seen, concurrency);
-        if has_burst_overflowed && self.could_all_have_waited() && !self.trials.is_paused(seen.now)
-        {
+        let may_try = self.could_all_have_waited() && !self.trials.is_paused(seen.now);
+        if has_burst_overflowed && may_try {
             return Some(seen.took);
+        }
+        if is_flood_repeated && may_try && self.round_trip() >= FLOOD_LATENCY_MIN {
+            return Some(self.round_trip());
         }
         if !are_many_rejected || !concurrency.could_fill_queue() {
             return None;
@@ -310,7 +320,7 @@ pub(super) mod tests {
             let mut detector = QueueDetector::default();
             let mut record = |signal, took, now| {
                 detector
-                    .record(&result(signal, took, now), concurrency)
+                    .record(&result(signal, took, now), concurrency, false)
                     .is_some()
             };
 
@@ -348,6 +358,25 @@ pub(super) mod tests {
             latency: 174,
             ..FULL
         }));
+    }
+
+    #[test]
+    fn repeated_flood_shows_a_queue_if_jobs_take_100_milliseconds() {
+        let is_full = |latency| {
+            let concurrency = Concurrency {
+                at_start: 1,
+                at_end: 1,
+                overtaken: 0,
+            };
+
+            let mut detector = QueueDetector::default();
+            detector.record(&result(Signal::Success, latency, 200), concurrency, false);
+            let rejection = result(Signal::Unavailable, 1, 210);
+            detector.record(&rejection, concurrency, true).is_some()
+        };
+
+        assert!(is_full(101));
+        assert!(!is_full(99));
     }
 
     #[test]

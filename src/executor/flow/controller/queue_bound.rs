@@ -18,6 +18,9 @@ const TRIAL_ROUNDS: u32 = 4;
 const TRIAL_TIME_MIN: Duration = Duration::from_secs(3);
 /// After a cut, the size stays for this many round trips.
 const HOLD_ROUNDS: u32 = 8;
+/// If growth has raised the latency by less than this factor, the receiver has a rate limit or hardly any
+/// queue. A deep cut would then leave it idle.
+const QUEUEING_FACTOR: f64 = 1.1;
 
 #[derive(Debug, Default)]
 pub(super) struct QueueBound {
@@ -25,6 +28,10 @@ pub(super) struct QueueBound {
     size_after_cut: u32,
     /// The mean latency of the latest successes.
     round_trip: Duration,
+    /// What that was when the size began to grow.
+    round_trip_before_growth: Option<Duration>,
+    /// Whether the last cut took only a tenth.
+    was_cut_slightly: bool,
     rejections: RejectionExcess,
     /// The successes since the last cut or rejected first attempt, until they prove the cut.
     successes: u32,
@@ -131,6 +138,7 @@ impl QueueBound {
         let is_due = now >= self.last_cut + HOLD_ROUNDS * self.round_trip
             && now >= self.last_growth + self.round_trip;
         if is_due && 2 * in_flight >= self.size {
+            self.round_trip_before_growth.get_or_insert(self.round_trip);
             self.size += (self.size - self.size_after_cut).max(1);
             self.last_growth = now;
         }
@@ -150,14 +158,35 @@ impl QueueBound {
         let trial_end = self.last_cut + TRIAL_TIME_MIN.max(TRIAL_ROUNDS * self.round_trip);
 
         if self.has_ended_errors() || (has_grown && !self.is_on_trial()) {
+            self.cut_again(self.size.min(in_flight), now);
+        } else if self.was_cut_slightly {
             self.cut_below(self.size.min(in_flight), now);
         } else if now >= trial_end {
             self.is_useless = !bugs::on(Bug::UselessQueueBoundKept);
         }
     }
 
+    fn cut_again(&mut self, in_flight: u32, now: Duration) {
+        let is_latency_flat = self
+            .round_trip_before_growth
+            .is_some_and(|before| self.round_trip < before.mul_f64(QUEUEING_FACTOR));
+
+        if is_latency_flat && !bugs::on(Bug::RateLimitCutLikeQueue) {
+            self.cut_to(9 * in_flight / 10, now);
+            self.was_cut_slightly = true;
+        } else {
+            self.cut_below(in_flight, now);
+        }
+    }
+
     fn cut_below(&mut self, in_flight: u32, now: Duration) {
-        self.size = (2 * in_flight / 3).max(1);
+        self.cut_to(2 * in_flight / 3, now);
+    }
+
+    fn cut_to(&mut self, size: u32, now: Duration) {
+        self.size = size.max(1);
+        self.was_cut_slightly = false;
+        self.round_trip_before_growth = None;
         self.size_after_cut = self.size;
         self.last_cut = now;
 

@@ -46,7 +46,12 @@ impl Throttle {
     }
 
     /// Starts a limit if the receiver's queue is full, and ends it if the errors have another cause.
-    pub(super) fn judge_queue(&mut self, seen: &Observation, concurrency: Concurrency) {
+    pub(super) fn judge_queue(
+        &mut self,
+        seen: &Observation,
+        concurrency: Concurrency,
+        is_flood_repeated: bool,
+    ) {
         let now = seen.now;
         let holds_first_attempts = |limit: &Limit| limit.coverage.includes(AttemptKind::First);
         if self.limit.as_deref().is_some_and(holds_first_attempts) {
@@ -69,7 +74,7 @@ impl Throttle {
             return;
         }
 
-        let Some(latency) = self.queue.record(seen, concurrency) else {
+        let Some(latency) = self.queue.record(seen, concurrency, is_flood_repeated) else {
             return;
         };
         let has_window = self.limit.as_ref().is_some_and(|limit| {

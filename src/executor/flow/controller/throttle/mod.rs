@@ -12,8 +12,8 @@ use std::time::Duration;
 use self::release_schedule::ReleaseSchedule;
 use super::coverage::Coverage;
 use super::evidence::{Class, Evidence, MEMORY};
+use super::flood::FloodGuard;
 use super::full_queue::QueueDetector;
-use super::last_retries::LastRetrySpacing;
 use super::pace::Pace;
 use super::queue_bound::QueueBound;
 use super::window::{Baseline, Window};
@@ -51,7 +51,7 @@ pub(in crate::executor::flow) struct Throttle {
     steady_successes: Recent,
     baseline: Baseline,
     queue: QueueDetector,
-    last_retries: LastRetrySpacing,
+    flood: FloodGuard,
     /// How many first attempts may be rejected before they count.
     credit: u32,
     in_flight: u32,
@@ -112,7 +112,7 @@ impl Throttle {
     pub(super) fn admits_all(&self) -> bool {
         self.limit.is_none()
             && self.queue.undecided_until().is_none()
-            && self.last_retries.next_start().is_none()
+            && self.flood.next_last_retry().is_none()
     }
 
     fn awaits_success(&self) -> bool {
@@ -150,7 +150,7 @@ impl Throttle {
     pub fn last_retry_admission(&self, now: Duration) -> Option<Admission> {
         let time = self
             .undecided_until(now)
-            .max(self.last_retries.next_start())?;
+            .max(self.flood.next_last_retry())?;
         (time > now).then_some(Admission::At(time))
     }
 
@@ -184,6 +184,13 @@ impl Throttle {
 
     pub fn on_last_retry_held(&mut self) {
         self.queue.on_last_retry_held();
+    }
+
+    /// Takes note that a first attempt has failed while this scope or a wider one is down.
+    pub fn on_outage(&mut self, now: Duration) {
+        if !bugs::on(Bug::OutageReleasesLastRetries) {
+            self.flood.on_flood(now);
+        }
     }
 
     pub fn add_backlog(&mut self, now: Duration) {
@@ -299,7 +306,7 @@ impl Throttle {
         };
         self.in_flight += 1;
         if standing.is_task && standing.kind == AttemptKind::LastRetry {
-            self.last_retries.on_start(now);
+            self.flood.on_last_retry_start(now);
         }
         self.limited_in_flight += u32::from(is_limited);
 
@@ -344,11 +351,11 @@ impl Throttle {
             at_end: self.in_flight + 1,
             overtaken,
         };
-        self.judge_queue(seen, concurrency);
-        if seen.standing.is_task {
-            self.last_retries
-                .on_end(seen, overtaken, self.queue.round_trip());
-        }
+        let is_flood_repeated = seen.standing.is_task
+            && self
+                .flood
+                .on_end(seen, ticket, overtaken, self.queue.round_trip());
+        self.judge_queue(seen, concurrency, is_flood_repeated);
 
         if seen.signal == Signal::Success {
             self.baseline.record(ticket.concurrency, seen.took);

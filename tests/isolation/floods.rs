@@ -1,0 +1,161 @@
+//! Backlogs that meet a receiver after it has rejected everything for a while.
+
+use horolog::model::Stage;
+
+use crate::case::{Case, Verdict, require};
+use crate::cluster::TaskReport;
+use crate::full_queue::{count, failing_jobs, require_wait_below, run};
+use crate::workload::*;
+
+/// Sends a mailing from three nodes. The first fills the queue, so the others see nothing but rejections.
+pub fn check_mailing_from_three_nodes(case: &mut Case) -> Verdict {
+    let mailing = mailing_to_pool(6, 10, 2 * SECOND);
+    require_losses_below(5, case, mailing)
+}
+
+/// The same with so few attempts that all rejected tasks are on their last.
+pub fn check_mailing_with_two_attempts(case: &mut Case) -> Verdict {
+    let mailing = Stream {
+        attempts: 2,
+        ..mailing_to_pool(10, 30, 5 * SECOND)
+    };
+    require_losses_below(9, case, mailing)
+}
+
+/// The same to a pool so small and slow that the last retries take over five minutes.
+pub fn check_long_tail_of_a_mailing(case: &mut Case) -> Verdict {
+    let mailing = Stream {
+        batch: 240,
+        attempts: 2,
+        ..mailing_to_pool(4, 8, 8 * SECOND)
+    };
+    require_losses_below(28, case, mailing)
+}
+
+fn mailing_to_pool(workers: u64, queue: u64, latency: u64) -> Stream {
+    Stream {
+        batch: 300,
+        attempts: 3,
+        timeout: 2 * MINUTE,
+        latency: Latency::Between {
+            shortest: 7 * latency / 10,
+            longest: 13 * latency / 10,
+        },
+        capacity: Some(Capacity::Pool { workers, queue }),
+        ..Stream::healthy(SECOND..2 * SECOND)
+    }
+}
+
+fn require_losses_below(bound: u64, case: &mut Case, mailing: Stream) -> Verdict {
+    let workload = Workload {
+        nodes: 3,
+        streams: vec![mailing],
+        endpoint: None,
+        duration: 20 * MINUTE,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let lost = tasks.len() as u64 - count(&tasks, Stage::Done);
+    require!(lost < bound, "{lost} of {} tasks are not done", tasks.len());
+    Ok(())
+}
+
+/// Sends a mailing of slow jobs to broken backends, whose errors all return before the first success.
+pub fn check_mailing_to_broken_backends(case: &mut Case) -> Verdict {
+    let nodes = case.pick(&[1, 3]);
+    let mailing = Stream {
+        period: SECOND..2 * SECOND,
+        interval: SECOND,
+        batch: 500 * nodes,
+        ..failing_jobs(Affected::Requests(case.pick(&[30, 40])), 3, MINUTE)
+    };
+    let workload = Workload {
+        nodes,
+        streams: vec![mailing],
+        endpoint: None,
+        duration: MINUTE,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let waiting = tasks.len() as u64 - count(&tasks, Stage::Done) - count(&tasks, Stage::Dead);
+    require!(waiting == 0, "{waiting} tasks still wait after a minute");
+    Ok(())
+}
+
+/// Sends batches to broken backends, so that the rejections of one follow the successes of another.
+pub fn check_batches_to_broken_backends(case: &mut Case) -> Verdict {
+    let batches = Stream {
+        interval: 4 * SECOND,
+        batch: 150,
+        ..failing_jobs(Affected::Requests(40), 3, 2 * MINUTE)
+    };
+    require_wait_below(3 * SECOND, case, 3, vec![batches])
+}
+
+/// Takes a pool that has capacity to spare down for a while, so that its backlog meets it on its return.
+pub fn check_restart_of_a_pool(case: &mut Case) -> Verdict {
+    let outage = 20 * SECOND..40 * SECOND;
+    let jobs = Stream {
+        interval: 166,
+        attempts: case.pick(&[2, 3]),
+        latency: Latency::Between {
+            shortest: 700,
+            longest: 900,
+        },
+        capacity: Some(Capacity::Pool {
+            workers: 8,
+            queue: 16,
+        }),
+        fault: Some(Fault {
+            failure: case.pick(&[Failure::Unreachable, Failure::Status(503)]),
+            affects: Affected::All,
+            period: outage.clone(),
+        }),
+        ..Stream::healthy(SECOND..3 * MINUTE)
+    };
+    let nodes = case.pick(&[1, 3]);
+    let tasks = run(case, nodes, vec![jobs]);
+
+    let died_afterwards = |task: &&TaskReport| {
+        let last = task.requests.last();
+        task.stage == Stage::Dead && last.is_some_and(|request| request.start >= outage.end)
+    };
+    let dead = tasks.iter().filter(died_afterwards).count();
+    require!(dead <= 12, "{dead} tasks died after the restart");
+    Ok(())
+}
+
+/// Floods a busy path with tasks that always fail, and later fails the first attempts of healthy ones.
+pub fn check_last_retries_among_bad_tasks(case: &mut Case) -> Verdict {
+    let steady = Stream {
+        interval: 200,
+        ..failing_jobs(Affected::Tasks(case.pick(&[8, 10])), 3, 6 * MINUTE)
+    };
+    let flood = Stream {
+        period: 20 * SECOND..21 * SECOND,
+        interval: SECOND,
+        batch: case.pick(&[30, 40]),
+        ..failing_jobs(Affected::All, 3, MINUTE)
+    };
+    let unlucky = Stream {
+        period: 3 * MINUTE..5 * MINUTE,
+        interval: 10 * SECOND,
+        ..failing_jobs(Affected::FirstAttempts, 2, MINUTE)
+    };
+    let workload = Workload {
+        nodes: 1,
+        streams: vec![steady, flood, unlucky],
+        endpoint: None,
+        duration: 6 * MINUTE,
+    };
+    let tasks = case.run(&workload).remove(2);
+
+    let retried_at = |task: &TaskReport| task.requests.get(1).map_or(u64::MAX, |retry| retry.start);
+    let wait = tasks
+        .iter()
+        .map(|task| retried_at(task) - task.due)
+        .max()
+        .unwrap();
+    require!(wait <= 35 * SECOND, "a last retry waited for {wait} ms");
+    Ok(())
+}
