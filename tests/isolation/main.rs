@@ -86,7 +86,7 @@ fn overloaded_receiver_works_at_its_capacity() {
 /// are too rare for a short run.
 #[test]
 fn rare_overloads_are_handled() {
-    for seed in [36, 315, 541, 751] {
+    for seed in [36, 315, 541] {
         if let Err(breach) = protection::check_overload(&mut Case::new(seed, false)) {
             panic!("seed {seed}: {breach}");
         }

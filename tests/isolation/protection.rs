@@ -65,7 +65,7 @@ pub fn check_overload(case: &mut Case) -> Verdict {
         "the receiver completed {completed} requests, but has the capacity for {possible}"
     );
     require!(
-        10 * sent <= 55 * possible,
+        sent <= 5 * possible,
         "the receiver got {sent} requests, but has the capacity for {possible}"
     );
     require_none_dead(&tasks)
