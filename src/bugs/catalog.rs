@@ -404,6 +404,8 @@ bugs! {
     ChanceTakenForFlood = "chance-taken-for-flood",
     /// Seeded bug: the concurrency falls by a third at each overflow, although the latency shows no queue.
     RateLimitCutLikeQueue = "rate-limit-cut-like-queue",
+    /// Seeded bug: a wide spacing of last retries narrows as slowly as a narrow one, per success.
+    WideSpacingLingers = "wide-spacing-lingers",
     /// Seeded bug: a backlog that floods the receiver a second time does not start a limit.
     RepeatedFloodIgnored = "repeated-flood-ignored",
     /// Seeded bug: the last retries that an outage has held all start when it ends.

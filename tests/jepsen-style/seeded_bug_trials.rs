@@ -64,6 +64,7 @@ const SNAPSHOTS: Detector = Harness(20, "snapshot,kill");
 const fn detectors(bug: Bug) -> &'static [Detector] {
     match bug {
         Bug::AckBeforeSync => &[Tests("log::tests::power_loss"), KILLS],
+        Bug::WideSpacingLingers => &[Tests("executor::flow::controller::flood")],
         Bug::ChecksumUnchecked => &[Tests("log::tests::corruption")],
         Bug::VoteNotSaved => &[Tests("raft::consensus::tests"), KILLS],
         Bug::PurgeBeyondCheckpoint => &[Tests("raft::consensus::tests"), SNAPSHOTS],

@@ -35,6 +35,8 @@ const FUTILE_REJECTIONS: u32 = 5;
 const SPACING_AFTER_REJECTION: Duration = Duration::from_millis(200);
 /// Each success leaves this share of the spacing, so it takes 35 to make up for one doubling.
 const SPACING_DECAY: f64 = 0.98;
+/// Few successes come while the spacing is wide, so each round trip lets at least this many more run at once.
+const GROWTH_PER_ROUND_MIN: f64 = 0.25;
 /// With this excess of rejections among any attempts, the queue gets this many round trips to drain.
 const OVERFLOW_REJECTIONS: u32 = 2;
 const DRAIN_ROUNDS: u32 = 2;
@@ -174,7 +176,7 @@ impl Aftermath {
         let has_overflowed = self.rejections.reaches(OVERFLOW_REJECTIONS, seen)
             && !matches!(self.phase, Phase::Recovered { .. });
         if seen.signal == Signal::Success {
-            self.spacing = self.spacing.mul_f64(SPACING_DECAY);
+            self.narrow_spacing();
         }
 
         let is_last_retry = seen.standing.kind == AttemptKind::LastRetry;
@@ -189,6 +191,19 @@ impl Aftermath {
         if !bugs::on(Bug::LastRetriesMeetOverflow) {
             self.drained_at = seen.now + DRAIN_ROUNDS * self.round_trip;
         }
+    }
+
+    fn narrow_spacing(&mut self) {
+        let mut decay = SPACING_DECAY;
+
+        // A round trip has as many successes as last retries run at once, and they share its growth.
+        if !self.round_trip.is_zero() && !bugs::on(Bug::WideSpacingLingers) {
+            self.spacing = self.spacing.min(self.round_trip);
+            let share = self.spacing.div_duration_f64(self.round_trip);
+            decay = decay.min(1.0 / (1.0 + GROWTH_PER_ROUND_MIN * share * share));
+        }
+
+        self.spacing = self.spacing.mul_f64(decay);
     }
 
     /// A backlog of slow jobs can outlast [`AFTERMATH`], and would then flood the queue again.
@@ -379,6 +394,19 @@ mod tests {
 
         assert_eq!(gap(3 * SECOND), 6 * SECOND);
         assert_eq!(gap(60 * SECOND), 15 * SECOND);
+    }
+
+    #[test]
+    fn widest_spacing_halves_within_six_successes() {
+        let mut path = Path::flooded(SECOND);
+        path.record(3, LastRetry, Unavailable);
+        assert_eq!(path.gap_at(10 * SECOND), SECOND);
+
+        path.record(5, LastRetry, Success);
+        assert!(path.gap_at(10 * SECOND) > SECOND / 2);
+
+        path.record(1, LastRetry, Success);
+        assert!(path.gap_at(10 * SECOND) < SECOND / 2);
     }
 
     #[test]
