@@ -223,7 +223,7 @@ pub fn check_small_mailing(case: &mut Case) -> Verdict {
 
     let (done, offered) = (count(&tasks, Stage::Done), tasks.len() as u64);
     require!(
-        100 * done >= 85 * offered,
+        10 * done >= 9 * offered,
         "{done} of {offered} tasks are done"
     );
     Ok(())
