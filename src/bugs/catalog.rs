@@ -390,34 +390,14 @@ bugs! {
     RejectedRequestsCountAsQueued = "rejected-requests-count-as-queued",
     /// Seeded bug: a lower concurrency is tried although many requests are too quick to have queued.
     MixedLatenciesStartTrial = "mixed-latencies-start-trial",
-    /// Seeded bug: when a lower concurrency has not helped, the retries that were held before all go at once.
-    FailedTrialReleasesRetries = "failed-trial-releases-retries",
-    /// Seeded bug: the first success of a burst that has filled a queue releases all of its other tasks.
-    BurstFloodsFullQueue = "burst-floods-full-queue",
     /// Seeded bug: the limit for a full queue grows without bound once only retries are left.
     RetriesOverflowQueue = "retries-overflow-queue",
-    /// Seeded bug: last retries stop being spaced out after a fixed time, although it has helped.
-    HelpfulSpacingExpires = "helpful-spacing-expires",
-    /// Seeded bug: last retries stay spaced out, although they fail while first attempts succeed.
-    SpacingOutlastsRecovery = "spacing-outlasts-recovery",
     /// Seeded bug: rejections in a row count as a flood, however far apart their requests have started.
     ChanceTakenForFlood = "chance-taken-for-flood",
     /// Seeded bug: the concurrency falls by a third at each overflow, although the latency shows no queue.
     RateLimitCutLikeQueue = "rate-limit-cut-like-queue",
-    /// Seeded bug: a wide spacing of last retries narrows as slowly as a narrow one, per success.
-    WideSpacingLingers = "wide-spacing-lingers",
     /// Seeded bug: a backlog that floods the receiver a second time does not start a limit.
     RepeatedFloodIgnored = "repeated-flood-ignored",
-    /// Seeded bug: the last retries that an outage has held all start when it ends.
-    OutageReleasesLastRetries = "outage-releases-last-retries",
-    /// Seeded bug: errors at the start of a burst count as a full queue, although later requests were accepted.
-    BriefErrorsTakenForBurst = "brief-errors-taken-for-burst",
-    /// Seeded bug: last retries all start at once after a flood of rejections.
-    LastRetriesFollowFlood = "last-retries-follow-flood",
-    /// Seeded bug: the time between last retries does not grow when they are rejected.
-    LastRetriesKeepTheirPace = "last-retries-keep-their-pace",
-    /// Seeded bug: last retries do not wait for a queue that has just overflowed to drain.
-    LastRetriesMeetOverflow = "last-retries-meet-overflow",
     /// Seeded bug: the errors of a burst count as a flood, although the receiver accepts many requests.
     BrokenBackendsTakenForFlood = "broken-backends-taken-for-flood",
     /// Seeded bug: a lower concurrency is tried although no task is about to die.
@@ -426,6 +406,26 @@ bugs! {
     BadTasksStartTrial = "bad-tasks-start-trial",
     /// Seeded bug: a lower concurrency is tried again as soon as it has failed to help.
     FailedTrialRepeated = "failed-trial-repeated",
+    /// Seeded bug: rejections use up attempts as long as nothing is throttled.
+    MildOverloadCostsAttempts = "mild-overload-costs-attempts",
+    /// Seeded bug: rejections cost no attempt, although only particular tasks get them.
+    BadTasksExcused = "bad-tasks-excused",
+    /// Seeded bug: the rejections of a backlog that a breaker has just released use up attempts.
+    BacklogCostsAttempts = "backlog-costs-attempts",
+    /// Seeded bug: the rejections of an outage count towards a trial of a lower concurrency.
+    OutageStartsTrial = "outage-starts-trial",
+    /// Seeded bug: a task that always fails never ends while its receiver is crowded.
+    RejectionsExcusedForever = "rejections-excused-forever",
+    /// Seeded bug: a request that has broken off in mid-work costs no attempt while the receiver is crowded.
+    CrashesExcused = "crashes-excused",
+    /// Seeded bug: the rejections of a path that is down cost no attempt while another path is crowded.
+    DownPathExcused = "down-path-excused",
+    /// Seeded bug: the few rejections under a throttle that works use up attempts.
+    ThrottleCostsAttempts = "throttle-costs-attempts",
+    /// Seeded bug: the bad tasks of a burst count as a backlog, because their rejections return first.
+    BadTasksTakenForBacklog = "bad-tasks-taken-for-backlog",
+    /// Seeded bug: a limit for a full queue leaves no place for the other paths of its origin.
+    QueueKeptFull = "queue-kept-full",
     /// Seeded bug: a receiver that fails and then hangs gets all of its inherited last retries.
     HungLastRetriesRampUp = "hung-last-retries-ramp-up",
     /// Seeded bug: one burst of failed first attempts keeps their retries throttled.

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use super::context::ExecutorContext;
 use super::core::{PlacementChoice, StartDecision};
-use super::flow::FlowKey;
+use super::excuse::Excusable;
+use super::flow::{FlowKey, TargetFeedback};
 use super::prepared_attempt::PreparedAttempt;
 use super::pushback::Pushback;
 use super::remote::route::{AttemptRoute, RouteTry};
@@ -65,6 +66,7 @@ impl ExecutorContext {
         self.attempt_started.notify_one();
         let start = (wall, waited_for);
         let level = prepared.dispatch.level;
+        let excusable = Excusable::for_attempt(&prepared);
         let key = prepared.key.clone();
         let route = AttemptRoute {
             context: self,
@@ -123,7 +125,11 @@ impl ExecutorContext {
         {
             route.record_sender(event);
         }
-        let event = event.map(|event| self.discount(event, &key, level));
+
+        let is_crowded_out = matches!(event, Some(LogEvent::Failed(_)))
+            && excusable.includes(&slot.feedback)
+            && self.is_crowded_out(&key, &slot.feedback);
+        let event = event.map(|event| self.discount(event, &key, level, is_crowded_out));
         match event {
             // Ignore a send error. The outcome channel closes only at shutdown, and the cluster
             // then dispatches the attempt again.
@@ -132,9 +138,21 @@ impl ExecutorContext {
         }
     }
 
+    fn is_crowded_out(&self, key: &FlowKey, feedback: &TargetFeedback) -> bool {
+        let now = self.clock.steady();
+        self.lock().flows.is_crowded_out(key, feedback, now)
+    }
+
     /// Turns a failure into a retry that costs no attempt if the receiver snoozed the task, if the
-    /// endpoint says so for its status, or if it is a 429 while the flow makes progress.
-    fn discount(&self, event: LogEvent, key: &FlowKey, level: Level) -> LogEvent {
+    /// endpoint says so for its status, if other requests have crowded it out, or if it is a 429 while
+    /// the flow makes progress.
+    fn discount(
+        &self,
+        event: LogEvent,
+        key: &FlowKey,
+        level: Level,
+        is_crowded_out: bool,
+    ) -> LogEvent {
         let LogEvent::Failed(failed) = event else {
             return event;
         };
@@ -143,6 +161,7 @@ impl ExecutorContext {
         let is_uncounted = || {
             key.policy()
                 .is_some_and(|policy| policy.statuses.retry_uncounted.contains(&status))
+                || is_crowded_out
                 || (pushback == Some(Pushback::TooManyRequests)
                     && self.lock().flows.makes_progress(key, self.clock.steady()))
         };

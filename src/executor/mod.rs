@@ -47,6 +47,7 @@ mod core;
 pub mod credentials;
 mod delivery;
 mod dispatch;
+mod excuse;
 mod flow;
 mod handlers;
 mod hooks;

@@ -9,30 +9,35 @@ use crate::workload::*;
 
 /// Sends a mailing from three nodes. The first fills the queue, so the others see nothing but rejections.
 pub fn check_mailing_from_three_nodes(case: &mut Case) -> Verdict {
-    let mailing = mailing_to_pool(6, 10, 2 * SECOND);
-    require_losses_below(5, case, mailing)
-}
-
-/// The same with so few attempts that all rejected tasks are on their last.
-pub fn check_mailing_with_two_attempts(case: &mut Case) -> Verdict {
     let mailing = Stream {
-        attempts: 2,
-        ..mailing_to_pool(10, 30, 5 * SECOND)
+        attempts: case.pick(&[2, 3]),
+        ..mailing_to_pool(6, 10, 2 * SECOND)
     };
-    require_losses_below(9, case, mailing)
+    require_delivery(case, mailing, 500, 2 * MINUTE)
 }
 
-/// The same to a pool so small and slow that the last retries take over five minutes.
-pub fn check_long_tail_of_a_mailing(case: &mut Case) -> Verdict {
+/// The same with requests that arrive in any order, so that each node gets some places in the queue.
+pub fn check_interleaved_mailing(case: &mut Case) -> Verdict {
     let mailing = Stream {
-        batch: 240,
-        attempts: 2,
-        ..mailing_to_pool(4, 8, 8 * SECOND)
+        batch: 700,
+        transit: case.pick(&[10, 30]),
+        ..mailing_to_pool(8, 32, SECOND)
     };
-    require_losses_below(28, case, mailing)
+    require_delivery(case, mailing, 700, 2 * MINUTE)
 }
 
-fn mailing_to_pool(workers: u64, queue: u64, latency: u64) -> Stream {
+/// The same with jobs whose lengths vary so much that some do not seem to have queued.
+pub fn check_mailing_of_uneven_jobs(case: &mut Case) -> Verdict {
+    let mailing = Stream {
+        batch: 800,
+        transit: 30,
+        latency: Latency::Exponential(5 * SECOND),
+        ..mailing_to_pool(10, 20, SECOND)
+    };
+    require_delivery(case, mailing, 1_600, 3 * MINUTE)
+}
+
+pub fn mailing_to_pool(workers: u64, queue: u64, latency: u64) -> Stream {
     Stream {
         batch: 300,
         attempts: 3,
@@ -46,17 +51,36 @@ fn mailing_to_pool(workers: u64, queue: u64, latency: u64) -> Stream {
     }
 }
 
-fn require_losses_below(bound: u64, case: &mut Case, mailing: Stream) -> Verdict {
-    let workload = Workload {
+pub fn run_on_three_nodes(case: &mut Case, streams: Vec<Stream>) -> Vec<Vec<TaskReport>> {
+    case.run(&Workload {
         nodes: 3,
-        streams: vec![mailing],
+        streams,
         endpoint: None,
-        duration: 20 * MINUTE,
-    };
-    let tasks = case.run(&workload).remove(0);
+        duration: 45 * MINUTE,
+    })
+}
+
+/// Checks that all tasks succeed by the `deadline`, and how many requests are rejected on the way.
+fn require_delivery(
+    case: &mut Case,
+    mailing: Stream,
+    rejections_max: usize,
+    deadline: u64,
+) -> Verdict {
+    let tasks = run_on_three_nodes(case, vec![mailing]).remove(0);
+    let requests = || tasks.iter().flat_map(|task| &task.requests);
 
     let lost = tasks.len() as u64 - count(&tasks, Stage::Done);
-    require!(lost < bound, "{lost} of {} tasks are not done", tasks.len());
+    require!(lost == 0, "{lost} of {} tasks are not done", tasks.len());
+
+    let rejections = requests().filter(|request| !request.succeeded).count();
+    require!(
+        rejections <= rejections_max,
+        "{rejections} requests were rejected"
+    );
+
+    let end = requests().map(|request| request.end).max().unwrap();
+    require!(end <= deadline, "the mailing took {end} ms");
     Ok(())
 }
 
@@ -77,7 +101,8 @@ pub fn check_mailing_to_broken_backends(case: &mut Case) -> Verdict {
     };
     let tasks = case.run(&workload).remove(0);
 
-    let waiting = tasks.len() as u64 - count(&tasks, Stage::Done) - count(&tasks, Stage::Dead);
+    let is_waiting = |task: &&TaskReport| task.stage != Stage::Done && task.requests.len() < 3;
+    let waiting = tasks.iter().filter(is_waiting).count();
     require!(waiting == 0, "{waiting} tasks still wait after a minute");
     Ok(())
 }
@@ -121,8 +146,27 @@ pub fn check_restart_of_a_pool(case: &mut Case) -> Verdict {
         task.stage == Stage::Dead && last.is_some_and(|request| request.start >= outage.end)
     };
     let dead = tasks.iter().filter(died_afterwards).count();
-    require!(dead <= 12, "{dead} tasks died after the restart");
+    require!(dead == 0, "{dead} tasks died after the restart");
     Ok(())
+}
+
+/// Lets a receiver come back from an outage with some broken backends, and tasks on their last retries.
+pub fn check_broken_backends_after_an_outage(case: &mut Case) -> Verdict {
+    let start = 20 * SECOND + case.below(SECOND);
+    let jobs = Stream {
+        interval: case.pick(&[125, 166]),
+        fault: Some(Fault {
+            failure: Failure::Status(503),
+            affects: Affected::RequestsAfterSpike {
+                peak: 100,
+                until: start + 9 * SECOND,
+                percent: 30,
+            },
+            period: start..u64::MAX,
+        }),
+        ..failing_jobs(Affected::All, 2, 80 * SECOND)
+    };
+    require_wait_below(2 * SECOND, case, 3, vec![jobs])
 }
 
 /// Floods a busy path with tasks that always fail, and later fails the first attempts of healthy ones.

@@ -88,7 +88,7 @@ pub fn check_overload_from_the_start(case: &mut Case) -> Verdict {
 
     let jobs = Stream {
         interval: 100 * latency / workers / offered_percent,
-        attempts: 5,
+        attempts: 3,
         latency: Latency::Between {
             shortest: 3 * latency / 4,
             longest: 5 * latency / 4,
@@ -107,6 +107,12 @@ pub fn check_overload_from_the_start(case: &mut Case) -> Verdict {
 
     let offered = tasks.len() as u64;
     require!(20 * dead <= offered, "{dead} of {offered} tasks died");
+
+    let sent: u64 = tasks.iter().map(|task| task.requests.len() as u64).sum();
+    require!(
+        sent <= 5 * capacity,
+        "{sent} requests were sent, and the capacity is {capacity}"
+    );
     Ok(())
 }
 
@@ -262,7 +268,7 @@ pub fn check_errors_among_mixed_jobs(case: &mut Case) -> Verdict {
 }
 
 /// Fails nearly all requests for a minute, as a bad deploy does, so that the retries are throttled.
-pub fn check_trial_during_a_bad_deploy(case: &mut Case) -> Verdict {
+pub fn check_bad_deploy(case: &mut Case) -> Verdict {
     let start = 20 * SECOND + case.below(5 * SECOND);
     let jobs = Stream {
         interval: 100,
@@ -286,14 +292,14 @@ pub fn check_trial_during_a_bad_deploy(case: &mut Case) -> Verdict {
 pub fn check_futile_trials(case: &mut Case) -> Verdict {
     let affects = Affected::Requests(case.pick(&[70, 75]));
     let nodes = case.pick(&[1, 3]);
-    let tasks = run(case, nodes, vec![failing_jobs(affects, 3, 8 * MINUTE)]);
+    let tasks = run(case, nodes, vec![failing_jobs(affects, 2, 8 * MINUTE)]);
 
     let is_late = |task: &&TaskReport| {
         let first = task.requests.first();
         first.is_none_or(|request| request.start > task.due + SECOND)
     };
     let (late, offered) = (tasks.iter().filter(is_late).count(), tasks.len());
-    require!(5 * late <= offered, "{late} of {offered} tasks were late");
+    require!(10 * late <= offered, "{late} of {offered} tasks were late");
     Ok(())
 }
 

@@ -9,6 +9,7 @@
 mod broken_connections;
 mod case;
 mod cluster;
+mod crowding;
 mod event_loop;
 mod failover;
 mod floods;
@@ -448,8 +449,8 @@ fn quick_tasks_beside_long_jobs_are_not_taken_for_a_full_queue() {
 }
 
 #[test]
-fn retries_stay_throttled_after_a_futile_trial() {
-    check_seeds(3, full_queue::check_trial_during_a_bad_deploy);
+fn bad_deploy_kills_few_tasks() {
+    check_seeds(3, full_queue::check_bad_deploy);
 }
 
 #[test]
@@ -468,13 +469,13 @@ fn repeated_flood_reveals_a_full_queue() {
 }
 
 #[test]
-fn last_retries_do_not_follow_a_flood_into_a_full_queue() {
-    check_seeds(2, floods::check_mailing_with_two_attempts);
+fn limit_for_a_full_queue_leaves_out_rejected_requests() {
+    check_seeds(2, floods::check_interleaved_mailing);
 }
 
 #[test]
-fn last_retries_stay_spaced_out_while_that_helps() {
-    check_seeds(2, floods::check_long_tail_of_a_mailing);
+fn mailing_of_uneven_jobs_is_delivered() {
+    check_seeds(1, floods::check_mailing_of_uneven_jobs);
 }
 
 #[test]
@@ -500,4 +501,39 @@ fn backlog_of_an_outage_does_not_die_in_a_full_queue() {
 #[test]
 fn batches_to_broken_backends_are_not_taken_for_floods() {
     check_seeds(2, floods::check_batches_to_broken_backends);
+}
+
+#[test]
+fn outage_is_no_reason_to_try_a_lower_concurrency() {
+    check_seeds(5, floods::check_broken_backends_after_an_outage);
+}
+
+#[test]
+fn crowded_receiver_costs_no_attempts() {
+    check_seeds(2, crowding::check_long_mailing_beside_orders);
+}
+
+#[test]
+fn rejections_under_a_throttle_cost_no_attempts() {
+    check_seeds(1, crowding::check_long_mailing_without_retries);
+}
+
+#[test]
+fn rejections_cost_no_attempts_while_retries_succeed() {
+    check_seeds(1, crowding::check_mild_rejections);
+}
+
+#[test]
+fn bad_tasks_get_only_their_attempts() {
+    check_seeds(3, crowding::check_bad_tasks);
+}
+
+#[test]
+fn bad_tasks_end_although_their_receiver_is_crowded() {
+    check_seeds(1, crowding::check_bad_tasks_in_a_crowd);
+}
+
+#[test]
+fn crowd_does_not_excuse_a_path_that_is_down() {
+    check_seeds(1, crowding::check_dead_path_beside_a_crowd);
 }

@@ -43,6 +43,11 @@ struct Receiver {
     /// How much of a rate or quota was in use at `used_at`.
     used: f64,
     used_at: u64,
+    pool: Arc<Mutex<Pool>>,
+}
+
+#[derive(Default)]
+struct Pool {
     /// When each busy worker will have finished the requests that wait for it.
     workers: BinaryHeap<Reverse<u64>>,
     /// When each request that waits for a worker will get one.
@@ -60,14 +65,21 @@ impl Receivers {
             requests: vec![Vec::new(); stream.task_count() as usize],
             used: 0.0,
             used_at: 0,
-            workers: BinaryHeap::new(),
-            queue: Vec::new(),
+            pool: Arc::default(),
         };
+        let mut receivers = Vec::from_iter(streams.iter().map(receiver));
+
+        for (index, stream) in streams.iter().enumerate() {
+            if let Some(Capacity::PoolOf(owner)) = stream.capacity {
+                receivers[index].pool = receivers[owner].pool.clone();
+                receivers[index].stream.capacity = streams[owner].capacity;
+            }
+        }
+
         Receivers {
             start: Instant::now(),
-            by_stream: streams
-                .iter()
-                .map(receiver)
+            by_stream: receivers
+                .into_iter()
                 .map(Mutex::new)
                 .map(Arc::new)
                 .collect(),
@@ -81,12 +93,40 @@ impl Receivers {
 
 impl Delivery for Receivers {
     fn deliver(&self, call: DeliveryRequest) -> BoxFuture<'static, DeliveryResult> {
-        let now = self.start.elapsed().as_millis() as u64;
         let (stream, task) = call.key.id.split_once('-').unwrap();
         let stream: usize = stream.parse().unwrap();
         let task: usize = task.parse().unwrap();
 
-        let mut receiver = self.by_stream[stream].lock().unwrap();
+        let start = self.start;
+        let receiver = self.by_stream[stream].clone();
+        let transit = receiver.lock().unwrap().transit(task);
+        if transit.is_zero() {
+            return Receiver::serve(receiver, task, call, start);
+        }
+
+        Box::pin(async move {
+            tokio::time::sleep(transit).await;
+            Receiver::serve(receiver, task, call, start).await
+        })
+    }
+}
+
+impl Receiver {
+    fn transit(&self, task: usize) -> Duration {
+        let request = (task << 8 | self.requests[task].len()) as u64;
+        let millis = SplitMix64::new(!self.seed ^ request).below(self.stream.transit + 1);
+        Duration::from_millis(millis)
+    }
+
+    /// Handles a request that has just arrived. `start` is that of the run.
+    fn serve(
+        shared: Arc<Mutex<Receiver>>,
+        task: usize,
+        call: DeliveryRequest,
+        start: Instant,
+    ) -> BoxFuture<'static, DeliveryResult> {
+        let now = start.elapsed().as_millis() as u64;
+        let mut receiver = shared.lock().unwrap();
         let (mut took, mut result) = receiver.respond(task, call.node, now);
         if let Some(fault) = &receiver.stream.fault
             && let Failure::Deploy(status) = fault.failure
@@ -115,9 +155,9 @@ impl Delivery for Receivers {
             succeeded: result.status == 200 && !is_event_loop,
         });
 
-        let start = self.start;
         let host = receiver.host.clone();
-        let shared = self.by_stream[stream].clone();
+        drop(receiver);
+
         Box::pin(async move {
             let connection = host.connect(call.node);
             let took = Duration::from_millis(took);
@@ -146,9 +186,7 @@ impl Delivery for Receivers {
             }
         })
     }
-}
 
-impl Receiver {
     /// Returns the time until the response, and the response.
     fn respond(&mut self, task: usize, node: NodeId, now: u64) -> (u64, DeliveryResult) {
         let mut of_task = SplitMix64::new(self.seed ^ task as u64);
@@ -160,6 +198,10 @@ impl Receiver {
                 shortest + of_request.below(longest - shortest)
             }
             Latency::HeavyTailed(longest) => longest.div_ceil(1 + of_request.below(100)),
+            Latency::Exponential(longest) => {
+                let share = (1 + of_request.below(1_000)) as f64 / 1_000.0;
+                longest.min(1 + (-share.ln() * longest as f64 / 5.0) as u64)
+            }
             Latency::Degrading { from, longest } if now >= from => longest,
             Latency::Degrading { .. } => 50,
         };
@@ -211,8 +253,9 @@ impl Receiver {
             return None;
         };
 
-        let Reverse(first_free) = *self.workers.peek()?;
-        let is_full = self.workers.len() as u64 == workers && first_free > now + patience;
+        let pool = self.pool.lock().unwrap();
+        let Reverse(first_free) = *pool.workers.peek()?;
+        let is_full = pool.workers.len() as u64 == workers && first_free > now + patience;
         is_full.then_some(patience)
     }
 
@@ -221,11 +264,20 @@ impl Receiver {
         let (limit, status) = match self.stream.capacity {
             None | Some(Capacity::EventLoop | Capacity::Thread) => return Ok(0),
             Some(Capacity::Pool { workers, queue }) => {
-                return self.wait_for_worker(workers, queue, latency, now);
+                return self
+                    .pool
+                    .lock()
+                    .unwrap()
+                    .wait_for_worker(workers, queue, latency, now);
             }
             Some(Capacity::DroppingPool { workers, .. }) => {
-                return self.wait_for_worker(workers, u64::MAX, latency, now);
+                return self
+                    .pool
+                    .lock()
+                    .unwrap()
+                    .wait_for_worker(workers, u64::MAX, latency, now);
             }
+            Some(Capacity::PoolOf(_)) => unreachable!("it has been replaced by that pool"),
             Some(Capacity::Rate { per_second, status }) => {
                 let refill = ((now - self.used_at) * per_second) as f64 / SECOND as f64;
                 self.used = (self.used - refill).max(0.0);
@@ -246,7 +298,9 @@ impl Receiver {
         self.used += 1.0;
         Ok(0)
     }
+}
 
+impl Pool {
     fn wait_for_worker(
         &mut self,
         workers: u64,

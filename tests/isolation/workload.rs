@@ -47,6 +47,8 @@ pub struct Stream {
     pub batch: u64,
     pub attempts: u32,
     pub timeout: u64,
+    /// The longest time that a request takes to reach the receiver. It mixes the bursts of several nodes.
+    pub transit: u64,
     pub latency: Latency,
     pub capacity: Option<Capacity>,
     pub fault: Option<Fault>,
@@ -65,6 +67,7 @@ impl Stream {
             batch: 1,
             attempts: 10,
             timeout: 10 * SECOND,
+            transit: 0,
             latency: Latency::Fixed(20),
             capacity: None,
             fault: None,
@@ -108,7 +111,7 @@ impl Stream {
         match (self.failure(), self.latency) {
             (Some(Failure::Hang), _) => self.timeout,
             (_, Latency::Fixed(longest) | Latency::Uniform(longest)) => longest,
-            (_, Latency::Between { longest, .. }) => longest,
+            (_, Latency::Between { longest, .. } | Latency::Exponential(longest)) => longest,
             (_, Latency::HeavyTailed(longest) | Latency::Degrading { longest, .. }) => longest,
         }
     }
@@ -129,6 +132,8 @@ pub enum Latency {
         longest: u64,
     },
     HeavyTailed(u64),
+    /// Exponentially distributed, with a mean of a fifth of the longest.
+    Exponential(u64),
     /// 50 ms at first, and `longest` for the requests that start at `from` or later.
     Degrading {
         from: u64,
@@ -146,6 +151,8 @@ pub enum Capacity {
     /// Workers that also process the requests whose caller has given up. A request that finds
     /// `queue` others waiting gets 503.
     Pool { workers: u64, queue: u64 },
+    /// The pool of the earlier stream with this index.
+    PoolOf(usize),
     /// Workers whose server closes the connection of a request that has waited for `patience`.
     DroppingPool { workers: u64, patience: u64 },
     /// One thread that each request blocks. The streams of one host share it.

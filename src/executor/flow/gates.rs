@@ -50,6 +50,10 @@ pub(super) struct Scope {
     pub accept_queue: Option<Box<AcceptQueue>>,
     /// Only an origin's is used.
     drops: Drops,
+    /// Until when an origin's rejections are put down to horolog's own requests.
+    crowded_until: Duration,
+    /// When an origin last turned away a delivery that no throttle held.
+    last_unthrottled_rejection: Duration,
     /// The total size of an origin's large tasks in flight.
     pub large_bytes: usize,
     /// Wall-clock time at which the circuit breaker last held deliveries.
@@ -256,6 +260,26 @@ impl Gates {
         })
     }
 
+    /// Returns whether a failure is put down to horolog's other requests to the origin.
+    pub fn is_crowded_out(&self, key: &FlowKey, feedback: &TargetFeedback, now: Duration) -> bool {
+        let (Some(origin), Some(path)) =
+            (self.scopes.get(&key.origin()), self.scopes.get(&key.path()))
+        else {
+            return false;
+        };
+        let Controller {
+            breaker, throttle, ..
+        } = &path.controller;
+
+        // The load on other paths does not explain one that accepts nothing.
+        let is_down = breaker.open_for(now).is_some()
+            && !self.makes_progress(key, now)
+            && !bugs::on(Bug::DownPathExcused);
+        let round_trip = throttle.round_trip();
+
+        now < origin.crowded_until && feedback.was_turned_away(round_trip) && !is_down
+    }
+
     /// Returns whether the flow has last retries whose failures the scope has not seen.
     fn is_taking_over(&self, key: &FlowKey, scope: ScopeId) -> bool {
         let scope = self.scopes.get(&scope);
@@ -367,7 +391,7 @@ impl Gates {
         };
         let mut has_lost_member = false;
         let mut others_overloaded_at = None;
-        let mut is_down = false;
+        let mut is_crowded = false;
         for (depth, id) in key.scopes().iter().enumerate() {
             let Some(scope) = self.scopes.get_mut(id) else {
                 continue;
@@ -387,7 +411,6 @@ impl Gates {
             if controller.breaker.state() != BreakerState::Closed {
                 scope.last_tripped = Some(wall);
             }
-            is_down |= controller.breaker.open_for(now).is_some();
             if depth > 0 && pass.tickets[depth].is_throttled {
                 others_overloaded_at =
                     others_overloaded_at.max(controller.throttle.mostly_overloaded_at());
@@ -409,6 +432,7 @@ impl Gates {
                 controller.on_end(pass.tickets[depth], excused, &limits.breaker);
                 continue;
             }
+            is_crowded |= controller.shows_crowding(pass.tickets[depth], &seen);
             let standing = seen.standing.widen(Some(controller), &limits.breaker);
             controller.on_end(pass.tickets[depth], seen, &limits.breaker);
             seen = Observation {
@@ -418,20 +442,43 @@ impl Gates {
             };
         }
 
-        let is_refused = matches!(signal, Signal::Unavailable | Signal::Unreachable);
-        let confirms_outage = is_down && is_refused && !key.kind.is_retry();
-        let outdoes_others = signal == Signal::Success && others_overloaded_at.is_some();
-        if (confirms_outage || outdoes_others)
+        let is_throttled = pass.tickets.iter().any(|ticket| ticket.is_throttled);
+        if is_crowded || is_throttled || signal == Signal::Unavailable {
+            self.share_crowding(key, signal, is_crowded, is_throttled, now);
+        }
+
+        if signal == Signal::Success
+            && others_overloaded_at.is_some()
             && let Some(narrowest) = self.scopes.get_mut(&key.scopes()[0])
         {
             let throttle = &mut narrowest.controller.throttle;
-            if confirms_outage {
-                throttle.on_outage(now);
-            } else {
-                throttle.on_success_among_others(others_overloaded_at, now);
-            }
+            throttle.on_success_among_others(others_overloaded_at, now);
         }
         self.sweep(now);
+    }
+
+    /// Passes on what one path has found out to the others of its origin, which may share its workers.
+    fn share_crowding(
+        &mut self,
+        key: &FlowKey,
+        signal: Signal,
+        is_crowded: bool,
+        is_throttled: bool,
+        now: Duration,
+    ) {
+        let Some(origin) = self.scopes.get_mut(&key.origin()) else {
+            return;
+        };
+        if is_crowded {
+            origin.crowded_until = now + PROGRESS_WINDOW;
+        }
+
+        if is_throttled {
+            let rejected_at = origin.last_unthrottled_rejection;
+            self.for_each_throttle(key, |throttle| throttle.make_room(rejected_at, now));
+        } else if signal == Signal::Unavailable {
+            origin.last_unthrottled_rejection = now;
+        }
     }
 
     pub fn len(&self) -> usize {

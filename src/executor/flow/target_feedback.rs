@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
+use crate::bugs::{self, Bug};
 use crate::executor::ConnectionAge;
 use crate::raft::TargetHealth;
 
 /// A delivery that takes this long ties up its slot. If it times out, it may have waited in the
 /// receiver's queue.
 pub(super) const SLOW: Duration = Duration::from_secs(1);
+/// A rejection is quick if it takes less than a success divided by this.
+const QUICK_DIVISOR: u32 = 4;
 
 /// What a delivery's result means to a controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,6 +140,22 @@ impl TargetFeedback {
         self.took >= SLOW
             && self.signal() == Signal::Unavailable
             && !matches!(self.status, 502 | 503)
+    }
+
+    /// Returns whether the receiver has declined the request, or the connection for it.
+    pub fn was_refused(&self) -> bool {
+        match self.signal() {
+            Signal::Unreachable => true,
+            Signal::Unavailable => self.status == 503,
+            _ => false,
+        }
+    }
+
+    /// Returns whether the request was refused, or has failed too soon to have been worked on if a
+    /// success takes `round_trip`. A proxy whose backends are full may answer 502, or just hang up.
+    pub(super) fn was_turned_away(&self, round_trip: Duration) -> bool {
+        let is_quick = self.took < round_trip / QUICK_DIVISOR || bugs::on(Bug::CrashesExcused);
+        self.was_refused() || (self.signal() == Signal::Unavailable && is_quick)
     }
 
     fn may_have_queued(&self) -> bool {

@@ -96,7 +96,7 @@ impl Demand {
     pub(crate) const QUEUES_MAX: usize = 1_024;
 }
 
-/// The receiver asked for a retry that does not count towards the task's attempt limit.
+/// A rejection whose retry does not count towards the task's attempt limit.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct RetryUncounted {
     pub seq: Seq,

@@ -1,15 +1,12 @@
-//! Keeps the backlog of an outage, or of a rejected burst, from dying in the receiver's queue.
+//! Recognises a burst that has filled a receiver's queue.
 //!
-//! A node whose requests all came too late for that queue has seen only an outage and a recovery. Its
-//! backlog then floods the receiver again, which reveals the queue. Last retries must not be part of such
-//! a flood, so they start one after another, and each rejection slows the rest down.
+//! The first flood of rejections looks like a brief outage, especially to a node whose requests all came too
+//! late for that queue. After a success, its backlog floods the receiver again, which reveals the queue.
 
 use std::time::Duration;
 
-use super::full_queue::RejectionExcess;
 use super::{Observation, Ticket};
 use crate::bugs::{self, Bug};
-use crate::executor::flow::key::AttemptKind;
 use crate::executor::flow::target_feedback::Signal;
 
 /// This many rejected first attempts in a row are a flood. A retry may fail through its task's own fault.
@@ -21,91 +18,58 @@ const RUN_TIME_MAX: Duration = Duration::from_millis(100);
 /// The receiver has recovered when first attempts that no limit holds have this many more successes than
 /// rejections.
 const RECOVERY_SUCCESSES: u32 = 20;
-
-/// Last retries are spaced out for this long after a flood.
-const AFTERMATH: Duration = Duration::from_secs(300);
-/// That time starts again if only last retries are left, and their successes are this far ahead.
-const PROOF_SUCCESSES: u32 = 8;
-/// Each rejection cancels this many of those, so they get ahead if under a quarter are rejected.
-const SUCCESSES_PER_REJECTION: u32 = 3;
-/// It ends when this many last retries have been rejected although the receiver has recovered.
-const FUTILE_REJECTIONS: u32 = 5;
-
-/// The time between two last retries after a rejection, at least. It never exceeds a round trip.
-const SPACING_AFTER_REJECTION: Duration = Duration::from_millis(200);
-/// Each success leaves this share of the spacing, so it takes 35 to make up for one doubling.
-const SPACING_DECAY: f64 = 0.98;
-/// Few successes come while the spacing is wide, so each round trip lets at least this many more run at once.
-const GROWTH_PER_ROUND_MIN: f64 = 0.25;
-/// With this excess of rejections among any attempts, the queue gets this many round trips to drain.
-const OVERFLOW_REJECTIONS: u32 = 2;
-const DRAIN_ROUNDS: u32 = 2;
-/// One last retry may start after this long all the same, so that tasks still end.
-const WAIT_MAX: Duration = Duration::from_secs(15);
+/// A flood is forgotten after this long, even without a recovery.
+const MEMORY: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Default)]
-pub(super) struct FloodGuard {
+pub(super) struct FloodDetector {
     first_attempts: RejectionRun,
     aftermath: Option<Box<Aftermath>>,
-    last_start: Duration,
 }
 
-impl FloodGuard {
-    /// Returns when the next last retry may start, or `None` if they are not spaced out.
-    #[inline]
-    pub fn next_last_retry(&self) -> Option<Duration> {
-        let aftermath = self.aftermath.as_ref()?;
-        let after_spacing = self.last_start + aftermath.spacing.min(aftermath.round_trip);
-        let latest = aftermath.until.min(self.last_start + WAIT_MAX);
-        Some(after_spacing.max(aftermath.drained_at).min(latest))
-    }
+/// The time between a flood and the recovery.
+#[derive(Debug, Default)]
+struct Aftermath {
+    until: Duration,
+    any_attempts: RejectionRun,
+    has_succeeded: bool,
+    /// See [`RECOVERY_SUCCESSES`].
+    successes_ahead: u32,
+}
 
-    pub fn on_last_retry_start(&mut self, now: Duration) {
-        self.last_start = now;
-    }
-
-    /// Takes note that everything is failing. The breaker knows that better if the failures are far apart.
-    pub fn on_flood(&mut self, now: Duration) {
-        if bugs::on(Bug::LastRetriesFollowFlood) {
-            return;
-        }
-
-        let aftermath = self.aftermath.get_or_insert_default();
-        aftermath.until = now + AFTERMATH;
-        aftermath.spacing = aftermath.spacing.max(SPACING_AFTER_REJECTION);
-        aftermath.phase = Phase::Flooded;
-    }
-
+impl FloodDetector {
     /// Records a result, and returns whether it repeats a flood. `overtaken` deliveries have started before
-    /// it, and are still in flight. `round_trip` is the time that a success takes, or zero before the first.
-    pub fn on_end(
-        &mut self,
-        seen: &Observation,
-        ticket: Ticket,
-        overtaken: u32,
-        round_trip: Duration,
-    ) -> bool {
-        self.aftermath
-            .take_if(|aftermath| seen.now >= aftermath.until);
+    /// it, and are still in flight.
+    pub fn on_end(&mut self, seen: &Observation, ticket: Ticket, overtaken: u32) -> bool {
+        self.aftermath.take_if(|aftermath| {
+            seen.now >= aftermath.until || aftermath.successes_ahead == RECOVERY_SUCCESSES
+        });
 
-        if seen.signal == Signal::Success || !seen.standing.kind.is_retry() {
+        let is_first_attempt = !seen.standing.kind.is_retry();
+        let is_success = seen.signal == Signal::Success;
+        if is_success || is_first_attempt {
             let in_a_row = self.first_attempts.record(seen, overtaken);
             if in_a_row >= FLOOD_REJECTIONS {
-                self.on_flood(seen.now);
+                let aftermath = self.aftermath.get_or_insert_default();
+                aftermath.until = seen.now + MEMORY;
+                aftermath.has_succeeded = false;
+                aftermath.successes_ahead = 0;
             }
         }
 
         let Some(aftermath) = &mut self.aftermath else {
             return false;
         };
-        aftermath.round_trip = round_trip;
-        aftermath.adjust_spacing(seen);
-        aftermath.renew_if_helpful(seen);
-        aftermath.advance(seen, ticket);
+        aftermath.has_succeeded |= is_success;
+        if is_first_attempt && is_success && !ticket.is_throttled {
+            aftermath.successes_ahead += 1;
+        } else if is_first_attempt && seen.signal == Signal::Unavailable {
+            aftermath.successes_ahead = aftermath.successes_ahead.saturating_sub(1);
+        }
 
         let in_a_row = aftermath.any_attempts.record(seen, overtaken);
         in_a_row == REPEAT_REJECTIONS
-            && matches!(aftermath.phase, Phase::Serving { .. })
+            && aftermath.has_succeeded
             && !bugs::on(Bug::RepeatedFloodIgnored)
     }
 }
@@ -146,277 +110,65 @@ impl RejectionRun {
     }
 }
 
-#[derive(Clone, Copy, Debug, Default)]
-enum Phase {
-    /// Nothing has succeeded since the flood.
-    #[default]
-    Flooded,
-    /// See [`RECOVERY_SUCCESSES`].
-    Serving { successes_ahead: u32 },
-    /// See [`FUTILE_REJECTIONS`].
-    Recovered { rejected_last_retries: u32 },
-}
-
-/// The time after a flood.
-#[derive(Debug, Default)]
-struct Aftermath {
-    until: Duration,
-    phase: Phase,
-    any_attempts: RejectionRun,
-    rejections: RejectionExcess,
-    /// How far the successes of last retries are ahead, since another kind of attempt has ended.
-    proof: u32,
-    spacing: Duration,
-    round_trip: Duration,
-    drained_at: Duration,
-}
-
-impl Aftermath {
-    fn adjust_spacing(&mut self, seen: &Observation) {
-        let has_overflowed = self.rejections.reaches(OVERFLOW_REJECTIONS, seen)
-            && !matches!(self.phase, Phase::Recovered { .. });
-        if seen.signal == Signal::Success {
-            self.narrow_spacing();
-        }
-
-        let is_last_retry = seen.standing.kind == AttemptKind::LastRetry;
-        if seen.signal != Signal::Unavailable || !(has_overflowed || is_last_retry) {
-            return;
-        }
-
-        if is_last_retry && !bugs::on(Bug::LastRetriesKeepTheirPace) {
-            self.spacing = self.round_trip.min(2 * self.spacing);
-        }
-        self.spacing = self.spacing.max(SPACING_AFTER_REJECTION);
-        if !bugs::on(Bug::LastRetriesMeetOverflow) {
-            self.drained_at = seen.now + DRAIN_ROUNDS * self.round_trip;
-        }
-    }
-
-    fn narrow_spacing(&mut self) {
-        let mut decay = SPACING_DECAY;
-
-        // A round trip has as many successes as last retries run at once, and they share its growth.
-        if !self.round_trip.is_zero() && !bugs::on(Bug::WideSpacingLingers) {
-            self.spacing = self.spacing.min(self.round_trip);
-            let share = self.spacing.div_duration_f64(self.round_trip);
-            decay = decay.min(1.0 / (1.0 + GROWTH_PER_ROUND_MIN * share * share));
-        }
-
-        self.spacing = self.spacing.mul_f64(decay);
-    }
-
-    /// A backlog of slow jobs can outlast [`AFTERMATH`], and would then flood the queue again.
-    fn renew_if_helpful(&mut self, seen: &Observation) {
-        self.proof = if seen.standing.kind != AttemptKind::LastRetry {
-            0
-        } else if seen.signal == Signal::Success {
-            PROOF_SUCCESSES.min(self.proof + 1)
-        } else {
-            self.proof.saturating_sub(SUCCESSES_PER_REJECTION)
-        };
-
-        if self.proof == PROOF_SUCCESSES && !bugs::on(Bug::HelpfulSpacingExpires) {
-            self.until = seen.now + AFTERMATH;
-        }
-    }
-
-    fn advance(&mut self, seen: &Observation, ticket: Ticket) {
-        let kind = seen.standing.kind;
-        let is_success = seen.signal == Signal::Success;
-        let is_rejection = seen.signal == Signal::Unavailable;
-
-        match &mut self.phase {
-            Phase::Flooded if is_success => self.phase = Phase::Serving { successes_ahead: 0 },
-            Phase::Serving { successes_ahead } if !kind.is_retry() => {
-                if is_rejection {
-                    *successes_ahead = successes_ahead.saturating_sub(1);
-                } else if is_success && !ticket.is_throttled {
-                    *successes_ahead += 1;
-                }
-
-                if *successes_ahead == RECOVERY_SUCCESSES {
-                    self.phase = Phase::Recovered {
-                        rejected_last_retries: 0,
-                    };
-                }
-            }
-            Phase::Recovered {
-                rejected_last_retries,
-            } if is_rejection && kind == AttemptKind::LastRetry => {
-                *rejected_last_retries += 1;
-                if *rejected_last_retries == FUTILE_REJECTIONS
-                    && !bugs::on(Bug::SpacingOutlastsRecovery)
-                {
-                    self.until = seen.now;
-                }
-            }
-            _ => {}
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::Standing;
     use super::super::full_queue::tests::result;
     use super::*;
-    use AttemptKind::{First, LastRetry, Retry};
+    use crate::executor::flow::key::AttemptKind::{self, First, Retry};
     use Signal::{Success, Unavailable};
 
-    const SECOND: Duration = Duration::from_secs(1);
+    /// Replays numbers of results with their kinds, signals and times, and returns whether a flood repeats.
+    fn is_repeated(results: &[(u32, AttemptKind, Signal, u64)]) -> bool {
+        let mut detector = FloodDetector::default();
+        let mut is_repeated = false;
 
-    struct Path {
-        guard: FloodGuard,
-        round_trip: Duration,
-        now: Duration,
-    }
-
-    impl Path {
-        fn new(round_trip: Duration) -> Path {
-            Path {
-                guard: FloodGuard::default(),
-                round_trip,
-                now: Duration::ZERO,
-            }
-        }
-
-        fn flooded(round_trip: Duration) -> Path {
-            let mut path = Path::new(round_trip);
-            path.record(20, First, Unavailable);
-            path
-        }
-
-        /// Records that many results, and returns whether one has repeated the flood.
-        fn record(&mut self, count: u32, kind: AttemptKind, signal: Signal) -> bool {
+        for &(count, kind, signal, now) in results {
             let seen = Observation {
                 standing: Standing::of_task(kind),
-                ..result(signal, 0, self.now.as_millis() as u64)
+                ..result(signal, 0, now)
             };
-
-            let mut is_repeated = false;
             for _ in 0..count {
-                is_repeated |= self
-                    .guard
-                    .on_end(&seen, Ticket::default(), 0, self.round_trip);
+                is_repeated |= detector.on_end(&seen, Ticket::default(), 0);
             }
-            is_repeated
         }
-
-        /// Starts a last retry at `time`, and returns how long the next has to wait.
-        fn gap_at(&mut self, time: Duration) -> Duration {
-            self.guard.on_last_retry_start(time);
-            let next = self.guard.next_last_retry().unwrap_or_default();
-            next.saturating_sub(time)
-        }
+        is_repeated
     }
 
     #[test]
-    fn twenty_rejected_first_attempts_space_out_last_retries_for_five_minutes() {
-        let mut path = Path::new(SECOND);
-        path.record(19, First, Unavailable);
-        path.record(30, Retry, Unavailable);
-        assert_eq!(path.guard.next_last_retry(), None);
-
-        path.record(1, First, Unavailable);
-        assert_eq!(path.gap_at(299 * SECOND), SECOND / 5);
-        assert_eq!(path.gap_at(300 * SECOND), Duration::ZERO);
-    }
-
-    #[test]
-    fn rejections_of_a_flood_start_within_100_milliseconds() {
-        let is_flood = |delay| {
-            let mut path = Path::new(SECOND);
-            path.record(1, First, Unavailable);
-            path.now = Duration::from_millis(delay);
-            path.record(19, First, Unavailable);
-            path.guard.next_last_retry().is_some()
+    fn flood_is_twenty_rejected_first_attempts_within_100_milliseconds() {
+        let is_flood = |count, kind, now| {
+            is_repeated(&[
+                (1, First, Unavailable, 0),
+                (count, kind, Unavailable, now),
+                (1, First, Success, 1_000),
+                (10, Retry, Unavailable, 1_000),
+            ])
         };
 
-        assert!(is_flood(100));
-        assert!(!is_flood(101));
+        assert!(is_flood(19, First, 100));
+
+        assert!(!is_flood(18, First, 100));
+        assert!(!is_flood(19, Retry, 100));
+        assert!(!is_flood(19, First, 101));
     }
 
     #[test]
     fn ten_rejections_repeat_a_flood_between_a_success_and_the_recovery() {
-        let is_repeated = |successes, rejections| {
-            let mut path = Path::flooded(SECOND);
-            path.record(successes, First, Success);
-            path.record(rejections, Retry, Unavailable)
+        let is_repeated_by = |successes, rejections, now| {
+            is_repeated(&[
+                (20, First, Unavailable, 0),
+                (successes, First, Success, 1_000),
+                (rejections, Retry, Unavailable, now),
+            ])
         };
 
-        assert!(is_repeated(1, 10));
-        assert!(is_repeated(20, 10));
+        assert!(is_repeated_by(1, 10, 1_000));
+        assert!(is_repeated_by(19, 10, 299_999));
 
-        assert!(!is_repeated(1, 9));
-        assert!(!is_repeated(0, 10));
-        assert!(!is_repeated(21, 10));
-    }
-
-    #[test]
-    fn five_rejected_last_retries_end_the_spacing_after_a_recovery() {
-        let is_spaced = |successes, rejections| {
-            let mut path = Path::flooded(SECOND);
-            path.record(successes, First, Success);
-            path.record(rejections, LastRetry, Unavailable);
-            path.gap_at(10 * SECOND) > Duration::ZERO
-        };
-
-        assert!(!is_spaced(21, 5));
-        assert!(is_spaced(21, 4));
-        assert!(is_spaced(20, 5));
-    }
-
-    #[test]
-    fn successful_last_retries_renew_the_spacing() {
-        let is_renewed = |before, rejections, after| {
-            let mut path = Path::flooded(SECOND);
-            path.now = 100 * SECOND;
-            path.record(before, LastRetry, Success);
-            path.record(rejections, LastRetry, Unavailable);
-            path.record(after, LastRetry, Success);
-            path.gap_at(399 * SECOND) > Duration::ZERO
-        };
-
-        assert!(!is_renewed(7, 0, 0));
-        assert!(is_renewed(8, 0, 0));
-        assert!(!is_renewed(7, 1, 3));
-        assert!(is_renewed(7, 1, 4));
-    }
-
-    #[test]
-    fn queue_drains_for_two_round_trips_up_to_15_seconds() {
-        let gap = |round_trip| {
-            let mut path = Path::flooded(round_trip);
-            path.record(1, LastRetry, Unavailable);
-            path.gap_at(Duration::ZERO)
-        };
-
-        assert_eq!(gap(3 * SECOND), 6 * SECOND);
-        assert_eq!(gap(60 * SECOND), 15 * SECOND);
-    }
-
-    #[test]
-    fn widest_spacing_halves_within_six_successes() {
-        let mut path = Path::flooded(SECOND);
-        path.record(3, LastRetry, Unavailable);
-        assert_eq!(path.gap_at(10 * SECOND), SECOND);
-
-        path.record(5, LastRetry, Success);
-        assert!(path.gap_at(10 * SECOND) > SECOND / 2);
-
-        path.record(1, LastRetry, Success);
-        assert!(path.gap_at(10 * SECOND) < SECOND / 2);
-    }
-
-    #[test]
-    fn each_rejected_last_retry_doubles_the_spacing_up_to_a_round_trip() {
-        let mut path = Path::flooded(SECOND);
-
-        let gaps = Vec::from_iter((0..4).map(|_| {
-            path.record(1, LastRetry, Unavailable);
-            path.gap_at(10 * SECOND).as_millis()
-        }));
-        assert_eq!(gaps, [400, 800, 1_000, 1_000]);
+        assert!(!is_repeated_by(1, 9, 1_000));
+        assert!(!is_repeated_by(0, 10, 1_000));
+        assert!(!is_repeated_by(20, 10, 1_000));
+        assert!(!is_repeated_by(1, 10, 300_000));
     }
 }

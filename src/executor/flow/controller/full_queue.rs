@@ -6,7 +6,6 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use super::burst::BurstDetector;
 use super::queue_trials::QueueTrials;
 use super::{Concurrency, Observation};
 use crate::bugs::{self, Bug};
@@ -38,8 +37,11 @@ const STANDING_EVIDENCE: f64 = 2.0;
 const STANDING_TIME: Duration = Duration::from_secs(1);
 /// Latencies are even if their mean is at least this share of the typical one.
 const EVEN_LATENCY_SHARE: f64 = 2.0 / 3.0;
+/// A receiver has been down if nothing has succeeded for this many round trips, and at least this long.
+const SILENCE_ROUNDS: u32 = 2;
+const SILENCE_MIN: Duration = Duration::from_secs(3);
 /// A repeated flood of quicker requests is left to a rate limit.
-const FLOOD_LATENCY_MIN: Duration = Duration::from_millis(100);
+const FLOOD_LATENCY_MIN: Duration = Duration::from_millis(300);
 
 /// The excess of rejections that rare errors do not reach by chance.
 pub(super) const MANY_REJECTIONS: u32 = 6;
@@ -56,6 +58,10 @@ pub(super) struct RejectionExcess {
 }
 
 impl RejectionExcess {
+    pub fn is_made_up(&self) -> bool {
+        self.successes_owed == 0
+    }
+
     /// Records a result, and returns whether it is a rejection that takes the excess to `threshold`.
     pub fn reaches(&mut self, threshold: u32, seen: &Observation) -> bool {
         if seen.signal == Signal::Success {
@@ -97,7 +103,6 @@ pub(super) struct QueueDetector {
     /// When the current series of rejections will have shown whether a queue causes it.
     undecided_until: Option<Duration>,
     trials: QueueTrials,
-    burst: BurstDetector,
 }
 
 impl QueueDetector {
@@ -109,6 +114,9 @@ impl QueueDetector {
         is_flood_repeated: bool,
     ) -> Option<Duration> {
         if seen.signal == Signal::Success {
+            if self.has_been_silent(seen.now) {
+                self.trials.forget_rejections();
+            }
             self.forget_gradually(seen.now);
             self.on_success(seen);
         }
@@ -117,15 +125,11 @@ impl QueueDetector {
 
         let are_many_rejected =
             !seen.standing.kind.is_retry() && self.rejections.reaches(MANY_REJECTIONS, seen);
-        if self.rejections.successes_owed == 0 {
+        if self.rejections.is_made_up() {
             self.undecided_until = None;
         }
 
-        let has_burst_overflowed = self.burst.record(seen, concurrency);
-        let may_try = self.could_all_have_waited() && !self.trials.is_paused(seen.now);
-        if has_burst_overflowed && may_try {
-            return Some(seen.took);
-        }
+        let may_try = !self.trials.is_paused(seen.now);
         if is_flood_repeated && may_try && self.round_trip() >= FLOOD_LATENCY_MIN {
             return Some(self.round_trip());
         }
@@ -179,7 +183,7 @@ impl QueueDetector {
 
     /// Takes note that a limit holds the first attempts.
     pub fn on_limited(&mut self) {
-        self.trials.on_limited();
+        self.trials.forget_rejections();
     }
 
     pub fn on_last_retry_held(&mut self) {
@@ -213,6 +217,12 @@ impl QueueDetector {
     fn could_all_have_waited(&self) -> bool {
         self.seconds >= EVEN_LATENCY_SHARE * self.weights * self.typical()
             || bugs::on(Bug::MixedLatenciesStartTrial)
+    }
+
+    /// A full queue keeps producing successes, so rejections without any are those of an outage.
+    fn has_been_silent(&self, now: Duration) -> bool {
+        let silence = SILENCE_MIN.max(SILENCE_ROUNDS * self.round_trip());
+        self.successes > 0 && now > self.last_success + silence && !bugs::on(Bug::OutageStartsTrial)
     }
 
     fn is_standing(&self) -> bool {
@@ -315,7 +325,7 @@ pub(super) mod tests {
             let concurrency = Concurrency {
                 at_start: self.in_flight,
                 at_end: self.in_flight,
-                overtaken: self.in_flight - 1,
+                ..Concurrency::default()
             };
             let mut detector = QueueDetector::default();
             let mut record = |signal, took, now| {
@@ -361,22 +371,37 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn repeated_flood_shows_a_queue_if_jobs_take_100_milliseconds() {
+    fn repeated_flood_shows_a_queue_if_jobs_take_300_milliseconds() {
         let is_full = |latency| {
             let concurrency = Concurrency {
                 at_start: 1,
                 at_end: 1,
-                overtaken: 0,
+                ..Concurrency::default()
             };
 
             let mut detector = QueueDetector::default();
-            detector.record(&result(Signal::Success, latency, 200), concurrency, false);
-            let rejection = result(Signal::Unavailable, 1, 210);
+            detector.record(&result(Signal::Success, latency, 400), concurrency, false);
+            let rejection = result(Signal::Unavailable, 1, 410);
             detector.record(&rejection, concurrency, true).is_some()
         };
 
-        assert!(is_full(101));
-        assert!(!is_full(99));
+        assert!(is_full(301));
+        assert!(!is_full(299));
+    }
+
+    #[test]
+    fn silence_is_two_round_trips_and_at_least_three_seconds() {
+        let silent_after = |latency| {
+            let mut detector = QueueDetector::default();
+            detector.on_success(&result(Signal::Success, latency, 10_000));
+
+            let is_silent =
+                |wait: &u64| detector.has_been_silent(Duration::from_millis(10_000 + wait));
+            (1..20_000).step_by(100).find(is_silent)
+        };
+
+        assert_eq!(silent_after(100), Some(3_001));
+        assert_eq!(silent_after(4_000), Some(8_001));
     }
 
     #[test]

@@ -7,10 +7,10 @@
 //! narrowest scope that explains the failures.
 
 mod breaker;
-mod burst;
 mod ceiling;
 mod chance;
 mod coverage;
+mod crowding;
 mod evidence;
 mod flood;
 mod full_queue;
@@ -166,12 +166,13 @@ impl Observation {
 }
 
 /// How many of a scope's deliveries were in flight, including the one that has just ended.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct Concurrency {
     at_start: u32,
     at_end: u32,
-    /// Those at the end that had started before it.
-    overtaken: u32,
+    /// How many of the scope's deliveries had started before it, and how many have by now. Both wrap around.
+    position: u32,
+    started: u32,
 }
 
 impl Concurrency {
@@ -180,6 +181,12 @@ impl Concurrency {
 
     fn could_fill_queue(self) -> bool {
         self.at_end >= Concurrency::QUEUE_MIN
+    }
+
+    /// Returns whether the delivery was among the first `count` to start. Its time would not tell, because
+    /// it counts as in flight a little before its request is sent.
+    fn is_among_first(self, count: u32) -> bool {
+        self.position.wrapping_sub(count).cast_signed() < 0
     }
 }
 
@@ -224,6 +231,7 @@ pub(super) struct Success {
 pub(super) struct Controller {
     pub breaker: breaker::Breaker,
     pub throttle: throttle::Throttle,
+    crowding: crowding::Crowding,
     first_success: Option<Duration>,
     pub last_success: Option<Success>,
     pub fastest_success: Option<Duration>,
@@ -247,6 +255,13 @@ impl Controller {
             is_probe: self.breaker.on_start(standing, settings, now),
             ..self.throttle.on_start(standing, now)
         }
+    }
+
+    /// Records a result, and returns whether it shows that the receiver is crowded (`crowding.rs`).
+    /// This comes before [`Controller::on_end`].
+    pub fn shows_crowding(&mut self, ticket: Ticket, seen: &Observation) -> bool {
+        let others_in_flight = self.throttle.in_flight() - 1;
+        self.crowding.record(seen, ticket, others_in_flight)
     }
 
     pub fn on_end(&mut self, ticket: Ticket, mut seen: Observation, settings: &BreakerSettings) {

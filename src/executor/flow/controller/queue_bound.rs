@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::full_queue::{MANY_REJECTIONS, RejectionExcess};
-use super::{Admission, Observation, PROBE_PATIENCE};
+use super::{Admission, Concurrency, Observation, PROBE_PATIENCE};
 use crate::bugs::{self, Bug};
 use crate::executor::flow::target_feedback::Signal;
 
@@ -21,17 +21,28 @@ const HOLD_ROUNDS: u32 = 8;
 /// If growth has raised the latency by less than this factor, the receiver has a rate limit or hardly any
 /// queue. A deep cut would then leave it idle.
 const QUEUEING_FACTOR: f64 = 1.1;
+/// It gets up to this many cuts of a tenth instead, which together come close to a deep one.
+const SLIGHT_CUTS_MAX: u32 = 3;
+/// The rejections of other paths may have another cause, so they take off a tenth only this many times.
+const YIELDS_MAX: u32 = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct QueueBound {
     pub size: u32,
     size_after_cut: u32,
+    /// The deliveries that were in flight at the last cut, without those that have since been turned away.
+    queued_at_cut: u32,
     /// The mean latency of the latest successes.
     round_trip: Duration,
     /// What that was when the size began to grow.
     round_trip_before_growth: Option<Duration>,
-    /// Whether the last cut took only a tenth.
-    was_cut_slightly: bool,
+    /// How many deliveries had started by then.
+    started_at_cut: u32,
+    /// How many cuts in a row have taken a tenth, or zero if the last one took a third.
+    slight_cuts: u32,
+    /// How many times since the cut the size has fallen for other paths, and when it last did.
+    yields: u32,
+    last_yield: Duration,
     rejections: RejectionExcess,
     /// The successes since the last cut or rejected first attempt, until they prove the cut.
     successes: u32,
@@ -48,15 +59,16 @@ pub(super) struct QueueBound {
 }
 
 impl QueueBound {
-    /// `in_flight` deliveries have filled the queue, and each success takes up to `latency`.
-    pub fn new(in_flight: u32, latency: Duration, now: Duration) -> QueueBound {
+    /// The deliveries in flight have filled the queue, and each success takes up to `latency`.
+    pub fn new(concurrency: Concurrency, latency: Duration, now: Duration) -> QueueBound {
         let mut bound = QueueBound {
+            size: concurrency.at_end,
             round_trip: latency,
             last_start: now,
             last_first_attempt: now,
             ..QueueBound::default()
         };
-        bound.cut_below(in_flight, now);
+        bound.cut(concurrency, now);
         bound
     }
 
@@ -79,11 +91,10 @@ impl QueueBound {
         2 * self.round_trip
     }
 
-    /// `in_flight` includes the delivery that has ended.
-    pub fn on_end(&mut self, seen: &Observation, in_flight: u32) {
+    pub fn on_end(&mut self, seen: &Observation, concurrency: Concurrency) {
         if seen.signal == Signal::Success {
             self.round_trip = (3 * self.round_trip + seen.took) / 4;
-            self.grow(in_flight, seen.now);
+            self.grow(concurrency.at_end, seen.now);
         }
 
         let is_retry = seen.standing.kind.is_retry();
@@ -92,7 +103,8 @@ impl QueueBound {
         }
 
         // The deliveries from before a cut report the overload that has led to it.
-        if seen.started() < self.last_cut {
+        if concurrency.is_among_first(self.started_at_cut) {
+            self.correct_cut(seen);
             return;
         }
 
@@ -120,7 +132,25 @@ impl QueueBound {
             OVERFLOW_REJECTIONS
         };
         if self.rejections.reaches(threshold, seen) {
-            self.on_overflow(in_flight, seen);
+            self.on_overflow(concurrency, seen.now);
+        }
+    }
+
+    /// The limits of all nodes can add up to exactly what the queue holds. Each freed place is then
+    /// taken again at once, and only other paths get rejections.
+    pub fn make_room(&mut self, rejected_at: Duration, now: Duration) {
+        let is_news = rejected_at > self.last_cut.max(self.last_yield) + self.round_trip / 2;
+        let has_queue_to_spare = self.slight_cuts == 0 && self.size == self.size_after_cut;
+
+        if is_news
+            && has_queue_to_spare
+            && self.yields < YIELDS_MAX
+            && !bugs::on(Bug::QueueKeptFull)
+        {
+            self.size = (9 * self.size / 10).max(1);
+            self.size_after_cut = self.size;
+            self.yields += 1;
+            self.last_yield = now;
         }
     }
 
@@ -152,47 +182,57 @@ impl QueueBound {
         }
     }
 
-    fn on_overflow(&mut self, in_flight: u32, seen: &Observation) {
-        let now = seen.now;
+    fn on_overflow(&mut self, concurrency: Concurrency, now: Duration) {
         let has_grown = 4 * self.size >= 5 * self.size_after_cut;
         let trial_end = self.last_cut + TRIAL_TIME_MIN.max(TRIAL_ROUNDS * self.round_trip);
 
         if self.has_ended_errors() || (has_grown && !self.is_on_trial()) {
-            self.cut_again(self.size.min(in_flight), now);
-        } else if self.was_cut_slightly {
-            self.cut_below(self.size.min(in_flight), now);
+            self.slight_cuts = u32::from(self.is_latency_flat());
+            self.cut(concurrency, now);
+        } else if (1..SLIGHT_CUTS_MAX).contains(&self.slight_cuts) {
+            self.slight_cuts += 1;
+            self.cut(concurrency, now);
         } else if now >= trial_end {
             self.is_useless = !bugs::on(Bug::UselessQueueBoundKept);
         }
     }
 
-    fn cut_again(&mut self, in_flight: u32, now: Duration) {
-        let is_latency_flat = self
-            .round_trip_before_growth
-            .is_some_and(|before| self.round_trip < before.mul_f64(QUEUEING_FACTOR));
-
-        if is_latency_flat && !bugs::on(Bug::RateLimitCutLikeQueue) {
-            self.cut_to(9 * in_flight / 10, now);
-            self.was_cut_slightly = true;
-        } else {
-            self.cut_below(in_flight, now);
-        }
+    fn is_latency_flat(&self) -> bool {
+        let is_flat = |before: Duration| self.round_trip < before.mul_f64(QUEUEING_FACTOR);
+        self.round_trip_before_growth.is_some_and(is_flat) && !bugs::on(Bug::RateLimitCutLikeQueue)
     }
 
-    fn cut_below(&mut self, in_flight: u32, now: Duration) {
-        self.cut_to(2 * in_flight / 3, now);
-    }
-
-    fn cut_to(&mut self, size: u32, now: Duration) {
-        self.size = size.max(1);
-        self.was_cut_slightly = false;
+    fn cut(&mut self, concurrency: Concurrency, now: Duration) {
+        self.cut_below(self.size.min(concurrency.at_end));
+        self.queued_at_cut = concurrency.at_end;
+        self.started_at_cut = concurrency.started;
         self.round_trip_before_growth = None;
-        self.size_after_cut = self.size;
         self.last_cut = now;
+        self.yields = 0;
 
         self.rejections = RejectionExcess::default();
         self.successes = 0;
         self.has_other_errors = false;
+    }
+
+    /// A request from before the cut that is rejected at once has never had a place in the queue.
+    fn correct_cut(&mut self, seen: &Observation) {
+        let was_turned_away = seen.signal == Signal::Unavailable && seen.took < self.round_trip / 2;
+        if was_turned_away && !bugs::on(Bug::RejectedRequestsCountAsQueued) {
+            self.queued_at_cut = self.queued_at_cut.saturating_sub(1);
+            self.cut_below(self.queued_at_cut);
+        }
+    }
+
+    fn cut_below(&mut self, queued: u32) {
+        let size = if self.slight_cuts > 0 {
+            9 * queued / 10
+        } else {
+            2 * queued / 3
+        };
+
+        self.size = size.min(self.size).max(1);
+        self.size_after_cut = self.size;
     }
 }
 
@@ -201,12 +241,75 @@ mod tests {
     use super::super::full_queue::tests::result;
     use super::*;
 
+    fn with_in_flight(at_end: u32) -> Concurrency {
+        Concurrency {
+            at_end,
+            ..Concurrency::default()
+        }
+    }
+
+    #[test]
+    fn requests_that_are_turned_away_do_not_count_as_queued() {
+        let size_after = |took| {
+            let at_cut = Concurrency {
+                started: 60,
+                ..with_in_flight(60)
+            };
+            let mut bound = QueueBound::new(at_cut, Duration::from_secs(1), Duration::ZERO);
+
+            for _ in 0..48 {
+                bound.on_end(&result(Signal::Unavailable, took, 500), at_cut);
+            }
+            bound.size
+        };
+
+        assert_eq!(size_after(499), 8);
+        assert_eq!(size_after(500), 40);
+    }
+
+    #[test]
+    fn flat_latency_leads_to_three_slight_cuts() {
+        let sizes_with = |latency| {
+            let mut bound =
+                QueueBound::new(with_in_flight(150), Duration::from_secs(1), Duration::ZERO);
+            for took in [1_000; 1].into_iter().chain([latency; 30]) {
+                bound.on_end(&result(Signal::Success, took, 9_000), with_in_flight(100));
+            }
+
+            Vec::from_iter((0..4).map(|_| {
+                for _ in 0..OVERFLOW_REJECTIONS {
+                    bound.on_end(&result(Signal::Unavailable, 1, 9_000), with_in_flight(100));
+                }
+                bound.size
+            }))
+        };
+
+        assert_eq!(sizes_with(1_090), [90, 81, 72, 72]);
+        assert_eq!(sizes_with(1_110), [66; 4]);
+    }
+
+    #[test]
+    fn rejections_of_other_paths_take_off_a_tenth_three_times() {
+        let mut bound =
+            QueueBound::new(with_in_flight(150), Duration::from_secs(2), Duration::ZERO);
+
+        let sizes = Vec::from_iter((1..10).map(Duration::from_secs).map(|now| {
+            bound.make_room(now, now);
+            bound.size
+        }));
+        assert_eq!(sizes, [100, 90, 90, 81, 81, 72, 72, 72, 72]);
+    }
+
     #[test]
     fn errors_must_end_within_four_round_trips_or_three_seconds() {
         let given_up_at = |round_trip| {
-            let mut bound = QueueBound::new(12, Duration::from_millis(round_trip), Duration::ZERO);
+            let mut bound = QueueBound::new(
+                with_in_flight(12),
+                Duration::from_millis(round_trip),
+                Duration::ZERO,
+            );
             (100..10_000).step_by(100).find(|now| {
-                bound.on_end(&result(Signal::Unavailable, 1, *now), 8);
+                bound.on_end(&result(Signal::Unavailable, 1, *now), with_in_flight(8));
                 bound.is_useless
             })
         };
@@ -217,10 +320,13 @@ mod tests {
 
     #[test]
     fn size_grows_ever_faster_after_eight_round_trips() {
-        let mut bound = QueueBound::new(12, Duration::from_secs(1), Duration::ZERO);
+        let mut bound = QueueBound::new(with_in_flight(12), Duration::from_secs(1), Duration::ZERO);
 
         let sizes = Vec::from_iter((7..13).map(|second| {
-            bound.on_end(&result(Signal::Success, 1_000, 1_000 * second), bound.size);
+            bound.on_end(
+                &result(Signal::Success, 1_000, 1_000 * second),
+                with_in_flight(bound.size),
+            );
             bound.size
         }));
         assert_eq!(sizes, [8, 9, 10, 12, 16, 24]);

@@ -76,8 +76,8 @@ impl QueueTrials {
         }
     }
 
-    /// Forgets the rejections so far, because a limit has taken over.
-    pub fn on_limited(&mut self) {
+    /// Forgets the rejections so far, because a limit has taken over or an outage explains them.
+    pub fn forget_rejections(&mut self) {
         self.majority = None;
     }
 

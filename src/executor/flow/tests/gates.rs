@@ -172,6 +172,37 @@ fn repeated_429_paces_only_the_throttled_paths() {
 }
 
 #[test]
+fn origin_stays_crowded_for_five_minutes_after_an_outage() {
+    let mut flows = flows(64, 1_000, 1_000);
+    let (mailing, orders) = (path("a", 1), path("b", 2));
+    let slow_success = TargetFeedback {
+        took: Duration::from_secs(1),
+        ..SUCCESS
+    };
+    let bad_gateway = |millis| TargetFeedback {
+        took: Duration::from_millis(millis),
+        status: 502,
+        ..TIMED_OUT
+    };
+
+    deliver(&mut flows, &orders, 1, slow_success);
+    deliver(&mut flows, &mailing, 20, bad_gateway(1));
+    assert!(!flows.is_crowded_out(&orders, &UNREACHABLE, NOW.1));
+
+    deliver(&mut flows, &mailing, 1, SUCCESS);
+    let is_crowded_out = |feedback, seconds| {
+        flows.is_crowded_out(&orders, &feedback, NOW.1 + Duration::from_secs(seconds))
+    };
+    assert!(is_crowded_out(UNREACHABLE, 299));
+    assert!(is_crowded_out(bad_gateway(249), 0));
+
+    assert!(!is_crowded_out(UNREACHABLE, 300));
+    assert!(!is_crowded_out(bad_gateway(250), 0));
+    assert!(!is_crowded_out(FAILURE, 0));
+    assert!(!is_crowded_out(TIMED_OUT, 0));
+}
+
+#[test]
 fn new_key_probes_before_those_that_have_failed() {
     let mut flows = flows(64, 1_000, 1_000);
     let policy = Endpoint {

@@ -64,12 +64,11 @@ impl Throttle {
             if seen.signal == Signal::Success {
                 self.queue.on_success(seen);
             }
-            bound.on_end(seen, concurrency.at_end);
+            bound.on_end(seen, concurrency);
 
             if bound.is_useless {
                 self.queue.accept_latency(limit.since..now);
-                self.limit = limit.replaced.take();
-                self.on_reached(now);
+                self.limit = None;
             }
             return;
         }
@@ -89,24 +88,13 @@ impl Throttle {
             return;
         }
 
-        // If a rejection is quick, so will be those of the deliveries that have started after it.
-        let is_quick = seen.took < latency / 4 && !bugs::on(Bug::RejectedRequestsCountAsQueued);
-        let in_flight = if is_quick {
-            concurrency.overtaken + 1
-        } else {
-            concurrency.at_end
-        };
-
         let mut limit = Limit {
-            kind: LimitKind::Queue(QueueBound::new(in_flight, latency, now)),
+            kind: LimitKind::Queue(QueueBound::new(concurrency, latency, now)),
             covers_class: [false; 3],
             coverage: Coverage::default(),
             since: now,
             last_reached: now,
             earlier_rate: None,
-            replaced: self
-                .limit
-                .take_if(|_| !bugs::on(Bug::FailedTrialReleasesRetries)),
         };
         limit.covers_class[self.class_of(seen.standing, now) as usize] = true;
         limit.covers_class[Class::Overloaded as usize] = true;
@@ -223,7 +211,6 @@ impl Throttle {
                 since: now,
                 last_reached: now,
                 earlier_rate: Some(f64::from(earlier_successes) / STEADY_PERIOD.as_secs_f64()),
-                replaced: None,
             })
         });
         limit.covers_class[class as usize] = true;

@@ -12,14 +12,13 @@ use std::time::Duration;
 use self::release_schedule::ReleaseSchedule;
 use super::coverage::Coverage;
 use super::evidence::{Class, Evidence, MEMORY};
-use super::flood::FloodGuard;
+use super::flood::FloodDetector;
 use super::full_queue::QueueDetector;
 use super::pace::Pace;
 use super::queue_bound::QueueBound;
 use super::window::{Baseline, Window};
 use super::{Admission, Concurrency, Observation, Standing, Ticket};
 use crate::bugs::{self, Bug};
-use crate::executor::flow::key::AttemptKind;
 use crate::executor::flow::recent::Recent;
 use crate::executor::flow::target_feedback::Signal;
 
@@ -51,7 +50,7 @@ pub(in crate::executor::flow) struct Throttle {
     steady_successes: Recent,
     baseline: Baseline,
     queue: QueueDetector,
-    flood: FloodGuard,
+    flood: FloodDetector,
     /// How many first attempts may be rejected before they count.
     credit: u32,
     in_flight: u32,
@@ -73,8 +72,6 @@ struct Limit {
     last_reached: Duration,
     /// The successes per second before the limit, until that rate is restored.
     earlier_rate: Option<f64>,
-    /// The limit that returns if this one does not help. The retries that it held must not all go at once.
-    replaced: Option<Box<Limit>>,
 }
 
 #[derive(Debug)]
@@ -110,9 +107,7 @@ impl Throttle {
 
     #[inline]
     pub(super) fn admits_all(&self) -> bool {
-        self.limit.is_none()
-            && self.queue.undecided_until().is_none()
-            && self.flood.next_last_retry().is_none()
+        self.limit.is_none() && self.queue.undecided_until().is_none()
     }
 
     fn awaits_success(&self) -> bool {
@@ -146,23 +141,16 @@ impl Throttle {
         })
     }
 
-    /// Returns when a last retry may start, if it has to wait.
+    /// Returns when a last retry may start, if it has to wait. Slow jobs reveal a full queue only after
+    /// the first tasks have used up their other attempts.
     pub fn last_retry_admission(&self, now: Duration) -> Option<Admission> {
-        let time = self
-            .undecided_until(now)
-            .max(self.flood.next_last_retry())?;
-        (time > now).then_some(Admission::At(time))
-    }
-
-    /// Slow jobs reveal a full queue only after the first tasks have used up their other attempts.
-    fn undecided_until(&self, now: Duration) -> Option<Duration> {
         let until = self.queue.undecided_until().filter(|until| now < *until)?;
         let kind = self.active_limit(now).map(|limit| &limit.kind);
         let is_recognised = matches!(kind, Some(LimitKind::Queue(_)));
         if is_recognised || bugs::on(Bug::LastRetriesMeetFullQueue) {
             return None;
         }
-        Some(until)
+        Some(Admission::At(until))
     }
 
     /// Returns whether there is a limit that a run of bad tasks could have caused just as well as load.
@@ -182,15 +170,26 @@ impl Throttle {
         }
     }
 
-    pub fn on_last_retry_held(&mut self) {
-        self.queue.on_last_retry_held();
+    /// Returns how long a success typically takes, or zero before the first.
+    pub fn round_trip(&self) -> Duration {
+        self.queue.round_trip()
     }
 
-    /// Takes note that a first attempt has failed while this scope or a wider one is down.
-    pub fn on_outage(&mut self, now: Duration) {
-        if !bugs::on(Bug::OutageReleasesLastRetries) {
-            self.flood.on_flood(now);
+    pub(super) fn in_flight(&self) -> u32 {
+        self.in_flight
+    }
+
+    /// Takes note of when the origin last turned away a delivery that no throttle held.
+    pub fn make_room(&mut self, rejected_at: Duration, now: Duration) {
+        if let Some(limit) = &mut self.limit
+            && let LimitKind::Queue(bound) = &mut limit.kind
+        {
+            bound.make_room(rejected_at, now);
         }
+    }
+
+    pub fn on_last_retry_held(&mut self) {
+        self.queue.on_last_retry_held();
     }
 
     pub fn add_backlog(&mut self, now: Duration) {
@@ -305,9 +304,6 @@ impl Throttle {
             concurrency: self.baseline.provable(self.in_flight + 1),
         };
         self.in_flight += 1;
-        if standing.is_task && standing.kind == AttemptKind::LastRetry {
-            self.flood.on_last_retry_start(now);
-        }
         self.limited_in_flight += u32::from(is_limited);
 
         match self.limit.as_deref_mut().map(|limit| &mut limit.kind) {
@@ -349,12 +345,10 @@ impl Throttle {
         let concurrency = Concurrency {
             at_start: ticket.ahead + 1,
             at_end: self.in_flight + 1,
-            overtaken,
+            position: ticket.ended.wrapping_add(ticket.ahead),
+            started: self.ended.wrapping_add(self.in_flight),
         };
-        let is_flood_repeated = seen.standing.is_task
-            && self
-                .flood
-                .on_end(seen, ticket, overtaken, self.queue.round_trip());
+        let is_flood_repeated = seen.standing.is_task && self.flood.on_end(seen, ticket, overtaken);
         self.judge_queue(seen, concurrency, is_flood_repeated);
 
         if seen.signal == Signal::Success {

@@ -1,0 +1,162 @@
+//! Which rejections use up the attempts of tasks that have few.
+
+use horolog::model::Stage;
+use horolog::model::limits::ATTEMPTS_NEW;
+
+use crate::case::{Case, Verdict, require};
+use crate::cluster::TaskReport;
+use crate::floods::{mailing_to_pool, run_on_three_nodes};
+use crate::full_queue::failing_jobs;
+use crate::workload::*;
+
+/// Sends a mailing to a pool that another application's orders share. The jobs of the mailing are slow
+/// enough for its last retries to outlast what the first burst has shown.
+pub fn check_long_mailing_beside_orders(case: &mut Case) -> Verdict {
+    let mailing = Stream {
+        batch: 240,
+        attempts: 2,
+        ..mailing_to_pool(4, 8, 8 * SECOND)
+    };
+    let orders = Stream {
+        app: 1,
+        paths: 1..2,
+        interval: 5 * SECOND,
+        attempts: case.pick(&[1, 2]),
+        timeout: mailing.timeout,
+        capacity: Some(Capacity::PoolOf(0)),
+        ..Stream::healthy(40 * SECOND..7 * MINUTE)
+    };
+    let tasks = run_on_three_nodes(case, vec![mailing, orders]);
+
+    // Until the first job has ended, the nodes take the receiver for down, and probe it with last retries.
+    let was_probe = |task: &TaskReport| {
+        let last = task.requests.last();
+        last.is_some_and(|request| request.start < 30 * SECOND)
+    };
+    let (probes, others): (Vec<_>, Vec<_>) = tasks
+        .iter()
+        .flatten()
+        .filter(|task| task.stage != Stage::Done)
+        .partition(|task| was_probe(task));
+
+    require!(probes.len() <= 15, "{} probes were lost", probes.len());
+    require!(others.len() <= 5, "{} tasks were lost later", others.len());
+    Ok(())
+}
+
+/// Sends a mailing that outlasts what its first burst has shown. The limit on it overshoots now and then.
+pub fn check_long_mailing_without_retries(case: &mut Case) -> Verdict {
+    let mailing = Stream {
+        batch: 3_000,
+        attempts: 1,
+        transit: case.pick(&[0, 30]),
+        ..mailing_to_pool(6, 24, 2 * SECOND)
+    };
+    let tasks = run_on_three_nodes(case, vec![mailing]).remove(0);
+
+    let is_late_loss =
+        |task: &&TaskReport| task.stage != Stage::Done && task.requests[0].start > MINUTE;
+    let lost = tasks.iter().filter(is_late_loss).count();
+    require!(lost == 0, "{lost} tasks were lost after the first minute");
+    Ok(())
+}
+
+/// Turns away a third of the requests, which is too few for a throttle.
+pub fn check_mild_rejections(case: &mut Case) -> Verdict {
+    let jobs = failing_jobs(Affected::Requests(33), case.pick(&[2, 3]), 3 * MINUTE);
+    let tasks = run_on_three_nodes(case, vec![jobs]).remove(0);
+
+    let is_late_loss = |task: &&TaskReport| task.due > MINUTE && task.stage != Stage::Done;
+    let lost = tasks.iter().filter(is_late_loss).count();
+    require!(lost == 0, "{lost} tasks were lost after the first minute");
+    Ok(())
+}
+
+/// Always rejects some tasks of a receiver that has capacity to spare.
+pub fn check_bad_tasks(case: &mut Case) -> Verdict {
+    let attempts = case.pick(&[1, 2, 3]);
+    let mut jobs = failing_jobs(Affected::Tasks(case.pick(&[10, 25])), attempts, MINUTE);
+    if case.below(2) == 0 {
+        (jobs.interval, jobs.batch) = (MINUTE, 400);
+    }
+    let tasks = run_on_three_nodes(case, vec![jobs]).remove(0);
+
+    let most = tasks.iter().map(|task| task.requests.len()).max();
+    require!(
+        most == Some(attempts as usize),
+        "a task with {attempts} attempts got {most:?} requests"
+    );
+    Ok(())
+}
+
+/// Hides a few tasks that always fail in a mailing that keeps its receiver crowded.
+pub fn check_bad_tasks_in_a_crowd(case: &mut Case) -> Verdict {
+    // The last number is that of the requests that each should get.
+    let cases = [
+        (Failure::Status(503), 3, ATTEMPTS_NEW),
+        (Failure::Status(503), 1, ATTEMPTS_NEW),
+        (Failure::Status(503), 12, 12),
+        (Failure::Status(500), 3, 3),
+        (Failure::Reset, 3, 3),
+    ];
+    let mailing = Stream {
+        batch: 4_000,
+        ..mailing_to_pool(6, 10, 2 * SECOND)
+    };
+    let bad_task = |&(failure, attempts, _)| Stream {
+        attempts,
+        latency: Latency::Fixed(5 * SECOND),
+        fault: Some(Fault {
+            failure,
+            affects: Affected::All,
+            period: FOREVER,
+        }),
+        ..Stream::healthy(SECOND..2 * SECOND)
+    };
+    let neighbour = Stream {
+        paths: 1..2,
+        latency: Latency::Fixed(5 * SECOND),
+        ..Stream::healthy(SECOND..20 * MINUTE)
+    };
+
+    let mut streams = Vec::from_iter(cases.iter().map(bad_task));
+    for stream in &mut streams {
+        stream.paths = neighbour.paths.clone();
+        stream.period = MINUTE..MINUTE + 1;
+    }
+    streams.extend([mailing, neighbour]);
+    let tasks = run_on_three_nodes(case, streams);
+
+    for ((failure, attempts, expected), tasks) in cases.into_iter().zip(&tasks) {
+        let (stage, requests) = (tasks[0].stage, tasks[0].requests.len() as u32);
+        require!(
+            stage == Stage::Dead && requests == expected,
+            "with {failure:?} and {attempts} attempts, a task is {stage:?} after {requests} requests"
+        );
+    }
+    Ok(())
+}
+
+/// Rejects everything on one path, while a mailing crowds another.
+pub fn check_dead_path_beside_a_crowd(case: &mut Case) -> Verdict {
+    let mailing = Stream {
+        batch: 3_000,
+        ..mailing_to_pool(6, 10, 2 * SECOND)
+    };
+    let gone = Stream {
+        paths: 1..2,
+        period: MINUTE..3 * MINUTE,
+        interval: 500,
+        ..failing_jobs(Affected::All, case.pick(&[1, 2]), 0)
+    };
+    let attempts = gone.attempts as usize;
+    let tasks = run_on_three_nodes(case, vec![mailing, gone]).remove(1);
+
+    // Each node needs 20 failures to know that the path is down.
+    let extra: usize = tasks
+        .iter()
+        .map(|task| task.requests.len().saturating_sub(attempts))
+        .sum();
+    require!(extra <= 3 * 20, "{extra} rejections were not counted");
+    Ok(())
+}
