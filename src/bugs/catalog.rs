@@ -426,6 +426,18 @@ bugs! {
     BadTasksTakenForBacklog = "bad-tasks-taken-for-backlog",
     /// Seeded bug: a limit for a full queue leaves no place for the other paths of its origin.
     QueueKeptFull = "queue-kept-full",
+    /// Seeded bug: last retries are charged although the burst that has filled the queue is still in it.
+    SmallBurstCostsAttempts = "small-burst-costs-attempts",
+    /// Seeded bug: one successful retry excuses many tasks that always fail.
+    StraySuccessExcusesBadTasks = "stray-success-excuses-bad-tasks",
+    /// Seeded bug: each rejection of a flood lets the next request start at once.
+    RejectionsSpeedUpFlood = "rejections-speed-up-flood",
+    /// Seeded bug: the retries that a node has inherited use up attempts when they flood their receiver.
+    TakeoverCostsAttempts = "takeover-costs-attempts",
+    /// Seeded bug: an origin stays crowded for minutes after its last sign of it.
+    CrowdingLingers = "crowding-lingers",
+    /// Seeded bug: tasks with a single attempt keep dying until a flood has been repeated.
+    SingleAttemptsAwaitSecondFlood = "single-attempts-await-second-flood",
     /// Seeded bug: a receiver that fails and then hangs gets all of its inherited last retries.
     HungLastRetriesRampUp = "hung-last-retries-ramp-up",
     /// Seeded bug: one burst of failed first attempts keeps their retries throttled.

@@ -127,8 +127,7 @@ impl ExecutorContext {
         }
 
         let is_crowded_out = matches!(event, Some(LogEvent::Failed(_)))
-            && excusable.includes(&slot.feedback)
-            && self.is_crowded_out(&key, &slot.feedback);
+            && excusable.is_some_and(|task| self.is_crowded_out(&key, task, &slot.feedback));
         let event = event.map(|event| self.discount(event, &key, level, is_crowded_out));
         match event {
             // Ignore a send error. The outcome channel closes only at shutdown, and the cluster
@@ -138,9 +137,11 @@ impl ExecutorContext {
         }
     }
 
-    fn is_crowded_out(&self, key: &FlowKey, feedback: &TargetFeedback) -> bool {
+    fn is_crowded_out(&self, key: &FlowKey, task: Excusable, feedback: &TargetFeedback) -> bool {
         let now = self.clock.steady();
-        self.lock().flows.is_crowded_out(key, feedback, now)
+        self.lock()
+            .flows
+            .is_crowded_out(key, feedback, task.allows_retry, now)
     }
 
     /// Turns a failure into a retry that costs no attempt if the receiver snoozed the task, if the

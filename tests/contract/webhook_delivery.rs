@@ -1,10 +1,12 @@
 //! Webhook deliveries: the request that a receiver gets, and how its response decides the outcome
 //! and retries.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
 use super::task_helpers::{millis, path, task, with};
-use crate::support::mock_webhook_receiver::{Arrival, Reply, receiver};
+use crate::support::mock_webhook_receiver::{Arrival, Receiver, Reply, receiver};
 use crate::support::node_process::{Node, shared};
 use crate::support::ports::free_address;
 use crate::support::{now_ms, sleep_until, wait_for};
@@ -230,6 +232,68 @@ fn retry_after_is_per_task_minimum() {
     node.wait_stage("c-later", "less", "done");
     let gaps = gaps(&receiver().seen("/later-less"));
     assert!(gaps.iter().all(|gap| *gap >= 400), "{gaps:?}");
+}
+
+#[test]
+fn crowded_receiver_gets_up_to_ten_requests_for_a_task() {
+    let node = Node::single(&[]);
+    let server = Receiver::start();
+    let requests_until_dead = |id: &str, status: u16| {
+        let path = format!("/{id}");
+        let url = server.on(&path, move |_| Reply::Status(status));
+        node.submit(&with(task("c-orders", id, &url), fast_retry(3)));
+        node.wait_stage("c-orders", id, "dead");
+        server.seen(&path).len()
+    };
+    assert_eq!(requests_until_dead("before", 503), 3);
+
+    // Another application's burst is rejected, and then one of its tasks succeeds. The origin stays
+    // crowded for three times as long as that takes.
+    let rejected = 15;
+    let url = server.on("/mail", move |n| {
+        if n < rejected {
+            Reply::Status(503)
+        } else {
+            Reply::After(Duration::from_secs(6), Box::new(Reply::Status(200)))
+        }
+    });
+    let slow_retry = json!({ "retry": { "attempts": 2, "backoff": { "fixed": "1h" } } });
+    for n in 0..=rejected {
+        let id = n.to_string();
+        node.submit(&with(task("c-mail", &id, &url), slow_retry.clone()));
+        let stage = if n < rejected { "retrying" } else { "done" };
+        node.wait_stage("c-mail", &id, stage);
+    }
+
+    assert_eq!(requests_until_dead("busy", 503), 10);
+    assert_eq!(requests_until_dead("error", 500), 3);
+
+    let explained = node.explanation("c-orders", "busy");
+    assert!(
+        explained.contains("besides those that did not count"),
+        "{explained}"
+    );
+
+    // A retry ignores `expires_at`, as it does after an attempt that has counted.
+    let expires_at = now_ms() + 3_000;
+    let url = server.on("/expiring", |n| {
+        Reply::Status(if n == 0 { 503 } else { 200 })
+    });
+    let options = json!({
+        "expires_at": expires_at,
+        "retry": { "attempts": 3, "backoff": { "fixed": "3500ms" }, "jitter": 0 },
+    });
+    node.submit(&with(task("c-orders", "expiring", &url), options));
+
+    // A broadcast may have succeeded elsewhere, so all of its attempts count.
+    let url = server.on("/broadcast", |_| Reply::Status(503));
+    let mut broadcast = with(task("c-orders", "broadcast", &url), fast_retry(3));
+    broadcast["placement"] = "broadcast".into();
+    node.submit(&broadcast);
+
+    node.wait_stage("c-orders", "broadcast", "dead");
+    assert_eq!(server.seen("/broadcast").len(), 3);
+    node.wait_stage("c-orders", "expiring", "done");
 }
 
 #[test]
@@ -476,7 +540,7 @@ fn slow_target_does_not_block_others() {
     // Allow two concurrent deliveries per target. The slow target's third task must then wait,
     // while the fast target's task must not.
     let node = Node::single(&[("HOROLOG_CALLBACKS_PER_TARGET", "2")]);
-    let slow = crate::support::mock_webhook_receiver::Receiver::start();
+    let slow = Receiver::start();
     let url = slow.on("/slow", |_| Reply::Gate);
     for id in ["a", "b", "c"] {
         node.submit(&task("c-slow", id, &url));

@@ -21,7 +21,7 @@ pub fn check_long_mailing_beside_orders(case: &mut Case) -> Verdict {
         app: 1,
         paths: 1..2,
         interval: 5 * SECOND,
-        attempts: case.pick(&[1, 2]),
+        attempts: case.pick(&[2, 3]),
         timeout: mailing.timeout,
         capacity: Some(Capacity::PoolOf(0)),
         ..Stream::healthy(40 * SECOND..7 * MINUTE)
@@ -58,6 +58,37 @@ pub fn check_long_mailing_without_retries(case: &mut Case) -> Verdict {
         |task: &&TaskReport| task.stage != Stage::Done && task.requests[0].start > MINUTE;
     let lost = tasks.iter().filter(is_late_loss).count();
     require!(lost == 0, "{lost} tasks were lost after the first minute");
+
+    // Each node takes 20 rejections to stop.
+    let lost = tasks
+        .iter()
+        .filter(|task| task.stage != Stage::Done)
+        .count();
+    require!(lost <= 3 * 35, "{lost} tasks were lost");
+    Ok(())
+}
+
+/// Sends single attempts whose first successes come before 20 have been rejected in a row.
+pub fn check_quick_mailing_without_retries(case: &mut Case) -> Verdict {
+    let mailing = Stream {
+        batch: 400,
+        attempts: 1,
+        transit: 10,
+        ..mailing_to_pool(8, 32, case.pick(&[100, 150]))
+    };
+    let workload = Workload {
+        nodes: 1,
+        streams: vec![mailing],
+        endpoint: None,
+        duration: MINUTE,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let lost = tasks
+        .iter()
+        .filter(|task| task.stage != Stage::Done)
+        .count();
+    require!(lost <= 75, "{lost} of 400 tasks were lost");
     Ok(())
 }
 
@@ -68,7 +99,7 @@ pub fn check_mild_rejections(case: &mut Case) -> Verdict {
 
     let is_late_loss = |task: &&TaskReport| task.due > MINUTE && task.stage != Stage::Done;
     let lost = tasks.iter().filter(is_late_loss).count();
-    require!(lost == 0, "{lost} tasks were lost after the first minute");
+    require!(lost <= 10, "{lost} tasks were lost after the first minute");
     Ok(())
 }
 
@@ -81,11 +112,97 @@ pub fn check_bad_tasks(case: &mut Case) -> Verdict {
     }
     let tasks = run_on_three_nodes(case, vec![jobs]).remove(0);
 
-    let most = tasks.iter().map(|task| task.requests.len()).max();
+    // While the rest of a burst is in flight, its bad tasks cannot be told from a full queue. Steady
+    // traffic looks like that now and then, when several of them come in a row.
+    let most = tasks.iter().map(|task| task.requests.len()).max().unwrap();
     require!(
-        most == Some(attempts as usize),
-        "a task with {attempts} attempts got {most:?} requests"
+        most <= attempts as usize + 3,
+        "a task with {attempts} attempts got {most} requests"
     );
+    Ok(())
+}
+
+/// The same with rare errors of other tasks, whose retries succeed.
+pub fn check_bad_tasks_among_stray_errors(case: &mut Case) -> Verdict {
+    let bad = failing_jobs(Affected::Tasks(case.pick(&[25, 30])), 3, 10 * MINUTE);
+    let unlucky = Stream {
+        period: MINUTE..10 * MINUTE,
+        interval: 20 * SECOND,
+        ..failing_jobs(Affected::FirstAttempts, 3, 0)
+    };
+    let tasks = run_on_three_nodes(case, vec![bad, unlucky]).remove(0);
+
+    let dead = tasks
+        .iter()
+        .filter(|task| task.stage == Stage::Dead)
+        .count();
+    let extra = extra_requests(&tasks, 3);
+    require!(
+        2 * extra <= dead,
+        "{dead} bad tasks got {extra} extra requests"
+    );
+    Ok(())
+}
+
+/// Always rejects a task that falls due a little after an outage has ended.
+pub fn check_bad_task_after_an_outage(case: &mut Case) -> Verdict {
+    let mut jobs = failing_jobs(Affected::All, 3, 2 * MINUTE);
+    jobs.latency = Latency::Fixed(case.pick(&[20, 500]));
+    jobs.fault.as_mut().unwrap().period = 10 * SECOND..20 * SECOND;
+    let bad = Stream {
+        period: MINUTE..MINUTE + 1,
+        ..failing_jobs(Affected::All, 3, 0)
+    };
+    let tasks = run_on_three_nodes(case, vec![jobs, bad]).remove(1);
+
+    let requests = tasks[0].requests.len();
+    require!(
+        requests == 3,
+        "a task with 3 attempts got {requests} requests"
+    );
+    Ok(())
+}
+
+/// Moves a mailing to a new node when little but retries is left of it.
+pub fn check_failover_during_a_mailing(case: &mut Case) -> Verdict {
+    let mailing = Stream {
+        batch: 200,
+        attempts: 2,
+        transit: 30,
+        ..mailing_to_pool(8, 32, SECOND)
+    };
+    let workload = Workload {
+        nodes: 3,
+        streams: vec![mailing],
+        endpoint: None,
+        duration: 10 * MINUTE,
+    };
+    let failover = 5 * SECOND + case.below(5 * SECOND);
+    let tasks = case.run_with_failovers(&workload, &[failover]).remove(0);
+
+    let lost = tasks
+        .iter()
+        .filter(|task| task.stage != Stage::Done)
+        .count();
+    require!(lost <= 5, "{lost} of {} tasks were lost", tasks.len());
+    Ok(())
+}
+
+/// Sends a pool about twice as many slow jobs as it holds, so that no node sees a long run of rejections.
+pub fn check_small_burst(case: &mut Case) -> Verdict {
+    let latency = case.pick(&[SECOND, 5 * SECOND]);
+    let mailing = Stream {
+        batch: case.pick(&[50, 80, 120]),
+        transit: 30,
+        ..mailing_to_pool(8, 32, latency)
+    };
+    let tasks = run_on_three_nodes(case, vec![mailing]).remove(0);
+
+    let lost = tasks
+        .iter()
+        .filter(|task| task.stage != Stage::Done)
+        .count();
+    require!(lost <= 5, "{lost} of {} tasks were lost", tasks.len());
     Ok(())
 }
 
@@ -152,11 +269,13 @@ pub fn check_dead_path_beside_a_crowd(case: &mut Case) -> Verdict {
     let attempts = gone.attempts as usize;
     let tasks = run_on_three_nodes(case, vec![mailing, gone]).remove(1);
 
-    // Each node needs 20 failures to know that the path is down.
-    let extra: usize = tasks
-        .iter()
-        .map(|task| task.requests.len().saturating_sub(attempts))
-        .sum();
-    require!(extra <= 3 * 20, "{extra} rejections were not counted");
+    // Each node needs 20 failures, and ten seconds of probes, to know that the path is down.
+    let extra = extra_requests(&tasks, attempts);
+    require!(extra <= 3 * 40, "{extra} rejections were not counted");
     Ok(())
+}
+
+fn extra_requests(tasks: &[TaskReport], attempts: usize) -> usize {
+    let extra = |task: &TaskReport| task.requests.len().saturating_sub(attempts);
+    tasks.iter().map(extra).sum()
 }

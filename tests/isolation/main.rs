@@ -519,6 +519,31 @@ fn rejections_under_a_throttle_cost_no_attempts() {
 }
 
 #[test]
+fn small_burst_does_not_die_in_a_full_queue() {
+    check_seeds(4, crowding::check_small_burst);
+}
+
+#[test]
+fn stray_successes_do_not_excuse_bad_tasks() {
+    check_seeds(1, crowding::check_bad_tasks_among_stray_errors);
+}
+
+#[test]
+fn crowding_ends_soon_after_an_outage() {
+    check_seeds(2, crowding::check_bad_task_after_an_outage);
+}
+
+#[test]
+fn inherited_retries_do_not_die_in_a_crowd() {
+    check_seeds(2, crowding::check_failover_during_a_mailing);
+}
+
+#[test]
+fn few_single_attempts_die_in_a_full_queue() {
+    check_seeds(3, crowding::check_quick_mailing_without_retries);
+}
+
+#[test]
 fn rejections_cost_no_attempts_while_retries_succeed() {
     check_seeds(1, crowding::check_mild_rejections);
 }

@@ -10,6 +10,7 @@ use super::accept_queue::AcceptQueue;
 use super::controller::{
     Admission, BreakerState, Controller, Observation, Standing, Throttle, Ticket,
 };
+use super::crowd::Crowd;
 use super::drops::Drops;
 use super::key::{AttemptKind, GateId, GateKind, SCOPES_MAX, ScopeId, Tenure};
 use super::rate_limiter::{RateLimiter, RateSpacing};
@@ -50,10 +51,8 @@ pub(super) struct Scope {
     pub accept_queue: Option<Box<AcceptQueue>>,
     /// Only an origin's is used.
     drops: Drops,
-    /// Until when an origin's rejections are put down to horolog's own requests.
-    crowded_until: Duration,
-    /// When an origin last turned away a delivery that no throttle held.
-    last_unthrottled_rejection: Duration,
+    /// Only an origin's is used.
+    pub crowd: Crowd,
     /// The total size of an origin's large tasks in flight.
     pub large_bytes: usize,
     /// Wall-clock time at which the circuit breaker last held deliveries.
@@ -173,7 +172,7 @@ impl Gates {
     pub fn controller_gates(&self, key: &FlowKey, limits: &FlowLimits, now: Duration) -> Vec<Gate> {
         let mut gates = Vec::new();
         let mut scopes = key.scopes().iter().filter_map(|id| self.scopes.get(id));
-        if scopes.all(|scope| scope.controller.admits_all()) {
+        if key.kind != AttemptKind::Only && scopes.all(|scope| scope.controller.admits_all()) {
             return gates;
         }
 
@@ -202,11 +201,19 @@ impl Gates {
                 }
                 if key.kind == AttemptKind::LastRetry
                     && *id == key.scopes()[0]
-                    && let Some(admission) = throttle.last_retry_admission(now)
+                    && let Some(until) = throttle.last_retries_held_until(now)
                 {
                     gates.push(Gate {
                         id: gate(GateKind::LastRetries),
-                        admission,
+                        admission: Admission::At(until),
+                    });
+                }
+                if *id == key.scopes()[0]
+                    && let Some(until) = throttle.flood_held_until(key.kind, now)
+                {
+                    gates.push(Gate {
+                        id: gate(GateKind::Flood),
+                        admission: Admission::At(until),
                     });
                 }
             }
@@ -258,26 +265,6 @@ impl Gates {
                     .last_success
                     .is_some_and(|success| now < success.ended + PROGRESS_WINDOW)
         })
-    }
-
-    /// Returns whether a failure is put down to horolog's other requests to the origin.
-    pub fn is_crowded_out(&self, key: &FlowKey, feedback: &TargetFeedback, now: Duration) -> bool {
-        let (Some(origin), Some(path)) =
-            (self.scopes.get(&key.origin()), self.scopes.get(&key.path()))
-        else {
-            return false;
-        };
-        let Controller {
-            breaker, throttle, ..
-        } = &path.controller;
-
-        // The load on other paths does not explain one that accepts nothing.
-        let is_down = breaker.open_for(now).is_some()
-            && !self.makes_progress(key, now)
-            && !bugs::on(Bug::DownPathExcused);
-        let round_trip = throttle.round_trip();
-
-        now < origin.crowded_until && feedback.was_turned_away(round_trip) && !is_down
     }
 
     /// Returns whether the flow has last retries whose failures the scope has not seen.
@@ -444,7 +431,7 @@ impl Gates {
 
         let is_throttled = pass.tickets.iter().any(|ticket| ticket.is_throttled);
         if is_crowded || is_throttled || signal == Signal::Unavailable {
-            self.share_crowding(key, signal, is_crowded, is_throttled, now);
+            self.share_crowding(key, &seen, is_crowded, is_throttled);
         }
 
         if signal == Signal::Success
@@ -455,30 +442,6 @@ impl Gates {
             throttle.on_success_among_others(others_overloaded_at, now);
         }
         self.sweep(now);
-    }
-
-    /// Passes on what one path has found out to the others of its origin, which may share its workers.
-    fn share_crowding(
-        &mut self,
-        key: &FlowKey,
-        signal: Signal,
-        is_crowded: bool,
-        is_throttled: bool,
-        now: Duration,
-    ) {
-        let Some(origin) = self.scopes.get_mut(&key.origin()) else {
-            return;
-        };
-        if is_crowded {
-            origin.crowded_until = now + PROGRESS_WINDOW;
-        }
-
-        if is_throttled {
-            let rejected_at = origin.last_unthrottled_rejection;
-            self.for_each_throttle(key, |throttle| throttle.make_room(rejected_at, now));
-        } else if signal == Signal::Unavailable {
-            origin.last_unthrottled_rejection = now;
-        }
     }
 
     pub fn len(&self) -> usize {

@@ -166,6 +166,10 @@ impl Flows {
                 "the receiver has lately turned many requests away, and the tasks have only one attempt left".to_owned(),
                 "They continue as the receiver accepts more. If it has too few workers, limit it with `horolog endpoint set --concurrency`.",
             ),
+            (GateKind::Flood, _) => (
+                "requests start a few milliseconds apart, in case the receiver has no room for them all".to_owned(),
+                "If it has too few workers, limit it with `horolog endpoint set --concurrency`.",
+            ),
             (GateKind::Connections, _) => (
                 format!(
                     "the receiver is too busy to accept new connections, so requests like these go {} at a time",
@@ -232,7 +236,7 @@ fn has_own_limits(key: &FlowKey) -> bool {
 fn cause_name(gate: GateId, key: &FlowKey) -> &'static str {
     match gate.kind {
         GateKind::Breaker(_) => DeliveryHold::OUTAGE,
-        GateKind::Throttle | GateKind::LastRetries | GateKind::Connections => {
+        GateKind::Throttle | GateKind::LastRetries | GateKind::Flood | GateKind::Connections => {
             DeliveryHold::OVERLOAD
         }
         GateKind::SuspectSlots => "hanging",

@@ -60,6 +60,8 @@ pub(super) enum GateKind {
     Throttle,
     /// The wait of last retries while new errors may turn out to come from a full queue.
     LastRetries,
+    /// The few milliseconds between requests after a run of rejections.
+    Flood,
     /// `callbacks.per_target`.
     Slots,
     /// The part of the slots that attempts may hold if they will probably hang.

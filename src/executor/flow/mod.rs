@@ -23,6 +23,7 @@ mod accept_queue;
 mod attempt_ref;
 mod connection_gate;
 mod controller;
+mod crowd;
 mod drops;
 mod gates;
 mod holds;

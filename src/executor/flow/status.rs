@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::controller::{Admission, Allowance, BreakerState};
 use super::gates::Scope;
 use super::key::{FlowHash, ScopeId};
-use super::{AttemptRef, DeliveryPermit, Flow, FlowKey, Flows, TargetFeedback};
+use super::{AttemptRef, DeliveryPermit, Flow, FlowKey, Flows};
 use crate::model::{Time, Wait};
 use crate::raft::TargetProblem;
 
@@ -143,11 +143,6 @@ impl Flows {
     /// receiver that accepts nothing.
     pub fn makes_progress(&self, key: &FlowKey, now: Duration) -> bool {
         self.gates.makes_progress(key, now)
-    }
-
-    /// Returns whether a failure is put down to horolog's other requests to the origin.
-    pub fn is_crowded_out(&self, key: &FlowKey, feedback: &TargetFeedback, now: Duration) -> bool {
-        self.gates.is_crowded_out(key, feedback, now)
     }
 
     /// Returns whether new connections to the flow's origin time out in its accept queue.

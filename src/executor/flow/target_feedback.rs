@@ -142,20 +142,19 @@ impl TargetFeedback {
             && !matches!(self.status, 502 | 503)
     }
 
-    /// Returns whether the receiver has declined the request, or the connection for it.
-    pub fn was_refused(&self) -> bool {
+    /// Returns whether the request has failed too soon to have been worked on, if a success takes
+    /// `round_trip`. A server may answer 503 when it gives up on a job, and a proxy whose backends are
+    /// full may answer 502 or just hang up. It takes more to repeat a task that allows no retry.
+    pub(super) fn was_turned_away(&self, round_trip: Duration, allows_retry: bool) -> bool {
+        let is_quick = self.took < round_trip / QUICK_DIVISOR || bugs::on(Bug::CrashesExcused);
+        let is_503 = self.status == 503;
+
         match self.signal() {
-            Signal::Unreachable => true,
-            Signal::Unavailable => self.status == 503,
+            Signal::Unavailable if allows_retry => is_quick || (is_503 && self.took < SLOW),
+            Signal::Unavailable => is_quick && is_503,
+            Signal::Unreachable => allows_retry,
             _ => false,
         }
-    }
-
-    /// Returns whether the request was refused, or has failed too soon to have been worked on if a
-    /// success takes `round_trip`. A proxy whose backends are full may answer 502, or just hang up.
-    pub(super) fn was_turned_away(&self, round_trip: Duration) -> bool {
-        let is_quick = self.took < round_trip / QUICK_DIVISOR || bugs::on(Bug::CrashesExcused);
-        self.was_refused() || (self.signal() == Signal::Unavailable && is_quick)
     }
 
     fn may_have_queued(&self) -> bool {
@@ -175,6 +174,30 @@ impl TargetFeedback {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn request_was_turned_away_only_if_it_failed_soon() {
+        let was_turned_away = |status, millis, allows_retry| {
+            let health = TargetHealth {
+                succeeded: Some(false),
+                has_capacity: Some(false),
+            };
+            let feedback = TargetFeedback {
+                status,
+                ..TargetFeedback::new(health, Duration::from_millis(millis))
+            };
+            feedback.was_turned_away(Duration::from_secs(2), allows_retry)
+        };
+
+        assert!(was_turned_away(503, 999, true));
+        assert!(was_turned_away(502, 499, true));
+        assert!(was_turned_away(503, 499, false));
+
+        assert!(!was_turned_away(503, 1_000, true));
+        assert!(!was_turned_away(502, 500, true));
+        assert!(!was_turned_away(503, 500, false));
+        assert!(!was_turned_away(502, 1, false));
+    }
 
     #[test]
     fn remote_failure_is_a_timeout_only_if_it_took_that_long() {

@@ -28,6 +28,7 @@ pub(super) struct Narrator<'a> {
     triggered: Option<Time>,
     /// When the attempt was first dispatched, before any redispatch to another node or worker.
     first_dispatched: Option<Time>,
+    has_uncounted_attempts: bool,
     /// Why the attempt was most recently taken from its node or worker and dispatched again.
     redispatch_cause: RedispatchCause,
     trigger_delay: DelayCause,
@@ -60,6 +61,7 @@ impl<'a> Narrator<'a> {
             submitted: task.created,
             triggered: None,
             first_dispatched: None,
+            has_uncounted_attempts: false,
             redispatch_cause: RedispatchCause::ShardMoved,
             trigger_delay: DelayCause::Uncommitted,
             released: (Time(0), DelayCause::Changed),
@@ -343,6 +345,7 @@ impl<'a> Narrator<'a> {
         self.first_dispatched = None;
         let uncounted = match row.by.as_deref() {
             Some(RetryUncounted::CAUSE | Snooze::CAUSE) if row.end.is_some() => {
+                self.has_uncounted_attempts = true;
                 "; the attempt does not count towards the retry limit"
             }
             _ => "",
@@ -384,11 +387,19 @@ impl<'a> Narrator<'a> {
         }
         let attempts = Spec::decode(&self.task.spec).map(|spec| spec.retry().attempts());
         match attempts {
+            Ok(1) if self.task.stage == Stage::Dead && self.has_uncounted_attempts => {
+                "; its retry policy allows only one attempt that counts".to_owned()
+            }
             Ok(1) if self.task.stage == Stage::Dead => {
                 "; its retry policy allows only one attempt".to_owned()
             }
             Ok(attempts) if self.task.stage == Stage::Dead && self.task.tries >= attempts => {
-                format!("; all {attempts} attempts allowed by its retry policy have failed")
+                let others = if self.has_uncounted_attempts {
+                    ", besides those that did not count"
+                } else {
+                    ""
+                };
+                format!("; all {attempts} attempts allowed by its retry policy have failed{others}")
             }
             _ => String::new(),
         }

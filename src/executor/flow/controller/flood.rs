@@ -3,10 +3,12 @@
 //! The first flood of rejections looks like a brief outage, especially to a node whose requests all came too
 //! late for that queue. After a success, its backlog floods the receiver again, which reveals the queue.
 
+use std::ops::Range;
 use std::time::Duration;
 
-use super::{Observation, Ticket};
+use super::{Concurrency, Observation, Ticket};
 use crate::bugs::{self, Bug};
+use crate::executor::flow::key::AttemptKind;
 use crate::executor::flow::target_feedback::Signal;
 
 /// This many rejected first attempts in a row are a flood. A retry may fail through its task's own fault.
@@ -18,6 +20,13 @@ const RUN_TIME_MAX: Duration = Duration::from_millis(100);
 /// The receiver has recovered when first attempts that no limit holds have this many more successes than
 /// rejections.
 const RECOVERY_SUCCESSES: u32 = 20;
+/// From this many rejected first attempts in a row, and until the recovery from a flood, requests start
+/// this far apart. A flood then shows after a few of them, and not after all slots have been used again.
+const SPACED_AFTER_REJECTIONS: u32 = 5;
+const SPACING: Duration = Duration::from_millis(5);
+/// Tasks with a single attempt would die in the first flood, so they are spaced out while this many are in
+/// flight. That delays a burst of them by at most 280 ms.
+const SPACED_SINGLE_ATTEMPTS: Range<u32> = 8..64;
 /// A flood is forgotten after this long, even without a recovery.
 const MEMORY: Duration = Duration::from_secs(300);
 
@@ -25,6 +34,7 @@ const MEMORY: Duration = Duration::from_secs(300);
 pub(super) struct FloodDetector {
     first_attempts: RejectionRun,
     aftermath: Option<Box<Aftermath>>,
+    last_start: Duration,
 }
 
 /// The time between a flood and the recovery.
@@ -38,7 +48,24 @@ struct Aftermath {
 }
 
 impl FloodDetector {
-    /// Records a result, and returns whether it repeats a flood. `overtaken` deliveries have started before
+    #[inline]
+    pub fn is_flooded(&self) -> bool {
+        self.aftermath.is_some() || self.first_attempts.length >= SPACED_AFTER_REJECTIONS
+    }
+
+    /// Returns when the next request may start, or `None` if they are not spaced out.
+    #[inline]
+    pub fn next_start(&self, kind: AttemptKind, in_flight: u32) -> Option<Duration> {
+        let is_at_risk = kind == AttemptKind::Only && SPACED_SINGLE_ATTEMPTS.contains(&in_flight);
+        let is_spaced = (self.is_flooded() || is_at_risk) && !bugs::on(Bug::RejectionsSpeedUpFlood);
+        is_spaced.then(|| self.last_start + SPACING)
+    }
+
+    pub fn on_start(&mut self, now: Duration) {
+        self.last_start = now;
+    }
+
+    /// Records a result, and returns whether it reveals a full queue. `overtaken` deliveries have started before
     /// it, and are still in flight.
     pub fn on_end(&mut self, seen: &Observation, ticket: Ticket, overtaken: u32) -> bool {
         self.aftermath.take_if(|aftermath| {
@@ -55,6 +82,14 @@ impl FloodDetector {
                 aftermath.has_succeeded = false;
                 aftermath.successes_ahead = 0;
             }
+        }
+
+        // Tasks with a single attempt cannot afford that much evidence.
+        let is_killing_tasks = seen.standing.kind == AttemptKind::Only
+            && self.first_attempts.length >= SPACED_AFTER_REJECTIONS
+            && overtaken >= Concurrency::QUEUE_MIN;
+        if is_killing_tasks && !bugs::on(Bug::SingleAttemptsAwaitSecondFlood) {
+            return true;
         }
 
         let Some(aftermath) = &mut self.aftermath else {
@@ -115,7 +150,7 @@ mod tests {
     use super::super::Standing;
     use super::super::full_queue::tests::result;
     use super::*;
-    use crate::executor::flow::key::AttemptKind::{self, First, Retry};
+    use AttemptKind::{First, Only, Retry};
     use Signal::{Success, Unavailable};
 
     /// Replays numbers of results with their kinds, signals and times, and returns whether a flood repeats.
@@ -151,6 +186,34 @@ mod tests {
         assert!(!is_flood(18, First, 100));
         assert!(!is_flood(19, Retry, 100));
         assert!(!is_flood(19, First, 101));
+    }
+
+    #[test]
+    fn five_rejections_space_out_the_requests_until_one_succeeds() {
+        let mut detector = FloodDetector::default();
+        let mut next_start_after = |signal| {
+            detector.on_end(&result(signal, 0, 0), Ticket::default(), 0);
+            detector.next_start(First, 0)
+        };
+
+        for _ in 0..4 {
+            assert_eq!(next_start_after(Unavailable), None);
+        }
+        assert_eq!(
+            next_start_after(Unavailable),
+            Some(Duration::from_millis(5))
+        );
+        assert_eq!(next_start_after(Success), None);
+    }
+
+    #[test]
+    fn single_attempts_are_spaced_out_from_8_to_63_in_flight() {
+        let detector = FloodDetector::default();
+        let spaced =
+            |kind| Vec::from_iter((0..100).filter(|n| detector.next_start(kind, *n).is_some()));
+
+        assert_eq!(spaced(Only), Vec::from_iter(8..64));
+        assert!(spaced(First).is_empty());
     }
 
     #[test]

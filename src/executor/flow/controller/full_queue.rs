@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::queue_trials::QueueTrials;
 use super::{Concurrency, Observation};
 use crate::bugs::{self, Bug};
+use crate::executor::flow::key::AttemptKind;
 use crate::executor::flow::target_feedback::Signal;
 
 /// The weight that the earlier successes keep in the typical latency when another is added.
@@ -111,7 +112,7 @@ impl QueueDetector {
         &mut self,
         seen: &Observation,
         concurrency: Concurrency,
-        is_flood_repeated: bool,
+        has_flood_shown_queue: bool,
     ) -> Option<Duration> {
         if seen.signal == Signal::Success {
             if self.has_been_silent(seen.now) {
@@ -129,8 +130,10 @@ impl QueueDetector {
             self.undecided_until = None;
         }
 
-        let may_try = !self.trials.is_paused(seen.now);
-        if is_flood_repeated && may_try && self.round_trip() >= FLOOD_LATENCY_MIN {
+        // A rate limit suits quick jobs better, but it starts too late for tasks with a single attempt.
+        let is_suitable = self.may_cause_floods() || seen.standing.kind == AttemptKind::Only;
+        let may_try = self.successes > 0 && !self.trials.is_paused(seen.now);
+        if has_flood_shown_queue && is_suitable && may_try {
             return Some(self.round_trip());
         }
         if !are_many_rejected || !concurrency.could_fill_queue() {
@@ -179,6 +182,11 @@ impl QueueDetector {
         if is_estimate_revised || typical < self.normal {
             self.normal = typical;
         }
+    }
+
+    /// Returns whether the jobs may be slow enough for a flood to be put down to a queue.
+    pub fn may_cause_floods(&self) -> bool {
+        self.successes == 0 || self.round_trip() >= FLOOD_LATENCY_MIN
     }
 
     /// Takes note that a limit holds the first attempts.
@@ -285,7 +293,6 @@ impl QueueDetector {
 pub(super) mod tests {
     use super::*;
     use crate::executor::flow::controller::Standing;
-    use crate::executor::flow::key::AttemptKind;
 
     /// Returns the result of a first attempt. Times are in milliseconds.
     pub fn result(signal: Signal, took: u64, now: u64) -> Observation {

@@ -264,6 +264,12 @@ impl Controller {
         self.crowding.record(seen, ticket, others_in_flight)
     }
 
+    /// Returns whether the deliveries in flight may be what keeps the receiver's queue full, given that
+    /// one of them has just been rejected.
+    pub fn is_serving_burst(&self) -> bool {
+        self.crowding.is_burst_unexplained() && self.throttle.in_flight() > 1
+    }
+
     pub fn on_end(&mut self, ticket: Ticket, mut seen: Observation, settings: &BreakerSettings) {
         self.breaker.count(&seen, settings);
         if seen.signal == Signal::Success {

@@ -23,8 +23,8 @@ const HOLD_ROUNDS: u32 = 8;
 const QUEUEING_FACTOR: f64 = 1.1;
 /// It gets up to this many cuts of a tenth instead, which together come close to a deep one.
 const SLIGHT_CUTS_MAX: u32 = 3;
-/// The rejections of other paths may have another cause, so they take off a tenth only this many times.
-const YIELDS_MAX: u32 = 3;
+/// The rejections of other paths may have another cause, so they leave at least this share of the size.
+const SHARE_AFTER_YIELDS: f64 = 0.75;
 
 #[derive(Debug, Default)]
 pub(super) struct QueueBound {
@@ -40,8 +40,8 @@ pub(super) struct QueueBound {
     started_at_cut: u32,
     /// How many cuts in a row have taken a tenth, or zero if the last one took a third.
     slight_cuts: u32,
-    /// How many times since the cut the size has fallen for other paths, and when it last did.
-    yields: u32,
+    /// The size below which it does not fall for other paths, and when it last fell for them.
+    yield_floor: u32,
     last_yield: Duration,
     rejections: RejectionExcess,
     /// The successes since the last cut or rejected first attempt, until they prove the cut.
@@ -141,15 +141,11 @@ impl QueueBound {
     pub fn make_room(&mut self, rejected_at: Duration, now: Duration) {
         let is_news = rejected_at > self.last_cut.max(self.last_yield) + self.round_trip / 2;
         let has_queue_to_spare = self.slight_cuts == 0 && self.size == self.size_after_cut;
+        let may_yield = self.size > self.yield_floor && !bugs::on(Bug::QueueKeptFull);
 
-        if is_news
-            && has_queue_to_spare
-            && self.yields < YIELDS_MAX
-            && !bugs::on(Bug::QueueKeptFull)
-        {
-            self.size = (9 * self.size / 10).max(1);
+        if is_news && has_queue_to_spare && may_yield {
+            self.size = (9 * self.size / 10).max(self.yield_floor);
             self.size_after_cut = self.size;
-            self.yields += 1;
             self.last_yield = now;
         }
     }
@@ -208,7 +204,6 @@ impl QueueBound {
         self.started_at_cut = concurrency.started;
         self.round_trip_before_growth = None;
         self.last_cut = now;
-        self.yields = 0;
 
         self.rejections = RejectionExcess::default();
         self.successes = 0;
@@ -233,6 +228,7 @@ impl QueueBound {
 
         self.size = size.min(self.size).max(1);
         self.size_after_cut = self.size;
+        self.yield_floor = (SHARE_AFTER_YIELDS * f64::from(self.size)).ceil() as u32;
     }
 }
 
@@ -289,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn rejections_of_other_paths_take_off_a_tenth_three_times() {
+    fn rejections_of_other_paths_take_off_up_to_a_quarter() {
         let mut bound =
             QueueBound::new(with_in_flight(150), Duration::from_secs(2), Duration::ZERO);
 
@@ -297,7 +293,7 @@ mod tests {
             bound.make_room(now, now);
             bound.size
         }));
-        assert_eq!(sizes, [100, 90, 90, 81, 81, 72, 72, 72, 72]);
+        assert_eq!(sizes, [100, 90, 90, 81, 81, 75, 75, 75, 75]);
     }
 
     #[test]

@@ -172,7 +172,7 @@ fn repeated_429_paces_only_the_throttled_paths() {
 }
 
 #[test]
-fn origin_stays_crowded_for_five_minutes_after_an_outage() {
+fn origin_stays_crowded_for_ten_seconds_after_an_outage() {
     let mut flows = flows(64, 1_000, 1_000);
     let (mailing, orders) = (path("a", 1), path("b", 2));
     let slow_success = TargetFeedback {
@@ -187,19 +187,53 @@ fn origin_stays_crowded_for_five_minutes_after_an_outage() {
 
     deliver(&mut flows, &orders, 1, slow_success);
     deliver(&mut flows, &mailing, 20, bad_gateway(1));
-    assert!(!flows.is_crowded_out(&orders, &UNREACHABLE, NOW.1));
+    assert!(!flows.is_crowded_out(&orders, &UNREACHABLE, true, NOW.1));
 
     deliver(&mut flows, &mailing, 1, SUCCESS);
     let is_crowded_out = |feedback, seconds| {
-        flows.is_crowded_out(&orders, &feedback, NOW.1 + Duration::from_secs(seconds))
+        flows.is_crowded_out(
+            &orders,
+            &feedback,
+            true,
+            NOW.1 + Duration::from_secs(seconds),
+        )
     };
-    assert!(is_crowded_out(UNREACHABLE, 299));
+    assert!(is_crowded_out(UNREACHABLE, 9));
     assert!(is_crowded_out(bad_gateway(249), 0));
 
-    assert!(!is_crowded_out(UNREACHABLE, 300));
+    assert!(!is_crowded_out(UNREACHABLE, 10));
     assert!(!is_crowded_out(bad_gateway(250), 0));
     assert!(!is_crowded_out(FAILURE, 0));
     assert!(!is_crowded_out(TIMED_OUT, 0));
+}
+
+#[test]
+fn path_is_not_crowded_out_once_its_breaker_has_been_open_for_ten_seconds() {
+    let mut flows = flows(64, 1_000, 1_000);
+    let (mailing, gone) = (path("a", 1), path("b", 2));
+    let rejection = TargetFeedback {
+        took: Duration::ZERO,
+        status: 503,
+        ..TIMED_OUT
+    };
+    let long_job = TargetFeedback {
+        took: Duration::from_secs(20),
+        ..SUCCESS
+    };
+
+    deliver(&mut flows, &mailing, 20, rejection);
+    deliver(&mut flows, &mailing, 1, long_job);
+    deliver(&mut flows, &gone, 8, rejection);
+
+    let is_crowded_out = |key, seconds| {
+        flows.is_crowded_out(key, &rejection, true, NOW.1 + Duration::from_secs(seconds))
+    };
+    assert!(is_crowded_out(&gone, 10));
+    assert!(!is_crowded_out(&gone, 11));
+
+    // With slow jobs, the origin stays crowded for three round trips.
+    assert!(is_crowded_out(&mailing, 59));
+    assert!(!is_crowded_out(&mailing, 60));
 }
 
 #[test]

@@ -19,6 +19,7 @@ use super::queue_bound::QueueBound;
 use super::window::{Baseline, Window};
 use super::{Admission, Concurrency, Observation, Standing, Ticket};
 use crate::bugs::{self, Bug};
+use crate::executor::flow::key::AttemptKind;
 use crate::executor::flow::recent::Recent;
 use crate::executor::flow::target_feedback::Signal;
 
@@ -107,7 +108,7 @@ impl Throttle {
 
     #[inline]
     pub(super) fn admits_all(&self) -> bool {
-        self.limit.is_none() && self.queue.undecided_until().is_none()
+        self.limit.is_none() && self.queue.undecided_until().is_none() && !self.flood.is_flooded()
     }
 
     fn awaits_success(&self) -> bool {
@@ -141,16 +142,23 @@ impl Throttle {
         })
     }
 
+    /// Returns when a delivery may start, if it has to wait so as not to be part of a flood.
+    #[inline]
+    pub fn flood_held_until(&self, kind: AttemptKind, now: Duration) -> Option<Duration> {
+        let time = self.flood.next_start(kind, self.in_flight)?;
+        (now < time && self.queue.may_cause_floods()).then_some(time)
+    }
+
     /// Returns when a last retry may start, if it has to wait. Slow jobs reveal a full queue only after
     /// the first tasks have used up their other attempts.
-    pub fn last_retry_admission(&self, now: Duration) -> Option<Admission> {
+    pub fn last_retries_held_until(&self, now: Duration) -> Option<Duration> {
         let until = self.queue.undecided_until().filter(|until| now < *until)?;
         let kind = self.active_limit(now).map(|limit| &limit.kind);
         let is_recognised = matches!(kind, Some(LimitKind::Queue(_)));
         if is_recognised || bugs::on(Bug::LastRetriesMeetFullQueue) {
             return None;
         }
-        Some(Admission::At(until))
+        Some(until)
     }
 
     /// Returns whether there is a limit that a run of bad tasks could have caused just as well as load.
@@ -304,6 +312,7 @@ impl Throttle {
             concurrency: self.baseline.provable(self.in_flight + 1),
         };
         self.in_flight += 1;
+        self.flood.on_start(now);
         self.limited_in_flight += u32::from(is_limited);
 
         match self.limit.as_deref_mut().map(|limit| &mut limit.kind) {
@@ -348,8 +357,9 @@ impl Throttle {
             position: ticket.ended.wrapping_add(ticket.ahead),
             started: self.ended.wrapping_add(self.in_flight),
         };
-        let is_flood_repeated = seen.standing.is_task && self.flood.on_end(seen, ticket, overtaken);
-        self.judge_queue(seen, concurrency, is_flood_repeated);
+        let has_flood_shown_queue =
+            seen.standing.is_task && self.flood.on_end(seen, ticket, overtaken);
+        self.judge_queue(seen, concurrency, has_flood_shown_queue);
 
         if seen.signal == Signal::Success {
             self.baseline.record(ticket.concurrency, seen.took);

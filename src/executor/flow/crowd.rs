@@ -1,0 +1,100 @@
+//! Decides which failures are put down to horolog's other requests to an origin, whose paths may all
+//! share its workers. `controller/crowding.rs` has the evidence of each scope.
+
+use std::time::Duration;
+
+use super::controller::Observation;
+use super::gates::Gates;
+use super::key::AttemptKind;
+use super::target_feedback::Signal;
+use super::{FlowKey, Flows, TargetFeedback};
+use crate::bugs::{self, Bug};
+
+/// A full queue produces a success within this many round trips, or this time if that is longer. An origin
+/// stays crowded for as long after a sign of it, and a breaker that stays open longer has another cause.
+const PATIENCE_ROUNDS: u32 = 3;
+const PATIENCE_MIN: Duration = Duration::from_secs(10);
+
+fn patience(round_trip: Duration) -> Duration {
+    PATIENCE_MIN.max(PATIENCE_ROUNDS * round_trip)
+}
+
+/// What the paths of an origin know of each other's rejections.
+#[derive(Default)]
+pub(super) struct Crowd {
+    until: Duration,
+    /// When the origin last turned away a delivery that no throttle held.
+    last_unthrottled_rejection: Duration,
+}
+
+impl Gates {
+    /// Passes on what the end of a delivery has shown to the other paths of its origin.
+    pub fn share_crowding(
+        &mut self,
+        key: &FlowKey,
+        seen: &Observation,
+        is_crowded: bool,
+        is_throttled: bool,
+    ) {
+        let now = seen.now;
+
+        // The last retries that are held will all start together.
+        let narrowest = self.scopes.get(&key.scopes()[0]);
+        let held_until =
+            narrowest.and_then(|scope| scope.controller.throttle.last_retries_held_until(now));
+
+        let Some(origin) = self.scopes.get_mut(&key.origin()) else {
+            return;
+        };
+        if is_crowded {
+            let factor = if bugs::on(Bug::CrowdingLingers) {
+                30
+            } else {
+                1
+            };
+            let until = held_until.unwrap_or(now) + factor * patience(seen.took);
+            origin.crowd.until = origin.crowd.until.max(until);
+        }
+
+        if is_throttled {
+            let rejected_at = origin.crowd.last_unthrottled_rejection;
+            self.for_each_throttle(key, |throttle| throttle.make_room(rejected_at, now));
+        } else if seen.signal == Signal::Unavailable {
+            origin.crowd.last_unthrottled_rejection = now;
+        }
+    }
+}
+
+impl Flows {
+    /// Returns whether other requests have probably crowded out a delivery that still holds its permit.
+    /// `allows_retry` is false for a task with a single attempt.
+    pub fn is_crowded_out(
+        &self,
+        key: &FlowKey,
+        feedback: &TargetFeedback,
+        allows_retry: bool,
+        now: Duration,
+    ) -> bool {
+        let scope = |id| self.gates.scopes.get(&id);
+        let (Some(narrowest), Some(path), Some(origin)) = (
+            scope(key.scopes()[0]),
+            scope(key.path()),
+            scope(key.origin()),
+        ) else {
+            return false;
+        };
+
+        let round_trip = path.controller.throttle.round_trip();
+        let is_down = [narrowest, path, origin]
+            .iter()
+            .any(|scope| scope.controller.breaker.open_for(now) > Some(patience(round_trip)));
+        if is_down && !bugs::on(Bug::DownPathExcused) {
+            return false;
+        }
+
+        let may_die_of_burst =
+            key.kind == AttemptKind::LastRetry && narrowest.controller.is_serving_burst();
+        let is_crowded = now < origin.crowd.until || may_die_of_burst;
+        is_crowded && feedback.was_turned_away(round_trip, allows_retry)
+    }
+}
