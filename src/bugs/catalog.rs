@@ -380,8 +380,6 @@ bugs! {
     OtherErrorsCutQueueBound = "other-errors-cut-queue-bound",
     /// Seeded bug: jobs that are slow at any concurrency are taken for a queue.
     SlowdownTakenForFullQueue = "slowdown-taken-for-full-queue",
-    /// Seeded bug: last retries are spent on a full queue before it has been recognised.
-    LastRetriesMeetFullQueue = "last-retries-meet-full-queue",
     /// Seeded bug: a queue that has been full from the start is never recognised, although tasks die.
     QueueFullFromStartIgnored = "queue-full-from-start-ignored",
     /// Seeded bug: a lower concurrency is tried although most first attempts succeed.

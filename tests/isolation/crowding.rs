@@ -119,6 +119,16 @@ pub fn check_bad_tasks(case: &mut Case) -> Verdict {
         most <= attempts as usize + 3,
         "a task with {attempts} attempts got {most} requests"
     );
+
+    let dead = tasks
+        .iter()
+        .filter(|task| task.stage == Stage::Dead)
+        .count();
+    let extra = extra_requests(&tasks, attempts as usize);
+    require!(
+        extra <= 3 * dead / 2,
+        "{dead} bad tasks got {extra} extra requests"
+    );
     Ok(())
 }
 

@@ -20,7 +20,7 @@ pub fn check_mailing_from_three_nodes(case: &mut Case) -> Verdict {
 pub fn check_interleaved_mailing(case: &mut Case) -> Verdict {
     let mailing = Stream {
         batch: 700,
-        transit: case.pick(&[10, 30]),
+        transit: case.pick(&[30, 80]),
         ..mailing_to_pool(8, 32, SECOND)
     };
     require_delivery(case, mailing, 700, 2 * MINUTE)
@@ -35,6 +35,45 @@ pub fn check_mailing_of_uneven_jobs(case: &mut Case) -> Verdict {
         ..mailing_to_pool(10, 20, SECOND)
     };
     require_delivery(case, mailing, 1_600, 3 * MINUTE)
+}
+
+/// Sends a mailing that is mostly rejected at first, so that soon only retries are left.
+pub fn check_mailing_of_retries(case: &mut Case) -> Verdict {
+    let mailing = Stream {
+        batch: 240,
+        ..mailing_to_pool(4, 8, 2 * SECOND)
+    };
+    require_delivery(case, mailing, 400, 140 * SECOND)
+}
+
+/// Sends a mailing to a pool with hardly any queue, which a deep cut leaves partly idle.
+pub fn check_mailing_to_a_short_queue(case: &mut Case) -> Verdict {
+    let mailing = Stream {
+        batch: 3_000,
+        attempts: 10,
+        latency: Latency::Between {
+            shortest: 900,
+            longest: 1_100,
+        },
+        ..mailing_to_pool(30, 1, SECOND)
+    };
+    let workload = Workload {
+        nodes: 1,
+        streams: vec![mailing],
+        endpoint: None,
+        duration: 100 * SECOND,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let done = count(&tasks, Stage::Done);
+    require!(done >= 2_600, "{done} of 3000 tasks are done");
+    Ok(())
+}
+
+/// Sends a steady stream of single attempts to broken backends, which reject several in a row by chance.
+pub fn check_single_attempts_to_broken_backends(case: &mut Case) -> Verdict {
+    let jobs = failing_jobs(Affected::Requests(case.pick(&[35, 40])), 1, 2 * MINUTE);
+    require_wait_below(SECOND, case, 1, vec![jobs])
 }
 
 pub fn mailing_to_pool(workers: u64, queue: u64, latency: u64) -> Stream {
@@ -112,7 +151,7 @@ pub fn check_batches_to_broken_backends(case: &mut Case) -> Verdict {
     let batches = Stream {
         interval: 4 * SECOND,
         batch: 150,
-        ..failing_jobs(Affected::Requests(40), 3, 2 * MINUTE)
+        ..failing_jobs(Affected::Requests(50), 3, 2 * MINUTE)
     };
     require_wait_below(3 * SECOND, case, 3, vec![batches])
 }

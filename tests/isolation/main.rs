@@ -409,7 +409,7 @@ fn sudden_slowdown_is_not_taken_for_a_full_queue() {
 }
 
 #[test]
-fn last_retries_wait_until_a_full_queue_is_recognised() {
+fn sudden_overload_kills_few_tasks() {
     check_seeds(2, full_queue::check_sudden_overload);
 }
 
@@ -459,7 +459,7 @@ fn mailing_of_slow_jobs_does_not_spend_its_attempts_on_a_full_queue() {
 }
 
 #[test]
-fn retries_keep_the_limit_for_a_full_queue_from_growing() {
+fn small_mailing_of_slow_jobs_is_delivered() {
     check_seeds(2, full_queue::check_small_mailing);
 }
 
@@ -476,6 +476,21 @@ fn limit_for_a_full_queue_leaves_out_rejected_requests() {
 #[test]
 fn mailing_of_uneven_jobs_is_delivered() {
     check_seeds(1, floods::check_mailing_of_uneven_jobs);
+}
+
+#[test]
+fn retries_keep_the_limit_for_a_full_queue_from_growing() {
+    check_seeds(1, floods::check_mailing_of_retries);
+}
+
+#[test]
+fn pool_with_a_short_queue_stays_busy() {
+    check_seeds(2, floods::check_mailing_to_a_short_queue);
+}
+
+#[test]
+fn chance_runs_of_rejections_are_not_taken_for_floods() {
+    check_seeds(2, floods::check_single_attempts_to_broken_backends);
 }
 
 #[test]

@@ -37,12 +37,6 @@ impl Gates {
         is_throttled: bool,
     ) {
         let now = seen.now;
-
-        // The last retries that are held will all start together.
-        let narrowest = self.scopes.get(&key.scopes()[0]);
-        let held_until =
-            narrowest.and_then(|scope| scope.controller.throttle.last_retries_held_until(now));
-
         let Some(origin) = self.scopes.get_mut(&key.origin()) else {
             return;
         };
@@ -52,7 +46,7 @@ impl Gates {
             } else {
                 1
             };
-            let until = held_until.unwrap_or(now) + factor * patience(seen.took);
+            let until = now + factor * patience(seen.took);
             origin.crowd.until = origin.crowd.until.max(until);
         }
 

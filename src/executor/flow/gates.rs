@@ -199,15 +199,6 @@ impl Gates {
                         admission,
                     });
                 }
-                if key.kind == AttemptKind::LastRetry
-                    && *id == key.scopes()[0]
-                    && let Some(until) = throttle.last_retries_held_until(now)
-                {
-                    gates.push(Gate {
-                        id: gate(GateKind::LastRetries),
-                        admission: Admission::At(until),
-                    });
-                }
                 if *id == key.scopes()[0]
                     && let Some(until) = throttle.flood_held_until(key.kind, now)
                 {
@@ -232,14 +223,10 @@ impl Gates {
 
     /// Takes note that a flow has to wait at `gate`.
     pub fn on_wait(&mut self, gate: GateId, now: Duration) {
-        let Some(scope) = self.scopes.get_mut(&gate.scope) else {
-            return;
-        };
-
-        match gate.kind {
-            GateKind::Throttle => scope.controller.throttle.on_reached(now),
-            GateKind::LastRetries => scope.controller.throttle.on_last_retry_held(),
-            _ => {}
+        if gate.kind == GateKind::Throttle
+            && let Some(scope) = self.scopes.get_mut(&gate.scope)
+        {
+            scope.controller.throttle.on_reached(now);
         }
     }
 

@@ -162,10 +162,6 @@ impl Flows {
                 format!("the receiver has turned many requests away and its queue seems to be full, so it gets {limit} at a time"),
                 "Give the receiver more workers, or limit it with `horolog endpoint set --concurrency`.",
             ),
-            (GateKind::LastRetries, _) => (
-                "the receiver has lately turned many requests away, and the tasks have only one attempt left".to_owned(),
-                "They continue as the receiver accepts more. If it has too few workers, limit it with `horolog endpoint set --concurrency`.",
-            ),
             (GateKind::Flood, _) => (
                 "requests start a few milliseconds apart, in case the receiver has no room for them all".to_owned(),
                 "If it has too few workers, limit it with `horolog endpoint set --concurrency`.",
@@ -236,9 +232,7 @@ fn has_own_limits(key: &FlowKey) -> bool {
 fn cause_name(gate: GateId, key: &FlowKey) -> &'static str {
     match gate.kind {
         GateKind::Breaker(_) => DeliveryHold::OUTAGE,
-        GateKind::Throttle | GateKind::LastRetries | GateKind::Flood | GateKind::Connections => {
-            DeliveryHold::OVERLOAD
-        }
+        GateKind::Throttle | GateKind::Flood | GateKind::Connections => DeliveryHold::OVERLOAD,
         GateKind::SuspectSlots => "hanging",
         GateKind::Bytes => "max_bytes",
         GateKind::Permits => "total",

@@ -58,9 +58,7 @@ pub(super) enum GateKind {
     Configured,
     Breaker(AttemptKind),
     Throttle,
-    /// The wait of last retries while new errors may turn out to come from a full queue.
-    LastRetries,
-    /// The few milliseconds between requests after a run of rejections.
+    /// The few milliseconds between requests that might otherwise flood a full queue.
     Flood,
     /// `callbacks.per_target`.
     Slots,

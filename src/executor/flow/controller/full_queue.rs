@@ -48,9 +48,6 @@ const FLOOD_LATENCY_MIN: Duration = Duration::from_millis(300);
 pub(super) const MANY_REJECTIONS: u32 = 6;
 /// This many successes make up for one rejection, so an excess builds up if over a fifth fail.
 const SUCCESSES_PER_REJECTION: u32 = 4;
-/// When rejections begin, it can take this multiple of the normal latency to recognise a queue.
-const RECOGNITION_ROUNDS: f64 = 8.0;
-const RECOGNITION_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Counts the rejections that the successes have not made up for.
 #[derive(Debug, Default)]
@@ -101,8 +98,6 @@ pub(super) struct QueueDetector {
     normal: f64,
     waits: Option<Waits>,
     rejections: RejectionExcess,
-    /// When the current series of rejections will have shown whether a queue causes it.
-    undecided_until: Option<Duration>,
     trials: QueueTrials,
 }
 
@@ -126,9 +121,6 @@ impl QueueDetector {
 
         let are_many_rejected =
             !seen.standing.kind.is_retry() && self.rejections.reaches(MANY_REJECTIONS, seen);
-        if self.rejections.is_made_up() {
-            self.undecided_until = None;
-        }
 
         // A rate limit suits quick jobs better, but it starts too late for tasks with a single attempt.
         let is_suitable = self.may_cause_floods() || seen.standing.kind == AttemptKind::Only;
@@ -148,9 +140,6 @@ impl QueueDetector {
             return None;
         }
 
-        let recognition = Duration::from_secs_f64(RECOGNITION_ROUNDS * self.normal);
-        self.undecided_until
-            .get_or_insert(seen.now + recognition.min(RECOGNITION_TIME_MAX));
         if self.is_standing() {
             return longest;
         }
@@ -192,15 +181,6 @@ impl QueueDetector {
     /// Takes note that a limit holds the first attempts.
     pub fn on_limited(&mut self) {
         self.trials.forget_rejections();
-    }
-
-    pub fn on_last_retry_held(&mut self) {
-        self.trials.on_last_retry_held();
-    }
-
-    /// Returns the time until which a new series of rejections may turn out to be due to a queue.
-    pub fn undecided_until(&self) -> Option<Duration> {
-        self.undecided_until
     }
 
     /// Takes the current latency for normal, because the rejections have outlasted a `trial`.
@@ -327,8 +307,8 @@ pub(super) mod tests {
     const ERRORS_AT: u64 = 100_000;
 
     impl Incident {
-        /// Returns the detector afterwards, and whether it has found the queue full.
-        fn replay(self) -> (QueueDetector, bool) {
+        /// Returns whether a detector finds the queue full.
+        fn replay(self) -> bool {
             let concurrency = Concurrency {
                 at_start: self.in_flight,
                 at_end: self.in_flight,
@@ -352,14 +332,13 @@ pub(super) mod tests {
                     start + self.lasted * step / 10,
                 );
             }
-            let is_full = (0..self.errors).any(|_| record(Signal::Unavailable, 1, ERRORS_AT));
-            (detector, is_full)
+            (0..self.errors).any(|_| record(Signal::Unavailable, 1, ERRORS_AT))
         }
     }
 
     #[test]
     fn full_queue_needs_all_of_its_signs() {
-        let is_full = |incident: Incident| incident.replay().1;
+        let is_full = Incident::replay;
 
         assert!(is_full(FULL));
         assert!(!is_full(Incident { errors: 5, ..FULL }));
@@ -409,22 +388,5 @@ pub(super) mod tests {
 
         assert_eq!(silent_after(100), Some(3_001));
         assert_eq!(silent_after(4_000), Some(8_001));
-    }
-
-    #[test]
-    fn errors_stay_undecided_for_eight_latencies_up_to_30_seconds() {
-        let undecided_for = |usual| {
-            let (detector, _) = Incident {
-                usual,
-                latency: usual,
-                ..FULL
-            }
-            .replay();
-            let wait = detector.undecided_until().unwrap() - Duration::from_millis(ERRORS_AT);
-            wait.as_secs_f64().round()
-        };
-
-        assert_eq!(undecided_for(2_000), 16.0);
-        assert_eq!(undecided_for(5_000), 30.0);
     }
 }

@@ -70,12 +70,6 @@ impl QueueTrials {
         }
     }
 
-    pub fn on_last_retry_held(&mut self) {
-        if let Some(majority) = &mut self.majority {
-            majority.are_tasks_at_risk = true;
-        }
-    }
-
     /// Forgets the rejections so far, because a limit has taken over or an outage explains them.
     pub fn forget_rejections(&mut self) {
         self.majority = None;
@@ -122,7 +116,7 @@ mod tests {
     use super::super::full_queue::tests::result;
     use super::*;
 
-    /// Returns the state after `rejections` at time zero, a successful retry and a held last retry.
+    /// Returns the state after `rejections` at time zero, and a successful last retry.
     fn after_rejections(rejections: u32) -> QueueTrials {
         let mut trials = QueueTrials::default();
         for _ in 0..rejections {
@@ -130,10 +124,9 @@ mod tests {
         }
 
         trials.record(&Observation {
-            standing: Standing::of_task(AttemptKind::Retry),
+            standing: Standing::of_task(AttemptKind::LastRetry),
             ..result(Signal::Success, 0, 0)
         });
-        trials.on_last_retry_held();
         trials
     }
 

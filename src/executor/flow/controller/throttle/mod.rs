@@ -108,7 +108,7 @@ impl Throttle {
 
     #[inline]
     pub(super) fn admits_all(&self) -> bool {
-        self.limit.is_none() && self.queue.undecided_until().is_none() && !self.flood.is_flooded()
+        self.limit.is_none() && !self.flood.is_flooded()
     }
 
     fn awaits_success(&self) -> bool {
@@ -149,18 +149,6 @@ impl Throttle {
         (now < time && self.queue.may_cause_floods()).then_some(time)
     }
 
-    /// Returns when a last retry may start, if it has to wait. Slow jobs reveal a full queue only after
-    /// the first tasks have used up their other attempts.
-    pub fn last_retries_held_until(&self, now: Duration) -> Option<Duration> {
-        let until = self.queue.undecided_until().filter(|until| now < *until)?;
-        let kind = self.active_limit(now).map(|limit| &limit.kind);
-        let is_recognised = matches!(kind, Some(LimitKind::Queue(_)));
-        if is_recognised || bugs::on(Bug::LastRetriesMeetFullQueue) {
-            return None;
-        }
-        Some(until)
-    }
-
     /// Returns whether there is a limit that a run of bad tasks could have caused just as well as load.
     pub fn may_be_due_to_tasks(&self, now: Duration) -> bool {
         self.active_limit(now)
@@ -194,10 +182,6 @@ impl Throttle {
         {
             bound.make_room(rejected_at, now);
         }
-    }
-
-    pub fn on_last_retry_held(&mut self) {
-        self.queue.on_last_retry_held();
     }
 
     pub fn add_backlog(&mut self, now: Duration) {
