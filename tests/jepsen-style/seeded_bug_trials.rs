@@ -64,7 +64,6 @@ const SNAPSHOTS: Detector = Harness(20, "snapshot,kill");
 const fn detectors(bug: Bug) -> &'static [Detector] {
     match bug {
         Bug::AckBeforeSync => &[Tests("log::tests::power_loss"), KILLS],
-        Bug::WideSpacingLingers => &[Tests("executor::flow::controller::flood")],
         Bug::ChecksumUnchecked => &[Tests("log::tests::corruption")],
         Bug::VoteNotSaved => &[Tests("raft::consensus::tests"), KILLS],
         Bug::PurgeBeyondCheckpoint => &[Tests("raft::consensus::tests"), SNAPSHOTS],
@@ -220,24 +219,30 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::UnusedWindowGrows
         | Bug::OtherErrorsCutQueueBound
         | Bug::SlowdownTakenForFullQueue
-        | Bug::LastRetriesMeetFullQueue
         | Bug::QueueFullFromStartIgnored
         | Bug::MinorityStartsTrial
         | Bug::RejectedRequestsCountAsQueued
         | Bug::MixedLatenciesStartTrial
-        | Bug::FailedTrialReleasesRetries
-        | Bug::BurstFloodsFullQueue
         | Bug::RetriesOverflowQueue
-        | Bug::SpacingOutlastsRecovery
         | Bug::RepeatedFloodIgnored
+        | Bug::MildOverloadCostsAttempts
+        | Bug::BadTasksExcused
+        | Bug::BacklogCostsAttempts
+        | Bug::OutageStartsTrial
+        | Bug::RejectionsExcusedForever
+        | Bug::CrashesExcused
+        | Bug::DownPathExcused
+        | Bug::ThrottleCostsAttempts
+        | Bug::BadTasksTakenForBacklog
+        | Bug::QueueKeptFull
+        | Bug::SmallBurstCostsAttempts
+        | Bug::StraySuccessExcusesBadTasks
+        | Bug::RejectionsSpeedUpFlood
+        | Bug::TakeoverCostsAttempts
+        | Bug::CrowdingLingers
+        | Bug::SingleAttemptsAwaitSecondFlood
         | Bug::RateLimitCutLikeQueue
         | Bug::ChanceTakenForFlood
-        | Bug::OutageReleasesLastRetries
-        | Bug::BriefErrorsTakenForBurst
-        | Bug::HelpfulSpacingExpires
-        | Bug::LastRetriesFollowFlood
-        | Bug::LastRetriesKeepTheirPace
-        | Bug::LastRetriesMeetOverflow
         | Bug::BrokenBackendsTakenForFlood
         | Bug::HarmlessErrorsStartTrial
         | Bug::BadTasksStartTrial
