@@ -19,14 +19,6 @@ fn patience(round_trip: Duration) -> Duration {
     PATIENCE_MIN.max(PATIENCE_ROUNDS * round_trip)
 }
 
-/// What the paths of an origin know of each other's rejections.
-#[derive(Default)]
-pub(super) struct Crowd {
-    until: Duration,
-    /// When the origin last turned away a delivery that no throttle held.
-    last_unthrottled_rejection: Duration,
-}
-
 impl Gates {
     /// Passes on what the end of a delivery has shown to the other paths of its origin.
     pub fn share_crowding(
@@ -47,14 +39,14 @@ impl Gates {
                 1
             };
             let until = now + factor * patience(seen.took);
-            origin.crowd.until = origin.crowd.until.max(until);
+            origin.crowded_until = origin.crowded_until.max(until);
         }
 
         if is_throttled {
-            let rejected_at = origin.crowd.last_unthrottled_rejection;
+            let rejected_at = origin.last_unthrottled_rejection;
             self.for_each_throttle(key, |throttle| throttle.make_room(rejected_at, now));
         } else if seen.signal == Signal::Unavailable {
-            origin.crowd.last_unthrottled_rejection = now;
+            origin.last_unthrottled_rejection = now;
         }
     }
 }
@@ -88,7 +80,7 @@ impl Flows {
 
         let may_die_of_burst =
             key.kind == AttemptKind::LastRetry && narrowest.controller.is_serving_burst();
-        let is_crowded = now < origin.crowd.until || may_die_of_burst;
+        let is_crowded = now < origin.crowded_until || may_die_of_burst;
         is_crowded && feedback.was_turned_away(round_trip, allows_retry)
     }
 }

@@ -10,7 +10,6 @@ use super::accept_queue::AcceptQueue;
 use super::controller::{
     Admission, BreakerState, Controller, Observation, Standing, Throttle, Ticket,
 };
-use super::crowd::Crowd;
 use super::drops::Drops;
 use super::key::{AttemptKind, GateId, GateKind, SCOPES_MAX, ScopeId, Tenure};
 use super::rate_limiter::{RateLimiter, RateSpacing};
@@ -51,8 +50,10 @@ pub(super) struct Scope {
     pub accept_queue: Option<Box<AcceptQueue>>,
     /// Only an origin's is used.
     drops: Drops,
-    /// Only an origin's is used.
-    pub crowd: Crowd,
+    /// Until when an origin's rejections are put down to horolog's own requests.
+    pub crowded_until: Duration,
+    /// When an origin last turned away a delivery that no throttle held.
+    pub last_unthrottled_rejection: Duration,
     /// The total size of an origin's large tasks in flight.
     pub large_bytes: usize,
     /// Wall-clock time at which the circuit breaker last held deliveries.

@@ -171,8 +171,20 @@ fn repeated_429_paces_only_the_throttled_paths() {
     assert_eq!(deliver(&mut flows, &path("b", 1), 9, SUCCESS), 9);
 }
 
+/// Starts a burst, of which one delivery succeeds after twelve have been rejected.
+fn flood(flows: &mut Flows, key: &FlowKey, rejection: TargetFeedback, success: TargetFeedback) {
+    (0..13).for_each(|n| assert!(flows.push(key, reference(n))));
+    let started = dequeue_all(flows);
+    assert_eq!(started.len(), 13);
+
+    for (index, (key, _, permit)) in started.iter().enumerate() {
+        let feedback = if index < 12 { rejection } else { success };
+        flows.release_permit(key, *permit, feedback, NOW);
+    }
+}
+
 #[test]
-fn origin_stays_crowded_for_ten_seconds_after_an_outage() {
+fn origin_stays_crowded_for_ten_seconds_after_a_flood() {
     let mut flows = flows(64, 1_000, 1_000);
     let (mailing, orders) = (path("a", 1), path("b", 2));
     let slow_success = TargetFeedback {
@@ -186,10 +198,9 @@ fn origin_stays_crowded_for_ten_seconds_after_an_outage() {
     };
 
     deliver(&mut flows, &orders, 1, slow_success);
-    deliver(&mut flows, &mailing, 20, bad_gateway(1));
     assert!(!flows.is_crowded_out(&orders, &UNREACHABLE, true, NOW.1));
 
-    deliver(&mut flows, &mailing, 1, SUCCESS);
+    flood(&mut flows, &mailing, bad_gateway(1), SUCCESS);
     let is_crowded_out = |feedback, seconds| {
         flows.is_crowded_out(
             &orders,
@@ -221,8 +232,7 @@ fn path_is_not_crowded_out_once_its_breaker_has_been_open_for_ten_seconds() {
         ..SUCCESS
     };
 
-    deliver(&mut flows, &mailing, 20, rejection);
-    deliver(&mut flows, &mailing, 1, long_job);
+    flood(&mut flows, &mailing, rejection, long_job);
     deliver(&mut flows, &gone, 8, rejection);
 
     let is_crowded_out = |key, seconds| {
