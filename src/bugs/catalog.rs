@@ -434,6 +434,12 @@ bugs! {
     TakeoverCostsAttempts = "takeover-costs-attempts",
     /// Seeded bug: an origin stays crowded for minutes after its last sign of it.
     CrowdingLingers = "crowding-lingers",
+    /// Seeded bug: a limit for a full queue grows although other paths find no room.
+    QueueBoundOutgrowsNeighbours = "queue-bound-outgrows-neighbours",
+    /// Seeded bug: a task that slow jobs have crowded out waits only for its short back-off.
+    CrowdedTasksRetryAtOnce = "crowded-tasks-retry-at-once",
+    /// Seeded bug: the rejections of a crowded receiver lengthen a task's back-off.
+    CrowdingAdvancesBackoff = "crowding-advances-backoff",
     /// Seeded bug: tasks with a single attempt keep dying until a flood has been repeated.
     SingleAttemptsAwaitSecondFlood = "single-attempts-await-second-flood",
     /// Seeded bug: a receiver that fails and then hangs gets all of its inherited last retries.

@@ -12,7 +12,9 @@ use super::prepared_attempt::PreparedAttempt;
 use super::pushback::Pushback;
 use super::remote::route::{AttemptRoute, RouteTry};
 use super::slot::AttemptSlot;
-use crate::model::{Level, LogEvent, RetryUncounted, Snooze, Time, Verdict};
+use crate::model::{
+    CrowdedOut, Failed, Level, LogEvent, RetryUncounted, Snooze, Span, Time, Verdict,
+};
 
 impl ExecutorContext {
     /// Spawns the task that starts and runs an attempt.
@@ -126,9 +128,9 @@ impl ExecutorContext {
             route.record_sender(event);
         }
 
-        let is_crowded_out = matches!(event, Some(LogEvent::Failed(_)))
-            && excusable.is_some_and(|task| self.is_crowded_out(&key, task, &slot.feedback));
-        let event = event.map(|event| self.discount(event, &key, level, is_crowded_out));
+        let event = event
+            .map(|event| self.discount(event, &key, level))
+            .map(|event| self.excuse(event, &key, excusable, &slot.feedback));
         match event {
             // Ignore a send error. The outcome channel closes only at shutdown, and the cluster
             // then dispatches the attempt again.
@@ -137,56 +139,69 @@ impl ExecutorContext {
         }
     }
 
-    fn is_crowded_out(&self, key: &FlowKey, task: Excusable, feedback: &TargetFeedback) -> bool {
-        let now = self.clock.steady();
-        self.lock()
-            .flows
-            .is_crowded_out(key, feedback, task.allows_retry, now)
-    }
-
-    /// Turns a failure into a retry that costs no attempt if the receiver snoozed the task, if the
-    /// endpoint says so for its status, if other requests have crowded it out, or if it is a 429 while
-    /// the flow makes progress.
-    fn discount(
+    /// Turns a failure into a retry that costs no attempt if other requests have crowded it out.
+    fn excuse(
         &self,
         event: LogEvent,
         key: &FlowKey,
-        level: Level,
-        is_crowded_out: bool,
+        excusable: Option<Excusable>,
+        feedback: &TargetFeedback,
     ) -> LogEvent {
         let LogEvent::Failed(failed) = event else {
             return event;
         };
-        let status = failed.end.status;
-        let pushback = Pushback::of(&failed.end);
-        let is_uncounted = || {
-            key.policy()
-                .is_some_and(|policy| policy.statuses.retry_uncounted.contains(&status))
-                || is_crowded_out
-                || (pushback == Some(Pushback::TooManyRequests)
-                    && self.lock().flows.makes_progress(key, self.clock.steady()))
+        let (Verdict::Retry { not_before }, Some(task)) = (failed.verdict, excusable) else {
+            return failed.into();
         };
-        let is_snooze = pushback == Some(Pushback::Snoozed);
-        match failed.verdict {
-            Verdict::Retry { not_before } if level >= Level::SNOOZE && is_snooze => Snooze::new(
-                failed.seq,
-                failed.fence,
-                failed.node,
-                not_before,
-                failed.end,
-            )
-            .into(),
-            Verdict::Retry { not_before } if level >= Level::FLOWS && is_uncounted() => {
-                RetryUncounted {
-                    seq: failed.seq,
-                    fence: failed.fence,
-                    node: failed.node,
-                    not_before,
-                    end: failed.end,
-                }
-                .into()
-            }
-            _ => failed.into(),
+
+        let now = self.clock.steady();
+        let flows = &self.lock().flows;
+        if !flows.is_crowded_out(key, feedback, task.allows_retry, now) {
+            return failed.into();
         }
+
+        let wait = not_before.max(task.min_wait(flows.round_trip(key)));
+        CrowdedOut(uncounted_retry(failed, wait)).into()
+    }
+
+    /// Turns a failure into a retry that costs no attempt if the receiver snoozed the task, if the
+    /// endpoint says so for its status, or if it is a 429 while the flow makes progress.
+    fn discount(&self, event: LogEvent, key: &FlowKey, level: Level) -> LogEvent {
+        let LogEvent::Failed(failed) = event else {
+            return event;
+        };
+        let Verdict::Retry { not_before } = failed.verdict else {
+            return failed.into();
+        };
+
+        let pushback = Pushback::of(&failed.end);
+        if level >= Level::SNOOZE && pushback == Some(Pushback::Snoozed) {
+            let (seq, fence, node) = (failed.seq, failed.fence, failed.node);
+            return Snooze::new(seq, fence, node, not_before, failed.end).into();
+        }
+
+        let status = failed.end.status;
+        let is_listed = key
+            .policy()
+            .is_some_and(|policy| policy.statuses.retry_uncounted.contains(&status));
+        let is_uncounted = is_listed
+            || (pushback == Some(Pushback::TooManyRequests)
+                && self.lock().flows.makes_progress(key, self.clock.steady()));
+
+        if level >= Level::FLOWS && is_uncounted {
+            uncounted_retry(failed, not_before).into()
+        } else {
+            failed.into()
+        }
+    }
+}
+
+fn uncounted_retry(failed: Failed, not_before: Span) -> RetryUncounted {
+    RetryUncounted {
+        seq: failed.seq,
+        fence: failed.fence,
+        node: failed.node,
+        not_before,
+        end: failed.end,
     }
 }

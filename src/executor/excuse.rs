@@ -1,15 +1,25 @@
-//! Decides whether a task may be spared an attempt that a crowded receiver has turned away.
+//! Decides whether a task may be spared an attempt that a crowded receiver has turned away, and how long it
+//! then waits.
+
+use std::time::Duration;
 
 use super::prepared_attempt::PreparedAttempt;
 use crate::bugs::{self, Bug};
 use crate::model::limits::{ATTEMPTS_DEFAULT, ATTEMPTS_NEW};
-use crate::model::{Level, Placement, Retry};
+use crate::model::{Level, Placement, Retry, Span};
+
+/// The wait doubles with each failure, and reaches one round trip after this many earlier ones.
+const FAILURES_FOR_ROUND_TRIP: u32 = 3;
+const WAIT_ROUNDS_MAX: u32 = 2;
+/// Longer round trips count as this long. They may be those of other tasks, which must not delay this one.
+const ROUND_TRIP_MAX: Duration = Duration::from_secs(16);
 
 /// An attempt that need not count if it is turned away.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Excusable {
     /// Whether its task has more than one attempt.
     pub allows_retry: bool,
+    earlier_failures: u32,
 }
 
 impl Excusable {
@@ -18,8 +28,7 @@ impl Excusable {
         let spec = attempt.spec.as_ref().ok()?;
         let dispatch = &attempt.dispatch;
 
-        // Older levels do not record how many attempts have gone uncounted.
-        if dispatch.level < Level::WORK_ITEMS {
+        if dispatch.level < Level::ISOLATION {
             return None;
         }
 
@@ -42,6 +51,41 @@ impl Excusable {
 
         Some(Excusable {
             allows_retry: attempts > 1,
+            earlier_failures: dispatch.failures,
         })
+    }
+
+    /// Returns the shortest wait before the next request. A queue of slow jobs stays full for longer, and a
+    /// short back-off would use up all requests meanwhile.
+    pub fn min_wait(self, round_trip: Duration) -> Span {
+        if bugs::on(Bug::CrowdedTasksRetryAtOnce) {
+            return Span::ZERO;
+        }
+
+        let round_trip = round_trip.min(ROUND_TRIP_MAX);
+        let first_wait = round_trip / (1 << FAILURES_FOR_ROUND_TRIP);
+        let wait = first_wait * (1 << self.earlier_failures.min(ATTEMPTS_NEW));
+        Span::from(wait.min(WAIT_ROUNDS_MAX * round_trip))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wait_doubles_up_to_two_round_trips_or_32_seconds() {
+        let waits = |round_trip| {
+            [0, 1, 3, 4, 9].map(|earlier_failures| {
+                let task = Excusable {
+                    allows_retry: true,
+                    earlier_failures,
+                };
+                task.min_wait(Duration::from_secs(round_trip)).0
+            })
+        };
+
+        assert_eq!(waits(4), [500, 1_000, 4_000, 8_000, 8_000]);
+        assert_eq!(waits(1_800), [2_000, 4_000, 16_000, 32_000, 32_000]);
     }
 }

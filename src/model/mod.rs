@@ -30,7 +30,9 @@ pub use event::batch::{Batch, LogBatch};
 #[doc(hidden)]
 pub use event::dead_letters::{PurgeTask, RetryDead};
 #[doc(hidden)]
-pub use event::flows::{Defer, Demand, FlowAction, Recall, RetryUncounted, TriggerFlows};
+pub use event::flows::{
+    CrowdedOut, Defer, Demand, FlowAction, Recall, RetryUncounted, TriggerFlows,
+};
 pub use event::level::Level;
 pub use event::memo::MEMOS_HIDDEN;
 pub(crate) use event::memo::TIMING_MEMO;

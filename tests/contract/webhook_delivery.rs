@@ -270,7 +270,8 @@ fn crowded_receiver_gets_up_to_ten_requests_for_a_task() {
 
     let explained = node.explanation("c-orders", "busy");
     assert!(
-        explained.contains("besides those that did not count"),
+        explained.contains("other requests were crowding the receiver")
+            && explained.contains("besides those that did not count"),
         "{explained}"
     );
 

@@ -302,6 +302,7 @@ fn submit(index: usize, stream: &Stream, task: u64) -> Submit {
     };
     let retry = Retry {
         attempts: Some(stream.attempts),
+        backoff: stream.backoff.clone(),
         ..Retry::default()
     };
     let spec = Spec {

@@ -1,12 +1,12 @@
 //! Which rejections use up the attempts of tasks that have few.
 
-use horolog::model::Stage;
 use horolog::model::limits::ATTEMPTS_NEW;
+use horolog::model::{Backoff, Span, Stage};
 
 use crate::case::{Case, Verdict, require};
 use crate::cluster::TaskReport;
 use crate::floods::{mailing_to_pool, run_on_three_nodes};
-use crate::full_queue::failing_jobs;
+use crate::full_queue::{count, failing_jobs};
 use crate::workload::*;
 
 /// Sends a mailing to a pool that another application's orders share. The jobs of the mailing are slow
@@ -41,6 +41,52 @@ pub fn check_long_mailing_beside_orders(case: &mut Case) -> Verdict {
 
     require!(probes.len() <= 15, "{} probes were lost", probes.len());
     require!(others.len() <= 5, "{} tasks were lost later", others.len());
+    Ok(())
+}
+
+/// Sends several mailings to a pool that orders share. The limits on a mailing must leave room for them.
+pub fn check_orders_beside_mailings(case: &mut Case) -> Verdict {
+    let mailings = Stream {
+        period: SECOND..40 * MINUTE,
+        interval: 8 * MINUTE,
+        batch: 700,
+        transit: case.pick(&[30, 80]),
+        ..mailing_to_pool(8, 32, SECOND)
+    };
+    let orders = Stream {
+        app: 1,
+        paths: 1..2,
+        interval: 500,
+        batch: 1,
+        capacity: Some(Capacity::PoolOf(0)),
+        ..mailings.clone()
+    };
+    let tasks = run_on_three_nodes(case, vec![mailings, orders]).remove(1);
+
+    // The first seconds of a mailing fill the queue before any limit starts.
+    let rejections = tasks
+        .iter()
+        .flat_map(|task| &task.requests)
+        .filter(|request| !request.succeeded && request.start % (8 * MINUTE) > 15 * SECOND)
+        .count();
+    require!(rejections <= 150, "{rejections} orders were turned away");
+    Ok(())
+}
+
+/// Sends a mailing whose last retries wait for an hour. Few of its tasks should get that far.
+pub fn check_mailing_with_a_steep_backoff(case: &mut Case) -> Verdict {
+    let delays = vec![Span::seconds(1), Span::seconds(5), Span::minutes(60)];
+    let mailing = Stream {
+        batch: 700,
+        attempts: 4,
+        backoff: Some(Backoff::List(delays)),
+        transit: 30,
+        ..mailing_to_pool(8, case.pick(&[8, 16]), SECOND)
+    };
+    let tasks = run_on_three_nodes(case, vec![mailing]).remove(0);
+
+    let waiting = tasks.len() as u64 - count(&tasks, Stage::Done);
+    require!(waiting == 0, "{waiting} tasks wait for their last retry");
     Ok(())
 }
 

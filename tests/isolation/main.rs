@@ -529,6 +529,16 @@ fn crowded_receiver_costs_no_attempts() {
 }
 
 #[test]
+fn limit_for_a_full_queue_does_not_outgrow_other_paths() {
+    check_seeds(3, crowding::check_orders_beside_mailings);
+}
+
+#[test]
+fn crowded_receiver_does_not_lengthen_the_backoff() {
+    check_seeds(2, crowding::check_mailing_with_a_steep_backoff);
+}
+
+#[test]
 fn rejections_under_a_throttle_cost_no_attempts() {
     check_seeds(1, crowding::check_long_mailing_without_retries);
 }

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use horolog::model::NodeId;
+use horolog::model::{Backoff, NodeId};
 
 pub const SECOND: u64 = 1_000;
 pub const MINUTE: u64 = 60 * SECOND;
@@ -46,6 +46,7 @@ pub struct Stream {
     /// The number of tasks that are due together.
     pub batch: u64,
     pub attempts: u32,
+    pub backoff: Option<Backoff>,
     pub timeout: u64,
     /// The longest time that a request takes to reach the receiver. It mixes the bursts of several nodes.
     pub transit: u64,
@@ -66,6 +67,7 @@ impl Stream {
             interval: SECOND,
             batch: 1,
             attempts: 10,
+            backoff: None,
             timeout: 10 * SECOND,
             transit: 0,
             latency: Latency::Fixed(20),

@@ -240,6 +240,9 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::RejectionsSpeedUpFlood
         | Bug::TakeoverCostsAttempts
         | Bug::CrowdingLingers
+        | Bug::QueueBoundOutgrowsNeighbours
+        | Bug::CrowdedTasksRetryAtOnce
+        | Bug::CrowdingAdvancesBackoff
         | Bug::SingleAttemptsAwaitSecondFlood
         | Bug::RateLimitCutLikeQueue
         | Bug::ChanceTakenForFlood

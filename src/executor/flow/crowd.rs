@@ -43,15 +43,27 @@ impl Gates {
         }
 
         if is_throttled {
-            let rejected_at = origin.last_unthrottled_rejection;
-            self.for_each_throttle(key, |throttle| throttle.make_room(rejected_at, now));
+            let neighbours = origin.neighbours;
+            self.for_each_throttle(key, |throttle| throttle.make_room(neighbours, now));
         } else if seen.signal == Signal::Unavailable {
-            origin.last_unthrottled_rejection = now;
+            origin.neighbours.rejected_at = now;
+        } else if seen.signal == Signal::Success && key.kind.is_retry() {
+            origin.neighbours.retry_succeeded_at = Some(now);
         }
     }
 }
 
 impl Flows {
+    /// Returns how long a success typically takes on the flow's path, or else on its origin.
+    pub fn round_trip(&self, key: &FlowKey) -> Duration {
+        [key.path(), key.origin()]
+            .iter()
+            .filter_map(|id| self.gates.scopes.get(id))
+            .map(|scope| scope.controller.throttle.round_trip())
+            .find(|round_trip| !round_trip.is_zero())
+            .unwrap_or_default()
+    }
+
     /// Returns whether other requests have probably crowded out a delivery that still holds its permit.
     /// `allows_retry` is false for a task with a single attempt.
     pub fn is_crowded_out(

@@ -8,7 +8,7 @@ use foldhash::HashMap;
 
 use super::accept_queue::AcceptQueue;
 use super::controller::{
-    Admission, BreakerState, Controller, Observation, Standing, Throttle, Ticket,
+    Admission, BreakerState, Controller, Neighbours, Observation, Standing, Throttle, Ticket,
 };
 use super::drops::Drops;
 use super::key::{AttemptKind, GateId, GateKind, SCOPES_MAX, ScopeId, Tenure};
@@ -52,8 +52,8 @@ pub(super) struct Scope {
     drops: Drops,
     /// Until when an origin's rejections are put down to horolog's own requests.
     pub crowded_until: Duration,
-    /// When an origin last turned away a delivery that no throttle held.
-    pub last_unthrottled_rejection: Duration,
+    /// Only an origin's is used.
+    pub neighbours: Neighbours,
     /// The total size of an origin's large tasks in flight.
     pub large_bytes: usize,
     /// Wall-clock time at which the circuit breaker last held deliveries.
@@ -418,7 +418,7 @@ impl Gates {
         }
 
         let is_throttled = pass.tickets.iter().any(|ticket| ticket.is_throttled);
-        if is_crowded || is_throttled || signal == Signal::Unavailable {
+        if is_crowded || is_throttled || signal == Signal::Unavailable || key.kind.is_retry() {
             self.share_crowding(key, &seen, is_crowded, is_throttled);
         }
 

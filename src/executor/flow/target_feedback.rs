@@ -142,15 +142,15 @@ impl TargetFeedback {
             && !matches!(self.status, 502 | 503)
     }
 
-    /// Returns whether the request has failed too soon to have been worked on, if a success takes
-    /// `round_trip`. A server may answer 503 when it gives up on a job, and a proxy whose backends are
-    /// full may answer 502 or just hang up. It takes more to repeat a task that allows no retry.
+    /// Returns whether the request has probably found no worker, if a success takes `round_trip`. A server
+    /// may answer 503 after it has waited for one, and a proxy whose backends are full may answer 502 or just
+    /// hang up. A task that allows no retry must have failed too soon to have been worked on.
     pub(super) fn was_turned_away(&self, round_trip: Duration, allows_retry: bool) -> bool {
         let is_quick = self.took < round_trip / QUICK_DIVISOR || bugs::on(Bug::CrashesExcused);
         let is_503 = self.status == 503;
 
         match self.signal() {
-            Signal::Unavailable if allows_retry => is_quick || (is_503 && self.took < SLOW),
+            Signal::Unavailable if allows_retry => is_quick || is_503,
             Signal::Unavailable => is_quick && is_503,
             Signal::Unreachable => allows_retry,
             _ => false,
@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn request_was_turned_away_only_if_it_failed_soon() {
+    fn request_was_turned_away_if_it_got_503_or_failed_soon() {
         let was_turned_away = |status, millis, allows_retry| {
             let health = TargetHealth {
                 succeeded: Some(false),
@@ -189,11 +189,10 @@ mod tests {
             feedback.was_turned_away(Duration::from_secs(2), allows_retry)
         };
 
-        assert!(was_turned_away(503, 999, true));
+        assert!(was_turned_away(503, 5_000, true));
         assert!(was_turned_away(502, 499, true));
         assert!(was_turned_away(503, 499, false));
 
-        assert!(!was_turned_away(503, 1_000, true));
         assert!(!was_turned_away(502, 500, true));
         assert!(!was_turned_away(503, 500, false));
         assert!(!was_turned_away(502, 1, false));

@@ -111,3 +111,14 @@ impl RetryUncounted {
     /// The actor in the history of a task after such a retry.
     pub const CAUSE: &str = "uncounted";
 }
+
+/// A rejection that other requests to the receiver have caused, from feature level 16. It neither counts
+/// towards the task's attempt limit nor advances its back-off, so the sender must bound their number.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
+#[serde(transparent)]
+pub struct CrowdedOut(pub RetryUncounted);
+
+impl CrowdedOut {
+    /// The actor in the history of a task after such a rejection.
+    pub const CAUSE: &str = "crowded";
+}

@@ -31,7 +31,7 @@ use serde::Serialize;
 
 use crate::model::primitives::codec::{self, CodecError};
 use dead_letters::{PurgeTask, RetryDead};
-use flows::{Defer, Demand, Recall, RetryUncounted, TriggerFlows};
+use flows::{CrowdedOut, Defer, Demand, Recall, RetryUncounted, TriggerFlows};
 use level::Level;
 use notify::Notify;
 use schedule_options::{CreateSchedule, RunWithInput, StopSchedule};
@@ -221,6 +221,7 @@ events! {
         110 SubmitIf(SubmitIf) WORK_ITEMS,
         111 Defer(Defer) WORK_ITEMS,
         112 Demand(Demand) WORK_ITEMS,
+        120 CrowdedOut(CrowdedOut) ISOLATION,
     }
 }
 

@@ -123,6 +123,7 @@ impl LogEvent {
             | LogEvent::Done(_)
             | LogEvent::Failed(_)
             | LogEvent::RetryUncounted(_)
+            | LogEvent::CrowdedOut(_)
             | LogEvent::Snooze(_) => of(Unchecked, Safe, Report),
             LogEvent::Lease(_) | LogEvent::Progress(_) => of(Unchecked, Safe, Plain),
 

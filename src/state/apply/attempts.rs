@@ -8,8 +8,8 @@ use std::sync::Arc;
 use crate::bugs::{self, Bug};
 use crate::model::limits::{OUTCOME_GRACE, TRIGGER_MAX};
 use crate::model::{
-    Accepted, AttemptEnd, Decision, Done, Failed, Fence, NodeId, Outcome, Refusal, RetryUncounted,
-    RowKind, Seq, Snooze, Span, Spec, Stage, Started, Time, Trigger, Verb, Verdict,
+    Accepted, AttemptEnd, CrowdedOut, Decision, Done, Failed, Fence, NodeId, Outcome, Refusal,
+    RetryUncounted, RowKind, Seq, Snooze, Span, Spec, Stage, Started, Time, Trigger, Verb, Verdict,
     is_notification,
 };
 use crate::state::apply::State;
@@ -200,6 +200,40 @@ impl State {
         entry: EntryContext,
         event: RetryUncounted,
     ) -> Outcome {
+        let step = match self.table.record(event.seq) {
+            Some(record) if self.table.has_work_items => {
+                let work = record.work();
+                let counted = work.backoff_step(record.task.tries.saturating_add(1));
+                counted.saturating_add(work.uncounted_tries)
+            }
+            _ => event.fence.attempt,
+        };
+        self.retry_at_step(entry, event, step, RetryUncounted::CAUSE)
+    }
+
+    /// Schedules a retry without counting the attempt. The task repeats the step of its back-off that
+    /// followed its last counted attempt, or else takes the first.
+    pub(super) fn crowded_out(&mut self, entry: EntryContext, event: CrowdedOut) -> Outcome {
+        let CrowdedOut(event) = event;
+        let step = self.table.record(event.seq).map_or(0, |record| {
+            let work = record.work();
+            let mut tries = record.task.tries;
+            if bugs::on(Bug::CrowdingAdvancesBackoff) {
+                tries += 1 + work.uncounted_tries;
+            }
+            work.backoff_step(tries)
+        });
+        self.retry_at_step(entry, event, step.max(1), CrowdedOut::CAUSE)
+    }
+
+    /// Records a failure that does not count, and retries after the given step of the back-off.
+    fn retry_at_step(
+        &mut self,
+        entry: EntryContext,
+        event: RetryUncounted,
+        step: u32,
+        cause: &str,
+    ) -> Outcome {
         let RetryUncounted {
             seq,
             fence,
@@ -212,25 +246,15 @@ impl State {
         }
         self.record_start_delay(entry, seq, end.started);
         self.delay_stats.record_failure(entry.now);
+
         let policy = self.spec(seq).map(|spec| spec.retry()).unwrap_or_default();
+        let delay = policy.delay(step, seq).max(not_before);
         let from = entry.now.max(clamp_reported_time(end.ended, entry.now));
-        let step = match self.table.record(seq) {
-            Some(record) if self.table.has_work_items => {
-                let work = record.work();
-                let counted = work.backoff_step(record.task.tries.saturating_add(1));
-                counted.saturating_add(work.uncounted_tries)
-            }
-            _ => fence.attempt,
-        };
-        let next = from.plus(
-            policy
-                .delay(step, seq)
-                .max(not_before)
-                .max(UNCOUNTED_DELAY_MIN),
-        );
+        let next = from.plus(delay.max(UNCOUNTED_DELAY_MIN));
+
         let error = end.error.clone().unwrap_or_else(|| "failed".into());
         let row = attempt_end_row(RowKind::Retry, node, end);
-        self.postpone(entry, seq, next, RetryUncounted::CAUSE, Some(error), row);
+        self.postpone(entry, seq, next, cause, Some(error), row);
         Outcome::Folded
     }
 

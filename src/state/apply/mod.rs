@@ -166,6 +166,7 @@ impl State {
                     seqs.try_for_each(|seq| self.prefetch_task_by_seq(seq))?;
                 }
                 LogEvent::RetryUncounted(e) => self.prefetch_task_by_seq(e.seq)?,
+                LogEvent::CrowdedOut(e) => self.prefetch_task_by_seq(e.0.seq)?,
                 LogEvent::Snooze(e) => self.prefetch_task_by_seq(e.seq)?,
                 LogEvent::Retire(e) => {
                     limit += e.max.min(RETIRE_MAX) as usize;
@@ -344,6 +345,7 @@ impl State {
             LogEvent::Defer(e) => self.defer(entry, &e),
             LogEvent::Demand(e) => self.demand(entry, e),
             LogEvent::RetryUncounted(e) => self.retry_uncounted(entry, e),
+            LogEvent::CrowdedOut(e) => self.crowded_out(entry, e),
             LogEvent::Snooze(e) => self.snooze(entry, e),
             LogEvent::Started(e) => self.started(entry, e),
             LogEvent::Accepted(e) => self.accepted(entry, e),

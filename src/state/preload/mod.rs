@@ -113,6 +113,7 @@ impl State {
                 LogEvent::Failed(e) => seqs.push(e.seq),
                 LogEvent::Progress(e) => seqs.push(e.seq),
                 LogEvent::RetryUncounted(e) => seqs.push(e.seq),
+                LogEvent::CrowdedOut(e) => seqs.push(e.0.seq),
                 LogEvent::Snooze(e) => seqs.push(e.seq),
                 LogEvent::TriggerFlows(e) => seqs.extend(e.tasks.iter().map(|(seq, _)| *seq)),
                 LogEvent::Started(e) => seqs.extend(e.attempts.iter().map(|(seq, ..)| *seq)),

@@ -453,7 +453,9 @@ impl HistoryReplay {
                 self.waits_until = row.until;
             }
             RowKind::Retry => {
-                self.ended += u32::from(row.by.as_deref() != Some(RetryUncounted::CAUSE));
+                let cause = row.by.as_deref();
+                let is_uncounted = matches!(cause, Some(RetryUncounted::CAUSE | CrowdedOut::CAUSE));
+                self.ended += u32::from(!is_uncounted);
                 assert!(self.ended < attempts, "I-19: more tries than allowed");
                 assert!(row.until.0 >= clock.0 + BACKOFF, "I-19: {row:?} at {clock}");
                 self.waits_until = row.until;

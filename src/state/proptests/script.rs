@@ -371,13 +371,20 @@ impl LogBuilder {
                 fence: task.fence,
                 progress: "{}".into(),
             }),
-            8 if self.state.has_flows() => LogEvent::from(RetryUncounted {
-                seq: task.seq,
-                fence: task.fence,
-                node: task.owner,
-                not_before: Span(delay),
-                end: event.end,
-            }),
+            8 if self.state.has_flows() => {
+                let retry = RetryUncounted {
+                    seq: task.seq,
+                    fence: task.fence,
+                    node: task.owner,
+                    not_before: Span(delay),
+                    end: event.end,
+                };
+                if self.state.level() >= Level::ISOLATION && delay.is_multiple_of(2) {
+                    CrowdedOut(retry).into()
+                } else {
+                    retry.into()
+                }
+            }
             9 if self.state.has_flows() => LogEvent::from(crate::model::Snooze {
                 seq: task.seq,
                 fence: task.fence,

@@ -10,8 +10,8 @@ use super::upserts::{describe_succession, describe_upsert};
 use crate::api::types::wording::{display_text, with_message};
 use crate::executor::UNSENT_CAUSE;
 use crate::model::{
-    Defer, FlowAction, Recall, RetryUncounted, Row, RowKind, Snooze, Spec, Stage, Task, Time,
-    UpsertEffect, Wait,
+    CrowdedOut, Defer, FlowAction, Recall, RetryUncounted, Row, RowKind, Snooze, Spec, Stage, Task,
+    Time, UpsertEffect, Wait,
 };
 use crate::queue::RELEASE_CAUSE;
 use crate::raft::REMOTE_ATTEMPT_CAUSE;
@@ -347,6 +347,11 @@ impl<'a> Narrator<'a> {
             Some(RetryUncounted::CAUSE | Snooze::CAUSE) if row.end.is_some() => {
                 self.has_uncounted_attempts = true;
                 "; the attempt does not count towards the retry limit"
+            }
+            Some(CrowdedOut::CAUSE) if row.end.is_some() => {
+                self.has_uncounted_attempts = true;
+                "; the attempt does not count towards the retry limit, because other requests were \
+                 crowding the receiver"
             }
             _ => "",
         };

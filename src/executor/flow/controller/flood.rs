@@ -13,10 +13,10 @@ use crate::executor::flow::target_feedback::Signal;
 
 /// This many rejected first attempts in a row are a flood. A retry may fail through its task's own fault.
 const FLOOD_REJECTIONS: u32 = 20;
-/// After a flood and a success, this many rejected attempts of any kind repeat it.
-const REPEAT_REJECTIONS: u32 = 10;
 /// Those requests must have started within this time. Broken backends cause such runs too, but slowly.
 const RUN_TIME_MAX: Duration = Duration::from_millis(100);
+/// After a flood and a success, it repeats when this many more attempts of any kind are rejected than accepted.
+const REPEAT_EXCESS: u32 = 10;
 /// The receiver has recovered when first attempts that no limit holds have this many more successes than
 /// rejections.
 const RECOVERY_SUCCESSES: u32 = 20;
@@ -41,8 +41,11 @@ pub(super) struct FloodDetector {
 #[derive(Debug, Default)]
 struct Aftermath {
     until: Duration,
-    any_attempts: RejectionRun,
     has_succeeded: bool,
+    /// See [`REPEAT_EXCESS`].
+    rejections_ahead: u32,
+    /// The most deliveries that the receiver had accepted before one of those rejections.
+    accepted: u32,
     /// See [`RECOVERY_SUCCESSES`].
     successes_ahead: u32,
 }
@@ -53,10 +56,21 @@ impl FloodDetector {
         self.aftermath.is_some() || self.first_attempts.length >= SPACED_AFTER_REJECTIONS
     }
 
-    /// Returns when the next request may start, or `None` if they are not spaced out.
+    /// Returns when the next request may start, or `None` if they are not spaced out. `round_trip` is zero
+    /// before the first success.
     #[inline]
-    pub fn next_start(&self, kind: AttemptKind, in_flight: u32) -> Option<Duration> {
-        let is_at_risk = kind == AttemptKind::Only && SPACED_SINGLE_ATTEMPTS.contains(&in_flight);
+    pub fn next_start(
+        &self,
+        kind: AttemptKind,
+        in_flight: u32,
+        round_trip: Duration,
+    ) -> Option<Duration> {
+        // Quicker jobs would never get past that number, so the spacing would limit their rate for good.
+        let fills_slots =
+            round_trip.is_zero() || round_trip >= SPACING * SPACED_SINGLE_ATTEMPTS.end;
+        let is_at_risk =
+            kind == AttemptKind::Only && SPACED_SINGLE_ATTEMPTS.contains(&in_flight) && fills_slots;
+
         let is_spaced = (self.is_flooded() || is_at_risk) && !bugs::on(Bug::RejectionsSpeedUpFlood);
         is_spaced.then(|| self.last_start + SPACING)
     }
@@ -102,10 +116,30 @@ impl FloodDetector {
             aftermath.successes_ahead = aftermath.successes_ahead.saturating_sub(1);
         }
 
-        let in_a_row = aftermath.any_attempts.record(seen, overtaken);
-        in_a_row == REPEAT_REJECTIONS
-            && aftermath.has_succeeded
-            && !bugs::on(Bug::RepeatedFloodIgnored)
+        aftermath.is_flood_repeated(seen, overtaken) && !bugs::on(Bug::RepeatedFloodIgnored)
+    }
+}
+
+impl Aftermath {
+    fn is_flood_repeated(&mut self, seen: &Observation, overtaken: u32) -> bool {
+        if seen.signal == Signal::Success {
+            self.rejections_ahead = self.rejections_ahead.saturating_sub(1);
+        }
+        if seen.signal != Signal::Unavailable || !self.has_succeeded {
+            return false;
+        }
+
+        // Rejections return first, so the requests that have been accepted count before they succeed.
+        let newly_accepted = overtaken.saturating_sub(self.accepted);
+        self.accepted += newly_accepted;
+        self.rejections_ahead = self.rejections_ahead.saturating_sub(newly_accepted) + 1;
+        if self.rejections_ahead < REPEAT_EXCESS {
+            return false;
+        }
+
+        self.rejections_ahead = 0;
+        self.accepted = 0;
+        true
     }
 }
 
@@ -193,7 +227,7 @@ mod tests {
         let mut detector = FloodDetector::default();
         let mut next_start_after = |signal| {
             detector.on_end(&result(signal, 0, 0), Ticket::default(), 0);
-            detector.next_start(First, 0)
+            detector.next_start(First, 0, Duration::ZERO)
         };
 
         for _ in 0..4 {
@@ -207,13 +241,34 @@ mod tests {
     }
 
     #[test]
-    fn single_attempts_are_spaced_out_from_8_to_63_in_flight() {
+    fn slow_single_attempts_are_spaced_out_from_8_to_63_in_flight() {
         let detector = FloodDetector::default();
-        let spaced =
-            |kind| Vec::from_iter((0..100).filter(|n| detector.next_start(kind, *n).is_some()));
+        let spaced = |kind, round_trip| {
+            let round_trip = Duration::from_millis(round_trip);
+            Vec::from_iter((0..100).filter(|n| detector.next_start(kind, *n, round_trip).is_some()))
+        };
 
-        assert_eq!(spaced(Only), Vec::from_iter(8..64));
-        assert!(spaced(First).is_empty());
+        assert_eq!(spaced(Only, 0), Vec::from_iter(8..64));
+        assert_eq!(spaced(Only, 320), Vec::from_iter(8..64));
+
+        assert!(spaced(Only, 319).is_empty());
+        assert!(spaced(First, 320).is_empty());
+    }
+
+    #[test]
+    fn each_success_makes_up_for_one_rejection_of_a_repeated_flood() {
+        let is_repeated_with = |successes| {
+            is_repeated(&[
+                (20, First, Unavailable, 0),
+                (1, First, Success, 1_000),
+                (9, Retry, Unavailable, 1_000),
+                (successes, Retry, Success, 2_000),
+                (4, First, Unavailable, 3_000),
+            ])
+        };
+
+        assert!(is_repeated_with(3));
+        assert!(!is_repeated_with(4));
     }
 
     #[test]

@@ -107,7 +107,7 @@ impl QueueDetector {
         &mut self,
         seen: &Observation,
         concurrency: Concurrency,
-        has_flood_shown_queue: bool,
+        is_flood_repeated: bool,
     ) -> Option<Duration> {
         if seen.signal == Signal::Success {
             if self.has_been_silent(seen.now) {
@@ -125,7 +125,7 @@ impl QueueDetector {
         // A rate limit suits quick jobs better, but it starts too late for tasks with a single attempt.
         let is_suitable = self.may_cause_floods() || seen.standing.kind == AttemptKind::Only;
         let may_try = self.successes > 0 && !self.trials.is_paused(seen.now);
-        if has_flood_shown_queue && is_suitable && may_try {
+        if is_flood_repeated && is_suitable && may_try {
             return Some(self.round_trip());
         }
         if !are_many_rejected || !concurrency.could_fill_queue() {

@@ -30,6 +30,7 @@ use crate::bugs::{self, Bug};
 use crate::model::Time;
 
 pub use breaker::{BreakerSettings, BreakerState};
+pub(super) use queue_bound::Neighbours;
 pub(super) use throttle::{Allowance, Throttle};
 
 /// Probes that hang keep the next one waiting for this long, however long their timeout is.

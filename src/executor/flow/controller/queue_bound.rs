@@ -26,6 +26,13 @@ const SLIGHT_CUTS_MAX: u32 = 3;
 /// The rejections of other paths may have another cause, so they leave at least this share of the size.
 const SHARE_AFTER_YIELDS: f64 = 0.75;
 
+/// How the deliveries to an origin have fared that no throttle has held.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::executor::flow) struct Neighbours {
+    pub rejected_at: Duration,
+    pub retry_succeeded_at: Option<Duration>,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct QueueBound {
     pub size: u32,
@@ -43,6 +50,8 @@ pub(super) struct QueueBound {
     /// The size below which it does not fall for other paths, and when it last fell for them.
     yield_floor: u32,
     last_yield: Duration,
+    /// When it last learned that the rejections of other paths are not their own fault.
+    last_crowded_out: Duration,
     rejections: RejectionExcess,
     /// The successes since the last cut or rejected first attempt, until they prove the cut.
     successes: u32,
@@ -138,12 +147,26 @@ impl QueueBound {
 
     /// The limits of all nodes can add up to exactly what the queue holds. Each freed place is then
     /// taken again at once, and only other paths get rejections.
-    pub fn make_room(&mut self, rejected_at: Duration, now: Duration) {
-        let is_news = rejected_at > self.last_cut.max(self.last_yield) + self.round_trip / 2;
-        let has_queue_to_spare = self.slight_cuts == 0 && self.size == self.size_after_cut;
-        let may_yield = self.size > self.yield_floor && !bugs::on(Bug::QueueKeptFull);
+    pub fn make_room(&mut self, neighbours: Neighbours, now: Duration) {
+        let is_news =
+            neighbours.rejected_at > self.last_cut.max(self.last_yield) + self.round_trip / 2;
+        if !is_news || self.slight_cuts > 0 || bugs::on(Bug::QueueKeptFull) {
+            return;
+        }
 
-        if is_news && has_queue_to_spare && may_yield {
+        // Tasks that always fail must not keep the size from growing, but their retries never succeed.
+        let memory = HOLD_ROUNDS * self.round_trip;
+        let are_crowded_out = neighbours
+            .retry_succeeded_at
+            .is_some_and(|at| now < at + memory)
+            && !bugs::on(Bug::QueueBoundOutgrowsNeighbours);
+        if are_crowded_out {
+            self.last_crowded_out = neighbours.rejected_at;
+        } else if self.size > self.size_after_cut {
+            return;
+        }
+
+        if self.size > self.yield_floor {
             self.size = (9 * self.size / 10).max(self.yield_floor);
             self.size_after_cut = self.size;
             self.last_yield = now;
@@ -161,7 +184,8 @@ impl QueueBound {
 
     /// The excess over the size after the last cut doubles in each round trip, if the slots are used.
     fn grow(&mut self, in_flight: u32, now: Duration) {
-        let is_due = now >= self.last_cut + HOLD_ROUNDS * self.round_trip
+        let held_from = self.last_cut.max(self.last_crowded_out);
+        let is_due = now >= held_from + HOLD_ROUNDS * self.round_trip
             && now >= self.last_growth + self.round_trip;
         if is_due && 2 * in_flight >= self.size {
             self.round_trip_before_growth.get_or_insert(self.round_trip);
@@ -228,7 +252,7 @@ impl QueueBound {
 
         self.size = size.min(self.size).max(1);
         self.size_after_cut = self.size;
-        self.yield_floor = (SHARE_AFTER_YIELDS * f64::from(self.size)).ceil() as u32;
+        self.yield_floor = ((SHARE_AFTER_YIELDS * f64::from(self.size)) as u32).max(1);
     }
 }
 
@@ -290,10 +314,35 @@ mod tests {
             QueueBound::new(with_in_flight(150), Duration::from_secs(2), Duration::ZERO);
 
         let sizes = Vec::from_iter((1..10).map(Duration::from_secs).map(|now| {
-            bound.make_room(now, now);
+            let neighbours = Neighbours {
+                rejected_at: now,
+                retry_succeeded_at: None,
+            };
+            bound.make_room(neighbours, now);
             bound.size
         }));
         assert_eq!(sizes, [100, 90, 90, 81, 81, 75, 75, 75, 75]);
+    }
+
+    #[test]
+    fn size_does_not_grow_while_other_paths_are_crowded_out() {
+        let size_with = |retry_succeeded_at: Option<u64>| {
+            let mut bound =
+                QueueBound::new(with_in_flight(12), Duration::from_secs(1), Duration::ZERO);
+            let now = Duration::from_secs(9);
+            let neighbours = Neighbours {
+                rejected_at: now,
+                retry_succeeded_at: retry_succeeded_at.map(Duration::from_secs),
+            };
+
+            bound.make_room(neighbours, now);
+            bound.on_end(&result(Signal::Success, 1_000, 16_999), with_in_flight(8));
+            bound.size
+        };
+
+        assert_eq!(size_with(Some(2)), 7);
+        assert_eq!(size_with(Some(1)), 8);
+        assert_eq!(size_with(None), 8);
     }
 
     #[test]

@@ -58,7 +58,7 @@ fn batch(events: Vec<LogEvent>) -> LogBatch {
 }
 
 /// Fixture files and the number of samples in each. New samples go in a new file.
-const FIXTURE_FILES: [(&str, usize); 14] = [
+const FIXTURE_FILES: [(&str, usize); 15] = [
     ("batch-1", 31),
     ("batch-2", 1),
     ("batch-3", 1),
@@ -73,6 +73,7 @@ const FIXTURE_FILES: [(&str, usize); 14] = [
     ("batch-12", 4),
     ("batch-13", 3),
     ("batch-14", 2),
+    ("batch-15", 1),
 ];
 
 #[test]

@@ -5,7 +5,9 @@ use crate::model::event::cluster::{
     AgainV1, AssignV1, FillSetsV1, MakeSetV1, MendV1, PopShardV1, RaiseV1, RetireV1,
 };
 use crate::model::event::dead_letters::{PurgeTask, RetryDead};
-use crate::model::event::flows::{Defer, Demand, FlowAction, Recall, RetryUncounted, TriggerFlows};
+use crate::model::event::flows::{
+    CrowdedOut, Defer, Demand, FlowAction, Recall, RetryUncounted, TriggerFlows,
+};
 use crate::model::event::level::Level;
 use crate::model::event::memo::KeepMemoV1;
 use crate::model::event::notify::Notify;
@@ -108,8 +110,23 @@ pub(super) fn events() -> Vec<(&'static str, LogEvent)> {
         notify_events(),
         conditional_submit_events(),
         room_events(),
+        crowding_events(),
     ]
     .concat()
+}
+
+fn crowding_events() -> Vec<(&'static str, LogEvent)> {
+    let retry = RetryUncounted {
+        seq: Seq(7),
+        fence: Fence {
+            epoch: Epoch(2),
+            attempt: 3,
+        },
+        node: 2,
+        not_before: Span(30_000),
+        end: attempt_end(),
+    };
+    vec![("crowded-out", CrowdedOut(retry).into())]
 }
 
 fn room_events() -> Vec<(&'static str, LogEvent)> {

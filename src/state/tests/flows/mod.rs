@@ -408,6 +408,53 @@ fn uncounted_retry_backs_off_and_ends_at_max_age() {
 }
 
 #[test]
+fn crowded_out_task_repeats_its_last_delay() {
+    let mut fx = Fixture::at_level(Level::ISOLATION);
+    let retry = Retry {
+        attempts: Some(4),
+        jitter_milli: Some(0),
+        max_age: None,
+        backoff: Some(Backoff::List(vec![
+            Span::seconds(1),
+            Span::seconds(10),
+            Span::minutes(60),
+        ])),
+    };
+    fx.apply(submit("a", When::Now, &with_retry(retry)));
+
+    // Each step has whether the attempt counts, its `Retry-After`, and the expected delay.
+    let steps = [
+        (false, 0, 1_000),
+        (false, 0, 1_000),
+        (true, 0, 1_000),
+        (false, 5_000, 5_000),
+        (true, 0, 10_000),
+        (false, 0, 10_000),
+        (true, 0, 3_600_000),
+    ];
+    for (counts, not_before, delay) in steps {
+        let task = fx.task("a");
+        let not_before = Span(not_before);
+        if counts {
+            fx.apply(failed_with(&task, Verdict::Retry { not_before }));
+        } else {
+            fx.apply(CrowdedOut(RetryUncounted {
+                seq: task.seq,
+                fence: task.fence,
+                node: OWNER,
+                not_before,
+                end: end(&task, 503),
+            }));
+        }
+
+        let retrying = fx.task("a");
+        assert_eq!(retrying.tries, task.tries + u32::from(counts));
+        assert_eq!(retrying.at.since(task.at), Span(delay));
+        fx.lead(retrying.at.0);
+    }
+}
+
+#[test]
 fn raising_the_level_moves_open_attempts_and_waiting_tasks_into_flows() {
     let mut fx = Fixture::at_level(Level::QUEUES);
     fx.apply(pause("shop"));

@@ -206,8 +206,10 @@ impl Model {
                 let task = &self.tasks[&seq];
                 let (tries, delay, not_before) = match kind {
                     "snooze" => (task.tries, UNCOUNTED_DELAY_MIN_MS, &event["delay"]),
-                    "retryuncounted" => {
-                        let step = if self.has_work_items() {
+                    "retryuncounted" | "crowdedout" => {
+                        let step = if kind == "crowdedout" {
+                            (task.backoff_step() - 1).max(1)
+                        } else if self.has_work_items() {
                             task.backoff_step() + task.work.uncounted_tries
                         } else {
                             task.attempt
@@ -229,7 +231,7 @@ impl Model {
                     }
                 };
                 let next = from + delay.max(duration_ms(not_before).unwrap_or(0));
-                if kind == "retryuncounted" {
+                if matches!(kind, "retryuncounted" | "crowdedout") {
                     self.reindex(seq, |task| task.work.uncounted_tries += 1);
                 }
                 self.retry_at(at, seq, (next, tries), AttemptEnding::Failed);

@@ -363,7 +363,7 @@ impl Model {
             // Only tells the leader which queues to serve.
             "demand" => {}
             "started" => self.started(at, event),
-            "accepted" | "done" | "failed" | "retryuncounted" | "snooze" => {
+            "accepted" | "done" | "failed" | "retryuncounted" | "crowdedout" | "snooze" => {
                 self.apply_outcome(kind, at, event)
             }
             "lease" => self.lease(at, event),

@@ -50,7 +50,7 @@ impl Throttle {
         &mut self,
         seen: &Observation,
         concurrency: Concurrency,
-        has_flood_shown_queue: bool,
+        is_flood_repeated: bool,
     ) {
         let now = seen.now;
         let holds_first_attempts = |limit: &Limit| limit.coverage.includes(AttemptKind::First);
@@ -73,7 +73,7 @@ impl Throttle {
             return;
         }
 
-        let Some(latency) = self.queue.record(seen, concurrency, has_flood_shown_queue) else {
+        let Some(latency) = self.queue.record(seen, concurrency, is_flood_repeated) else {
             return;
         };
         let has_window = self.limit.as_ref().is_some_and(|limit| {

@@ -15,7 +15,7 @@ use super::evidence::{Class, Evidence, MEMORY};
 use super::flood::FloodDetector;
 use super::full_queue::QueueDetector;
 use super::pace::Pace;
-use super::queue_bound::QueueBound;
+use super::queue_bound::{Neighbours, QueueBound};
 use super::window::{Baseline, Window};
 use super::{Admission, Concurrency, Observation, Standing, Ticket};
 use crate::bugs::{self, Bug};
@@ -145,8 +145,15 @@ impl Throttle {
     /// Returns when a delivery may start, if it has to wait so as not to be part of a flood.
     #[inline]
     pub fn flood_held_until(&self, kind: AttemptKind, now: Duration) -> Option<Duration> {
-        let time = self.flood.next_start(kind, self.in_flight)?;
-        (now < time && self.queue.may_cause_floods()).then_some(time)
+        let time = self
+            .flood
+            .next_start(kind, self.in_flight, self.round_trip())?;
+
+        // A limit prevents floods too, and may allow more than the spacing does.
+        let is_limited = self
+            .active_limit(now)
+            .is_some_and(|limit| limit.coverage.includes(kind));
+        (now < time && !is_limited && self.queue.may_cause_floods()).then_some(time)
     }
 
     /// Returns whether there is a limit that a run of bad tasks could have caused just as well as load.
@@ -175,12 +182,12 @@ impl Throttle {
         self.in_flight
     }
 
-    /// Takes note of when the origin last turned away a delivery that no throttle held.
-    pub fn make_room(&mut self, rejected_at: Duration, now: Duration) {
+    /// Lowers a limit for a full queue if the origin's other deliveries are turned away.
+    pub fn make_room(&mut self, neighbours: Neighbours, now: Duration) {
         if let Some(limit) = &mut self.limit
             && let LimitKind::Queue(bound) = &mut limit.kind
         {
-            bound.make_room(rejected_at, now);
+            bound.make_room(neighbours, now);
         }
     }
 
@@ -341,9 +348,8 @@ impl Throttle {
             position: ticket.ended.wrapping_add(ticket.ahead),
             started: self.ended.wrapping_add(self.in_flight),
         };
-        let has_flood_shown_queue =
-            seen.standing.is_task && self.flood.on_end(seen, ticket, overtaken);
-        self.judge_queue(seen, concurrency, has_flood_shown_queue);
+        let is_flood_repeated = seen.standing.is_task && self.flood.on_end(seen, ticket, overtaken);
+        self.judge_queue(seen, concurrency, is_flood_repeated);
 
         if seen.signal == Signal::Success {
             self.baseline.record(ticket.concurrency, seen.took);
