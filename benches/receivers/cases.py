@@ -57,6 +57,8 @@ class Behaviour:
     #: Requests beyond this many a second get 429.
     rate: int = 0
     workers: int = 0
+    #: Requests beyond this many, running or waiting for a worker, get 503.
+    room: int = 0
     #: Everything gets 502 for this many seconds after the first request.
     down_for: int = 0
     #: Requests from this node get 403.
@@ -104,6 +106,15 @@ OTHERS = [
     Case("rate-limit", [Stream("/orders", 100, Goal.CAPACITY)], Behaviour(rate=10)),
     Case("quick-pool", [Stream("/orders", 100, Goal.CAPACITY, latency_ms=200)], Behaviour(workers=2)),
     Case("slow-pool", [Stream("/orders", 50, Goal.CAPACITY, latency_ms=800)], Behaviour(workers=4)),
+    Case(
+        "mailing",
+        [
+            Stream("/mails", 10_000, Goal.DONE, latency_ms=400, count=700, attempts=3),
+            Stream("/orders", 2, Goal.DONE, latency_ms=400, attempts=3),
+        ],
+        Behaviour(workers=8, room=40),
+        seconds=60,
+    ),
     Case("down", [Stream("/orders", 20, Goal.SPARED)], Behaviour(down_for=180), seconds=240),
     Case(
         "few-streams",

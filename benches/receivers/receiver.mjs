@@ -13,6 +13,7 @@ import { setTimeout as sleep } from "node:timers/promises";
  * @property {boolean} http2
  * @property {number} rate
  * @property {number} workers
+ * @property {number} room
  * @property {number} down_for
  * @property {number} refused_node
  */
@@ -52,6 +53,7 @@ function serve(/** @type {Origin} */ origin) {
   const isAllowed = origin.rate ? rateLimit(origin.rate) : () => true;
   const work = origin.workers ? workerPool(origin.workers) : sleep;
   let firstRequestAt = 0;
+  let accepted = 0;
 
   /** @returns {Promise<number>} */
   async function statusOf(/** @type {http.IncomingMessage} */ request) {
@@ -65,9 +67,14 @@ function serve(/** @type {Origin} */ origin) {
     if (!isAllowed()) {
       return 429;
     }
+    if (origin.room && accepted >= origin.room) {
+      return 503;
+    }
 
     const query = new URL(request.url ?? "", "http://receiver").searchParams;
+    accepted += 1;
     await work(Number(query.get("ms")));
+    accepted -= 1;
     return Number(query.get("status"));
   }
 
