@@ -436,6 +436,12 @@ bugs! {
     CrowdingLingers = "crowding-lingers",
     /// Seeded bug: a limit for a full queue grows although other paths find no room.
     QueueBoundOutgrowsNeighbours = "queue-bound-outgrows-neighbours",
+    /// Seeded bug: after a slight cut, a limit for a full queue makes no room for other paths.
+    SlightCutIgnoresNeighbours = "slight-cut-ignores-neighbours",
+    /// Seeded bug: a queue that has drained and filled again counts as having a flat latency.
+    DrainedQueueTakenForRateLimit = "drained-queue-taken-for-rate-limit",
+    /// Seeded bug: the last retries of other paths count until a job of a rejected burst has succeeded.
+    BurstKillsTasksOfOtherPaths = "burst-kills-tasks-of-other-paths",
     /// Seeded bug: a task that slow jobs have crowded out waits only for its short back-off.
     CrowdedTasksRetryAtOnce = "crowded-tasks-retry-at-once",
     /// Seeded bug: the rejections of a crowded receiver lengthen a task's back-off.

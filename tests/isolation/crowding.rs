@@ -50,7 +50,7 @@ pub fn check_orders_beside_mailings(case: &mut Case) -> Verdict {
         period: SECOND..40 * MINUTE,
         interval: 8 * MINUTE,
         batch: 700,
-        transit: case.pick(&[30, 80]),
+        transit: case.pick(&[2, 30, 80]),
         ..mailing_to_pool(8, 32, SECOND)
     };
     let orders = Stream {
@@ -69,7 +69,29 @@ pub fn check_orders_beside_mailings(case: &mut Case) -> Verdict {
         .flat_map(|task| &task.requests)
         .filter(|request| !request.succeeded && request.start % (8 * MINUTE) > 15 * SECOND)
         .count();
-    require!(rejections <= 150, "{rejections} orders were turned away");
+    require!(rejections <= 100, "{rejections} orders were turned away");
+    Ok(())
+}
+
+/// Sends orders in the seconds after one node's share of a mailing has filled the queue.
+pub fn check_orders_at_the_start_of_a_mailing(case: &mut Case) -> Verdict {
+    let mailing = Stream {
+        transit: 2,
+        ..mailing_to_pool(8, case.pick(&[10, 32]), case.pick(&[SECOND, 2 * SECOND]))
+    };
+    let orders = Stream {
+        app: 1,
+        paths: 1..2,
+        period: SECOND..3 * SECOND,
+        interval: 250,
+        batch: 1,
+        capacity: Some(Capacity::PoolOf(0)),
+        ..mailing.clone()
+    };
+    let tasks = run_on_three_nodes(case, vec![mailing, orders]).remove(1);
+
+    let lost = tasks.len() as u64 - count(&tasks, Stage::Done);
+    require!(lost == 0, "{lost} of {} orders were lost", tasks.len());
     Ok(())
 }
 

@@ -529,8 +529,13 @@ fn crowded_receiver_costs_no_attempts() {
 }
 
 #[test]
+fn burst_kills_no_tasks_of_other_paths() {
+    check_seeds(3, crowding::check_orders_at_the_start_of_a_mailing);
+}
+
+#[test]
 fn limit_for_a_full_queue_does_not_outgrow_other_paths() {
-    check_seeds(3, crowding::check_orders_beside_mailings);
+    check_seeds(4, crowding::check_orders_beside_mailings);
 }
 
 #[test]

@@ -241,6 +241,9 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::TakeoverCostsAttempts
         | Bug::CrowdingLingers
         | Bug::QueueBoundOutgrowsNeighbours
+        | Bug::SlightCutIgnoresNeighbours
+        | Bug::DrainedQueueTakenForRateLimit
+        | Bug::BurstKillsTasksOfOtherPaths
         | Bug::CrowdedTasksRetryAtOnce
         | Bug::CrowdingAdvancesBackoff
         | Bug::SingleAttemptsAwaitSecondFlood

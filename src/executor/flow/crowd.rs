@@ -29,9 +29,19 @@ impl Gates {
         is_throttled: bool,
     ) {
         let now = seen.now;
+        let narrowest = self.scopes.get(&key.scopes()[0]);
+        let backlog_since = narrowest.and_then(|scope| scope.controller.backlog_since());
         let Some(origin) = self.scopes.get_mut(&key.origin()) else {
             return;
         };
+
+        // A node whose burst has come too late for the queue sees no success for a while.
+        if let Some(since) = backlog_since
+            && !bugs::on(Bug::BurstKillsTasksOfOtherPaths)
+        {
+            origin.flooded_until = origin.flooded_until.max(since + PATIENCE_MIN);
+        }
+
         if is_crowded {
             let factor = if bugs::on(Bug::CrowdingLingers) {
                 30
@@ -90,8 +100,10 @@ impl Flows {
             return false;
         }
 
-        let may_die_of_burst =
-            key.kind == AttemptKind::LastRetry && narrowest.controller.is_serving_burst();
+        let is_beside_burst =
+            now < origin.flooded_until && narrowest.controller.backlog_since().is_none();
+        let may_die_of_burst = key.kind == AttemptKind::LastRetry
+            && (is_beside_burst || narrowest.controller.is_serving_burst());
         let is_crowded = now < origin.crowded_until || may_die_of_burst;
         is_crowded && feedback.was_turned_away(round_trip, allows_retry)
     }

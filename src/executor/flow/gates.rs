@@ -52,6 +52,8 @@ pub(super) struct Scope {
     drops: Drops,
     /// Until when an origin's rejections are put down to horolog's own requests.
     pub crowded_until: Duration,
+    /// Until when a burst on one of an origin's paths may be what fills its queue.
+    pub flooded_until: Duration,
     /// Only an origin's is used.
     pub neighbours: Neighbours,
     /// The total size of an origin's large tasks in flight.

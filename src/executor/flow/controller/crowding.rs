@@ -27,7 +27,8 @@ pub(super) struct Crowding {
     in_a_row: u32,
     first_result: Option<Duration>,
     last_success: Option<Duration>,
-    has_backlog: bool,
+    /// Since when a backlog has been building up, unless something has succeeded since.
+    pub backlog_since: Option<Duration>,
     /// When the rejections of a burst ended, unless a later first attempt has succeeded.
     burst_end: Option<Duration>,
     /// The rejected retries since one has succeeded.
@@ -44,8 +45,9 @@ impl Crowding {
     pub fn record(&mut self, seen: &Observation, ticket: Ticket, in_flight: u32) -> bool {
         // A retry that has started before the first result here was left behind by another node.
         let first_result = *self.first_result.get_or_insert(seen.now);
-        if seen.standing.kind.is_retry() && seen.started() <= first_result {
-            self.has_backlog |= !bugs::on(Bug::TakeoverCostsAttempts);
+        let is_taken_over = seen.standing.kind.is_retry() && seen.started() <= first_result;
+        if is_taken_over && !bugs::on(Bug::TakeoverCostsAttempts) {
+            self.backlog_since.get_or_insert(seen.now);
         }
 
         self.are_many_rejected |= self.excess.reaches(MANY_REJECTIONS, seen);
@@ -83,7 +85,9 @@ impl Crowding {
             in_flight
         };
         self.in_a_row = self.in_a_row.saturating_add(1);
-        self.has_backlog |= self.in_a_row >= BACKLOG_REJECTIONS + presumed_successes;
+        if self.in_a_row >= BACKLOG_REJECTIONS + presumed_successes {
+            self.backlog_since.get_or_insert(seen.now);
+        }
 
         let is_quiet = self
             .last_success
@@ -114,7 +118,7 @@ impl Crowding {
         }
 
         // The whole backlog is about to start, and nothing is known about the capacity yet.
-        if std::mem::take(&mut self.has_backlog) && !bugs::on(Bug::BacklogCostsAttempts) {
+        if self.backlog_since.take().is_some() && !bugs::on(Bug::BacklogCostsAttempts) {
             return true;
         }
 

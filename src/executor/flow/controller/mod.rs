@@ -265,6 +265,11 @@ impl Controller {
         self.crowding.record(seen, ticket, others_in_flight)
     }
 
+    /// Returns when a long run of rejections was recognised, unless something has succeeded since.
+    pub fn backlog_since(&self) -> Option<Duration> {
+        self.crowding.backlog_since
+    }
+
     /// Returns whether the deliveries in flight may be what keeps the receiver's queue full, given that
     /// one of them has just been rejected.
     pub fn is_serving_burst(&self) -> bool {

@@ -41,8 +41,8 @@ pub(super) struct QueueBound {
     queued_at_cut: u32,
     /// The mean latency of the latest successes.
     round_trip: Duration,
-    /// What that was when the size began to grow.
-    round_trip_before_growth: Option<Duration>,
+    /// The lowest that this has been since the size began to grow. The queue may drain in that time.
+    lowest_round_trip: Option<Duration>,
     /// How many deliveries had started by then.
     started_at_cut: u32,
     /// How many cuts in a row have taken a tenth, or zero if the last one took a third.
@@ -103,6 +103,9 @@ impl QueueBound {
     pub fn on_end(&mut self, seen: &Observation, concurrency: Concurrency) {
         if seen.signal == Signal::Success {
             self.round_trip = (3 * self.round_trip + seen.took) / 4;
+            if !bugs::on(Bug::DrainedQueueTakenForRateLimit) {
+                self.lowest_round_trip = self.lowest_round_trip.min(Some(self.round_trip));
+            }
             self.grow(concurrency.at_end, seen.now);
         }
 
@@ -150,7 +153,7 @@ impl QueueBound {
     pub fn make_room(&mut self, neighbours: Neighbours, now: Duration) {
         let is_news =
             neighbours.rejected_at > self.last_cut.max(self.last_yield) + self.round_trip / 2;
-        if !is_news || self.slight_cuts > 0 || bugs::on(Bug::QueueKeptFull) {
+        if !is_news || bugs::on(Bug::QueueKeptFull) {
             return;
         }
 
@@ -160,9 +163,13 @@ impl QueueBound {
             .retry_succeeded_at
             .is_some_and(|at| now < at + memory)
             && !bugs::on(Bug::QueueBoundOutgrowsNeighbours);
+        if self.slight_cuts > 0 && bugs::on(Bug::SlightCutIgnoresNeighbours) {
+            return;
+        }
+
         if are_crowded_out {
             self.last_crowded_out = neighbours.rejected_at;
-        } else if self.size > self.size_after_cut {
+        } else if self.size > self.size_after_cut || self.slight_cuts > 0 {
             return;
         }
 
@@ -188,7 +195,7 @@ impl QueueBound {
         let is_due = now >= held_from + HOLD_ROUNDS * self.round_trip
             && now >= self.last_growth + self.round_trip;
         if is_due && 2 * in_flight >= self.size {
-            self.round_trip_before_growth.get_or_insert(self.round_trip);
+            self.lowest_round_trip.get_or_insert(self.round_trip);
             self.size += (self.size - self.size_after_cut).max(1);
             self.last_growth = now;
         }
@@ -218,15 +225,15 @@ impl QueueBound {
     }
 
     fn is_latency_flat(&self) -> bool {
-        let is_flat = |before: Duration| self.round_trip < before.mul_f64(QUEUEING_FACTOR);
-        self.round_trip_before_growth.is_some_and(is_flat) && !bugs::on(Bug::RateLimitCutLikeQueue)
+        let is_flat = |lowest: Duration| self.round_trip < lowest.mul_f64(QUEUEING_FACTOR);
+        self.lowest_round_trip.is_some_and(is_flat) && !bugs::on(Bug::RateLimitCutLikeQueue)
     }
 
     fn cut(&mut self, concurrency: Concurrency, now: Duration) {
         self.cut_below(self.size.min(concurrency.at_end));
         self.queued_at_cut = concurrency.at_end;
         self.started_at_cut = concurrency.started;
-        self.round_trip_before_growth = None;
+        self.lowest_round_trip = None;
         self.last_cut = now;
 
         self.rejections = RejectionExcess::default();
@@ -306,6 +313,17 @@ mod tests {
 
         assert_eq!(sizes_with(1_090), [90, 81, 72, 72]);
         assert_eq!(sizes_with(1_110), [66; 4]);
+    }
+
+    #[test]
+    fn latency_is_not_flat_if_the_queue_has_drained_and_filled_again() {
+        let mut bound =
+            QueueBound::new(with_in_flight(150), Duration::from_secs(1), Duration::ZERO);
+        for took in [1_000, 250, 1_000].map(|took| [took; 15]).as_flattened() {
+            bound.on_end(&result(Signal::Success, *took, 9_000), with_in_flight(100));
+        }
+
+        assert!(!bound.is_latency_flat());
     }
 
     #[test]

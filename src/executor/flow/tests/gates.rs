@@ -219,6 +219,30 @@ fn origin_stays_crowded_for_ten_seconds_after_a_flood() {
 }
 
 #[test]
+fn run_of_rejections_spares_the_last_retries_of_other_paths_for_ten_seconds() {
+    let mut flows = flows(64, 1_000, 1_000);
+    let key = |class, kind| FlowKey::new("a".into(), ("t".into(), class), None, kind);
+    let rejection = TargetFeedback {
+        took: Duration::ZERO,
+        status: 503,
+        ..TIMED_OUT
+    };
+
+    deliver(&mut flows, &key(2, AttemptKind::First), 1, SUCCESS);
+    deliver(&mut flows, &key(1, AttemptKind::First), 12, rejection);
+
+    let is_spared = |class, kind, seconds| {
+        let now = NOW.1 + Duration::from_secs(seconds);
+        flows.is_crowded_out(&key(class, kind), &rejection, true, now)
+    };
+    assert!(is_spared(2, AttemptKind::LastRetry, 9));
+
+    assert!(!is_spared(2, AttemptKind::LastRetry, 10));
+    assert!(!is_spared(2, AttemptKind::Retry, 0));
+    assert!(!is_spared(1, AttemptKind::LastRetry, 0));
+}
+
+#[test]
 fn path_is_not_crowded_out_once_its_breaker_has_been_open_for_ten_seconds() {
     let mut flows = flows(64, 1_000, 1_000);
     let (mailing, gone) = (path("a", 1), path("b", 2));
