@@ -160,7 +160,7 @@ impl ExecutorContext {
             return failed.into();
         }
 
-        let wait = not_before.max(task.min_wait(flows.round_trip(key)));
+        let wait = not_before.max(task.min_wait(flows.round_trip(key), failed.end.ended));
         CrowdedOut(uncounted_retry(failed, wait)).into()
     }
 

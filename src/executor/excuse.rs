@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::prepared_attempt::PreparedAttempt;
 use crate::bugs::{self, Bug};
 use crate::model::limits::{ATTEMPTS_DEFAULT, ATTEMPTS_NEW};
-use crate::model::{Level, Placement, Retry, Span};
+use crate::model::{Level, Placement, Retry, Span, Time};
 
 /// The wait doubles with each failure, and reaches one round trip after this many earlier ones.
 const FAILURES_FOR_ROUND_TRIP: u32 = 3;
@@ -20,6 +20,8 @@ pub(super) struct Excusable {
     /// Whether its task has more than one attempt.
     pub allows_retry: bool,
     earlier_failures: u32,
+    /// When the task reaches its `max_age`.
+    deadline: Option<Time>,
 }
 
 impl Excusable {
@@ -49,15 +51,17 @@ impl Excusable {
             return None;
         }
 
+        let max_age = spec.retry.as_ref().and_then(|retry| retry.max_age);
         Some(Excusable {
             allows_retry: attempts > 1,
             earlier_failures: dispatch.failures,
+            deadline: max_age.map(|age| dispatch.due.plus(age)),
         })
     }
 
     /// Returns the shortest wait before the next request. A queue of slow jobs stays full for longer, and a
     /// short back-off would use up all requests meanwhile.
-    pub fn min_wait(self, round_trip: Duration) -> Span {
+    pub fn min_wait(self, round_trip: Duration, now: Time) -> Span {
         if bugs::on(Bug::CrowdedTasksRetryAtOnce) {
             return Span::ZERO;
         }
@@ -65,7 +69,13 @@ impl Excusable {
         let round_trip = round_trip.min(ROUND_TRIP_MAX);
         let first_wait = round_trip / (1 << FAILURES_FOR_ROUND_TRIP);
         let wait = first_wait * (1 << self.earlier_failures.min(ATTEMPTS_NEW));
-        Span::from(wait.min(WAIT_ROUNDS_MAX * round_trip))
+        let wait = Span::from(wait.min(WAIT_ROUNDS_MAX * round_trip));
+
+        // A wait that ended after `max_age` would kill the task, so it leaves time for all of its requests.
+        match self.deadline {
+            Some(deadline) => wait.min(Span(deadline.since(now).0 / u64::from(ATTEMPTS_NEW))),
+            None => wait,
+        }
     }
 }
 
@@ -80,12 +90,26 @@ mod tests {
                 let task = Excusable {
                     allows_retry: true,
                     earlier_failures,
+                    deadline: None,
                 };
-                task.min_wait(Duration::from_secs(round_trip)).0
+                task.min_wait(Duration::from_secs(round_trip), Time(0)).0
             })
         };
 
         assert_eq!(waits(4), [500, 1_000, 4_000, 8_000, 8_000]);
         assert_eq!(waits(1_800), [2_000, 4_000, 16_000, 32_000, 32_000]);
+    }
+
+    #[test]
+    fn wait_is_at_most_a_tenth_of_the_time_until_max_age() {
+        let task = Excusable {
+            allows_retry: true,
+            earlier_failures: 3,
+            deadline: Some(Time(60_000)),
+        };
+        let waits =
+            [0, 30_000, 61_000].map(|now| task.min_wait(Duration::from_secs(4), Time(now)).0);
+
+        assert_eq!(waits, [4_000, 3_000, 0]);
     }
 }
