@@ -442,6 +442,12 @@ bugs! {
     DrainedQueueTakenForRateLimit = "drained-queue-taken-for-rate-limit",
     /// Seeded bug: the last retries of other paths count until a job of a rejected burst has succeeded.
     BurstKillsTasksOfOtherPaths = "burst-kills-tasks-of-other-paths",
+    /// Seeded bug: nothing holds a flood once a lower concurrency has failed to end it.
+    FloodResumesAfterTrial = "flood-resumes-after-trial",
+    /// Seeded bug: a burst that is spread over many keys or paths is no flood.
+    FloodOfKeysIgnored = "flood-of-keys-ignored",
+    /// Seeded bug: a flood of quick jobs on ordered keys is left to a rate limit.
+    KeysAwaitRateLimit = "keys-await-rate-limit",
     /// Seeded bug: a task that slow jobs have crowded out waits only for its short back-off.
     CrowdedTasksRetryAtOnce = "crowded-tasks-retry-at-once",
     /// Seeded bug: the rejections of a crowded receiver lengthen a task's back-off.

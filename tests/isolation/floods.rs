@@ -99,6 +99,55 @@ pub fn run_on_three_nodes(case: &mut Case, streams: Vec<Stream>) -> Vec<Vec<Task
     })
 }
 
+/// Sends a burst of events for a hundred ordered keys to a server that turns away all but a few at once.
+pub fn check_ordered_keys_to_a_small_pool(case: &mut Case) -> Verdict {
+    let events = Stream {
+        batch: 1_000,
+        keys: 0..100,
+        transit: 2,
+        attempts: case.pick(&[3, 10]),
+        ..mailing_to_pool(10, 1, case.pick(&[200, 300, SECOND]))
+    };
+    let workload = Workload {
+        nodes: 1,
+        streams: vec![events],
+        endpoint: Some(KeyPolicy::Ordered),
+        duration: 10 * MINUTE,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let lost = tasks.len() as u64 - count(&tasks, Stage::Done);
+    require!(lost <= 2, "{lost} events were lost");
+
+    let rejections = tasks.iter().flat_map(|task| &task.requests).count() - tasks.len();
+    require!(rejections <= 300, "{rejections} requests were rejected");
+    Ok(())
+}
+
+/// Sends slow jobs to a receiver that enforces a rate with 503s. Its first burst looks like a full queue.
+pub fn check_slow_mailing_to_a_rate_limit(case: &mut Case) -> Verdict {
+    let (per_second, latency) = case.pick(&[(100, 400), (70, 600)]);
+    let mailing = Stream {
+        batch: 6_000,
+        transit: 30,
+        capacity: Some(Capacity::Rate {
+            per_second,
+            status: 503,
+        }),
+        ..mailing_to_pool(0, 0, latency)
+    };
+    let tasks = run_on_three_nodes(case, vec![mailing]).remove(0);
+
+    let lost = tasks.len() as u64 - count(&tasks, Stage::Done);
+    let rejections = tasks.iter().flat_map(|task| &task.requests).count() - tasks.len();
+    require!(lost == 0, "{lost} tasks were lost");
+    require!(
+        rejections <= tasks.len(),
+        "{rejections} requests were rejected"
+    );
+    Ok(())
+}
+
 /// Checks that all tasks succeed by the `deadline`, and how many requests are rejected on the way.
 fn require_delivery(
     case: &mut Case,

@@ -529,6 +529,16 @@ fn crowded_receiver_costs_no_attempts() {
 }
 
 #[test]
+fn ordered_keys_do_not_overrun_a_small_pool() {
+    check_seeds(3, floods::check_ordered_keys_to_a_small_pool);
+}
+
+#[test]
+fn slow_jobs_do_not_keep_flooding_a_rate_limit() {
+    check_seeds(2, floods::check_slow_mailing_to_a_rate_limit);
+}
+
+#[test]
 fn burst_kills_no_tasks_of_other_paths() {
     check_seeds(3, crowding::check_orders_at_the_start_of_a_mailing);
 }

@@ -244,6 +244,9 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::SlightCutIgnoresNeighbours
         | Bug::DrainedQueueTakenForRateLimit
         | Bug::BurstKillsTasksOfOtherPaths
+        | Bug::FloodResumesAfterTrial
+        | Bug::FloodOfKeysIgnored
+        | Bug::KeysAwaitRateLimit
         | Bug::CrowdedTasksRetryAtOnce
         | Bug::CrowdingAdvancesBackoff
         | Bug::SingleAttemptsAwaitSecondFlood

@@ -74,7 +74,7 @@ impl Crowding {
             self.rejected_retries = self.rejected_retries.saturating_add(1);
             return;
         }
-        if !seen.standing.is_task {
+        if !seen.standing.is_failure_news() {
             return;
         }
 

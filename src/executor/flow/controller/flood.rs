@@ -34,13 +34,13 @@ const MEMORY: Duration = Duration::from_secs(300);
 pub(super) struct FloodDetector {
     first_attempts: RejectionRun,
     aftermath: Option<Box<Aftermath>>,
+    remembered_until: Duration,
     last_start: Duration,
 }
 
 /// The time between a flood and the recovery.
 #[derive(Debug, Default)]
 struct Aftermath {
-    until: Duration,
     has_succeeded: bool,
     /// See [`REPEAT_EXCESS`].
     rejections_ahead: u32,
@@ -54,6 +54,11 @@ impl FloodDetector {
     #[inline]
     pub fn is_flooded(&self) -> bool {
         self.aftermath.is_some() || self.first_attempts.length >= SPACED_AFTER_REJECTIONS
+    }
+
+    /// Returns whether there has been a flood lately, even if the receiver has recovered from it.
+    pub fn is_remembered(&self, now: Duration) -> bool {
+        now < self.remembered_until
     }
 
     /// Returns when the next request may start, or `None` if they are not spaced out. `round_trip` is zero
@@ -83,16 +88,24 @@ impl FloodDetector {
     /// it, and are still in flight.
     pub fn on_end(&mut self, seen: &Observation, ticket: Ticket, overtaken: u32) -> bool {
         self.aftermath.take_if(|aftermath| {
-            seen.now >= aftermath.until || aftermath.successes_ahead == RECOVERY_SUCCESSES
+            seen.now >= self.remembered_until || aftermath.successes_ahead == RECOVERY_SUCCESSES
         });
 
         let is_first_attempt = !seen.standing.kind.is_retry();
         let is_success = seen.signal == Signal::Success;
+
+        // One failing key or path must not count as a flood of the scopes around it.
+        let is_repetition = is_first_attempt && !is_success && !seen.standing.is_failure_news();
+        if is_repetition || (!seen.standing.is_task && bugs::on(Bug::FloodOfKeysIgnored)) {
+            return false;
+        }
+
         if is_success || is_first_attempt {
             let in_a_row = self.first_attempts.record(seen, overtaken);
             if in_a_row >= FLOOD_REJECTIONS {
+                self.remembered_until = seen.now + MEMORY;
+
                 let aftermath = self.aftermath.get_or_insert_default();
-                aftermath.until = seen.now + MEMORY;
                 aftermath.has_succeeded = false;
                 aftermath.successes_ahead = 0;
             }

@@ -9,7 +9,6 @@ use std::time::Duration;
 use super::queue_trials::QueueTrials;
 use super::{Concurrency, Observation};
 use crate::bugs::{self, Bug};
-use crate::executor::flow::key::AttemptKind;
 use crate::executor::flow::target_feedback::Signal;
 
 /// The weight that the earlier successes keep in the typical latency when another is added.
@@ -66,9 +65,7 @@ impl RejectionExcess {
             self.successes_owed = self.successes_owed.saturating_sub(1);
         }
 
-        // A member that keeps failing counts once, unless it is a task.
-        let is_news = seen.standing.is_task || !seen.standing.has_failed;
-        if !seen.signal.is_overload() || !is_news {
+        if !seen.signal.is_overload() || !seen.standing.is_failure_news() {
             return false;
         }
 
@@ -122,10 +119,8 @@ impl QueueDetector {
         let are_many_rejected =
             !seen.standing.kind.is_retry() && self.rejections.reaches(MANY_REJECTIONS, seen);
 
-        // A rate limit suits quick jobs better, but it starts too late for tasks with a single attempt.
-        let is_suitable = self.may_cause_floods() || seen.standing.kind == AttemptKind::Only;
         let may_try = self.successes > 0 && !self.trials.is_paused(seen.now);
-        if is_flood_repeated && is_suitable && may_try {
+        if is_flood_repeated && may_try {
             return Some(self.round_trip());
         }
         if !are_many_rejected || !concurrency.could_fill_queue() {
@@ -273,6 +268,7 @@ impl QueueDetector {
 pub(super) mod tests {
     use super::*;
     use crate::executor::flow::controller::Standing;
+    use crate::executor::flow::key::AttemptKind;
 
     /// Returns the result of a first attempt. Times are in milliseconds.
     pub fn result(signal: Signal, took: u64, now: u64) -> Observation {
@@ -357,8 +353,8 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn repeated_flood_shows_a_queue_if_jobs_take_300_milliseconds() {
-        let is_full = |latency| {
+    fn queue_may_cause_floods_if_jobs_take_300_milliseconds() {
+        let may_cause_floods = |latency| {
             let concurrency = Concurrency {
                 at_start: 1,
                 at_end: 1,
@@ -367,12 +363,11 @@ pub(super) mod tests {
 
             let mut detector = QueueDetector::default();
             detector.record(&result(Signal::Success, latency, 400), concurrency, false);
-            let rejection = result(Signal::Unavailable, 1, 410);
-            detector.record(&rejection, concurrency, true).is_some()
+            detector.may_cause_floods()
         };
 
-        assert!(is_full(301));
-        assert!(!is_full(299));
+        assert!(may_cause_floods(301));
+        assert!(!may_cause_floods(299));
     }
 
     #[test]

@@ -113,6 +113,12 @@ impl Standing {
         self.first_success.is_some()
     }
 
+    /// Returns whether a failure would be new evidence. A member that keeps failing counts once, unless it
+    /// is a task.
+    fn is_failure_news(self) -> bool {
+        self.is_task || !self.has_failed
+    }
+
     /// Returns whether only the failures of other paths or keys speak against the delivery.
     pub fn is_bystander(self) -> bool {
         !self.is_task && !self.has_narrowest_failed

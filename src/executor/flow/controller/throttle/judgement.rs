@@ -45,7 +45,7 @@ impl Throttle {
         }
     }
 
-    /// Starts a limit if the receiver's queue is full, and ends it if the errors have another cause.
+    /// Starts a limit if the receiver's queue is full, and ends or replaces it if the errors have another cause.
     pub(super) fn judge_queue(
         &mut self,
         seen: &Observation,
@@ -54,7 +54,8 @@ impl Throttle {
     ) {
         let now = seen.now;
         let holds_first_attempts = |limit: &Limit| limit.coverage.includes(AttemptKind::First);
-        if self.limit.as_deref().is_some_and(holds_first_attempts) {
+        let is_limited = self.limit.as_deref().is_some_and(holds_first_attempts);
+        if is_limited {
             self.queue.on_limited();
         }
 
@@ -66,14 +67,31 @@ impl Throttle {
             }
             bound.on_end(seen, concurrency);
 
-            if bound.is_useless {
-                self.queue.accept_latency(limit.since..now);
+            if !bound.is_useless {
+                return;
+            }
+            self.queue.accept_latency(limit.since..now);
+
+            // Broken backends cause no flood, so the receiver probably limits the rate instead.
+            if self.flood.is_remembered(now) && !bugs::on(Bug::FloodResumesAfterTrial) {
+                limit.kind = LimitKind::Rate(Pace::new(self.successes.max(SECOND, now), seen));
+                limit.last_reached = now;
+            } else {
                 self.limit = None;
             }
             return;
         }
 
-        let Some(latency) = self.queue.record(seen, concurrency, is_flood_repeated) else {
+        // A rate limit suits quick jobs better, but it starts too late for tasks with a single attempt. It
+        // may never start for ordered keys, which send nothing more while they wait for a retry.
+        let may_be_ordered =
+            !seen.standing.is_task && !is_limited && !bugs::on(Bug::KeysAwaitRateLimit);
+        let is_suitable = self.queue.may_cause_floods()
+            || seen.standing.kind == AttemptKind::Only
+            || may_be_ordered;
+
+        let suggests_queue = is_flood_repeated && is_suitable;
+        let Some(latency) = self.queue.record(seen, concurrency, suggests_queue) else {
             return;
         };
         let has_window = self.limit.as_ref().is_some_and(|limit| {

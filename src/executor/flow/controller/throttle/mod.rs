@@ -348,7 +348,7 @@ impl Throttle {
             position: ticket.ended.wrapping_add(ticket.ahead),
             started: self.ended.wrapping_add(self.in_flight),
         };
-        let is_flood_repeated = seen.standing.is_task && self.flood.on_end(seen, ticket, overtaken);
+        let is_flood_repeated = self.flood.on_end(seen, ticket, overtaken);
         self.judge_queue(seen, concurrency, is_flood_repeated);
 
         if seen.signal == Signal::Success {
