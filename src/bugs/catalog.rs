@@ -448,6 +448,8 @@ bugs! {
     FloodOfKeysIgnored = "flood-of-keys-ignored",
     /// Seeded bug: a flood of quick jobs on ordered keys is left to a rate limit.
     KeysAwaitRateLimit = "keys-await-rate-limit",
+    /// Seeded bug: the 503s of one URL throttle the healthy URLs of its path class.
+    DownTenantThrottlesOthers = "down-tenant-throttles-others",
     /// Seeded bug: a task that slow jobs have crowded out waits only for its short back-off.
     CrowdedTasksRetryAtOnce = "crowded-tasks-retry-at-once",
     /// Seeded bug: the rejections of a crowded receiver lengthen a task's back-off.

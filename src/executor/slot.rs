@@ -19,6 +19,7 @@ pub(super) struct AttemptSlot {
     /// queue to another node without taking one.
     pub permit: Option<DeliveryPermit>,
     pub feedback: TargetFeedback,
+    url_hash: u64,
     /// Whether the attempt's tokio task has been polled.
     pub polled: bool,
     pub(super) started: bool,
@@ -38,6 +39,7 @@ impl AttemptSlot {
             choice,
             permit,
             feedback: TargetFeedback::NONE,
+            url_hash: prepared.url_hash(),
             polled: false,
             started: false,
         }
@@ -62,6 +64,7 @@ impl Drop for AttemptSlot {
             core.attempts.mark_finished(self.id, monotonic);
         }
         if let Some(permit) = self.permit {
+            self.feedback.url_hash = self.url_hash;
             core.release_permit(&self.key, permit, self.feedback, (wall, monotonic));
         }
         // If the attempt's tokio task was dropped without ever being polled, the runtime has shut

@@ -295,8 +295,9 @@ fn endpoint(stream: &Stream, policy: KeyPolicy) -> KeepMemo {
 fn submit(index: usize, stream: &Stream, task: u64) -> Submit {
     // Segments are hashed to few values, so it takes several to keep the path classes apart.
     let path = stream.path(task);
+    let tenant = stream.tenant.map(|id| format!("/{id}")).unwrap_or_default();
     let http = Http {
-        url: format!("{}/a{path}/b{path}/c{path}", origin(stream)),
+        url: format!("{}/a{path}/b{path}/c{path}{tenant}", origin(stream)),
         timeout: Some(Span(stream.timeout)),
         ..Http::default()
     };

@@ -74,6 +74,11 @@ fn failing_tasks_do_not_stop_their_path() {
 }
 
 #[test]
+fn tenants_that_are_down_do_not_throttle_their_path_class() {
+    check_seeds(5, neighbours::check_down_tenants);
+}
+
+#[test]
 fn recovered_path_leaves_its_failing_neighbours_behind() {
     check_seeds(5, neighbours::check_recovery);
 }

@@ -168,6 +168,40 @@ pub fn check_same_scope(case: &mut Case) -> Verdict {
     compare_runs(case, &alone, &together, allowed)
 }
 
+/// Rejects the backlogs of a few tenants whose URLs differ from that of a healthy one only in an id.
+pub fn check_down_tenants(case: &mut Case) -> Verdict {
+    let healthy = Stream {
+        tenant: Some(10_000),
+        interval: case.pick(&[100, 500]),
+        latency: Latency::Fixed(case.pick(&[20, 500])),
+        attempts: 3,
+        ..Stream::healthy(SECOND..2 * MINUTE)
+    };
+    let alone = Workload {
+        nodes: case.pick(&[1, 3]),
+        streams: vec![healthy],
+        endpoint: None,
+        duration: 5 * MINUTE,
+    };
+
+    let mut together = alone.clone();
+    for tenant in 1..=case.pick(&[1, 1, 3]) {
+        together.streams.push(Stream {
+            tenant: Some(10_000 + tenant),
+            batch: case.pick(&[200, 500]),
+            fault: Some(Fault {
+                failure: Failure::Status(case.pick(&[502, 503])),
+                affects: Affected::All,
+                period: FOREVER,
+            }),
+            ..Stream::healthy(10 * SECOND..11 * SECOND)
+        });
+    }
+
+    // The breaker opens before the first healthy task has shown that the others are worth trying.
+    compare_runs(case, &alone, &together, 5 * SECOND)
+}
+
 /// Lets some tasks of a path fail for so long that their held retries outnumber the attempts that the
 /// planner triggers ahead.
 pub fn check_lasting_failures(case: &mut Case) -> Verdict {

@@ -38,6 +38,8 @@ pub struct Stream {
     pub host: u64,
     /// The tasks use these paths in turn.
     pub paths: Range<u64>,
+    /// An id at the end of the path, which does not change its class.
+    pub tenant: Option<u64>,
     /// The tasks use these keys in turn.
     pub keys: Range<u64>,
     pub period: Range<u64>,
@@ -62,6 +64,7 @@ impl Stream {
             app: 0,
             host: 0,
             paths: 0..1,
+            tenant: None,
             keys: 0..1,
             period,
             interval: SECOND,

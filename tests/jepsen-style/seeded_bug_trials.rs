@@ -247,6 +247,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::FloodResumesAfterTrial
         | Bug::FloodOfKeysIgnored
         | Bug::KeysAwaitRateLimit
+        | Bug::DownTenantThrottlesOthers
         | Bug::CrowdedTasksRetryAtOnce
         | Bug::CrowdingAdvancesBackoff
         | Bug::SingleAttemptsAwaitSecondFlood

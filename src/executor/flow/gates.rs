@@ -11,6 +11,7 @@ use super::controller::{
     Admission, BreakerState, Controller, Neighbours, Observation, Standing, Throttle, Ticket,
 };
 use super::drops::Drops;
+use super::failing_urls::FailingUrls;
 use super::key::{AttemptKind, GateId, GateKind, SCOPES_MAX, ScopeId, Tenure};
 use super::rate_limiter::{RateLimiter, RateSpacing};
 use super::slots::{HEADROOM_DIVISOR, Pool, SlotUsage};
@@ -56,6 +57,8 @@ pub(super) struct Scope {
     pub flooded_until: Duration,
     /// Only an origin's is used.
     pub neighbours: Neighbours,
+    /// Only the narrowest scope's is used.
+    failing_urls: FailingUrls,
     /// The total size of an origin's large tasks in flight.
     pub large_bytes: usize,
     /// Wall-clock time at which the circuit breaker last held deliveries.
@@ -328,6 +331,24 @@ impl Gates {
         pass
     }
 
+    /// Returns what a result means to the scopes. The rejection of a URL that is down is a plain error.
+    fn judge_url(&mut self, key: &FlowKey, feedback: &TargetFeedback, now: Duration) -> Signal {
+        let signal = feedback.signal();
+        let Some(scope) = self.scopes.get_mut(&key.scopes()[0]) else {
+            return signal;
+        };
+
+        let (urls, url) = (&mut scope.failing_urls, feedback.url_hash);
+        if signal == Signal::Success && urls.on_success(url, feedback.took, now) {
+            scope.controller.throttle.forget_rate(now);
+        }
+
+        let is_down = signal == Signal::Unavailable
+            && !bugs::on(Bug::DownTenantThrottlesOthers)
+            && urls.on_rejection(url, now);
+        if is_down { Signal::Error } else { signal }
+    }
+
     /// Records the end of the delivery of task `seq`.
     pub fn leave(
         &mut self,
@@ -354,7 +375,7 @@ impl Gates {
         let pool = Pool::of(key, limits);
         self.count_long_job(&pool, pass.tenure, -1);
 
-        let signal = feedback.signal();
+        let signal = self.judge_url(key, &feedback, now);
         let in_flight = |id| self.scopes.get(&id).map(|scope| scope.in_flight);
         let mut seen = Observation {
             has_neighbours: pass.tickets[0].is_throttled

@@ -25,6 +25,7 @@ mod connection_gate;
 mod controller;
 mod crowd;
 mod drops;
+mod failing_urls;
 mod gates;
 mod holds;
 mod key;

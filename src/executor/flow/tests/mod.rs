@@ -29,6 +29,7 @@ const SUCCESS: TargetFeedback = TargetFeedback {
     timed_out: false,
     status: 0,
     connection: ConnectionAge::Unknown,
+    url_hash: 0,
 };
 const FAILURE: TargetFeedback = TargetFeedback {
     health: TargetHealth {
@@ -41,6 +42,7 @@ const FAILURE: TargetFeedback = TargetFeedback {
     timed_out: false,
     status: 0,
     connection: ConnectionAge::Unknown,
+    url_hash: 0,
 };
 
 fn reference(seq: u64) -> AttemptRef {

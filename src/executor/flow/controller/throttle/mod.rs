@@ -277,7 +277,7 @@ impl Throttle {
         }
     }
 
-    pub(super) fn forget_rate(&mut self, now: Duration) {
+    pub fn forget_rate(&mut self, now: Duration) {
         self.forgotten_at = Some(now);
         self.limit
             .take_if(|limit| matches!(limit.kind, LimitKind::Rate(_)));
