@@ -240,10 +240,18 @@ fn crowded_receiver_gets_up_to_ten_requests_for_a_task() {
     let server = Receiver::start();
     let requests_until_dead = |id: &str, status: u16| {
         let path = format!("/{id}");
-        let url = server.on(&path, move |_| Reply::Status(status));
+        let url = server.on(&path, move |n| {
+            Reply::Status(if n == 0 { 200 } else { status })
+        });
+
+        // Without a latency of its own, the path's retries would wait for the origin's slow jobs.
+        let quick = format!("{id}-quick");
+        node.submit(&task("c-orders", &quick, &url));
+        node.wait_stage("c-orders", &quick, "done");
+
         node.submit(&with(task("c-orders", id, &url), fast_retry(3)));
         node.wait_stage("c-orders", id, "dead");
-        server.seen(&path).len()
+        server.seen(&path).len() - 1
     };
     assert_eq!(requests_until_dead("before", 503), 3);
 

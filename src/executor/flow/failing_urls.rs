@@ -121,8 +121,7 @@ mod tests {
         let is_down = |rejections, took| {
             let mut urls = FailingUrls::default();
             reject(&mut urls, DOWN, rejections, 5);
-            urls.on_success(HEALTHY, at(took), at(6));
-            urls.on_rejection(DOWN, at(6))
+            urls.on_success(HEALTHY, at(took), at(6))
         };
 
         assert!(is_down(20, 1));
