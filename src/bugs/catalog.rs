@@ -434,6 +434,10 @@ bugs! {
     TakeoverCostsAttempts = "takeover-costs-attempts",
     /// Seeded bug: an origin stays crowded for minutes after its last sign of it.
     CrowdingLingers = "crowding-lingers",
+    /// Seeded bug: a connection that a busy server's listen queue has dropped costs an attempt.
+    FullListenQueueCostsAttempts = "full-listen-queue-costs-attempts",
+    /// Seeded bug: a node that gets little of a shared rate limit stops holding its tasks.
+    StarvedNodeFloodsAgain = "starved-node-floods-again",
     /// Seeded bug: a limit for a full queue grows although other paths find no room.
     QueueBoundOutgrowsNeighbours = "queue-bound-outgrows-neighbours",
     /// Seeded bug: after a slight cut, a limit for a full queue makes no room for other paths.

@@ -357,3 +357,43 @@ fn extra_requests(tasks: &[TaskReport], attempts: usize) -> usize {
     let extra = |task: &TaskReport| task.requests.len().saturating_sub(attempts);
     tasks.iter().map(extra).sum()
 }
+
+/// Sends a mailing to a single thread with a short listen queue, beside another application's orders. Most
+/// connections are never accepted, while a few lucky ones are served at once.
+pub fn check_full_listen_queue(case: &mut Case) -> Verdict {
+    let mailing = Stream {
+        batch: 800,
+        attempts: case.pick(&[2, 3]),
+        transit: case.pick(&[2, 30]),
+        timeout: case.pick(&[5 * SECOND, 10 * SECOND]),
+        latency: Latency::Fixed(30 + case.below(50)),
+        capacity: Some(Capacity::ListenQueue { backlog: 6 }),
+        ..Stream::healthy(SECOND..SECOND + 1)
+    };
+    // A connection that is accepted just before the timeout costs an attempt, which a few tasks cannot spare.
+    let lost_max = if mailing.attempts == 2 { 12 } else { 1 };
+    let orders = Stream {
+        app: 1,
+        paths: 1..2,
+        period: SECOND..MINUTE,
+        interval: SECOND,
+        batch: 1,
+        capacity: Some(Capacity::PoolOf(0)),
+        ..mailing.clone()
+    };
+    let workload = Workload {
+        nodes: case.pick(&[1, 3]),
+        streams: vec![mailing, orders],
+        endpoint: None,
+        duration: 10 * MINUTE,
+    };
+    let tasks = case.run(&workload);
+
+    let lost = tasks
+        .iter()
+        .flatten()
+        .filter(|task| task.stage != Stage::Done)
+        .count();
+    require!(lost <= lost_max, "{lost} tasks were lost");
+    Ok(())
+}

@@ -148,6 +148,20 @@ pub fn check_slow_mailing_to_a_rate_limit(case: &mut Case) -> Verdict {
     Ok(())
 }
 
+/// Sends slow jobs to a low rate limit with 503s, of which one node or another gets hardly anything.
+pub fn check_slow_mailing_to_a_low_rate_limit(case: &mut Case) -> Verdict {
+    let mailing = Stream {
+        batch: 4_000,
+        transit: case.pick(&[2, 10]),
+        capacity: Some(Capacity::Rate {
+            per_second: 20,
+            status: 503,
+        }),
+        ..mailing_to_pool(0, 0, SECOND)
+    };
+    require_delivery(case, mailing, 1_400, 220 * SECOND)
+}
+
 /// Checks that all tasks succeed by the `deadline`, and how many requests are rejected on the way.
 fn require_delivery(
     case: &mut Case,

@@ -539,6 +539,11 @@ fn ordered_keys_do_not_overrun_a_small_pool() {
 }
 
 #[test]
+fn node_with_little_of_a_rate_limit_does_not_flood_it_again() {
+    check_seeds(3, floods::check_slow_mailing_to_a_low_rate_limit);
+}
+
+#[test]
 fn slow_jobs_do_not_keep_flooding_a_rate_limit() {
     check_seeds(2, floods::check_slow_mailing_to_a_rate_limit);
 }
@@ -561,6 +566,11 @@ fn crowded_receiver_does_not_lengthen_the_backoff() {
 #[test]
 fn rejections_under_a_throttle_cost_no_attempts() {
     check_seeds(1, crowding::check_long_mailing_without_retries);
+}
+
+#[test]
+fn full_listen_queue_costs_no_attempts() {
+    check_seeds(4, crowding::check_full_listen_queue);
 }
 
 #[test]

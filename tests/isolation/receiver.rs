@@ -9,7 +9,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use horolog::executor::{ConnectionAge, Delivery, DeliveryRequest, DeliveryResult, FailureKind};
+use futures::{FutureExt, TryFutureExt};
+use horolog::executor::{
+    ConnectionAge, Delivery, DeliveryRequest, DeliveryResult, FailureKind, RouteError,
+};
 use horolog::model::NodeId;
 use horolog::rng::SplitMix64;
 use tokio::time::Instant;
@@ -19,6 +22,8 @@ use crate::workload::{Affected, Capacity, Failure, Latency, SECOND, Stream};
 
 /// How long a receiver takes to turn a request away.
 const REJECTION_LATENCY: u64 = 3;
+/// The seconds after which Linux sends a connection's first packet, until one is answered.
+const SYN_TIMES: [u64; 10] = [0, 1, 2, 3, 4, 5, 7, 11, 19, 35];
 
 #[derive(Clone, Copy, Debug)]
 pub struct Request {
@@ -93,6 +98,19 @@ impl Receivers {
 
 impl Delivery for Receivers {
     fn deliver(&self, call: DeliveryRequest) -> BoxFuture<'static, DeliveryResult> {
+        let connect_timeout = call.timeout.std();
+        let delivery = self.deliver_or_give_up(call, connect_timeout);
+        Box::pin(delivery.unwrap_or_else(|_| DeliveryResult {
+            connection: ConnectionAge::Unaccepted,
+            ..DeliveryResult::failed(FailureKind::Timeout, "timed out while connecting")
+        }))
+    }
+
+    fn deliver_or_give_up(
+        &self,
+        call: DeliveryRequest,
+        connect_timeout: Duration,
+    ) -> BoxFuture<'static, Result<DeliveryResult, RouteError>> {
         let (stream, task) = call.key.id.split_once('-').unwrap();
         let stream: usize = stream.parse().unwrap();
         let task: usize = task.parse().unwrap();
@@ -100,13 +118,20 @@ impl Delivery for Receivers {
         let start = self.start;
         let receiver = self.by_stream[stream].clone();
         let transit = receiver.lock().unwrap().transit(task);
-        if transit.is_zero() {
-            return Receiver::serve(receiver, task, call, start);
+        let capacity = receiver.lock().unwrap().stream.capacity;
+        if let Some(Capacity::ListenQueue { backlog }) = capacity {
+            return Box::pin(async move {
+                tokio::time::sleep(transit).await;
+                Receiver::listen(receiver, backlog, task, call, connect_timeout, start).await
+            });
         }
 
+        if transit.is_zero() {
+            return Box::pin(Receiver::serve(receiver, task, call, start).map(Ok));
+        }
         Box::pin(async move {
             tokio::time::sleep(transit).await;
-            Receiver::serve(receiver, task, call, start).await
+            Ok(Receiver::serve(receiver, task, call, start).await)
         })
     }
 }
@@ -187,6 +212,53 @@ impl Receiver {
         })
     }
 
+    /// Handles a request for which there may be no room in the listen queue.
+    async fn listen(
+        shared: Arc<Mutex<Receiver>>,
+        backlog: u64,
+        task: usize,
+        call: DeliveryRequest,
+        connect_timeout: Duration,
+        start: Instant,
+    ) -> Result<DeliveryResult, RouteError> {
+        let sent = Instant::now();
+        let now = || start.elapsed().as_millis() as u64;
+        let (latency, response) = shared.lock().unwrap().respond(task, call.node, now());
+        let pool = shared.lock().unwrap().pool.clone();
+
+        let connect = async {
+            for seconds in SYN_TIMES {
+                tokio::time::sleep_until(sent + Duration::from_secs(seconds)).await;
+                let mut pool = pool.lock().unwrap();
+                if let Ok(wait) = pool.wait_for_worker(1, backlog, latency, now()) {
+                    return Duration::from_millis(wait + latency);
+                }
+            }
+            std::future::pending().await
+        };
+        let took = tokio::time::timeout(connect_timeout, connect)
+            .await
+            .map_err(|_| RouteError::ConnectTimeout)?;
+
+        let accepted = now();
+        let deadline = sent + call.timeout.std();
+        let result = match tokio::time::timeout_at(deadline, tokio::time::sleep(took)).await {
+            Ok(()) => response,
+            Err(_) => DeliveryResult::failed(FailureKind::Timeout, "timed out"),
+        };
+
+        shared.lock().unwrap().requests[task].push(Request {
+            start: accepted,
+            end: now(),
+            node: call.node,
+            succeeded: result.status == 200,
+        });
+        Ok(DeliveryResult {
+            connection: ConnectionAge::New,
+            ..result
+        })
+    }
+
     /// Returns the time until the response, and the response.
     fn respond(&mut self, task: usize, node: NodeId, now: u64) -> (u64, DeliveryResult) {
         let mut of_task = SplitMix64::new(self.seed ^ task as u64);
@@ -262,7 +334,9 @@ impl Receiver {
     /// Returns how long a request waits for a worker, or the status with which it is rejected.
     fn admit(&mut self, latency: u64, now: u64) -> Result<u64, u16> {
         let (limit, status) = match self.stream.capacity {
-            None | Some(Capacity::EventLoop | Capacity::Thread) => return Ok(0),
+            None | Some(Capacity::EventLoop | Capacity::Thread | Capacity::ListenQueue { .. }) => {
+                return Ok(0);
+            }
             Some(Capacity::Pool { workers, queue }) => {
                 return self
                     .pool

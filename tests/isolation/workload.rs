@@ -164,6 +164,8 @@ pub enum Capacity {
     EventLoop,
     /// The same, but it accepts all connections at once, and so serves the requests in order.
     Thread,
+    /// One worker whose host drops a connection's first packet while `backlog` others wait to be accepted.
+    ListenQueue { backlog: u64 },
 }
 
 #[derive(Clone, Debug)]

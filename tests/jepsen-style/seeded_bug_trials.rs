@@ -240,6 +240,8 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::RejectionsSpeedUpFlood
         | Bug::TakeoverCostsAttempts
         | Bug::CrowdingLingers
+        | Bug::StarvedNodeFloodsAgain
+        | Bug::FullListenQueueCostsAttempts
         | Bug::QueueBoundOutgrowsNeighbours
         | Bug::SlightCutIgnoresNeighbours
         | Bug::DrainedQueueTakenForRateLimit

@@ -9,7 +9,7 @@ use std::borrow::Cow;
 /// Pairs of (phrase as stored in the replicated state, wording shown to users). A stored phrase
 /// must be distinctive enough not to occur by chance in error messages from workers and webhook
 /// receivers.
-const PHRASES: [(&str, &str); 37] = [
+const PHRASES: [(&str, &str); 38] = [
     (
         "accepted, but not marked done in time",
         "accepted but not completed before the timeout",
@@ -118,6 +118,10 @@ const PHRASES: [(&str, &str); 37] = [
         "its shard moved because shards were rebalanced",
     ),
     ("its shard moved (watchdog)", "the attempt was lost"),
+    (
+        "its shard moved (route)",
+        "its node could not get the request to the receiver",
+    ),
     (
         "its shard moved (performer)",
         "the remote executor did not respond",

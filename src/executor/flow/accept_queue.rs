@@ -194,7 +194,9 @@ impl AcceptQueue {
 
         match (signal, feedback.connection) {
             // A gateway that answers with 504 has accepted the connection.
-            (Signal::TimedOut, ConnectionAge::New) if feedback.status == 0 => {
+            (Signal::TimedOut, ConnectionAge::New | ConnectionAge::Unaccepted)
+                if feedback.status == 0 =>
+            {
                 if self.unanswered == 0 {
                     self.first_unanswered = now;
                 }

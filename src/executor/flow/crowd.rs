@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::controller::Observation;
-use super::gates::Gates;
+use super::gates::{Gates, Scope};
 use super::key::AttemptKind;
 use super::target_feedback::Signal;
 use super::{FlowKey, Flows, TargetFeedback};
@@ -14,9 +14,29 @@ use crate::bugs::{self, Bug};
 /// stays crowded for as long after a sign of it, and a breaker that stays open longer has another cause.
 const PATIENCE_ROUNDS: u32 = 3;
 const PATIENCE_MIN: Duration = Duration::from_secs(10);
+/// Fewer deliveries in flight are not blamed for a full listen queue.
+const LISTEN_QUEUE_DELIVERIES_MIN: usize = 3;
 
 fn patience(round_trip: Duration) -> Duration {
     PATIENCE_MIN.max(PATIENCE_ROUNDS * round_trip)
+}
+
+impl Scope {
+    /// Returns whether the origin has ignored a delivery in flight while this node's others may have filled
+    /// its listen queue. It need not have served any of them, since other nodes may have taken every place.
+    pub fn may_have_full_listen_queue(&self, feedback: &TargetFeedback) -> bool {
+        feedback.was_ignored() && self.in_flight >= LISTEN_QUEUE_DELIVERIES_MIN
+    }
+
+    /// Records a sign of crowding from a delivery that has taken this long.
+    pub fn mark_crowded(&mut self, took: Duration, now: Duration) {
+        let factor = if bugs::on(Bug::CrowdingLingers) {
+            30
+        } else {
+            1
+        };
+        self.crowded_until = self.crowded_until.max(now + factor * patience(took));
+    }
 }
 
 impl Gates {
@@ -43,13 +63,7 @@ impl Gates {
         }
 
         if is_crowded {
-            let factor = if bugs::on(Bug::CrowdingLingers) {
-                30
-            } else {
-                1
-            };
-            let until = now + factor * patience(seen.took);
-            origin.crowded_until = origin.crowded_until.max(until);
+            origin.mark_crowded(seen.took, now);
         }
 
         if is_throttled {
@@ -104,7 +118,9 @@ impl Flows {
             now < origin.flooded_until && narrowest.controller.backlog_since().is_none();
         let may_die_of_burst = key.kind == AttemptKind::LastRetry
             && (is_beside_burst || narrowest.controller.is_serving_burst());
-        let is_crowded = now < origin.crowded_until || may_die_of_burst;
+        let is_crowded = now < origin.crowded_until
+            || may_die_of_burst
+            || origin.may_have_full_listen_queue(feedback);
         is_crowded && feedback.was_turned_away(round_trip, allows_retry)
     }
 }

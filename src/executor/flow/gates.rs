@@ -370,6 +370,12 @@ impl Gates {
         {
             feedback.timed_out = origin.drops.record(feedback.took, now);
         }
+        if feedback.was_ignored()
+            && let Some(origin) = self.scopes.get_mut(&key.origin())
+            && origin.may_have_full_listen_queue(&feedback)
+        {
+            origin.mark_crowded(feedback.took, now);
+        }
         self.update_accept_queue(key, limits, pass.started, &feedback, now);
 
         let pool = Pool::of(key, limits);

@@ -9,6 +9,9 @@ use super::slots::Pool;
 use super::{FlowKey, FlowState, Flows};
 use crate::raft::DeliveryHold;
 
+/// An origin counts as overloaded for this long after a delivery to it has timed out.
+const TIMEOUT_MEMORY: Duration = Duration::from_secs(60);
+
 impl Flows {
     /// Returns a hold for each of the `max` gates at which the most attempts wait.
     pub fn holds(&self, max: usize, now: Duration) -> Vec<DeliveryHold> {
@@ -127,6 +130,11 @@ impl Flows {
         let awaits_long_jobs =
             scope.is_some_and(|scope| scope.controller.breaker.awaits_long_jobs(now));
 
+        let origin = self.gates.scopes.get(&key.origin());
+        let is_crowded = origin.is_some_and(|origin| now < origin.crowded_until);
+        let last_timeout = origin.and_then(|origin| origin.controller.last_timeout);
+        let is_overloaded = is_crowded || last_timeout.is_some_and(|at| now < at + TIMEOUT_MEMORY);
+
         let (evidence, remedy) = match (gate.kind, allowance) {
             (GateKind::Breaker(_), _) if is_taking_over => (
                 "the tasks have one attempt left, and no delivery has succeeded since this node took them over".to_owned(),
@@ -143,6 +151,10 @@ impl Flows {
             (GateKind::Breaker(_), Some(Allowance::InFlight(_))) => (
                 format!("{failures} deliveries in a row have failed, and many have timed out"),
                 "Repair the receiver. If it has too few workers, limit it with `horolog endpoint set --concurrency`.",
+            ),
+            (GateKind::Breaker(_), _) if is_crowded => (
+                format!("{failures} deliveries in a row have failed, and the receiver seems to be full"),
+                "The tasks continue when a probe succeeds. If it has too few workers, limit it with `horolog endpoint set --concurrency`.",
             ),
             (GateKind::Breaker(_), _) => (
                 format!("{failures} deliveries in a row have failed"),
@@ -196,6 +208,10 @@ impl Flows {
             _ if has_own_limits(key) => (
                 "they have reached the rate or concurrency that the endpoint allows".to_owned(),
                 "Raise it with `horolog endpoint set`.",
+            ),
+            _ if is_overloaded => (
+                self.describe_slots(key, in_flight),
+                "Some requests time out or are turned away, so check that the receiver can take more before you raise callbacks.per_target.",
             ),
             _ => (
                 self.describe_slots(key, in_flight),

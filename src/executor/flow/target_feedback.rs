@@ -145,6 +145,12 @@ impl TargetFeedback {
             && !matches!(self.status, 502 | 503)
     }
 
+    /// Returns whether the receiver's host has ignored the request, as it does while its listen queue is full.
+    pub(super) fn was_ignored(&self) -> bool {
+        let is_unanswered = self.lost || self.connection == ConnectionAge::Unaccepted;
+        is_unanswered && !bugs::on(Bug::FullListenQueueCostsAttempts)
+    }
+
     /// Returns whether the request has probably found no worker, if a success takes `round_trip`. A server
     /// may answer 503 after it has waited for one, and a proxy whose backends are full may answer 502 or just
     /// hang up. A task that allows no retry must have failed too soon to have been worked on.
@@ -156,6 +162,7 @@ impl TargetFeedback {
             Signal::Unavailable if allows_retry => is_quick || is_503,
             Signal::Unavailable => is_quick && is_503,
             Signal::Unreachable => allows_retry,
+            Signal::TimedOut => allows_retry && self.was_ignored(),
             _ => false,
         }
     }

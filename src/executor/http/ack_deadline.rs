@@ -2,12 +2,16 @@
 //! a pooled connection would wait for its whole timeout, and look like a slow receiver.
 
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Once;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Once};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use http::Extensions;
 use hyper_util::client::legacy::Error;
+use hyper_util::client::legacy::connect::Connected;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -30,9 +34,33 @@ pub(super) fn is_unacknowledged(error: &Error) -> bool {
     socket_error(error) == Some(UNACKNOWLEDGED)
 }
 
+/// Returns whether the peer's host is not acknowledging a request that has timed out. The connection is
+/// then reset when it is closed, because the kernel would otherwise deliver the request up to minutes later.
+pub(super) fn withdraw_if_unacknowledged(connection: &Connected) -> bool {
+    let mut extras = Extensions::new();
+    connection.get_extras(&mut extras);
+    let Some(socket) = extras.get::<Arc<SocketHandle>>() else {
+        return false;
+    };
+
+    let is_stuck = socket.addresses.is_some_and(|(local, peer)| {
+        SendQueue::between(local, peer).is_ok_and(|queue| !queue.is_empty && queue.retries > 0)
+    });
+    socket.must_reset.fetch_or(is_stuck, Ordering::Relaxed);
+    is_stuck
+}
+
+/// Lets a request reach the socket that hyper owns.
+pub(super) struct SocketHandle {
+    /// The local and the peer's address, if the kernel can be asked about them.
+    addresses: Option<(SocketAddr, SocketAddr)>,
+    must_reset: AtomicBool,
+}
+
 /// A TCP stream whose packets must be acknowledged. Its peer may still be slow to read or respond.
 pub struct AckDeadline {
     stream: TcpStream,
+    handle: Arc<SocketHandle>,
     is_enabled: bool,
     /// Runs from a write until the send queue is found empty.
     checks: Option<Interval>,
@@ -41,12 +69,23 @@ pub struct AckDeadline {
 
 impl AckDeadline {
     pub(super) fn new(stream: TcpStream, is_enabled: bool) -> AckDeadline {
+        let addresses = stream.local_addr().ok().zip(stream.peer_addr().ok());
+        let handle = Arc::new(SocketHandle {
+            addresses: addresses.filter(|_| cfg!(target_os = "linux")),
+            must_reset: AtomicBool::new(false),
+        });
+
         AckDeadline {
             stream,
+            handle,
             is_enabled: is_enabled && cfg!(target_os = "linux"),
             checks: None,
             stuck_checks: 0,
         }
+    }
+
+    pub(super) fn handle(&self) -> Arc<SocketHandle> {
+        self.handle.clone()
     }
 
     fn before_write(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
@@ -76,8 +115,7 @@ impl AckDeadline {
                 0
             };
             if self.stuck_checks >= STUCK_CHECKS_MAX && queue.retries >= RETRIES_MIN {
-                // Otherwise the kernel would go on sending the request after the close.
-                SockRef::from(&self.stream).set_linger(Some(Duration::ZERO))?;
+                self.handle.must_reset.store(true, Ordering::Relaxed);
                 return Err(io::Error::new(
                     UNACKNOWLEDGED,
                     "packets are not acknowledged",
@@ -102,6 +140,15 @@ impl AckDeadline {
             });
         }
         queue.ok()
+    }
+}
+
+impl Drop for AckDeadline {
+    fn drop(&mut self) {
+        if self.handle.must_reset.load(Ordering::Relaxed) {
+            // If this fails, the connection is closed normally.
+            let _ = SockRef::from(&self.stream).set_linger(Some(Duration::ZERO));
+        }
     }
 }
 

@@ -55,7 +55,14 @@ impl ConnectorStream {
 
 impl Connection for ConnectorStream {
     fn connected(&self) -> Connected {
-        let connected = Connected::new().extra(self.idle.timeout.clone());
+        let tcp = match &self.socket {
+            Socket::Plain(stream) | Socket::Proxied(stream) => stream,
+            Socket::Tls(stream, _) => stream.get_ref().0,
+        };
+        let connected = Connected::new()
+            .extra(self.idle.timeout.clone())
+            .extra(tcp.handle());
+
         match &self.socket {
             Socket::Tls(_, Some(_)) => connected.negotiated_h2(),
             Socket::Proxied(_) => {

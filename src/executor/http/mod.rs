@@ -50,7 +50,7 @@ use super::delivery::{
 };
 use super::signing::Keyring;
 use crate::state::ActiveEndpoint;
-use ack_deadline::is_unacknowledged;
+use ack_deadline::{is_unacknowledged, withdraw_if_unacknowledged};
 use connector::ConnectError;
 use credential_cache::{CredentialCache, RequestCredentials};
 use keep_alive::{IDLE_TIMEOUT_MAX, KeepAlive, has_responded};
@@ -273,15 +273,20 @@ impl Transport {
                     }
                     ConnectionAge::Unknown
                 }
-                Err(_) => match &*captured.connection_metadata() {
-                    Some(connection) if has_responded(connection) => ConnectionAge::Reused,
-                    _ => ConnectionAge::New,
-                },
+                Err(_) => on_timeout(captured.connection_metadata().as_ref()),
             };
 
             let mut delivered = match response {
                 Ok(Err(error)) if is_unacknowledged(&error) => {
                     return Err(RouteError::Unacknowledged);
+                }
+                Err(_) if connection == ConnectionAge::Unaccepted => {
+                    // A short timeout has come before the deadline for acknowledgements.
+                    if connect_timeout.is_some() {
+                        return Err(RouteError::Unacknowledged);
+                    }
+                    let text = format!("timed out after {} while connecting", call.timeout);
+                    DeliveryResult::failed(FailureKind::Timeout, text)
                 }
                 Err(_) => DeliveryResult {
                     failure: Some(timed_out()),
@@ -323,6 +328,24 @@ impl Transport {
             }
             return Ok(delivered);
         }
+    }
+}
+
+/// Returns how far the connection of a request that has timed out had got, and withdraws the request if it
+/// is still being sent.
+fn on_timeout(connection: Option<&Connected>) -> ConnectionAge {
+    let Some(connection) = connection else {
+        return ConnectionAge::Unaccepted;
+    };
+
+    // With SYN cookies, a full listen queue completes the handshake and then drops the request.
+    let is_unacknowledged = withdraw_if_unacknowledged(connection);
+    if has_responded(connection) {
+        ConnectionAge::Reused
+    } else if is_unacknowledged {
+        ConnectionAge::Unaccepted
+    } else {
+        ConnectionAge::New
     }
 }
 

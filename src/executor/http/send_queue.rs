@@ -34,7 +34,12 @@ pub(super) struct SendQueue {
 impl SendQueue {
     /// Reads the state of a connection. Does not block: the kernel responds within the `send`.
     pub fn of(stream: &TcpStream) -> io::Result<SendQueue> {
-        let request = encode_request(stream.local_addr()?, stream.peer_addr()?);
+        SendQueue::between(stream.local_addr()?, stream.peer_addr()?)
+    }
+
+    /// Like [`SendQueue::of`], for the connection with these addresses.
+    pub fn between(local: SocketAddr, peer: SocketAddr) -> io::Result<SendQueue> {
+        let request = encode_request(local, peer);
         let protocol = Protocol::from(NETLINK_SOCK_DIAG);
         let mut socket = Socket::new(Domain::from(AF_NETLINK), Type::DGRAM, Some(protocol))?;
         socket.set_nonblocking(true)?;

@@ -9,6 +9,8 @@ mod http1;
 mod http2;
 mod keep_alive;
 mod limits;
+#[cfg(target_os = "linux")]
+mod listen_queue;
 mod outcomes;
 mod proxy;
 mod remote_attempts;

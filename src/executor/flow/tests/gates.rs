@@ -219,6 +219,30 @@ fn origin_stays_crowded_for_ten_seconds_after_a_flood() {
 }
 
 #[test]
+fn ignored_request_is_crowded_out_from_three_deliveries_in_flight() {
+    let is_crowded_out = |in_flight, connection, allows_retry| {
+        let mut flows = flows(64, 1_000, 1_000);
+        let mailing = path("a", 1);
+        (0..in_flight).for_each(|n| assert!(flows.push(&mailing, reference(n))));
+        dequeue_all(&mut flows);
+
+        let timed_out = TargetFeedback {
+            connection,
+            timed_out: true,
+            took: Duration::from_secs(10),
+            ..TIMED_OUT
+        };
+        flows.is_crowded_out(&mailing, &timed_out, allows_retry, NOW.1)
+    };
+
+    assert!(is_crowded_out(3, ConnectionAge::Unaccepted, true));
+
+    assert!(!is_crowded_out(2, ConnectionAge::Unaccepted, true));
+    assert!(!is_crowded_out(3, ConnectionAge::New, true));
+    assert!(!is_crowded_out(3, ConnectionAge::Unaccepted, false));
+}
+
+#[test]
 fn run_of_rejections_spares_the_last_retries_of_other_paths_for_ten_seconds() {
     let mut flows = flows(64, 1_000, 1_000);
     let key = |class, kind| FlowKey::new("a".into(), ("t".into(), class), None, kind);

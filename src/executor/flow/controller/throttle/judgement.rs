@@ -35,6 +35,11 @@ impl Throttle {
             return;
         }
 
+        // The errors at a low rate are then due to other nodes, and a release would add another flood.
+        if limit.follows_flood && !bugs::on(Bug::StarvedNodeFloodsAgain) {
+            return;
+        }
+
         let is_slow = matches!(&limit.kind, LimitKind::Rate(pace) if pace.rate() < LOW_RATE);
         if is_slow
             && limit.coverage.holds_in_vain(seen.now)
@@ -76,6 +81,7 @@ impl Throttle {
             if self.flood.is_remembered(now) && !bugs::on(Bug::FloodResumesAfterTrial) {
                 limit.kind = LimitKind::Rate(Pace::new(self.successes.max(SECOND, now), seen));
                 limit.last_reached = now;
+                limit.follows_flood = true;
             } else {
                 self.limit = None;
             }
@@ -113,6 +119,7 @@ impl Throttle {
             since: now,
             last_reached: now,
             earlier_rate: None,
+            follows_flood: false,
         };
         limit.covers_class[self.class_of(seen.standing, now) as usize] = true;
         limit.covers_class[Class::Overloaded as usize] = true;
@@ -229,6 +236,7 @@ impl Throttle {
                 since: now,
                 last_reached: now,
                 earlier_rate: Some(f64::from(earlier_successes) / STEADY_PERIOD.as_secs_f64()),
+                follows_flood: false,
             })
         });
         limit.covers_class[class as usize] = true;
