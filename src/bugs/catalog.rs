@@ -438,6 +438,12 @@ bugs! {
     FullListenQueueCostsAttempts = "full-listen-queue-costs-attempts",
     /// Seeded bug: a node that gets little of a shared rate limit stops holding its tasks.
     StarvedNodeFloodsAgain = "starved-node-floods-again",
+    /// Seeded bug: a tenant counts as down while the slow jobs that fill its queue are still running.
+    BusyTenantTakenForDown = "busy-tenant-taken-for-down",
+    /// Seeded bug: a single node puts the errors of broken backends down to the load of other nodes.
+    SingleNodeAwaitsPeers = "single-node-awaits-peers",
+    /// Seeded bug: a busy receiver's breaker opens only after hundreds of tasks with a single attempt have died.
+    RestartKillsSingleAttempts = "restart-kills-single-attempts",
     /// Seeded bug: a limit for a full queue grows although other paths find no room.
     QueueBoundOutgrowsNeighbours = "queue-bound-outgrows-neighbours",
     /// Seeded bug: after a slight cut, a limit for a full queue makes no room for other paths.

@@ -103,7 +103,7 @@ pub enum ConnectionAge {
     /// The exchange broke off, or the delivery went to a handler or through another node.
     #[default]
     Unknown,
-    /// The delivery timed out before the receiver's host had accepted a new connection and its request.
+    /// The delivery failed before the receiver's host had accepted a new connection and its request.
     Unaccepted,
     New,
     Reused,

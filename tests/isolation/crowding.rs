@@ -363,15 +363,13 @@ fn extra_requests(tasks: &[TaskReport], attempts: usize) -> usize {
 pub fn check_full_listen_queue(case: &mut Case) -> Verdict {
     let mailing = Stream {
         batch: 800,
-        attempts: case.pick(&[2, 3]),
+        attempts: case.pick(&[1, 2, 3]),
         transit: case.pick(&[2, 30]),
         timeout: case.pick(&[5 * SECOND, 10 * SECOND]),
         latency: Latency::Fixed(30 + case.below(50)),
         capacity: Some(Capacity::ListenQueue { backlog: 6 }),
         ..Stream::healthy(SECOND..SECOND + 1)
     };
-    // A connection that is accepted just before the timeout costs an attempt, which a few tasks cannot spare.
-    let lost_max = if mailing.attempts == 2 { 12 } else { 1 };
     let orders = Stream {
         app: 1,
         paths: 1..2,
@@ -394,6 +392,13 @@ pub fn check_full_listen_queue(case: &mut Case) -> Verdict {
         .flatten()
         .filter(|task| task.stage != Stage::Done)
         .count();
+
+    // A node that has had no success yet cannot tell the full queue from a host that is gone.
+    let lost_max = if workload.streams[0].attempts == 1 {
+        4
+    } else {
+        0
+    };
     require!(lost <= lost_max, "{lost} tasks were lost");
     Ok(())
 }

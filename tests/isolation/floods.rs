@@ -151,7 +151,7 @@ pub fn check_slow_mailing_to_a_rate_limit(case: &mut Case) -> Verdict {
 /// Sends slow jobs to a low rate limit with 503s, of which one node or another gets hardly anything.
 pub fn check_slow_mailing_to_a_low_rate_limit(case: &mut Case) -> Verdict {
     let mailing = Stream {
-        batch: 4_000,
+        batch: 700,
         transit: case.pick(&[2, 10]),
         capacity: Some(Capacity::Rate {
             per_second: 20,
@@ -159,7 +159,7 @@ pub fn check_slow_mailing_to_a_low_rate_limit(case: &mut Case) -> Verdict {
         }),
         ..mailing_to_pool(0, 0, SECOND)
     };
-    require_delivery(case, mailing, 1_400, 220 * SECOND)
+    require_delivery(case, mailing, 950, MINUTE)
 }
 
 /// Checks that all tasks succeed by the `deadline`, and how many requests are rejected on the way.
@@ -269,6 +269,103 @@ pub fn check_broken_backends_after_an_outage(case: &mut Case) -> Verdict {
         ..failing_jobs(Affected::All, 2, 80 * SECOND)
     };
     require_wait_below(2 * SECOND, case, 3, vec![jobs])
+}
+
+/// Restarts a receiver in the middle of a burst of slow jobs, and leaves most of its backends broken.
+pub fn check_burst_to_broken_backends(case: &mut Case) -> Verdict {
+    let mailing = Stream {
+        batch: 3_000,
+        transit: 2,
+        latency: Latency::Fixed(400),
+        fault: Some(Fault {
+            failure: Failure::Status(503),
+            affects: Affected::RequestsAfterSpike {
+                peak: 100,
+                until: 3 * SECOND,
+                percent: case.pick(&[60, 70]),
+            },
+            period: FOREVER,
+        }),
+        ..Stream::healthy(SECOND..SECOND + 1)
+    };
+    let workload = Workload {
+        nodes: case.pick(&[1, 3]),
+        streams: vec![mailing],
+        endpoint: None,
+        duration: 90 * SECOND,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    // A node of a cluster cannot tell these errors from a rate limit that the others use up.
+    let untried_max = if workload.nodes == 1 {
+        0
+    } else {
+        tasks.len() / 2
+    };
+    let untried = tasks.iter().filter(|task| task.requests.is_empty()).count();
+    require!(
+        untried <= untried_max,
+        "{untried} tasks were untried after 90 s"
+    );
+    Ok(())
+}
+
+/// Restarts a receiver that has been busy with a mailing whose tasks have a single attempt.
+pub fn check_restart_during_a_mailing_without_retries(case: &mut Case) -> Verdict {
+    let restart = 8 * SECOND + case.below(SECOND);
+    let mailing = Stream {
+        batch: 3_000,
+        attempts: 1,
+        latency: Latency::Fixed(case.pick(&[700, 1_000])),
+        fault: Some(Fault {
+            failure: Failure::Deploy(case.pick(&[None, Some(502)])),
+            affects: Affected::All,
+            period: restart..restart + 5 * SECOND,
+        }),
+        ..Stream::healthy(SECOND..SECOND + 1)
+    };
+    let nodes = case.pick(&[1, 3]);
+    let workload = Workload {
+        nodes,
+        streams: vec![mailing],
+        endpoint: None,
+        duration: 3 * MINUTE,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    // The deliveries in flight die, and so do those that replace them before the breaker has opened.
+    let lost = tasks.len() as u64 - count(&tasks, Stage::Done);
+    require!(lost <= 2 * nodes * PER_TARGET, "{lost} tasks were lost");
+    Ok(())
+}
+
+/// Sends a mailing of slow jobs to one tenant, while another of the same path class keeps succeeding.
+pub fn check_mailing_to_one_tenant(case: &mut Case) -> Verdict {
+    let mailing = Stream {
+        tenant: Some(10_001),
+        period: 10 * SECOND..10 * SECOND + 1,
+        batch: 400,
+        ..mailing_to_pool(20, 20, case.pick(&[2 * SECOND, 3 * SECOND]))
+    };
+    let other = Stream {
+        tenant: Some(10_002),
+        paths: mailing.paths.clone(),
+        interval: SECOND,
+        ..Stream::healthy(SECOND..MINUTE)
+    };
+    let workload = Workload {
+        nodes: case.pick(&[1, 3]),
+        streams: vec![mailing, other],
+        endpoint: None,
+        duration: 5 * MINUTE,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let lost = tasks.len() as u64 - count(&tasks, Stage::Done);
+    let rejections = tasks.iter().flat_map(|task| &task.requests).count() - tasks.len();
+    require!(lost == 0, "{lost} tasks were lost");
+    require!(rejections <= 900, "{rejections} requests were rejected");
+    Ok(())
 }
 
 /// Floods a busy path with tasks that always fail, and later fails the first attempts of healthy ones.

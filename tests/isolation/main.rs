@@ -544,6 +544,21 @@ fn node_with_little_of_a_rate_limit_does_not_flood_it_again() {
 }
 
 #[test]
+fn restart_does_not_stall_a_burst_to_broken_backends() {
+    check_seeds(3, floods::check_burst_to_broken_backends);
+}
+
+#[test]
+fn restart_kills_few_tasks_with_a_single_attempt() {
+    check_seeds(2, floods::check_restart_during_a_mailing_without_retries);
+}
+
+#[test]
+fn busy_tenant_is_not_taken_for_down() {
+    check_seeds(2, floods::check_mailing_to_one_tenant);
+}
+
+#[test]
 fn slow_jobs_do_not_keep_flooding_a_rate_limit() {
     check_seeds(2, floods::check_slow_mailing_to_a_rate_limit);
 }

@@ -227,8 +227,9 @@ impl Receiver {
         let pool = shared.lock().unwrap().pool.clone();
 
         let connect = async {
-            for seconds in SYN_TIMES {
-                tokio::time::sleep_until(sent + Duration::from_secs(seconds)).await;
+            let delays = SYN_TIMES.into_iter().map(Duration::from_secs);
+            for delay in delays.take_while(|delay| *delay < connect_timeout) {
+                tokio::time::sleep_until(sent + delay).await;
                 let mut pool = pool.lock().unwrap();
                 if let Ok(wait) = pool.wait_for_worker(1, backlog, latency, now()) {
                     return Duration::from_millis(wait + latency);

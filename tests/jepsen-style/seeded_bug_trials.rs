@@ -240,6 +240,9 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::RejectionsSpeedUpFlood
         | Bug::TakeoverCostsAttempts
         | Bug::CrowdingLingers
+        | Bug::RestartKillsSingleAttempts
+        | Bug::BusyTenantTakenForDown
+        | Bug::SingleNodeAwaitsPeers
         | Bug::StarvedNodeFloodsAgain
         | Bug::FullListenQueueCostsAttempts
         | Bug::QueueBoundOutgrowsNeighbours

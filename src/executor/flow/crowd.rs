@@ -16,6 +16,8 @@ const PATIENCE_ROUNDS: u32 = 3;
 const PATIENCE_MIN: Duration = Duration::from_secs(10);
 /// Fewer deliveries in flight are not blamed for a full listen queue.
 const LISTEN_QUEUE_DELIVERIES_MIN: usize = 3;
+/// Other nodes may take every place in that queue for a while. A longer silence is that of a host that is gone.
+const STARVED_FOR_MAX: Duration = Duration::from_secs(60);
 
 fn patience(round_trip: Duration) -> Duration {
     PATIENCE_MIN.max(PATIENCE_ROUNDS * round_trip)
@@ -23,9 +25,12 @@ fn patience(round_trip: Duration) -> Duration {
 
 impl Scope {
     /// Returns whether the origin has ignored a delivery in flight while this node's others may have filled
-    /// its listen queue. It need not have served any of them, since other nodes may have taken every place.
-    pub fn may_have_full_listen_queue(&self, feedback: &TargetFeedback) -> bool {
-        feedback.was_ignored() && self.in_flight >= LISTEN_QUEUE_DELIVERIES_MIN
+    /// its listen queue.
+    pub fn may_have_full_listen_queue(&self, feedback: &TargetFeedback, now: Duration) -> bool {
+        let last_success = self.controller.last_success;
+        let is_up = last_success.is_some_and(|success| now < success.ended + STARVED_FOR_MAX);
+
+        is_up && feedback.was_ignored() && self.in_flight >= LISTEN_QUEUE_DELIVERIES_MIN
     }
 
     /// Records a sign of crowding from a delivery that has taken this long.
@@ -120,7 +125,7 @@ impl Flows {
             && (is_beside_burst || narrowest.controller.is_serving_burst());
         let is_crowded = now < origin.crowded_until
             || may_die_of_burst
-            || origin.may_have_full_listen_queue(feedback);
+            || origin.may_have_full_listen_queue(feedback, now);
         is_crowded && feedback.was_turned_away(round_trip, allows_retry)
     }
 }

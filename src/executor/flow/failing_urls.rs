@@ -5,12 +5,18 @@
 
 use std::time::Duration;
 
+use crate::bugs::{self, Bug};
+
 /// A scope remembers this many URLs. A new one replaces that with the fewest rejections.
 const URLS_MAX: usize = 16;
 /// A URL is suspected after this many rejections in a row, which is more than one task has by default.
 const SUSPECT_REJECTIONS: u32 = 20;
 /// A URL counts as healthy for this long after a success. An overloaded receiver serves each now and then.
 const TRUSTED_FOR: Duration = Duration::from_secs(10);
+/// If the deliveries in flight exceed the usual number by more than this, they may be jobs that a suspected
+/// URL has accepted. They get some time to show that.
+const SPARE_DELIVERIES: u64 = 2;
+const PATIENCE: Duration = Duration::from_secs(10);
 /// A URL is forgotten after this long without a rejection.
 const MEMORY: Duration = Duration::from_secs(60);
 
@@ -19,6 +25,11 @@ pub(super) struct FailingUrls {
     urls: Vec<Url>,
     /// The URL and the time of the latest success.
     last_success: Option<(u64, Duration)>,
+    /// How many deliveries have started, and how many of them have ended.
+    started: u64,
+    ended: u64,
+    /// How many were in flight at the latest success.
+    usual_in_flight: u64,
 }
 
 #[derive(Debug, Default)]
@@ -27,35 +38,81 @@ struct Url {
     rejections: u32,
     last_rejection: Duration,
     trusted_until: Duration,
-    suspected_since: Option<Duration>,
-    /// Whether another URL has succeeded shortly before it was suspected, or since.
-    is_down: bool,
+    suspicion: Option<Suspicion>,
+}
+
+#[derive(Debug)]
+struct Suspicion {
+    since: Duration,
+    /// How many deliveries had started by then, and how many of those are still in flight.
+    started: u64,
+    in_flight: u64,
+    /// Up to this many of them are probably those of the other URLs.
+    others_in_flight: u64,
+    may_be_busy: bool,
+    /// Whether another URL has succeeded shortly before, or since.
+    is_another_healthy: bool,
+    /// Whether [`FailingUrls::on_success`] has said that the URL is down.
+    is_reported: bool,
+}
+
+impl Suspicion {
+    fn is_confirmed(&self, now: Duration) -> bool {
+        let has_no_jobs = !self.may_be_busy
+            || self.in_flight <= self.others_in_flight
+            || now >= self.since + PATIENCE
+            || bugs::on(Bug::BusyTenantTakenForDown);
+        self.is_another_healthy && has_no_jobs
+    }
 }
 
 impl FailingUrls {
-    /// Records a rejection, and returns whether the URL is down.
-    pub fn on_rejection(&mut self, hash: u64, now: Duration) -> bool {
+    /// Records the start of a delivery, and returns its position.
+    pub fn on_start(&mut self) -> u64 {
+        self.started += 1;
+        self.started
+    }
+
+    /// Records the end of a delivery. This comes before its result.
+    pub fn on_end(&mut self, position: u64) {
+        self.ended += 1;
+        for suspicion in self.urls.iter_mut().flat_map(|url| &mut url.suspicion) {
+            suspicion.in_flight -= u64::from(position <= suspicion.started);
+        }
+    }
+
+    /// Records the rejection of the delivery at `position`, and returns whether the URL is down.
+    pub fn on_rejection(&mut self, hash: u64, position: u64, now: Duration) -> bool {
         self.forget_old(now);
-        let is_another_healthy = self
-            .last_success
-            .is_some_and(|(other, at)| other != hash && now < at + TRUSTED_FOR);
+
+        // Rejections return first, so the deliveries that this one has overtaken have been accepted.
+        let overtaken = position.saturating_sub(self.ended);
+        let others_in_flight = self.usual_in_flight + SPARE_DELIVERIES;
+        let suspicion = Suspicion {
+            since: now,
+            started: self.started,
+            in_flight: self.started - self.ended,
+            others_in_flight,
+            may_be_busy: overtaken > others_in_flight,
+            is_another_healthy: self
+                .last_success
+                .is_some_and(|(other, at)| other != hash && now < at + TRUSTED_FOR),
+            is_reported: false,
+        };
 
         let url = self.get_or_insert(hash);
         url.rejections = url.rejections.saturating_add(1);
         url.last_rejection = now;
 
         let is_suspect = url.rejections >= SUSPECT_REJECTIONS && now >= url.trusted_until;
-        if is_suspect && url.suspected_since.is_none() {
-            url.suspected_since = Some(now);
-            url.is_down = is_another_healthy;
-        }
-        url.is_down
+        is_suspect && url.suspicion.get_or_insert(suspicion).is_confirmed(now)
     }
 
-    /// Records a success, and returns whether it shows that another URL is down.
+    /// Records a success, and returns whether it is the first since another URL has been found down.
     pub fn on_success(&mut self, hash: u64, took: Duration, now: Duration) -> bool {
         self.forget_old(now);
         self.last_success = Some((hash, now));
+        self.usual_in_flight = self.started - self.ended;
 
         let started = now.saturating_sub(took);
         let mut has_found_one = false;
@@ -68,9 +125,12 @@ impl FailingUrls {
                     trusted_until: now + TRUSTED_FOR,
                     ..Url::default()
                 };
-            } else if !url.is_down && url.suspected_since.is_some_and(|since| since <= started) {
-                url.is_down = true;
-                has_found_one = true;
+            } else if let Some(suspicion) = &mut url.suspicion {
+                suspicion.is_another_healthy |= suspicion.since <= started;
+                if suspicion.is_confirmed(now) && !suspicion.is_reported {
+                    suspicion.is_reported = true;
+                    has_found_one = true;
+                }
             }
         }
         has_found_one
@@ -112,7 +172,7 @@ mod tests {
 
     fn reject(urls: &mut FailingUrls, url: u64, count: u32, second: u64) {
         for _ in 0..count {
-            urls.on_rejection(url, at(second));
+            urls.on_rejection(url, urls.started, at(second));
         }
     }
 
@@ -136,7 +196,7 @@ mod tests {
             let mut urls = FailingUrls::default();
             urls.on_success(succeeded, at(0), at(0));
             reject(&mut urls, DOWN, 19, second);
-            urls.on_rejection(DOWN, at(second))
+            urls.on_rejection(DOWN, urls.started, at(second))
         };
 
         assert!(is_down(HEALTHY, 9));
@@ -155,11 +215,35 @@ mod tests {
 
             reject(&mut urls, DOWN, 20, second);
             urls.on_success(HEALTHY, at(0), at(second));
-            urls.on_rejection(DOWN, at(second))
+            urls.on_rejection(DOWN, urls.started, at(second))
         };
 
         assert!(!is_down_at(9));
         assert!(is_down_at(10));
+    }
+
+    #[test]
+    fn three_unusual_deliveries_get_ten_seconds_to_show_that_a_url_is_only_busy() {
+        let is_down = |ended: u64, second| {
+            let mut urls = FailingUrls::default();
+            urls.on_start();
+            urls.on_success(HEALTHY, at(0), at(0));
+
+            for _ in 0..3 {
+                urls.on_start();
+            }
+            reject(&mut urls, DOWN, 20, 0);
+
+            let later = urls.on_start();
+            urls.on_end(later);
+            (1..=ended).for_each(|position| urls.on_end(position));
+            urls.on_rejection(DOWN, urls.started, at(second))
+        };
+
+        assert!(is_down(1, 0));
+        assert!(is_down(0, 10));
+
+        assert!(!is_down(0, 9));
     }
 
     #[test]
@@ -168,7 +252,7 @@ mod tests {
             let mut urls = FailingUrls::default();
             reject(&mut urls, DOWN, 20, 0);
             urls.on_success(HEALTHY, at(0), at(0));
-            urls.on_rejection(DOWN, at(second))
+            urls.on_rejection(DOWN, urls.started, at(second))
         };
 
         assert!(is_down_at(59));
@@ -184,8 +268,8 @@ mod tests {
         }
         urls.on_success(HEALTHY, at(0), at(0));
 
-        assert!(urls.on_rejection(0, at(0)));
-        assert!(urls.on_rejection(16, at(0)));
-        assert!(!urls.on_rejection(7, at(0)));
+        assert!(urls.on_rejection(0, urls.started, at(0)));
+        assert!(urls.on_rejection(16, urls.started, at(0)));
+        assert!(!urls.on_rejection(7, urls.started, at(0)));
     }
 }

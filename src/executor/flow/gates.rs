@@ -78,6 +78,8 @@ struct LimitGate {
 pub(super) struct GatePass {
     tickets: [Ticket; SCOPES_MAX],
     tenure: Tenure,
+    /// Its place among the deliveries of the narrowest scope.
+    position: u64,
     /// When the delivery started, if it counts against a limit on connections.
     started: Option<Duration>,
 }
@@ -316,6 +318,9 @@ impl Gates {
                 })
             });
             scope.in_flight += 1;
+            if depth == 0 {
+                pass.position = scope.failing_urls.on_start();
+            }
             pass.tickets[depth] = scope.controller.on_start(standing, &limits.breaker, now);
             standing = standing.widen(Some(&scope.controller), &limits.breaker);
 
@@ -332,20 +337,27 @@ impl Gates {
     }
 
     /// Returns what a result means to the scopes. The rejection of a URL that is down is a plain error.
-    fn judge_url(&mut self, key: &FlowKey, feedback: &TargetFeedback, now: Duration) -> Signal {
+    fn judge_url(
+        &mut self,
+        key: &FlowKey,
+        position: u64,
+        feedback: &TargetFeedback,
+        now: Duration,
+    ) -> Signal {
         let signal = feedback.signal();
         let Some(scope) = self.scopes.get_mut(&key.scopes()[0]) else {
             return signal;
         };
 
         let (urls, url) = (&mut scope.failing_urls, feedback.url_hash);
+        urls.on_end(position);
         if signal == Signal::Success && urls.on_success(url, feedback.took, now) {
             scope.controller.throttle.forget_rate(now);
         }
 
         let is_down = signal == Signal::Unavailable
             && !bugs::on(Bug::DownTenantThrottlesOthers)
-            && urls.on_rejection(url, now);
+            && urls.on_rejection(url, position, now);
         if is_down { Signal::Error } else { signal }
     }
 
@@ -372,7 +384,7 @@ impl Gates {
         }
         if feedback.was_ignored()
             && let Some(origin) = self.scopes.get_mut(&key.origin())
-            && origin.may_have_full_listen_queue(&feedback)
+            && origin.may_have_full_listen_queue(&feedback, now)
         {
             origin.mark_crowded(feedback.took, now);
         }
@@ -381,11 +393,12 @@ impl Gates {
         let pool = Pool::of(key, limits);
         self.count_long_job(&pool, pass.tenure, -1);
 
-        let signal = self.judge_url(key, &feedback, now);
+        let signal = self.judge_url(key, pass.position, &feedback, now);
         let in_flight = |id| self.scopes.get(&id).map(|scope| scope.in_flight);
         let mut seen = Observation {
             has_neighbours: pass.tickets[0].is_throttled
                 && in_flight(key.origin()) > in_flight(key.path()),
+            has_peers: self.has_peers,
             member: seq.0,
             standing: Standing::of_task(key.kind),
             signal,

@@ -9,9 +9,6 @@ use super::slots::Pool;
 use super::{FlowKey, FlowState, Flows};
 use crate::raft::DeliveryHold;
 
-/// An origin counts as overloaded for this long after a delivery to it has timed out.
-const TIMEOUT_MEMORY: Duration = Duration::from_secs(60);
-
 impl Flows {
     /// Returns a hold for each of the `max` gates at which the most attempts wait.
     pub fn holds(&self, max: usize, now: Duration) -> Vec<DeliveryHold> {
@@ -132,8 +129,6 @@ impl Flows {
 
         let origin = self.gates.scopes.get(&key.origin());
         let is_crowded = origin.is_some_and(|origin| now < origin.crowded_until);
-        let last_timeout = origin.and_then(|origin| origin.controller.last_timeout);
-        let is_overloaded = is_crowded || last_timeout.is_some_and(|at| now < at + TIMEOUT_MEMORY);
 
         let (evidence, remedy) = match (gate.kind, allowance) {
             (GateKind::Breaker(_), _) if is_taking_over => (
@@ -189,7 +184,7 @@ impl Flows {
                 format!(
                     "attempts like these have hung, so they get at most half of the {slots} slots"
                 ),
-                "Repair the receiver, or cancel the tasks that hang.",
+                "Repair the receiver, give it more workers, or cancel the tasks that hang.",
             ),
             (GateKind::Bytes, _) => (
                 format!(
@@ -209,13 +204,9 @@ impl Flows {
                 "they have reached the rate or concurrency that the endpoint allows".to_owned(),
                 "Raise it with `horolog endpoint set`.",
             ),
-            _ if is_overloaded => (
-                self.describe_slots(key, in_flight),
-                "Some requests time out or are turned away, so check that the receiver can take more before you raise callbacks.per_target.",
-            ),
             _ => (
                 self.describe_slots(key, in_flight),
-                "Raise callbacks.per_target, or give the receiver an endpoint with its own concurrency.",
+                "Raise callbacks.per_target if the receiver has capacity to spare, or give it an endpoint with its own concurrency.",
             ),
         };
 

@@ -159,10 +159,10 @@ impl TargetFeedback {
         let is_503 = self.status == 503;
 
         match self.signal() {
+            _ if self.was_ignored() => true,
             Signal::Unavailable if allows_retry => is_quick || is_503,
             Signal::Unavailable => is_quick && is_503,
             Signal::Unreachable => allows_retry,
-            Signal::TimedOut => allows_retry && self.was_ignored(),
             _ => false,
         }
     }

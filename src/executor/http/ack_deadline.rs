@@ -4,7 +4,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Once};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -34,8 +34,8 @@ pub(super) fn is_unacknowledged(error: &Error) -> bool {
     socket_error(error) == Some(UNACKNOWLEDGED)
 }
 
-/// Returns whether the peer's host is not acknowledging a request that has timed out. The connection is
-/// then reset when it is closed, because the kernel would otherwise deliver the request up to minutes later.
+/// Returns whether the peer's host has acknowledged no data at all on a connection whose request has timed
+/// out. The connection is then reset, because the kernel would otherwise deliver the request minutes later.
 pub(super) fn withdraw_if_unacknowledged(connection: &Connected) -> bool {
     let mut extras = Extensions::new();
     connection.get_extras(&mut extras);
@@ -43,8 +43,10 @@ pub(super) fn withdraw_if_unacknowledged(connection: &Connected) -> bool {
         return false;
     };
 
+    let written = socket.written.load(Ordering::Relaxed);
     let is_stuck = socket.addresses.is_some_and(|(local, peer)| {
-        SendQueue::between(local, peer).is_ok_and(|queue| !queue.is_empty && queue.retries > 0)
+        SendQueue::between(local, peer)
+            .is_ok_and(|queue| u64::from(queue.bytes) >= written && queue.retries > 0)
     });
     socket.must_reset.fetch_or(is_stuck, Ordering::Relaxed);
     is_stuck
@@ -54,6 +56,7 @@ pub(super) fn withdraw_if_unacknowledged(connection: &Connected) -> bool {
 pub(super) struct SocketHandle {
     /// The local and the peer's address, if the kernel can be asked about them.
     addresses: Option<(SocketAddr, SocketAddr)>,
+    written: AtomicU64,
     must_reset: AtomicBool,
 }
 
@@ -72,6 +75,7 @@ impl AckDeadline {
         let addresses = stream.local_addr().ok().zip(stream.peer_addr().ok());
         let handle = Arc::new(SocketHandle {
             addresses: addresses.filter(|_| cfg!(target_os = "linux")),
+            written: AtomicU64::new(0),
             must_reset: AtomicBool::new(false),
         });
 
@@ -89,6 +93,11 @@ impl AckDeadline {
     }
 
     fn before_write(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        // hyper would keep the connection until it has written the rest of a large request.
+        if self.handle.must_reset.load(Ordering::Relaxed) {
+            return Err(UNACKNOWLEDGED.into());
+        }
+
         self.check(cx)?;
         if self.is_enabled && self.checks.is_none() {
             let mut checks = interval_at(Instant::now() + CHECK_INTERVAL, CHECK_INTERVAL);
@@ -100,12 +109,21 @@ impl AckDeadline {
         Ok(())
     }
 
+    fn after_write(&self, result: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        if let Poll::Ready(Ok(bytes)) = result {
+            self.handle
+                .written
+                .fetch_add(bytes as u64, Ordering::Relaxed);
+        }
+        result
+    }
+
     /// Runs the check if it is due, and has the task woken for the next.
     fn check(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         while let Some(checks) = &mut self.checks
             && checks.poll_tick(cx).is_ready()
         {
-            let Some(queue) = self.send_queue().filter(|queue| !queue.is_empty) else {
+            let Some(queue) = self.send_queue().filter(|queue| queue.bytes > 0) else {
                 self.checks = None;
                 break;
             };
@@ -173,7 +191,8 @@ impl AsyncWrite for AckDeadline {
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
         self.before_write(cx)?;
-        Pin::new(&mut self.stream).poll_write(cx, buf)
+        let result = Pin::new(&mut self.stream).poll_write(cx, buf);
+        self.after_write(result)
     }
 
     fn poll_write_vectored(
@@ -182,7 +201,8 @@ impl AsyncWrite for AckDeadline {
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         self.before_write(cx)?;
-        Pin::new(&mut self.stream).poll_write_vectored(cx, bufs)
+        let result = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
+        self.after_write(result)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -210,11 +230,11 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).await;
         let mut stream = AckDeadline::new(stream.unwrap(), true);
-        assert!(stream.send_queue().unwrap().is_empty);
+        assert_eq!(stream.send_queue().unwrap().bytes, 0);
         let mut endless = tokio::io::repeat(0);
         let writing = tokio::io::copy(&mut endless, &mut stream);
         let result = tokio::time::timeout(CHECK_INTERVAL * (STUCK_CHECKS_MAX + 2), writing).await;
         assert!(result.is_err(), "{result:?}");
-        assert!(!stream.send_queue().unwrap().is_empty);
+        assert!(stream.send_queue().unwrap().bytes > 0);
     }
 }

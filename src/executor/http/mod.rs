@@ -278,6 +278,13 @@ impl Transport {
 
             let mut delivered = match response {
                 Ok(Err(error)) if is_unacknowledged(&error) => {
+                    let is_new = !error.connect_info().is_some_and(has_responded);
+                    if connect_timeout.is_none() && is_new {
+                        return Ok(DeliveryResult {
+                            connection: ConnectionAge::Unaccepted,
+                            ..RouteError::Unacknowledged.into()
+                        });
+                    }
                     return Err(RouteError::Unacknowledged);
                 }
                 Err(_) if connection == ConnectionAge::Unaccepted => {
@@ -331,18 +338,17 @@ impl Transport {
     }
 }
 
-/// Returns how far the connection of a request that has timed out had got, and withdraws the request if it
-/// is still being sent.
+/// Returns how far the connection of a request that has timed out had got, and withdraws the request if
+/// none of it has arrived.
 fn on_timeout(connection: Option<&Connected>) -> ConnectionAge {
     let Some(connection) = connection else {
         return ConnectionAge::Unaccepted;
     };
 
     // With SYN cookies, a full listen queue completes the handshake and then drops the request.
-    let is_unacknowledged = withdraw_if_unacknowledged(connection);
     if has_responded(connection) {
         ConnectionAge::Reused
-    } else if is_unacknowledged {
+    } else if withdraw_if_unacknowledged(connection) {
         ConnectionAge::Unaccepted
     } else {
         ConnectionAge::New

@@ -26,7 +26,7 @@ const WQUEUE_AT: usize = HEADER_BYTES + 60;
 /// The bytes of a connection that are written and not yet acknowledged.
 #[derive(Debug)]
 pub(super) struct SendQueue {
-    pub is_empty: bool,
+    pub bytes: u32,
     /// The retransmissions or window probes since the peer last responded.
     pub retries: u8,
 }
@@ -52,7 +52,7 @@ impl SendQueue {
             return Err(io::Error::other("the kernel does not list the connection"));
         }
         Ok(SendQueue {
-            is_empty: response[WQUEUE_AT..].starts_with(&[0; 4]),
+            bytes: u32::from_ne_bytes(std::array::from_fn(|index| response[WQUEUE_AT + index])),
             retries: response[RETRANS_AT],
         })
     }

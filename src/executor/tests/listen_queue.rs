@@ -10,11 +10,13 @@ use tokio::net::TcpListener;
 use super::fixture::*;
 use super::http1::{call, http};
 use crate::executor::*;
+use crate::model::Body;
 
 /// Long enough for a retransmission, and shorter than the deadline for acknowledgements.
 const TIMEOUT: Duration = Duration::from_millis(1_500);
 /// A segment without data is at most this long.
 const TCP_HEADER_MAX: u32 = 60;
+const LARGE_BODY_BYTES: usize = 8 << 20;
 
 /// Returns a listener whose host drops all segments that are longer than `length`, and a request for it.
 async fn dropping_segments_over(length: u32) -> (TcpListener, DeliveryRequest) {
@@ -36,6 +38,33 @@ async fn dropping_segments_over(length: u32) -> (TcpListener, DeliveryRequest) {
     (listener, request)
 }
 
+fn set_body(request: &mut DeliveryRequest, bytes: usize) {
+    request.http.body = Body::Text("x".repeat(bytes));
+}
+
+#[tokio::test]
+async fn server_that_does_not_read_a_large_body_has_accepted_the_connection() {
+    let (_listener, mut request) = dropping_segments_over(u32::MAX).await;
+    set_body(&mut request, LARGE_BODY_BYTES);
+
+    let result = HttpDelivery::new(&settings()).deliver(request).await;
+    assert_eq!(result.connection, ConnectionAge::New);
+}
+
+#[tokio::test]
+async fn deadline_for_acknowledgements_says_that_the_connection_was_not_accepted() {
+    let (_listener, mut request) = dropping_segments_over(TCP_HEADER_MAX).await;
+    let delivery = HttpDelivery::new(&settings());
+
+    // The first delivery that another node could repeat turns the deadline on.
+    let _ = delivery.deliver_or_give_up(request.clone(), TIMEOUT).await;
+    request.timeout = Duration::from_secs(60).into();
+    let result = delivery.deliver(request).await;
+
+    assert_eq!(result.failure.unwrap().kind, FailureKind::Broken);
+    assert_eq!(result.connection, ConnectionAge::Unaccepted);
+}
+
 #[tokio::test]
 async fn timeout_says_that_the_connection_was_not_accepted() {
     let delivery = HttpDelivery::new(&settings());
@@ -53,7 +82,13 @@ async fn timeout_says_that_the_connection_was_not_accepted() {
 
 #[tokio::test]
 async fn request_that_has_timed_out_unacknowledged_does_not_arrive_later() {
-    let (listener, request) = dropping_segments_over(TCP_HEADER_MAX).await;
+    // The larger body does not fit into the socket's buffer.
+    tokio::join!(assert_withdrawn(100), assert_withdrawn(LARGE_BODY_BYTES));
+}
+
+async fn assert_withdrawn(body_bytes: usize) {
+    let (listener, mut request) = dropping_segments_over(TCP_HEADER_MAX).await;
+    set_body(&mut request, body_bytes);
     let delivery = HttpDelivery::new(&settings());
     let result = delivery.deliver(request).await;
     assert_eq!(result.failure.unwrap().kind, FailureKind::Timeout);

@@ -428,10 +428,18 @@ impl Breaker {
         } else {
             0
         };
+
+        // A busy receiver's earlier successes would keep the rate low until as many tasks had died.
+        let is_killing_tasks = seen.standing.kind == AttemptKind::Only
+            && matches!(seen.signal, Signal::Unreachable | Signal::Unavailable)
+            && !bugs::on(Bug::RestartKillsSingleAttempts);
+        let is_rate_high =
+            u64::from(failed) * 100 >= u64::from(settings.percent) * u64::from(calls);
+
         let is_down = streak.failures - excused >= threshold
             && (streak.members.len() > 1 || threshold == 1)
             && settings.percent > 0
-            && u64::from(failed) * 100 >= u64::from(settings.percent) * u64::from(calls);
+            && (is_rate_high || is_killing_tasks);
         if is_down && streak.outage.is_none() && !bugs::on(Bug::BreakerNeverOpens) {
             self.successes_needed = settings.probes;
             streak.outage = Some(Outage {

@@ -148,6 +148,7 @@ mod tests {
                 standing: Standing::of_task(AttemptKind::First),
                 signal,
                 has_neighbours: false,
+                has_peers: false,
                 took: Duration::from_secs(seconds),
                 now: Duration::from_secs(10 * round + seconds),
                 wall: crate::model::Time(0),

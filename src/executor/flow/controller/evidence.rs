@@ -216,6 +216,7 @@ mod tests {
                     standing: super::super::Standing::of_task(AttemptKind::First),
                     signal: Signal::Unavailable,
                     has_neighbours: false,
+                    has_peers: false,
                     took: Duration::ZERO,
                     now: Duration::from_secs(*second),
                     wall: crate::model::Time(0),

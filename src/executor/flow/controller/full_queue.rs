@@ -277,6 +277,7 @@ pub(super) mod tests {
             standing: Standing::of_task(AttemptKind::First),
             signal,
             has_neighbours: false,
+            has_peers: false,
             took: Duration::from_millis(took),
             now: Duration::from_millis(now),
             wall: crate::model::Time(now),

@@ -161,6 +161,8 @@ pub(super) struct Observation {
     pub signal: Signal,
     /// Whether the delivery was throttled, and other paths of its origin have deliveries in flight.
     pub has_neighbours: bool,
+    /// Whether other nodes send to the same receivers.
+    pub has_peers: bool,
     pub took: Duration,
     pub now: Duration,
     pub wall: Time,

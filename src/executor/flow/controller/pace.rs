@@ -338,6 +338,7 @@ mod tests {
     fn rate_adapts_while_other_deliveries_keep_being_rejected() {
         let rejection = |ms| Observation {
             has_neighbours: false,
+            has_peers: false,
             member: ms,
             standing: Standing::of_task(AttemptKind::First),
             signal: Signal::RateLimited,

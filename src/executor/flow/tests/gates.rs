@@ -219,10 +219,13 @@ fn origin_stays_crowded_for_ten_seconds_after_a_flood() {
 }
 
 #[test]
-fn ignored_request_is_crowded_out_from_three_deliveries_in_flight() {
-    let is_crowded_out = |in_flight, connection, allows_retry| {
+fn ignored_request_is_crowded_out_from_three_deliveries_and_for_a_minute_after_a_success() {
+    use ConnectionAge::{New, Unaccepted};
+
+    let is_crowded_out = |in_flight, connection, allows_retry, seconds| {
         let mut flows = flows(64, 1_000, 1_000);
         let mailing = path("a", 1);
+        deliver(&mut flows, &mailing, 1, SUCCESS);
         (0..in_flight).for_each(|n| assert!(flows.push(&mailing, reference(n))));
         dequeue_all(&mut flows);
 
@@ -232,14 +235,16 @@ fn ignored_request_is_crowded_out_from_three_deliveries_in_flight() {
             took: Duration::from_secs(10),
             ..TIMED_OUT
         };
-        flows.is_crowded_out(&mailing, &timed_out, allows_retry, NOW.1)
+        let now = NOW.1 + Duration::from_secs(seconds);
+        flows.is_crowded_out(&mailing, &timed_out, allows_retry, now)
     };
 
-    assert!(is_crowded_out(3, ConnectionAge::Unaccepted, true));
+    assert!(is_crowded_out(3, Unaccepted, true, 59));
+    assert!(is_crowded_out(3, Unaccepted, false, 59));
 
-    assert!(!is_crowded_out(2, ConnectionAge::Unaccepted, true));
-    assert!(!is_crowded_out(3, ConnectionAge::New, true));
-    assert!(!is_crowded_out(3, ConnectionAge::Unaccepted, false));
+    assert!(!is_crowded_out(2, Unaccepted, true, 59));
+    assert!(!is_crowded_out(3, New, true, 59));
+    assert!(!is_crowded_out(3, Unaccepted, true, 60));
 }
 
 #[test]

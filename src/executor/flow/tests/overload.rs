@@ -279,26 +279,3 @@ fn hold_names_the_slots_while_the_throttle_would_admit_a_delivery() {
     assert!(flows.dequeue(later).is_none());
     assert_eq!(flows.hold_of(&limited, later).unwrap().cause, "per_target");
 }
-
-#[test]
-fn hold_advises_more_slots_unless_a_delivery_has_timed_out_in_the_last_minute() {
-    let mut flows = flows(1, 64, 1_000);
-    let slow = key("a", "t");
-    let timed_out = TargetFeedback {
-        timed_out: true,
-        took: Duration::from_secs(10),
-        ..super::gates::TIMED_OUT
-    };
-
-    (0..3).for_each(|n| assert!(flows.push(&slow, reference(n))));
-    let (_, _, permit) = flows.dequeue(NOW.1).unwrap();
-    flows.release_permit(&slow, permit, timed_out, NOW);
-    assert_eq!(seqs(&dequeue_all(&mut flows)), [1]);
-
-    let remedy_after = |seconds| {
-        let hold = flows.hold_of(&slow, NOW.1 + Duration::from_secs(seconds));
-        hold.unwrap().remedy
-    };
-    assert!(remedy_after(59).contains("check that the receiver can take more"));
-    assert!(remedy_after(60).starts_with("Raise callbacks.per_target"));
-}

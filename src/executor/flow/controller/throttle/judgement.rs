@@ -17,6 +17,8 @@ use crate::executor::flow::target_feedback::Signal;
 const CREDIT_SECONDS: u32 = 15;
 /// Errors that go on below this many requests a second are probably not caused by load.
 const LOW_RATE: f64 = 10.0;
+/// In a cluster, a rate limit that follows a flood holds all attempts for at least this long.
+const SETTLING_TIME: Duration = Duration::from_secs(30);
 /// The period over which the rate before a limit is measured.
 const STEADY_PERIOD: Duration = Duration::from_secs(10);
 
@@ -35,8 +37,9 @@ impl Throttle {
             return;
         }
 
-        // The errors at a low rate are then due to other nodes, and a release would add another flood.
-        if limit.follows_flood && !bugs::on(Bug::StarvedNodeFloodsAgain) {
+        // Until the nodes have found their shares, the errors at a low rate may be due to the others.
+        let is_settling = seen.now < limit.since + SETTLING_TIME;
+        if limit.may_be_starved && is_settling && !bugs::on(Bug::StarvedNodeFloodsAgain) {
             return;
         }
 
@@ -81,7 +84,7 @@ impl Throttle {
             if self.flood.is_remembered(now) && !bugs::on(Bug::FloodResumesAfterTrial) {
                 limit.kind = LimitKind::Rate(Pace::new(self.successes.max(SECOND, now), seen));
                 limit.last_reached = now;
-                limit.follows_flood = true;
+                limit.may_be_starved = seen.has_peers || bugs::on(Bug::SingleNodeAwaitsPeers);
             } else {
                 self.limit = None;
             }
@@ -119,7 +122,7 @@ impl Throttle {
             since: now,
             last_reached: now,
             earlier_rate: None,
-            follows_flood: false,
+            may_be_starved: false,
         };
         limit.covers_class[self.class_of(seen.standing, now) as usize] = true;
         limit.covers_class[Class::Overloaded as usize] = true;
@@ -236,7 +239,7 @@ impl Throttle {
                 since: now,
                 last_reached: now,
                 earlier_rate: Some(f64::from(earlier_successes) / STEADY_PERIOD.as_secs_f64()),
-                follows_flood: false,
+                may_be_starved: false,
             })
         });
         limit.covers_class[class as usize] = true;

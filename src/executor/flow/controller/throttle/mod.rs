@@ -73,8 +73,8 @@ struct Limit {
     last_reached: Duration,
     /// The successes per second before the limit, until that rate is restored.
     earlier_rate: Option<f64>,
-    /// Whether it is a rate limit that has replaced a useless limit for a full queue, after a flood.
-    follows_flood: bool,
+    /// Whether it is a rate limit that has followed a flood, so that other nodes may take most of the rate.
+    may_be_starved: bool,
 }
 
 #[derive(Debug)]
@@ -259,12 +259,12 @@ impl Throttle {
             .take_if(|evidence| evidence.recovery.on_success(others_overloaded_at, now));
     }
 
-    /// Returns whether the limit is new, and has neither just been needed again after it was forgotten, nor
-    /// followed a flood. A node that gets little of a shared rate sees runs of rejections like a restart's.
+    /// Returns whether the limit is new, and has not just been needed again after it was forgotten.
+    /// A starved node's limit never is, because its runs of rejections look like restarts.
     pub(super) fn is_tentative(&self, now: Duration) -> bool {
         self.limit.as_ref().is_some_and(|limit| {
             now < limit.since + END_AFTER
-                && (!limit.follows_flood || bugs::on(Bug::StarvedNodeFloodsAgain))
+                && (!limit.may_be_starved || bugs::on(Bug::StarvedNodeFloodsAgain))
                 && self
                     .forgotten_at
                     .is_none_or(|at| limit.since > at + 3 * SECOND)
