@@ -159,7 +159,8 @@ impl TargetFeedback {
         let is_503 = self.status == 503;
 
         match self.signal() {
-            _ if self.was_ignored() => true,
+            // A lost request has been repeated already, and may have arrived.
+            _ if self.was_ignored() => allows_retry || !self.lost,
             Signal::Unavailable if allows_retry => is_quick || is_503,
             Signal::Unavailable => is_quick && is_503,
             Signal::Unreachable => allows_retry,
