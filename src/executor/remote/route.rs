@@ -7,7 +7,7 @@
 //!
 //! A request that is lost on an open connection may have arrived, so it is repeated with a new
 //! token, from another node. If the other nodes are busy, the repeat waits for them for a short
-//! time. Its result counts, even if it is lost too.
+//! time. If it is lost too, that is the attempt's result.
 
 use std::sync::Arc;
 use std::time::Duration;
