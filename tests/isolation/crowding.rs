@@ -73,6 +73,34 @@ pub fn check_orders_beside_mailings(case: &mut Case) -> Verdict {
     Ok(())
 }
 
+/// Sends a mailing to a pool without a queue, a fifth of which the orders of another application need.
+pub fn check_orders_in_a_small_pool(case: &mut Case) -> Verdict {
+    let mailing = Stream {
+        batch: 1_000,
+        transit: case.pick(&[2, 5]),
+        ..mailing_to_pool(10, 1, SECOND)
+    };
+    let orders = Stream {
+        app: 1,
+        paths: 1..2,
+        period: SECOND..2 * MINUTE,
+        interval: 500,
+        batch: 1,
+        capacity: Some(Capacity::PoolOf(0)),
+        ..mailing.clone()
+    };
+    let tasks = run_on_three_nodes(case, vec![mailing, orders]).remove(1);
+
+    let requests = tasks.iter().flat_map(|task| &task.requests);
+    let rejections = requests.filter(|request| !request.succeeded).count();
+    require!(
+        rejections <= 300,
+        "{} orders were turned away {rejections} times",
+        tasks.len()
+    );
+    Ok(())
+}
+
 /// Sends orders in the seconds after one node's share of a mailing has filled the queue.
 pub fn check_orders_at_the_start_of_a_mailing(case: &mut Case) -> Verdict {
     let mailing = Stream {
@@ -356,49 +384,4 @@ pub fn check_dead_path_beside_a_crowd(case: &mut Case) -> Verdict {
 fn extra_requests(tasks: &[TaskReport], attempts: usize) -> usize {
     let extra = |task: &TaskReport| task.requests.len().saturating_sub(attempts);
     tasks.iter().map(extra).sum()
-}
-
-/// Sends a mailing to a single thread with a short listen queue, beside another application's orders. Most
-/// connections are never accepted, while a few lucky ones are served at once.
-pub fn check_full_listen_queue(case: &mut Case) -> Verdict {
-    let mailing = Stream {
-        batch: 800,
-        attempts: case.pick(&[1, 2, 3]),
-        transit: case.pick(&[2, 30]),
-        timeout: case.pick(&[5 * SECOND, 10 * SECOND]),
-        latency: Latency::Fixed(30 + case.below(50)),
-        capacity: Some(Capacity::ListenQueue { backlog: 6 }),
-        ..Stream::healthy(SECOND..SECOND + 1)
-    };
-    let orders = Stream {
-        app: 1,
-        paths: 1..2,
-        period: SECOND..MINUTE,
-        interval: SECOND,
-        batch: 1,
-        capacity: Some(Capacity::PoolOf(0)),
-        ..mailing.clone()
-    };
-    let workload = Workload {
-        nodes: case.pick(&[1, 3]),
-        streams: vec![mailing, orders],
-        endpoint: None,
-        duration: 10 * MINUTE,
-    };
-    let tasks = case.run(&workload);
-
-    let lost = tasks
-        .iter()
-        .flatten()
-        .filter(|task| task.stage != Stage::Done)
-        .count();
-
-    // A node that has had no success yet cannot tell the full queue from a host that is gone.
-    let lost_max = if workload.streams[0].attempts == 1 {
-        4
-    } else {
-        0
-    };
-    require!(lost <= lost_max, "{lost} tasks were lost");
-    Ok(())
 }

@@ -15,6 +15,7 @@ mod failover;
 mod floods;
 mod full_queue;
 mod host;
+mod listen_queue;
 mod long_jobs;
 mod neighbours;
 mod protection;
@@ -574,6 +575,11 @@ fn limit_for_a_full_queue_does_not_outgrow_other_paths() {
 }
 
 #[test]
+fn mailing_leaves_room_in_a_small_pool() {
+    check_seeds(3, crowding::check_orders_in_a_small_pool);
+}
+
+#[test]
 fn crowded_receiver_does_not_lengthen_the_backoff() {
     check_seeds(2, crowding::check_mailing_with_a_steep_backoff);
 }
@@ -585,7 +591,31 @@ fn rejections_under_a_throttle_cost_no_attempts() {
 
 #[test]
 fn full_listen_queue_costs_no_attempts() {
-    check_seeds(4, crowding::check_full_listen_queue);
+    check_seeds(4, listen_queue::check_attempts);
+}
+
+#[test]
+fn burst_leaves_room_in_a_short_listen_queue() {
+    check_seeds(2, listen_queue::check_room_for_other_paths);
+}
+
+/// This check makes several runs, so one seed is enough.
+#[test]
+fn nodes_share_a_short_listen_queue() {
+    assert_eq!(
+        listen_queue::check_room_in_a_cluster(&mut Case::new(1, false)),
+        Ok(())
+    );
+}
+
+#[test]
+fn silent_host_is_not_taken_for_a_full_listen_queue() {
+    check_seeds(4, listen_queue::check_silent_host);
+}
+
+#[test]
+fn dead_backend_is_not_taken_for_a_full_listen_queue() {
+    check_seeds(2, listen_queue::check_dead_backend);
 }
 
 #[test]

@@ -43,6 +43,8 @@ struct Receiver {
     stream: Stream,
     host: Host,
     seed: u64,
+    /// Chooses the connections that are ignored.
+    connections: SplitMix64,
     /// The requests of each task.
     requests: Vec<Vec<Request>>,
     /// How much of a rate or quota was in use at `used_at`.
@@ -67,6 +69,7 @@ impl Receivers {
             stream: stream.clone(),
             host: hosts.entry(stream.host).or_default().clone(),
             seed: seeds.next_u64(),
+            connections: SplitMix64::new(seed),
             requests: vec![Vec::new(); stream.task_count() as usize],
             used: 0.0,
             used_at: 0,
@@ -126,6 +129,16 @@ impl Delivery for Receivers {
             });
         }
 
+        if let Some(wait) = receiver.lock().unwrap().ignored_for(start.elapsed()) {
+            let receiver = receiver.clone();
+            return Box::pin(async move {
+                tokio::time::timeout(connect_timeout, tokio::time::sleep(wait))
+                    .await
+                    .map_err(|_| RouteError::ConnectTimeout)?;
+                Ok(Receiver::serve(receiver, task, call, start).await)
+            });
+        }
+
         if transit.is_zero() {
             return Box::pin(Receiver::serve(receiver, task, call, start).map(Ok));
         }
@@ -141,6 +154,24 @@ impl Receiver {
         let request = (task << 8 | self.requests[task].len()) as u64;
         let millis = SplitMix64::new(!self.seed ^ request).below(self.stream.transit + 1);
         Duration::from_millis(millis)
+    }
+
+    /// Returns how long a new connection takes, if its first packet is ignored.
+    fn ignored_for(&mut self, now: Duration) -> Option<Duration> {
+        let fault = self.stream.fault.as_ref()?;
+        let is_faulty = |time: Duration| fault.period.contains(&(time.as_millis() as u64));
+        if fault.failure != Failure::Ignore || !is_faulty(now) {
+            return None;
+        }
+        if let Affected::Requests(percent) = fault.affects
+            && self.connections.below(100) >= percent
+        {
+            return None;
+        }
+
+        let mut delays = SYN_TIMES.into_iter().map(Duration::from_secs);
+        let accepted = delays.find(|delay| !is_faulty(now + *delay));
+        Some(accepted.unwrap_or(Duration::MAX))
     }
 
     /// Handles a request that has just arrived. `start` is that of the run.
@@ -181,6 +212,7 @@ impl Receiver {
         });
 
         let host = receiver.host.clone();
+        let keeps_alive = receiver.stream.keeps_alive;
         drop(receiver);
 
         Box::pin(async move {
@@ -202,7 +234,7 @@ impl Receiver {
                 tokio::time::sleep(took).await;
             }
 
-            if result.failure.is_none() {
+            if result.failure.is_none() && keeps_alive {
                 host.keep_alive(call.node);
             }
             DeliveryResult {
@@ -313,7 +345,7 @@ impl Receiver {
             Some(Failure::Unreachable | Failure::Deploy(None)) => {
                 (REJECTION_LATENCY, failed(FailureKind::Connect))
             }
-            None => match self.admit(latency, now) {
+            None | Some(Failure::Ignore) => match self.admit(latency, now) {
                 Ok(wait) => (wait + latency, DeliveryResult::status(200)),
                 Err(status) => (REJECTION_LATENCY, DeliveryResult::status(status)),
             },

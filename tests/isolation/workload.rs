@@ -53,6 +53,8 @@ pub struct Stream {
     /// The longest time that a request takes to reach the receiver. It mixes the bursts of several nodes.
     pub transit: u64,
     pub latency: Latency,
+    /// Whether the receiver keeps a connection open for further requests.
+    pub keeps_alive: bool,
     pub capacity: Option<Capacity>,
     pub fault: Option<Fault>,
 }
@@ -74,6 +76,7 @@ impl Stream {
             timeout: 10 * SECOND,
             transit: 0,
             latency: Latency::Fixed(20),
+            keeps_alive: true,
             capacity: None,
             fault: None,
         }
@@ -114,7 +117,7 @@ impl Stream {
     /// Returns the longest time that one request can take.
     pub fn longest_request(&self) -> u64 {
         match (self.failure(), self.latency) {
-            (Some(Failure::Hang), _) => self.timeout,
+            (Some(Failure::Hang | Failure::Ignore), _) => self.timeout,
             (_, Latency::Fixed(longest) | Latency::Uniform(longest)) => longest,
             (_, Latency::Between { longest, .. } | Latency::Exponential(longest)) => longest,
             (_, Latency::HeavyTailed(longest) | Latency::Degrading { longest, .. }) => longest,
@@ -180,6 +183,8 @@ pub enum Failure {
     Status(u16),
     Reset,
     Hang,
+    /// The host ignores new connections until the fault ends.
+    Ignore,
     /// The host name does not resolve, or the connection is refused.
     Unreachable,
     /// The same, but the requests that are running when it begins also end then. They get this

@@ -245,6 +245,13 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::SingleNodeAwaitsPeers
         | Bug::StarvedNodeFloodsAgain
         | Bug::FullListenQueueCostsAttempts
+        | Bug::FullListenQueueIgnored
+        | Bug::ListenQueueKeptFull
+        | Bug::ListenLimitOutlastsReuse
+        | Bug::SilentHostTakenForListenQueue
+        | Bug::DeadBackendLimited
+        | Bug::StarvedNeighboursIgnored
+        | Bug::SmallPoolKeptFull
         | Bug::QueueBoundOutgrowsNeighbours
         | Bug::SlightCutIgnoresNeighbours
         | Bug::DrainedQueueTakenForRateLimit

@@ -62,6 +62,7 @@ impl Gates {
             fastest: path.controller.fastest_success.unwrap_or_default(),
             failures_in_a_row: path.controller.breaker.failures_in_a_row(),
             fills_slots: path.in_flight >= slots - slots / 4,
+            has_backlog: path.controller.throttle.has_backlog(),
         });
         if let Some(origin) = self.scopes.get_mut(&key.origin()) {
             let queue = origin.accept_queue.get_or_insert_default();

@@ -6,7 +6,6 @@ use std::time::Duration;
 use super::controller::Observation;
 use super::gates::{Gates, Scope};
 use super::key::AttemptKind;
-use super::target_feedback::Signal;
 use super::{FlowKey, Flows, TargetFeedback};
 use crate::bugs::{self, Bug};
 
@@ -74,10 +73,6 @@ impl Gates {
         if is_throttled {
             let neighbours = origin.neighbours;
             self.for_each_throttle(key, |throttle| throttle.make_room(neighbours, now));
-        } else if seen.signal == Signal::Unavailable {
-            origin.neighbours.rejected_at = now;
-        } else if seen.signal == Signal::Success && key.kind.is_retry() {
-            origin.neighbours.retry_succeeded_at = Some(now);
         }
     }
 }

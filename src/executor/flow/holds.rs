@@ -178,7 +178,7 @@ impl Flows {
                     "the receiver is too busy to accept new connections, so requests like these go {} at a time",
                     self.gates.connection_limit(key, now).unwrap_or(1)
                 ),
-                "Move blocking work off its event loop, or limit it with `horolog endpoint set --concurrency`.",
+                "Give it more workers, move blocking work off its event loop, or limit it with `horolog endpoint set --concurrency`.",
             ),
             (GateKind::SuspectSlots, _) => (
                 format!(

@@ -6,7 +6,7 @@
 //! due attempt ─► flow's queue ─► round-robin over applications and their flows ─► gates ─► permit
 //! ```
 //!
-//! * A flow starts a delivery only if all its *gates* are open (`gates.rs`). Otherwise it waits in
+//! * A flow starts a delivery only if all its *gates* are open (`gates/`). Otherwise it waits in
 //!   line at the first closed one, and costs nothing until that gate wakes it.
 //! * What a node learns about receivers is kept by one kind of controller, which every key, path,
 //!   application and origin has (`controller/`).
@@ -29,6 +29,7 @@ mod failing_urls;
 mod gates;
 mod holds;
 mod key;
+mod listen_queue;
 mod overflow;
 mod permit;
 mod rate_limiter;

@@ -14,6 +14,7 @@ mod crowding;
 mod evidence;
 mod flood;
 mod full_queue;
+mod neighbours;
 mod pace;
 mod queue_bound;
 mod queue_trials;
@@ -30,7 +31,7 @@ use crate::bugs::{self, Bug};
 use crate::model::Time;
 
 pub use breaker::{BreakerSettings, BreakerState};
-pub(super) use queue_bound::Neighbours;
+pub(super) use neighbours::Neighbours;
 pub(super) use throttle::{Allowance, Throttle};
 
 /// Probes that hang keep the next one waiting for this long, however long their timeout is.

@@ -14,8 +14,9 @@ use super::coverage::Coverage;
 use super::evidence::{Class, Evidence, MEMORY};
 use super::flood::FloodDetector;
 use super::full_queue::QueueDetector;
+use super::neighbours::Neighbours;
 use super::pace::Pace;
-use super::queue_bound::{Neighbours, QueueBound};
+use super::queue_bound::QueueBound;
 use super::window::{Baseline, Window};
 use super::{Admission, Concurrency, Observation, Standing, Ticket};
 use crate::bugs::{self, Bug};
@@ -191,6 +192,10 @@ impl Throttle {
         {
             bound.make_room(neighbours, now);
         }
+    }
+
+    pub fn has_backlog(&self) -> bool {
+        self.backlogs > 0
     }
 
     pub fn add_backlog(&mut self, now: Duration) {
