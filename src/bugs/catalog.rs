@@ -436,20 +436,20 @@ bugs! {
     CrowdingLingers = "crowding-lingers",
     /// Seeded bug: a connection that a busy server's listen queue has dropped costs an attempt.
     FullListenQueueCostsAttempts = "full-listen-queue-costs-attempts",
-    /// Seeded bug: a limit for a full queue leaves too little room for other paths that are crowded out.
-    SmallPoolKeptFull = "small-pool-kept-full",
     /// Seeded bug: a limit for a full queue keeps growing while other paths get nothing but rejections.
     StarvedNeighboursIgnored = "starved-neighbours-ignored",
     /// Seeded bug: a busy path keeps a server's listen queue full, so that other paths cannot connect.
     FullListenQueueIgnored = "full-listen-queue-ignored",
-    /// Seeded bug: a server that keeps its connections open is limited as if its listen queue were full.
-    ListenLimitOutlastsReuse = "listen-limit-outlasts-reuse",
-    /// Seeded bug: a host that has been silent for a while is limited as if its listen queue were full.
+    /// Seeded bug: a single node yields to the rejections of other paths, although the queue has room.
+    BadNeighboursShrinkQueueBound = "bad-neighbours-shrink-queue-bound",
+    /// Seeded bug: a path that keeps failing holds a limit for a full queue at half its size.
+    BrokenPathTakenForStarved = "broken-path-taken-for-starved",
+    /// Seeded bug: a balancer that ignores a few connections is slowed as if its listen queue were full.
+    FewIgnoredSlowDown = "few-ignored-slow-down",
+    /// Seeded bug: each slowdown for a listen queue lowers the rate that the previous one has left.
+    SlowdownsCompound = "slowdowns-compound",
+    /// Seeded bug: a host that has been silent for a while is slowed as if its listen queue were full.
     SilentHostTakenForListenQueue = "silent-host-taken-for-listen-queue",
-    /// Seeded bug: the limits of several nodes add up to all that a listen queue holds.
-    ListenQueueKeptFull = "listen-queue-kept-full",
-    /// Seeded bug: a balancer that ignores a share of its connections gets ever fewer deliveries.
-    DeadBackendLimited = "dead-backend-limited",
     /// Seeded bug: a node that gets little of a shared rate limit stops holding its tasks.
     StarvedNodeFloodsAgain = "starved-node-floods-again",
     /// Seeded bug: a tenant counts as down while the slow jobs that fill its queue are still running.

@@ -101,6 +101,46 @@ pub fn check_orders_in_a_small_pool(case: &mut Case) -> Verdict {
     Ok(())
 }
 
+/// Sends a mailing to a small pool, while another path fails for reasons of its own.
+pub fn check_mailing_beside_bad_tasks(case: &mut Case) -> Verdict {
+    let mailing = Stream {
+        batch: 700,
+        transit: 2,
+        ..mailing_to_pool(9, 1, 700)
+    };
+
+    // A node of a cluster cannot tell whether the pool had room for a request that was rejected.
+    let (nodes, affects, deadline) = case.pick(&[
+        (1, Affected::Tasks(30), 72 * SECOND),
+        (1, Affected::Requests(20), 72 * SECOND),
+        (3, Affected::Tasks(80), 100 * SECOND),
+        (3, Affected::All, 100 * SECOND),
+    ]);
+    let failing = Stream {
+        app: 1,
+        paths: 1..2,
+        interval: 500,
+        attempts: case.pick(&[3, 10]),
+        fault: Some(Fault {
+            failure: Failure::Status(503),
+            affects,
+            period: FOREVER,
+        }),
+        ..Stream::healthy(SECOND..deadline)
+    };
+    let workload = Workload {
+        nodes,
+        streams: vec![mailing, failing],
+        endpoint: None,
+        duration: deadline,
+    };
+    let tasks = case.run(&workload).remove(0);
+
+    let done = count(&tasks, Stage::Done);
+    require!(done == 700, "{done} of 700 tasks are done");
+    Ok(())
+}
+
 /// Sends orders in the seconds after one node's share of a mailing has filled the queue.
 pub fn check_orders_at_the_start_of_a_mailing(case: &mut Case) -> Verdict {
     let mailing = Stream {

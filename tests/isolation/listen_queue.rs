@@ -59,91 +59,86 @@ pub fn check_attempts(case: &mut Case) -> Verdict {
     Ok(())
 }
 
-/// A node must find how many connections the queue holds, and leave room in it for the orders.
+/// The mailing keeps the thread busy for three minutes. An order that times out must then get through.
 pub fn check_room_for_other_paths(case: &mut Case) -> Verdict {
-    let late = count_late_orders(case, 1)?;
-    require!(late <= 5, "{late} of 120 orders were over 3 s late");
-    Ok(())
-}
-
-/// Three nodes search independently, so some runs take much longer than others to settle.
-pub fn check_room_in_a_cluster(case: &mut Case) -> Verdict {
-    let mut late = 0;
-    for _ in 0..8 {
-        late += count_late_orders(case, 3)?;
-    }
-
-    require!(late <= 300, "{late} of 960 orders were over 3 s late");
-    Ok(())
-}
-
-/// Keeps the thread busy with a mailing for three minutes. Returns how many orders of the last two were late.
-fn count_late_orders(case: &mut Case, nodes: NodeId) -> Result<usize, String> {
     let latency = 50 + case.below(50);
+    let timeout = case.pick(&[5 * SECOND, 10 * SECOND]);
     let mailing = Stream {
         batch: 3 * MINUTE / latency,
         transit: case.pick(&[10, 30]),
-        timeout: case.pick(&[5 * SECOND, 10 * SECOND]),
+        timeout,
         latency: Latency::Fixed(latency),
         ..Stream::healthy(SECOND..SECOND + 1)
     };
-    let tasks = case.run(&mailing_beside_orders(mailing, 3 * MINUTE, nodes));
+    let tasks = case.run(&mailing_beside_orders(mailing, 3 * MINUTE, 1));
+
+    let is_late = |task: &&TaskReport| lateness(task) > timeout + 5 * SECOND;
+    let late = tasks[1].iter().filter(is_late).count();
+    require!(late <= 3, "{late} orders were still late after a timeout");
 
     let work = latency * (tasks[0].len() + tasks[1].len()) as u64;
     let took = tasks[0].iter().map(lateness).max().unwrap();
     require!(
-        took <= work + work / 10 + 10 * SECOND,
+        took <= work + work / 4,
         "the thread took {took} ms for {work} ms of work"
     );
-
-    let is_late = |task: &&TaskReport| task.due >= MINUTE && lateness(task) > 3 * SECOND;
-    Ok(tasks[1].iter().filter(is_late).count())
+    Ok(())
 }
 
-/// Lets a busy host go silent for a while, as one does that reboots.
+/// Lets a busy host without keep-alive go silent for about a timeout, as one does whose network fails.
 pub fn check_silent_host(case: &mut Case) -> Verdict {
-    let silence = case.pick(&[8, 16, 22, 40]);
-    let outage = 20 * SECOND..(20 + silence) * SECOND + case.below(2 * SECOND);
+    let timeout = case.pick(&[4 * SECOND, 5 * SECOND, 10 * SECOND]);
+    let start = 20 * SECOND + case.below(SECOND);
+    let outage = start..start + timeout + case.below(2 * SECOND);
     let stream = Stream {
-        interval: 20,
-        latency: Latency::Uniform(200),
-        keeps_alive: case.one_in(4),
+        batch: 6_000,
+        timeout,
+        latency: Latency::Between {
+            shortest: 800,
+            longest: 1_200,
+        },
+        keeps_alive: false,
         fault: Some(Fault {
             failure: Failure::Ignore,
             affects: Affected::All,
             period: outage.clone(),
         }),
-        ..Stream::healthy(SECOND..outage.end + MINUTE)
+        ..Stream::healthy(SECOND..SECOND + 1)
     };
+    let recovered = outage.end + 10 * SECOND..outage.end + 15 * SECOND;
     let workload = Workload {
-        nodes: case.pick(&[1, 3]),
-        duration: stream.period.end + MINUTE,
+        nodes: 1,
         streams: vec![stream],
         endpoint: None,
+        duration: recovered.end,
     };
     let tasks = case.run(&workload).remove(0);
 
-    let recovered = outage.end + 20 * SECOND..outage.end + 25 * SECOND;
     let completed = tasks
         .iter()
         .flat_map(|task| &task.requests)
         .filter(|request| recovered.contains(&request.end))
         .count();
     require!(
-        completed >= 225,
-        "20 s after the outage, the receiver completed {completed} of 250 tasks"
+        completed >= 280,
+        "10 s after the outage, the receiver completed {completed} of 320 tasks"
     );
     Ok(())
 }
 
 /// Sends a backlog through a balancer that ignores a share of its connections.
 pub fn check_dead_backend(case: &mut Case) -> Verdict {
-    let percent = case.pick(&[10, 33]);
-    let keeps_alive = case.one_in(2);
+    // Only where most slots are lost to ignored connections does that look like a full queue.
+    let (percent, latency, percent_min) = case.pick(&[
+        (1, SECOND, 90),
+        (5, 2 * SECOND, 88),
+        (20, SECOND, 65),
+        (33, 200, 65),
+    ]);
     let stream = Stream {
         batch: 12_000,
-        latency: Latency::Fixed(case.pick(&[20, 200])),
-        keeps_alive,
+        latency: Latency::Fixed(latency),
+        keeps_alive: false,
         fault: Some(Fault {
             failure: Failure::Ignore,
             affects: Affected::Requests(percent),
@@ -151,24 +146,24 @@ pub fn check_dead_backend(case: &mut Case) -> Verdict {
         }),
         ..Stream::healthy(SECOND..SECOND + 1)
     };
+
+    // Each slot serves its share of requests between two that are ignored.
+    let duration = 3 * MINUTE;
+    let time_per_hundred = percent * stream.timeout + (100 - percent) * latency;
+    let possible = PER_TARGET * duration * (100 - percent) / time_per_hundred;
+
     let workload = Workload {
         nodes: 1,
-        duration: 3 * MINUTE,
         streams: vec![stream],
         endpoint: None,
+        duration,
     };
     let tasks = case.run(&workload).remove(0);
 
-    // Without a limit, each slot serves its share of requests between two that are ignored.
-    let timeouts = workload.duration / workload.streams[0].timeout;
-    let possible = timeouts * PER_TARGET * (100 - percent) / percent;
     let done = tasks
         .iter()
         .filter(|task| task.stage == Stage::Done)
         .count() as u64;
-
-    // Only a trial tells a balancer without keep-alive from a full queue.
-    let percent_min = if keeps_alive { 70 } else { 40 };
     require!(
         100 * done >= percent_min * possible,
         "{done} of {possible} possible tasks were delivered"

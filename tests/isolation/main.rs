@@ -580,6 +580,11 @@ fn mailing_leaves_room_in_a_small_pool() {
 }
 
 #[test]
+fn bad_tasks_of_another_path_do_not_slow_a_mailing() {
+    check_seeds(4, crowding::check_mailing_beside_bad_tasks);
+}
+
+#[test]
 fn crowded_receiver_does_not_lengthen_the_backoff() {
     check_seeds(2, crowding::check_mailing_with_a_steep_backoff);
 }
@@ -599,15 +604,6 @@ fn burst_leaves_room_in_a_short_listen_queue() {
     check_seeds(2, listen_queue::check_room_for_other_paths);
 }
 
-/// This check makes several runs, so one seed is enough.
-#[test]
-fn nodes_share_a_short_listen_queue() {
-    assert_eq!(
-        listen_queue::check_room_in_a_cluster(&mut Case::new(1, false)),
-        Ok(())
-    );
-}
-
 #[test]
 fn silent_host_is_not_taken_for_a_full_listen_queue() {
     check_seeds(4, listen_queue::check_silent_host);
@@ -615,7 +611,7 @@ fn silent_host_is_not_taken_for_a_full_listen_queue() {
 
 #[test]
 fn dead_backend_is_not_taken_for_a_full_listen_queue() {
-    check_seeds(2, listen_queue::check_dead_backend);
+    check_seeds(4, listen_queue::check_dead_backend);
 }
 
 #[test]

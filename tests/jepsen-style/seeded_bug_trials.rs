@@ -246,12 +246,12 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::StarvedNodeFloodsAgain
         | Bug::FullListenQueueCostsAttempts
         | Bug::FullListenQueueIgnored
-        | Bug::ListenQueueKeptFull
-        | Bug::ListenLimitOutlastsReuse
+        | Bug::FewIgnoredSlowDown
+        | Bug::BrokenPathTakenForStarved
         | Bug::SilentHostTakenForListenQueue
-        | Bug::DeadBackendLimited
+        | Bug::SlowdownsCompound
+        | Bug::BadNeighboursShrinkQueueBound
         | Bug::StarvedNeighboursIgnored
-        | Bug::SmallPoolKeptFull
         | Bug::QueueBoundOutgrowsNeighbours
         | Bug::SlightCutIgnoresNeighbours
         | Bug::DrainedQueueTakenForRateLimit

@@ -9,7 +9,6 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::controller::Admission;
-use super::listen_queue::ListenQueue;
 use super::target_feedback::{Signal, TargetFeedback};
 use crate::bugs::{self, Bug};
 use crate::executor::ConnectionAge;
@@ -38,8 +37,6 @@ pub(super) struct AcceptQueue {
     last_unanswered: Duration,
     timeout: Duration,
     limit: Option<Limit>,
-    /// A short queue overflows before its requests time out, and needs a limit of its own.
-    listen_queue: ListenQueue,
     /// When the deliveries in flight started, in order, except those that a limit did not cover.
     starts: VecDeque<Duration>,
 }
@@ -53,7 +50,6 @@ pub(super) struct PathHistory {
     pub fastest: Duration,
     /// Whether it has at least three quarters of the slots.
     pub fills_slots: bool,
-    pub has_backlog: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -80,10 +76,6 @@ struct Limit {
 impl AcceptQueue {
     /// Returns how many deliveries may be in flight, if that is limited.
     pub fn limit(&self, now: Duration) -> Option<u32> {
-        self.own_limit(now).or(self.listen_queue.limit(now))
-    }
-
-    fn own_limit(&self, now: Duration) -> Option<u32> {
         let limit = self.limit.as_ref()?;
         let end = limit.last_timeout + END_AFTER_TIMEOUTS * limit.timeout;
         (now < end || bugs::on(Bug::ConnectionLimitKept)).then_some(limit.size)
@@ -92,17 +84,11 @@ impl AcceptQueue {
     /// Returns the limit for a scope that last timed out at this time. It holds only those that the queue
     /// has affected, so that a wrong diagnosis delays no healthy path.
     pub fn limit_for(&self, last_timeout: Duration, now: Duration) -> Option<u32> {
-        let is_affected = self
-            .limit
-            .as_ref()
-            .is_some_and(|limit| last_timeout + END_AFTER_TIMEOUTS * limit.timeout >= limit.since);
-        let own_limit = if is_affected {
-            self.own_limit(now)
-        } else {
-            None
-        };
-
-        own_limit.or(self.listen_queue.limit_for(last_timeout, now))
+        let limit = self.limit.as_ref()?;
+        if last_timeout + END_AFTER_TIMEOUTS * limit.timeout < limit.since {
+            return None;
+        }
+        self.limit(now)
     }
 
     /// Returns whether all recent new connections have timed out, for whatever reason.
@@ -123,7 +109,7 @@ impl AcceptQueue {
         } else {
             1
         };
-        factor * self.timeout.max(self.listen_queue.timeout) * 5 / 4
+        factor * self.timeout * 5 / 4
     }
 
     fn counted(&self, now: Duration) -> u32 {
@@ -151,7 +137,7 @@ impl AcceptQueue {
         if let Some(index) = started.and_then(|start| self.starts.binary_search(&start).ok()) {
             self.starts.remove(index);
         }
-        if self.own_limit(now).is_none() {
+        if self.limit(now).is_none() {
             self.limit = None;
         }
 
@@ -170,9 +156,6 @@ impl AcceptQueue {
             limit.adjust(feedback, self.counted(now), now);
             self.limit = Some(limit);
         }
-
-        self.listen_queue
-            .record(feedback, self.counted(now), path.has_backlog, now);
     }
 
     /// Lowers the limit to one connection after a timeout, if the queue is long.

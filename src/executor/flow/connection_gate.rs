@@ -1,9 +1,11 @@
-//! Applies an origin's limit on connections (`accept_queue.rs`) to the flows that it concerns.
+//! Applies an origin's limits on connections (`accept_queue.rs`, `listen_queue.rs`) to the flows that they
+//! concern.
 
 use std::time::Duration;
 
 use super::accept_queue::PathHistory;
-use super::gates::Gates;
+use super::controller::Admission;
+use super::gates::{Gates, Scope};
 use super::slots::Pool;
 use super::target_feedback::Signal;
 use super::{FlowKey, FlowLimits, Flows, TargetFeedback};
@@ -34,10 +36,39 @@ impl Gates {
         queue.limit_for(last_timeout, now)
     }
 
+    /// Returns the rate and the admission, if the listen queue of the flow's `origin` holds it back.
+    pub fn listen_queue_limit(
+        &self,
+        origin: &Scope,
+        key: &FlowKey,
+        now: Duration,
+    ) -> Option<(f64, Admission)> {
+        let queue = origin.listen_queue.as_ref()?;
+        if !queue.is_slowed(now) {
+            return None;
+        }
+
+        let last_timeout = self.scopes.get(&key.path())?.controller.last_timeout?;
+        queue.limit_for(last_timeout, now)
+    }
+
+    pub fn listen_queue_rate(&self, key: &FlowKey, now: Duration) -> Option<f64> {
+        let origin = self.scopes.get(&key.origin())?;
+        let (rate, _) = self.listen_queue_limit(origin, key, now)?;
+        Some(rate)
+    }
+
     /// Counts a delivery and returns its start, unless the origin has a limit that does not cover the flow.
     pub fn enter_accept_queue(&mut self, key: &FlowKey, now: Duration) -> Option<Duration> {
         let is_covered = self.connection_limit(key, now).is_some();
+        let origin = self.scopes.get(&key.origin())?;
+        let is_slowed = self.listen_queue_limit(origin, key, now).is_some();
+
         let origin = self.scopes.get_mut(&key.origin())?;
+        if is_slowed && let Some(queue) = &mut origin.listen_queue {
+            queue.on_start(now);
+        }
+
         let queue = origin.accept_queue.get_or_insert_default();
         if !is_covered && queue.limit(now).is_some() {
             return None;
@@ -57,14 +88,19 @@ impl Gates {
         now: Duration,
     ) {
         let slots = Pool::of(key, limits).size as usize;
-        let path = self.scopes.get(&key.path()).map(|path| PathHistory {
+        let path = self.scopes.get(&key.path());
+        let has_backlog = path.is_some_and(|path| path.controller.throttle.has_backlog());
+        let path = path.map(|path| PathHistory {
             last_success: path.controller.last_success.map(|success| success.ended),
             fastest: path.controller.fastest_success.unwrap_or_default(),
             failures_in_a_row: path.controller.breaker.failures_in_a_row(),
             fills_slots: path.in_flight >= slots - slots / 4,
-            has_backlog: path.controller.throttle.has_backlog(),
         });
+
         if let Some(origin) = self.scopes.get_mut(&key.origin()) {
+            let listen_queue = origin.listen_queue.get_or_insert_default();
+            listen_queue.record(feedback, origin.in_flight as u32, has_backlog, now);
+
             let queue = origin.accept_queue.get_or_insert_default();
             queue.record(feedback, path.unwrap_or_default(), started, now);
 

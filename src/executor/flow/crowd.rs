@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::controller::Observation;
 use super::gates::{Gates, Scope};
 use super::key::AttemptKind;
+use super::target_feedback::Signal;
 use super::{FlowKey, Flows, TargetFeedback};
 use crate::bugs::{self, Bug};
 
@@ -17,6 +18,8 @@ const PATIENCE_MIN: Duration = Duration::from_secs(10);
 const LISTEN_QUEUE_DELIVERIES_MIN: usize = 3;
 /// Other nodes may take every place in that queue for a while. A longer silence is that of a host that is gone.
 const STARVED_FOR_MAX: Duration = Duration::from_secs(60);
+/// A path may be starved if this many of its first attempts in a row are rejected.
+const STARVED_REJECTIONS: u32 = 4;
 
 fn patience(round_trip: Duration) -> Duration {
     PATIENCE_MIN.max(PATIENCE_ROUNDS * round_trip)
@@ -32,6 +35,16 @@ impl Scope {
         is_up && feedback.was_ignored() && self.in_flight >= LISTEN_QUEUE_DELIVERIES_MIN
     }
 
+    /// Learns how many deliveries the origin has room for from one that was throttled. The others may have
+    /// started among many that were about to be rejected.
+    fn record_room(&mut self, signal: Signal, ahead: u32) {
+        match signal {
+            Signal::Success => self.accepted_at_once = self.accepted_at_once.max(ahead + 1),
+            Signal::Unavailable => self.accepted_at_once = self.accepted_at_once.min(ahead),
+            _ => {}
+        }
+    }
+
     /// Records a sign of crowding from a delivery that has taken this long.
     pub fn mark_crowded(&mut self, took: Duration, now: Duration) {
         let factor = if bugs::on(Bug::CrowdingLingers) {
@@ -44,17 +57,21 @@ impl Scope {
 }
 
 impl Gates {
-    /// Passes on what the end of a delivery has shown to the other paths of its origin.
+    /// Passes on what the end of a delivery has shown to the other paths of its origin, which had `ahead`
+    /// deliveries in flight when it started.
     pub fn share_crowding(
         &mut self,
         key: &FlowKey,
         seen: &Observation,
         is_crowded: bool,
         is_throttled: bool,
+        ahead: u32,
     ) {
         let now = seen.now;
         let narrowest = self.scopes.get(&key.scopes()[0]);
         let backlog_since = narrowest.and_then(|scope| scope.controller.backlog_since());
+        let is_starved = narrowest
+            .is_some_and(|scope| scope.controller.rejected_first_attempts() >= STARVED_REJECTIONS);
         let Some(origin) = self.scopes.get_mut(&key.origin()) else {
             return;
         };
@@ -70,9 +87,22 @@ impl Gates {
             origin.mark_crowded(seen.took, now);
         }
 
+        // Where a node is alone, a rejection is not due to its load if the origin has had room for more.
+        let had_room = ahead < origin.accepted_at_once
+            && !seen.has_peers
+            && !bugs::on(Bug::BadNeighboursShrinkQueueBound);
+
         if is_throttled {
+            origin.record_room(seen.signal, ahead);
             let neighbours = origin.neighbours;
             self.for_each_throttle(key, |throttle| throttle.make_room(neighbours, now));
+        } else if seen.signal == Signal::Unavailable && !had_room {
+            origin.neighbours.rejected_at = now;
+            if is_starved {
+                origin.neighbours.on_starved(now);
+            }
+        } else if seen.signal == Signal::Success && key.kind.is_retry() {
+            origin.neighbours.retry_succeeded_at = Some(now);
         }
     }
 }

@@ -178,7 +178,14 @@ impl Flows {
                     "the receiver is too busy to accept new connections, so requests like these go {} at a time",
                     self.gates.connection_limit(key, now).unwrap_or(1)
                 ),
-                "Give it more workers, move blocking work off its event loop, or limit it with `horolog endpoint set --concurrency`.",
+                "Move blocking work off its event loop, or limit it with `horolog endpoint set --concurrency`.",
+            ),
+            (GateKind::ListenQueue, _) => (
+                format!(
+                    "the receiver has ignored many connections, so requests like these get {:.1} a second",
+                    self.gates.listen_queue_rate(key, now).unwrap_or_default()
+                ),
+                "Give it more workers or a longer listen queue, or limit it with `horolog endpoint set --concurrency`.",
             ),
             (GateKind::SuspectSlots, _) => (
                 format!(
@@ -239,7 +246,9 @@ fn has_own_limits(key: &FlowKey) -> bool {
 fn cause_name(gate: GateId, key: &FlowKey) -> &'static str {
     match gate.kind {
         GateKind::Breaker(_) => DeliveryHold::OUTAGE,
-        GateKind::Throttle | GateKind::Flood | GateKind::Connections => DeliveryHold::OVERLOAD,
+        GateKind::Throttle | GateKind::Flood | GateKind::Connections | GateKind::ListenQueue => {
+            DeliveryHold::OVERLOAD
+        }
         GateKind::SuspectSlots => "hanging",
         GateKind::Bytes => "max_bytes",
         GateKind::Permits => "total",

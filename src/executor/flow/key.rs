@@ -74,6 +74,7 @@ pub(super) enum GateKind {
     FirstSlot,
     /// The connections that a busy origin has accepted.
     Connections,
+    ListenQueue,
     /// The origin's share of `callbacks.max_bytes`.
     Bytes,
     /// The origin's share of `callbacks.total`.

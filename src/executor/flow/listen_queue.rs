@@ -1,206 +1,179 @@
-//! Recognises a server whose listen queue is full, and finds how many connections it holds.
+//! Recognises a server whose listen queue is full, and slows down for a while to make room in it.
 //!
 //! Its host ignores further connections, which try again only after a second or more. A busy path
 //! takes each place as soon as it becomes free, so every other path waits until it times out. No
 //! controller notices that, because most of the busy path's deliveries succeed.
 //!
-//! A limit is a trial: if the queue was the cause, no more connections are ignored.
+//! A balancer with a dead backend looks the same. The remedy is therefore brief and mild, and limits the
+//! rate, since a few ignored connections would fill a limit on the concurrency.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
+use super::controller::Admission;
+use super::rate_limiter::{RateLimiter, RateSpacing};
 use super::target_feedback::{Signal, TargetFeedback};
 use crate::bugs::{self, Bug};
 use crate::executor::ConnectionAge;
 
-/// A limit starts after this many ignored connections, unless a whole timeout passes between two.
-const START_IGNORED: u32 = 8;
-/// A server with a full queue keeps responding. After a longer silence, its host may have been down.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// A limit begins to rise when no connection has been ignored for this many timeouts.
-const HOLD_TIMEOUTS: u32 = 3;
-/// It ends after this many, which is also how long a reused connection is remembered.
-const END_AFTER_TIMEOUTS: u32 = 10;
-/// A trial fails when this many connections are ignored under a limit of one. Other nodes may be slower
-/// to find their limits.
-const IGNORED_ALONE_MAX: u32 = 2;
-/// After a trial has failed, the next waits for this many timeouts.
-const PAUSE_TIMEOUTS: u32 = 6;
-/// Each further failure doubles that pause, at most this many times.
-const DOUBLINGS_MAX: u32 = 4;
+/// The queue is full if this many connections that were open together are ignored, and half of all those.
+const IGNORED_MIN: u32 = 8;
+/// A slowdown allows this share of the rate at which the server has been answering, for this long.
+const RATE_SHARE: f64 = 0.75;
+const SLOWDOWN_TIME: Duration = Duration::from_secs(15);
+/// That rate is measured while a connection was ignored, but over at most this many seconds.
+const MEASURED_SECONDS_MAX: u64 = 30;
 
 /// Times are on the monotonic clock.
 #[derive(Debug, Default)]
 pub(super) struct ListenQueue {
-    /// The first and the last success of the latest series without a silence.
-    serving_since: Duration,
-    last_success: Option<Duration>,
+    /// The latest seconds with successes on new connections, and the number of those.
+    successes: VecDeque<(u64, u32)>,
     /// When a delivery last succeeded on a connection that an earlier one had used.
-    last_reuse: Option<Duration>,
-    /// The length of the latest series of ignored connections, and the longest wait among them.
+    last_reuse: Duration,
+    wave: Wave,
+    slowdown: Option<Slowdown>,
+}
+
+/// Ignored connections that were all open when the first of them timed out.
+#[derive(Debug, Default)]
+struct Wave {
+    since: Duration,
+    /// All deliveries that were in flight then.
+    in_flight: u32,
     ignored: u32,
-    pub timeout: Duration,
-    last_ignored: Duration,
-    limit: Option<Limit>,
-    failed_trials: u32,
-    paused_until: Duration,
 }
 
 #[derive(Debug)]
-struct Limit {
-    size: u32,
-    /// What the next growth adds.
-    step: u32,
-    /// How many connections have been ignored at a size of one, since it last grew.
-    ignored_alone: u32,
-    since: Duration,
-    last_cut: Duration,
-    last_change: Duration,
+struct Slowdown {
+    rate: f64,
+    limiter: RateLimiter,
+    /// When the connection was opened whose timeout has caused it.
+    full_since: Duration,
+    until: Duration,
 }
 
 impl ListenQueue {
-    /// Returns how many deliveries may be in flight, if that is limited.
-    pub fn limit(&self, now: Duration) -> Option<u32> {
-        let limit = self.limit.as_ref()?;
-        (now < self.last_ignored + self.memory()).then_some(limit.size)
+    #[inline]
+    pub fn is_slowed(&self, now: Duration) -> bool {
+        self.slowdown
+            .as_ref()
+            .is_some_and(|slowdown| now < slowdown.until)
     }
 
-    /// Returns the limit for a scope that last timed out at this time. It holds only those that the queue
-    /// has affected.
-    pub fn limit_for(&self, last_timeout: Duration, now: Duration) -> Option<u32> {
-        if last_timeout + self.timeout < self.limit.as_ref()?.since {
+    /// Returns how many deliveries a second may start, and when the next may, for a scope that last timed
+    /// out at this time. A slowdown holds only those that the queue has affected.
+    pub fn limit_for(&self, last_timeout: Duration, now: Duration) -> Option<(f64, Admission)> {
+        let slowdown = self.slowdown.as_ref()?;
+        if now >= slowdown.until || last_timeout < slowdown.full_since {
             return None;
         }
-        self.limit(now)
+
+        let spacing = RateSpacing::per_second(slowdown.rate);
+        let opens_at = slowdown.limiter.opens_at(spacing).min(slowdown.until);
+        Some((slowdown.rate, Admission::from_time(opens_at, now)))
     }
 
-    fn memory(&self) -> Duration {
-        END_AFTER_TIMEOUTS * self.timeout
+    /// Counts the start of a delivery that [`ListenQueue::limit_for`] covers.
+    pub fn on_start(&mut self, now: Duration) {
+        if let Some(slowdown) = &mut self.slowdown {
+            let spacing = RateSpacing::per_second(slowdown.rate);
+            slowdown.limiter.take(spacing, now);
+        }
     }
 
-    /// Records the end of a delivery. `others` are still in flight, and more may wait on its path.
+    /// Records the end of one of the deliveries `in_flight`. `has_backlog` says whether tasks wait on its path.
     pub fn record(
         &mut self,
         feedback: &TargetFeedback,
-        others: u32,
+        in_flight: u32,
         has_backlog: bool,
         now: Duration,
     ) {
-        if self.limit(now).is_none() {
-            self.limit = None;
-        }
-
         if feedback.signal() == Signal::Success {
             self.on_success(feedback.connection, now);
-        } else if feedback.was_ignored() {
-            self.count_ignored(feedback.took, now);
-            if has_backlog && self.may_be_full(now) {
-                self.limit.get_or_insert(Limit::new(others, now));
-            }
-            self.lower_limit(others, now.saturating_sub(feedback.took), now);
+            return;
+        }
+
+        // The rate during a slowdown is no measure of the server, so one cannot lead to a lower one.
+        let started = now.saturating_sub(feedback.took);
+        let is_news = self
+            .slowdown
+            .as_ref()
+            .is_none_or(|slowdown| started >= slowdown.until || bugs::on(Bug::SlowdownsCompound));
+        if !feedback.was_ignored() || !is_news {
+            return;
+        }
+
+        // A busy path takes no places in the queue of a server that keeps its connections open.
+        let are_most_ignored = self.wave.add(started, in_flight, now);
+        if are_most_ignored
+            && has_backlog
+            && self.last_reuse <= started
+            && !bugs::on(Bug::FullListenQueueIgnored)
+            && let Some(rate) = self.steady_rate(started, now)
+        {
+            self.slowdown = Some(Slowdown {
+                rate: RATE_SHARE * rate,
+                limiter: RateLimiter::default(),
+                full_since: started,
+                until: now + SLOWDOWN_TIME,
+            });
         }
     }
 
     fn on_success(&mut self, connection: ConnectionAge, now: Duration) {
-        if !self.is_serving(now) {
-            self.serving_since = now;
-        }
-        self.last_success = Some(now);
-
-        // A busy path takes no places in the queue of a server that keeps its connections open.
-        if connection == ConnectionAge::Reused && !bugs::on(Bug::ListenLimitOutlastsReuse) {
-            self.last_reuse = Some(now);
-            self.limit = None;
-        }
-
-        // A connection too many shows only when it times out.
-        if let Some(limit) = &mut self.limit
-            && now >= self.last_ignored + HOLD_TIMEOUTS * self.timeout
-            && now >= limit.last_change + self.timeout
-        {
-            limit.grow(now);
-            self.failed_trials = 0;
-        }
-    }
-
-    fn count_ignored(&mut self, waited: Duration, now: Duration) {
-        if self.limit.is_none() && now > self.last_ignored + waited.max(self.timeout) {
-            self.ignored = 0;
-            self.timeout = Duration::ZERO;
-        }
-
-        self.ignored = self.ignored.saturating_add(1);
-        self.timeout = self.timeout.max(waited);
-        self.last_ignored = now;
-    }
-
-    fn is_serving(&self, now: Duration) -> bool {
-        self.last_success.is_some_and(|at| now <= at + SILENCE_MAX)
-    }
-
-    fn may_be_full(&self, now: Duration) -> bool {
-        let has_served_others =
-            self.is_serving(now) && now >= self.serving_since + self.timeout / 2;
-        let keeps_connections = self.last_reuse.is_some_and(|at| now < at + self.memory());
-
-        self.ignored >= START_IGNORED
-            && (has_served_others || bugs::on(Bug::SilentHostTakenForListenQueue))
-            && !keeps_connections
-            && now >= self.paused_until
-            && !bugs::on(Bug::FullListenQueueIgnored)
-    }
-
-    fn lower_limit(&mut self, others: u32, started: Duration, now: Duration) {
-        let Some(limit) = &mut self.limit else {
+        if connection == ConnectionAge::Reused {
+            self.last_reuse = now;
             return;
+        }
+
+        match self.successes.back_mut() {
+            Some((second, count)) if *second == now.as_secs() => *count += 1,
+            _ => self.successes.push_back((now.as_secs(), 1)),
+        }
+        if self.successes.len() as u64 > MEASURED_SECONDS_MAX + 1 {
+            self.successes.pop_front();
+        }
+    }
+
+    /// Returns the successes per second since `start`, if each half of that time has had a third of them.
+    /// A server with a full queue keeps answering, unlike a host that has been down.
+    fn steady_rate(&self, start: Duration, now: Duration) -> Option<f64> {
+        let end = now.as_secs();
+        let half = (end - start.as_secs()).min(MEASURED_SECONDS_MAX) / 2;
+        let count_from = |first: u64| -> u32 {
+            let is_included = |(second, _): &&(u64, u32)| (first..first + half).contains(second);
+            self.successes
+                .iter()
+                .filter(is_included)
+                .map(|(_, count)| count)
+                .sum()
         };
 
-        // A host that ignores a single connection is down, or is a balancer with a dead backend.
-        limit.ignored_alone += u32::from(limit.size == 1 && started >= limit.last_change);
-        let is_useless = limit.ignored_alone >= IGNORED_ALONE_MAX;
-        if is_useless && !bugs::on(Bug::DeadBackendLimited) {
-            let pause = PAUSE_TIMEOUTS * self.timeout * 2u32.pow(self.failed_trials);
-            self.paused_until = now + pause;
-            self.failed_trials = DOUBLINGS_MAX.min(self.failed_trials + 1);
-            self.limit = None;
-        } else {
-            limit.lower(others, started, now);
-        }
+        let (earlier, later) = (count_from(end - 2 * half), count_from(end - half));
+        let total = earlier + later;
+        let is_steady =
+            3 * earlier.min(later) >= total || bugs::on(Bug::SilentHostTakenForListenQueue);
+
+        (is_steady && total > 0).then(|| f64::from(total) / (2 * half) as f64)
     }
 }
 
-impl Limit {
-    fn new(size: u32, now: Duration) -> Limit {
-        Limit {
-            size,
-            step: 1,
-            ignored_alone: 0,
-            since: now,
-            last_cut: now,
-            last_change: now,
-        }
-    }
-
-    fn grow(&mut self, now: Duration) {
-        self.size = self.size.saturating_add(self.step);
-        self.step = self.step.saturating_mul(2);
-        self.ignored_alone = 0;
-        self.last_change = now;
-    }
-
-    /// An ignored connection is not replaced, so the size falls to what the queue holds. If that has not
-    /// been enough, other nodes need room too.
-    fn lower(&mut self, others: u32, started: Duration, now: Duration) {
-        let mut size = self.size.min(others);
-        if started >= self.last_cut && !bugs::on(Bug::ListenQueueKeptFull) {
-            size /= 2;
-            self.last_cut = now;
+impl Wave {
+    /// Counts an ignored connection, and returns whether there have been enough.
+    fn add(&mut self, started: Duration, in_flight: u32, now: Duration) -> bool {
+        if started >= self.since {
+            *self = Wave {
+                since: now,
+                in_flight,
+                ignored: 0,
+            };
         }
 
-        if size.max(1) != self.size {
-            self.size = size.max(1);
-            self.last_change = now;
-        }
-        self.step = 1;
+        self.ignored += 1;
+        let are_most = 2 * self.ignored >= self.in_flight || bugs::on(Bug::FewIgnoredSlowDown);
+        self.ignored >= IGNORED_MIN && are_most
     }
 }
 
@@ -209,92 +182,98 @@ mod tests {
     use super::*;
     use crate::raft::TargetHealth;
 
-    const TIMEOUT: u64 = 10;
-
-    /// Replays the ends of deliveries to a server with a backlog. Times are in seconds.
-    #[derive(Default)]
-    struct Replay(ListenQueue);
-
-    impl Replay {
-        fn end(&mut self, connection: ConnectionAge, others: u32, now: u64) {
-            let is_accepted = connection != ConnectionAge::Unaccepted;
-            let health = TargetHealth {
-                succeeded: Some(is_accepted),
-                has_capacity: Some(is_accepted),
-            };
-            let took = Duration::from_secs(if is_accepted { 0 } else { TIMEOUT });
-            let feedback = TargetFeedback {
-                connection,
-                timed_out: !is_accepted,
-                ..TargetFeedback::new(health, took)
-            };
-
-            self.0
-                .record(&feedback, others, true, Duration::from_secs(now));
-        }
-
-        fn succeed(&mut self, times: impl IntoIterator<Item = u64>) {
-            for now in times {
-                self.end(ConnectionAge::New, 0, now);
-            }
-        }
-
-        fn ignore(&mut self, count: u32, others: u32, now: u64) {
-            for _ in 0..count {
-                self.end(ConnectionAge::Unaccepted, others, now);
-            }
-        }
-
-        fn limit(&self, now: u64) -> Option<u32> {
-            self.0.limit(Duration::from_secs(now))
-        }
+    /// A server with a backlog that ignores connections from the time zero until they time out.
+    #[derive(Clone, Copy)]
+    struct Incident {
+        timeout: u64,
+        /// The successes per second in each half of that time.
+        successes: [u32; 2],
+        connection: ConnectionAge,
+        ignored: u32,
+        in_flight: u32,
     }
 
-    #[test]
-    fn limit_starts_after_eight_ignored_connections_while_others_are_served() {
-        let limit_after = |successes: &[u64], ignored| {
-            let mut replay = Replay::default();
-            replay.succeed(successes.iter().copied());
-            replay.ignore(ignored, 6, 20);
-            replay.limit(20)
+    const FULL: Incident = Incident {
+        timeout: 10,
+        successes: [16, 8],
+        connection: ConnectionAge::New,
+        ignored: 8,
+        in_flight: 16,
+    };
+
+    fn feedback(connection: ConnectionAge, seconds: u64) -> TargetFeedback {
+        let is_accepted = connection != ConnectionAge::Unaccepted;
+        let health = TargetHealth {
+            succeeded: Some(is_accepted),
+            has_capacity: Some(is_accepted),
         };
 
-        assert_eq!(limit_after(&[15], 8), Some(6));
-
-        assert_eq!(limit_after(&[15], 7), None);
-        assert_eq!(limit_after(&[14], 8), None);
-        assert_eq!(limit_after(&[10, 16], 8), None);
-    }
-
-    #[test]
-    fn limit_rises_after_three_timeouts_and_ends_after_ten() {
-        let mut replay = Replay::default();
-        replay.succeed([5]);
-        replay.ignore(8, 6, 10);
-
-        let sizes = [39, 40, 49, 50, 60, 109, 110].map(|now| {
-            replay.succeed([now]);
-            replay.limit(now).unwrap_or(0)
-        });
-        assert_eq!(sizes, [6, 7, 7, 9, 13, 21, 0]);
-    }
-
-    #[test]
-    fn pause_after_a_failed_trial_doubles_four_times() {
-        let mut replay = Replay::default();
-        let mut starts = Vec::new();
-
-        for now in (TIMEOUT..3_200).step_by(TIMEOUT as usize) {
-            let was_limited = replay.limit(now).is_some();
-            replay.succeed([now - 5, now]);
-            replay.ignore(if was_limited { 1 } else { 8 }, 0, now);
-            starts.extend((!was_limited && replay.limit(now).is_some()).then_some(now));
+        TargetFeedback {
+            connection,
+            timed_out: !is_accepted,
+            ..TargetFeedback::new(health, Duration::from_secs(seconds))
         }
+    }
 
-        // Each trial lasts for two timeouts.
-        let pauses = starts
-            .windows(2)
-            .map(|pair| pair[1] - pair[0] - 2 * TIMEOUT);
-        assert_eq!(Vec::from_iter(pauses), [60, 120, 240, 480, 960, 960]);
+    impl Incident {
+        /// Returns the rate that is allowed this many seconds after the timeouts.
+        fn rate_after(self, seconds: u64) -> Option<f64> {
+            let mut queue = ListenQueue::default();
+            for second in 0..self.timeout {
+                for _ in 0..self.successes[(2 * second / self.timeout) as usize] {
+                    let now = Duration::from_secs(second);
+                    queue.record(&feedback(self.connection, 0), self.in_flight, true, now);
+                }
+            }
+
+            let timed_out_at = Duration::from_secs(self.timeout);
+            let ignored = feedback(ConnectionAge::Unaccepted, self.timeout);
+            for _ in 0..self.ignored {
+                queue.record(&ignored, self.in_flight, true, timed_out_at);
+            }
+
+            let limit = queue.limit_for(timed_out_at, timed_out_at + Duration::from_secs(seconds));
+            limit.map(|(rate, _)| rate)
+        }
+    }
+
+    #[test]
+    fn slowdown_allows_three_quarters_of_the_rate_for_15_seconds() {
+        assert_eq!(FULL.rate_after(14), Some(9.0));
+        assert_eq!(FULL.rate_after(15), None);
+    }
+
+    #[test]
+    fn rate_is_that_of_the_last_30_seconds() {
+        let incident = Incident {
+            timeout: 60,
+            ..FULL
+        };
+        assert_eq!(incident.rate_after(0), Some(6.0));
+    }
+
+    #[test]
+    fn full_queue_needs_all_of_its_signs() {
+        let incidents = [
+            Incident {
+                ignored: 7,
+                in_flight: 14,
+                ..FULL
+            },
+            Incident {
+                in_flight: 17,
+                ..FULL
+            },
+            Incident {
+                successes: [17, 8],
+                ..FULL
+            },
+            Incident {
+                connection: ConnectionAge::Reused,
+                ..FULL
+            },
+        ];
+
+        assert_eq!(incidents.map(|incident| incident.rate_after(0)), [None; 4]);
     }
 }

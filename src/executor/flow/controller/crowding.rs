@@ -24,7 +24,7 @@ const RETRIES_PER_SUCCESS_MAX: u32 = 15;
 #[derive(Debug, Default)]
 pub(super) struct Crowding {
     /// The rejected first attempts since the last success. A retry may fail through its task's own fault.
-    in_a_row: u32,
+    pub in_a_row: u32,
     first_result: Option<Duration>,
     last_success: Option<Duration>,
     /// Since when a backlog has been building up, unless something has succeeded since.

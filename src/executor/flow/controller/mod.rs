@@ -224,7 +224,7 @@ pub(super) struct Ticket {
     is_probe: bool,
     pub is_throttled: bool,
     /// How many of the scope's deliveries were in flight, and how many had ended, at its start.
-    ahead: u32,
+    pub ahead: u32,
     ended: u32,
     /// What its success would add to the baseline.
     concurrency: u32,
@@ -277,6 +277,11 @@ impl Controller {
     /// Returns when a long run of rejections was recognised, unless something has succeeded since.
     pub fn backlog_since(&self) -> Option<Duration> {
         self.crowding.backlog_since
+    }
+
+    /// Returns how many first attempts have been rejected since the last success.
+    pub fn rejected_first_attempts(&self) -> u32 {
+        self.crowding.in_a_row
     }
 
     /// Returns whether the deliveries in flight may be what keeps the receiver's queue full, given that

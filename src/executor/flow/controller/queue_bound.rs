@@ -26,10 +26,8 @@ const QUEUEING_FACTOR: f64 = 1.1;
 const SLIGHT_CUTS_MAX: u32 = 3;
 /// The rejections of other paths may have another cause, so they leave at least this share of the size.
 const SHARE_AFTER_YIELDS: f64 = 0.75;
-/// The same if they seem to be crowded out.
-const SHARE_BESIDE_CROWDED_OUT: f64 = 0.5;
-/// The size then stays for at least this long, because each node sees only a part of their few deliveries.
-const CROWDED_OUT_HOLD_MIN: Duration = Duration::from_secs(10);
+/// The same just after a path has been found starved.
+const SHARE_BESIDE_STARVED: f64 = 0.5;
 
 #[derive(Debug, Default)]
 pub(super) struct QueueBound {
@@ -49,7 +47,7 @@ pub(super) struct QueueBound {
     size_before_yields: u32,
     last_yield: Duration,
     /// When it last learned that the rejections of other paths are not their own fault.
-    last_crowded_out: Option<Duration>,
+    last_crowded_out: Duration,
     rejections: RejectionExcess,
     /// The successes since the last cut or rejected first attempt, until they prove the cut.
     successes: u32,
@@ -155,19 +153,26 @@ impl QueueBound {
             return;
         }
 
-        let are_crowded_out = neighbours.are_crowded_out(HOLD_ROUNDS * self.round_trip, now);
+        // Tasks that always fail must not keep the size from growing, but their retries never succeed.
+        let memory = HOLD_ROUNDS * self.round_trip;
+        let is_recent = |at: Duration| now < at + memory;
+        let is_one_starved = neighbours.starved_at.is_some_and(is_recent)
+            && !bugs::on(Bug::StarvedNeighboursIgnored);
+        let are_crowded_out = (is_one_starved
+            || neighbours.retry_succeeded_at.is_some_and(is_recent))
+            && !bugs::on(Bug::QueueBoundOutgrowsNeighbours);
         if self.slight_cuts > 0 && bugs::on(Bug::SlightCutIgnoresNeighbours) {
             return;
         }
 
         if are_crowded_out {
-            self.last_crowded_out = Some(neighbours.rejected_at);
+            self.last_crowded_out = neighbours.rejected_at;
         } else if self.size > self.size_after_cut || self.slight_cuts > 0 {
             return;
         }
 
-        let share = if are_crowded_out && !bugs::on(Bug::SmallPoolKeptFull) {
-            SHARE_BESIDE_CROWDED_OUT
+        let share = if is_one_starved {
+            SHARE_BESIDE_STARVED
         } else {
             SHARE_AFTER_YIELDS
         };
@@ -190,13 +195,10 @@ impl QueueBound {
 
     /// The excess over the size after the last cut doubles in each round trip, if the slots are used.
     fn grow(&mut self, in_flight: u32, now: Duration) {
-        let hold = HOLD_ROUNDS * self.round_trip;
-        let is_room_needed = self
-            .last_crowded_out
-            .is_some_and(|at| now < at + hold.max(CROWDED_OUT_HOLD_MIN));
-        let is_due = now >= self.last_cut + hold && now >= self.last_growth + self.round_trip;
-
-        if is_due && !is_room_needed && 2 * in_flight >= self.size {
+        let held_from = self.last_cut.max(self.last_crowded_out);
+        let is_due = now >= held_from + HOLD_ROUNDS * self.round_trip
+            && now >= self.last_growth + self.round_trip;
+        if is_due && 2 * in_flight >= self.size {
             self.lowest_round_trip.get_or_insert(self.round_trip);
             self.size += (self.size - self.size_after_cut).max(1);
             self.last_growth = now;
@@ -328,22 +330,19 @@ mod tests {
         assert!(!bound.is_latency_flat());
     }
 
-    /// Returns other paths that have just been rejected.
-    fn rejected_neighbours(has_retry_succeeded: bool, now: Duration) -> Neighbours {
-        let mut neighbours = Neighbours::default();
-        neighbours.on_success(has_retry_succeeded, now);
-        neighbours.on_rejection(now);
-        neighbours
-    }
-
     #[test]
-    fn other_paths_take_off_a_quarter_or_half_if_they_are_crowded_out() {
-        let sizes_with = |has_retry_succeeded| {
+    fn other_paths_take_off_up_to_a_quarter_or_half_if_one_is_starved() {
+        let sizes_with = |is_starved: bool| {
             let mut bound =
                 QueueBound::new(with_in_flight(150), Duration::from_secs(1), Duration::ZERO);
 
             Vec::from_iter((1..10).map(Duration::from_secs).map(|now| {
-                bound.make_room(rejected_neighbours(has_retry_succeeded, now), now);
+                let neighbours = Neighbours {
+                    rejected_at: now,
+                    retry_succeeded_at: None,
+                    starved_at: is_starved.then_some(now),
+                };
+                bound.make_room(neighbours, now);
                 bound.size
             }))
         };
@@ -353,24 +352,25 @@ mod tests {
     }
 
     #[test]
-    fn size_does_not_grow_for_ten_seconds_after_other_paths_were_crowded_out() {
-        let size_with = |has_retry_succeeded, success_at| {
+    fn size_does_not_grow_while_other_paths_are_crowded_out() {
+        let size_with = |retry_succeeded_at: Option<u64>| {
             let mut bound =
                 QueueBound::new(with_in_flight(12), Duration::from_secs(1), Duration::ZERO);
             let now = Duration::from_secs(9);
+            let neighbours = Neighbours {
+                rejected_at: now,
+                retry_succeeded_at: retry_succeeded_at.map(Duration::from_secs),
+                starved_at: None,
+            };
 
-            bound.make_room(rejected_neighbours(has_retry_succeeded, now), now);
-            bound.on_end(
-                &result(Signal::Success, 1_000, success_at),
-                with_in_flight(8),
-            );
+            bound.make_room(neighbours, now);
+            bound.on_end(&result(Signal::Success, 1_000, 16_999), with_in_flight(8));
             bound.size
         };
 
-        assert_eq!(size_with(true, 18_999), 7);
-
-        assert_eq!(size_with(true, 19_000), 8);
-        assert_eq!(size_with(false, 18_999), 8);
+        assert_eq!(size_with(Some(2)), 7);
+        assert_eq!(size_with(Some(1)), 8);
+        assert_eq!(size_with(None), 8);
     }
 
     #[test]

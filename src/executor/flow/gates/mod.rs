@@ -15,6 +15,7 @@ use super::controller::{
 use super::drops::Drops;
 use super::failing_urls::FailingUrls;
 use super::key::{AttemptKind, GateId, GateKind, SCOPES_MAX, ScopeId, Tenure};
+use super::listen_queue::ListenQueue;
 use super::rate_limiter::{RateLimiter, RateSpacing};
 use super::slots::{HEADROOM_DIVISOR, Pool, SlotUsage};
 use super::{FlowKey, FlowLimits};
@@ -51,12 +52,16 @@ pub(super) struct Scope {
     pub accept_queue: Option<Box<AcceptQueue>>,
     /// Only an origin's is used.
     drops: Drops,
+    /// Only an origin has one.
+    pub listen_queue: Option<Box<ListenQueue>>,
     /// Until when an origin's rejections are put down to horolog's own requests.
     pub crowded_until: Duration,
     /// Until when a burst on one of an origin's paths may be what fills its queue.
     pub flooded_until: Duration,
     /// Only an origin's is used.
     pub neighbours: Neighbours,
+    /// How many deliveries an origin is known to have room for.
+    pub accepted_at_once: u32,
     /// Only the narrowest scope's is used.
     failing_urls: FailingUrls,
     /// The total size of an origin's large tasks in flight.
@@ -156,6 +161,10 @@ impl Gates {
                     key.origin().gate(GateKind::Connections),
                     queue.admission(limit, now),
                 );
+            }
+
+            if let Some((_, admission)) = self.listen_queue_limit(origin, key, now) {
+                visit(key.origin().gate(GateKind::ListenQueue), admission);
             }
 
             let controller = &origin.controller;

@@ -101,9 +101,6 @@ impl Gates {
             }
 
             let controller = &mut scope.controller;
-            if *id == scope.origin && !is_throttled {
-                scope.neighbours.record(signal, key.kind, now);
-            }
             if controller.breaker.state() != BreakerState::Closed {
                 scope.last_tripped = Some(wall);
             }
@@ -139,7 +136,8 @@ impl Gates {
         }
 
         if is_crowded || is_throttled || signal == Signal::Unavailable || key.kind.is_retry() {
-            self.share_crowding(key, &seen, is_crowded, is_throttled);
+            let ahead = pass.tickets[key.scopes().len() - 1].ahead;
+            self.share_crowding(key, &seen, is_crowded, is_throttled, ahead);
         }
 
         if signal == Signal::Success
