@@ -73,12 +73,22 @@ pub fn check_orders_beside_mailings(case: &mut Case) -> Verdict {
     Ok(())
 }
 
-/// Sends a mailing to a pool without a queue, a fifth of which the orders of another application need.
+/// Sends a mailing to a pool with hardly any queue, whose places the limits of three nodes can all take.
+/// Single runs differ widely, so this judges the mean of many.
 pub fn check_orders_in_a_small_pool(case: &mut Case) -> Verdict {
+    const RUNS: usize = 30;
+    let rejections: usize = (0..RUNS).map(|_| count_rejected_orders(case)).sum();
+
+    let mean = rejections / RUNS;
+    require!(mean <= 160, "238 orders were turned away {mean} times");
+    Ok(())
+}
+
+fn count_rejected_orders(case: &mut Case) -> usize {
     let mailing = Stream {
-        batch: 1_000,
+        batch: 1_400,
         transit: case.pick(&[2, 5]),
-        ..mailing_to_pool(10, 1, SECOND)
+        ..mailing_to_pool(9, 1, 650 + case.below(100))
     };
     let orders = Stream {
         app: 1,
@@ -86,19 +96,14 @@ pub fn check_orders_in_a_small_pool(case: &mut Case) -> Verdict {
         period: SECOND..2 * MINUTE,
         interval: 500,
         batch: 1,
+        latency: Latency::Fixed(5),
         capacity: Some(Capacity::PoolOf(0)),
         ..mailing.clone()
     };
     let tasks = run_on_three_nodes(case, vec![mailing, orders]).remove(1);
 
     let requests = tasks.iter().flat_map(|task| &task.requests);
-    let rejections = requests.filter(|request| !request.succeeded).count();
-    require!(
-        rejections <= 300,
-        "{} orders were turned away {rejections} times",
-        tasks.len()
-    );
-    Ok(())
+    requests.filter(|request| !request.succeeded).count()
 }
 
 /// Sends a mailing to a small pool, while another path fails for reasons of its own.

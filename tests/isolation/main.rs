@@ -574,9 +574,13 @@ fn limit_for_a_full_queue_does_not_outgrow_other_paths() {
     check_seeds(4, crowding::check_orders_beside_mailings);
 }
 
+/// This check makes many runs, so one seed is enough.
 #[test]
 fn mailing_leaves_room_in_a_small_pool() {
-    check_seeds(3, crowding::check_orders_in_a_small_pool);
+    assert_eq!(
+        crowding::check_orders_in_a_small_pool(&mut Case::new(1, false)),
+        Ok(())
+    );
 }
 
 #[test]
@@ -631,7 +635,7 @@ fn crowding_ends_soon_after_an_outage() {
 
 #[test]
 fn inherited_retries_do_not_die_in_a_crowd() {
-    check_seeds(2, crowding::check_failover_during_a_mailing);
+    check_seeds(6, crowding::check_failover_during_a_mailing);
 }
 
 #[test]

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::full_queue::{MANY_REJECTIONS, RejectionExcess};
 use super::{Observation, Ticket};
 use crate::bugs::{self, Bug};
+use crate::executor::flow::key::AttemptKind;
 use crate::executor::flow::target_feedback::Signal;
 
 /// A backlog is building up when the first attempts that are rejected in a row outnumber the deliveries
@@ -25,7 +26,7 @@ const RETRIES_PER_SUCCESS_MAX: u32 = 15;
 pub(super) struct Crowding {
     /// The rejected first attempts since the last success. A retry may fail through its task's own fault.
     pub in_a_row: u32,
-    first_result: Option<Duration>,
+    has_result: bool,
     last_success: Option<Duration>,
     /// Since when a backlog has been building up, unless something has succeeded since.
     pub backlog_since: Option<Duration>,
@@ -41,15 +42,18 @@ pub(super) struct Crowding {
 }
 
 impl Crowding {
+    /// A retry that starts before the first result here was left behind by another node. The first success
+    /// releases all like it, even while this one is still running.
+    #[inline]
+    pub fn on_start(&mut self, kind: AttemptKind, now: Duration) {
+        if !self.has_result && kind.is_retry() && !bugs::on(Bug::TakeoverCostsAttempts) {
+            self.backlog_since.get_or_insert(now);
+        }
+    }
+
     /// Records a result, and returns whether it is a success that suggests a receiver at its capacity.
     pub fn record(&mut self, seen: &Observation, ticket: Ticket, in_flight: u32) -> bool {
-        // A retry that has started before the first result here was left behind by another node.
-        let first_result = *self.first_result.get_or_insert(seen.now);
-        let is_taken_over = seen.standing.kind.is_retry() && seen.started() <= first_result;
-        if is_taken_over && !bugs::on(Bug::TakeoverCostsAttempts) {
-            self.backlog_since.get_or_insert(seen.now);
-        }
-
+        self.has_result = true;
         self.are_many_rejected |= self.excess.reaches(MANY_REJECTIONS, seen);
         self.are_many_rejected &= !self.excess.is_made_up();
 
@@ -134,11 +138,11 @@ mod tests {
     use super::super::Standing;
     use super::super::full_queue::tests::result;
     use super::*;
-    use crate::executor::flow::key::AttemptKind::{self, First, Retry};
+    use AttemptKind::{First, Retry};
 
     fn after_a_success() -> Crowding {
         Crowding {
-            first_result: Some(Duration::ZERO),
+            has_result: true,
             last_success: Some(Duration::ZERO),
             ..Crowding::default()
         }

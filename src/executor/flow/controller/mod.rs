@@ -261,6 +261,7 @@ impl Controller {
         settings: &BreakerSettings,
         now: Duration,
     ) -> Ticket {
+        self.crowding.on_start(standing.kind, now);
         Ticket {
             is_probe: self.breaker.on_start(standing, settings, now),
             ..self.throttle.on_start(standing, now)
