@@ -76,6 +76,11 @@ impl Flows {
             {
                 view.concurrency_limit = view.concurrency_limit.min(limit as usize);
             }
+            if let Some(queue) = &scope.accept_queue
+                && let Some(limit) = queue.limit(now)
+            {
+                view.concurrency_limit = view.concurrency_limit.min(limit as usize);
+            }
             if *id == scope.origin {
                 (view.calls, view.failed) = breaker.window_counts(&self.limits.breaker, now);
                 view.in_flight = scope.in_flight;

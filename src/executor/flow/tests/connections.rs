@@ -142,3 +142,40 @@ fn error_on_a_new_connection_raises_the_limit_too() {
         Some(3)
     );
 }
+
+#[test]
+fn target_shows_the_limit() {
+    let flows = after_timeouts(8);
+    let limit = flows.gates.connection_limit(&blocking(), TIMED_OUT_AT);
+
+    let shown = flows.target_views(TIMED_OUT_AT)[0].concurrency_limit;
+    assert_eq!(limit, Some(shown as u32));
+}
+
+#[test]
+fn hold_names_a_full_listen_queue() {
+    let mut flows = flows(16, 1_000, 1_000);
+    (0..100).for_each(|seq| assert!(flows.push(&blocking(), reference(seq))));
+    let mut permits = Vec::from_iter(std::iter::from_fn(|| flows.dequeue(NOW.1)));
+
+    // One slot serves a request every second, while the connections of the others are ignored.
+    let mut served = permits.pop().unwrap().2;
+    for now in (1..10).map(|seconds| NOW.1 + Duration::from_secs(seconds)) {
+        let feedback = success(ConnectionAge::New, Duration::from_secs(1));
+        flows.release_permit(&blocking(), served, feedback, (NOW.0, now));
+        served = flows.dequeue(now).unwrap().2;
+    }
+    for (.., permit) in permits {
+        let feedback = timeout(ConnectionAge::Unaccepted);
+        flows.release_permit(&blocking(), permit, feedback, (NOW.0, TIMED_OUT_AT));
+    }
+
+    let started = std::iter::from_fn(|| flows.dequeue(TIMED_OUT_AT)).count();
+    assert_eq!(started, 1);
+
+    let hold = flows.hold_of(&blocking(), TIMED_OUT_AT).unwrap();
+    assert_eq!(
+        hold.evidence,
+        "the receiver has ignored many connections, so requests like these get 0.7 a second"
+    );
+}
