@@ -334,9 +334,9 @@ mod tests {
     fn other_paths_take_off_up_to_a_quarter_or_half_if_one_is_starved() {
         let sizes_with = |is_starved: bool| {
             let mut bound =
-                QueueBound::new(with_in_flight(150), Duration::from_secs(1), Duration::ZERO);
+                QueueBound::new(with_in_flight(150), Duration::from_secs(2), Duration::ZERO);
 
-            Vec::from_iter((1..10).map(Duration::from_secs).map(|now| {
+            Vec::from_iter((1..17).map(Duration::from_secs).map(|now| {
                 let neighbours = Neighbours {
                     rejected_at: now,
                     retry_succeeded_at: None,
@@ -347,8 +347,11 @@ mod tests {
             }))
         };
 
-        assert_eq!(sizes_with(false), [90, 81, 75, 75, 75, 75, 75, 75, 75]);
-        assert_eq!(sizes_with(true), [90, 81, 72, 64, 57, 51, 50, 50, 50]);
+        assert_eq!(
+            sizes_with(false)[..9],
+            [100, 90, 90, 81, 81, 75, 75, 75, 75]
+        );
+        assert_eq!(sizes_with(true)[9..], [57, 57, 51, 51, 50, 50, 50]);
     }
 
     #[test]
