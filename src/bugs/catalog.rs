@@ -446,6 +446,8 @@ bugs! {
     BrokenPathTakenForStarved = "broken-path-taken-for-starved",
     /// Seeded bug: a balancer that ignores a few connections is slowed as if its listen queue were full.
     FewIgnoredSlowDown = "few-ignored-slow-down",
+    /// Seeded bug: a limit of one for a full queue is taken for useless when it has grown too far.
+    SmallQueueBoundNeverProven = "small-queue-bound-never-proven",
     /// Seeded bug: each slowdown for a listen queue lowers the rate that the previous one has left.
     SlowdownsCompound = "slowdowns-compound",
     /// Seeded bug: a host that has been silent for a while is slowed as if its listen queue were full.

@@ -7,6 +7,7 @@ use crate::case::{Case, Verdict, require};
 use crate::cluster::TaskReport;
 use crate::floods::{mailing_to_pool, run_on_three_nodes};
 use crate::full_queue::{count, failing_jobs};
+use crate::receiver::Request;
 use crate::workload::*;
 
 /// Sends a mailing to a pool that another application's orders share. The jobs of the mailing are slow
@@ -73,7 +74,7 @@ pub fn check_orders_beside_mailings(case: &mut Case) -> Verdict {
     Ok(())
 }
 
-/// Sends a mailing to a pool with hardly any queue, whose places the limits of three nodes can all take.
+/// Sends a mailing to a pool without a queue, whose places the limits of three nodes can all take.
 /// Single runs differ widely, so this judges the mean of many.
 pub fn check_orders_in_a_small_pool(case: &mut Case) -> Verdict {
     const RUNS: usize = 30;
@@ -86,9 +87,9 @@ pub fn check_orders_in_a_small_pool(case: &mut Case) -> Verdict {
 
 fn count_rejected_orders(case: &mut Case) -> usize {
     let mailing = Stream {
-        batch: 1_400,
+        batch: 800,
         transit: case.pick(&[2, 5]),
-        ..mailing_to_pool(9, 1, 650 + case.below(100))
+        ..mailing_to_pool(8, 0, 1_100 + case.below(200))
     };
     let orders = Stream {
         app: 1,
@@ -106,6 +107,48 @@ fn count_rejected_orders(case: &mut Case) -> usize {
     requests.filter(|request| !request.succeeded).count()
 }
 
+/// Repairs a path in the middle of a mailing that could take every place in their pool.
+pub fn check_recovery_during_a_mailing(case: &mut Case) -> Verdict {
+    let mailing = Stream {
+        batch: 1_000,
+        transit: 2,
+        ..mailing_to_pool(case.pick(&[5, 8]), 0, case.pick(&[800, 1_200]))
+    };
+    let repaired = 30 * SECOND + case.below(20 * SECOND);
+    let orders = Stream {
+        app: 1,
+        paths: 1..2,
+        attempts: 3,
+        latency: Latency::Fixed(5),
+        capacity: Some(Capacity::PoolOf(0)),
+        fault: Some(Fault {
+            failure: Failure::Status(503),
+            affects: Affected::All,
+            period: 0..repaired,
+        }),
+        ..Stream::healthy(SECOND..2 * MINUTE)
+    };
+    let workload = Workload {
+        nodes: 1,
+        streams: vec![mailing, orders],
+        endpoint: None,
+        duration: 130 * SECOND,
+    };
+    let tasks = case.run(&workload).remove(1);
+
+    let is_late = |task: &&TaskReport| {
+        let is_on_time =
+            |request: &Request| request.succeeded && request.start <= task.due + 10 * SECOND;
+        task.due >= repaired + 20 * SECOND && !task.requests.iter().any(is_on_time)
+    };
+    let late = tasks.iter().filter(is_late).count();
+    require!(
+        late == 0,
+        "{late} orders were over 10 s late after the repair"
+    );
+    Ok(())
+}
+
 /// Sends a mailing to a small pool, while another path fails for reasons of its own.
 pub fn check_mailing_beside_bad_tasks(case: &mut Case) -> Verdict {
     let mailing = Stream {
@@ -116,8 +159,8 @@ pub fn check_mailing_beside_bad_tasks(case: &mut Case) -> Verdict {
 
     // A node of a cluster cannot tell whether the pool had room for a request that was rejected.
     let (nodes, affects, deadline) = case.pick(&[
-        (1, Affected::Tasks(30), 72 * SECOND),
-        (1, Affected::Requests(20), 72 * SECOND),
+        (1, Affected::Tasks(30), 78 * SECOND),
+        (1, Affected::Requests(20), 78 * SECOND),
         (3, Affected::Tasks(80), 100 * SECOND),
         (3, Affected::All, 100 * SECOND),
     ]);

@@ -584,6 +584,11 @@ fn mailing_leaves_room_in_a_small_pool() {
 }
 
 #[test]
+fn mailing_does_not_shut_out_a_repaired_path() {
+    check_seeds(4, crowding::check_recovery_during_a_mailing);
+}
+
+#[test]
 fn bad_tasks_of_another_path_do_not_slow_a_mailing() {
     check_seeds(4, crowding::check_mailing_beside_bad_tasks);
 }

@@ -416,7 +416,12 @@ impl Pool {
         now: u64,
     ) -> Result<u64, u16> {
         self.queue.retain(|start| *start > now);
-        if self.queue.len() as u64 >= queue {
+        let has_free_worker = (self.workers.len() as u64) < workers
+            || self
+                .workers
+                .peek()
+                .is_some_and(|Reverse(free)| *free <= now);
+        if self.queue.len() as u64 >= queue && !has_free_worker {
             return Err(503);
         }
 

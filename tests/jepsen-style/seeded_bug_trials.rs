@@ -250,6 +250,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::BrokenPathTakenForStarved
         | Bug::SilentHostTakenForListenQueue
         | Bug::SlowdownsCompound
+        | Bug::SmallQueueBoundNeverProven
         | Bug::BadNeighboursShrinkQueueBound
         | Bug::StarvedNeighboursIgnored
         | Bug::QueueBoundOutgrowsNeighbours

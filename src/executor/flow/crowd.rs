@@ -35,16 +35,6 @@ impl Scope {
         is_up && feedback.was_ignored() && self.in_flight >= LISTEN_QUEUE_DELIVERIES_MIN
     }
 
-    /// Learns how many deliveries the origin has room for from one that was throttled. The others may have
-    /// started among many that were about to be rejected.
-    fn record_room(&mut self, signal: Signal, ahead: u32) {
-        match signal {
-            Signal::Success => self.accepted_at_once = self.accepted_at_once.max(ahead + 1),
-            Signal::Unavailable => self.accepted_at_once = self.accepted_at_once.min(ahead),
-            _ => {}
-        }
-    }
-
     /// Records a sign of crowding from a delivery that has taken this long.
     pub fn mark_crowded(&mut self, took: Duration, now: Duration) {
         let factor = if bugs::on(Bug::CrowdingLingers) {
@@ -87,20 +77,13 @@ impl Gates {
             origin.mark_crowded(seen.took, now);
         }
 
-        // Where a node is alone, a rejection is not due to its load if the origin has had room for more.
-        let had_room = ahead < origin.accepted_at_once
-            && !seen.has_peers
-            && !bugs::on(Bug::BadNeighboursShrinkQueueBound);
-
         if is_throttled {
-            origin.record_room(seen.signal, ahead);
             let neighbours = origin.neighbours;
             self.for_each_throttle(key, |throttle| throttle.make_room(neighbours, now));
-        } else if seen.signal == Signal::Unavailable && !had_room {
-            origin.neighbours.rejected_at = now;
-            if is_starved {
-                origin.neighbours.on_starved(now);
-            }
+        } else if seen.signal == Signal::Unavailable && is_starved {
+            origin.neighbours.on_starved(now);
+        } else if seen.signal == Signal::Unavailable {
+            origin.neighbours.on_rejection(ahead, seen.has_peers, now);
         } else if seen.signal == Signal::Success && key.kind.is_retry() {
             origin.neighbours.retry_succeeded_at = Some(now);
         }

@@ -10,15 +10,28 @@ const STARVED_PAUSE: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::executor::flow) struct Neighbours {
-    pub rejected_at: Duration,
+    pub(super) rejected_at: Duration,
     pub retry_succeeded_at: Option<Duration>,
+    /// How many of the origin's deliveries were in flight when the latest success started.
+    pub accepted_behind: Option<u32>,
     /// When a path was last found to get nothing but rejections.
     pub(super) starved_at: Option<Duration>,
 }
 
 impl Neighbours {
+    /// Records the rejection of a delivery that has started behind `ahead` others.
+    pub fn on_rejection(&mut self, ahead: u32, has_peers: bool, now: Duration) {
+        // Unless other nodes add to the load, the latest success shows how much room there is at least.
+        let had_room = !has_peers && self.accepted_behind >= Some(ahead);
+        if !had_room || bugs::on(Bug::BadNeighboursShrinkQueueBound) {
+            self.rejected_at = now;
+        }
+    }
+
     /// Takes note that a path gets nothing but rejections. It may just be broken, but only room can show that.
     pub fn on_starved(&mut self, now: Duration) {
+        self.rejected_at = now;
+
         let was_in_vain = self
             .starved_at
             .is_some_and(|at| self.retry_succeeded_at < Some(at) && now < at + STARVED_PAUSE);

@@ -26,6 +26,8 @@ const QUEUEING_FACTOR: f64 = 1.1;
 const SLIGHT_CUTS_MAX: u32 = 3;
 /// The rejections of other paths may have another cause, so they leave at least this share of the size.
 const SHARE_AFTER_YIELDS: f64 = 0.75;
+/// The same after a slight cut, which may have left no place free, unless they get through by retrying.
+const SHARE_AFTER_SLIGHT_CUT: f64 = 0.9;
 /// The same just after a path has been found starved.
 const SHARE_BESIDE_STARVED: f64 = 0.5;
 
@@ -167,12 +169,14 @@ impl QueueBound {
 
         if are_crowded_out {
             self.last_crowded_out = neighbours.rejected_at;
-        } else if self.size > self.size_after_cut || self.slight_cuts > 0 {
+        } else if self.size > self.size_after_cut {
             return;
         }
 
         let share = if is_one_starved {
             SHARE_BESIDE_STARVED
+        } else if self.slight_cuts > 0 && !are_crowded_out {
+            SHARE_AFTER_SLIGHT_CUT
         } else {
             SHARE_AFTER_YIELDS
         };
@@ -199,6 +203,11 @@ impl QueueBound {
         let is_due = now >= held_from + HOLD_ROUNDS * self.round_trip
             && now >= self.last_growth + self.round_trip;
         if is_due && 2 * in_flight >= self.size {
+            // A size of one has too few successes for a proof. It has outlasted its trial all the same.
+            if self.size == 1 && !bugs::on(Bug::SmallQueueBoundNeverProven) {
+                self.successes = PROOF_SUCCESSES;
+            }
+
             self.lowest_round_trip.get_or_insert(self.round_trip);
             self.size += (self.size - self.size_after_cut).max(1);
             self.last_growth = now;
@@ -341,6 +350,7 @@ mod tests {
                     rejected_at: now,
                     retry_succeeded_at: None,
                     starved_at: is_starved.then_some(now),
+                    accepted_behind: None,
                 };
                 bound.make_room(neighbours, now);
                 bound.size
@@ -355,6 +365,22 @@ mod tests {
     }
 
     #[test]
+    fn other_paths_take_off_a_tenth_after_a_slight_cut() {
+        let mut bound =
+            QueueBound::new(with_in_flight(150), Duration::from_secs(1), Duration::ZERO);
+        bound.slight_cuts = 1;
+
+        for now in (1..5).map(Duration::from_secs) {
+            let neighbours = Neighbours {
+                rejected_at: now,
+                ..Neighbours::default()
+            };
+            bound.make_room(neighbours, now);
+        }
+        assert_eq!(bound.size, 90);
+    }
+
+    #[test]
     fn size_does_not_grow_while_other_paths_are_crowded_out() {
         let size_with = |retry_succeeded_at: Option<u64>| {
             let mut bound =
@@ -364,6 +390,7 @@ mod tests {
                 rejected_at: now,
                 retry_succeeded_at: retry_succeeded_at.map(Duration::from_secs),
                 starved_at: None,
+                accepted_behind: None,
             };
 
             bound.make_room(neighbours, now);

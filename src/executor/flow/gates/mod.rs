@@ -60,8 +60,6 @@ pub(super) struct Scope {
     pub flooded_until: Duration,
     /// Only an origin's is used.
     pub neighbours: Neighbours,
-    /// How many deliveries an origin is known to have room for.
-    pub accepted_at_once: u32,
     /// Only the narrowest scope's is used.
     failing_urls: FailingUrls,
     /// The total size of an origin's large tasks in flight.

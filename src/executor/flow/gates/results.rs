@@ -101,6 +101,9 @@ impl Gates {
             }
 
             let controller = &mut scope.controller;
+            if *id == scope.origin && signal == Signal::Success && !is_throttled {
+                scope.neighbours.accepted_behind = Some(pass.tickets[depth].ahead);
+            }
             if controller.breaker.state() != BreakerState::Closed {
                 scope.last_tripped = Some(wall);
             }
