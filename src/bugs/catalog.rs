@@ -436,14 +436,22 @@ bugs! {
     CrowdingLingers = "crowding-lingers",
     /// Seeded bug: a connection that a busy server's listen queue has dropped costs an attempt.
     FullListenQueueCostsAttempts = "full-listen-queue-costs-attempts",
-    /// Seeded bug: a limit for a full queue keeps growing while other paths get nothing but rejections.
-    StarvedNeighboursIgnored = "starved-neighbours-ignored",
     /// Seeded bug: a busy path keeps a server's listen queue full, so that other paths cannot connect.
     FullListenQueueIgnored = "full-listen-queue-ignored",
-    /// Seeded bug: a single node yields to the rejections of other paths, although the queue has room.
-    BadNeighboursShrinkQueueBound = "bad-neighbours-shrink-queue-bound",
-    /// Seeded bug: a path that keeps failing holds a limit for a full queue at half its size.
-    BrokenPathTakenForStarved = "broken-path-taken-for-starved",
+    /// Seeded bug: a path that is crowded out of a receiver does not wait for a place.
+    PlacesNotHandedOver = "places-not-handed-over",
+    /// Seeded bug: a busy path races for the place that it has offered to another.
+    BusyPathRetakesPlace = "busy-path-retakes-place",
+    /// Seeded bug: a busy path stays paused after its place has been given back.
+    PauseOutlastsHandover = "pause-outlasts-handover",
+    /// Seeded bug: only the first probe of a path that is crowded out waits for a place.
+    ProbesGetNoPlace = "probes-get-no-place",
+    /// Seeded bug: each attempt of a flow waits for a place anew, however late it is.
+    WaitsForPlacesAddUp = "waits-for-places-add-up",
+    /// Seeded bug: a node retakes each place in a full listen queue before its peers can.
+    OneNodeKeepsListenQueue = "one-node-keeps-listen-queue",
+    /// Seeded bug: a limit for a full queue makes room for a path that has errors of its own.
+    OwnErrorsTakenForCrowding = "own-errors-taken-for-crowding",
     /// Seeded bug: a balancer that ignores a few connections is slowed as if its listen queue were full.
     FewIgnoredSlowDown = "few-ignored-slow-down",
     /// Seeded bug: a limit of one for a full queue is taken for useless when it has grown too far.
@@ -462,8 +470,6 @@ bugs! {
     RestartKillsSingleAttempts = "restart-kills-single-attempts",
     /// Seeded bug: a limit for a full queue grows although other paths find no room.
     QueueBoundOutgrowsNeighbours = "queue-bound-outgrows-neighbours",
-    /// Seeded bug: after a slight cut, a limit for a full queue makes no room for other paths.
-    SlightCutIgnoresNeighbours = "slight-cut-ignores-neighbours",
     /// Seeded bug: a queue that has drained and filled again counts as having a flat latency.
     DrainedQueueTakenForRateLimit = "drained-queue-taken-for-rate-limit",
     /// Seeded bug: the last retries of other paths count until a job of a rejected burst has succeeded.

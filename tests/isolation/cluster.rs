@@ -31,6 +31,14 @@ pub struct TaskReport {
     pub requests: Vec<Request>,
 }
 
+impl TaskReport {
+    /// Returns how long after its due time the task reached the receiver with success, if ever.
+    pub fn lateness(&self) -> u64 {
+        let success = self.requests.iter().find(|request| request.succeeded);
+        success.map_or(u64::MAX, |request| request.start - self.due)
+    }
+}
+
 /// Runs a workload, and returns the reports of each stream's tasks. At each of the times in `failovers`, a
 /// node that has had no shards takes over all of them.
 pub fn run(workload: &Workload, failovers: &[u64], seed: u64) -> Vec<Vec<TaskReport>> {

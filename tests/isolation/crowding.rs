@@ -81,7 +81,7 @@ pub fn check_orders_in_a_small_pool(case: &mut Case) -> Verdict {
     let rejections: usize = (0..RUNS).map(|_| count_rejected_orders(case)).sum();
 
     let mean = rejections / RUNS;
-    require!(mean <= 160, "238 orders were turned away {mean} times");
+    require!(mean <= 45, "238 orders were turned away {mean} times");
     Ok(())
 }
 
@@ -157,7 +157,7 @@ pub fn check_mailing_beside_bad_tasks(case: &mut Case) -> Verdict {
         ..mailing_to_pool(9, 1, 700)
     };
 
-    // A node of a cluster cannot tell whether the pool had room for a request that was rejected.
+    // A node of a cluster makes room for a path until that has shown errors of its own.
     let (nodes, affects, deadline) = case.pick(&[
         (1, Affected::Tasks(30), 78 * SECOND),
         (1, Affected::Requests(20), 78 * SECOND),

@@ -72,15 +72,60 @@ pub fn check_room_for_other_paths(case: &mut Case) -> Verdict {
     };
     let tasks = case.run(&mailing_beside_orders(mailing, 3 * MINUTE, 1));
 
-    let is_late = |task: &&TaskReport| lateness(task) > timeout + 5 * SECOND;
+    let is_late = |task: &&TaskReport| task.lateness() > timeout + 5 * SECOND;
     let late = tasks[1].iter().filter(is_late).count();
     require!(late <= 3, "{late} orders were still late after a timeout");
 
     let work = latency * (tasks[0].len() + tasks[1].len()) as u64;
-    let took = tasks[0].iter().map(lateness).max().unwrap();
+    let took = tasks[0].iter().map(TaskReport::lateness).max().unwrap();
     require!(
         took <= work + work / 4,
         "the thread took {took} ms for {work} ms of work"
+    );
+    Ok(())
+}
+
+/// The orders time out long before the mailing does, so only they know that the queue is full.
+pub fn check_short_timeout(case: &mut Case) -> Verdict {
+    let latency = 50 + case.below(50);
+    let mailing = Stream {
+        batch: 2 * MINUTE / latency,
+        transit: case.pick(&[1, 2]),
+        timeout: 15 * SECOND,
+        latency: Latency::Fixed(latency),
+        ..Stream::healthy(SECOND..SECOND + 1)
+    };
+    let mut workload = mailing_beside_orders(mailing, 2 * MINUTE, 1);
+    workload.streams[1].timeout = 2 * SECOND;
+    let tasks = case.run(&workload).remove(1);
+
+    let is_late = |task: &&TaskReport| task.lateness() > 5 * SECOND;
+    let late = tasks.iter().filter(is_late).count();
+    require!(late <= 8, "{late} orders were over 5 s late");
+    Ok(())
+}
+
+/// A node can only hand over places that it has. Single runs differ widely, so this judges the mean of many.
+pub fn check_three_nodes(case: &mut Case) -> Verdict {
+    let mut orders = Vec::new();
+    for _ in 0..20 {
+        let latency = 50 + case.below(50);
+        let mailing = Stream {
+            batch: 2 * MINUTE / latency,
+            transit: case.pick(&[1, 2]),
+            latency: Latency::Fixed(latency),
+            ..Stream::healthy(SECOND..SECOND + 1)
+        };
+        orders.extend(
+            case.run(&mailing_beside_orders(mailing, 100 * SECOND, 3))
+                .remove(1),
+        );
+    }
+
+    let mean = orders.iter().map(TaskReport::lateness).sum::<u64>() / orders.len() as u64;
+    require!(
+        mean <= 11 * SECOND,
+        "the orders were {mean} ms late on average"
     );
     Ok(())
 }
@@ -136,7 +181,7 @@ pub fn check_dead_backend(case: &mut Case) -> Verdict {
         (33, 200, 65),
     ]);
     let stream = Stream {
-        batch: 12_000,
+        batch: 36_000,
         latency: Latency::Fixed(latency),
         keeps_alive: false,
         fault: Some(Fault {
@@ -150,10 +195,11 @@ pub fn check_dead_backend(case: &mut Case) -> Verdict {
     // Each slot serves its share of requests between two that are ignored.
     let duration = 3 * MINUTE;
     let time_per_hundred = percent * stream.timeout + (100 - percent) * latency;
-    let possible = PER_TARGET * duration * (100 - percent) / time_per_hundred;
+    let nodes = case.pick(&[1, 3]);
+    let possible = nodes * PER_TARGET * duration * (100 - percent) / time_per_hundred;
 
     let workload = Workload {
-        nodes: 1,
+        nodes,
         streams: vec![stream],
         endpoint: None,
         duration,
@@ -169,10 +215,4 @@ pub fn check_dead_backend(case: &mut Case) -> Verdict {
         "{done} of {possible} possible tasks were delivered"
     );
     Ok(())
-}
-
-/// Returns how long after its due time a task reached the receiver.
-fn lateness(task: &TaskReport) -> u64 {
-    let success = task.requests.iter().find(|request| request.succeeded);
-    success.map_or(u64::MAX, |request| request.start - task.due)
 }

@@ -14,6 +14,7 @@ mod event_loop;
 mod failover;
 mod floods;
 mod full_queue;
+mod handover;
 mod host;
 mod listen_queue;
 mod long_jobs;
@@ -666,4 +667,42 @@ fn bad_tasks_end_although_their_receiver_is_crowded() {
 #[test]
 fn crowd_does_not_excuse_a_path_that_is_down() {
     check_seeds(1, crowding::check_dead_path_beside_a_crowd);
+}
+
+#[test]
+fn mailing_hands_places_to_tasks_with_a_single_attempt() {
+    check_seeds(4, handover::check_single_attempts);
+}
+
+#[test]
+fn batch_gets_through_a_pool_that_a_mailing_fills() {
+    check_seeds(4, handover::check_batch);
+}
+
+#[test]
+fn repaired_path_catches_up_during_a_mailing() {
+    check_seeds(10, handover::check_catching_up);
+}
+
+#[test]
+fn places_cost_nothing_if_the_paths_share_no_pool() {
+    check_seeds(3, handover::check_separate_pools);
+}
+
+#[test]
+fn cluster_makes_no_room_for_bad_tasks() {
+    check_seeds(1, handover::check_bad_tasks_in_a_cluster);
+}
+
+#[test]
+fn short_timeouts_get_through_a_full_listen_queue() {
+    check_seeds(3, listen_queue::check_short_timeout);
+}
+
+#[test]
+fn nodes_share_a_full_listen_queue() {
+    assert_eq!(
+        listen_queue::check_three_nodes(&mut Case::new(1, false)),
+        Ok(())
+    );
 }

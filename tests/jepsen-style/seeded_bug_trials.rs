@@ -247,14 +247,17 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::FullListenQueueCostsAttempts
         | Bug::FullListenQueueIgnored
         | Bug::FewIgnoredSlowDown
-        | Bug::BrokenPathTakenForStarved
+        | Bug::PlacesNotHandedOver
         | Bug::SilentHostTakenForListenQueue
         | Bug::SlowdownsCompound
         | Bug::SmallQueueBoundNeverProven
-        | Bug::BadNeighboursShrinkQueueBound
-        | Bug::StarvedNeighboursIgnored
+        | Bug::BusyPathRetakesPlace
+        | Bug::OwnErrorsTakenForCrowding
+        | Bug::PauseOutlastsHandover
+        | Bug::ProbesGetNoPlace
+        | Bug::WaitsForPlacesAddUp
+        | Bug::OneNodeKeepsListenQueue
         | Bug::QueueBoundOutgrowsNeighbours
-        | Bug::SlightCutIgnoresNeighbours
         | Bug::DrainedQueueTakenForRateLimit
         | Bug::BurstKillsTasksOfOtherPaths
         | Bug::FloodResumesAfterTrial

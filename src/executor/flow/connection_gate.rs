@@ -89,7 +89,7 @@ impl Gates {
     ) {
         let slots = Pool::of(key, limits).size as usize;
         let path = self.scopes.get(&key.path());
-        let has_backlog = path.is_some_and(|path| path.controller.throttle.has_backlog());
+        let has_backlog = path.is_some_and(|path| path.controller.throttle.backlogs() > 0);
         let path = path.map(|path| PathHistory {
             last_success: path.controller.last_success.map(|success| success.ended),
             fastest: path.controller.fastest_success.unwrap_or_default(),

@@ -3,10 +3,8 @@
 
 use std::time::Duration;
 
-use super::controller::Observation;
 use super::gates::{Gates, Scope};
 use super::key::AttemptKind;
-use super::target_feedback::Signal;
 use super::{FlowKey, Flows, TargetFeedback};
 use crate::bugs::{self, Bug};
 
@@ -18,8 +16,6 @@ const PATIENCE_MIN: Duration = Duration::from_secs(10);
 const LISTEN_QUEUE_DELIVERIES_MIN: usize = 3;
 /// Other nodes may take every place in that queue for a while. A longer silence is that of a host that is gone.
 const STARVED_FOR_MAX: Duration = Duration::from_secs(60);
-/// A path may be starved if this many of its first attempts in a row are rejected.
-const STARVED_REJECTIONS: u32 = 4;
 
 fn patience(round_trip: Duration) -> Duration {
     PATIENCE_MIN.max(PATIENCE_ROUNDS * round_trip)
@@ -47,45 +43,15 @@ impl Scope {
 }
 
 impl Gates {
-    /// Passes on what the end of a delivery has shown to the other paths of its origin, which had `ahead`
-    /// deliveries in flight when it started.
-    pub fn share_crowding(
-        &mut self,
-        key: &FlowKey,
-        seen: &Observation,
-        is_crowded: bool,
-        is_throttled: bool,
-        ahead: u32,
-    ) {
-        let now = seen.now;
+    /// Tells the other paths of an origin that this flow's deliveries are being rejected one after another.
+    /// A node whose burst has come too late for the queue sees no success for a while.
+    pub fn share_backlog(&mut self, key: &FlowKey) {
         let narrowest = self.scopes.get(&key.scopes()[0]);
-        let backlog_since = narrowest.and_then(|scope| scope.controller.backlog_since());
-        let is_starved = narrowest
-            .is_some_and(|scope| scope.controller.rejected_first_attempts() >= STARVED_REJECTIONS);
-        let Some(origin) = self.scopes.get_mut(&key.origin()) else {
-            return;
-        };
-
-        // A node whose burst has come too late for the queue sees no success for a while.
-        if let Some(since) = backlog_since
+        if let Some(since) = narrowest.and_then(|scope| scope.controller.backlog_since())
+            && let Some(origin) = self.scopes.get_mut(&key.origin())
             && !bugs::on(Bug::BurstKillsTasksOfOtherPaths)
         {
             origin.flooded_until = origin.flooded_until.max(since + PATIENCE_MIN);
-        }
-
-        if is_crowded {
-            origin.mark_crowded(seen.took, now);
-        }
-
-        if is_throttled {
-            let neighbours = origin.neighbours;
-            self.for_each_throttle(key, |throttle| throttle.make_room(neighbours, now));
-        } else if seen.signal == Signal::Unavailable && is_starved {
-            origin.neighbours.on_starved(now);
-        } else if seen.signal == Signal::Unavailable {
-            origin.neighbours.on_rejection(ahead, seen.has_peers, now);
-        } else if seen.signal == Signal::Success && key.kind.is_retry() {
-            origin.neighbours.retry_succeeded_at = Some(now);
         }
     }
 }

@@ -187,6 +187,14 @@ impl Flows {
                 ),
                 "Give it more workers or a longer listen queue, or limit it with `horolog endpoint set --concurrency`.",
             ),
+            (GateKind::Place, _) => (
+                "the receiver has turned such requests away while other paths keep it busy, so they wait briefly for a place to become free".to_owned(),
+                "Give the receiver more workers, or limit its busy path with `horolog endpoint set --concurrency`.",
+            ),
+            (GateKind::Handover, _) => (
+                "the receiver seems to be full, so they pause for a moment while another path takes its turn".to_owned(),
+                "Give the receiver more workers.",
+            ),
             (GateKind::SuspectSlots, _) => (
                 format!(
                     "attempts like these have hung, so they get at most half of the {slots} slots"
@@ -246,9 +254,12 @@ fn has_own_limits(key: &FlowKey) -> bool {
 fn cause_name(gate: GateId, key: &FlowKey) -> &'static str {
     match gate.kind {
         GateKind::Breaker(_) => DeliveryHold::OUTAGE,
-        GateKind::Throttle | GateKind::Flood | GateKind::Connections | GateKind::ListenQueue => {
-            DeliveryHold::OVERLOAD
-        }
+        GateKind::Throttle
+        | GateKind::Flood
+        | GateKind::Connections
+        | GateKind::ListenQueue
+        | GateKind::Place
+        | GateKind::Handover => DeliveryHold::OVERLOAD,
         GateKind::SuspectSlots => "hanging",
         GateKind::Bytes => "max_bytes",
         GateKind::Permits => "total",

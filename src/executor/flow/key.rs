@@ -75,6 +75,10 @@ pub(super) enum GateKind {
     /// The connections that a busy origin has accepted.
     Connections,
     ListenQueue,
+    /// A place in a full receiver that a busy path hands over.
+    Place,
+    /// The moment in which a busy path leaves such a place to another.
+    Handover,
     /// The origin's share of `callbacks.max_bytes`.
     Bytes,
     /// The origin's share of `callbacks.total`.

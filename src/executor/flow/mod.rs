@@ -27,6 +27,7 @@ mod crowd;
 mod drops;
 mod failing_urls;
 mod gates;
+mod handover;
 mod holds;
 mod key;
 mod listen_queue;
@@ -94,6 +95,8 @@ struct Flow {
     early_turns: u8,
     /// Whether the flow has had to wait, and so counts as a backlog of its scopes.
     is_backlog: bool,
+    /// When the flow first had to wait for a place in its receiver (`handover.rs`).
+    awaits_place_since: Option<Duration>,
     /// A lower bound on the deadlines in the queue.
     first_deadline: Option<Time>,
     /// Attempts that do not fit into this queue are dropped from memory and reloaded later. This is
@@ -184,6 +187,7 @@ impl Flows {
                 probes_newest: false,
                 early_turns: 0,
                 is_backlog: false,
+                awaits_place_since: None,
                 first_deadline: None,
                 spilled: None,
             }

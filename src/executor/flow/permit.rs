@@ -18,6 +18,8 @@ pub struct DeliveryPermit {
     bytes: usize,
     /// What it counts against its origin's share of the bytes.
     large_bytes: usize,
+    /// Whether another delivery has left its place in the receiver to this one.
+    was_handed_over: bool,
     pub(super) kind: PermitKind,
 }
 
@@ -133,6 +135,8 @@ impl Flows {
         {
             origin.large_bytes -= permit.large_bytes;
         }
+
+        self.leave_place(key, permit.was_handed_over, &feedback, now.1);
         self.gates.leave(
             (key, Seq(permit.seq), permit.pass),
             feedback,
@@ -182,6 +186,7 @@ impl Flows {
     ) -> DeliveryPermit {
         self.in_flight += 1;
         self.bytes += reference.bytes;
+        let was_handed_over = self.take_place(key, now);
         let pass = self.gates.enter(key, &self.limits, now);
 
         let mut large_bytes = 0;
@@ -195,6 +200,7 @@ impl Flows {
         DeliveryPermit {
             pass,
             large_bytes,
+            was_handed_over,
             seq: reference.id.0.0,
             bytes: reference.bytes,
             kind: PermitKind::Local,

@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 
 use super::controller::Admission;
 use super::gates::Gate;
-use super::key::{FlowHash, GateId};
+use super::key::{FlowHash, GateId, GateKind};
 use super::{AttemptRef, DeliveryPermit, FlowKey, FlowState, Flows};
 use crate::bugs::{self, Bug};
 
@@ -74,15 +74,15 @@ impl Flows {
                 self.wake(gate);
             }
 
-            let granted = next.filter(|_| closed.is_none());
-            if granted.is_some() {
+            if closed.is_none()
+                && let Some(reference) = next
+            {
                 self.take_attempt(&key, index, woken_by);
-            }
-            self.remove_if_unused(hash);
-            if let Some(reference) = granted {
                 let permit = self.issue_permit(&key, reference, now);
+                self.remove_if_unused(hash);
                 return Some((key, reference, permit));
             }
+            self.remove_if_unused(hash);
         }
         None
     }
@@ -109,8 +109,10 @@ impl Flows {
 
         let has_line = |gate| !was_woken && self.waiters.contains_key(&line_at(gate));
         let gate = self.gates.check(key, limits, has_line, now).or_else(|| {
-            self.bytes_gate(key, next)
-                .filter(|gate| gate.admission != Admission::Now || has_line(gate.id))
+            [self.bytes_gate(key, next), self.handover_gate(key, now)]
+                .into_iter()
+                .flatten()
+                .find(|gate| gate.admission != Admission::Now || has_line(gate.id))
         })?;
         Some(Gate {
             id: line_at(gate.id),
@@ -139,6 +141,10 @@ impl Flows {
         let flow = self.flow(key);
         flow.queue.remove(index);
         flow.probes_newest = !flow.probes_newest;
+        if bugs::on(Bug::WaitsForPlacesAddUp) {
+            flow.awaits_place_since = None;
+        }
+
         let was_early = woken_by.is_some_and(|gate| !gate.is_main_line);
         flow.early_turns = if was_early { flow.early_turns + 1 } else { 0 };
 
@@ -153,14 +159,20 @@ impl Flows {
             return;
         };
         self.gates.on_wait(gate.id, now);
-        if !std::mem::replace(&mut flow.is_backlog, true) {
+
+        // Paths that only wait for each other's places keep no receiver busy.
+        if gate.id.kind != GateKind::Place && !std::mem::replace(&mut flow.is_backlog, true) {
             self.gates
                 .for_each_throttle(&flow.key, |throttle| throttle.add_backlog(now));
         }
 
+        // The line for places is in the order of its deadlines.
+        let has_deadline = gate.id.kind == GateKind::Place && flow.awaits_place_since.is_some();
+        flow.update_patience(gate.id.kind, now);
+
         flow.state = FlowState::Waiting(gate.id);
         let line = self.waiters.entry(gate.id).or_default();
-        if keeps_place {
+        if keeps_place || has_deadline {
             line.push_front(hash);
         } else {
             line.push_back(hash);

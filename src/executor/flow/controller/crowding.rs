@@ -25,7 +25,7 @@ const RETRIES_PER_SUCCESS_MAX: u32 = 15;
 #[derive(Debug, Default)]
 pub(super) struct Crowding {
     /// The rejected first attempts since the last success. A retry may fail through its task's own fault.
-    pub in_a_row: u32,
+    in_a_row: u32,
     has_result: bool,
     last_success: Option<Duration>,
     /// Since when a backlog has been building up, unless something has succeeded since.

@@ -14,7 +14,6 @@ mod crowding;
 mod evidence;
 mod flood;
 mod full_queue;
-mod neighbours;
 mod pace;
 mod queue_bound;
 mod queue_trials;
@@ -31,7 +30,6 @@ use crate::bugs::{self, Bug};
 use crate::model::Time;
 
 pub use breaker::{BreakerSettings, BreakerState};
-pub(super) use neighbours::Neighbours;
 pub(super) use throttle::{Allowance, Throttle};
 
 /// Probes that hang keep the next one waiting for this long, however long their timeout is.
@@ -224,7 +222,7 @@ pub(super) struct Ticket {
     is_probe: bool,
     pub is_throttled: bool,
     /// How many of the scope's deliveries were in flight, and how many had ended, at its start.
-    pub ahead: u32,
+    ahead: u32,
     ended: u32,
     /// What its success would add to the baseline.
     concurrency: u32,
@@ -278,11 +276,6 @@ impl Controller {
     /// Returns when a long run of rejections was recognised, unless something has succeeded since.
     pub fn backlog_since(&self) -> Option<Duration> {
         self.crowding.backlog_since
-    }
-
-    /// Returns how many first attempts have been rejected since the last success.
-    pub fn rejected_first_attempts(&self) -> u32 {
-        self.crowding.in_a_row
     }
 
     /// Returns whether the deliveries in flight may be what keeps the receiver's queue full, given that

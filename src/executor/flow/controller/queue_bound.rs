@@ -5,7 +5,6 @@
 use std::time::Duration;
 
 use super::full_queue::{MANY_REJECTIONS, RejectionExcess};
-use super::neighbours::Neighbours;
 use super::{Admission, Concurrency, Observation, PROBE_PATIENCE};
 use crate::bugs::{self, Bug};
 use crate::executor::flow::target_feedback::Signal;
@@ -24,12 +23,8 @@ const HOLD_ROUNDS: u32 = 8;
 const QUEUEING_FACTOR: f64 = 1.1;
 /// It gets up to this many cuts of a tenth instead, which together come close to a deep one.
 const SLIGHT_CUTS_MAX: u32 = 3;
-/// The rejections of other paths may have another cause, so they leave at least this share of the size.
+/// The room that is made for other paths leaves at least this share of the size.
 const SHARE_AFTER_YIELDS: f64 = 0.75;
-/// The same after a slight cut, which may have left no place free, unless they get through by retrying.
-const SHARE_AFTER_SLIGHT_CUT: f64 = 0.9;
-/// The same just after a path has been found starved.
-const SHARE_BESIDE_STARVED: f64 = 0.5;
 
 #[derive(Debug, Default)]
 pub(super) struct QueueBound {
@@ -48,8 +43,8 @@ pub(super) struct QueueBound {
     /// The size before it has fallen for other paths, and when it last did.
     size_before_yields: u32,
     last_yield: Duration,
-    /// When it last learned that the rejections of other paths are not their own fault.
-    last_crowded_out: Duration,
+    /// When another path last needed one of the places.
+    last_needed: Duration,
     rejections: RejectionExcess,
     /// The successes since the last cut or rejected first attempt, until they prove the cut.
     successes: u32,
@@ -146,41 +141,18 @@ impl QueueBound {
         }
     }
 
-    /// The limits of all nodes can add up to exactly what the queue holds. Each freed place is then
-    /// taken again at once, and only other paths get rejections.
-    pub fn make_room(&mut self, neighbours: Neighbours, now: Duration) {
-        let is_news =
-            neighbours.rejected_at > self.last_cut.max(self.last_yield) + self.round_trip / 2;
+    /// Leaves places free, because another path has needed one at this time. The limits of all nodes can
+    /// add up to exactly what the queue holds, and a node that has no place cannot hand one over.
+    pub fn make_room(&mut self, needed_at: Duration, now: Duration) {
+        let is_news = needed_at > self.last_cut.max(self.last_yield) + self.round_trip / 2;
         if !is_news || bugs::on(Bug::QueueKeptFull) {
             return;
         }
-
-        // Tasks that always fail must not keep the size from growing, but their retries never succeed.
-        let memory = HOLD_ROUNDS * self.round_trip;
-        let is_recent = |at: Duration| now < at + memory;
-        let is_one_starved = neighbours.starved_at.is_some_and(is_recent)
-            && !bugs::on(Bug::StarvedNeighboursIgnored);
-        let are_crowded_out = (is_one_starved
-            || neighbours.retry_succeeded_at.is_some_and(is_recent))
-            && !bugs::on(Bug::QueueBoundOutgrowsNeighbours);
-        if self.slight_cuts > 0 && bugs::on(Bug::SlightCutIgnoresNeighbours) {
-            return;
+        if !bugs::on(Bug::QueueBoundOutgrowsNeighbours) {
+            self.last_needed = needed_at;
         }
 
-        if are_crowded_out {
-            self.last_crowded_out = neighbours.rejected_at;
-        } else if self.size > self.size_after_cut {
-            return;
-        }
-
-        let share = if is_one_starved {
-            SHARE_BESIDE_STARVED
-        } else if self.slight_cuts > 0 && !are_crowded_out {
-            SHARE_AFTER_SLIGHT_CUT
-        } else {
-            SHARE_AFTER_YIELDS
-        };
-        let floor = ((share * f64::from(self.size_before_yields)) as u32).max(1);
+        let floor = ((SHARE_AFTER_YIELDS * f64::from(self.size_before_yields)) as u32).max(1);
         if self.size > floor {
             self.size = (9 * self.size / 10).max(floor);
             self.size_after_cut = self.size;
@@ -199,7 +171,7 @@ impl QueueBound {
 
     /// The excess over the size after the last cut doubles in each round trip, if the slots are used.
     fn grow(&mut self, in_flight: u32, now: Duration) {
-        let held_from = self.last_cut.max(self.last_crowded_out);
+        let held_from = self.last_cut.max(self.last_needed);
         let is_due = now >= held_from + HOLD_ROUNDS * self.round_trip
             && now >= self.last_growth + self.round_trip;
         if is_due && 2 * in_flight >= self.size {
@@ -340,67 +312,31 @@ mod tests {
     }
 
     #[test]
-    fn other_paths_take_off_up_to_a_quarter_or_half_if_one_is_starved() {
-        let sizes_with = |is_starved: bool| {
-            let mut bound =
-                QueueBound::new(with_in_flight(150), Duration::from_secs(2), Duration::ZERO);
-
-            Vec::from_iter((1..17).map(Duration::from_secs).map(|now| {
-                let neighbours = Neighbours {
-                    rejected_at: now,
-                    retry_succeeded_at: None,
-                    starved_at: is_starved.then_some(now),
-                    accepted_behind: None,
-                };
-                bound.make_room(neighbours, now);
-                bound.size
-            }))
-        };
-
-        assert_eq!(
-            sizes_with(false)[..9],
-            [100, 90, 90, 81, 81, 75, 75, 75, 75]
-        );
-        assert_eq!(sizes_with(true)[9..], [57, 57, 51, 51, 50, 50, 50]);
-    }
-
-    #[test]
-    fn other_paths_take_off_a_tenth_after_a_slight_cut() {
+    fn other_paths_take_off_up_to_a_quarter() {
         let mut bound =
-            QueueBound::new(with_in_flight(150), Duration::from_secs(1), Duration::ZERO);
-        bound.slight_cuts = 1;
+            QueueBound::new(with_in_flight(150), Duration::from_secs(2), Duration::ZERO);
 
-        for now in (1..5).map(Duration::from_secs) {
-            let neighbours = Neighbours {
-                rejected_at: now,
-                ..Neighbours::default()
-            };
-            bound.make_room(neighbours, now);
-        }
-        assert_eq!(bound.size, 90);
+        let sizes = Vec::from_iter((1..10).map(Duration::from_secs).map(|now| {
+            bound.make_room(now, now);
+            bound.size
+        }));
+        assert_eq!(sizes, [100, 90, 90, 81, 81, 75, 75, 75, 75]);
     }
 
     #[test]
-    fn size_does_not_grow_while_other_paths_are_crowded_out() {
-        let size_with = |retry_succeeded_at: Option<u64>| {
+    fn size_does_not_grow_for_eight_round_trips_after_another_path_has_needed_a_place() {
+        let size_at = |now| {
             let mut bound =
                 QueueBound::new(with_in_flight(12), Duration::from_secs(1), Duration::ZERO);
-            let now = Duration::from_secs(9);
-            let neighbours = Neighbours {
-                rejected_at: now,
-                retry_succeeded_at: retry_succeeded_at.map(Duration::from_secs),
-                starved_at: None,
-                accepted_behind: None,
-            };
+            let needed_at = Duration::from_secs(9);
 
-            bound.make_room(neighbours, now);
-            bound.on_end(&result(Signal::Success, 1_000, 16_999), with_in_flight(8));
+            bound.make_room(needed_at, needed_at);
+            bound.on_end(&result(Signal::Success, 1_000, now), with_in_flight(8));
             bound.size
         };
 
-        assert_eq!(size_with(Some(2)), 7);
-        assert_eq!(size_with(Some(1)), 8);
-        assert_eq!(size_with(None), 8);
+        assert_eq!(size_at(16_999), 7);
+        assert_eq!(size_at(17_000), 8);
     }
 
     #[test]

@@ -9,11 +9,10 @@ use std::time::Duration;
 use foldhash::HashMap;
 
 use super::accept_queue::AcceptQueue;
-use super::controller::{
-    Admission, BreakerState, Controller, Neighbours, Standing, Throttle, Ticket,
-};
+use super::controller::{Admission, BreakerState, Controller, Standing, Throttle, Ticket};
 use super::drops::Drops;
 use super::failing_urls::FailingUrls;
+use super::handover::{Claim, Handover};
 use super::key::{AttemptKind, GateId, GateKind, SCOPES_MAX, ScopeId, Tenure};
 use super::listen_queue::ListenQueue;
 use super::rate_limiter::{RateLimiter, RateSpacing};
@@ -59,7 +58,9 @@ pub(super) struct Scope {
     /// Until when a burst on one of an origin's paths may be what fills its queue.
     pub flooded_until: Duration,
     /// Only an origin's is used.
-    pub neighbours: Neighbours,
+    pub handover: Handover,
+    /// Only a path's is used.
+    pub claim: Claim,
     /// Only the narrowest scope's is used.
     failing_urls: FailingUrls,
     /// The total size of an origin's large tasks in flight.

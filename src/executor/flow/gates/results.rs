@@ -101,9 +101,6 @@ impl Gates {
             }
 
             let controller = &mut scope.controller;
-            if *id == scope.origin && signal == Signal::Success && !is_throttled {
-                scope.neighbours.accepted_behind = Some(pass.tickets[depth].ahead);
-            }
             if controller.breaker.state() != BreakerState::Closed {
                 scope.last_tripped = Some(wall);
             }
@@ -138,9 +135,18 @@ impl Gates {
             };
         }
 
-        if is_crowded || is_throttled || signal == Signal::Unavailable || key.kind.is_retry() {
-            let ahead = pass.tickets[key.scopes().len() - 1].ahead;
-            self.share_crowding(key, &seen, is_crowded, is_throttled, ahead);
+        if is_crowded && let Some(origin) = self.scopes.get_mut(&key.origin()) {
+            origin.mark_crowded(feedback.took, now);
+        }
+        if is_throttled || signal == Signal::Unavailable || key.kind.is_retry() {
+            self.share_backlog(key);
+        }
+        if is_throttled
+            && self.has_peers
+            && let Some(origin) = self.scopes.get(&key.origin())
+        {
+            let needed_at = origin.handover.needed_at;
+            self.for_each_throttle(key, |throttle| throttle.make_room(needed_at, now));
         }
 
         if signal == Signal::Success

@@ -4,6 +4,7 @@
 mod connections;
 mod fairness;
 mod gates;
+mod handover;
 mod long_probes;
 mod overload;
 mod remote_attempts;

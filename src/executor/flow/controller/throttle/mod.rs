@@ -14,7 +14,6 @@ use super::coverage::Coverage;
 use super::evidence::{Class, Evidence, MEMORY};
 use super::flood::FloodDetector;
 use super::full_queue::QueueDetector;
-use super::neighbours::Neighbours;
 use super::pace::Pace;
 use super::queue_bound::QueueBound;
 use super::window::{Baseline, Window};
@@ -185,17 +184,18 @@ impl Throttle {
         self.in_flight
     }
 
-    /// Lowers a limit for a full queue if the origin's other deliveries are turned away.
-    pub fn make_room(&mut self, neighbours: Neighbours, now: Duration) {
+    /// Lowers a limit for a full queue if another path has needed one of its places at this time.
+    pub fn make_room(&mut self, needed_at: Duration, now: Duration) {
         if let Some(limit) = &mut self.limit
             && let LimitKind::Queue(bound) = &mut limit.kind
         {
-            bound.make_room(neighbours, now);
+            bound.make_room(needed_at, now);
         }
     }
 
-    pub fn has_backlog(&self) -> bool {
-        self.backlogs > 0
+    /// Returns how many of the scope's flows have waiting attempts.
+    pub fn backlogs(&self) -> u32 {
+        self.backlogs
     }
 
     pub fn add_backlog(&mut self, now: Duration) {
