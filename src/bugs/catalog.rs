@@ -444,8 +444,18 @@ bugs! {
     BusyPathRetakesPlace = "busy-path-retakes-place",
     /// Seeded bug: a busy path stays paused after its place has been given back.
     PauseOutlastsHandover = "pause-outlasts-handover",
-    /// Seeded bug: only the first probe of a path that is crowded out waits for a place.
-    ProbesGetNoPlace = "probes-get-no-place",
+    /// Seeded bug: a busy path pauses anew for each place, however many other paths claim.
+    PausesFollowEachOther = "pauses-follow-each-other",
+    /// Seeded bug: the tasks of an ordered key keep waiting for places, however late they are.
+    OrderedKeysAwaitPlaces = "ordered-keys-await-places",
+    /// Seeded bug: the backlog of a path that is shut out stops waiting for places.
+    BacklogGetsNoPlaces = "backlog-gets-no-places",
+    /// Seeded bug: a path that fills a receiver within its endpoint's limit hands over no places.
+    OnlyCrowdsHandOver = "only-crowds-hand-over",
+    /// Seeded bug: a pool of quick workers keeps a limit on the rate, which leaves many of them idle.
+    PoolTakenForRateLimit = "pool-taken-for-rate-limit",
+    /// Seeded bug: a rate limit keeps using up a quota that other paths share.
+    RateLeavesNoRoom = "rate-leaves-no-room",
     /// Seeded bug: each attempt of a flow waits for a place anew, however late it is.
     WaitsForPlacesAddUp = "waits-for-places-add-up",
     /// Seeded bug: a node retakes each place in a full listen queue before its peers can.

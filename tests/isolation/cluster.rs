@@ -289,6 +289,7 @@ fn endpoint(stream: &Stream, policy: KeyPolicy) -> KeepMemo {
             json!({ "url": url, "per_key": { "label": "key", "rate": format!("{count}/s") } })
         }
         KeyPolicy::Ordered => json!({ "url": url, "per_key": { "label": "key", "ordered": true } }),
+        KeyPolicy::SharedConcurrency(count) => json!({ "url": url, "concurrency": count }),
         KeyPolicy::SharedRatePerSecond(count) => {
             json!({ "url": url, "rate": format!("{count}/s") })
         }

@@ -93,6 +93,68 @@ pub fn check_batch(case: &mut Case) -> Verdict {
     Ok(())
 }
 
+/// Gives the mailing an endpoint with exactly as many slots as there are workers, so it is never rejected.
+pub fn check_mailing_within_its_limit(case: &mut Case) -> Verdict {
+    let workers = case.pick(&[4, 8]);
+    let [mailing, mut orders] = mailing_and_orders(workers, case.pick(&[500, SECOND]));
+    orders.attempts = 3;
+    let tasks = case.run(&Workload {
+        nodes: 1,
+        streams: vec![mailing, orders],
+        endpoint: Some(KeyPolicy::SharedConcurrency(workers)),
+        duration: 4 * MINUTE,
+    });
+
+    let late = tasks[1]
+        .iter()
+        .filter(|task| task.lateness() > 5 * SECOND)
+        .count();
+    require!(late <= 2, "{late} orders were lost or over 5 s late");
+    Ok(())
+}
+
+/// Lets the orders share a limit on the rate instead of a pool.
+pub fn check_shared_rate_limit(case: &mut Case) -> Verdict {
+    let per_second = case.pick(&[40, 100]);
+    let [mailing, mut orders] = mailing_and_orders(1, 50);
+    let mailing = Stream {
+        batch: (per_second - 5) * MAILING_TIME / SECOND,
+        capacity: Some(Capacity::Rate {
+            per_second,
+            status: case.pick(&[429, 503]),
+        }),
+        ..mailing
+    };
+    orders.interval = 200;
+    let tasks = run(case, [mailing, orders], 1);
+
+    let requests = tasks[1].iter().flat_map(|task| &task.requests);
+    let rejected = requests.filter(|request| !request.succeeded).count();
+    require!(
+        rejected <= 38,
+        "495 orders were turned away {rejected} times"
+    );
+
+    let took = time_to_deliver(&tasks[0]);
+    require!(
+        took <= MAILING_TIME * 115 / 100,
+        "the mailing took {took} ms"
+    );
+    Ok(())
+}
+
+/// Sends jobs that are so quick that their first flood is put down to a rate limit.
+pub fn check_quick_jobs(case: &mut Case) -> Verdict {
+    let [mailing, _] = mailing_and_orders(case.pick(&[4, 8]), case.pick(&[100, 200]));
+
+    let took = time_to_deliver(&run(case, [mailing], 1)[0]);
+    require!(
+        took <= MAILING_TIME * 110 / 100,
+        "the mailing took {took} ms"
+    );
+    Ok(())
+}
+
 /// Repairs the path of the orders, whose retries must then get through the full pool.
 pub fn check_catching_up(case: &mut Case) -> Verdict {
     let [mailing, mut orders] = mailing_and_orders(8, case.pick(&[800, 1_200]));
@@ -115,14 +177,15 @@ pub fn check_catching_up(case: &mut Case) -> Verdict {
 
 /// Gives busy orders their own workers, and some errors. They claim places that they do not need.
 pub fn check_separate_pools(case: &mut Case) -> Verdict {
-    let (workers, latency) = case.pick(&[(20, 200), (12, 4 * SECOND)]);
+    let (workers, latency) = case.pick(&[(20, 200), (20, 200), (12, 4 * SECOND)]);
     let [mailing, orders] = mailing_and_orders(workers, latency);
     let (interval, batch, order_latency) = if latency < SECOND {
-        (20, 1, 5)
+        (20, 1, case.pick(&[5, 100]))
     } else {
         (2 * SECOND, 5, 1_500)
     };
     let orders = Stream {
+        paths: 1..case.pick(&[2, 6]),
         interval,
         batch,
         latency: Latency::Fixed(order_latency),
@@ -142,6 +205,44 @@ pub fn check_separate_pools(case: &mut Case) -> Verdict {
     let delay = |task: &TaskReport| task.requests[0].start - task.due;
     let longest = tasks[1].iter().map(delay).max().unwrap();
     require!(longest <= SECOND, "an order started {longest} ms late");
+    Ok(())
+}
+
+/// Rejects one key's task once. The events of another key on that path have their own workers.
+pub fn check_ordered_key(case: &mut Case) -> Verdict {
+    let [mailing, orders] = mailing_and_orders(case.pick(&[4, 8]), SECOND);
+    let due = 20 * SECOND + case.below(SECOND);
+    let unlucky = Stream {
+        period: due..due + 1,
+        capacity: None,
+        fault: rejections(Affected::FirstAttempts, u64::MAX),
+        ..orders
+    };
+    let events = Stream {
+        keys: 1..2,
+        period: due + 100..due + 101,
+        batch: 200,
+        attempts: case.pick(&[1, 3]),
+        fault: None,
+        ..unlucky.clone()
+    };
+
+    let mut time_beside = |others: &[Stream]| {
+        let tasks = case.run(&Workload {
+            nodes: 1,
+            streams: [std::slice::from_ref(&events), others].concat(),
+            endpoint: Some(KeyPolicy::Ordered),
+            duration: 2 * MINUTE,
+        });
+        tasks[0].iter().map(TaskReport::lateness).max().unwrap()
+    };
+    let alone = time_beside(&[]);
+    let took = time_beside(&[mailing, unlucky]);
+
+    require!(
+        took <= alone + SECOND,
+        "the events took {took} ms instead of {alone}"
+    );
     Ok(())
 }
 

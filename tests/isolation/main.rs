@@ -680,13 +680,33 @@ fn batch_gets_through_a_pool_that_a_mailing_fills() {
 }
 
 #[test]
+fn mailing_within_its_endpoints_limit_hands_over_places() {
+    check_seeds(3, handover::check_mailing_within_its_limit);
+}
+
+#[test]
+fn mailing_leaves_room_in_a_shared_rate_limit() {
+    check_seeds(4, handover::check_shared_rate_limit);
+}
+
+#[test]
+fn quick_jobs_keep_a_pool_without_a_queue_busy() {
+    check_seeds(3, handover::check_quick_jobs);
+}
+
+#[test]
 fn repaired_path_catches_up_during_a_mailing() {
     check_seeds(10, handover::check_catching_up);
 }
 
 #[test]
 fn places_cost_nothing_if_the_paths_share_no_pool() {
-    check_seeds(3, handover::check_separate_pools);
+    check_seeds(6, handover::check_separate_pools);
+}
+
+#[test]
+fn ordered_key_does_not_keep_waiting_for_places() {
+    check_seeds(3, handover::check_ordered_key);
 }
 
 #[test]

@@ -254,7 +254,12 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::BusyPathRetakesPlace
         | Bug::OwnErrorsTakenForCrowding
         | Bug::PauseOutlastsHandover
-        | Bug::ProbesGetNoPlace
+        | Bug::BacklogGetsNoPlaces
+        | Bug::OnlyCrowdsHandOver
+        | Bug::RateLeavesNoRoom
+        | Bug::PoolTakenForRateLimit
+        | Bug::PausesFollowEachOther
+        | Bug::OrderedKeysAwaitPlaces
         | Bug::WaitsForPlacesAddUp
         | Bug::OneNodeKeepsListenQueue
         | Bug::QueueBoundOutgrowsNeighbours

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use super::controller::Neighbours;
 use super::gates::{Gates, Scope};
 use super::key::AttemptKind;
 use super::{FlowKey, Flows, TargetFeedback};
@@ -53,6 +54,36 @@ impl Gates {
         {
             origin.flooded_until = origin.flooded_until.max(since + PATIENCE_MIN);
         }
+    }
+
+    /// Tells the other paths of an origin that a delivery was turned away, unless its own load explains that.
+    pub fn share_rejection(&mut self, key: &FlowKey, now: Duration) {
+        let Some(throttle) = self
+            .scopes
+            .get(&key.path())
+            .map(|path| &path.controller.throttle)
+        else {
+            return;
+        };
+
+        let is_light = throttle.backlogs() == 0 && throttle.allowance(now).is_none();
+        if is_light && let Some(origin) = self.scopes.get_mut(&key.origin()) {
+            origin.light_path_rejected_at = Some(now);
+        }
+    }
+
+    /// Lets the throttles of a flow leave room for the other paths of its origin.
+    pub fn make_room(&mut self, key: &FlowKey, now: Duration) {
+        let Some(origin) = self.scopes.get(&key.origin()) else {
+            return;
+        };
+
+        // A single node hands over its places as they are needed, and so can use them all.
+        let neighbours = Neighbours {
+            place_needed_at: self.has_peers.then_some(origin.handover.needed_at),
+            rejected_at: origin.light_path_rejected_at,
+        };
+        self.for_each_throttle(key, |throttle| throttle.make_room(neighbours, now));
     }
 }
 

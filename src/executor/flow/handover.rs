@@ -2,22 +2,28 @@
 //!
 //! A path with a backlog replaces each delivery as soon as that ends, so another path hardly ever finds a
 //! free worker, or room in a listen queue. A path that has been turned away therefore waits briefly until
-//! one of the origin's deliveries succeeds, and starts in its stead. If the path is just broken, it gives
-//! the place back at once, so its neighbours lose nothing.
+//! one of the origin's deliveries succeeds, and starts in its stead. The path may just as well have errors of
+//! its own, so both its waits and the pauses of the busy path are strictly bounded.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use super::controller::Admission;
 use super::gates::{Gate, Scope};
 use super::key::{AttemptKind, GateKind};
 use super::target_feedback::{SLOW, Signal};
-use super::{Flow, FlowKey, Flows, TargetFeedback};
+use super::{AttemptRef, FlowKey, Flows, TargetFeedback};
 use crate::bugs::{self, Bug};
+use crate::model::Time;
 
 /// A flow waits this long for a place, which keeps it within the isolation guarantee.
 const PATIENCE: Duration = Duration::from_millis(900);
 /// A rejection entitles its path to places for this long. It then finds out whether it still needs them.
 const CLAIM_TIME: Duration = Duration::from_secs(30);
+/// A path is shut out after this many rejections in a row.
+const SHUT_OUT_REJECTIONS: u32 = 4;
+/// While its tasks are later than that patience, it finds that out this often.
+const TRIAL_INTERVAL: Duration = Duration::from_secs(5);
 /// After an error of its own, a path has to succeed in this many places before room is made for it.
 const PROOF_SUCCESSES: u32 = 3;
 /// A place that no flow has taken by then has probably been filled.
@@ -26,6 +32,8 @@ const OFFER_TIME: Duration = Duration::from_millis(20);
 /// previous one took, up to the maximum.
 const PAUSE_DIVISOR: u32 = 4;
 const PAUSE_MAX: Duration = Duration::from_millis(50);
+/// They then run for at least this multiple of the pause.
+const RUN_FACTOR: u32 = 7;
 
 /// Whether a path needs the places of others. Times are on the monotonic clock.
 #[derive(Debug, Default)]
@@ -33,6 +41,11 @@ pub(super) struct Claim {
     until: Duration,
     /// How many more places it must use well to show that it has no errors of its own.
     successes_needed: u32,
+    next_trial: Duration,
+    /// How many deliveries in a row have been turned away, of those that were not handed a place.
+    rejections: u32,
+    /// The time of the latest rejection, on both clocks.
+    rejected_at: (Time, Duration),
 }
 
 impl Claim {
@@ -53,17 +66,37 @@ impl Claim {
         }
     }
 
-    /// Records the result of any other delivery.
-    fn record(&mut self, feedback: &TargetFeedback, is_minor: bool, now: Duration) {
-        let signal = feedback.signal();
-        if is_minor && (signal == Signal::Unavailable || feedback.was_ignored()) {
-            self.until = now + CLAIM_TIME;
-        }
+    /// Takes note that a delivery was turned away, which had not been handed a place.
+    fn renew(&mut self, (wall, now): (Time, Duration)) {
+        self.until = now + CLAIM_TIME;
+        self.rejected_at = (wall, now);
+        self.rejections = self.rejections.saturating_add(1);
+    }
 
-        // A slow success may have found room only because the kernel has sent its packets again.
-        if signal == Signal::Success && feedback.took < SLOW {
+    fn is_shut_out(&self) -> bool {
+        self.rejections >= SHUT_OUT_REJECTIONS
+    }
+
+    /// Ends the claim after a quick success or a trial. Another slow one shows little: the receiver may have
+    /// filled up since, or the kernel may have got it in by sending its packets again.
+    fn on_unaided_success(&mut self, took: Duration, now: Duration) {
+        self.rejections = 0;
+        if took < SLOW || now < self.next_trial {
             self.until = now;
+            self.next_trial = now;
         }
+    }
+
+    /// Returns whether an attempt should try without a place. The tasks of an ordered key wait one after
+    /// another, so their waits would add up although each is brief.
+    fn is_trial_due(&self, kind: AttemptKind, next: AttemptRef, now: Duration) -> bool {
+        let (wall, steady) = self.rejected_at;
+        let wall = wall.plus(now.saturating_sub(steady).into());
+
+        !kind.is_retry()
+            && wall.since(next.at).std() >= PATIENCE
+            && now >= self.next_trial
+            && !bugs::on(Bug::OrderedKeysAwaitPlaces)
     }
 }
 
@@ -72,11 +105,17 @@ impl Claim {
 pub(super) struct Handover {
     offers: u32,
     offered_until: Duration,
-    paused_until: Duration,
+    /// The latest pause for a place that was offered.
+    pause: Range<Duration>,
+    /// The end of the latest pause for the other nodes.
+    yielding_until: Duration,
     /// The deliveries in flight that have taken an offer.
     taken: u32,
     /// When one of those last succeeded, on a path without errors of its own.
     pub needed_at: Duration,
+    /// Until when a path is shut out. A busy path that stays within its limits may cause that without any
+    /// sign of crowding.
+    shuts_out_until: Duration,
     /// Until when connections are probably waiting for room in the listen queue.
     ignores_until: Duration,
 }
@@ -94,8 +133,10 @@ impl Handover {
         self.offers += 1;
         self.offered_until = now + OFFER_TIME;
 
-        if !bugs::on(Bug::BusyPathRetakesPlace) {
-            self.paused_until = self.paused_until.max(now + pause_after(took));
+        let may_pause = now >= self.pause.end + RUN_FACTOR * (self.pause.end - self.pause.start)
+            || bugs::on(Bug::PausesFollowEachOther);
+        if may_pause && !bugs::on(Bug::BusyPathRetakesPlace) {
+            self.pause = now..now + pause_after(took);
         }
     }
 
@@ -103,10 +144,10 @@ impl Handover {
     /// the others would have none to hand over. This never extends a pause, so a busy path keeps moving.
     fn yield_to_peers(&mut self, took: Duration, now: Duration) {
         if now < self.ignores_until
-            && now >= self.paused_until
+            && now >= self.yielding_until
             && !bugs::on(Bug::OneNodeKeepsListenQueue)
         {
-            self.paused_until = now + pause_after(took) / 2;
+            self.yielding_until = now + pause_after(took) / 2;
         }
     }
 
@@ -114,7 +155,7 @@ impl Handover {
     fn give_back(&mut self, now: Duration) {
         self.taken -= 1;
         if self.taken == 0 && !bugs::on(Bug::PauseOutlastsHandover) {
-            self.paused_until = now;
+            self.pause.end = self.pause.end.min(now).max(self.pause.start);
         }
     }
 }
@@ -123,44 +164,51 @@ fn pause_after(took: Duration) -> Duration {
     PAUSE_MAX.min(took / PAUSE_DIVISOR)
 }
 
+fn may_be_full(origin: &Scope, now: Duration) -> bool {
+    now < origin.crowded_until || now < origin.handover.shuts_out_until
+}
+
 /// Returns whether a path has at most half of its origin's deliveries in flight.
 fn is_minor(path: &Scope, origin: &Scope) -> bool {
     2 * path.in_flight <= origin.in_flight
 }
 
-impl Flow {
-    /// Takes note that the flow has to wait at a gate.
-    pub(super) fn update_patience(&mut self, gate: GateKind, now: Duration) {
-        match gate {
-            GateKind::Place => {
-                self.awaits_place_since.get_or_insert(now);
-            }
-            // Each probe gets a place, or a path that is crowded out could never show that it works.
-            GateKind::Breaker(_) if !bugs::on(Bug::ProbesGetNoPlace) => {
-                self.awaits_place_since = None;
-            }
-            _ => {}
-        }
-    }
+/// Returns whether a path has been turned away, and another may be what keeps it out.
+fn needs_place(path: &Scope, origin: &Scope, now: Duration) -> bool {
+    let is_beside_backlog =
+        origin.controller.throttle.backlogs() > path.controller.throttle.backlogs();
+    let can_get_one = origin.in_flight > 0 || origin.handover.has_offer(now);
+
+    now < path.claim.until && is_beside_backlog && can_get_one && is_minor(path, origin)
 }
 
 impl Flows {
-    /// Returns the gate at which a flow waits for a place, or while its own place goes to another.
-    pub(super) fn handover_gate(&self, key: &FlowKey, now: Duration) -> Option<Gate> {
+    /// Returns the gate at which an attempt waits for a place, or while its own place goes to another.
+    pub(super) fn handover_gate(
+        &self,
+        key: &FlowKey,
+        next: AttemptRef,
+        now: Duration,
+    ) -> Option<Gate> {
         let origin = self.gates.scopes.get(&key.origin())?;
-        if now >= origin.crowded_until || bugs::on(Bug::PlacesNotHandedOver) {
+        if !may_be_full(origin, now) || bugs::on(Bug::PlacesNotHandedOver) {
             return None;
         }
 
         let path = self.gates.scopes.get(&key.path())?;
-        let backlogs = path.controller.throttle.backlogs();
-        let is_beside_backlog = origin.controller.throttle.backlogs() > backlogs;
-        if now < path.claim.until && is_beside_backlog && is_minor(path, origin) {
+        if needs_place(path, origin, now) {
+            if path.claim.is_trial_due(key.kind, next, now) {
+                return None;
+            }
             return self.place_gate(key, &origin.handover, now);
         }
 
-        let paused_until = origin.handover.paused_until;
-        if backlogs == 0 || now >= paused_until {
+        let paused_until = origin
+            .handover
+            .pause
+            .end
+            .max(origin.handover.yielding_until);
+        if path.controller.throttle.backlogs() == 0 || now >= paused_until {
             return None;
         }
         Some(Gate {
@@ -169,7 +217,7 @@ impl Flows {
         })
     }
 
-    /// A flow that has not caught up within its patience waits no more, so the delays never add up.
+    /// A flow that has not caught up within its patience waits no more.
     fn place_gate(&self, key: &FlowKey, handover: &Handover, now: Duration) -> Option<Gate> {
         let flow = self.flows.get(&key.hash);
         let since = flow.and_then(|flow| flow.awaits_place_since);
@@ -189,15 +237,32 @@ impl Flows {
         })
     }
 
-    /// Takes an offer if that is what lets a delivery start, and returns whether it has.
-    pub(super) fn take_place(&mut self, key: &FlowKey, now: Duration) -> bool {
-        let gate = self.handover_gate(key, now);
-        if gate.is_some_and(|gate| gate.admission == Admission::Now)
-            && let Some(origin) = self.gates.scopes.get_mut(&key.origin())
+    /// Records the start of a delivery, and returns whether it has taken an offer.
+    pub(super) fn take_place(&mut self, key: &FlowKey, next: AttemptRef, now: Duration) -> bool {
+        let gate = self.handover_gate(key, next, now);
+        let ids = [&key.path(), &key.origin()];
+        let [Some(path), Some(origin)] = self.gates.scopes.get_disjoint_mut(ids) else {
+            return false;
+        };
+
+        // Trying without a place is futile for a path that is shut out, so each of its attempts may wait.
+        if path.claim.is_shut_out()
+            && !bugs::on(Bug::BacklogGetsNoPlaces)
+            && let Some(flow) = self.flows.get_mut(&key.hash)
+        {
+            flow.awaits_place_since = None;
+        }
+
+        if gate.is_some_and(|gate| gate.id.kind == GateKind::Place)
+            && origin.handover.has_offer(now)
         {
             origin.handover.offers -= 1;
             origin.handover.taken += 1;
             return true;
+        }
+
+        if now < path.claim.until && path.claim.is_trial_due(key.kind, next, now) {
+            path.claim.next_trial = now + TRIAL_INTERVAL;
         }
         false
     }
@@ -208,26 +273,31 @@ impl Flows {
         key: &FlowKey,
         was_handed_over: bool,
         feedback: &TargetFeedback,
-        now: Duration,
+        (wall, now): (Time, Duration),
     ) {
         let ids = [&key.path(), &key.origin()];
         let [Some(path), Some(origin)] = self.gates.scopes.get_disjoint_mut(ids) else {
             return;
         };
-
-        let signal = feedback.signal();
-        if was_handed_over {
-            origin.handover.give_back(now);
-            path.claim.record_handed_over(key.kind, signal, now);
-        } else {
-            let is_minor = is_minor(path, origin);
-            path.claim.record(feedback, is_minor, now);
-        }
         if feedback.was_ignored() {
             origin.handover.ignores_until = now + feedback.took;
         }
 
-        if signal != Signal::Success || now >= origin.crowded_until {
+        let signal = feedback.signal();
+        let was_turned_away = signal == Signal::Unavailable || feedback.was_ignored();
+        if was_handed_over {
+            origin.handover.give_back(now);
+            path.claim.record_handed_over(key.kind, signal, now);
+        } else if was_turned_away && is_minor(path, origin) {
+            path.claim.renew((wall, now));
+            if path.claim.is_shut_out() && !bugs::on(Bug::OnlyCrowdsHandOver) {
+                origin.handover.shuts_out_until = path.claim.until;
+            }
+        } else if signal == Signal::Success {
+            path.claim.on_unaided_success(feedback.took, now);
+        }
+
+        if signal != Signal::Success || !may_be_full(origin, now) {
             return;
         }
 

@@ -93,7 +93,7 @@ struct Flow {
     probes_newest: bool,
     /// How many turns in a row the flow has had ahead of a main line.
     early_turns: u8,
-    /// Whether the flow has had to wait, and so counts as a backlog of its scopes.
+    /// Whether the flow has had to wait for more than a place, and so counts as a backlog of its scopes.
     is_backlog: bool,
     /// When the flow first had to wait for a place in its receiver (`handover.rs`).
     awaits_place_since: Option<Duration>,

@@ -136,7 +136,7 @@ impl Flows {
             origin.large_bytes -= permit.large_bytes;
         }
 
-        self.leave_place(key, permit.was_handed_over, &feedback, now.1);
+        self.leave_place(key, permit.was_handed_over, &feedback, now);
         self.gates.leave(
             (key, Seq(permit.seq), permit.pass),
             feedback,
@@ -186,7 +186,7 @@ impl Flows {
     ) -> DeliveryPermit {
         self.in_flight += 1;
         self.bytes += reference.bytes;
-        let was_handed_over = self.take_place(key, now);
+        let was_handed_over = self.take_place(key, reference, now);
         let pass = self.gates.enter(key, &self.limits, now);
 
         let mut large_bytes = 0;

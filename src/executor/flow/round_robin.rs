@@ -77,6 +77,7 @@ impl Flows {
             if closed.is_none()
                 && let Some(reference) = next
             {
+                // The permit depends on how long the flow has waited, so that is forgotten last.
                 self.take_attempt(&key, index, woken_by);
                 let permit = self.issue_permit(&key, reference, now);
                 self.remove_if_unused(hash);
@@ -109,10 +110,13 @@ impl Flows {
 
         let has_line = |gate| !was_woken && self.waiters.contains_key(&line_at(gate));
         let gate = self.gates.check(key, limits, has_line, now).or_else(|| {
-            [self.bytes_gate(key, next), self.handover_gate(key, now)]
-                .into_iter()
-                .flatten()
-                .find(|gate| gate.admission != Admission::Now || has_line(gate.id))
+            [
+                self.bytes_gate(key, next),
+                self.handover_gate(key, next, now),
+            ]
+            .into_iter()
+            .flatten()
+            .find(|gate| gate.admission != Admission::Now || has_line(gate.id))
         })?;
         Some(Gate {
             id: line_at(gate.id),
@@ -154,7 +158,7 @@ impl Flows {
         self.count_dequeued(&key.app, 1);
     }
 
-    fn wait_at(&mut self, hash: FlowHash, gate: Gate, keeps_place: bool, now: Duration) {
+    fn wait_at(&mut self, hash: FlowHash, gate: Gate, stays_first: bool, now: Duration) {
         let Some(flow) = self.flows.get_mut(&hash) else {
             return;
         };
@@ -166,13 +170,18 @@ impl Flows {
                 .for_each_throttle(&flow.key, |throttle| throttle.add_backlog(now));
         }
 
-        // The line for places is in the order of its deadlines.
-        let has_deadline = gate.id.kind == GateKind::Place && flow.awaits_place_since.is_some();
-        flow.update_patience(gate.id.kind, now);
-
         flow.state = FlowState::Waiting(gate.id);
+        if gate.id.kind == GateKind::Place {
+            flow.awaits_place_since.get_or_insert(now);
+        }
+
         let line = self.waiters.entry(gate.id).or_default();
-        if keeps_place || has_deadline {
+        if gate.id.kind == GateKind::Place {
+            // A timer wakes only the first in line, so this line is in the order of its deadlines.
+            let since = |hash: &FlowHash| self.flows.get(hash)?.awaits_place_since;
+            let index = line.partition_point(|other| since(other) <= since(&hash));
+            line.insert(index, hash);
+        } else if stays_first {
             line.push_front(hash);
         } else {
             line.push_back(hash);

@@ -13,6 +13,7 @@
 use std::time::Duration;
 
 use super::chance::{Chance, Rejections, SHARP_CUT, Sample};
+use super::pool_size::PoolDetector;
 use super::{Admission, Observation};
 use crate::bugs::{self, Bug};
 use crate::executor::flow::rate_limiter::{RateLimiter, RateSpacing};
@@ -53,6 +54,14 @@ const CAREFUL_ROUND_SENT: f64 = 4.0;
 const JITTER_INTERVALS: f64 = 2.0;
 const JITTER_MAX: Duration = Duration::from_millis(500);
 
+/// If other paths are turned away in the same round, they probably share the receiver's limit. The rate then
+/// stays at this share of what was accepted for this long, since each probe would cost them attempts.
+const SHARE_BESIDE_NEIGHBOURS: f64 = 0.95;
+const ROOM_TIME: Duration = Duration::from_secs(30);
+/// A round counts for that only if this share of it was accepted, and the limit is at least this old.
+const SETTLED_SHARE: f64 = 0.6;
+const SETTLING_TIME: Duration = Duration::from_secs(3);
+
 /// Each period begins with a lull.
 const LULL_PERIOD_MS: u64 = 10_000;
 /// Lulls waste part of a quota, and 429s are seldom due to chance.
@@ -83,8 +92,19 @@ pub(super) struct Pace {
     is_rate_limited: bool,
     last_rejection: Duration,
     since: Duration,
+    pub pool: PoolDetector,
+    /// When another path of the origin was last turned away.
+    pub neighbour_rejected_at: Option<Duration>,
+    room: Option<Room>,
     /// The wall clock minus the monotonic clock, in milliseconds.
     clock_offset: u64,
+}
+
+/// A cap on the rate that leaves part of the receiver's limit to other paths.
+#[derive(Clone, Copy, Debug)]
+struct Room {
+    rate_max: f64,
+    until: Duration,
 }
 
 impl Pace {
@@ -108,6 +128,9 @@ impl Pace {
             is_rate_limited: false,
             last_rejection: rejected.now,
             since: rejected.now,
+            pool: PoolDetector::default(),
+            neighbour_rejected_at: None,
+            room: None,
             clock_offset: rejected
                 .wall
                 .0
@@ -275,6 +298,7 @@ impl Pace {
             self.speed_up(round);
         }
         self.rate = self.rate.clamp(RATE_MIN, RATE_MAX);
+        self.leave_room(round, elapsed, now);
 
         self.lull_rate = if round.rejected > 0.0 || now < self.last_rejection + LULL_NEEDED_FOR {
             RATE_MIN.max(LULL_RATE * round.accepted() / elapsed)
@@ -283,9 +307,39 @@ impl Pace {
         };
     }
 
+    /// Caps the rate if a round that has taken this many seconds, or an earlier one, calls for room.
+    fn leave_room(&mut self, round: Sample, seconds: f64, now: Duration) {
+        let round_start = now.saturating_sub(Duration::from_secs_f64(seconds));
+        let is_shared = round.rejected > 0.0
+            && self.neighbour_rejected_at >= Some(round_start)
+            && !bugs::on(Bug::RateLeavesNoRoom);
+
+        // Unless the rate is close to the limit, what was accepted is no measure of that.
+        let is_settled =
+            round.accepted_share() >= SETTLED_SHARE && now >= self.since + SETTLING_TIME;
+        if is_shared && is_settled && !self.has_random_errors() {
+            self.room = Some(Room {
+                rate_max: RATE_MIN.max(SHARE_BESIDE_NEIGHBOURS * round.accepted() / seconds),
+                until: now + ROOM_TIME,
+            });
+        }
+
+        if let Some(room) = self.room
+            && now < room.until
+            && self.rate > room.rate_max
+        {
+            self.rate = room.rate_max;
+            self.good_rounds = 0;
+        }
+    }
+
+    fn has_random_errors(&self) -> bool {
+        self.chance.expected_share < 0.9
+    }
+
     fn slow_down(&mut self, round: Sample) {
         // Where chance causes many of the cuts, undershooting would wear the rate down.
-        let margin = if self.chance.expected_share < 0.9 {
+        let margin = if self.has_random_errors() {
             GROWTH[0]
         } else {
             UNDERSHOOT

@@ -10,6 +10,15 @@ use crate::executor::flow::target_feedback::Signal;
 use crate::executor::flow::{FlowKey, FlowLimits, TargetFeedback};
 use crate::model::{Seq, Time};
 
+/// What the controllers of a delivery's scopes have made of its result.
+#[derive(Clone, Copy, Default)]
+struct Findings {
+    /// Whether one of them has found the receiver at its capacity.
+    is_crowded: bool,
+    /// When the other members last failed, if a wider scope has throttled the delivery for their sake.
+    others_overloaded_at: Option<Duration>,
+}
+
 impl Gates {
     /// Returns what a result means to the scopes. The rejection of a URL that is down is a plain error.
     fn judge_url(
@@ -44,33 +53,13 @@ impl Gates {
         limits: &FlowLimits,
         (wall, now): (Time, Duration),
     ) {
-        for (id, spacing, _) in configured(key) {
-            if let Some(gate) = self.limits.get_mut(&id) {
-                gate.in_flight -= 1;
-                let unused = spacing.filter(|_| !feedback.was_sent());
-                unused.inspect(|spacing| gate.limiter.refund(*spacing));
-            }
-        }
-
-        if feedback.was_dropped_late()
-            && let Some(origin) = self.scopes.get_mut(&key.origin())
-        {
-            feedback.timed_out = origin.drops.record(feedback.took, now);
-        }
-        if feedback.was_ignored()
-            && let Some(origin) = self.scopes.get_mut(&key.origin())
-            && origin.may_have_full_listen_queue(&feedback, now)
-        {
-            origin.mark_crowded(feedback.took, now);
-        }
+        self.leave_configured_limits(key, &feedback);
+        self.judge_connection(key, &mut feedback, now);
         self.update_accept_queue(key, limits, pass.started, &feedback, now);
-
-        let pool = Pool::of(key, limits);
-        self.count_long_job(&pool, pass.tenure, -1);
 
         let signal = self.judge_url(key, pass.position, &feedback, now);
         let in_flight = |id| self.scopes.get(&id).map(|scope| scope.in_flight);
-        let mut seen = Observation {
+        let seen = Observation {
             has_neighbours: pass.tickets[0].is_throttled
                 && in_flight(key.origin()) > in_flight(key.path()),
             has_peers: self.has_peers,
@@ -81,81 +70,162 @@ impl Gates {
             now,
             wall,
         };
-        let is_throttled = pass.tickets.iter().any(|ticket| ticket.is_throttled);
+
+        self.leave_slots(key, pass, limits, &seen);
+        let findings = self.inform_controllers(key, pass, limits, seen);
+        self.share_findings(key, pass, &seen, findings);
+        self.sweep(now);
+    }
+
+    fn leave_configured_limits(&mut self, key: &FlowKey, feedback: &TargetFeedback) {
+        for (id, spacing, _) in configured(key) {
+            let Some(gate) = self.limits.get_mut(&id) else {
+                continue;
+            };
+
+            gate.in_flight -= 1;
+            if !feedback.was_sent()
+                && let Some(spacing) = spacing
+            {
+                gate.limiter.refund(spacing);
+            }
+        }
+    }
+
+    /// Interprets a connection that broke or was ignored, which takes the history of the whole origin.
+    fn judge_connection(&mut self, key: &FlowKey, feedback: &mut TargetFeedback, now: Duration) {
+        if feedback.was_dropped_late()
+            && let Some(origin) = self.scopes.get_mut(&key.origin())
+        {
+            feedback.timed_out = origin.drops.record(feedback.took, now);
+        }
+
+        if feedback.was_ignored()
+            && let Some(origin) = self.scopes.get_mut(&key.origin())
+            && origin.may_have_full_listen_queue(feedback, now)
+        {
+            origin.mark_crowded(feedback.took, now);
+        }
+    }
+
+    fn leave_slots(
+        &mut self,
+        key: &FlowKey,
+        pass: GatePass,
+        limits: &FlowLimits,
+        seen: &Observation,
+    ) {
+        let pool = Pool::of(key, limits);
+        self.count_long_job(&pool, pass.tenure, -1);
+
         let mut has_lost_member = false;
-        let mut others_overloaded_at = None;
-        let mut is_crowded = false;
+        for id in pool.scopes {
+            let Some(scope) = self.scopes.get_mut(id) else {
+                continue;
+            };
+
+            let was_overtaken =
+                seen.signal != Signal::Success && scope.controller.was_overtaken(seen);
+            scope.slots.release(pass.tenure, seen.now);
+            scope.slots.record(key.kind, seen, was_overtaken);
+
+            scope.slots.active_members -= u32::from(has_lost_member);
+            has_lost_member = scope.slots.held == 0;
+        }
+    }
+
+    /// Reports a result to each scope, as that of the member inside it.
+    fn inform_controllers(
+        &mut self,
+        key: &FlowKey,
+        pass: GatePass,
+        limits: &FlowLimits,
+        mut seen: Observation,
+    ) -> Findings {
+        let mut findings = Findings::default();
+
         for (depth, id) in key.scopes().iter().enumerate() {
             let Some(scope) = self.scopes.get_mut(id) else {
                 continue;
             };
             scope.in_flight -= 1;
-            scope.last_used = now;
-            if depth < pool.scopes.len() {
-                scope.slots.release(pass.tenure, now);
-                let was_overtaken =
-                    signal != Signal::Success && scope.controller.was_overtaken(&seen);
-                scope.slots.record(key.kind, &seen, was_overtaken);
-                scope.slots.active_members -= u32::from(has_lost_member);
-                has_lost_member = scope.slots.held == 0;
-            }
+            scope.last_used = seen.now;
 
-            let controller = &mut scope.controller;
+            let (controller, ticket) = (&mut scope.controller, pass.tickets[depth]);
             if controller.breaker.state() != BreakerState::Closed {
-                scope.last_tripped = Some(wall);
+                scope.last_tripped = Some(seen.wall);
             }
-            if depth > 0 && pass.tickets[depth].is_throttled {
-                others_overloaded_at =
-                    others_overloaded_at.max(controller.throttle.mostly_overloaded_at());
+            if depth > 0 && ticket.is_throttled {
+                let overloaded_at = controller.throttle.mostly_overloaded_at();
+                findings.others_overloaded_at = findings.others_overloaded_at.max(overloaded_at);
             }
-
             controller.breaker.takeover.on_end(&seen, depth == 0);
 
-            // Only the origin explains a failure to connect, whereas a quota belongs to one client.
-            let is_excused = if *id == scope.origin {
-                signal == Signal::RateLimited && !bugs::on(Bug::ApplicationsShareRate)
-            } else {
-                signal == Signal::Unreachable
-            };
-            if is_excused {
+            if is_excused(seen.signal, *id == scope.origin) {
                 let excused = Observation {
                     signal: Signal::Inconclusive,
                     ..seen
                 };
-                controller.on_end(pass.tickets[depth], excused, &limits.breaker);
+                controller.on_end(ticket, excused, &limits.breaker);
                 continue;
             }
-            is_crowded |= controller.shows_crowding(pass.tickets[depth], &seen);
+
+            findings.is_crowded |= controller.shows_crowding(ticket, &seen);
             let standing = seen.standing.widen(Some(controller), &limits.breaker);
-            controller.on_end(pass.tickets[depth], seen, &limits.breaker);
+            controller.on_end(ticket, seen, &limits.breaker);
+
             seen = Observation {
                 member: id.0,
                 standing,
                 ..seen
             };
         }
+        findings
+    }
 
-        if is_crowded && let Some(origin) = self.scopes.get_mut(&key.origin()) {
-            origin.mark_crowded(feedback.took, now);
+    /// Passes on what one scope has learned to the others that it concerns.
+    fn share_findings(
+        &mut self,
+        key: &FlowKey,
+        pass: GatePass,
+        seen: &Observation,
+        findings: Findings,
+    ) {
+        let Observation {
+            signal, took, now, ..
+        } = *seen;
+        let is_throttled = pass.tickets.iter().any(|ticket| ticket.is_throttled);
+
+        if findings.is_crowded
+            && let Some(origin) = self.scopes.get_mut(&key.origin())
+        {
+            origin.mark_crowded(took, now);
         }
         if is_throttled || signal == Signal::Unavailable || key.kind.is_retry() {
             self.share_backlog(key);
         }
-        if is_throttled
-            && self.has_peers
-            && let Some(origin) = self.scopes.get(&key.origin())
-        {
-            let needed_at = origin.handover.needed_at;
-            self.for_each_throttle(key, |throttle| throttle.make_room(needed_at, now));
+
+        if is_throttled {
+            self.make_room(key, now);
+        } else if matches!(signal, Signal::Unavailable | Signal::RateLimited) {
+            self.share_rejection(key, now);
         }
 
         if signal == Signal::Success
-            && others_overloaded_at.is_some()
+            && findings.others_overloaded_at.is_some()
             && let Some(narrowest) = self.scopes.get_mut(&key.scopes()[0])
         {
             let throttle = &mut narrowest.controller.throttle;
-            throttle.on_success_among_others(others_overloaded_at, now);
+            throttle.on_success_among_others(findings.others_overloaded_at, now);
         }
-        self.sweep(now);
+    }
+}
+
+/// Only the origin explains a failure to connect, whereas a quota belongs to one client.
+fn is_excused(signal: Signal, is_origin: bool) -> bool {
+    if is_origin {
+        signal == Signal::RateLimited && !bugs::on(Bug::ApplicationsShareRate)
+    } else {
+        signal == Signal::Unreachable
     }
 }

@@ -29,6 +29,14 @@ fn at(millis: u64) -> Duration {
     NOW.1 + Duration::from_millis(millis)
 }
 
+/// Returns an attempt that is due at this time.
+fn order(seq: u64, due: u64) -> AttemptRef {
+    AttemptRef {
+        at: Time(NOW.0.0 + due),
+        ..reference(200 + seq)
+    }
+}
+
 impl Crowd {
     fn new() -> Crowd {
         let mut flows = flows(32, 1_000, 1_000);
@@ -45,7 +53,7 @@ impl Crowd {
 
     fn push_orders(&mut self, count: u64) {
         for seq in 0..count {
-            assert!(self.flows.push(&orders(), reference(200 + seq)));
+            assert!(self.flows.push(&orders(), order(seq, 0)));
         }
     }
 
@@ -57,6 +65,30 @@ impl Crowd {
         let permit = self.mailing.pop().unwrap();
         self.flows
             .release_permit(&mailing(), permit, feedback, (NOW.0, at(now)));
+    }
+
+    /// Hands an order the place of a mail, and ends it after a millisecond.
+    fn hand_over(&mut self, kind: AttemptKind, feedback: TargetFeedback, now: u64) {
+        let key = FlowKey::new("orders".into(), ("http://shop".into(), 0), None, kind);
+        assert!(self.flows.push(&key, order(0, now)));
+        self.start(now);
+        self.finish_mail(500, now);
+
+        let (started, _, permit) = std::iter::from_fn(|| self.flows.dequeue(at(now)))
+            .find(|(started, ..)| started.app == key.app)
+            .unwrap();
+        self.flows.release_permit(
+            &started,
+            permit,
+            feedback,
+            (Time(NOW.0.0 + now + 1), at(now + 1)),
+        );
+    }
+
+    fn pauses_mailing(&self, now: u64) -> bool {
+        self.flows
+            .handover_gate(&mailing(), reference(0), at(now))
+            .is_some()
     }
 
     /// Starts what can start, and returns the applications.
@@ -86,7 +118,10 @@ fn flow_waits_for_a_place_for_900_milliseconds_in_all() {
 fn claim_ends_30_seconds_after_a_rejection() {
     let waits_at = |now| {
         let crowd = Crowd::new();
-        crowd.flows.handover_gate(&orders(), at(now)).is_some()
+        crowd
+            .flows
+            .handover_gate(&orders(), order(0, now), at(now))
+            .is_some()
     };
 
     assert!(waits_at(29_999));
@@ -101,16 +136,95 @@ fn busy_path_pauses_for_a_quarter_of_its_latency_up_to_50_milliseconds() {
         crowd.start(0);
         crowd.finish_mail(took, 500);
 
-        (0..100).find(|pause| {
-            crowd
-                .flows
-                .handover_gate(&mailing(), at(500 + pause))
-                .is_none()
-        })
+        (0..100).find(|pause| !crowd.pauses_mailing(500 + pause))
     };
 
     assert_eq!(pause_after(120), Some(30));
     assert_eq!(pause_after(400), Some(50));
+}
+
+#[test]
+fn busy_path_runs_seven_times_as_long_as_it_has_paused() {
+    let pauses_again_at = |now| {
+        let mut crowd = Crowd::new();
+        crowd.push_orders(2);
+        crowd.start(0);
+
+        crowd.finish_mail(500, 100);
+        crowd.start(100);
+        crowd.finish_mail(500, now);
+        crowd.pauses_mailing(now)
+    };
+
+    assert!(!pauses_again_at(499));
+    assert!(pauses_again_at(500));
+}
+
+#[test]
+fn success_of_a_single_attempt_renews_the_claim() {
+    let waits_later = |kind| {
+        let mut crowd = Crowd::new();
+        crowd.hand_over(kind, SUCCESS, 20_000);
+
+        crowd
+            .flows
+            .handover_gate(&orders(), order(0, 40_000), at(40_000))
+            .is_some()
+    };
+
+    assert!(waits_later(AttemptKind::Only));
+    assert!(!waits_later(AttemptKind::First));
+}
+
+#[test]
+fn late_task_tries_without_a_place_every_five_seconds() {
+    let mut crowd = Crowd::new();
+    let mut starts_at = |now| {
+        let Some(permit) = crowd.flows.try_acquire(&orders(), order(0, 0), at(now)) else {
+            return false;
+        };
+        crowd
+            .flows
+            .release_permit(&orders(), permit, TargetFeedback::NONE, (NOW.0, at(now)));
+        true
+    };
+
+    assert_eq!(
+        [899, 900, 5_899, 5_900].map(&mut starts_at),
+        [false, true, false, true]
+    );
+}
+
+#[test]
+fn room_is_made_after_three_successes_if_a_place_has_not_helped() {
+    let mut crowd = Crowd::new();
+    crowd.hand_over(AttemptKind::First, REJECTED, 1_000);
+
+    let needs_room = [2_000, 3_000, 4_000].map(|now| {
+        crowd.hand_over(AttemptKind::First, SUCCESS, now);
+        crowd.flows.gates.scopes[&orders().origin()]
+            .handover
+            .needed_at
+            >= at(now)
+    });
+    assert_eq!(needs_room, [false, false, true]);
+}
+
+#[test]
+fn flow_that_returns_to_the_line_keeps_its_deadline() {
+    let mut crowd = Crowd::new();
+    let retries = retries("orders", "http://shop");
+    crowd.push_orders(2);
+    crowd.start(0);
+    (2..4).for_each(|seq| assert!(crowd.flows.push(&retries, order(seq, 500))));
+    crowd.start(500);
+
+    crowd.finish_mail(500, 600);
+    crowd.finish_mail(500, 600);
+    crowd.start(600);
+    crowd.start(700);
+
+    assert_eq!(crowd.start(900), ["orders"]);
 }
 
 #[test]

@@ -53,6 +53,21 @@ impl Throttle {
         }
     }
 
+    /// Replaces a rate limit with one on the concurrency, if that is what the rejections depend on. A node of
+    /// a cluster cannot tell, because it sees only its own requests.
+    pub(super) fn bound_pool(&mut self, seen: &Observation, concurrency: Concurrency) {
+        if let Some(limit) = &mut self.limit
+            && let LimitKind::Rate(pace) = &mut limit.kind
+            && !seen.has_peers
+            && limit.coverage.includes(AttemptKind::First)
+            && pace.pool.record(seen, concurrency.at_start)
+            && !bugs::on(Bug::PoolTakenForRateLimit)
+        {
+            let bound = QueueBound::new(concurrency, self.queue.round_trip(), seen.now);
+            limit.kind = LimitKind::Queue(bound);
+        }
+    }
+
     /// Starts a limit if the receiver's queue is full, and ends or replaces it if the errors have another cause.
     pub(super) fn judge_queue(
         &mut self,
