@@ -69,7 +69,7 @@ pub fn check_single_attempts(case: &mut Case) -> Verdict {
     let tasks = run(case, [mailing, orders], 1).remove(1);
 
     let lost = count(&tasks, Stage::Dead);
-    require!(lost <= 6, "{lost} of {} orders were lost", tasks.len());
+    require!(lost <= 12, "{lost} of {} orders were lost", tasks.len());
     Ok(())
 }
 

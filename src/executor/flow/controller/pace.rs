@@ -61,6 +61,9 @@ const ROOM_TIME: Duration = Duration::from_secs(30);
 /// A round counts for that only if this share of it was accepted, and the limit is at least this old.
 const SETTLED_SHARE: f64 = 0.6;
 const SETTLING_TIME: Duration = Duration::from_secs(3);
+/// Such a round ends early once it has this many requests and rejections.
+const SHORT_ROUND_SENT: f64 = 8.0;
+const SHORT_ROUND_REJECTED: f64 = 2.0;
 
 /// Each period begins with a lull.
 const LULL_PERIOD_MS: u64 = 10_000;
@@ -263,10 +266,21 @@ impl Pace {
             }
 
             let expected = self.round.sent * self.chance.expected_share;
-            if expected - 2.0 * self.round.accepted() >= EARLY_REJECTIONS {
+            if expected - 2.0 * self.round.accepted() >= EARLY_REJECTIONS
+                || self.harms_neighbours(seen.now)
+            {
                 self.end_round(seen.now);
             }
         }
+    }
+
+    /// Returns whether other paths are turned away too, and the round is large enough to act on that.
+    fn harms_neighbours(&self, now: Duration) -> bool {
+        self.neighbour_rejected_at >= Some(self.round_start)
+            && self.round.rejected >= SHORT_ROUND_REJECTED
+            && self.round.sent >= SHORT_ROUND_SENT
+            && now >= self.round_start + ROUND_TIME / 4
+            && !bugs::on(Bug::RateLeavesNoRoom)
     }
 
     fn end_round(&mut self, now: Duration) {
@@ -317,7 +331,8 @@ impl Pace {
         // Unless the rate is close to the limit, what was accepted is no measure of that.
         let is_settled =
             round.accepted_share() >= SETTLED_SHARE && now >= self.since + SETTLING_TIME;
-        if is_shared && is_settled && !self.has_random_errors() {
+        let is_rate_limit = !self.has_random_errors() && !self.pool.is_likely();
+        if is_shared && is_settled && is_rate_limit {
             self.room = Some(Room {
                 rate_max: RATE_MIN.max(SHARE_BESIDE_NEIGHBOURS * round.accepted() / seconds),
                 until: now + ROOM_TIME,
