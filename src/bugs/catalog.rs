@@ -454,8 +454,6 @@ bugs! {
     OnlyCrowdsHandOver = "only-crowds-hand-over",
     /// Seeded bug: a pool of quick workers keeps a limit on the rate, which leaves many of them idle.
     PoolTakenForRateLimit = "pool-taken-for-rate-limit",
-    /// Seeded bug: a rate limit keeps using up a quota that other paths share.
-    RateLeavesNoRoom = "rate-leaves-no-room",
     /// Seeded bug: each attempt of a flow waits for a place anew, however late it is.
     WaitsForPlacesAddUp = "waits-for-places-add-up",
     /// Seeded bug: a node retakes each place in a full listen queue before its peers can.

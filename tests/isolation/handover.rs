@@ -113,36 +113,6 @@ pub fn check_mailing_within_its_limit(case: &mut Case) -> Verdict {
     Ok(())
 }
 
-/// Lets the orders share a limit on the rate instead of a pool.
-pub fn check_shared_rate_limit(case: &mut Case) -> Verdict {
-    let per_second = case.pick(&[40, 100]);
-    let [mailing, mut orders] = mailing_and_orders(1, 50);
-    let mailing = Stream {
-        batch: (per_second - 5) * MAILING_TIME / SECOND,
-        capacity: Some(Capacity::Rate {
-            per_second,
-            status: case.pick(&[429, 503]),
-        }),
-        ..mailing
-    };
-    orders.interval = 200;
-    let tasks = run(case, [mailing, orders], 1);
-
-    let requests = tasks[1].iter().flat_map(|task| &task.requests);
-    let rejected = requests.filter(|request| !request.succeeded).count();
-    require!(
-        rejected <= 38,
-        "495 orders were turned away {rejected} times"
-    );
-
-    let took = time_to_deliver(&tasks[0]);
-    require!(
-        took <= MAILING_TIME * 115 / 100,
-        "the mailing took {took} ms"
-    );
-    Ok(())
-}
-
 /// Sends jobs that are so quick that their first flood is put down to a rate limit.
 pub fn check_quick_jobs(case: &mut Case) -> Verdict {
     let [mailing, _] = mailing_and_orders(case.pick(&[4, 8]), case.pick(&[100, 200]));

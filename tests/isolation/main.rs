@@ -685,11 +685,6 @@ fn mailing_within_its_endpoints_limit_hands_over_places() {
 }
 
 #[test]
-fn mailing_leaves_room_in_a_shared_rate_limit() {
-    check_seeds(4, handover::check_shared_rate_limit);
-}
-
-#[test]
 fn quick_jobs_keep_a_pool_without_a_queue_busy() {
     check_seeds(3, handover::check_quick_jobs);
 }

@@ -47,6 +47,9 @@ struct Receiver {
     connections: SplitMix64,
     /// The requests of each task.
     requests: Vec<Vec<Request>>,
+    /// How much of a rate or quota was in use at `used_at`.
+    used: f64,
+    used_at: u64,
     pool: Arc<Mutex<Pool>>,
 }
 
@@ -56,9 +59,6 @@ struct Pool {
     workers: BinaryHeap<Reverse<u64>>,
     /// When each request that waits for a worker will get one.
     queue: Vec<u64>,
-    /// How much of a rate or quota was in use at `used_at`.
-    used: f64,
-    used_at: u64,
 }
 
 impl Receivers {
@@ -71,6 +71,8 @@ impl Receivers {
             seed: seeds.next_u64(),
             connections: SplitMix64::new(seed),
             requests: vec![Vec::new(); stream.task_count() as usize],
+            used: 0.0,
+            used_at: 0,
             pool: Arc::default(),
         };
         let mut receivers = Vec::from_iter(streams.iter().map(receiver));
@@ -364,36 +366,43 @@ impl Receiver {
 
     /// Returns how long a request waits for a worker, or the status with which it is rejected.
     fn admit(&mut self, latency: u64, now: u64) -> Result<u64, u16> {
-        let mut pool = self.pool.lock().unwrap();
         let (limit, status) = match self.stream.capacity {
             None | Some(Capacity::EventLoop | Capacity::Thread | Capacity::ListenQueue { .. }) => {
                 return Ok(0);
             }
             Some(Capacity::Pool { workers, queue }) => {
-                return pool.wait_for_worker(workers, queue, latency, now);
+                return self
+                    .pool
+                    .lock()
+                    .unwrap()
+                    .wait_for_worker(workers, queue, latency, now);
             }
             Some(Capacity::DroppingPool { workers, .. }) => {
-                return pool.wait_for_worker(workers, u64::MAX, latency, now);
+                return self
+                    .pool
+                    .lock()
+                    .unwrap()
+                    .wait_for_worker(workers, u64::MAX, latency, now);
             }
             Some(Capacity::PoolOf(_)) => unreachable!("it has been replaced by that pool"),
             Some(Capacity::Rate { per_second, status }) => {
-                let refill = ((now - pool.used_at) * per_second) as f64 / SECOND as f64;
-                pool.used = (pool.used - refill).max(0.0);
+                let refill = ((now - self.used_at) * per_second) as f64 / SECOND as f64;
+                self.used = (self.used - refill).max(0.0);
                 (per_second, status)
             }
             Some(Capacity::Quota { count, period }) => {
-                if now / period != pool.used_at / period {
-                    pool.used = 0.0;
+                if now / period != self.used_at / period {
+                    self.used = 0.0;
                 }
                 (count, 429)
             }
         };
 
-        pool.used_at = now;
-        if pool.used + 1.0 > limit as f64 {
+        self.used_at = now;
+        if self.used + 1.0 > limit as f64 {
             return Err(status);
         }
-        pool.used += 1.0;
+        self.used += 1.0;
         Ok(0)
     }
 }

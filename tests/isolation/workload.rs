@@ -160,7 +160,7 @@ pub enum Capacity {
     /// Workers that also process the requests whose caller has given up. A request that finds
     /// `queue` others waiting gets 503.
     Pool { workers: u64, queue: u64 },
-    /// The pool or rate of the earlier stream with this index.
+    /// The pool of the earlier stream with this index.
     PoolOf(usize),
     /// Workers whose server closes the connection of a request that has waited for `patience`.
     DroppingPool { workers: u64, patience: u64 },

@@ -256,7 +256,6 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::PauseOutlastsHandover
         | Bug::BacklogGetsNoPlaces
         | Bug::OnlyCrowdsHandOver
-        | Bug::RateLeavesNoRoom
         | Bug::PoolTakenForRateLimit
         | Bug::PausesFollowEachOther
         | Bug::OrderedKeysAwaitPlaces

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use super::controller::Neighbours;
 use super::gates::{Gates, Scope};
 use super::key::AttemptKind;
 use super::{FlowKey, Flows, TargetFeedback};
@@ -56,34 +55,15 @@ impl Gates {
         }
     }
 
-    /// Tells the other paths of an origin that a delivery was turned away, unless its own load explains that.
-    pub fn share_rejection(&mut self, key: &FlowKey, now: Duration) {
-        let Some(throttle) = self
-            .scopes
-            .get(&key.path())
-            .map(|path| &path.controller.throttle)
-        else {
-            return;
-        };
-
-        let is_light = throttle.backlogs() == 0 && throttle.allowance(now).is_none();
-        if is_light && let Some(origin) = self.scopes.get_mut(&key.origin()) {
-            origin.light_path_rejected_at = Some(now);
-        }
-    }
-
-    /// Lets the throttles of a flow leave room for the other paths of its origin.
+    /// Lets the throttles of a flow leave room for the other paths of its origin. A single node need not,
+    /// because it has all the places and hands them over.
     pub fn make_room(&mut self, key: &FlowKey, now: Duration) {
-        let Some(origin) = self.scopes.get(&key.origin()) else {
-            return;
-        };
-
-        // A single node hands over its places as they are needed, and so can use them all.
-        let neighbours = Neighbours {
-            place_needed_at: self.has_peers.then_some(origin.handover.needed_at),
-            rejected_at: origin.light_path_rejected_at,
-        };
-        self.for_each_throttle(key, |throttle| throttle.make_room(neighbours, now));
+        if self.has_peers
+            && let Some(origin) = self.scopes.get(&key.origin())
+        {
+            let needed_at = origin.handover.needed_at;
+            self.for_each_throttle(key, |throttle| throttle.make_room(needed_at, now));
+        }
     }
 }
 

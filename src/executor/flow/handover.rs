@@ -20,10 +20,10 @@ use crate::model::Time;
 const PATIENCE: Duration = Duration::from_millis(900);
 /// A rejection entitles its path to places for this long. It then finds out whether it still needs them.
 const CLAIM_TIME: Duration = Duration::from_secs(30);
-/// A path is shut out after this many rejections in a row.
-const SHUT_OUT_REJECTIONS: u32 = 4;
 /// While its tasks are later than that patience, it finds that out this often.
 const TRIAL_INTERVAL: Duration = Duration::from_secs(5);
+/// A path is shut out after this many rejections in a row.
+const SHUT_OUT_REJECTIONS: u32 = 4;
 /// After an error of its own, a path has to succeed in this many places before room is made for it.
 const PROOF_SUCCESSES: u32 = 3;
 /// A place that no flow has taken by then has probably been filled.
@@ -203,11 +203,8 @@ impl Flows {
             return self.place_gate(key, &origin.handover, now);
         }
 
-        let paused_until = origin
-            .handover
-            .pause
-            .end
-            .max(origin.handover.yielding_until);
+        let handover = &origin.handover;
+        let paused_until = handover.pause.end.max(handover.yielding_until);
         if path.controller.throttle.backlogs() == 0 || now >= paused_until {
             return None;
         }

@@ -54,17 +54,6 @@ const CAREFUL_ROUND_SENT: f64 = 4.0;
 const JITTER_INTERVALS: f64 = 2.0;
 const JITTER_MAX: Duration = Duration::from_millis(500);
 
-/// If other paths are turned away in the same round, they probably share the receiver's limit. The rate then
-/// stays at this share of what was accepted for this long, since each probe would cost them attempts.
-const SHARE_BESIDE_NEIGHBOURS: f64 = 0.95;
-const ROOM_TIME: Duration = Duration::from_secs(30);
-/// A round counts for that only if this share of it was accepted, and the limit is at least this old.
-const SETTLED_SHARE: f64 = 0.6;
-const SETTLING_TIME: Duration = Duration::from_secs(3);
-/// Such a round ends early once it has this many requests and rejections.
-const SHORT_ROUND_SENT: f64 = 8.0;
-const SHORT_ROUND_REJECTED: f64 = 2.0;
-
 /// Each period begins with a lull.
 const LULL_PERIOD_MS: u64 = 10_000;
 /// Lulls waste part of a quota, and 429s are seldom due to chance.
@@ -96,18 +85,8 @@ pub(super) struct Pace {
     last_rejection: Duration,
     since: Duration,
     pub pool: PoolDetector,
-    /// When another path of the origin was last turned away.
-    pub neighbour_rejected_at: Option<Duration>,
-    room: Option<Room>,
     /// The wall clock minus the monotonic clock, in milliseconds.
     clock_offset: u64,
-}
-
-/// A cap on the rate that leaves part of the receiver's limit to other paths.
-#[derive(Clone, Copy, Debug)]
-struct Room {
-    rate_max: f64,
-    until: Duration,
 }
 
 impl Pace {
@@ -132,8 +111,6 @@ impl Pace {
             last_rejection: rejected.now,
             since: rejected.now,
             pool: PoolDetector::default(),
-            neighbour_rejected_at: None,
-            room: None,
             clock_offset: rejected
                 .wall
                 .0
@@ -266,21 +243,10 @@ impl Pace {
             }
 
             let expected = self.round.sent * self.chance.expected_share;
-            if expected - 2.0 * self.round.accepted() >= EARLY_REJECTIONS
-                || self.harms_neighbours(seen.now)
-            {
+            if expected - 2.0 * self.round.accepted() >= EARLY_REJECTIONS {
                 self.end_round(seen.now);
             }
         }
-    }
-
-    /// Returns whether other paths are turned away too, and the round is large enough to act on that.
-    fn harms_neighbours(&self, now: Duration) -> bool {
-        self.neighbour_rejected_at >= Some(self.round_start)
-            && self.round.rejected >= SHORT_ROUND_REJECTED
-            && self.round.sent >= SHORT_ROUND_SENT
-            && now >= self.round_start + ROUND_TIME / 4
-            && !bugs::on(Bug::RateLeavesNoRoom)
     }
 
     fn end_round(&mut self, now: Duration) {
@@ -312,7 +278,6 @@ impl Pace {
             self.speed_up(round);
         }
         self.rate = self.rate.clamp(RATE_MIN, RATE_MAX);
-        self.leave_room(round, elapsed, now);
 
         self.lull_rate = if round.rejected > 0.0 || now < self.last_rejection + LULL_NEEDED_FOR {
             RATE_MIN.max(LULL_RATE * round.accepted() / elapsed)
@@ -321,40 +286,9 @@ impl Pace {
         };
     }
 
-    /// Caps the rate if a round that has taken this many seconds, or an earlier one, calls for room.
-    fn leave_room(&mut self, round: Sample, seconds: f64, now: Duration) {
-        let round_start = now.saturating_sub(Duration::from_secs_f64(seconds));
-        let is_shared = round.rejected > 0.0
-            && self.neighbour_rejected_at >= Some(round_start)
-            && !bugs::on(Bug::RateLeavesNoRoom);
-
-        // Unless the rate is close to the limit, what was accepted is no measure of that.
-        let is_settled =
-            round.accepted_share() >= SETTLED_SHARE && now >= self.since + SETTLING_TIME;
-        let is_rate_limit = !self.has_random_errors() && !self.pool.is_likely();
-        if is_shared && is_settled && is_rate_limit {
-            self.room = Some(Room {
-                rate_max: RATE_MIN.max(SHARE_BESIDE_NEIGHBOURS * round.accepted() / seconds),
-                until: now + ROOM_TIME,
-            });
-        }
-
-        if let Some(room) = self.room
-            && now < room.until
-            && self.rate > room.rate_max
-        {
-            self.rate = room.rate_max;
-            self.good_rounds = 0;
-        }
-    }
-
-    fn has_random_errors(&self) -> bool {
-        self.chance.expected_share < 0.9
-    }
-
     fn slow_down(&mut self, round: Sample) {
         // Where chance causes many of the cuts, undershooting would wear the rate down.
-        let margin = if self.has_random_errors() {
+        let margin = if self.chance.expected_share < 0.9 {
             GROWTH[0]
         } else {
             UNDERSHOOT

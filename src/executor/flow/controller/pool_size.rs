@@ -43,13 +43,6 @@ impl PoolDetector {
         }
     }
 
-    /// Returns whether the results since the latest rejections fit a pool, although they do not prove one yet.
-    pub fn is_likely(&self) -> bool {
-        self.guess.as_ref().is_some_and(|guess| {
-            guess.too_many >= Concurrency::QUEUE_MIN && guess.successes >= EVIDENCE / 2
-        })
-    }
-
     fn on_rejection(&mut self, concurrency: u32, now: Duration) -> bool {
         self.guess.take_if(|guess| concurrency < guess.too_many);
         let guess = self.guess.get_or_insert(Guess {

@@ -57,8 +57,6 @@ pub(super) struct Scope {
     pub crowded_until: Duration,
     /// Until when a burst on one of an origin's paths may be what fills its queue.
     pub flooded_until: Duration,
-    /// When an origin last turned away a path that has neither a throttle nor a backlog.
-    pub light_path_rejected_at: Option<Duration>,
     /// Only an origin's is used.
     pub handover: Handover,
     /// Only a path's is used.

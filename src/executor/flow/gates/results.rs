@@ -207,8 +207,6 @@ impl Gates {
 
         if is_throttled {
             self.make_room(key, now);
-        } else if matches!(signal, Signal::Unavailable | Signal::RateLimited) {
-            self.share_rejection(key, now);
         }
 
         if signal == Signal::Success

@@ -41,13 +41,6 @@ pub(in crate::executor::flow) enum Allowance {
     QueuePlaces(u32),
 }
 
-/// When the other paths of an origin last lacked room.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::executor::flow) struct Neighbours {
-    pub place_needed_at: Option<Duration>,
-    pub rejected_at: Option<Duration>,
-}
-
 #[derive(Debug, Default)]
 pub(in crate::executor::flow) struct Throttle {
     /// `None` until the first sign of overload.
@@ -191,16 +184,12 @@ impl Throttle {
         self.in_flight
     }
 
-    /// Lowers the limit if the origin's other paths need room.
-    pub fn make_room(&mut self, neighbours: Neighbours, now: Duration) {
-        match self.limit.as_deref_mut().map(|limit| &mut limit.kind) {
-            Some(LimitKind::Rate(pace)) => pace.neighbour_rejected_at = neighbours.rejected_at,
-            Some(LimitKind::Queue(bound)) => {
-                if let Some(needed_at) = neighbours.place_needed_at {
-                    bound.make_room(needed_at, now);
-                }
-            }
-            Some(LimitKind::Concurrency(_)) | None => {}
+    /// Lowers a limit for a full queue if another path has needed one of its places at this time.
+    pub fn make_room(&mut self, needed_at: Duration, now: Duration) {
+        if let Some(limit) = &mut self.limit
+            && let LimitKind::Queue(bound) = &mut limit.kind
+        {
+            bound.make_room(needed_at, now);
         }
     }
 
