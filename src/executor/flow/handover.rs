@@ -8,16 +8,14 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use super::controller::Admission;
-use super::gates::{Gate, Scope};
-use super::key::{AttemptKind, GateKind};
+use super::AttemptRef;
+use super::key::AttemptKind;
 use super::target_feedback::{SLOW, Signal};
-use super::{AttemptRef, FlowKey, Flows, TargetFeedback};
 use crate::bugs::{self, Bug};
 use crate::model::Time;
 
 /// A flow waits this long for a place, which keeps it within the isolation guarantee.
-const PATIENCE: Duration = Duration::from_millis(900);
+pub(super) const PATIENCE: Duration = Duration::from_millis(900);
 /// A rejection entitles its path to places for this long. It then finds out whether it still needs them.
 const CLAIM_TIME: Duration = Duration::from_secs(30);
 /// While its tasks are later than that patience, it finds that out this often.
@@ -38,7 +36,7 @@ const RUN_FACTOR: u32 = 7;
 /// Whether a path needs the places of others. Times are on the monotonic clock.
 #[derive(Debug, Default)]
 pub(super) struct Claim {
-    until: Duration,
+    pub until: Duration,
     /// How many more places it must use well to show that it has no errors of its own.
     successes_needed: u32,
     next_trial: Duration,
@@ -49,8 +47,23 @@ pub(super) struct Claim {
 }
 
 impl Claim {
+    pub fn is_active(&self, now: Duration) -> bool {
+        now < self.until
+    }
+
+    pub fn has_own_errors(&self) -> bool {
+        self.successes_needed > 0
+    }
+
+    /// Records the start of a delivery that has not been handed a place.
+    pub fn on_unaided_start(&mut self, kind: AttemptKind, next: AttemptRef, now: Duration) {
+        if self.is_active(now) && self.is_trial_due(kind, next, now) {
+            self.next_trial = now + TRIAL_INTERVAL;
+        }
+    }
+
     /// Records the result of a delivery that has been handed a place.
-    fn record_handed_over(&mut self, kind: AttemptKind, signal: Signal, now: Duration) {
+    pub fn record_handed_over(&mut self, kind: AttemptKind, signal: Signal, now: Duration) {
         if signal == Signal::Success {
             self.successes_needed = self.successes_needed.saturating_sub(1);
 
@@ -67,19 +80,19 @@ impl Claim {
     }
 
     /// Takes note that a delivery was turned away, which had not been handed a place.
-    fn renew(&mut self, (wall, now): (Time, Duration)) {
+    pub fn renew(&mut self, (wall, now): (Time, Duration)) {
         self.until = now + CLAIM_TIME;
         self.rejected_at = (wall, now);
         self.rejections = self.rejections.saturating_add(1);
     }
 
-    fn is_shut_out(&self) -> bool {
+    pub fn is_shut_out(&self) -> bool {
         self.rejections >= SHUT_OUT_REJECTIONS
     }
 
     /// Ends the claim after a quick success or a trial. Another slow one shows little: the receiver may have
     /// filled up since, or the kernel may have got it in by sending its packets again.
-    fn on_unaided_success(&mut self, took: Duration, now: Duration) {
+    pub fn on_unaided_success(&mut self, took: Duration, now: Duration) {
         self.rejections = 0;
         if took < SLOW || now < self.next_trial {
             self.until = now;
@@ -89,7 +102,7 @@ impl Claim {
 
     /// Returns whether an attempt should try without a place. The tasks of an ordered key wait one after
     /// another, so their waits would add up although each is brief.
-    fn is_trial_due(&self, kind: AttemptKind, next: AttemptRef, now: Duration) -> bool {
+    pub fn is_trial_due(&self, kind: AttemptKind, next: AttemptRef, now: Duration) -> bool {
         let (wall, steady) = self.rejected_at;
         let wall = wall.plus(now.saturating_sub(steady).into());
 
@@ -115,18 +128,18 @@ pub(super) struct Handover {
     pub needed_at: Duration,
     /// Until when a path is shut out. A busy path that stays within its limits may cause that without any
     /// sign of crowding.
-    shuts_out_until: Duration,
+    pub shuts_out_until: Duration,
     /// Until when connections are probably waiting for room in the listen queue.
-    ignores_until: Duration,
+    pub ignores_until: Duration,
 }
 
 impl Handover {
-    fn has_offer(&self, now: Duration) -> bool {
+    pub fn has_offer(&self, now: Duration) -> bool {
         self.offers > 0 && now < self.offered_until
     }
 
     /// Offers the place of a delivery that has taken this long.
-    fn offer(&mut self, took: Duration, now: Duration) {
+    pub fn offer(&mut self, took: Duration, now: Duration) {
         if !self.has_offer(now) {
             self.offers = 0;
         }
@@ -142,7 +155,7 @@ impl Handover {
 
     /// Leaves a place in a full listen queue open for a moment. Otherwise one node could keep them all, and
     /// the others would have none to hand over. This never extends a pause, so a busy path keeps moving.
-    fn yield_to_peers(&mut self, took: Duration, now: Duration) {
+    pub fn yield_to_peers(&mut self, took: Duration, now: Duration) {
         if now < self.ignores_until
             && now >= self.yielding_until
             && !bugs::on(Bug::OneNodeKeepsListenQueue)
@@ -151,8 +164,18 @@ impl Handover {
         }
     }
 
+    /// Returns until when busy paths pause.
+    pub fn paused_until(&self) -> Duration {
+        self.pause.end.max(self.yielding_until)
+    }
+
+    pub fn take_offer(&mut self) {
+        self.offers -= 1;
+        self.taken += 1;
+    }
+
     /// Records the end of a delivery that has taken an offer.
-    fn give_back(&mut self, now: Duration) {
+    pub fn give_back(&mut self, now: Duration) {
         self.taken -= 1;
         if self.taken == 0 && !bugs::on(Bug::PauseOutlastsHandover) {
             self.pause.end = self.pause.end.min(now).max(self.pause.start);
@@ -162,153 +185,4 @@ impl Handover {
 
 fn pause_after(took: Duration) -> Duration {
     PAUSE_MAX.min(took / PAUSE_DIVISOR)
-}
-
-fn may_be_full(origin: &Scope, now: Duration) -> bool {
-    now < origin.crowded_until || now < origin.handover.shuts_out_until
-}
-
-/// Returns whether a path has at most half of its origin's deliveries in flight.
-fn is_minor(path: &Scope, origin: &Scope) -> bool {
-    2 * path.in_flight <= origin.in_flight
-}
-
-/// Returns whether a path has been turned away, and another may be what keeps it out.
-fn needs_place(path: &Scope, origin: &Scope, now: Duration) -> bool {
-    let is_beside_backlog =
-        origin.controller.throttle.backlogs() > path.controller.throttle.backlogs();
-    let can_get_one = origin.in_flight > 0 || origin.handover.has_offer(now);
-
-    now < path.claim.until && is_beside_backlog && can_get_one && is_minor(path, origin)
-}
-
-impl Flows {
-    /// Returns the gate at which an attempt waits for a place, or while its own place goes to another.
-    pub(super) fn handover_gate(
-        &self,
-        key: &FlowKey,
-        next: AttemptRef,
-        now: Duration,
-    ) -> Option<Gate> {
-        let origin = self.gates.scopes.get(&key.origin())?;
-        if !may_be_full(origin, now) || bugs::on(Bug::PlacesNotHandedOver) {
-            return None;
-        }
-
-        let path = self.gates.scopes.get(&key.path())?;
-        if needs_place(path, origin, now) {
-            if path.claim.is_trial_due(key.kind, next, now) {
-                return None;
-            }
-            return self.place_gate(key, &origin.handover, now);
-        }
-
-        let handover = &origin.handover;
-        let paused_until = handover.pause.end.max(handover.yielding_until);
-        if path.controller.throttle.backlogs() == 0 || now >= paused_until {
-            return None;
-        }
-        Some(Gate {
-            id: key.origin().gate(GateKind::Handover),
-            admission: Admission::At(paused_until),
-        })
-    }
-
-    /// A flow that has not caught up within its patience waits no more.
-    fn place_gate(&self, key: &FlowKey, handover: &Handover, now: Duration) -> Option<Gate> {
-        let flow = self.flows.get(&key.hash);
-        let since = flow.and_then(|flow| flow.awaits_place_since);
-        let deadline = since.unwrap_or(now) + PATIENCE;
-        if now >= deadline {
-            return None;
-        }
-
-        let admission = if handover.has_offer(now) {
-            Admission::Now
-        } else {
-            Admission::At(deadline)
-        };
-        Some(Gate {
-            id: key.origin().gate(GateKind::Place),
-            admission,
-        })
-    }
-
-    /// Records the start of a delivery, and returns whether it has taken an offer.
-    pub(super) fn take_place(&mut self, key: &FlowKey, next: AttemptRef, now: Duration) -> bool {
-        let gate = self.handover_gate(key, next, now);
-        let ids = [&key.path(), &key.origin()];
-        let [Some(path), Some(origin)] = self.gates.scopes.get_disjoint_mut(ids) else {
-            return false;
-        };
-
-        // Trying without a place is futile for a path that is shut out, so each of its attempts may wait.
-        if path.claim.is_shut_out()
-            && !bugs::on(Bug::BacklogGetsNoPlaces)
-            && let Some(flow) = self.flows.get_mut(&key.hash)
-        {
-            flow.awaits_place_since = None;
-        }
-
-        if gate.is_some_and(|gate| gate.id.kind == GateKind::Place)
-            && origin.handover.has_offer(now)
-        {
-            origin.handover.offers -= 1;
-            origin.handover.taken += 1;
-            return true;
-        }
-
-        if now < path.claim.until && path.claim.is_trial_due(key.kind, next, now) {
-            path.claim.next_trial = now + TRIAL_INTERVAL;
-        }
-        false
-    }
-
-    /// Records the end of a delivery before its scopes do, and offers its place if a flow waits for one.
-    pub(super) fn leave_place(
-        &mut self,
-        key: &FlowKey,
-        was_handed_over: bool,
-        feedback: &TargetFeedback,
-        (wall, now): (Time, Duration),
-    ) {
-        let ids = [&key.path(), &key.origin()];
-        let [Some(path), Some(origin)] = self.gates.scopes.get_disjoint_mut(ids) else {
-            return;
-        };
-        if feedback.was_ignored() {
-            origin.handover.ignores_until = now + feedback.took;
-        }
-
-        let signal = feedback.signal();
-        let was_turned_away = signal == Signal::Unavailable || feedback.was_ignored();
-        if was_handed_over {
-            origin.handover.give_back(now);
-            path.claim.record_handed_over(key.kind, signal, now);
-        } else if was_turned_away && is_minor(path, origin) {
-            path.claim.renew((wall, now));
-            if path.claim.is_shut_out() && !bugs::on(Bug::OnlyCrowdsHandOver) {
-                origin.handover.shuts_out_until = path.claim.until;
-            }
-        } else if signal == Signal::Success {
-            path.claim.on_unaided_success(feedback.took, now);
-        }
-
-        if signal != Signal::Success || !may_be_full(origin, now) {
-            return;
-        }
-
-        if self.gates.has_peers {
-            origin.handover.yield_to_peers(feedback.took, now);
-        }
-        if was_handed_over && path.claim.successes_needed == 0 {
-            origin.handover.needed_at = now;
-        }
-        if self
-            .waiters
-            .contains_key(&key.origin().gate(GateKind::Place))
-        {
-            origin.handover.offer(feedback.took, now);
-        }
-    }
 }

@@ -28,6 +28,7 @@ mod drops;
 mod failing_urls;
 mod gates;
 mod handover;
+mod handover_gates;
 mod holds;
 mod key;
 mod listen_queue;
