@@ -454,6 +454,32 @@ bugs! {
     OnlyCrowdsHandOver = "only-crowds-hand-over",
     /// Seeded bug: a pool of quick workers keeps a limit on the rate, which leaves many of them idle.
     PoolTakenForRateLimit = "pool-taken-for-rate-limit",
+    /// Seeded bug: a path that is crowded out of a rate limit does not wait for a turn.
+    TurnsNotHandedOver = "turns-not-handed-over",
+    /// Seeded bug: a backlog also uses the turn that it has offered to another path.
+    BacklogRetakesTurn = "backlog-retakes-turn",
+    /// Seeded bug: a backlog that exceeds a rate limit offers turns for which there is no token.
+    TurnsLeaveNoGap = "turns-leave-no-gap",
+    /// Seeded bug: an endpoint that is never rejected gives turns to a path that is.
+    HealthyEndpointGivesTurns = "healthy-endpoint-gives-turns",
+    /// Seeded bug: a single rejection entitles a path to an endpoint's turns.
+    RareErrorsTakeTurns = "rare-errors-take-turns",
+    /// Seeded bug: a path keeps taking turns although they do not prevent its errors.
+    UselessTurnsKept = "useless-turns-kept",
+    /// Seeded bug: a path waits for the turns of a backlog that has few.
+    RareTurnsAwaited = "rare-turns-awaited",
+    /// Seeded bug: one key's rejections make the other keys of its path wait for its turns.
+    TenantsAwaitEachOther = "tenants-await-each-other",
+    /// Seeded bug: a limit for a pool of known size is cut as deeply as one for a queue.
+    KnownPoolCutDeeply = "known-pool-cut-deeply",
+    /// Seeded bug: a limit for a pool is never cut below its first size, although the pool has shrunk.
+    ShrunkPoolKeepsFloor = "shrunk-pool-keeps-floor",
+    /// Seeded bug: a limit for a pool grows although it has not ended the rejections.
+    UnprovenPoolGrows = "unproven-pool-grows",
+    /// Seeded bug: a rate limit without a burst is taken for a pool if the latency is even.
+    RateLimitTakenForPool = "rate-limit-taken-for-pool",
+    /// Seeded bug: a single rejection ends the first, quick growth of a rate.
+    StrayRejectionStallsGrowth = "stray-rejection-stalls-growth",
     /// Seeded bug: each attempt of a flow waits for a place anew, however late it is.
     WaitsForPlacesAddUp = "waits-for-places-add-up",
     /// Seeded bug: a node retakes each place in a full listen queue before its peers can.

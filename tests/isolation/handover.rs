@@ -10,10 +10,10 @@ use crate::workload::*;
 
 const MAILING_START: u64 = 5 * SECOND;
 /// How long a mailing takes if it keeps every worker busy.
-const MAILING_TIME: u64 = 100 * SECOND;
+pub const MAILING_TIME: u64 = 100 * SECOND;
 
 /// Returns a mailing to a pool without a queue, and another application's orders to the same pool.
-fn mailing_and_orders(workers: u64, latency: u64) -> [Stream; 2] {
+pub fn mailing_and_orders(workers: u64, latency: u64) -> [Stream; 2] {
     let mailing = Stream {
         period: MAILING_START..MAILING_START + 1,
         batch: workers * MAILING_TIME / latency,
@@ -38,7 +38,11 @@ fn mailing_and_orders(workers: u64, latency: u64) -> [Stream; 2] {
     [mailing, orders]
 }
 
-fn run(case: &mut Case, streams: impl Into<Vec<Stream>>, nodes: NodeId) -> Vec<Vec<TaskReport>> {
+pub fn run(
+    case: &mut Case,
+    streams: impl Into<Vec<Stream>>,
+    nodes: NodeId,
+) -> Vec<Vec<TaskReport>> {
     case.run(&Workload {
         nodes,
         streams: streams.into(),
@@ -56,7 +60,7 @@ fn rejections(affects: Affected, until: u64) -> Option<Fault> {
 }
 
 /// Returns when 98 % of a mailing had been delivered. The rest depends on the luck of a few retries.
-fn time_to_deliver(mailing: &[TaskReport]) -> u64 {
+pub fn time_to_deliver(mailing: &[TaskReport]) -> u64 {
     let mut times = Vec::from_iter(mailing.iter().map(TaskReport::lateness));
     times.sort_unstable();
     times[times.len() * 98 / 100]
@@ -110,18 +114,6 @@ pub fn check_mailing_within_its_limit(case: &mut Case) -> Verdict {
         .filter(|task| task.lateness() > 5 * SECOND)
         .count();
     require!(late <= 2, "{late} orders were lost or over 5 s late");
-    Ok(())
-}
-
-/// Sends jobs that are so quick that their first flood is put down to a rate limit.
-pub fn check_quick_jobs(case: &mut Case) -> Verdict {
-    let [mailing, _] = mailing_and_orders(case.pick(&[4, 8]), case.pick(&[100, 200]));
-
-    let took = time_to_deliver(&run(case, [mailing], 1)[0]);
-    require!(
-        took <= MAILING_TIME * 110 / 100,
-        "the mailing took {took} ms"
-    );
     Ok(())
 }
 

@@ -20,9 +20,11 @@ mod listen_queue;
 mod long_jobs;
 mod neighbours;
 mod protection;
+mod quick_pool;
 mod random_errors;
 mod receiver;
 mod slow_pool;
+mod turns;
 mod workload;
 
 use case::{Case, Verdict};
@@ -686,7 +688,7 @@ fn mailing_within_its_endpoints_limit_hands_over_places() {
 
 #[test]
 fn quick_jobs_keep_a_pool_without_a_queue_busy() {
-    check_seeds(3, handover::check_quick_jobs);
+    check_seeds(3, quick_pool::check_quick_jobs);
 }
 
 #[test]
@@ -702,6 +704,71 @@ fn places_cost_nothing_if_the_paths_share_no_pool() {
 #[test]
 fn ordered_key_does_not_keep_waiting_for_places() {
     check_seeds(3, handover::check_ordered_key);
+}
+
+#[test]
+fn orders_take_turns_under_a_rate_limit_without_burst() {
+    check_seeds(4, turns::check_limit_without_burst);
+}
+
+#[test]
+fn ordered_keys_take_turns_under_a_rate_limit() {
+    check_seeds(4, turns::check_ordered_keys);
+}
+
+#[test]
+fn busy_path_gets_turns_that_have_a_token() {
+    check_seeds(3, turns::check_busy_orders);
+}
+
+#[test]
+fn orders_take_turns_at_an_endpoints_rate() {
+    check_seeds(3, turns::check_endpoint_rate);
+}
+
+#[test]
+fn healthy_endpoint_keeps_all_its_turns() {
+    check_seeds(2, turns::check_healthy_endpoint);
+}
+
+#[test]
+fn errors_by_chance_cost_an_endpoint_few_turns() {
+    check_seeds(1, turns::check_errors_by_chance);
+}
+
+#[test]
+fn orders_do_not_wait_for_rare_turns() {
+    check_seeds(2, turns::check_rare_turns);
+}
+
+#[test]
+fn tenants_do_not_wait_for_each_others_turns() {
+    check_seeds(2, turns::check_tenant_with_quota);
+}
+
+#[test]
+fn quick_jobs_keep_a_pool_busy_beside_orders() {
+    check_seeds(2, quick_pool::check_quick_jobs_beside_orders);
+}
+
+#[test]
+fn pool_that_shrinks_is_not_flooded() {
+    check_seeds(3, quick_pool::check_shrinking_pool);
+}
+
+#[test]
+fn pool_with_broken_backends_is_not_flooded() {
+    check_seeds(3, quick_pool::check_pool_with_errors);
+}
+
+#[test]
+fn strict_rate_limit_is_not_taken_for_a_pool() {
+    check_seeds(4, quick_pool::check_rate_limit_is_no_pool);
+}
+
+#[test]
+fn rate_soon_reaches_the_capacity_of_a_pool() {
+    check_seeds(4, quick_pool::check_time_to_capacity);
 }
 
 #[test]

@@ -47,9 +47,6 @@ struct Receiver {
     connections: SplitMix64,
     /// The requests of each task.
     requests: Vec<Vec<Request>>,
-    /// How much of a rate or quota was in use at `used_at`.
-    used: f64,
-    used_at: u64,
     pool: Arc<Mutex<Pool>>,
 }
 
@@ -59,6 +56,9 @@ struct Pool {
     workers: BinaryHeap<Reverse<u64>>,
     /// When each request that waits for a worker will get one.
     queue: Vec<u64>,
+    /// How much of a rate or quota was in use at `used_at`.
+    used: f64,
+    used_at: u64,
 }
 
 impl Receivers {
@@ -71,8 +71,6 @@ impl Receivers {
             seed: seeds.next_u64(),
             connections: SplitMix64::new(seed),
             requests: vec![Vec::new(); stream.task_count() as usize],
-            used: 0.0,
-            used_at: 0,
             pool: Arc::default(),
         };
         let mut receivers = Vec::from_iter(streams.iter().map(receiver));
@@ -366,48 +364,58 @@ impl Receiver {
 
     /// Returns how long a request waits for a worker, or the status with which it is rejected.
     fn admit(&mut self, latency: u64, now: u64) -> Result<u64, u16> {
-        let (limit, status) = match self.stream.capacity {
+        let mut pool = self.pool.lock().unwrap();
+
+        match self.stream.capacity {
             None | Some(Capacity::EventLoop | Capacity::Thread | Capacity::ListenQueue { .. }) => {
-                return Ok(0);
+                Ok(0)
             }
             Some(Capacity::Pool { workers, queue }) => {
-                return self
-                    .pool
-                    .lock()
-                    .unwrap()
-                    .wait_for_worker(workers, queue, latency, now);
+                pool.wait_for_worker(workers, queue, latency, now)
             }
             Some(Capacity::DroppingPool { workers, .. }) => {
-                return self
-                    .pool
-                    .lock()
-                    .unwrap()
-                    .wait_for_worker(workers, u64::MAX, latency, now);
+                pool.wait_for_worker(workers, u64::MAX, latency, now)
             }
             Some(Capacity::PoolOf(_)) => unreachable!("it has been replaced by that pool"),
             Some(Capacity::Rate { per_second, status }) => {
-                let refill = ((now - self.used_at) * per_second) as f64 / SECOND as f64;
-                self.used = (self.used - refill).max(0.0);
-                (per_second, status)
+                pool.refill(per_second, now);
+                pool.take_token(per_second, status)
+            }
+            Some(Capacity::SmallBucket {
+                per_second,
+                burst,
+                status,
+            }) => {
+                pool.refill(per_second, now);
+                pool.take_token(burst + 1, status)
             }
             Some(Capacity::Quota { count, period }) => {
-                if now / period != self.used_at / period {
-                    self.used = 0.0;
+                if now / period != pool.used_at / period {
+                    pool.used = 0.0;
                 }
-                (count, 429)
+                pool.used_at = now;
+                pool.take_token(count, 429)
             }
-        };
-
-        self.used_at = now;
-        if self.used + 1.0 > limit as f64 {
-            return Err(status);
         }
-        self.used += 1.0;
-        Ok(0)
     }
 }
 
 impl Pool {
+    fn refill(&mut self, per_second: u64, now: u64) {
+        let tokens = ((now - self.used_at) * per_second) as f64 / SECOND as f64;
+        self.used = (self.used - tokens).max(0.0);
+        self.used_at = now;
+    }
+
+    fn take_token(&mut self, tokens: u64, status: u16) -> Result<u64, u16> {
+        if self.used + 1.0 > tokens as f64 {
+            return Err(status);
+        }
+
+        self.used += 1.0;
+        Ok(0)
+    }
+
     fn wait_for_worker(
         &mut self,
         workers: u64,

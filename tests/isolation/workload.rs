@@ -155,12 +155,18 @@ pub enum Latency {
 pub enum Capacity {
     /// A token bucket that holds one second's worth. Further requests get `status`.
     Rate { per_second: u64, status: u16 },
+    /// A token bucket that lets only `burst` requests come early, like nginx's `limit_req` with `nodelay`.
+    SmallBucket {
+        per_second: u64,
+        burst: u64,
+        status: u16,
+    },
     /// A count that starts again in every period. Further requests get 429.
     Quota { count: u64, period: u64 },
     /// Workers that also process the requests whose caller has given up. A request that finds
     /// `queue` others waiting gets 503.
     Pool { workers: u64, queue: u64 },
-    /// The pool of the earlier stream with this index.
+    /// The pool or the rate limit of the stream with this index.
     PoolOf(usize),
     /// Workers whose server closes the connection of a request that has waited for `patience`.
     DroppingPool { workers: u64, patience: u64 },

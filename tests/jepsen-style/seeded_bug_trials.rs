@@ -258,6 +258,19 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::OnlyCrowdsHandOver
         | Bug::PoolTakenForRateLimit
         | Bug::PausesFollowEachOther
+        | Bug::TurnsNotHandedOver
+        | Bug::BacklogRetakesTurn
+        | Bug::TurnsLeaveNoGap
+        | Bug::HealthyEndpointGivesTurns
+        | Bug::RareErrorsTakeTurns
+        | Bug::UselessTurnsKept
+        | Bug::RareTurnsAwaited
+        | Bug::TenantsAwaitEachOther
+        | Bug::KnownPoolCutDeeply
+        | Bug::ShrunkPoolKeepsFloor
+        | Bug::StrayRejectionStallsGrowth
+        | Bug::RateLimitTakenForPool
+        | Bug::UnprovenPoolGrows
         | Bug::OrderedKeysAwaitPlaces
         | Bug::WaitsForPlacesAddUp
         | Bug::OneNodeKeepsListenQueue

@@ -4,6 +4,8 @@
 //! free worker, or room in a listen queue. A path that has been turned away therefore waits briefly until
 //! one of the origin's deliveries succeeds, and starts in its stead. The path may just as well have errors of
 //! its own, so both its waits and the pauses of the busy path are strictly bounded.
+//!
+//! Under a rate limit, the same claim gets a path turns instead of places (`turns.rs`).
 
 use std::ops::Range;
 use std::time::Duration;
@@ -17,7 +19,7 @@ use crate::model::Time;
 /// A flow waits this long for a place, which keeps it within the isolation guarantee.
 pub(super) const PATIENCE: Duration = Duration::from_millis(900);
 /// A rejection entitles its path to places for this long. It then finds out whether it still needs them.
-const CLAIM_TIME: Duration = Duration::from_secs(30);
+pub(super) const CLAIM_TIME: Duration = Duration::from_secs(30);
 /// While its tasks are later than that patience, it finds that out this often.
 const TRIAL_INTERVAL: Duration = Duration::from_secs(5);
 /// A path is shut out after this many rejections in a row.
@@ -25,13 +27,20 @@ const SHUT_OUT_REJECTIONS: u32 = 4;
 /// After an error of its own, a path has to succeed in this many places before room is made for it.
 const PROOF_SUCCESSES: u32 = 3;
 /// A place that no flow has taken by then has probably been filled.
-const OFFER_TIME: Duration = Duration::from_millis(20);
+pub(super) const OFFER_TIME: Duration = Duration::from_millis(20);
 /// Busy paths pause while a request is on its way to its place: for this fraction of the time that the
 /// previous one took, up to the maximum.
 const PAUSE_DIVISOR: u32 = 4;
 const PAUSE_MAX: Duration = Duration::from_millis(50);
-/// They then run for at least this multiple of the pause.
+/// They have run for at least this multiple of the pause since the previous one.
 const RUN_FACTOR: u32 = 7;
+
+/// What a busy path has handed over to a delivery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Grant {
+    Place,
+    Turn { follows_gap: bool },
+}
 
 /// Whether a path needs the places of others. Times are on the monotonic clock.
 #[derive(Debug, Default)]
@@ -66,11 +75,7 @@ impl Claim {
     pub fn record_handed_over(&mut self, kind: AttemptKind, signal: Signal, now: Duration) {
         if signal == Signal::Success {
             self.successes_needed = self.successes_needed.saturating_sub(1);
-
-            // Trying without a place could kill such a task.
-            if kind == AttemptKind::Only {
-                self.until = now + CLAIM_TIME;
-            }
+            self.on_aided_success(kind, now);
         }
 
         // There was room for this request, so the path has errors of its own.
@@ -79,10 +84,22 @@ impl Claim {
         }
     }
 
-    /// Takes note that a delivery was turned away, which had not been handed a place.
-    pub fn renew(&mut self, (wall, now): (Time, Duration)) {
+    /// Keeps up the claim for tasks with a single attempt, since trying without help could kill one.
+    pub fn on_aided_success(&mut self, kind: AttemptKind, now: Duration) {
+        if kind == AttemptKind::Only {
+            self.until = now + CLAIM_TIME;
+        }
+    }
+
+    /// Starts or prolongs the claim after a rejection.
+    pub fn extend(&mut self, (wall, now): (Time, Duration)) {
         self.until = now + CLAIM_TIME;
         self.rejected_at = (wall, now);
+    }
+
+    /// Takes note that a delivery was turned away, which had not been handed a place.
+    pub fn renew(&mut self, (wall, now): (Time, Duration)) {
+        self.extend((wall, now));
         self.rejections = self.rejections.saturating_add(1);
     }
 
@@ -146,10 +163,12 @@ impl Handover {
         self.offers += 1;
         self.offered_until = now + OFFER_TIME;
 
-        let may_pause = now >= self.pause.end + RUN_FACTOR * (self.pause.end - self.pause.start)
-            || bugs::on(Bug::PausesFollowEachOther);
-        if may_pause && !bugs::on(Bug::BusyPathRetakesPlace) {
-            self.pause = now..now + pause_after(took);
+        let mut pause = pause_after(took);
+        if !bugs::on(Bug::PausesFollowEachOther) {
+            pause = pause.min(now.saturating_sub(self.pause.end) / RUN_FACTOR);
+        }
+        if !pause.is_zero() && !bugs::on(Bug::BusyPathRetakesPlace) {
+            self.pause = now..now + pause;
         }
     }
 

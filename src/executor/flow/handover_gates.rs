@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use super::controller::Admission;
 use super::gates::{Gate, Scope};
-use super::handover::{Handover, PATIENCE};
+use super::handover::{Grant, PATIENCE};
 use super::key::GateKind;
 use super::target_feedback::Signal;
+use super::turns::TurnUse;
 use super::{AttemptRef, FlowKey, Flows, TargetFeedback};
 use crate::bugs::{self, Bug};
 use crate::model::Time;
@@ -29,8 +30,29 @@ fn needs_place(path: &Scope, origin: &Scope, now: Duration) -> bool {
     path.claim.is_active(now) && is_beside_backlog && can_get_one && is_minor(path, origin)
 }
 
+/// Records the result of a delivery that has not been handed anything.
+fn record_unaided(
+    path: &mut Scope,
+    origin: &mut Scope,
+    feedback: &TargetFeedback,
+    (wall, now): (Time, Duration),
+) {
+    let signal = feedback.signal();
+    path.turn_record.record_unaided(signal.is_rejection(), now);
+
+    let was_turned_away = signal == Signal::Unavailable || feedback.was_ignored();
+    if was_turned_away && is_minor(path, origin) {
+        path.claim.renew((wall, now));
+        if path.claim.is_shut_out() && !bugs::on(Bug::OnlyCrowdsHandOver) {
+            origin.handover.shuts_out_until = path.claim.until;
+        }
+    } else if signal == Signal::Success {
+        path.claim.on_unaided_success(feedback.took, now);
+    }
+}
+
 impl Flows {
-    /// Returns the gate at which an attempt waits for a place, or while its own place goes to another.
+    /// Returns the gate at which an attempt waits for a turn or a place, or while its own place goes to another.
     pub(super) fn handover_gate(
         &self,
         key: &FlowKey,
@@ -38,20 +60,29 @@ impl Flows {
         now: Duration,
     ) -> Option<Gate> {
         let origin = self.gates.scopes.get(&key.origin())?;
-        if !may_be_full(origin, now) || bugs::on(Bug::PlacesNotHandedOver) {
+        let is_full = may_be_full(origin, now) && !bugs::on(Bug::PlacesNotHandedOver);
+        if !is_full && origin.turns.is_none() {
             return None;
         }
 
         let path = self.gates.scopes.get(&key.path())?;
-        if needs_place(path, origin, now) {
+        let wait_for = |kind, has_offer| {
             if path.claim.is_trial_due(key.kind, next, now) {
                 return None;
             }
-            return self.place_gate(key, &origin.handover, now);
+            self.offer_gate(key, kind, has_offer, now)
+        };
+        if path.claim.is_active(now)
+            && let Some(turns) = self.turns_for(key, origin, now)
+        {
+            return wait_for(GateKind::Turn, turns.has_offer(now));
+        }
+        if is_full && needs_place(path, origin, now) {
+            return wait_for(GateKind::Place, origin.handover.has_offer(now));
         }
 
         let paused_until = origin.handover.paused_until();
-        if path.controller.throttle.backlogs() == 0 || now >= paused_until {
+        if !is_full || path.controller.throttle.backlogs() == 0 || now >= paused_until {
             return None;
         }
         Some(Gate {
@@ -61,31 +92,42 @@ impl Flows {
     }
 
     /// A flow that has not caught up within its patience waits no more.
-    fn place_gate(&self, key: &FlowKey, handover: &Handover, now: Duration) -> Option<Gate> {
+    fn offer_gate(
+        &self,
+        key: &FlowKey,
+        kind: GateKind,
+        has_offer: bool,
+        now: Duration,
+    ) -> Option<Gate> {
         let flow = self.flows.get(&key.hash);
-        let since = flow.and_then(|flow| flow.awaits_place_since);
+        let since = flow.and_then(|flow| flow.awaits_handover_since);
         let deadline = since.unwrap_or(now) + PATIENCE;
         if now >= deadline {
             return None;
         }
 
-        let admission = if handover.has_offer(now) {
+        let admission = if has_offer {
             Admission::Now
         } else {
             Admission::At(deadline)
         };
         Some(Gate {
-            id: key.origin().gate(GateKind::Place),
+            id: key.origin().gate(kind),
             admission,
         })
     }
 
-    /// Records the start of a delivery, and returns whether it has taken an offer.
-    pub(super) fn take_place(&mut self, key: &FlowKey, next: AttemptRef, now: Duration) -> bool {
+    /// Records the start of a delivery, and returns what it has been handed.
+    pub(super) fn take_grant(
+        &mut self,
+        key: &FlowKey,
+        next: AttemptRef,
+        now: Duration,
+    ) -> Option<Grant> {
         let gate = self.handover_gate(key, next, now);
         let ids = [&key.path(), &key.origin()];
         let [Some(path), Some(origin)] = self.gates.scopes.get_disjoint_mut(ids) else {
-            return false;
+            return None;
         };
 
         // Trying without a place is futile for a path that is shut out, so each of its attempts may wait.
@@ -93,25 +135,31 @@ impl Flows {
             && !bugs::on(Bug::BacklogGetsNoPlaces)
             && let Some(flow) = self.flows.get_mut(&key.hash)
         {
-            flow.awaits_place_since = None;
+            flow.awaits_handover_since = None;
         }
 
-        if gate.is_some_and(|gate| gate.id.kind == GateKind::Place)
-            && origin.handover.has_offer(now)
-        {
-            origin.handover.take_offer();
-            return true;
+        match (gate.map(|gate| gate.id.kind), &mut origin.turns) {
+            (Some(GateKind::Place), _) if origin.handover.has_offer(now) => {
+                origin.handover.take_offer();
+                Some(Grant::Place)
+            }
+            (Some(GateKind::Turn), Some(turns)) if turns.has_offer(now) => {
+                turns.take_offer();
+                let follows_gap = turns.latest == TurnUse::Offered { follows_gap: true };
+                Some(Grant::Turn { follows_gap })
+            }
+            _ => {
+                path.claim.on_unaided_start(key.kind, next, now);
+                None
+            }
         }
-
-        path.claim.on_unaided_start(key.kind, next, now);
-        false
     }
 
     /// Records the end of a delivery before its scopes do, and offers its place if a flow waits for one.
-    pub(super) fn leave_place(
+    pub(super) fn return_grant(
         &mut self,
         key: &FlowKey,
-        was_handed_over: bool,
+        grant: Option<Grant>,
         feedback: &TargetFeedback,
         (wall, now): (Time, Duration),
     ) {
@@ -124,34 +172,49 @@ impl Flows {
         }
 
         let signal = feedback.signal();
-        let was_turned_away = signal == Signal::Unavailable || feedback.was_ignored();
-        if was_handed_over {
-            origin.handover.give_back(now);
-            path.claim.record_handed_over(key.kind, signal, now);
-        } else if was_turned_away && is_minor(path, origin) {
-            path.claim.renew((wall, now));
-            if path.claim.is_shut_out() && !bugs::on(Bug::OnlyCrowdsHandOver) {
-                origin.handover.shuts_out_until = path.claim.until;
+        match grant {
+            Some(Grant::Place) => {
+                origin.handover.give_back(now);
+                path.claim.record_handed_over(key.kind, signal, now);
             }
-        } else if signal == Signal::Success {
-            path.claim.on_unaided_success(feedback.took, now);
+            Some(Grant::Turn { .. }) if signal == Signal::Success => {
+                path.claim.on_aided_success(key.kind, now);
+            }
+            Some(Grant::Turn { follows_gap }) if signal.is_rejection() => {
+                if follows_gap {
+                    path.turn_record.bar(now);
+                } else if let Some(turns) = &mut origin.turns {
+                    turns.leave_gaps(now);
+                }
+            }
+            Some(Grant::Turn { .. }) => {}
+            None => record_unaided(path, origin, feedback, (wall, now)),
         }
 
-        if signal != Signal::Success || !may_be_full(origin, now) {
-            return;
+        if signal.is_rejection() {
+            self.claim_turns(key, (wall, now));
+        } else if signal == Signal::Success && may_be_full(origin, now) {
+            if grant == Some(Grant::Place) && !path.claim.has_own_errors() {
+                origin.handover.needed_at = now;
+            }
+            self.offer_place(key, feedback.took, now);
         }
+    }
+
+    /// Passes on the place of a delivery that has succeeded in this time.
+    fn offer_place(&mut self, key: &FlowKey, took: Duration, now: Duration) {
+        let Some(origin) = self.gates.scopes.get_mut(&key.origin()) else {
+            return;
+        };
 
         if self.gates.has_peers {
-            origin.handover.yield_to_peers(feedback.took, now);
-        }
-        if was_handed_over && !path.claim.has_own_errors() {
-            origin.handover.needed_at = now;
+            origin.handover.yield_to_peers(took, now);
         }
         if self
             .waiters
             .contains_key(&key.origin().gate(GateKind::Place))
         {
-            origin.handover.offer(feedback.took, now);
+            origin.handover.offer(took, now);
         }
     }
 }

@@ -191,6 +191,10 @@ impl Flows {
                 "the receiver has turned such requests away while other paths keep it busy, so they wait briefly for a place to become free".to_owned(),
                 "Give the receiver more workers, or limit its busy path with `horolog endpoint set --concurrency`.",
             ),
+            (GateKind::Turn, _) => (
+                "the receiver has turned such requests away while another path uses up its rate limit, so they wait briefly for one of that path's turns".to_owned(),
+                "Raise the receiver's limit, or let it accept short bursts and keep its busy path below it with `horolog endpoint set --rate`.",
+            ),
             (GateKind::Handover, _) => (
                 "the receiver seems to be full, so they pause for a moment while another path takes its turn".to_owned(),
                 "Give the receiver more workers.",
@@ -259,6 +263,7 @@ fn cause_name(gate: GateId, key: &FlowKey) -> &'static str {
         | GateKind::Connections
         | GateKind::ListenQueue
         | GateKind::Place
+        | GateKind::Turn
         | GateKind::Handover => DeliveryHold::OVERLOAD,
         GateKind::SuspectSlots => "hanging",
         GateKind::Bytes => "max_bytes",

@@ -77,6 +77,8 @@ pub(super) enum GateKind {
     ListenQueue,
     /// A place in a full receiver that a busy path hands over.
     Place,
+    /// A turn under the receiver's rate limit that a busy path hands over.
+    Turn,
     /// The moment in which a busy path leaves such a place to another.
     Handover,
     /// The origin's share of `callbacks.max_bytes`.
@@ -86,6 +88,11 @@ pub(super) enum GateKind {
 }
 
 impl GateKind {
+    /// Returns whether flows wait there for something that a busy path hands over.
+    pub fn awaits_handover(self) -> bool {
+        matches!(self, GateKind::Place | GateKind::Turn)
+    }
+
     /// Returns whether the gate applies to a flow only as long as it has a certain tenure.
     pub fn depends_on_tenure(self) -> bool {
         matches!(

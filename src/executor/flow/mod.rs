@@ -42,6 +42,8 @@ mod slot_gates;
 mod slots;
 mod status;
 mod target_feedback;
+mod turn_gates;
+mod turns;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -96,8 +98,8 @@ struct Flow {
     early_turns: u8,
     /// Whether the flow has had to wait for more than a place, and so counts as a backlog of its scopes.
     is_backlog: bool,
-    /// When the flow first had to wait for a place in its receiver (`handover.rs`).
-    awaits_place_since: Option<Duration>,
+    /// When the flow first had to wait for a place or a turn in its receiver (`handover.rs`).
+    awaits_handover_since: Option<Duration>,
     /// A lower bound on the deadlines in the queue.
     first_deadline: Option<Time>,
     /// Attempts that do not fit into this queue are dropped from memory and reloaded later. This is
@@ -188,7 +190,7 @@ impl Flows {
                 probes_newest: false,
                 early_turns: 0,
                 is_backlog: false,
-                awaits_place_since: None,
+                awaits_handover_since: None,
                 first_deadline: None,
                 spilled: None,
             }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::controller::Admission;
 use super::gates::{DYNAMIC_THRESHOLD, Gate, GatePass};
+use super::handover::Grant;
 use super::key::GateKind;
 use super::slots::HEADROOM_DIVISOR;
 use super::{AttemptRef, FlowKey, Flows, TargetFeedback};
@@ -18,8 +19,8 @@ pub struct DeliveryPermit {
     bytes: usize,
     /// What it counts against its origin's share of the bytes.
     large_bytes: usize,
-    /// Whether another delivery has left its place in the receiver to this one.
-    was_handed_over: bool,
+    /// The place or turn in the receiver that another delivery has left to this one.
+    grant: Option<Grant>,
     pub(super) kind: PermitKind,
 }
 
@@ -136,7 +137,7 @@ impl Flows {
             origin.large_bytes -= permit.large_bytes;
         }
 
-        self.leave_place(key, permit.was_handed_over, &feedback, now);
+        self.return_grant(key, permit.grant, &feedback, now);
         self.gates.leave(
             (key, Seq(permit.seq), permit.pass),
             feedback,
@@ -186,7 +187,7 @@ impl Flows {
     ) -> DeliveryPermit {
         self.in_flight += 1;
         self.bytes += reference.bytes;
-        let was_handed_over = self.take_place(key, reference, now);
+        let grant = self.take_grant(key, reference, now);
         let pass = self.gates.enter(key, &self.limits, now);
 
         let mut large_bytes = 0;
@@ -200,7 +201,7 @@ impl Flows {
         DeliveryPermit {
             pass,
             large_bytes,
-            was_handed_over,
+            grant,
             seq: reference.id.0.0,
             bytes: reference.bytes,
             kind: PermitKind::Local,

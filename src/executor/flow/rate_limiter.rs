@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::model::Rate;
+use crate::model::{Endpoint, Rate};
 
 /// A delivery may start this much early to make up for a late timer.
 const TIMER_SLACK: Duration = Duration::from_millis(10);
@@ -29,11 +29,22 @@ impl RateSpacing {
         }
     }
 
+    pub fn of_endpoint(policy: &Endpoint) -> Option<RateSpacing> {
+        Some(RateSpacing::of_rate(
+            policy.rate?,
+            policy.burst.unwrap_or(1),
+        ))
+    }
+
     pub fn per_second(rate: f64) -> RateSpacing {
         RateSpacing {
             interval: Duration::from_secs_f64(1.0 / rate),
             tolerance: TIMER_SLACK,
         }
+    }
+
+    pub fn interval(self) -> Duration {
+        self.interval
     }
 }
 

@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 
 use super::controller::Admission;
 use super::gates::Gate;
-use super::key::{FlowHash, GateId, GateKind};
+use super::key::{FlowHash, GateId};
 use super::{AttemptRef, DeliveryPermit, FlowKey, FlowState, Flows};
 use crate::bugs::{self, Bug};
 
@@ -65,6 +65,15 @@ impl Flows {
             }
 
             self.end_turn();
+            if closed.is_none()
+                && next.is_some()
+                && let Some(gate) = woken_by
+                && self.gives_up_turn(&key, gate, now)
+            {
+                self.make_ready(hash, woken_by);
+                continue;
+            }
+
             if let Some(gate) = closed {
                 self.wait_at(hash, gate, woken_by == Some(gate.id), now);
             }
@@ -146,7 +155,7 @@ impl Flows {
         flow.queue.remove(index);
         flow.probes_newest = !flow.probes_newest;
         if bugs::on(Bug::WaitsForPlacesAddUp) {
-            flow.awaits_place_since = None;
+            flow.awaits_handover_since = None;
         }
 
         let was_early = woken_by.is_some_and(|gate| !gate.is_main_line);
@@ -165,20 +174,20 @@ impl Flows {
         self.gates.on_wait(gate.id, now);
 
         // Paths that only wait for each other's places keep no receiver busy.
-        if gate.id.kind != GateKind::Place && !std::mem::replace(&mut flow.is_backlog, true) {
+        if !gate.id.kind.awaits_handover() && !std::mem::replace(&mut flow.is_backlog, true) {
             self.gates
                 .for_each_throttle(&flow.key, |throttle| throttle.add_backlog(now));
         }
 
         flow.state = FlowState::Waiting(gate.id);
-        if gate.id.kind == GateKind::Place {
-            flow.awaits_place_since.get_or_insert(now);
+        if gate.id.kind.awaits_handover() {
+            flow.awaits_handover_since.get_or_insert(now);
         }
 
         let line = self.waiters.entry(gate.id).or_default();
-        if gate.id.kind == GateKind::Place {
+        if gate.id.kind.awaits_handover() {
             // A timer wakes only the first in line, so this line is in the order of its deadlines.
-            let since = |hash: &FlowHash| self.flows.get(hash)?.awaits_place_since;
+            let since = |hash: &FlowHash| self.flows.get(hash)?.awaits_handover_since;
             let index = line.partition_point(|other| since(other) <= since(&hash));
             line.insert(index, hash);
         } else if stays_first {

@@ -31,6 +31,11 @@ pub(super) enum Signal {
 }
 
 impl Signal {
+    /// Returns whether a limit of the receiver may have turned the request away.
+    pub fn is_rejection(self) -> bool {
+        matches!(self, Signal::RateLimited | Signal::Unavailable)
+    }
+
     pub fn is_overload(self) -> bool {
         matches!(
             self,

@@ -76,6 +76,9 @@ pub(super) struct Pace {
     last_unpaced_end: Duration,
     round_start: Duration,
     good_rounds: usize,
+    /// Whether a single node has yet to find the limit. One rejection in a round then causes no cut, since the
+    /// request may have met the burst that led to this rate, or that of another path.
+    is_searching: bool,
     chance: Chance,
     lull_rate: f64,
     is_in_lull: bool,
@@ -102,6 +105,8 @@ impl Pace {
             round_start: rejected.now,
             // The first estimate may be far too low.
             good_rounds: GROWTH.len() / 2,
+            // In a cluster, it may have met another node, and all of them would overshoot together.
+            is_searching: !rejected.has_peers && !bugs::on(Bug::StrayRejectionStallsGrowth),
             chance: Chance::new(Duration::from_millis(LULL_PERIOD_MS), rejected.now),
             lull_rate: RATE_MAX,
             is_in_lull: false,
@@ -271,7 +276,8 @@ impl Pace {
             .learn_from_round(round, self.rejections(now), now);
 
         let twice_the_use = 2.0 * round.sent / elapsed;
-        if round.falls_short_of(self.chance.expected_share) {
+        let is_stray = self.is_searching && round.rejected <= 1.0;
+        if round.falls_short_of(self.chance.expected_share) && !is_stray {
             self.rate = self.rate.min(twice_the_use);
             self.slow_down(round);
         } else if self.rate <= twice_the_use || now >= self.last_rejection + CAUTIOUS_FOR {
@@ -294,6 +300,7 @@ impl Pace {
             UNDERSHOOT
         };
         self.good_rounds = 0;
+        self.is_searching = false;
         self.rate *=
             (round.accepted_share() / self.chance.expected_share).max(DECREASE_MAX) * margin;
         self.add_steps(1);
@@ -337,9 +344,8 @@ mod tests {
     use crate::executor::flow::key::AttemptKind;
     use crate::model::Time;
 
-    #[test]
-    fn rate_adapts_while_other_deliveries_keep_being_rejected() {
-        let rejection = |ms| Observation {
+    fn rejection(ms: u64) -> Observation {
+        Observation {
             has_neighbours: false,
             has_peers: false,
             member: ms,
@@ -348,7 +354,11 @@ mod tests {
             took: Duration::ZERO,
             now: Duration::from_millis(ms),
             wall: Time(ms),
-        };
+        }
+    }
+
+    #[test]
+    fn rate_adapts_while_other_deliveries_keep_being_rejected() {
         let mut pace = Pace::new(1, &rejection(0));
 
         for seen in (0..30_000).step_by(10).map(rejection) {
@@ -358,5 +368,30 @@ mod tests {
             }
         }
         assert!(pace.rate() > 50.0, "{pace:?}");
+    }
+
+    #[test]
+    fn single_node_ignores_one_rejection_a_round_until_its_first_cut() {
+        let is_cut_by = |has_peers, rounds: &[u32]| {
+            let mut pace = Pace::new(
+                10,
+                &Observation {
+                    has_peers,
+                    ..rejection(0)
+                },
+            );
+
+            let cuts = rounds.iter().zip(1..).map(|(rejections, second)| {
+                let rate = pace.rate();
+                pace.round.sent = rate.round();
+                pace.round.rejected = f64::from(*rejections);
+                pace.end_round(Duration::from_secs(second));
+                pace.rate() < rate
+            });
+            Vec::from_iter(cuts)
+        };
+
+        assert_eq!(is_cut_by(false, &[1, 1, 2, 1]), [false, false, true, true]);
+        assert_eq!(is_cut_by(true, &[1]), [true]);
     }
 }

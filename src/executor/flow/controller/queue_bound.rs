@@ -29,6 +29,8 @@ const SHARE_AFTER_YIELDS: f64 = 0.75;
 #[derive(Debug, Default)]
 pub(super) struct QueueBound {
     pub size: u32,
+    /// The size below which it is not cut, if it has replaced a rate limit for a pool.
+    pool_floor: Option<u32>,
     size_after_cut: u32,
     /// The deliveries that were in flight at the last cut, without those that have since been turned away.
     queued_at_cut: u32,
@@ -72,6 +74,23 @@ impl QueueBound {
         };
         bound.cut(concurrency, now);
         bound
+    }
+
+    /// Returns a bound whose cuts leave nine tenths of a pool's places. Deeper ones would only idle its workers.
+    pub fn for_pool(
+        places: u32,
+        concurrency: Concurrency,
+        latency: Duration,
+        now: Duration,
+    ) -> QueueBound {
+        let mut bound = QueueBound::new(concurrency, latency, now);
+        bound.pool_floor = Some(9 * places / 10);
+        bound.cut_below(places);
+        bound
+    }
+
+    pub fn is_for_pool(&self) -> bool {
+        self.pool_floor.is_some()
     }
 
     pub fn admission(&self, in_flight: u32, now: Duration) -> Admission {
@@ -174,7 +193,13 @@ impl QueueBound {
         let held_from = self.last_cut.max(self.last_needed);
         let is_due = now >= held_from + HOLD_ROUNDS * self.round_trip
             && now >= self.last_growth + self.round_trip;
-        if is_due && 2 * in_flight >= self.size {
+
+        // Quick jobs would reach every slot before a trial has shown that the receiver is no pool.
+        let awaits_proof = self.is_for_pool()
+            && self.is_on_trial()
+            && self.size > 1
+            && !bugs::on(Bug::UnprovenPoolGrows);
+        if is_due && !awaits_proof && 2 * in_flight >= self.size {
             // A size of one has too few successes for a proof. It has outlasted its trial all the same.
             if self.size == 1 && !bugs::on(Bug::SmallQueueBoundNeverProven) {
                 self.successes = PROOF_SUCCESSES;
@@ -215,6 +240,10 @@ impl QueueBound {
     }
 
     fn cut(&mut self, concurrency: Concurrency, now: Duration) {
+        // A receiver that overflows even at the floor has lost workers, or is no pool.
+        self.is_useless |=
+            self.pool_floor >= Some(self.size) && !bugs::on(Bug::ShrunkPoolKeepsFloor);
+
         self.cut_below(self.size.min(concurrency.at_end));
         self.queued_at_cut = concurrency.at_end;
         self.started_at_cut = concurrency.started;
@@ -242,7 +271,12 @@ impl QueueBound {
             2 * queued / 3
         };
 
-        self.size = size.min(self.size).max(1);
+        let floor = match self.pool_floor {
+            Some(floor) if !bugs::on(Bug::KnownPoolCutDeeply) => floor.max(1),
+            _ => 1,
+        };
+
+        self.size = size.min(self.size).max(floor);
         self.size_after_cut = self.size;
         self.size_before_yields = self.size;
     }

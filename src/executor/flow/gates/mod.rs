@@ -17,6 +17,7 @@ use super::key::{AttemptKind, GateId, GateKind, SCOPES_MAX, ScopeId, Tenure};
 use super::listen_queue::ListenQueue;
 use super::rate_limiter::{RateLimiter, RateSpacing};
 use super::slots::{HEADROOM_DIVISOR, Pool, SlotUsage};
+use super::turns::{Cadence, TurnRecord, Turns};
 use super::{FlowKey, FlowLimits};
 use crate::model::Time;
 
@@ -61,6 +62,10 @@ pub(super) struct Scope {
     pub handover: Handover,
     /// Only a path's is used.
     pub claim: Claim,
+    /// Only an origin has them.
+    pub turns: Option<Box<Turns>>,
+    /// Only a path's is used.
+    pub turn_record: TurnRecord,
     /// Only the narrowest scope's is used.
     failing_urls: FailingUrls,
     /// The total size of an origin's large tasks in flight.
@@ -106,11 +111,9 @@ fn configured(key: &FlowKey) -> impl Iterator<Item = (ScopeId, Option<RateSpacin
         let spacing = limits.rate.map(|rate| RateSpacing::of_rate(rate, 1));
         (scope, spacing, limits.concurrency)
     });
-    let endpoint = key.limited_endpoint.zip(policy).map(|(scope, policy)| {
-        let burst = policy.burst.unwrap_or(1);
-        let spacing = policy.rate.map(|rate| RateSpacing::of_rate(rate, burst));
-        (scope, spacing, policy.concurrency)
-    });
+    let endpoint = key.limited_endpoint.zip(policy);
+    let endpoint = endpoint
+        .map(|(scope, policy)| (scope, RateSpacing::of_endpoint(policy), policy.concurrency));
     per_key.into_iter().chain(endpoint)
 }
 
@@ -243,6 +246,18 @@ impl Gates {
             && let Some(scope) = self.scopes.get_mut(&gate.scope)
         {
             scope.controller.throttle.on_reached(now);
+        }
+    }
+
+    /// Uses up one of a flow's turns without a delivery.
+    pub fn skip_turn(&mut self, key: &FlowKey, cadence: Cadence, now: Duration) {
+        if !cadence.is_configured {
+            if let Some(scope) = self.scopes.get_mut(&cadence.scope) {
+                scope.controller.throttle.skip_turn(now);
+            }
+        } else if let Some(spacing) = key.policy().and_then(RateSpacing::of_endpoint) {
+            let gate = self.limits.entry(cadence.scope).or_default();
+            gate.limiter.take(spacing, now);
         }
     }
 

@@ -145,7 +145,7 @@ fn busy_path_pauses_for_a_quarter_of_its_latency_up_to_50_milliseconds() {
 
 #[test]
 fn busy_path_runs_seven_times_as_long_as_it_has_paused() {
-    let pauses_again_at = |now| {
+    let second_pause_at = |now| {
         let mut crowd = Crowd::new();
         crowd.push_orders(2);
         crowd.start(0);
@@ -153,11 +153,13 @@ fn busy_path_runs_seven_times_as_long_as_it_has_paused() {
         crowd.finish_mail(500, 100);
         crowd.start(100);
         crowd.finish_mail(500, now);
-        crowd.pauses_mailing(now)
+        (0..100).find(|pause| !crowd.pauses_mailing(now + pause))
     };
 
-    assert!(!pauses_again_at(499));
-    assert!(pauses_again_at(500));
+    // The first pause ends at 150.
+    assert_eq!(second_pause_at(220), Some(10));
+    assert_eq!(second_pause_at(493), Some(49));
+    assert_eq!(second_pause_at(500), Some(50));
 }
 
 #[test]

@@ -19,6 +19,8 @@ const CREDIT_SECONDS: u32 = 15;
 const LOW_RATE: f64 = 10.0;
 /// In a cluster, a rate limit that follows a flood holds all attempts for at least this long.
 const SETTLING_TIME: Duration = Duration::from_secs(30);
+/// A rate limit is replaced only if it leaves this many of a pool's places idle on average.
+const IDLE_PLACES_MIN: f64 = 1.0 / 3.0;
 /// The period over which the rate before a limit is measured.
 const STEADY_PERIOD: Duration = Duration::from_secs(10);
 
@@ -56,14 +58,27 @@ impl Throttle {
     /// Replaces a rate limit with one on the concurrency, if that is what the rejections depend on. A node of
     /// a cluster cannot tell, because it sees only its own requests.
     pub(super) fn bound_pool(&mut self, seen: &Observation, concurrency: Concurrency) {
-        if let Some(limit) = &mut self.limit
-            && let LimitKind::Rate(pace) = &mut limit.kind
-            && !seen.has_peers
-            && limit.coverage.includes(AttemptKind::First)
-            && pace.pool.record(seen, concurrency.at_start)
-            && !bugs::on(Bug::PoolTakenForRateLimit)
-        {
-            let bound = QueueBound::new(concurrency, self.queue.round_trip(), seen.now);
+        let Some(limit) = &mut self.limit else {
+            return;
+        };
+        let LimitKind::Rate(pace) = &mut limit.kind else {
+            return;
+        };
+        if seen.has_peers || !limit.coverage.includes(AttemptKind::First) {
+            return;
+        }
+        let Some(places) = pace.pool.record(seen, concurrency.at_start) else {
+            return;
+        };
+
+        // Evenly spaced requests of even latency make a strict rate limit look like a pool that is always full.
+        let round_trip = self.queue.round_trip();
+        let places_used =
+            f64::from(self.successes.max(SECOND, seen.now)) * round_trip.as_secs_f64();
+        let has_idle_places = places_used + IDLE_PLACES_MIN < f64::from(places)
+            || bugs::on(Bug::RateLimitTakenForPool);
+        if has_idle_places && !bugs::on(Bug::PoolTakenForRateLimit) {
+            let bound = QueueBound::for_pool(places, concurrency, round_trip, seen.now);
             limit.kind = LimitKind::Queue(bound);
         }
     }
@@ -95,8 +110,9 @@ impl Throttle {
             }
             self.queue.accept_latency(limit.since..now);
 
-            // Broken backends cause no flood, so the receiver probably limits the rate instead.
-            if self.flood.is_remembered(now) && !bugs::on(Bug::FloodResumesAfterTrial) {
+            // Broken backends cause no flood and look like no pool, so a rate limit is probably needed.
+            let was_overloaded = self.flood.is_remembered(now) || bound.is_for_pool();
+            if was_overloaded && !bugs::on(Bug::FloodResumesAfterTrial) {
                 limit.kind = LimitKind::Rate(Pace::new(self.successes.max(SECOND, now), seen));
                 limit.last_reached = now;
                 limit.may_be_starved = seen.has_peers || bugs::on(Bug::SingleNodeAwaitsPeers);

@@ -193,6 +193,15 @@ impl Throttle {
         }
     }
 
+    /// Uses up one turn of a rate limit without a delivery.
+    pub fn skip_turn(&mut self, now: Duration) {
+        if let Some(limit) = &mut self.limit
+            && let LimitKind::Rate(pace) = &mut limit.kind
+        {
+            pace.on_start(now);
+        }
+    }
+
     /// Returns how many of the scope's flows have waiting attempts.
     pub fn backlogs(&self) -> u32 {
         self.backlogs

@@ -1,0 +1,290 @@
+//! Lets a backlog give turns under a receiver's rate limit to a path that it crowds out.
+//!
+//! A backlog that is sent at about that rate takes each of the receiver's tokens as it appears. Another
+//! path's request is then rejected, or else it causes the rejection of the next one. A path that has been
+//! turned away therefore waits for the backlog's next turn, and starts in its stead. `handover.rs` bounds
+//! those waits, and does the same for the places of a worker pool.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use super::handover::{CLAIM_TIME, OFFER_TIME, PATIENCE};
+use super::key::ScopeId;
+use crate::bugs::{self, Bug};
+
+/// A flow may have to wait for this many turns: one that is left empty, and its own.
+const TURNS_PER_WAIT: u32 = 2;
+/// A backlog keeps one turn after it has offered this many.
+const OFFERS_IN_A_ROW_MAX: u32 = 3;
+/// A backlog has ended if it has missed two turns, and this much time for a late timer.
+const TIMER_MARGIN: Duration = Duration::from_millis(100);
+/// For this long after a rejection, the backlog is probably above the receiver's rate.
+const EXCESS_TIME: Duration = Duration::from_secs(1);
+/// A path is rejected often if that happens twice within this many other deliveries.
+const OFTEN_WITHIN: u8 = 10;
+/// A path that is rejected even after a gap gets no turns for this long. The first time may be bad luck.
+const BAR_TIME_MIN: Duration = Duration::from_secs(3);
+/// If it happens again within the longest such time, the next one is this multiple.
+const BAR_FACTOR: u32 = 4;
+const BAR_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// The rate at which a backlog is sent.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Cadence {
+    /// The scope of the throttle or endpoint that sets it.
+    pub scope: ScopeId,
+    /// Whether it is an endpoint's. Unlike a throttle, that cannot speed up to make up for a lost turn.
+    pub is_configured: bool,
+    pub interval: Duration,
+}
+
+impl Cadence {
+    /// Returns whether the backlog can afford turns, and has them often enough to be worth the wait.
+    pub fn may_give_turns(self, giver: &TurnRecord, now: Duration) -> bool {
+        let is_healthy = self.is_configured
+            && !giver.was_rejected_within(CLAIM_TIME, now)
+            && !bugs::on(Bug::HealthyEndpointGivesTurns);
+        let is_too_slow =
+            TURNS_PER_WAIT * self.interval > PATIENCE && !bugs::on(Bug::RareTurnsAwaited);
+
+        !is_healthy && !is_too_slow
+    }
+}
+
+/// What becomes of one of a backlog's turns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TurnUse {
+    Kept,
+    /// It is left empty, so that the receiver has a token for the next one even if the rate is too high.
+    Gap,
+    Offered {
+        follows_gap: bool,
+    },
+}
+
+/// The turns of the fastest backlog at one origin. Times are on the monotonic clock.
+#[derive(Debug)]
+pub(super) struct Turns {
+    pub cadence: Cadence,
+    /// The path that has had the latest turn.
+    pub path: ScopeId,
+    pub latest: TurnUse,
+    latest_at: Duration,
+    is_taken: bool,
+    offers_in_a_row: u32,
+    gaps_until: Duration,
+}
+
+impl Turns {
+    pub fn new(cadence: Cadence, path: ScopeId, now: Duration) -> Turns {
+        Turns {
+            cadence,
+            path,
+            latest: TurnUse::Kept,
+            latest_at: now,
+            is_taken: false,
+            offers_in_a_row: 0,
+            gaps_until: Duration::ZERO,
+        }
+    }
+
+    pub fn are_coming(&self, now: Duration) -> bool {
+        now < self.latest_at + 2 * self.cadence.interval + TIMER_MARGIN
+    }
+
+    /// Decides what becomes of a turn that has just come.
+    pub fn advance(&mut self, giver: &TurnRecord, is_awaited: bool, now: Duration) -> TurnUse {
+        let needs_gap = (giver.was_rejected_within(EXCESS_TIME, now) || now < self.gaps_until)
+            && !bugs::on(Bug::TurnsLeaveNoGap);
+
+        let follows_gap = self.latest == TurnUse::Gap;
+        self.latest = if !is_awaited || self.offers_in_a_row == OFFERS_IN_A_ROW_MAX {
+            self.offers_in_a_row = 0;
+            TurnUse::Kept
+        } else if needs_gap && !follows_gap {
+            TurnUse::Gap
+        } else {
+            self.offers_in_a_row += 1;
+            TurnUse::Offered { follows_gap }
+        };
+
+        self.latest_at = now;
+        self.is_taken = false;
+        self.latest
+    }
+
+    pub fn has_offer(&self, now: Duration) -> bool {
+        matches!(self.latest, TurnUse::Offered { .. })
+            && !self.is_taken
+            && now < self.latest_at + OFFER_TIME
+    }
+
+    pub fn take_offer(&mut self) {
+        self.is_taken = true;
+    }
+
+    /// Takes note that a request was rejected in a turn that followed no gap.
+    pub fn leave_gaps(&mut self, now: Duration) {
+        self.gaps_until = now + CLAIM_TIME;
+    }
+}
+
+/// How one path has fared, as far as that decides whether it gives and takes turns.
+#[derive(Debug, Default)]
+pub(super) struct TurnRecord {
+    last_rejection: Option<Duration>,
+    /// How many more deliveries must pass before that rejection is no longer recent.
+    recent_for: u8,
+    is_rejected_often: bool,
+    /// The latest period without turns.
+    bar: Range<Duration>,
+}
+
+impl TurnRecord {
+    /// Records the result of a delivery that has not been handed anything.
+    pub fn record_unaided(&mut self, was_rejected: bool, now: Duration) {
+        if was_rejected {
+            self.last_rejection = Some(now);
+            self.is_rejected_often = self.recent_for > 0;
+            self.recent_for = OFTEN_WITHIN;
+        } else {
+            self.recent_for = self.recent_for.saturating_sub(1);
+        }
+    }
+
+    /// Takes note that a request was rejected even after a gap, so that the backlog's rate is not the cause.
+    pub fn bar(&mut self, now: Duration) {
+        if now < self.bar.end || bugs::on(Bug::UselessTurnsKept) {
+            return;
+        }
+
+        let mut time = BAR_TIME_MIN;
+        if now < self.bar.end + BAR_TIME_MAX {
+            time = time.max(BAR_FACTOR * (self.bar.end - self.bar.start));
+        }
+        self.bar = now..now + time.min(BAR_TIME_MAX);
+    }
+
+    pub fn may_take_turns(&self, cadence: Cadence, now: Duration) -> bool {
+        let is_justified =
+            self.is_rejected_often || !cadence.is_configured || bugs::on(Bug::RareErrorsTakeTurns);
+
+        is_justified && now >= self.bar.end
+    }
+
+    fn was_rejected_within(&self, time: Duration, now: Duration) -> bool {
+        self.last_rejection.is_some_and(|at| now < at + time)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TAKEN: TurnUse = TurnUse::Offered { follows_gap: false };
+    const TAKEN_AFTER_GAP: TurnUse = TurnUse::Offered { follows_gap: true };
+
+    fn at(millis: u64) -> Duration {
+        Duration::from_secs(1_000) + Duration::from_millis(millis)
+    }
+
+    fn cadence(is_configured: bool, interval: u64) -> Cadence {
+        Cadence {
+            scope: ScopeId::default(),
+            is_configured,
+            interval: Duration::from_millis(interval),
+        }
+    }
+
+    fn rejected_at_zero() -> TurnRecord {
+        let mut record = TurnRecord::default();
+        record.record_unaided(true, at(0));
+        record
+    }
+
+    fn turns() -> Turns {
+        Turns::new(cadence(false, 50), ScopeId::default(), at(0))
+    }
+
+    #[test]
+    fn backlog_keeps_one_turn_after_three_offers() {
+        let mut turns = turns();
+
+        let uses = [(); 5].map(|()| turns.advance(&TurnRecord::default(), true, at(0)));
+        assert_eq!(uses, [TAKEN, TAKEN, TAKEN, TurnUse::Kept, TAKEN]);
+    }
+
+    #[test]
+    fn gaps_follow_a_rejection_for_one_second_or_30_if_it_was_in_a_given_turn() {
+        let next_two = |mut turns: Turns, now| {
+            [(); 2].map(|()| turns.advance(&rejected_at_zero(), true, at(now)))
+        };
+        let after_failed_turn = || {
+            let mut turns = turns();
+            turns.leave_gaps(at(0));
+            turns
+        };
+
+        assert_eq!(next_two(turns(), 999), [TurnUse::Gap, TAKEN_AFTER_GAP]);
+        assert_eq!(next_two(turns(), 1_000), [TAKEN; 2]);
+        assert_eq!(next_two(after_failed_turn(), 29_999)[0], TurnUse::Gap);
+        assert_eq!(next_two(after_failed_turn(), 30_000)[0], TAKEN);
+    }
+
+    #[test]
+    fn offer_lasts_20_milliseconds_and_serves_one_attempt() {
+        let mut turns = turns();
+        turns.advance(&TurnRecord::default(), true, at(0));
+        assert!(turns.has_offer(at(19)) && !turns.has_offer(at(20)));
+
+        turns.take_offer();
+        assert!(!turns.has_offer(at(0)));
+    }
+
+    #[test]
+    fn turns_end_after_two_intervals_and_100_milliseconds() {
+        assert!(turns().are_coming(at(199)));
+        assert!(!turns().are_coming(at(200)));
+    }
+
+    #[test]
+    fn only_frequent_turns_are_given_and_an_endpoints_only_after_a_rejection() {
+        let gives = |is_configured, interval, now| {
+            cadence(is_configured, interval).may_give_turns(&rejected_at_zero(), at(now))
+        };
+
+        assert!(gives(false, 450, 60_000) && !gives(false, 451, 0));
+        assert!(gives(true, 50, 29_999) && !gives(true, 50, 30_000));
+    }
+
+    #[test]
+    fn endpoints_turns_take_two_rejections_in_eleven_requests() {
+        let may_take_after = |successes| {
+            let mut record = rejected_at_zero();
+            (0..successes).for_each(|_| record.record_unaided(false, at(0)));
+            record.record_unaided(true, at(0));
+            record.may_take_turns(cadence(true, 50), at(0))
+        };
+
+        assert!(may_take_after(9));
+        assert!(!may_take_after(10));
+    }
+
+    #[test]
+    fn bar_grows_from_three_seconds_to_a_minute_until_it_is_forgotten() {
+        let mut record = TurnRecord::default();
+        let mut now = at(0);
+
+        let bars = [0, 0, 0, 0, 59, 60].map(|pause| {
+            now += Duration::from_secs(pause);
+            record.bar(now);
+
+            let since = now;
+            while !record.may_take_turns(cadence(false, 50), now) {
+                now += Duration::from_secs(1);
+            }
+            (now - since).as_secs()
+        });
+        assert_eq!(bars, [3, 12, 48, 60, 60, 3]);
+    }
+}
