@@ -478,6 +478,10 @@ bugs! {
     UnprovenPoolGrows = "unproven-pool-grows",
     /// Seeded bug: a rate limit without a burst is taken for a pool if the latency is even.
     RateLimitTakenForPool = "rate-limit-taken-for-pool",
+    /// Seeded bug: a burst is not limited if its receiver accepts half of the requests once they are spaced out.
+    SpacedFloodGoesOn = "spaced-flood-goes-on",
+    /// Seeded bug: the nodes keep room in a large pool for a path that is not rejected any more.
+    LargePoolKeptHalfEmpty = "large-pool-kept-half-empty",
     /// Seeded bug: a single rejection ends the first, quick growth of a rate.
     StrayRejectionStallsGrowth = "stray-rejection-stalls-growth",
     /// Seeded bug: each attempt of a flow waits for a place anew, however late it is.

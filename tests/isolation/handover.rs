@@ -231,3 +231,22 @@ pub fn check_bad_tasks_in_a_cluster(case: &mut Case) -> Verdict {
     );
     Ok(())
 }
+
+/// Each node has enough places to hand over, so none needs to leave any free. This judges the mean of several runs.
+pub fn check_large_pool_in_a_cluster(case: &mut Case) -> Verdict {
+    const RUNS: u64 = 6;
+
+    let mut total = 0;
+    for _ in 0..RUNS {
+        let [mailing, mut orders] = mailing_and_orders(case.pick(&[40, 60]), 900 + case.below(200));
+        orders.interval = 230 + case.below(40);
+        total += time_to_deliver(&run(case, [mailing, orders], 3)[0]);
+    }
+
+    let mean = total / RUNS;
+    require!(
+        mean <= MAILING_TIME * 117 / 100,
+        "the mailing took {mean} ms"
+    );
+    Ok(())
+}

@@ -722,6 +722,11 @@ fn busy_path_gets_turns_that_have_a_token() {
 }
 
 #[test]
+fn slow_jobs_do_not_keep_exceeding_a_rate_limit() {
+    check_seeds(3, turns::check_slow_jobs);
+}
+
+#[test]
 fn orders_take_turns_at_an_endpoints_rate() {
     check_seeds(3, turns::check_endpoint_rate);
 }
@@ -769,6 +774,11 @@ fn strict_rate_limit_is_not_taken_for_a_pool() {
 #[test]
 fn rate_soon_reaches_the_capacity_of_a_pool() {
     check_seeds(4, quick_pool::check_time_to_capacity);
+}
+
+#[test]
+fn cluster_keeps_a_large_pool_busy_beside_orders() {
+    check_seeds(1, handover::check_large_pool_in_a_cluster);
 }
 
 #[test]

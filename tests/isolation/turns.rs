@@ -2,7 +2,7 @@
 
 use crate::case::{Case, Verdict, require};
 use crate::cluster::TaskReport;
-use crate::handover::time_to_deliver;
+use crate::handover::{self, time_to_deliver};
 use crate::workload::*;
 
 const MAILING_START: u64 = 5 * SECOND;
@@ -98,6 +98,34 @@ pub fn check_busy_orders(case: &mut Case) -> Verdict {
 
     let tasks = run(case, &[mailing, orders], None);
     require_mostly_on_time(&tasks[1], 3)
+}
+
+/// The limit is about half the rate to which the nodes space out a burst, and its 503s could be those of broken
+/// backends.
+pub fn check_slow_jobs(case: &mut Case) -> Verdict {
+    let nodes = case.pick(&[1, 3]);
+    let per_second = u64::from(nodes) * (95 + case.below(15));
+    let [mut mailing, orders] = mailing_and_orders(case, per_second, 20);
+    mailing.batch /= 2;
+    mailing.latency = Latency::Between {
+        shortest: 360,
+        longest: 440,
+    };
+    mailing.capacity = Some(Capacity::SmallBucket {
+        per_second,
+        burst: 20,
+        status: 503,
+    });
+    let tasks = handover::run(case, [mailing, orders], nodes);
+
+    // A node whose requests all came too late for the first burst needs a few seconds more.
+    let requests = tasks[0].iter().flat_map(|task| &task.requests);
+    let (rejected, offered) = (requests.filter(|r| !r.succeeded).count(), tasks[0].len());
+    require!(
+        rejected <= if nodes == 1 { offered / 5 } else { offered },
+        "{rejected} requests were rejected for {offered} tasks"
+    );
+    require_mostly_on_time(&tasks[1], 5)
 }
 
 /// Gives the mailing an endpoint whose rate leaves enough for the orders, but no gap that one fits into.

@@ -269,6 +269,8 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::KnownPoolCutDeeply
         | Bug::ShrunkPoolKeepsFloor
         | Bug::StrayRejectionStallsGrowth
+        | Bug::LargePoolKeptHalfEmpty
+        | Bug::SpacedFloodGoesOn
         | Bug::RateLimitTakenForPool
         | Bug::UnprovenPoolGrows
         | Bug::OrderedKeysAwaitPlaces

@@ -61,8 +61,8 @@ impl Gates {
         if self.has_peers
             && let Some(origin) = self.scopes.get(&key.origin())
         {
-            let needed_at = origin.handover.needed_at;
-            self.for_each_throttle(key, |throttle| throttle.make_room(needed_at, now));
+            let need = origin.handover.need;
+            self.for_each_throttle(key, |throttle| throttle.make_room(need, now));
         }
     }
 }

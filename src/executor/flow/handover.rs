@@ -60,8 +60,12 @@ impl Claim {
         now < self.until
     }
 
-    pub fn has_own_errors(&self) -> bool {
-        self.successes_needed > 0
+    /// Returns what a success in a place says about the path's need, unless it has errors of its own.
+    pub fn need(&self, now: Duration) -> Option<Need> {
+        (self.successes_needed == 0).then_some(Need {
+            at: now,
+            rejected_at: self.rejected_at.1,
+        })
     }
 
     /// Records the start of a delivery that has not been handed a place.
@@ -72,7 +76,12 @@ impl Claim {
     }
 
     /// Records the result of a delivery that has been handed a place.
-    pub fn record_handed_over(&mut self, kind: AttemptKind, signal: Signal, now: Duration) {
+    pub fn record_handed_over(
+        &mut self,
+        kind: AttemptKind,
+        signal: Signal,
+        (wall, now): (Time, Duration),
+    ) {
         if signal == Signal::Success {
             self.successes_needed = self.successes_needed.saturating_sub(1);
             self.on_aided_success(kind, now);
@@ -81,6 +90,7 @@ impl Claim {
         // There was room for this request, so the path has errors of its own.
         if signal == Signal::Unavailable && !bugs::on(Bug::OwnErrorsTakenForCrowding) {
             self.successes_needed = PROOF_SUCCESSES;
+            self.rejected_at = (wall, now);
         }
     }
 
@@ -130,6 +140,14 @@ impl Claim {
     }
 }
 
+/// The latest success in a place that was handed to a path without errors of its own.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Need {
+    pub at: Duration,
+    /// When that path had last been rejected.
+    pub rejected_at: Duration,
+}
+
 /// The places that change hands at one origin.
 #[derive(Debug, Default)]
 pub(super) struct Handover {
@@ -141,8 +159,7 @@ pub(super) struct Handover {
     yielding_until: Duration,
     /// The deliveries in flight that have taken an offer.
     taken: u32,
-    /// When one of those last succeeded, on a path without errors of its own.
-    pub needed_at: Duration,
+    pub need: Need,
     /// Until when a path is shut out. A busy path that stays within its limits may cause that without any
     /// sign of crowding.
     pub shuts_out_until: Duration,

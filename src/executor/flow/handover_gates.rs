@@ -175,7 +175,7 @@ impl Flows {
         match grant {
             Some(Grant::Place) => {
                 origin.handover.give_back(now);
-                path.claim.record_handed_over(key.kind, signal, now);
+                path.claim.record_handed_over(key.kind, signal, (wall, now));
             }
             Some(Grant::Turn { .. }) if signal == Signal::Success => {
                 path.claim.on_aided_success(key.kind, now);
@@ -194,8 +194,10 @@ impl Flows {
         if signal.is_rejection() {
             self.claim_turns(key, (wall, now));
         } else if signal == Signal::Success && may_be_full(origin, now) {
-            if grant == Some(Grant::Place) && !path.claim.has_own_errors() {
-                origin.handover.needed_at = now;
+            if grant == Some(Grant::Place)
+                && let Some(need) = path.claim.need(now)
+            {
+                origin.handover.need = need;
             }
             self.offer_place(key, feedback.took, now);
         }

@@ -20,8 +20,8 @@ const OFFERS_IN_A_ROW_MAX: u32 = 3;
 const TIMER_MARGIN: Duration = Duration::from_millis(100);
 /// For this long after a rejection, the backlog is probably above the receiver's rate.
 const EXCESS_TIME: Duration = Duration::from_secs(1);
-/// A path is rejected often if that happens twice within this many other deliveries.
-const OFTEN_WITHIN: u8 = 10;
+/// A path is rejected often if that happens to this many of its latest eight deliveries.
+const OFTEN_REJECTIONS: u32 = 3;
 /// A path that is rejected even after a gap gets no turns for this long. The first time may be bad luck.
 const BAR_TIME_MIN: Duration = Duration::from_secs(3);
 /// If it happens again within the longest such time, the next one is this multiple.
@@ -133,8 +133,9 @@ impl Turns {
 #[derive(Debug, Default)]
 pub(super) struct TurnRecord {
     last_rejection: Option<Duration>,
-    /// How many more deliveries must pass before that rejection is no longer recent.
-    recent_for: u8,
+    /// One bit for each of the latest deliveries, which is set for a rejection.
+    results: u8,
+    /// Whether it had been rejected often at the time of that rejection.
     is_rejected_often: bool,
     /// The latest period without turns.
     bar: Range<Duration>,
@@ -143,12 +144,11 @@ pub(super) struct TurnRecord {
 impl TurnRecord {
     /// Records the result of a delivery that has not been handed anything.
     pub fn record_unaided(&mut self, was_rejected: bool, now: Duration) {
+        self.results = (self.results << 1) | u8::from(was_rejected);
+
         if was_rejected {
             self.last_rejection = Some(now);
-            self.is_rejected_often = self.recent_for > 0;
-            self.recent_for = OFTEN_WITHIN;
-        } else {
-            self.recent_for = self.recent_for.saturating_sub(1);
+            self.is_rejected_often = self.results.count_ones() >= OFTEN_REJECTIONS;
         }
     }
 
@@ -258,16 +258,17 @@ mod tests {
     }
 
     #[test]
-    fn endpoints_turns_take_two_rejections_in_eleven_requests() {
+    fn endpoints_turns_take_three_rejections_in_eight_requests() {
         let may_take_after = |successes| {
             let mut record = rejected_at_zero();
             (0..successes).for_each(|_| record.record_unaided(false, at(0)));
             record.record_unaided(true, at(0));
+            record.record_unaided(true, at(0));
             record.may_take_turns(cadence(true, 50), at(0))
         };
 
-        assert!(may_take_after(9));
-        assert!(!may_take_after(10));
+        assert!(may_take_after(5));
+        assert!(!may_take_after(6));
     }
 
     #[test]

@@ -15,8 +15,11 @@ use crate::executor::flow::target_feedback::Signal;
 const FLOOD_REJECTIONS: u32 = 20;
 /// Those requests must have started within this time. Broken backends cause such runs too, but slowly.
 const RUN_TIME_MAX: Duration = Duration::from_millis(100);
-/// After a flood and a success, it repeats when this many more attempts of any kind are rejected than accepted.
+/// After a flood and a success, it repeats when this many rejected attempts of any kind are not made up for.
 const REPEAT_EXCESS: u32 = 10;
+/// This many accepted attempts make up for one. Requests that are spaced out may exceed a rate limit by so
+/// little that most are accepted, and yet leave nothing for other paths.
+const ACCEPTED_PER_REJECTION: u32 = 3;
 /// The receiver has recovered when first attempts that no limit holds have this many more successes than
 /// rejections.
 const RECOVERY_SUCCESSES: u32 = 20;
@@ -42,8 +45,8 @@ pub(super) struct FloodDetector {
 #[derive(Debug, Default)]
 struct Aftermath {
     has_succeeded: bool,
-    /// See [`REPEAT_EXCESS`].
-    rejections_ahead: u32,
+    /// How many attempts would have to be accepted to make up for the rejections.
+    successes_owed: u32,
     /// The most deliveries that the receiver had accepted before one of those rejections.
     accepted: u32,
     /// See [`RECOVERY_SUCCESSES`].
@@ -136,7 +139,7 @@ impl FloodDetector {
 impl Aftermath {
     fn is_flood_repeated(&mut self, seen: &Observation, overtaken: u32) -> bool {
         if seen.signal == Signal::Success {
-            self.rejections_ahead = self.rejections_ahead.saturating_sub(1);
+            self.successes_owed = self.successes_owed.saturating_sub(1);
         }
         if seen.signal != Signal::Unavailable || !self.has_succeeded {
             return false;
@@ -145,12 +148,18 @@ impl Aftermath {
         // Rejections return first, so the requests that have been accepted count before they succeed.
         let newly_accepted = overtaken.saturating_sub(self.accepted);
         self.accepted += newly_accepted;
-        self.rejections_ahead = self.rejections_ahead.saturating_sub(newly_accepted) + 1;
-        if self.rejections_ahead < REPEAT_EXCESS {
+
+        let weight = if bugs::on(Bug::SpacedFloodGoesOn) {
+            1
+        } else {
+            ACCEPTED_PER_REJECTION
+        };
+        self.successes_owed = self.successes_owed.saturating_sub(newly_accepted) + weight;
+        if self.successes_owed < REPEAT_EXCESS * weight {
             return false;
         }
 
-        self.rejections_ahead = 0;
+        self.successes_owed = 0;
         self.accepted = 0;
         true
     }
@@ -269,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn each_success_makes_up_for_one_rejection_of_a_repeated_flood() {
+    fn three_successes_make_up_for_one_rejection_of_a_repeated_flood() {
         let is_repeated_with = |successes| {
             is_repeated(&[
                 (20, First, Unavailable, 0),
@@ -280,8 +289,8 @@ mod tests {
             ])
         };
 
-        assert!(is_repeated_with(3));
-        assert!(!is_repeated_with(4));
+        assert!(is_repeated_with(9));
+        assert!(!is_repeated_with(10));
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::full_queue::{MANY_REJECTIONS, RejectionExcess};
 use super::{Admission, Concurrency, Observation, PROBE_PATIENCE};
 use crate::bugs::{self, Bug};
+use crate::executor::flow::handover::Need;
 use crate::executor::flow::target_feedback::Signal;
 
 /// Unless there are other errors, this excess of rejections means that the queue has overflowed.
@@ -25,6 +26,10 @@ const QUEUEING_FACTOR: f64 = 1.1;
 const SLIGHT_CUTS_MAX: u32 = 3;
 /// The room that is made for other paths leaves at least this share of the size.
 const SHARE_AFTER_YIELDS: f64 = 0.75;
+/// A node that has had this many places in the queue can usually hand them over in time. It makes room
+/// only for a path that has been rejected within this time all the same.
+const MANY_PLACES: u32 = 8;
+const REJECTION_MATTERS_FOR: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
 pub(super) struct QueueBound {
@@ -160,15 +165,22 @@ impl QueueBound {
         }
     }
 
-    /// Leaves places free, because another path has needed one at this time. The limits of all nodes can
+    /// Leaves places free, because another path has needed one. The limits of all nodes can
     /// add up to exactly what the queue holds, and a node that has no place cannot hand one over.
-    pub fn make_room(&mut self, needed_at: Duration, now: Duration) {
-        let is_news = needed_at > self.last_cut.max(self.last_yield) + self.round_trip / 2;
+    pub fn make_room(&mut self, need: Need, now: Duration) {
+        let is_news = need.at > self.last_cut.max(self.last_yield) + self.round_trip / 2;
         if !is_news || bugs::on(Bug::QueueKeptFull) {
             return;
         }
+
+        let do_handovers_suffice = self.queued_at_cut.max(self.size) >= MANY_PLACES
+            && need.at > need.rejected_at + REJECTION_MATTERS_FOR;
+        if do_handovers_suffice && !bugs::on(Bug::LargePoolKeptHalfEmpty) {
+            return;
+        }
+
         if !bugs::on(Bug::QueueBoundOutgrowsNeighbours) {
-            self.last_needed = needed_at;
+            self.last_needed = need.at;
         }
 
         let floor = ((SHARE_AFTER_YIELDS * f64::from(self.size_before_yields)) as u32).max(1);
@@ -287,6 +299,31 @@ mod tests {
     use super::super::full_queue::tests::result;
     use super::*;
 
+    fn need_after_rejection(at: Duration) -> Need {
+        Need {
+            at,
+            rejected_at: at,
+        }
+    }
+
+    #[test]
+    fn node_with_eight_places_makes_room_only_for_three_seconds_after_a_rejection() {
+        let makes_room = |places, millis_since_rejection| {
+            let second = Duration::from_secs(1);
+            let mut bound = QueueBound::new(with_in_flight(places), second, Duration::ZERO);
+            let size = bound.size;
+
+            let at = 10 * second;
+            let rejected_at = at - Duration::from_millis(millis_since_rejection);
+            bound.make_room(Need { at, rejected_at }, at);
+            bound.size < size
+        };
+
+        assert!(makes_room(7, 10_000));
+        assert!(makes_room(8, 3_000));
+        assert!(!makes_room(8, 3_001));
+    }
+
     fn with_in_flight(at_end: u32) -> Concurrency {
         Concurrency {
             at_end,
@@ -351,7 +388,7 @@ mod tests {
             QueueBound::new(with_in_flight(150), Duration::from_secs(2), Duration::ZERO);
 
         let sizes = Vec::from_iter((1..10).map(Duration::from_secs).map(|now| {
-            bound.make_room(now, now);
+            bound.make_room(need_after_rejection(now), now);
             bound.size
         }));
         assert_eq!(sizes, [100, 90, 90, 81, 81, 75, 75, 75, 75]);
@@ -364,7 +401,7 @@ mod tests {
                 QueueBound::new(with_in_flight(12), Duration::from_secs(1), Duration::ZERO);
             let needed_at = Duration::from_secs(9);
 
-            bound.make_room(needed_at, needed_at);
+            bound.make_room(need_after_rejection(needed_at), needed_at);
             bound.on_end(&result(Signal::Success, 1_000, now), with_in_flight(8));
             bound.size
         };

@@ -206,7 +206,8 @@ fn room_is_made_after_three_successes_if_a_place_has_not_helped() {
         crowd.hand_over(AttemptKind::First, SUCCESS, now);
         crowd.flows.gates.scopes[&orders().origin()]
             .handover
-            .needed_at
+            .need
+            .at
             >= at(now)
     });
     assert_eq!(needs_room, [false, false, true]);

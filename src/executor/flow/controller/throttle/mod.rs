@@ -19,6 +19,7 @@ use super::queue_bound::QueueBound;
 use super::window::{Baseline, Window};
 use super::{Admission, Concurrency, Observation, Standing, Ticket};
 use crate::bugs::{self, Bug};
+use crate::executor::flow::handover::Need;
 use crate::executor::flow::key::AttemptKind;
 use crate::executor::flow::recent::Recent;
 use crate::executor::flow::target_feedback::Signal;
@@ -184,12 +185,12 @@ impl Throttle {
         self.in_flight
     }
 
-    /// Lowers a limit for a full queue if another path has needed one of its places at this time.
-    pub fn make_room(&mut self, needed_at: Duration, now: Duration) {
+    /// Lowers a limit for a full queue if another path has needed one of its places.
+    pub fn make_room(&mut self, need: Need, now: Duration) {
         if let Some(limit) = &mut self.limit
             && let LimitKind::Queue(bound) = &mut limit.kind
         {
-            bound.make_room(needed_at, now);
+            bound.make_room(need, now);
         }
     }
 
