@@ -742,6 +742,16 @@ fn errors_by_chance_cost_an_endpoint_few_turns() {
 }
 
 #[test]
+fn busy_path_does_not_wait_for_the_turns_of_a_slower_one() {
+    check_seeds(2, turns::check_busy_path_with_its_own_limit);
+}
+
+#[test]
+fn batches_with_their_own_limit_take_no_turns() {
+    check_seeds(2, turns::check_batches_with_their_own_limit);
+}
+
+#[test]
 fn orders_do_not_wait_for_rare_turns() {
     check_seeds(2, turns::check_rare_turns);
 }
@@ -754,6 +764,11 @@ fn tenants_do_not_wait_for_each_others_turns() {
 #[test]
 fn quick_jobs_keep_a_pool_busy_beside_orders() {
     check_seeds(2, quick_pool::check_quick_jobs_beside_orders);
+}
+
+#[test]
+fn pool_that_answers_429_is_kept_busy_and_shared() {
+    check_seeds(2, quick_pool::check_pool_that_answers_429);
 }
 
 #[test]

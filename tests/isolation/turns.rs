@@ -195,6 +195,57 @@ pub fn check_errors_by_chance(case: &mut Case) -> Verdict {
     Ok(())
 }
 
+fn own_limit(per_second: u64, burst: u64) -> Option<Capacity> {
+    Some(Capacity::SmallBucket {
+        per_second,
+        burst,
+        status: 429,
+    })
+}
+
+/// Sends orders well within a limit of their own, but much faster than the mailing. Waiting would bunch them up.
+pub fn check_busy_path_with_its_own_limit(case: &mut Case) -> Verdict {
+    let per_second = case.pick(&[5, 10]);
+    let [mailing, orders] = mailing_and_orders(case, per_second, 10);
+    let orders = Stream {
+        interval: case.pick(&[20, 25]),
+        capacity: own_limit(100, 10),
+        fault: errors(Affected::Requests(1)),
+        ..orders
+    };
+
+    let delay = longest_delay(&run(case, &[mailing, orders], None)[1]);
+    require!(delay <= 50, "an order started {delay} ms late");
+    Ok(())
+}
+
+/// Sends batches of orders that exceed a limit of their own, which the turns of the mailing would spread out.
+pub fn check_batches_with_their_own_limit(case: &mut Case) -> Verdict {
+    let [mailing, orders] = mailing_and_orders(case, 30, 0);
+    let streams = [
+        Stream {
+            capacity: None,
+            fault: errors(Affected::Requests(1)),
+            ..mailing
+        },
+        Stream {
+            interval: SECOND + case.below(100),
+            batch: case.pick(&[6, 8]),
+            capacity: own_limit(25, 3),
+            ..orders
+        },
+    ];
+
+    let rate = Some(KeyPolicy::SharedRatePerSecond(30));
+    let [alone, took] =
+        [&streams[..1], &streams].map(|streams| time_to_deliver(&run(case, streams, rate)[0]));
+    require!(
+        took <= alone * 102 / 100,
+        "the mailing took {took} ms instead of {alone}"
+    );
+    Ok(())
+}
+
 /// Returns the longest that a task has waited for its first request.
 fn longest_delay(tasks: &[TaskReport]) -> u64 {
     let delays = tasks.iter().map(|task| task.requests[0].start - task.due);

@@ -269,6 +269,10 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::KnownPoolCutDeeply
         | Bug::ShrunkPoolKeepsFloor
         | Bug::StrayRejectionStallsGrowth
+        | Bug::PoolWith429sOverlooked
+        | Bug::NoPlacesAfter429s
+        | Bug::BusyPathAwaitsTurns
+        | Bug::OwnBurstsTakeTurns
         | Bug::LargePoolKeptHalfEmpty
         | Bug::SpacedFloodGoesOn
         | Bug::RateLimitTakenForPool

@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::AttemptRef;
-use super::key::AttemptKind;
+use super::key::{AttemptKind, ScopeId};
 use super::target_feedback::{SLOW, Signal};
 use crate::bugs::{self, Bug};
 use crate::model::Time;
@@ -39,7 +39,21 @@ const RUN_FACTOR: u32 = 7;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Grant {
     Place,
-    Turn { follows_gap: bool },
+    Turn {
+        follows_gap: bool,
+    },
+    /// Only a request that follows another path's can have lost a token to it.
+    Nothing {
+        follows_other_path: bool,
+    },
+}
+
+impl Default for Grant {
+    fn default() -> Grant {
+        Grant::Nothing {
+            follows_other_path: false,
+        }
+    }
 }
 
 /// Whether a path needs the places of others. Times are on the monotonic clock.
@@ -160,9 +174,13 @@ pub(super) struct Handover {
     /// The deliveries in flight that have taken an offer.
     taken: u32,
     pub need: Need,
+    /// The path of the latest delivery to start.
+    pub latest_path: ScopeId,
     /// Until when a path is shut out. A busy path that stays within its limits may cause that without any
     /// sign of crowding.
     pub shuts_out_until: Duration,
+    /// Until when a 429 is taken to mean that the workers are busy, because it has meant that for a busy path.
+    pub pool_sends_429_until: Duration,
     /// Until when connections are probably waiting for room in the listen queue.
     pub ignores_until: Duration,
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::controller::Admission;
 use super::gates::{Gate, Scope};
-use super::handover::{Grant, PATIENCE};
+use super::handover::{CLAIM_TIME, Grant, PATIENCE};
 use super::key::GateKind;
 use super::target_feedback::Signal;
 use super::turns::TurnUse;
@@ -13,7 +13,11 @@ use crate::bugs::{self, Bug};
 use crate::model::Time;
 
 fn may_be_full(origin: &Scope, now: Duration) -> bool {
-    now < origin.crowded_until || now < origin.handover.shuts_out_until
+    let handover = &origin.handover;
+    now < origin
+        .crowded_until
+        .max(handover.shuts_out_until)
+        .max(handover.pool_sends_429_until)
 }
 
 /// Returns whether a path has at most half of its origin's deliveries in flight.
@@ -30,6 +34,14 @@ fn needs_place(path: &Scope, origin: &Scope, now: Duration) -> bool {
     path.claim.is_active(now) && is_beside_backlog && can_get_one && is_minor(path, origin)
 }
 
+/// Returns what a result means at this origin.
+fn signal_at(origin: &Scope, feedback: &TargetFeedback, now: Duration) -> Signal {
+    match feedback.signal() {
+        Signal::RateLimited if now < origin.handover.pool_sends_429_until => Signal::Unavailable,
+        signal => signal,
+    }
+}
+
 /// Records the result of a delivery that has not been handed anything.
 fn record_unaided(
     path: &mut Scope,
@@ -37,9 +49,7 @@ fn record_unaided(
     feedback: &TargetFeedback,
     (wall, now): (Time, Duration),
 ) {
-    let signal = feedback.signal();
-    path.turn_record.record_unaided(signal.is_rejection(), now);
-
+    let signal = signal_at(origin, feedback, now);
     let was_turned_away = signal == Signal::Unavailable || feedback.was_ignored();
     if was_turned_away && is_minor(path, origin) {
         path.claim.renew((wall, now));
@@ -118,17 +128,13 @@ impl Flows {
     }
 
     /// Records the start of a delivery, and returns what it has been handed.
-    pub(super) fn take_grant(
-        &mut self,
-        key: &FlowKey,
-        next: AttemptRef,
-        now: Duration,
-    ) -> Option<Grant> {
+    pub(super) fn take_grant(&mut self, key: &FlowKey, next: AttemptRef, now: Duration) -> Grant {
         let gate = self.handover_gate(key, next, now);
         let ids = [&key.path(), &key.origin()];
         let [Some(path), Some(origin)] = self.gates.scopes.get_disjoint_mut(ids) else {
-            return None;
+            return Grant::default();
         };
+        let previous_path = std::mem::replace(&mut origin.handover.latest_path, key.path());
 
         // Trying without a place is futile for a path that is shut out, so each of its attempts may wait.
         if path.claim.is_shut_out()
@@ -141,16 +147,18 @@ impl Flows {
         match (gate.map(|gate| gate.id.kind), &mut origin.turns) {
             (Some(GateKind::Place), _) if origin.handover.has_offer(now) => {
                 origin.handover.take_offer();
-                Some(Grant::Place)
+                Grant::Place
             }
             (Some(GateKind::Turn), Some(turns)) if turns.has_offer(now) => {
                 turns.take_offer();
                 let follows_gap = turns.latest == TurnUse::Offered { follows_gap: true };
-                Some(Grant::Turn { follows_gap })
+                Grant::Turn { follows_gap }
             }
             _ => {
                 path.claim.on_unaided_start(key.kind, next, now);
-                None
+                let follows_other_path =
+                    previous_path != key.path() || bugs::on(Bug::OwnBurstsTakeTurns);
+                Grant::Nothing { follows_other_path }
             }
         }
     }
@@ -159,10 +167,14 @@ impl Flows {
     pub(super) fn return_grant(
         &mut self,
         key: &FlowKey,
-        grant: Option<Grant>,
+        grant: Grant,
         feedback: &TargetFeedback,
         (wall, now): (Time, Duration),
     ) {
+        if feedback.signal() == Signal::RateLimited {
+            self.learn_if_pool_sends_429(key, now);
+        }
+
         let ids = [&key.path(), &key.origin()];
         let [Some(path), Some(origin)] = self.gates.scopes.get_disjoint_mut(ids) else {
             return;
@@ -171,35 +183,55 @@ impl Flows {
             origin.handover.ignores_until = now + feedback.took;
         }
 
-        let signal = feedback.signal();
+        let signal = signal_at(origin, feedback, now);
         match grant {
-            Some(Grant::Place) => {
+            Grant::Place => {
                 origin.handover.give_back(now);
                 path.claim.record_handed_over(key.kind, signal, (wall, now));
             }
-            Some(Grant::Turn { .. }) if signal == Signal::Success => {
+            Grant::Turn { .. } if signal == Signal::Success => {
                 path.claim.on_aided_success(key.kind, now);
             }
-            Some(Grant::Turn { follows_gap }) if signal.is_rejection() => {
+            Grant::Turn { follows_gap } if signal.is_rejection() => {
                 if follows_gap {
                     path.turn_record.bar(now);
                 } else if let Some(turns) = &mut origin.turns {
                     turns.leave_gaps(now);
                 }
             }
-            Some(Grant::Turn { .. }) => {}
-            None => record_unaided(path, origin, feedback, (wall, now)),
+            Grant::Turn { .. } => {}
+            Grant::Nothing { follows_other_path } => {
+                path.turn_record
+                    .record_unaided(signal.is_rejection(), follows_other_path, now);
+                record_unaided(path, origin, feedback, (wall, now));
+            }
         }
 
-        if signal.is_rejection() {
+        let follows_own_request = grant
+            == Grant::Nothing {
+                follows_other_path: false,
+            };
+        if signal.is_rejection() && !follows_own_request {
             self.claim_turns(key, (wall, now));
         } else if signal == Signal::Success && may_be_full(origin, now) {
-            if grant == Some(Grant::Place)
+            if grant == Grant::Place
                 && let Some(need) = path.claim.need(now)
             {
                 origin.handover.need = need;
             }
             self.offer_place(key, feedback.took, now);
+        }
+    }
+
+    /// Takes note of a 429, if the flow's receiver is known to be limited by its workers.
+    fn learn_if_pool_sends_429(&mut self, key: &FlowKey, now: Duration) {
+        let scopes = &mut self.gates.scopes;
+        let mut own_scopes = key.scopes().iter().filter_map(|id| scopes.get(id));
+        let is_pool = own_scopes.any(|scope| scope.controller.throttle.is_bound_to_pool())
+            && !bugs::on(Bug::NoPlacesAfter429s);
+
+        if is_pool && let Some(origin) = scopes.get_mut(&key.origin()) {
+            origin.handover.pool_sends_429_until = now + CLAIM_TIME;
         }
     }
 

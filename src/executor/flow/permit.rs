@@ -20,7 +20,7 @@ pub struct DeliveryPermit {
     /// What it counts against its origin's share of the bytes.
     large_bytes: usize,
     /// The place or turn in the receiver that another delivery has left to this one.
-    grant: Option<Grant>,
+    grant: Grant,
     pub(super) kind: PermitKind,
 }
 

@@ -26,7 +26,11 @@ impl Flows {
         }
 
         let path = self.gates.scopes.get(&key.path())?;
+        let per_second = path.controller.throttle.successes_per_second(now);
+        let waiting = self.flows.get(&key.hash).map_or(0, |flow| flow.queue.len());
+
         let may_take = path.turn_record.may_take_turns(turns.cadence, now)
+            && turns.cadence.suffices_for(per_second, waiting as u32)
             && !self.is_subject_to(key, turns.cadence, now);
         may_take.then_some(turns)
     }

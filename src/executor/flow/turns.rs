@@ -14,14 +14,18 @@ use crate::bugs::{self, Bug};
 
 /// A flow may have to wait for this many turns: one that is left empty, and its own.
 const TURNS_PER_WAIT: u32 = 2;
+/// A path may take turns only if it needs at most one in this many, beyond this number a second. A busier one
+/// would fall behind, and then start its waiting attempts in a burst.
+const TURNS_PER_DELIVERY_MIN: u32 = 3;
+const FEW_PER_SECOND: u32 = 2;
 /// A backlog keeps one turn after it has offered this many.
 const OFFERS_IN_A_ROW_MAX: u32 = 3;
 /// A backlog has ended if it has missed two turns, and this much time for a late timer.
 const TIMER_MARGIN: Duration = Duration::from_millis(100);
 /// For this long after a rejection, the backlog is probably above the receiver's rate.
 const EXCESS_TIME: Duration = Duration::from_secs(1);
-/// A path is rejected often if that happens to this many of its latest eight deliveries.
-const OFTEN_REJECTIONS: u32 = 3;
+/// A path collides often if that happens to this many of its latest eight deliveries.
+const OFTEN_COLLISIONS: u32 = 3;
 /// A path that is rejected even after a gap gets no turns for this long. The first time may be bad luck.
 const BAR_TIME_MIN: Duration = Duration::from_secs(3);
 /// If it happens again within the longest such time, the next one is this multiple.
@@ -42,12 +46,28 @@ impl Cadence {
     /// Returns whether the backlog can afford turns, and has them often enough to be worth the wait.
     pub fn may_give_turns(self, giver: &TurnRecord, now: Duration) -> bool {
         let is_healthy = self.is_configured
-            && !giver.was_rejected_within(CLAIM_TIME, now)
+            && giver.last_collision.is_none_or(|at| now >= at + CLAIM_TIME)
             && !bugs::on(Bug::HealthyEndpointGivesTurns);
         let is_too_slow =
             TURNS_PER_WAIT * self.interval > PATIENCE && !bugs::on(Bug::RareTurnsAwaited);
 
         !is_healthy && !is_too_slow
+    }
+
+    /// Returns whether there are enough turns for a path with this many deliveries a second, and for the attempts
+    /// that wait in one of its flows.
+    pub fn suffices_for(self, per_second: u32, waiting: u32) -> bool {
+        let time_for = |count: u32, turns_each| {
+            self.interval
+                .saturating_mul(count.saturating_mul(turns_each))
+        };
+
+        let keeps_up = time_for(
+            per_second.saturating_sub(FEW_PER_SECOND),
+            TURNS_PER_DELIVERY_MIN,
+        ) <= Duration::from_secs(1);
+        let ends_in_time = time_for(waiting, TURNS_PER_WAIT) <= PATIENCE;
+        (keeps_up && ends_in_time) || bugs::on(Bug::BusyPathAwaitsTurns)
     }
 }
 
@@ -129,26 +149,32 @@ impl Turns {
     }
 }
 
-/// How one path has fared, as far as that decides whether it gives and takes turns.
+/// How one path has fared, as far as that decides whether it gives and takes turns. A *collision* is the
+/// rejection of a request that has followed one of another path.
 #[derive(Debug, Default)]
 pub(super) struct TurnRecord {
     last_rejection: Option<Duration>,
-    /// One bit for each of the latest deliveries, which is set for a rejection.
+    last_collision: Option<Duration>,
+    /// One bit for each of the latest deliveries, which is set for a collision.
     results: u8,
-    /// Whether it had been rejected often at the time of that rejection.
-    is_rejected_often: bool,
+    /// Whether it had collided often by the time of the last one.
+    collides_often: bool,
     /// The latest period without turns.
     bar: Range<Duration>,
 }
 
 impl TurnRecord {
     /// Records the result of a delivery that has not been handed anything.
-    pub fn record_unaided(&mut self, was_rejected: bool, now: Duration) {
-        self.results = (self.results << 1) | u8::from(was_rejected);
-
+    pub fn record_unaided(&mut self, was_rejected: bool, follows_other_path: bool, now: Duration) {
         if was_rejected {
             self.last_rejection = Some(now);
-            self.is_rejected_often = self.results.count_ones() >= OFTEN_REJECTIONS;
+        }
+
+        let has_collided = was_rejected && follows_other_path;
+        self.results = (self.results << 1) | u8::from(has_collided);
+        if has_collided {
+            self.last_collision = Some(now);
+            self.collides_often = self.results.count_ones() >= OFTEN_COLLISIONS;
         }
     }
 
@@ -167,7 +193,7 @@ impl TurnRecord {
 
     pub fn may_take_turns(&self, cadence: Cadence, now: Duration) -> bool {
         let is_justified =
-            self.is_rejected_often || !cadence.is_configured || bugs::on(Bug::RareErrorsTakeTurns);
+            self.collides_often || !cadence.is_configured || bugs::on(Bug::RareErrorsTakeTurns);
 
         is_justified && now >= self.bar.end
     }
@@ -198,7 +224,7 @@ mod tests {
 
     fn rejected_at_zero() -> TurnRecord {
         let mut record = TurnRecord::default();
-        record.record_unaided(true, at(0));
+        record.record_unaided(true, true, at(0));
         record
     }
 
@@ -258,12 +284,30 @@ mod tests {
     }
 
     #[test]
+    fn path_may_need_a_third_of_the_turns_and_queue_for_half_of_those_in_900_milliseconds() {
+        let suffices_for =
+            |per_second, waiting| cadence(false, 10).suffices_for(per_second, waiting);
+
+        assert!(suffices_for(35, 45));
+        assert!(!suffices_for(36, 0) && !suffices_for(0, 46));
+    }
+
+    #[test]
+    fn rejections_within_a_paths_own_burst_move_no_turns_of_an_endpoint() {
+        let mut record = TurnRecord::default();
+        (0..8).for_each(|_| record.record_unaided(true, false, at(0)));
+
+        assert!(!record.may_take_turns(cadence(true, 50), at(0)));
+        assert!(!cadence(true, 50).may_give_turns(&record, at(0)));
+    }
+
+    #[test]
     fn endpoints_turns_take_three_rejections_in_eight_requests() {
         let may_take_after = |successes| {
             let mut record = rejected_at_zero();
-            (0..successes).for_each(|_| record.record_unaided(false, at(0)));
-            record.record_unaided(true, at(0));
-            record.record_unaided(true, at(0));
+            (0..successes).for_each(|_| record.record_unaided(false, true, at(0)));
+            record.record_unaided(true, true, at(0));
+            record.record_unaided(true, true, at(0));
             record.may_take_turns(cadence(true, 50), at(0))
         };
 
