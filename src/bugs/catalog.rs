@@ -468,8 +468,6 @@ bugs! {
     UselessTurnsKept = "useless-turns-kept",
     /// Seeded bug: a path waits for the turns of a backlog that has few.
     RareTurnsAwaited = "rare-turns-awaited",
-    /// Seeded bug: one key's rejections make the other keys of its path wait for its turns.
-    TenantsAwaitEachOther = "tenants-await-each-other",
     /// Seeded bug: a limit for a pool of known size is cut as deeply as one for a queue.
     KnownPoolCutDeeply = "known-pool-cut-deeply",
     /// Seeded bug: a limit for a pool is never cut below its first size, although the pool has shrunk.

@@ -151,7 +151,7 @@ fn times_beside_errors(
             ..mailing
         },
         Stream {
-            interval: 50,
+            interval: 110,
             capacity: None,
             fault: errors(order_errors),
             ..orders
@@ -176,7 +176,7 @@ pub fn check_healthy_endpoint(case: &mut Case) -> Verdict {
 /// Rejects the same share of all requests by chance, which no turn prevents. This judges the sum of
 /// several runs.
 pub fn check_errors_by_chance(case: &mut Case) -> Verdict {
-    for (percent, percent_slower) in [(1, 4), (10, 6)] {
+    for (percent, percent_slower) in [(1, 4), (10, 6), (30, 6)] {
         let affected = Affected::Requests(percent);
         let (mut alone, mut took) = (0, 0);
         for _ in 0..4 {
@@ -262,8 +262,9 @@ pub fn check_rare_turns(case: &mut Case) -> Verdict {
             ..mailing
         },
         Stream {
+            interval: 600,
             capacity: None,
-            fault: errors(Affected::Requests(20)),
+            fault: errors(Affected::Requests(40)),
             ..orders
         },
     ];
@@ -277,14 +278,19 @@ pub fn check_rare_turns(case: &mut Case) -> Verdict {
 /// Gives one tenant of a path a quota. The other must not wait for its turns, since any of
 /// the path's tenants may have been the one that was rejected.
 pub fn check_tenant_with_quota(case: &mut Case) -> Verdict {
-    let per_second = case.pick(&[5, 10]);
+    let per_second = case.pick(&[3, 5, 10]);
     let [mailing, orders] = mailing_and_orders(case, per_second, 5);
     let other_tenant = Stream {
         app: mailing.app,
         paths: mailing.paths.clone(),
         keys: 1..2,
+        interval: case.pick(&[250, 1_500]),
         capacity: None,
-        fault: errors(Affected::Requests(5)),
+        fault: Some(Fault {
+            failure: Failure::Status(case.pick(&[429, 503])),
+            affects: Affected::Requests(15),
+            period: FOREVER,
+        }),
         ..orders
     };
 

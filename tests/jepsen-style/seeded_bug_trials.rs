@@ -265,7 +265,6 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::RareErrorsTakeTurns
         | Bug::UselessTurnsKept
         | Bug::RareTurnsAwaited
-        | Bug::TenantsAwaitEachOther
         | Bug::KnownPoolCutDeeply
         | Bug::ShrunkPoolKeepsFloor
         | Bug::StrayRejectionStallsGrowth

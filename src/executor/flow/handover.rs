@@ -48,6 +48,12 @@ pub(super) enum Grant {
     },
 }
 
+impl Grant {
+    pub fn follows_own_request(self) -> bool {
+        matches!(self, Grant::Nothing { follows_other_path } if !follows_other_path)
+    }
+}
+
 impl Default for Grant {
     fn default() -> Grant {
         Grant::Nothing {

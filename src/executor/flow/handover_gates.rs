@@ -13,11 +13,9 @@ use crate::bugs::{self, Bug};
 use crate::model::Time;
 
 fn may_be_full(origin: &Scope, now: Duration) -> bool {
-    let handover = &origin.handover;
-    now < origin
-        .crowded_until
-        .max(handover.shuts_out_until)
-        .max(handover.pool_sends_429_until)
+    now < origin.crowded_until
+        || now < origin.handover.shuts_out_until
+        || now < origin.handover.pool_sends_429_until
 }
 
 /// Returns whether a path has at most half of its origin's deliveries in flight.
@@ -207,11 +205,7 @@ impl Flows {
             }
         }
 
-        let follows_own_request = grant
-            == Grant::Nothing {
-                follows_other_path: false,
-            };
-        if signal.is_rejection() && !follows_own_request {
+        if signal.is_rejection() && !grant.follows_own_request() {
             self.claim_turns(key, (wall, now));
         } else if signal == Signal::Success && may_be_full(origin, now) {
             if grant == Grant::Place

@@ -12,7 +12,7 @@ use crate::bugs::{self, Bug};
 use crate::model::Time;
 
 impl Flows {
-    /// Returns the turns of another path's backlog, if a flow may take them.
+    /// Returns the turns of a backlog at its origin, if a flow may take them.
     pub(super) fn turns_for<'a>(
         &self,
         key: &FlowKey,
@@ -20,8 +20,7 @@ impl Flows {
         now: Duration,
     ) -> Option<&'a Turns> {
         let turns = origin.turns.as_deref()?;
-        let is_other_path = turns.path != key.path() || bugs::on(Bug::TenantsAwaitEachOther);
-        if !turns.are_coming(now) || !is_other_path || bugs::on(Bug::TurnsNotHandedOver) {
+        if !turns.are_coming(now) || bugs::on(Bug::TurnsNotHandedOver) {
             return None;
         }
 
@@ -110,10 +109,9 @@ impl Flows {
             Some(turns) if turns.are_coming(now) && turns.cadence.interval <= cadence.interval => {
                 return None;
             }
-            turns => turns.insert(Box::new(Turns::new(cadence, key.path(), now))),
+            turns => turns.insert(Box::new(Turns::new(cadence, now))),
         };
         turns.cadence = cadence;
-        turns.path = key.path();
         Some(turns.advance(&path.turn_record, is_awaited, now))
     }
 

@@ -43,31 +43,24 @@ pub(super) struct Cadence {
 }
 
 impl Cadence {
-    /// Returns whether the backlog can afford turns, and has them often enough to be worth the wait.
+    /// Returns whether the backlog can afford to give turns. An endpoint needs a sign that its limit is shared.
     pub fn may_give_turns(self, giver: &TurnRecord, now: Duration) -> bool {
-        let is_healthy = self.is_configured
-            && giver.last_collision.is_none_or(|at| now >= at + CLAIM_TIME)
-            && !bugs::on(Bug::HealthyEndpointGivesTurns);
-        let is_too_slow =
-            TURNS_PER_WAIT * self.interval > PATIENCE && !bugs::on(Bug::RareTurnsAwaited);
+        let has_collided = giver.last_collision.is_some_and(|at| now < at + CLAIM_TIME);
 
-        !is_healthy && !is_too_slow
+        !self.is_configured || has_collided || bugs::on(Bug::HealthyEndpointGivesTurns)
     }
 
     /// Returns whether there are enough turns for a path with this many deliveries a second, and for the attempts
     /// that wait in one of its flows.
     pub fn suffices_for(self, per_second: u32, waiting: u32) -> bool {
-        let time_for = |count: u32, turns_each| {
-            self.interval
-                .saturating_mul(count.saturating_mul(turns_each))
-        };
+        let turns_a_second = TURNS_PER_DELIVERY_MIN * per_second.saturating_sub(FEW_PER_SECOND);
+        let keeps_up = self.interval.saturating_mul(turns_a_second) <= Duration::from_secs(1)
+            || bugs::on(Bug::BusyPathAwaitsTurns);
 
-        let keeps_up = time_for(
-            per_second.saturating_sub(FEW_PER_SECOND),
-            TURNS_PER_DELIVERY_MIN,
-        ) <= Duration::from_secs(1);
-        let ends_in_time = time_for(waiting, TURNS_PER_WAIT) <= PATIENCE;
-        (keeps_up && ends_in_time) || bugs::on(Bug::BusyPathAwaitsTurns)
+        let longest_wait = self
+            .interval
+            .saturating_mul(TURNS_PER_WAIT * waiting.max(1));
+        keeps_up && (longest_wait <= PATIENCE || bugs::on(Bug::RareTurnsAwaited))
     }
 }
 
@@ -86,8 +79,6 @@ pub(super) enum TurnUse {
 #[derive(Debug)]
 pub(super) struct Turns {
     pub cadence: Cadence,
-    /// The path that has had the latest turn.
-    pub path: ScopeId,
     pub latest: TurnUse,
     latest_at: Duration,
     is_taken: bool,
@@ -96,10 +87,9 @@ pub(super) struct Turns {
 }
 
 impl Turns {
-    pub fn new(cadence: Cadence, path: ScopeId, now: Duration) -> Turns {
+    pub fn new(cadence: Cadence, now: Duration) -> Turns {
         Turns {
             cadence,
-            path,
             latest: TurnUse::Kept,
             latest_at: now,
             is_taken: false,
@@ -229,7 +219,7 @@ mod tests {
     }
 
     fn turns() -> Turns {
-        Turns::new(cadence(false, 50), ScopeId::default(), at(0))
+        Turns::new(cadence(false, 50), at(0))
     }
 
     #[test]
@@ -274,13 +264,19 @@ mod tests {
     }
 
     #[test]
-    fn only_frequent_turns_are_given_and_an_endpoints_only_after_a_rejection() {
-        let gives = |is_configured, interval, now| {
-            cadence(is_configured, interval).may_give_turns(&rejected_at_zero(), at(now))
+    fn endpoint_gives_turns_only_for_30_seconds_after_a_collision() {
+        let gives = |is_configured, now| {
+            cadence(is_configured, 50).may_give_turns(&rejected_at_zero(), at(now))
         };
 
-        assert!(gives(false, 450, 60_000) && !gives(false, 451, 0));
-        assert!(gives(true, 50, 29_999) && !gives(true, 50, 30_000));
+        assert!(gives(false, 60_000));
+        assert!(gives(true, 29_999) && !gives(true, 30_000));
+    }
+
+    #[test]
+    fn turns_are_awaited_only_if_they_are_at_most_450_milliseconds_apart() {
+        assert!(cadence(false, 450).suffices_for(0, 0));
+        assert!(!cadence(false, 451).suffices_for(0, 0));
     }
 
     #[test]
