@@ -484,10 +484,8 @@ bugs! {
     BusyPathAwaitsTurns = "busy-path-awaits-turns",
     /// Seeded bug: a path whose own bursts exceed its own limit takes the turns of an endpoint.
     OwnBurstsTakeTurns = "own-bursts-take-turns",
-    /// Seeded bug: a pool that answers 429 keeps a limit on the rate, which leaves many of its workers idle.
-    PoolWith429sOverlooked = "pool-with-429s-overlooked",
-    /// Seeded bug: a path gets no places in a pool that answers 429.
-    NoPlacesAfter429s = "no-places-after-429s",
+    /// Seeded bug: the few successes of a batch that is turned away end its path's claim to places.
+    BatchEndsItsOwnClaim = "batch-ends-its-own-claim",
     /// Seeded bug: a single rejection ends the first, quick growth of a rate.
     StrayRejectionStallsGrowth = "stray-rejection-stalls-growth",
     /// Seeded bug: each attempt of a flow waits for a place anew, however late it is.

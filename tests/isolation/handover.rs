@@ -232,6 +232,26 @@ pub fn check_bad_tasks_in_a_cluster(case: &mut Case) -> Verdict {
     Ok(())
 }
 
+/// Sends the orders in batches, of which one or two find a free worker.
+pub fn check_orders_in_batches(case: &mut Case) -> Verdict {
+    let [mailing, orders] = mailing_and_orders(case.pick(&[16, 20]), 900 + case.below(200));
+    let orders = Stream {
+        batch: case.pick(&[6, 8]),
+        interval: 5 * SECOND,
+        latency: Latency::Fixed(100),
+        ..orders
+    };
+    let orders = run(case, [mailing, orders], 1).remove(1);
+
+    let late = orders.iter().filter(|task| task.lateness() > SECOND);
+    let (late, offered) = (late.count(), orders.len());
+    require!(
+        100 * late <= 18 * offered,
+        "{late} of {offered} orders were late"
+    );
+    Ok(())
+}
+
 /// Each node has enough places to hand over, so none needs to leave any free. This judges the mean of several runs.
 pub fn check_large_pool_in_a_cluster(case: &mut Case) -> Verdict {
     const RUNS: u64 = 6;

@@ -767,11 +767,6 @@ fn quick_jobs_keep_a_pool_busy_beside_orders() {
 }
 
 #[test]
-fn pool_that_answers_429_is_kept_busy_and_shared() {
-    check_seeds(2, quick_pool::check_pool_that_answers_429);
-}
-
-#[test]
 fn pool_that_shrinks_is_not_flooded() {
     check_seeds(3, quick_pool::check_shrinking_pool);
 }
@@ -789,6 +784,11 @@ fn strict_rate_limit_is_not_taken_for_a_pool() {
 #[test]
 fn rate_soon_reaches_the_capacity_of_a_pool() {
     check_seeds(4, quick_pool::check_time_to_capacity);
+}
+
+#[test]
+fn batches_of_orders_are_handed_places() {
+    check_seeds(3, handover::check_orders_in_batches);
 }
 
 #[test]

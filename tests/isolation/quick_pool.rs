@@ -21,20 +21,10 @@ pub fn check_quick_jobs(case: &mut Case) -> Verdict {
     Ok(())
 }
 
-pub fn check_quick_jobs_beside_orders(case: &mut Case) -> Verdict {
-    require_busy_pool_beside_orders(case, |workers| Capacity::Pool { workers, queue: 0 })
-}
-
-pub fn check_pool_that_answers_429(case: &mut Case) -> Verdict {
-    require_busy_pool_beside_orders(case, |workers| Capacity::ConcurrencyLimit { workers })
-}
-
 /// The orders blur the concurrency at which the mailing is rejected, and so does the spread of its latency.
-fn require_busy_pool_beside_orders(case: &mut Case, pool: fn(u64) -> Capacity) -> Verdict {
+pub fn check_quick_jobs_beside_orders(case: &mut Case) -> Verdict {
     let latency = case.pick(&[100, 200]);
-    let workers = case.pick(&[8, 16]);
-    let [mut mailing, mut orders] = mailing_and_orders(workers, latency);
-    mailing.capacity = Some(pool(workers));
+    let [mut mailing, mut orders] = mailing_and_orders(case.pick(&[8, 16]), latency);
     mailing.latency = Latency::Between {
         shortest: latency * 7 / 10,
         longest: latency * 13 / 10,

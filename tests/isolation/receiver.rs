@@ -373,9 +373,6 @@ impl Receiver {
             Some(Capacity::Pool { workers, queue }) => {
                 pool.wait_for_worker(workers, queue, latency, now)
             }
-            Some(Capacity::ConcurrencyLimit { workers }) => pool
-                .wait_for_worker(workers, 0, latency, now)
-                .map_err(|_| 429),
             Some(Capacity::DroppingPool { workers, .. }) => {
                 pool.wait_for_worker(workers, u64::MAX, latency, now)
             }

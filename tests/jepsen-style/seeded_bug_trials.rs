@@ -268,8 +268,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::KnownPoolCutDeeply
         | Bug::ShrunkPoolKeepsFloor
         | Bug::StrayRejectionStallsGrowth
-        | Bug::PoolWith429sOverlooked
-        | Bug::NoPlacesAfter429s
+        | Bug::BatchEndsItsOwnClaim
         | Bug::BusyPathAwaitsTurns
         | Bug::OwnBurstsTakeTurns
         | Bug::LargePoolKeptHalfEmpty

@@ -140,6 +140,12 @@ impl Claim {
     /// Ends the claim after a quick success or a trial. Another slow one shows little: the receiver may have
     /// filled up since, or the kernel may have got it in by sending its packets again.
     pub fn on_unaided_success(&mut self, took: Duration, now: Duration) {
+        // The first requests of a batch may find the last free places. That does not help the rest.
+        let has_preceded_rejection = self.rejections > 0 && now < self.rejected_at.1 + took;
+        if has_preceded_rejection && !bugs::on(Bug::BatchEndsItsOwnClaim) {
+            return;
+        }
+
         self.rejections = 0;
         if took < SLOW || now < self.next_trial {
             self.until = now;
@@ -185,8 +191,6 @@ pub(super) struct Handover {
     /// Until when a path is shut out. A busy path that stays within its limits may cause that without any
     /// sign of crowding.
     pub shuts_out_until: Duration,
-    /// Until when a 429 is taken to mean that the workers are busy, because it has meant that for a busy path.
-    pub pool_sends_429_until: Duration,
     /// Until when connections are probably waiting for room in the listen queue.
     pub ignores_until: Duration,
 }

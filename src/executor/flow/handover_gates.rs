@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::controller::Admission;
 use super::gates::{Gate, Scope};
-use super::handover::{CLAIM_TIME, Grant, PATIENCE};
+use super::handover::{Grant, PATIENCE};
 use super::key::GateKind;
 use super::target_feedback::Signal;
 use super::turns::TurnUse;
@@ -13,9 +13,7 @@ use crate::bugs::{self, Bug};
 use crate::model::Time;
 
 fn may_be_full(origin: &Scope, now: Duration) -> bool {
-    now < origin.crowded_until
-        || now < origin.handover.shuts_out_until
-        || now < origin.handover.pool_sends_429_until
+    now < origin.crowded_until || now < origin.handover.shuts_out_until
 }
 
 /// Returns whether a path has at most half of its origin's deliveries in flight.
@@ -32,14 +30,6 @@ fn needs_place(path: &Scope, origin: &Scope, now: Duration) -> bool {
     path.claim.is_active(now) && is_beside_backlog && can_get_one && is_minor(path, origin)
 }
 
-/// Returns what a result means at this origin.
-fn signal_at(origin: &Scope, feedback: &TargetFeedback, now: Duration) -> Signal {
-    match feedback.signal() {
-        Signal::RateLimited if now < origin.handover.pool_sends_429_until => Signal::Unavailable,
-        signal => signal,
-    }
-}
-
 /// Records the result of a delivery that has not been handed anything.
 fn record_unaided(
     path: &mut Scope,
@@ -47,7 +37,7 @@ fn record_unaided(
     feedback: &TargetFeedback,
     (wall, now): (Time, Duration),
 ) {
-    let signal = signal_at(origin, feedback, now);
+    let signal = feedback.signal();
     let was_turned_away = signal == Signal::Unavailable || feedback.was_ignored();
     if was_turned_away && is_minor(path, origin) {
         path.claim.renew((wall, now));
@@ -169,10 +159,6 @@ impl Flows {
         feedback: &TargetFeedback,
         (wall, now): (Time, Duration),
     ) {
-        if feedback.signal() == Signal::RateLimited {
-            self.learn_if_pool_sends_429(key, now);
-        }
-
         let ids = [&key.path(), &key.origin()];
         let [Some(path), Some(origin)] = self.gates.scopes.get_disjoint_mut(ids) else {
             return;
@@ -181,7 +167,7 @@ impl Flows {
             origin.handover.ignores_until = now + feedback.took;
         }
 
-        let signal = signal_at(origin, feedback, now);
+        let signal = feedback.signal();
         match grant {
             Grant::Place => {
                 origin.handover.give_back(now);
@@ -214,18 +200,6 @@ impl Flows {
                 origin.handover.need = need;
             }
             self.offer_place(key, feedback.took, now);
-        }
-    }
-
-    /// Takes note of a 429, if the flow's receiver is known to be limited by its workers.
-    fn learn_if_pool_sends_429(&mut self, key: &FlowKey, now: Duration) {
-        let scopes = &mut self.gates.scopes;
-        let mut own_scopes = key.scopes().iter().filter_map(|id| scopes.get(id));
-        let is_pool = own_scopes.any(|scope| scope.controller.throttle.is_bound_to_pool())
-            && !bugs::on(Bug::NoPlacesAfter429s);
-
-        if is_pool && let Some(origin) = scopes.get_mut(&key.origin()) {
-            origin.handover.pool_sends_429_until = now + CLAIM_TIME;
         }
     }
 

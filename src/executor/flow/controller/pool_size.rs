@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Concurrency, Observation};
-use crate::bugs::{self, Bug};
 use crate::executor::flow::target_feedback::Signal;
 
 /// At some concurrency and above, the rejections must outnumber the successes by this many, and by this factor.
@@ -51,9 +50,7 @@ impl PoolDetector {
     /// rejections depend on that number, returns how many requests the receiver has room for.
     pub fn record(&mut self, seen: &Observation, concurrency: u32) -> Option<u32> {
         let results = self.by_concurrency.entry(concurrency).or_default();
-        let is_overlooked =
-            seen.signal == Signal::RateLimited && bugs::on(Bug::PoolWith429sOverlooked);
-        if seen.signal.is_rejection() && !is_overlooked {
+        if seen.signal == Signal::Unavailable {
             results.rejections = results.rejections.saturating_add(1);
             self.unjudged_since.get_or_insert(seen.now);
         }

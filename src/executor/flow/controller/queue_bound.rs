@@ -269,7 +269,7 @@ impl QueueBound {
 
     /// A request from before the cut that is rejected at once has never had a place in the queue.
     fn correct_cut(&mut self, seen: &Observation) {
-        let was_turned_away = seen.signal.is_rejection() && seen.took < self.round_trip / 2;
+        let was_turned_away = seen.signal == Signal::Unavailable && seen.took < self.round_trip / 2;
         if was_turned_away && !bugs::on(Bug::RejectedRequestsCountAsQueued) {
             self.queued_at_cut = self.queued_at_cut.saturating_sub(1);
             self.cut_below(self.queued_at_cut);

@@ -181,12 +181,6 @@ impl Throttle {
         self.queue.round_trip()
     }
 
-    /// Returns whether the receiver has turned out to have a fixed number of workers.
-    pub fn is_bound_to_pool(&self) -> bool {
-        let kind = self.limit.as_ref().map(|limit| &limit.kind);
-        matches!(kind, Some(LimitKind::Queue(bound)) if bound.is_for_pool())
-    }
-
     pub fn successes_per_second(&self, now: Duration) -> u32 {
         self.successes.max(SECOND, now)
     }
