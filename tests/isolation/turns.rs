@@ -104,7 +104,7 @@ pub fn check_busy_orders(case: &mut Case) -> Verdict {
 /// backends.
 pub fn check_slow_jobs(case: &mut Case) -> Verdict {
     let nodes = case.pick(&[1, 3]);
-    let per_second = u64::from(nodes) * (95 + case.below(15));
+    let per_second = nodes * (95 + case.below(15));
     let [mut mailing, orders] = mailing_and_orders(case, per_second, 20);
     mailing.batch /= 2;
     mailing.latency = Latency::Between {
