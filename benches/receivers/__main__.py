@@ -64,7 +64,8 @@ def run(directory: Path, binary: Path, cases: list[Case], seconds: int) -> bool:
         verdict = goals.judge(load, requests)
         is_met = verdict.is_met and dead_count == 0
         all_met &= is_met
-        print(f"{'met' if is_met else 'MISSED':6} {load.case.name:26} {verdict.figures}; {dead_count} dead")
+        name = f"{load.case.name} {load.stream.path}"
+        print(f"{'met' if is_met else 'MISSED':6} {name:42} {verdict.figures}; {dead_count} dead")
     return all_met
 
 

@@ -27,6 +27,7 @@ class Goal(Enum):
     """No task of a stream with a goal may die."""
 
     ON_TIME = "at most 1 s late"
+    MOSTLY_ON_TIME = "nine in ten at most 1 s late"
     STARTED = "at most 60 s late"
     CAPACITY = "90 % of the capacity, once it is known"
     SPARED = "at most 10 requests a second, and caught up within 20 s"
@@ -43,6 +44,12 @@ class Stream:
     app: str = "shop"
     status: int = 200
     latency_ms: int = 0
+    #: Each request takes up to this share more or less than that.
+    spread: float = 0
+    #: The number of tasks that fall due together.
+    batch: int = 1
+    #: The stream's own requests beyond this many a second get 429.
+    limit: int = 0
     #: Limits the number of tasks.
     count: int | None = None
     attempts: int | None = None
@@ -56,9 +63,12 @@ class Behaviour:
 
     #: Requests beyond this many a second get 429.
     rate: int = 0
+    #: How many requests may come at once, if not a second's worth.
+    burst: int = 0
     workers: int = 0
-    #: Requests beyond this many, running or waiting for a worker, get 503.
+    #: Requests beyond this many, running or waiting for a worker, get `full_status`.
     room: int = 0
+    full_status: int = 503
     #: Everything gets 502 for this many seconds after the first request.
     down_for: int = 0
     #: Requests from this node get 403.
@@ -70,6 +80,7 @@ class Case:
     kind: str
     streams: list[Stream]
     behaviour: Behaviour = field(default_factory=Behaviour)
+    #: The settings of an endpoint for the first stream's application.
     endpoint: dict[str, object] | None = None
     #: Overrides the length of the run, in seconds.
     seconds: int | None = None
@@ -126,6 +137,35 @@ OTHERS = [
     Case("outage-busy", [Stream("/orders", 3, Goal.DONE, count=2_160)], Behaviour(down_for=720), seconds=1_020),
 ]
 
+#: A backlog for more than a minute of ten workers, or of 40 requests a second.
+BACKLOG = Stream("/mails", 10_000, Goal.CAPACITY, latency_ms=250, spread=0.2, count=3_000)
+FEW_ORDERS = Stream("/orders", 3.7, Goal.MOSTLY_ON_TIME, app="checkout", latency_ms=50, spread=0.2)
+BATCHED_ORDERS = replace(FEW_ORDERS, rate=25 / 8, batch=25)
+TEN_WORKERS = Behaviour(workers=10, room=10)
+TEN_WORKERS_429 = replace(TEN_WORKERS, full_status=429)
+
+
+def limited_backlog(limit: int, path: str = "/hooks", tenant: str = "a") -> Stream:
+    return replace(BACKLOG, path=path, latency_ms=30, limit=limit, count=80 * limit, tenants=(tenant,))
+
+
+#: In these, several paths or tenants want more than the receiver allows.
+SHARING = [
+    Case("shared-pool", [BACKLOG, FEW_ORDERS], TEN_WORKERS),
+    Case("shared-pool-batches", [BACKLOG, BATCHED_ORDERS], TEN_WORKERS),
+    Case("shared-pool-429", [BACKLOG, FEW_ORDERS], TEN_WORKERS_429),
+    Case("shared-pool-429-batches", [BACKLOG, BATCHED_ORDERS], TEN_WORKERS_429),
+    Case("shared-pool-endpoint", [BACKLOG, BATCHED_ORDERS], TEN_WORKERS_429, {"concurrency": 9}),
+    Case("shared-rate", [BACKLOG, FEW_ORDERS], Behaviour(rate=40, burst=10)),
+    Case("shared-rate-no-burst", [BACKLOG, FEW_ORDERS], Behaviour(rate=40, burst=1)),
+    Case("own-limits-paths", [limited_backlog(20, path) for path in ("/mails", "/texts", "/letters")]),
+    Case(
+        "own-limits-tenants",
+        [limited_backlog(limit, tenant=f"t{index}") for index, limit in enumerate((5, 5, 10, 10, 20))],
+        endpoint={"per_key": {"label": "tenant", "concurrency": 10}},
+    ),
+]
+
 REFUSED_NODE = Case(
     "refused-node", [Stream("/orders", 10, Goal.DONE, count=1_000, attempts=3)], Behaviour(refused_node=3), nodes=3
 )
@@ -136,4 +176,5 @@ def all_cases() -> Iterator[Case]:
         for case in NEIGHBOURS:
             yield from (replace(case, server=server, nodes=nodes) for server in Server)
         yield from (replace(case, nodes=nodes) for case in OTHERS)
+        yield from (replace(case, nodes=nodes, seconds=64) for case in SHARING)
     yield REFUSED_NODE

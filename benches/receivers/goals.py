@@ -1,6 +1,7 @@
 """Compares the requests that a receiver got with a stream's goal."""
 
 import json
+import statistics
 from collections import defaultdict
 from dataclasses import dataclass
 from pathlib import Path
@@ -43,6 +44,8 @@ def judge(load: Load, requests: dict[str, list[Request]]) -> Verdict:
     match load.stream.goal:
         case Goal.ON_TIME:
             return judge_lateness(load, tasks, limit=1)
+        case Goal.MOSTLY_ON_TIME:
+            return judge_late_share(load, tasks)
         case Goal.STARTED:
             return judge_lateness(load, tasks, limit=60)
         case Goal.CAPACITY:
@@ -54,13 +57,30 @@ def judge(load: Load, requests: dict[str, list[Request]]) -> Verdict:
             return Verdict(done == len(tasks), f"{done} of {len(tasks)} done")
 
 
-def judge_lateness(load: Load, tasks: list[list[Request]], limit: int) -> Verdict:
+def lateness_of(load: Load, tasks: list[list[Request]]) -> list[float]:
     """A task is late until the request that succeeds, so a wasted attempt counts too."""
     lateness = []
     for number, task in enumerate(tasks):
         arrived = min((request.arrived for request in task if request.status == 200), default=float("inf"))
         lateness.append((arrived - load.due_ms(number)) / 1000)
+    return lateness
 
+
+def count_rejections(tasks: list[list[Request]]) -> int:
+    return sum(request.status in (429, 503) for task in tasks for request in task)
+
+
+def judge_late_share(load: Load, tasks: list[list[Request]]) -> Verdict:
+    lateness = lateness_of(load, tasks)
+    late = sum(seconds > 1 for seconds in lateness)
+
+    figures = f"{late} of {len(tasks)} late, {statistics.median(lateness):.2f} s at the median"
+    figures += f", {max(lateness):.1f} s at worst, {count_rejections(tasks)} rejections"
+    return Verdict(10 * late <= len(tasks), figures)
+
+
+def judge_lateness(load: Load, tasks: list[list[Request]], limit: int) -> Verdict:
+    lateness = lateness_of(load, tasks)
     worst = max(lateness)
     due_second = lateness.index(worst) / load.stream.rate
 
@@ -70,17 +90,30 @@ def judge_lateness(load: Load, tasks: list[list[Request]], limit: int) -> Verdic
     return Verdict(worst <= limit, f"{worst:.2f} s late in second {due_second:.0f} (the receiver: {stall:.2f} s)")
 
 
-def judge_throughput(load: Load, tasks: list[list[Request]]) -> Verdict:
+def capacity_left_for(load: Load) -> float:
+    """Returns how many of a stream's requests the receiver can serve a second, beside those of the other streams."""
     behaviour = load.case.behaviour
-    capacity = behaviour.rate or behaviour.workers * 1000 / load.stream.latency_ms
+    others = [stream for stream in load.case.streams if stream is not load.stream]
 
+    if load.stream.limit:
+        return load.stream.limit
+    if behaviour.rate:
+        return behaviour.rate - sum(stream.rate for stream in others)
+
+    busy_ms = sum(stream.rate * stream.latency_ms for stream in others)
+    return (behaviour.workers * 1000 - busy_ms) / load.stream.latency_ms
+
+
+def judge_throughput(load: Load, tasks: list[list[Request]]) -> Verdict:
+    capacity = capacity_left_for(load)
     ends = [request.ended / 1000 - load.start for task in tasks for request in task if request.status == 200]
 
     def share_from(second: int) -> float:
         return sum(second <= end < load.seconds for end in ends) / (capacity * (load.seconds - second))
 
     steady = share_from(min(CAPACITY_KNOWN_AFTER, load.seconds // 2))
-    return Verdict(steady >= 0.9, f"{steady:.1%} of the capacity ({share_from(0):.1%} with the start)")
+    figures = f"{steady:.1%} of the capacity ({share_from(0):.1%} with the start), {count_rejections(tasks)} rejections"
+    return Verdict(steady >= 0.9, figures)
 
 
 def judge_outage(load: Load, tasks: list[list[Request]]) -> Verdict:

@@ -3,6 +3,7 @@
 import json
 import math
 import time
+import urllib.parse
 import urllib.request
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -35,18 +36,27 @@ class Load:
         return f"{self.case.name}.{self.stream.app}"
 
     def count_before(self, second: float) -> int:
-        count = math.ceil(min(second, self.seconds) * self.stream.rate)
+        batch = self.stream.batch
+        count = batch * math.ceil(min(second, self.seconds) * self.stream.rate / batch)
         return min(count, self.stream.count or count)
 
     def task_id(self, number: int) -> str:
         return f"{self.case.name}:{self.index}:{number}"
 
     def due_ms(self, number: int) -> int:
-        return round(1000 * (self.start + number / self.stream.rate))
+        first_of_batch = number - number % self.stream.batch
+        return round(1000 * (self.start + first_of_batch / self.stream.rate))
 
     def tasks_in(self, second: int) -> Iterator[dict[str, object]]:
         stream = self.stream
-        url = f"{self.origin}{stream.path}?status={stream.status}&ms={stream.latency_ms}"
+        query = {
+            "stream": self.index,
+            "status": stream.status,
+            "ms": stream.latency_ms,
+            "spread": stream.spread,
+            "limit": stream.limit,
+        }
+        url = f"{self.origin}{stream.path}?{urllib.parse.urlencode(query)}"
         common: dict[str, object] = {
             "app": self.app,
             "target": {"http": {"url": url, "body": {"note": "x" * 200}}},
@@ -71,7 +81,7 @@ class Api:
             return str(response.read().decode())
 
     def create_endpoint(self, load: Load) -> None:
-        if load.case.endpoint:
+        if load.case.endpoint and load.index == 0:
             self.call(
                 "PUT", f"/v1/apps/{load.app}/endpoints/api", json.dumps(load.case.endpoint | {"url": load.origin})
             )

@@ -12,8 +12,10 @@ import { setTimeout as sleep } from "node:timers/promises";
  * @property {number} port
  * @property {boolean} http2
  * @property {number} rate
+ * @property {number} burst
  * @property {number} workers
  * @property {number} room
+ * @property {number} full_status
  * @property {number} down_for
  * @property {number} refused_node
  */
@@ -22,14 +24,14 @@ import { setTimeout as sleep } from "node:timers/promises";
 const config = JSON.parse(readFileSync(process.argv[2], "utf8"));
 const tls = { cert: readFileSync(config.cert), key: readFileSync(config.key) };
 
-/** Returns a function that tells whether a request is within the rate. A second's worth may come at once. */
-function rateLimit(/** @type {number} */ rate) {
-  let tokens = rate;
+/** Returns a function that tells whether a request is within the rate. `burst` requests may come at once. */
+function rateLimit(/** @type {number} */ rate, burst = rate) {
+  let tokens = burst;
   let filledAt = Date.now();
 
   return () => {
     const now = Date.now();
-    tokens = Math.min(rate, tokens + ((now - filledAt) * rate) / 1000);
+    tokens = Math.min(burst, tokens + ((now - filledAt) * rate) / 1000);
     filledAt = now;
 
     const isAllowed = tokens >= 1;
@@ -50,10 +52,23 @@ function workerPool(/** @type {number} */ workers) {
 }
 
 function serve(/** @type {Origin} */ origin) {
-  const isAllowed = origin.rate ? rateLimit(origin.rate) : () => true;
+  const isAllowed = origin.rate ? rateLimit(origin.rate, origin.burst || origin.rate) : () => true;
   const work = origin.workers ? workerPool(origin.workers) : sleep;
+  /** @type {Map<string | null, () => boolean>} */
+  const streamLimits = new Map();
   let firstRequestAt = 0;
   let accepted = 0;
+
+  function isWithinOwnLimit(/** @type {URLSearchParams} */ query) {
+    const limit = Number(query.get("limit"));
+    if (!limit) {
+      return true;
+    }
+
+    const isAllowed = streamLimits.get(query.get("stream")) ?? rateLimit(limit);
+    streamLimits.set(query.get("stream"), isAllowed);
+    return isAllowed();
+  }
 
   /** @returns {Promise<number>} */
   async function statusOf(/** @type {http.IncomingMessage} */ request) {
@@ -64,16 +79,18 @@ function serve(/** @type {Origin} */ origin) {
     if (Number(request.headers["horolog-node"]) === origin.refused_node) {
       return 403;
     }
-    if (!isAllowed()) {
+
+    const query = new URL(request.url ?? "", "http://receiver").searchParams;
+    if (!isAllowed() || !isWithinOwnLimit(query)) {
       return 429;
     }
     if (origin.room && accepted >= origin.room) {
-      return 503;
+      return origin.full_status;
     }
 
-    const query = new URL(request.url ?? "", "http://receiver").searchParams;
+    const deviation = Number(query.get("spread")) * (2 * Math.random() - 1);
     accepted += 1;
-    await work(Number(query.get("ms")));
+    await work(Number(query.get("ms")) * (1 + deviation));
     accepted -= 1;
     return Number(query.get("status"));
   }
