@@ -490,6 +490,28 @@ bugs! {
     StrayRejectionStallsGrowth = "stray-rejection-stalls-growth",
     /// Seeded bug: each attempt of a flow waits for a place anew, however late it is.
     WaitsForPlacesAddUp = "waits-for-places-add-up",
+    /// Seeded bug: a path that shares a pool with a backlog is not given the places that become free.
+    GuestsGetNoPlaces = "guests-get-no-places",
+    /// Seeded bug: the node that delivers to an endpoint leaves no places for the paths on other nodes.
+    EndpointFillsPoolOfPeers = "endpoint-fills-pool-of-peers",
+    /// Seeded bug: a path stays throttled because its first batch has met a pool that another had filled.
+    FullPoolThrottlesGuests = "full-pool-throttles-guests",
+    /// Seeded bug: a whole batch is sent to a pool that is probably full.
+    WholeBatchIsTrial = "whole-batch-is-trial",
+    /// Seeded bug: a path with workers of its own keeps waiting for the places of another.
+    OwnWorkersUnnoticed = "own-workers-unnoticed",
+    /// Seeded bug: a backlog keeps sending requests for the places that other paths are using.
+    BacklogIgnoresGuests = "backlog-ignores-guests",
+    /// Seeded bug: a pool that answers 429 is throttled as if it limited the rate.
+    BusyPoolTakenForQuota = "busy-pool-taken-for-quota",
+    /// Seeded bug: a limit that is too large for a pool refills all its free slots at once.
+    OversizedBoundBursts = "oversized-bound-bursts",
+    /// Seeded bug: tenants with separate rate limits keep sharing one throttle.
+    OwnLimitsShareThrottle = "own-limits-share-throttle",
+    /// Seeded bug: a shared throttle holds all tenants to the lowest of their rate limits.
+    LowestLimitHoldsAll = "lowest-limit-holds-all",
+    /// Seeded bug: the tenants that a throttle is meant for keep passing its line.
+    ThrottledMembersGoFirst = "throttled-members-go-first",
     /// Seeded bug: a node retakes each place in a full listen queue before its peers can.
     OneNodeKeepsListenQueue = "one-node-keeps-listen-queue",
     /// Seeded bug: a limit for a full queue makes room for a path that has errors of its own.

@@ -9,6 +9,7 @@
 mod broken_connections;
 mod case;
 mod cluster;
+mod counted_places;
 mod crowding;
 mod event_loop;
 mod failover;
@@ -19,6 +20,7 @@ mod host;
 mod listen_queue;
 mod long_jobs;
 mod neighbours;
+mod own_limits;
 mod protection;
 mod quick_pool;
 mod random_errors;
@@ -812,4 +814,44 @@ fn nodes_share_a_full_listen_queue() {
         listen_queue::check_three_nodes(&mut Case::new(1, false)),
         Ok(())
     );
+}
+
+#[test]
+fn batches_get_the_counted_places_of_a_pool() {
+    check_seeds(1, counted_places::check_batches);
+}
+
+#[test]
+fn batches_get_places_beside_an_endpoint() {
+    check_seeds(1, counted_places::check_batches_beside_an_endpoint);
+}
+
+#[test]
+fn endpoint_leaves_places_for_other_nodes() {
+    check_seeds(1, counted_places::check_endpoint_in_a_cluster);
+}
+
+#[test]
+fn batches_with_their_own_workers_await_no_places() {
+    check_seeds(1, counted_places::check_batches_with_their_own_workers);
+}
+
+#[test]
+fn pool_that_answers_429_is_kept_busy() {
+    check_seeds(1, counted_places::check_pool_that_answers_429);
+}
+
+#[test]
+fn tenants_reach_their_unequal_rate_limits() {
+    check_seeds(1, own_limits::check_unequal_limits);
+}
+
+#[test]
+fn many_tenants_reach_their_low_rate_limits() {
+    check_seeds(1, own_limits::check_low_limits);
+}
+
+#[test]
+fn tenants_that_share_a_rate_limit_do_not_flood_it() {
+    check_seeds(1, own_limits::check_shared_limit);
 }

@@ -373,6 +373,9 @@ impl Receiver {
             Some(Capacity::Pool { workers, queue }) => {
                 pool.wait_for_worker(workers, queue, latency, now)
             }
+            Some(Capacity::Semaphore { workers }) => pool
+                .wait_for_worker(workers, 0, latency, now)
+                .map_err(|_| 429),
             Some(Capacity::DroppingPool { workers, .. }) => {
                 pool.wait_for_worker(workers, u64::MAX, latency, now)
             }

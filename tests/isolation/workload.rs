@@ -166,6 +166,8 @@ pub enum Capacity {
     /// Workers that also process the requests whose caller has given up. A request that finds
     /// `queue` others waiting gets 503.
     Pool { workers: u64, queue: u64 },
+    /// Workers without a queue. A request that finds them all busy gets 429.
+    Semaphore { workers: u64 },
     /// The pool or the rate limit of the stream with this index.
     PoolOf(usize),
     /// Workers whose server closes the connection of a request that has waited for `patience`.

@@ -277,6 +277,16 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::UnprovenPoolGrows
         | Bug::OrderedKeysAwaitPlaces
         | Bug::WaitsForPlacesAddUp
+        | Bug::GuestsGetNoPlaces
+        | Bug::EndpointFillsPoolOfPeers
+        | Bug::FullPoolThrottlesGuests
+        | Bug::WholeBatchIsTrial
+        | Bug::OwnWorkersUnnoticed
+        | Bug::BacklogIgnoresGuests
+        | Bug::BusyPoolTakenForQuota
+        | Bug::OwnLimitsShareThrottle
+        | Bug::LowestLimitHoldsAll
+        | Bug::ThrottledMembersGoFirst
         | Bug::OneNodeKeepsListenQueue
         | Bug::QueueBoundOutgrowsNeighbours
         | Bug::DrainedQueueTakenForRateLimit
@@ -299,6 +309,8 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::HelpfulThrottleReleased
         | Bug::QueueTakenForSlowTasks
         | Bug::RefusalUnnoticed => &[Isolation],
+        // The models do not slow down with the load on the CPU, which is what makes a bound too large.
+        Bug::OversizedBoundBursts => &[Tests("executor::flow::controller::queue_bound")],
         Bug::RemoteAttemptWithoutEpoch => &[Tests("executor::tests::remote_attempts"), SIMULATED],
         // Only unit tests can catch this bug, because no task is purged during a harness run.
         Bug::RetireDropsPending => &[STATE_MACHINE],

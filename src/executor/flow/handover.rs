@@ -5,6 +5,7 @@
 //! one of the origin's deliveries succeeds, and starts in its stead. The path may just as well have errors of
 //! its own, so both its waits and the pauses of the busy path are strictly bounded.
 //!
+//! Where the places can be counted, they are shared out instead (`places.rs`).
 //! Under a rate limit, the same claim gets a path turns instead of places (`turns.rs`).
 
 use std::ops::Range;
@@ -39,6 +40,8 @@ const RUN_FACTOR: u32 = 7;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Grant {
     Place,
+    /// A place in a pool whose size is known (`places.rs`).
+    CountedPlace,
     Turn {
         follows_gap: bool,
     },

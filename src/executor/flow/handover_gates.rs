@@ -6,6 +6,7 @@ use super::controller::Admission;
 use super::gates::{Gate, Scope};
 use super::handover::{Grant, PATIENCE};
 use super::key::GateKind;
+use super::place_gates::shares_pool;
 use super::target_feedback::Signal;
 use super::turns::TurnUse;
 use super::{AttemptRef, FlowKey, Flows, TargetFeedback};
@@ -17,17 +18,22 @@ fn may_be_full(origin: &Scope, now: Duration) -> bool {
 }
 
 /// Returns whether a path has at most half of its origin's deliveries in flight.
-fn is_minor(path: &Scope, origin: &Scope) -> bool {
+pub(super) fn is_minor(path: &Scope, origin: &Scope) -> bool {
     2 * path.in_flight <= origin.in_flight
+}
+
+pub(super) fn is_beside_backlog(path: &Scope, origin: &Scope) -> bool {
+    origin.controller.throttle.backlogs() > path.controller.throttle.backlogs()
 }
 
 /// Returns whether a path has been turned away, and another may be what keeps it out.
 fn needs_place(path: &Scope, origin: &Scope, now: Duration) -> bool {
-    let is_beside_backlog =
-        origin.controller.throttle.backlogs() > path.controller.throttle.backlogs();
     let can_get_one = origin.in_flight > 0 || origin.handover.has_offer(now);
 
-    path.claim.is_active(now) && is_beside_backlog && can_get_one && is_minor(path, origin)
+    path.claim.is_active(now)
+        && is_beside_backlog(path, origin)
+        && can_get_one
+        && is_minor(path, origin)
 }
 
 /// Records the result of a delivery that has not been handed anything.
@@ -59,7 +65,7 @@ impl Flows {
     ) -> Option<Gate> {
         let origin = self.gates.scopes.get(&key.origin())?;
         let is_full = may_be_full(origin, now) && !bugs::on(Bug::PlacesNotHandedOver);
-        if !is_full && origin.turns.is_none() {
+        if !is_full && origin.turns.is_none() && origin.places.count(now).is_none() {
             return None;
         }
 
@@ -75,6 +81,14 @@ impl Flows {
         {
             return wait_for(GateKind::Turn, turns.has_offer(now));
         }
+
+        if shares_pool(path, origin, now) {
+            return self.guest_gate(key, path, origin, now);
+        }
+        if let Some(gate) = self.full_pool_gate(key, path, origin, now) {
+            return Some(gate);
+        }
+
         if is_full && needs_place(path, origin, now) {
             return wait_for(GateKind::Place, origin.handover.has_offer(now));
         }
@@ -89,21 +103,23 @@ impl Flows {
         })
     }
 
-    /// A flow that has not caught up within its patience waits no more.
-    fn offer_gate(
+    /// Returns until when a flow may wait. One that has not caught up within its patience waits no more.
+    pub(super) fn end_of_patience(&self, key: &FlowKey, now: Duration) -> Option<Duration> {
+        let flow = self.flows.get(&key.hash);
+        let since = flow.and_then(|flow| flow.awaits_handover_since);
+        let deadline = since.unwrap_or(now) + PATIENCE;
+
+        (now < deadline).then_some(deadline)
+    }
+
+    pub(super) fn offer_gate(
         &self,
         key: &FlowKey,
         kind: GateKind,
         has_offer: bool,
         now: Duration,
     ) -> Option<Gate> {
-        let flow = self.flows.get(&key.hash);
-        let since = flow.and_then(|flow| flow.awaits_handover_since);
-        let deadline = since.unwrap_or(now) + PATIENCE;
-        if now >= deadline {
-            return None;
-        }
-
+        let deadline = self.end_of_patience(key, now)?;
         let admission = if has_offer {
             Admission::Now
         } else {
@@ -125,7 +141,9 @@ impl Flows {
         let previous_path = std::mem::replace(&mut origin.handover.latest_path, key.path());
 
         // Trying without a place is futile for a path that is shut out, so each of its attempts may wait.
-        if path.claim.is_shut_out()
+        let shares_pool = shares_pool(path, origin, now);
+        let is_shut_out = path.claim.is_shut_out() || (shares_pool && path.trials.are_futile());
+        if is_shut_out
             && !bugs::on(Bug::BacklogGetsNoPlaces)
             && let Some(flow) = self.flows.get_mut(&key.hash)
         {
@@ -133,6 +151,10 @@ impl Flows {
         }
 
         match (gate.map(|gate| gate.id.kind), &mut origin.turns) {
+            (Some(GateKind::Place), _) if shares_pool => {
+                origin.places.on_guest_start(now);
+                Grant::CountedPlace
+            }
             (Some(GateKind::Place), _) if origin.handover.has_offer(now) => {
                 origin.handover.take_offer();
                 Grant::Place
@@ -173,6 +195,7 @@ impl Flows {
                 origin.handover.give_back(now);
                 path.claim.record_handed_over(key.kind, signal, (wall, now));
             }
+            Grant::CountedPlace => origin.places.on_guest_end(),
             Grant::Turn { .. } if signal == Signal::Success => {
                 path.claim.on_aided_success(key.kind, now);
             }
@@ -193,19 +216,26 @@ impl Flows {
 
         if signal.is_rejection() && !grant.follows_own_request() {
             self.claim_turns(key, (wall, now));
-        } else if signal == Signal::Success && may_be_full(origin, now) {
-            if grant == Grant::Place
+        } else if signal == Signal::Success {
+            if matches!(grant, Grant::Place | Grant::CountedPlace)
+                && may_be_full(origin, now)
                 && let Some(need) = path.claim.need(now)
             {
                 origin.handover.need = need;
+                if grant == Grant::Place && self.gates.has_peers {
+                    origin.places.make_room_for_peers(now);
+                }
             }
-            self.offer_place(key, feedback.took, now);
+            if !self.reserve_for_guest(key, now) {
+                self.offer_place(key, feedback.took, now);
+            }
         }
     }
 
-    /// Passes on the place of a delivery that has succeeded in this time.
+    /// Passes on the place of a delivery that has succeeded in this time, if the receiver may be full.
     fn offer_place(&mut self, key: &FlowKey, took: Duration, now: Duration) {
-        let Some(origin) = self.gates.scopes.get_mut(&key.origin()) else {
+        let origin = self.gates.scopes.get_mut(&key.origin());
+        let Some(origin) = origin.filter(|origin| may_be_full(origin, now)) else {
             return;
         };
 

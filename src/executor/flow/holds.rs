@@ -187,7 +187,7 @@ impl Flows {
                 ),
                 "Give it more workers or a longer listen queue, or limit it with `horolog endpoint set --concurrency`.",
             ),
-            (GateKind::Place, _) => (
+            (GateKind::Place | GateKind::Trials, _) => (
                 "the receiver has turned such requests away while other paths keep it busy, so they wait briefly for a place to become free".to_owned(),
                 "Give the receiver more workers, or limit its busy path with `horolog endpoint set --concurrency`.",
             ),
@@ -262,6 +262,7 @@ fn cause_name(gate: GateId, key: &FlowKey) -> &'static str {
         | GateKind::Flood
         | GateKind::Connections
         | GateKind::ListenQueue
+        | GateKind::Trials
         | GateKind::Place
         | GateKind::Turn
         | GateKind::Handover => DeliveryHold::OVERLOAD,

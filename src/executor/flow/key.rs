@@ -75,6 +75,8 @@ pub(super) enum GateKind {
     /// The connections that a busy origin has accepted.
     Connections,
     ListenQueue,
+    /// The results of a path's first requests to a full receiver.
+    Trials,
     /// A place in a full receiver that a busy path hands over.
     Place,
     /// A turn under the receiver's rate limit that a busy path hands over.
@@ -90,7 +92,7 @@ pub(super) enum GateKind {
 impl GateKind {
     /// Returns whether flows wait there for something that a busy path hands over.
     pub fn awaits_handover(self) -> bool {
-        matches!(self, GateKind::Place | GateKind::Turn)
+        matches!(self, GateKind::Trials | GateKind::Place | GateKind::Turn)
     }
 
     /// Returns whether the gate applies to a flow only as long as it has a certain tenure.

@@ -34,6 +34,8 @@ mod key;
 mod listen_queue;
 mod overflow;
 mod permit;
+mod place_gates;
+mod places;
 mod rate_limiter;
 mod recent;
 mod reserves;
@@ -42,6 +44,7 @@ mod slot_gates;
 mod slots;
 mod status;
 mod target_feedback;
+mod trials;
 mod turn_gates;
 mod turns;
 

@@ -7,6 +7,7 @@ use super::gates::{DYNAMIC_THRESHOLD, Gate, GatePass};
 use super::handover::Grant;
 use super::key::GateKind;
 use super::slots::HEADROOM_DIVISOR;
+use super::trials::Occupancy;
 use super::{AttemptRef, FlowKey, Flows, TargetFeedback};
 use crate::model::{Seq, Time};
 
@@ -21,6 +22,7 @@ pub struct DeliveryPermit {
     large_bytes: usize,
     /// The place or turn in the receiver that another delivery has left to this one.
     grant: Grant,
+    occupancy: Occupancy,
     pub(super) kind: PermitKind,
 }
 
@@ -137,10 +139,12 @@ impl Flows {
             origin.large_bytes -= permit.large_bytes;
         }
 
+        let has_met_full_pool = self.leave_pool(key, permit.occupancy, feedback.signal(), now.1);
         self.return_grant(key, permit.grant, &feedback, now);
         self.gates.leave(
             (key, Seq(permit.seq), permit.pass),
             feedback,
+            has_met_full_pool,
             &self.limits,
             now,
         );
@@ -189,6 +193,7 @@ impl Flows {
         self.bytes += reference.bytes;
         let grant = self.take_grant(key, reference, now);
         let pass = self.gates.enter(key, &self.limits, now);
+        let occupancy = self.enter_pool(key, now);
 
         let mut large_bytes = 0;
         if self.is_large(reference)
@@ -202,6 +207,7 @@ impl Flows {
             pass,
             large_bytes,
             grant,
+            occupancy,
             seq: reference.id.0.0,
             bytes: reference.bytes,
             kind: PermitKind::Local,

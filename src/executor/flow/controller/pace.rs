@@ -138,6 +138,11 @@ impl Pace {
         }
     }
 
+    /// The step by which the rate keeps trying to leave its minimum does not count.
+    pub fn is_at_minimum(&self) -> bool {
+        self.rate <= 1.1 * RATE_MIN + GROWTH_STEP
+    }
+
     pub fn is_near_minimum(&self) -> bool {
         self.rate < 3.0 * RATE_MIN
     }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Concurrency, Observation};
+use crate::bugs::{self, Bug};
 use crate::executor::flow::target_feedback::Signal;
 
 /// At some concurrency and above, the rejections must outnumber the successes by this many, and by this factor.
@@ -50,7 +51,8 @@ impl PoolDetector {
     /// rejections depend on that number, returns how many requests the receiver has room for.
     pub fn record(&mut self, seen: &Observation, concurrency: u32) -> Option<u32> {
         let results = self.by_concurrency.entry(concurrency).or_default();
-        if seen.signal == Signal::Unavailable {
+        let is_ignored = bugs::on(Bug::BusyPoolTakenForQuota) && seen.signal == Signal::RateLimited;
+        if !is_ignored && seen.signal.is_rejection() {
             results.rejections = results.rejections.saturating_add(1);
             self.unjudged_since.get_or_insert(seen.now);
         }

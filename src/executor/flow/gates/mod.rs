@@ -15,8 +15,10 @@ use super::failing_urls::FailingUrls;
 use super::handover::{Claim, Handover};
 use super::key::{AttemptKind, GateId, GateKind, SCOPES_MAX, ScopeId, Tenure};
 use super::listen_queue::ListenQueue;
+use super::places::Places;
 use super::rate_limiter::{RateLimiter, RateSpacing};
 use super::slots::{HEADROOM_DIVISOR, Pool, SlotUsage};
+use super::trials::Trials;
 use super::turns::{Cadence, TurnRecord, Turns};
 use super::{FlowKey, FlowLimits};
 use crate::model::Time;
@@ -62,6 +64,10 @@ pub(super) struct Scope {
     pub handover: Handover,
     /// Only a path's is used.
     pub claim: Claim,
+    /// Only an origin's are used.
+    pub places: Places,
+    /// Only a path's are used.
+    pub trials: Trials,
     /// Only an origin has them.
     pub turns: Option<Box<Turns>>,
     /// Only a path's is used.
@@ -213,10 +219,9 @@ impl Gates {
                     });
                 }
                 if let Some(admission) = throttle.admission(standing, now) {
-                    gates.push(Gate {
-                        id: gate(GateKind::Throttle),
-                        admission,
-                    });
+                    let mut id = gate(GateKind::Throttle);
+                    id.is_main_line |= throttle.is_meant_for(standing, now);
+                    gates.push(Gate { id, admission });
                 }
                 if *id == key.scopes()[0]
                     && let Some(until) = throttle.flood_held_until(key.kind, now)

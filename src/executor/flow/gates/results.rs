@@ -45,11 +45,12 @@ impl Gates {
         if is_down { Signal::Error } else { signal }
     }
 
-    /// Records the end of the delivery of task `seq`.
+    /// Records the end of the delivery of task `seq`. An inconclusive result counts against no scope.
     pub fn leave(
         &mut self,
         (key, seq, pass): (&FlowKey, Seq, GatePass),
         mut feedback: TargetFeedback,
+        is_inconclusive: bool,
         limits: &FlowLimits,
         (wall, now): (Time, Duration),
     ) {
@@ -57,7 +58,11 @@ impl Gates {
         self.judge_connection(key, &mut feedback, now);
         self.update_accept_queue(key, limits, pass.started, &feedback, now);
 
-        let signal = self.judge_url(key, pass.position, &feedback, now);
+        let mut signal = self.judge_url(key, pass.position, &feedback, now);
+        if is_inconclusive {
+            signal = Signal::Inconclusive;
+        }
+
         let in_flight = |id| self.scopes.get(&id).map(|scope| scope.in_flight);
         let seen = Observation {
             has_neighbours: pass.tickets[0].is_throttled
@@ -143,6 +148,7 @@ impl Gates {
         mut seen: Observation,
     ) -> Findings {
         let mut findings = Findings::default();
+        let mut is_explained = false;
 
         for (depth, id) in key.scopes().iter().enumerate() {
             let Some(scope) = self.scopes.get_mut(id) else {
@@ -161,7 +167,7 @@ impl Gates {
             }
             controller.breaker.takeover.on_end(&seen, depth == 0);
 
-            if is_excused(seen.signal, *id == scope.origin) {
+            if is_explained || is_excused(seen.signal, *id == scope.origin) {
                 let excused = Observation {
                     signal: Signal::Inconclusive,
                     ..seen
@@ -169,6 +175,12 @@ impl Gates {
                 controller.on_end(ticket, excused, &limits.breaker);
                 continue;
             }
+
+            // A scope that is adapting to its own rate limit explains its 429s.
+            is_explained = seen.signal == Signal::RateLimited
+                && ticket.is_throttled
+                && controller.throttle.can_slow_down()
+                && !bugs::on(Bug::OwnLimitsShareThrottle);
 
             findings.is_crowded |= controller.shows_crowding(ticket, &seen);
             let standing = seen.standing.widen(Some(controller), &limits.breaker);
@@ -207,6 +219,15 @@ impl Gates {
 
         if is_throttled {
             self.make_room(key, now);
+        }
+
+        // A retry may be rejected through its task's own fault.
+        if is_throttled
+            && signal == Signal::RateLimited
+            && !key.kind.is_retry()
+            && let Some(narrowest) = self.scopes.get_mut(&key.scopes()[0])
+        {
+            narrowest.controller.throttle.adopt_rate(seen);
         }
 
         if signal == Signal::Success

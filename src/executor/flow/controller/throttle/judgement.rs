@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use super::{Limit, LimitKind, SECOND, START_EXCESS, Throttle};
 use crate::bugs::{self, Bug};
-use crate::executor::flow::controller::coverage::Coverage;
 use crate::executor::flow::controller::evidence::{Class, Evidence, MEMBER_EXCESS, Tally};
 use crate::executor::flow::controller::pace::Pace;
 use crate::executor::flow::controller::queue_bound::QueueBound;
@@ -83,6 +82,21 @@ impl Throttle {
         }
     }
 
+    /// Starts a limit at the present rate, after a 429 under the throttle of a wider scope. If the receiver
+    /// limits each member separately, that throttle would hold them all to the lowest of their rates.
+    pub fn adopt_rate(&mut self, seen: &Observation) {
+        let now = seen.now;
+        let pace = Pace::new(self.successes.max(SECOND, now), seen);
+        if self.limit.is_some() || pace.is_at_minimum() || bugs::on(Bug::LowestLimitHoldsAll) {
+            return;
+        }
+
+        let mut limit = Limit::new(LimitKind::Rate(pace), now);
+        limit.covers_class[Class::New as usize] = true;
+        limit.coverage.add_all();
+        self.limit = Some(Box::new(limit));
+    }
+
     /// Starts a limit if the receiver's queue is full, and ends or replaces it if the errors have another cause.
     pub(super) fn judge_queue(
         &mut self,
@@ -146,17 +160,9 @@ impl Throttle {
             return;
         }
 
-        let mut limit = Limit {
-            kind: LimitKind::Queue(QueueBound::new(concurrency, latency, now)),
-            covers_class: [false; 3],
-            coverage: Coverage::default(),
-            since: now,
-            last_reached: now,
-            earlier_rate: None,
-            may_be_starved: false,
-        };
+        let bound = QueueBound::new(concurrency, latency, now);
+        let mut limit = Limit::new(LimitKind::Queue(bound), now);
         limit.covers_class[self.class_of(seen.standing, now) as usize] = true;
-        limit.covers_class[Class::Overloaded as usize] = true;
         limit.coverage.add_all();
         self.limit = Some(Box::new(limit));
     }
@@ -264,17 +270,11 @@ impl Throttle {
             };
             let earlier_successes = self.steady_successes.max(STEADY_PERIOD, now);
             Box::new(Limit {
-                kind,
-                covers_class: [false; 3],
-                coverage: Coverage::default(),
-                since: now,
-                last_reached: now,
                 earlier_rate: Some(f64::from(earlier_successes) / STEADY_PERIOD.as_secs_f64()),
-                may_be_starved: false,
+                ..Limit::new(kind, now)
             })
         });
         limit.covers_class[class as usize] = true;
-        limit.covers_class[Class::Overloaded as usize] = true;
 
         // A member can seem overloaded by chance, so failing retries are no reason to hold its first attempts.
         if matches!(limit.kind, LimitKind::Concurrency(_))

@@ -78,6 +78,24 @@ struct Limit {
     may_be_starved: bool,
 }
 
+impl Limit {
+    /// Returns a limit that covers only the members that have met overload, and no kind of attempt yet.
+    fn new(kind: LimitKind, now: Duration) -> Limit {
+        let mut covers_class = [false; 3];
+        covers_class[Class::Overloaded as usize] = true;
+
+        Limit {
+            kind,
+            covers_class,
+            coverage: Coverage::default(),
+            since: now,
+            last_reached: now,
+            earlier_rate: None,
+            may_be_starved: false,
+        }
+    }
+}
+
 #[derive(Debug)]
 enum LimitKind {
     Rate(Pace),
@@ -143,6 +161,20 @@ impl Throttle {
             // The deliveries from before the limit have places in the queue too.
             LimitKind::Queue(bound) => bound.admission(self.in_flight, now),
         })
+    }
+
+    /// Returns whether a member is one of those that the limit keeps from failing. It has no need to go
+    /// first and show that it is healthy.
+    pub fn is_meant_for(&self, standing: Standing, now: Duration) -> bool {
+        self.class_of(standing, now) == Class::Overloaded
+            && self.mostly_overloaded_at().is_none()
+            && !bugs::on(Bug::ThrottledMembersGoFirst)
+    }
+
+    /// Returns whether there is a limit on the rate that can still fall.
+    pub fn can_slow_down(&self) -> bool {
+        let kind = self.limit.as_ref().map(|limit| &limit.kind);
+        matches!(kind, Some(LimitKind::Rate(pace)) if !pace.is_at_minimum())
     }
 
     /// Returns when a delivery may start, if it has to wait so as not to be part of a flood.

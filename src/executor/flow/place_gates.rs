@@ -1,0 +1,175 @@
+//! The gates at which a backlog and its guests share the places of a worker pool (`places.rs`).
+
+use std::time::Duration;
+
+use super::controller::Admission;
+use super::gates::{Gate, Scope};
+use super::handover_gates::{is_beside_backlog, is_minor};
+use super::key::GateKind;
+use super::target_feedback::Signal;
+use super::trials::Occupancy;
+use super::{FlowKey, Flows};
+use crate::bugs::{self, Bug};
+
+fn is_guest(path: &Scope, origin: &Scope, now: Duration) -> bool {
+    origin.places.count(now).is_some()
+        && is_beside_backlog(path, origin)
+        && path.controller.throttle.backlogs() == 0
+}
+
+/// Returns whether a path is a guest that competes with the backlog for places.
+pub(super) fn shares_pool(path: &Scope, origin: &Scope, now: Duration) -> bool {
+    path.trials.show_shared_pool()
+        && is_guest(path, origin, now)
+        && !bugs::on(Bug::GuestsGetNoPlaces)
+}
+
+/// Returns when a backlog may start a delivery, if that would take the place of a guest.
+fn backlog_admission(
+    key: &FlowKey,
+    path: &Scope,
+    origin: &Scope,
+    now: Duration,
+) -> Option<Admission> {
+    let places = &origin.places;
+    if path.controller.throttle.backlogs() == 0 {
+        return None;
+    }
+
+    // One node makes all the deliveries that count against an endpoint's limit.
+    if key.limited_endpoint.is_some()
+        && let Some(share) = places.backlog_share(now)
+        && path.in_flight >= share as usize
+        && !bugs::on(Bug::EndpointFillsPoolOfPeers)
+    {
+        return Some(Admission::AfterDelivery);
+    }
+
+    if places.has_guests()
+        && places.are_taken_by(origin.in_flight, now)
+        && path.trials.are_rejected()
+        && !bugs::on(Bug::BacklogIgnoresGuests)
+    {
+        return Some(Admission::AfterDelivery);
+    }
+
+    let until = places.all_reserved_until(origin.in_flight, now)?;
+    Some(Admission::At(until))
+}
+
+impl Flows {
+    /// Returns the gate at which a guest that shares the pool waits for a place.
+    pub(super) fn guest_gate(
+        &self,
+        key: &FlowKey,
+        path: &Scope,
+        origin: &Scope,
+        now: Duration,
+    ) -> Option<Gate> {
+        let is_full = origin.places.are_taken_by(origin.in_flight, now);
+        if is_full && path.trials.is_due(key.kind, now) {
+            return None;
+        }
+
+        let has_place = !is_full || origin.places.reserved(now) > 0;
+        self.offer_gate(key, GateKind::Place, has_place, now)
+    }
+
+    /// Returns the gate at which a guest waits for the results of its trials, or a backlog for its guests.
+    pub(super) fn full_pool_gate(
+        &self,
+        key: &FlowKey,
+        path: &Scope,
+        origin: &Scope,
+        now: Duration,
+    ) -> Option<Gate> {
+        if origin.places.are_taken_by(origin.in_flight, now)
+            && is_guest(path, origin, now)
+            && let Some(until) = path.trials.held_until(now)
+        {
+            return Some(Gate {
+                id: key.path().gate(GateKind::Trials),
+                admission: Admission::At(until.min(self.end_of_patience(key, now)?)),
+            });
+        }
+
+        Some(Gate {
+            id: key.origin().gate(GateKind::Handover),
+            admission: backlog_admission(key, path, origin, now)?,
+        })
+    }
+
+    /// Keeps the place of a successful delivery for the first flow in line, unless that already has half of
+    /// them. Returns whether the flow is a guest that shares the pool.
+    pub(super) fn reserve_for_guest(&mut self, key: &FlowKey, now: Duration) -> bool {
+        let line = self.waiters.get(&key.origin().gate(GateKind::Place));
+        let Some(first) = line.and_then(|line| self.flows.get(line.front()?)) else {
+            return false;
+        };
+        let ids = [&first.key.path(), &key.origin()];
+        let [Some(path), Some(origin)] = self.gates.scopes.get_disjoint_mut(ids) else {
+            return false;
+        };
+        if !shares_pool(path, origin, now) {
+            return false;
+        }
+
+        // The delivery that has ended still counts as in flight.
+        let is_within_share = if first.key.path() == key.path() {
+            is_minor(path, origin)
+        } else {
+            2 * path.in_flight < origin.in_flight
+        };
+        if is_within_share {
+            origin.places.reserve(now);
+        }
+        true
+    }
+
+    /// Records the start of a delivery after its scopes have.
+    pub(super) fn enter_pool(&mut self, key: &FlowKey, now: Duration) -> Occupancy {
+        let ids = [&key.path(), &key.origin()];
+        let [Some(path), Some(origin)] = self.gates.scopes.get_disjoint_mut(ids) else {
+            return Occupancy::default();
+        };
+
+        let occupancy = Occupancy {
+            in_flight: origin.in_flight as u32 - 1,
+            places: origin.places.count(now),
+        };
+        path.trials.on_start(occupancy, now);
+        occupancy
+    }
+
+    /// Records the end of a delivery before its scopes do. Returns whether it is a guest's 429 that need not
+    /// slow its path down: it started before the pool was known, and the next ones will wait for places.
+    pub(super) fn leave_pool(
+        &mut self,
+        key: &FlowKey,
+        at_start: Occupancy,
+        signal: Signal,
+        now: Duration,
+    ) -> bool {
+        let ids = [&key.path(), &key.origin()];
+        let [Some(path), Some(origin)] = self.gates.scopes.get_disjoint_mut(ids) else {
+            return false;
+        };
+
+        // Both numbers may include requests that are about to be rejected.
+        let others = at_start.in_flight.min(origin.in_flight as u32 - 1);
+        let places = at_start.places.or(origin.places.count(now));
+        let has_stayed_full = places.is_some_and(|places| others >= places);
+
+        path.trials.on_end(at_start, has_stayed_full, signal);
+        origin.places.record(others, signal, now);
+
+        if self.gates.has_peers && signal.is_rejection() && shares_pool(path, origin, now) {
+            origin.places.make_room_for_peers(now);
+        }
+
+        signal == Signal::RateLimited
+            && at_start.places.is_none()
+            && is_guest(path, origin, now)
+            && !bugs::on(Bug::FullPoolThrottlesGuests)
+    }
+}

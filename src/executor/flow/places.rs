@@ -1,0 +1,204 @@
+//! Counts the places in a receiver's worker pool, and keeps some for the paths that a backlog would crowd out.
+//!
+//! A *guest* is a path without a backlog of its own, beside one that has a backlog. Whether the two compete for
+//! the same places is found out by trial (`trials.rs`).
+
+use std::time::Duration;
+
+use super::handover::OFFER_TIME;
+use super::target_feedback::Signal;
+
+/// The number of places is forgotten after this long without a rejection.
+const MEMORY: Duration = Duration::from_secs(600);
+/// While it makes room for other nodes, a backlog may use this percentage of the places.
+const BACKLOG_PERCENT: u32 = 80;
+/// It does so for this long, and then finds out whether that is still needed. Each time that it is, the
+/// period grows by the factor, up to the maximum.
+const ROOM_TIME: Duration = Duration::from_secs(30);
+const ROOM_TIME_FACTOR: u32 = 4;
+const ROOM_TIME_MAX: Duration = Duration::from_secs(480);
+
+/// The places at one origin. Times are on the monotonic clock.
+#[derive(Debug, Default)]
+pub(super) struct Places {
+    count: u32,
+    known_until: Duration,
+    /// The deliveries of guests that have been admitted to a place and are still in flight.
+    guests: u32,
+    /// The places that have just become free and are kept for waiting guests.
+    reserved: u32,
+    reserved_until: Duration,
+    /// How many a backlog may use while it leaves the rest to the guests of other nodes.
+    backlog_share: u32,
+    room_time: Duration,
+    room_until: Duration,
+    /// When a guest was last admitted or turned away.
+    last_guest: Duration,
+}
+
+impl Places {
+    /// Returns how many of this node's requests the receiver serves at once, if it has rejected one lately.
+    pub fn count(&self, now: Duration) -> Option<u32> {
+        (now < self.known_until).then_some(self.count)
+    }
+
+    pub fn are_taken_by(&self, in_flight: usize, now: Duration) -> bool {
+        self.count(now)
+            .is_some_and(|count| in_flight >= count as usize)
+    }
+
+    /// Records the result of a delivery that has met this many others.
+    pub fn record(&mut self, others: u32, signal: Signal, now: Duration) {
+        if signal == Signal::Success {
+            self.count = self.count.max(others + 1);
+        } else if signal.is_rejection() && others > 0 {
+            self.count = others;
+            self.known_until = now + MEMORY;
+        }
+    }
+
+    /// Leaves some places free, because the other nodes have no backlog that could hand any over. Their
+    /// requests then lower the count, so the backlog's share is fixed now.
+    pub fn make_room_for_peers(&mut self, now: Duration) {
+        if self.count(now).is_none() || self.backlog_share(now).is_some() {
+            return;
+        }
+
+        let is_needed_again = (self.room_until..self.room_until + ROOM_TIME).contains(&now);
+        self.room_time = if is_needed_again {
+            (ROOM_TIME_FACTOR * self.room_time).clamp(ROOM_TIME, ROOM_TIME_MAX)
+        } else {
+            ROOM_TIME
+        };
+
+        self.backlog_share = (self.count * BACKLOG_PERCENT / 100).max(1);
+        self.room_until = now + self.room_time;
+        self.last_guest = now;
+    }
+
+    /// Returns how many places a backlog may use, as long as guests keep coming.
+    pub fn backlog_share(&self, now: Duration) -> Option<u32> {
+        let until = self.room_until.min(self.last_guest + ROOM_TIME);
+        (now < until).then_some(self.backlog_share)
+    }
+
+    pub fn has_guests(&self) -> bool {
+        self.guests > 0
+    }
+
+    pub fn reserved(&self, now: Duration) -> u32 {
+        if now < self.reserved_until {
+            self.reserved
+        } else {
+            0
+        }
+    }
+
+    /// Returns until when the places that are not taken by `in_flight` deliveries are all reserved.
+    pub fn all_reserved_until(&self, in_flight: usize, now: Duration) -> Option<Duration> {
+        let reserved = self.reserved(now) as usize;
+        (reserved > 0 && self.are_taken_by(in_flight + reserved, now))
+            .then_some(self.reserved_until)
+    }
+
+    pub fn reserve(&mut self, now: Duration) {
+        self.reserved = self.reserved(now) + 1;
+        self.reserved_until = now + OFFER_TIME;
+    }
+
+    pub fn on_guest_start(&mut self, now: Duration) {
+        self.last_guest = now;
+        self.guests += 1;
+        self.reserved = self.reserved.saturating_sub(1);
+    }
+
+    pub fn on_guest_end(&mut self) {
+        self.guests -= 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const START: Duration = Duration::ZERO;
+
+    #[test]
+    fn count_falls_with_a_rejection_and_rises_with_a_success() {
+        let mut places = Places::default();
+        let mut count_after = |others, signal| {
+            places.record(others, signal, START);
+            places.count(START)
+        };
+
+        assert_eq!(count_after(20, Signal::Success), None);
+        assert_eq!(count_after(0, Signal::Unavailable), None);
+        assert_eq!(count_after(8, Signal::Unavailable), Some(8));
+        assert_eq!(count_after(3, Signal::Success), Some(8));
+        assert_eq!(count_after(9, Signal::Success), Some(10));
+        assert_eq!(count_after(4, Signal::Error), Some(10));
+        assert_eq!(count_after(4, Signal::RateLimited), Some(4));
+    }
+
+    #[test]
+    fn count_is_forgotten_ten_minutes_after_the_last_rejection() {
+        let mut places = Places::default();
+        places.record(8, Signal::Unavailable, START);
+
+        assert!(places.are_taken_by(8, Duration::from_secs(599)));
+        assert!(!places.are_taken_by(8, Duration::from_secs(600)));
+    }
+
+    #[test]
+    fn backlog_leaves_a_fifth_to_other_nodes_for_30_seconds() {
+        let share_at = |count, seconds| {
+            let mut places = Places::default();
+            for others in [count, 1] {
+                places.record(others, Signal::Unavailable, START);
+                places.make_room_for_peers(START);
+            }
+            places.backlog_share(Duration::from_secs(seconds))
+        };
+
+        assert_eq!(share_at(10, 29), Some(8));
+        assert_eq!(share_at(10, 30), None);
+        assert_eq!(share_at(1, 0), Some(1));
+    }
+
+    #[test]
+    fn room_that_is_needed_again_lasts_up_to_eight_minutes_while_guests_come() {
+        let mut places = Places::default();
+        let mut renewals = Vec::new();
+
+        for second in 0..1_200 {
+            let now = Duration::from_secs(second);
+            if places.backlog_share(now).is_none() {
+                renewals.push(second);
+                places.record(8, Signal::Unavailable, now);
+                places.make_room_for_peers(now);
+            }
+            places.on_guest_start(now);
+        }
+
+        assert_eq!(renewals, [0, 30, 150, 630, 1_110]);
+        assert!(places.backlog_share(Duration::from_secs(1_228)).is_some());
+        assert!(places.backlog_share(Duration::from_secs(1_229)).is_none());
+    }
+
+    #[test]
+    fn reservation_ends_when_it_is_taken_or_has_expired() {
+        let mut places = Places::default();
+        places.record(8, Signal::Unavailable, START);
+        places.reserve(START);
+        places.reserve(START);
+        assert_eq!(places.all_reserved_until(6, START), Some(OFFER_TIME));
+        assert_eq!(places.all_reserved_until(5, START), None);
+
+        places.on_guest_start(START);
+        assert_eq!(places.reserved(START), 1);
+
+        assert_eq!(places.all_reserved_until(7, OFFER_TIME), None);
+        places.reserve(OFFER_TIME);
+        assert_eq!(places.reserved(OFFER_TIME), 1);
+    }
+}

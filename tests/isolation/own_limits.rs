@@ -1,0 +1,90 @@
+//! Many tenants whose backlogs all exceed their rate limits.
+
+use crate::case::{Case, Verdict, require};
+use crate::cluster::TaskReport;
+use crate::workload::*;
+
+const SECONDS: u64 = 60;
+
+/// Returns a tenant's backlog, which takes longer than the run at this rate.
+fn backlog(key: u64, per_second: u64) -> Stream {
+    Stream {
+        keys: key..key + 1,
+        batch: per_second * SECONDS * 3 / 2,
+        transit: 2,
+        latency: Latency::Between {
+            shortest: 15,
+            longest: 25,
+        },
+        capacity: Some(Capacity::SmallBucket {
+            per_second,
+            burst: per_second,
+            status: 429,
+        }),
+        ..Stream::healthy(SECOND..SECOND + 1)
+    }
+}
+
+fn run(case: &mut Case, streams: Vec<Stream>) -> Vec<Vec<TaskReport>> {
+    let nodes = case.pick(&[1, 3]);
+    case.run(&Workload {
+        nodes,
+        streams,
+        endpoint: Some(KeyPolicy::RatePerSecond(1_000)),
+        duration: (1 + SECONDS) * SECOND,
+    })
+}
+
+/// Returns which percentage of a rate the tasks have used.
+fn percent_used(tenants: &[Vec<TaskReport>], per_second: u64) -> u64 {
+    let requests = tenants.iter().flatten().flat_map(|task| &task.requests);
+    let successes = requests.filter(|request| request.succeeded).count();
+    100 * successes as u64 / (per_second * SECONDS)
+}
+
+pub fn check_unequal_limits(case: &mut Case) -> Verdict {
+    let (low, high) = (case.pick(&[3, 5]), case.pick(&[20, 30]));
+    let limit_of = |key| if key < 4 { high } else { low };
+    let tenants = case.pick(&[16, 24]);
+    let streams = (0..tenants).map(|key| backlog(key, limit_of(key)));
+    let tasks = run(case, streams.collect());
+
+    let used = percent_used(&tasks[..4], 4 * high);
+    require!(
+        used >= 85,
+        "the large tenants used {used} % of their limits"
+    );
+    Ok(())
+}
+
+pub fn check_low_limits(case: &mut Case) -> Verdict {
+    let tenants = case.pick(&[40, 60]);
+    let tasks = run(
+        case,
+        Vec::from_iter((0..tenants).map(|key| backlog(key, 2))),
+    );
+
+    let used = percent_used(&tasks, 2 * tenants);
+    require!(used >= 86, "the tenants used {used} % of their limits");
+    Ok(())
+}
+
+/// The tenants only seem to have limits of their own.
+pub fn check_shared_limit(case: &mut Case) -> Verdict {
+    let (tenants, share) = case.pick(&[(10, 20), (50, 5), (100, 1)]);
+    let mut streams = Vec::from_iter((0..tenants).map(|key| Stream {
+        capacity: Some(Capacity::PoolOf(0)),
+        ..backlog(key, share)
+    }));
+    streams[0].capacity = backlog(0, tenants * share).capacity;
+    let tasks = run(case, streams);
+
+    let used = percent_used(&tasks, tenants * share);
+    require!(used >= 90, "the tenants used {used} % of the limit");
+
+    let requests = Vec::from_iter(tasks.iter().flatten().flat_map(|task| &task.requests));
+    let rejected = requests.iter().filter(|request| !request.succeeded);
+    let rejected = 100 * rejected.count() / requests.len();
+    require!(rejected <= 30, "{rejected} % of the requests were rejected");
+    Ok(())
+}
