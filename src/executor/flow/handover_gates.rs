@@ -6,7 +6,7 @@ use super::controller::Admission;
 use super::gates::{Gate, Scope};
 use super::handover::{Grant, PATIENCE};
 use super::key::GateKind;
-use super::place_gates::shares_pool;
+use super::place_gates::{is_beside_backlog, is_minor, shares_pool};
 use super::target_feedback::Signal;
 use super::turns::TurnUse;
 use super::{AttemptRef, FlowKey, Flows, TargetFeedback};
@@ -15,15 +15,6 @@ use crate::model::Time;
 
 fn may_be_full(origin: &Scope, now: Duration) -> bool {
     now < origin.crowded_until || now < origin.handover.shuts_out_until
-}
-
-/// Returns whether a path has at most half of its origin's deliveries in flight.
-pub(super) fn is_minor(path: &Scope, origin: &Scope) -> bool {
-    2 * path.in_flight <= origin.in_flight
-}
-
-pub(super) fn is_beside_backlog(path: &Scope, origin: &Scope) -> bool {
-    origin.controller.throttle.backlogs() > path.controller.throttle.backlogs()
 }
 
 /// Returns whether a path has been turned away, and another may be what keeps it out.

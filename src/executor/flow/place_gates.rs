@@ -4,12 +4,20 @@ use std::time::Duration;
 
 use super::controller::Admission;
 use super::gates::{Gate, Scope};
-use super::handover_gates::{is_beside_backlog, is_minor};
 use super::key::GateKind;
 use super::target_feedback::Signal;
 use super::trials::Occupancy;
 use super::{FlowKey, Flows};
 use crate::bugs::{self, Bug};
+
+/// Returns whether a path has at most half of its origin's deliveries in flight.
+pub(super) fn is_minor(path: &Scope, origin: &Scope) -> bool {
+    2 * path.in_flight <= origin.in_flight
+}
+
+pub(super) fn is_beside_backlog(path: &Scope, origin: &Scope) -> bool {
+    origin.controller.throttle.backlogs() > path.controller.throttle.backlogs()
+}
 
 fn is_guest(path: &Scope, origin: &Scope, now: Duration) -> bool {
     origin.places.count(now).is_some()
@@ -83,7 +91,9 @@ impl Flows {
         origin: &Scope,
         now: Duration,
     ) -> Option<Gate> {
+        // A backlog that has nothing in flight has no place to give.
         if origin.places.are_taken_by(origin.in_flight, now)
+            && origin.in_flight > path.in_flight
             && is_guest(path, origin, now)
             && let Some(until) = path.trials.held_until(now)
         {
