@@ -506,6 +506,8 @@ bugs! {
     BusyPoolTakenForQuota = "busy-pool-taken-for-quota",
     /// Seeded bug: a limit that is too large for a pool refills all its free slots at once.
     OversizedBoundBursts = "oversized-bound-bursts",
+    /// Seeded bug: a node drops its limit for a full queue when the other nodes have raised theirs.
+    GrowthOfPeersEndsBound = "growth-of-peers-ends-bound",
     /// Seeded bug: tenants with separate rate limits keep sharing one throttle.
     OwnLimitsShareThrottle = "own-limits-share-throttle",
     /// Seeded bug: a shared throttle holds all tenants to the lowest of their rate limits.

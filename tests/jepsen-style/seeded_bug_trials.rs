@@ -289,6 +289,7 @@ const fn detectors(bug: Bug) -> &'static [Detector] {
         | Bug::ThrottledMembersGoFirst
         | Bug::OneNodeKeepsListenQueue
         | Bug::QueueBoundOutgrowsNeighbours
+        | Bug::GrowthOfPeersEndsBound
         | Bug::DrainedQueueTakenForRateLimit
         | Bug::BurstKillsTasksOfOtherPaths
         | Bug::FloodResumesAfterTrial

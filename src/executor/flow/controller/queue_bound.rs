@@ -168,7 +168,7 @@ impl QueueBound {
             OVERFLOW_REJECTIONS
         };
         if self.rejections.reaches(threshold, seen) {
-            self.on_overflow(concurrency, seen.now);
+            self.on_overflow(concurrency, seen);
         }
     }
 
@@ -238,11 +238,16 @@ impl QueueBound {
         }
     }
 
-    fn on_overflow(&mut self, concurrency: Concurrency, now: Duration) {
+    fn on_overflow(&mut self, concurrency: Concurrency, seen: &Observation) {
+        let now = seen.now;
         let has_grown = 4 * self.size >= 5 * self.size_after_cut;
         let trial_end = self.last_cut + TRIAL_TIME_MIN.max(TRIAL_ROUNDS * self.round_trip);
 
-        if self.has_ended_errors() || (has_grown && !self.is_on_trial()) {
+        // The other nodes may have grown, even if this one has not.
+        let may_have_grown =
+            has_grown || (seen.has_peers && !bugs::on(Bug::GrowthOfPeersEndsBound));
+
+        if self.has_ended_errors() || (may_have_grown && !self.is_on_trial()) {
             self.slight_cuts = u32::from(self.is_latency_flat());
             self.cut(concurrency, now);
         } else if (1..SLIGHT_CUTS_MAX).contains(&self.slight_cuts) {
